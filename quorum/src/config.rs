@@ -7,11 +7,11 @@ use cluster::store::RECORD_MAX;
 use cluster::{InvalidConfig, Members, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::datacentre::{self, Datacentre};
+use crate::layout::datacentre::{self, Datacentre};
 use crate::level::{Level, Spread};
 use crate::mutants::{Mutant, Planted};
 use crate::node::ENTRY_HEAD;
-use crate::table::{AnyTables, Tables};
+use crate::storage::table::{AnyTables, Tables};
 
 /// How writes get their versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]

@@ -7,22 +7,25 @@
 //!                                 └─ Store(greatest) ─▶ rest ─ Stored ≥ W ─▶ value
 //! ```
 
+pub(crate) mod batch;
+pub(crate) mod operation;
+pub(crate) mod quorums;
 mod reads;
 
 use std::time::Duration;
 
 use cluster::{NodeId, Now, RequestId};
 
-use crate::batch::{Needs, Terms};
 use crate::config::{Guarantee, Versioning};
+use crate::coordinator::batch::{Needs, Terms};
+use crate::coordinator::operation::{Operation, Phase, Shared, Tally};
 use crate::error::Error;
+use crate::layout::ring::Place;
 use crate::level::{Level, Needed};
 use crate::message::Message;
 use crate::mutants::Mutant;
 use crate::node::{Out, Replica};
-use crate::operation::{Operation, Phase, Shared, Tally};
 use crate::request::Reply;
-use crate::ring::Place;
 use crate::version::{Entry, Key, OpId, Value, Version, size};
 
 use reads::answer_read;

@@ -4,13 +4,13 @@ use cluster::{NodeId, Now, RequestId};
 
 use crate::error::Error;
 use crate::expiry::Expiry;
+use crate::keyspace::siblings::Replaces;
 use crate::level::Level;
 use crate::message::Message;
 use crate::mutants::Mutant;
 use crate::node::{Early, Out, Replica};
 use crate::replica::Overwrite;
 use crate::request::{Reply, Request};
-use crate::siblings::Replaces;
 use crate::version::Key;
 
 /// Of how many keys a node looks up what its table has with each probe.

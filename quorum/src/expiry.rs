@@ -66,7 +66,7 @@ pub(crate) fn seen(entry: &mut Entry, guarantee: Guarantee, now: Now) -> Guarant
 
 impl Replica {
     /// Drops values that have expired for some time, of those in memory. A table is
-    /// [gone through](crate::anti_entropy) anyway.
+    /// [gone through](crate::repair::anti_entropy) anyway.
     pub(crate) fn drop_expired(&mut self, now: Now, out: &mut Out) {
         let expired = self.storage.expired(Expiry::long_over(now), DROPPED);
         self.drop_values(expired, out);

@@ -17,10 +17,10 @@ use std::hash::{Hash, Hasher};
 
 use cluster::explore::{Explorable, Fingerprint, Frame};
 
+use crate::coordinator::operation::Operation;
 use crate::node::Replica;
-use crate::operation::Operation;
-use crate::record::Record;
-use crate::tombstones::Collected;
+use crate::repair::tombstones::Collected;
+use crate::storage::record::Record;
 use crate::version::Incarnation;
 
 impl Explorable for Replica {
@@ -112,7 +112,7 @@ impl Explorable for Replica {
                 // The first one is what the configuration says.
                 Record::Layouts(it) => layouts = Some(it).filter(|it| it.newest() > 1),
                 // No model has tables.
-                Record::Shelved { .. } => {}
+                Record::Spilled { .. } => {}
                 Record::Collected { keys, collected: more } => {
                     entries.retain(|key, _| !keys.contains(key));
                     collected.clone_from(more);

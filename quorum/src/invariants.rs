@@ -9,9 +9,9 @@ use cluster::{NodeId, PersistCount};
 
 use crate::layout::Stage;
 use crate::node::Replica;
-use crate::rebuild::Rebuild;
-use crate::record::Record;
+use crate::repair::rebuild::Rebuild;
 use crate::storage::Slot;
+use crate::storage::record::Record;
 use crate::version::{Entry, Key, Version};
 
 /// A state that no right run can reach.

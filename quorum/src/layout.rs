@@ -5,7 +5,9 @@
 //! when an operator [changes the layout](crate::Store::change_layout): [`change`] tells how.
 
 mod change;
+pub(crate) mod datacentre;
 mod placement;
+pub(crate) mod ring;
 
 use std::cell::RefCell;
 use std::sync::{Arc, Weak};
@@ -14,8 +16,8 @@ use cluster::{InvalidConfig, Members, NodeId, encoding};
 use serde::{Deserialize, Serialize};
 
 use crate::config::Config;
-use crate::datacentre::Datacentre;
-use crate::ring::Ring;
+use crate::layout::datacentre::Datacentre;
+use crate::layout::ring::Ring;
 use crate::version::Value;
 
 pub(crate) use change::Relayout;

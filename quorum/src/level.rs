@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::operation::Tally;
+use crate::coordinator::operation::Tally;
 
 /// How many replicas of a key must answer a read, or have a write on their disks.
 ///

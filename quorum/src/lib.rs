@@ -126,51 +126,35 @@
 
 pub mod invariants;
 
-mod anti_entropy;
-mod batch;
-mod cell;
 mod config;
 mod coordinator;
-mod datacentre;
 mod dispatch;
 mod error;
 mod expiry;
 mod explore;
-mod handoff;
-mod hints;
+mod keyspace;
 mod layout;
 mod level;
 mod listing;
 mod message;
 mod mutants;
 mod node;
-mod operation;
 mod peers;
-mod quorums;
-mod rebuild;
-mod record;
+mod repair;
 mod replica;
 mod request;
-mod restore;
-mod rewrite;
-mod ring;
-mod shelf;
-mod siblings;
-mod slots;
 mod storage;
 mod store;
-mod table;
-#[cfg(feature = "tables")]
-mod tables_in;
-mod tombstones;
 mod version;
 
-pub use cell::Condition;
 /// The contract and the worlds that run it, so that users of this crate need not add that one.
 pub use cluster;
 pub use config::{Config, Guarantee, Repair, Versioning};
-pub use datacentre::Datacentre;
 pub use error::Error;
+pub use keyspace::cell::Condition;
+pub use keyspace::siblings::{Context, Siblings};
+pub use layout::datacentre::Datacentre;
+pub use layout::ring::Ring;
 pub use layout::{Holder, Layout, LayoutStatus, Layouts};
 pub use level::{Level, NoLevel};
 pub use listing::Keys;
@@ -178,15 +162,13 @@ pub use message::Message;
 #[cfg(feature = "mutants")]
 pub use mutants::Mutant;
 pub use node::Replica;
-pub use record::Record;
+pub use repair::tombstones::Collected;
 pub use request::{Event, Reply, Request, Response, Status};
-pub use ring::Ring;
-pub use siblings::{Context, Siblings};
-pub use store::{Call, Read, Store, StoreError};
-pub use table::{Table, Tables};
 #[cfg(feature = "tables")]
-pub use tables_in::tables_in;
-pub use tombstones::Collected;
+pub use storage::fjall::tables_in;
+pub use storage::record::Record;
+pub use storage::table::{Table, Tables};
+pub use store::{Call, Read, Store, StoreError};
 pub use version::{Entry, Incarnation, Key, OpId, Value, Version};
 
 /// Compiles and runs the examples of the README.

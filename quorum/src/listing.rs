@@ -17,17 +17,17 @@ use cluster::explore::{Fingerprint, Frame};
 use cluster::{NodeId, Now, RequestId, Timestamp, encoding};
 use serde::{Deserialize, Serialize};
 
-use crate::cell::shown;
 use crate::config::Guarantee;
+use crate::coordinator::operation::Tally;
 use crate::error::Error;
 use crate::expiry::has_value;
+use crate::keyspace::cell::shown;
+use crate::keyspace::siblings;
 use crate::level::Needed;
 use crate::message::Message;
 use crate::mutants::Mutant;
 use crate::node::{Out, Replica};
-use crate::operation::Tally;
 use crate::request::Reply;
-use crate::siblings;
 use crate::version::{Key, OpId, Value, Version};
 
 /// The most keys in a page, and about how many bytes they have.

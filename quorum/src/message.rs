@@ -6,7 +6,7 @@ use cluster::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::layout::Layouts;
-use crate::tombstones::Collected;
+use crate::repair::tombstones::Collected;
 use crate::version::{Entry, Incarnation, Key, OpId, Version};
 
 /// What nodes tell each other.

@@ -7,28 +7,28 @@ use cluster::{
     Node, NodeId, Now, PersistCount, RequestId, Rng, Role, Standing, Timestamp,
 };
 
-use crate::anti_entropy::AntiEntropy;
-use crate::batch::Batches;
-use crate::cell::Cells;
 use crate::config::Config;
+use crate::coordinator::batch::Batches;
+use crate::coordinator::operation::Operations;
+use crate::coordinator::quorums::Quorums;
 use crate::error::Error;
-use crate::hints::Hints;
+use crate::keyspace::cell::Cells;
+use crate::keyspace::siblings;
+use crate::layout::ring::Ring;
 use crate::layout::{Layouts, Placement, Relayout};
 use crate::listing::Listing;
 use crate::message::Message;
 use crate::mutants::Mutant;
-use crate::operation::Operations;
 use crate::peers::Peers;
-use crate::quorums::Quorums;
-use crate::rebuild::Rebuild;
-use crate::record::Record;
+use crate::repair::anti_entropy::AntiEntropy;
+use crate::repair::hints::Hints;
+use crate::repair::rebuild::Rebuild;
+use crate::repair::tombstones::Tombstones;
 use crate::request::{Event, Request, Response, Status};
-use crate::rewrite::Log;
-use crate::ring::Ring;
-use crate::shelf::Shelf;
-use crate::siblings;
 use crate::storage::Storage;
-use crate::tombstones::Tombstones;
+use crate::storage::record::Record;
+use crate::storage::rewrite::Log;
+use crate::storage::spill::Spilled;
 use crate::version::{Entry, Incarnation, Key};
 
 /// One node of a store.
@@ -276,12 +276,12 @@ impl Node for Replica {
         let count = records.len();
         if let Some(tables) = config.tables() {
             let named = records.iter().rev().find_map(|record| match record {
-                Record::Shelved { table } => Some(*table),
+                Record::Spilled { table } => Some(*table),
                 _ => None,
             });
-            let shelf =
-                Shelf::open(tables, id, named, seed).map_err(|problem| corrupt(0, problem))?;
-            replica.storage.open(shelf);
+            let spilled =
+                Spilled::open(tables, id, named, seed).map_err(|problem| corrupt(0, problem))?;
+            replica.storage.open(spilled);
         }
         let trusts_disks = config.trusts_disks || config.planted.is(Mutant::EmptyCounts);
         if count == 0 && replica.members.count() > 1 && !trusts_disks {

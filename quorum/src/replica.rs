@@ -2,11 +2,11 @@
 
 use cluster::NodeId;
 
+use crate::keyspace::siblings;
 use crate::message::Message;
 use crate::mutants::Mutant;
 use crate::node::{Out, Replica};
-use crate::record::Record;
-use crate::siblings;
+use crate::storage::record::Record;
 use crate::version::{Entry, Key, OpId, Version};
 
 impl Replica {

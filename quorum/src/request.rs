@@ -5,12 +5,12 @@ use std::time::Duration;
 use cluster::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::cell::{Change, Condition};
 use crate::config::Guarantee;
 use crate::error::Error;
 use crate::expiry::stored;
+use crate::keyspace::cell::{Change, Condition};
+use crate::keyspace::siblings::Context;
 use crate::level::Level;
-use crate::siblings::Context;
 use crate::version::{Incarnation, Key, Value, Version};
 
 /// What a client asks of any node; that node coordinates it.

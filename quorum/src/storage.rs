@@ -1,4 +1,16 @@
 //! What a node holds as a replica.
+//!
+//! Each change is a [`record`] in the log, and an entry in the [`memtable`]. A [`rewrite`] keeps the log short; with a
+//! [`table`] on the disk it [spills](spill) entries there. A node that boots [restores](restore) itself from its log.
+
+#[cfg(feature = "tables")]
+pub(crate) mod fjall;
+mod memtable;
+pub(crate) mod record;
+mod restore;
+pub(crate) mod rewrite;
+pub(crate) mod spill;
+pub(crate) mod table;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -9,8 +21,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::expiry::Expiry;
 use crate::mutants::{Mutant, Planted};
-use crate::shelf::Shelf;
-use crate::slots::Slots;
+use crate::storage::memtable::Memtable;
+use crate::storage::spill::Spilled;
 use crate::version::{Entry, Key, Value, Version};
 
 /// One key's entry, and how safe it is.
@@ -40,7 +52,7 @@ impl Row {
 }
 
 /// How many entries are moved to the table at a time, at most.
-const SHELVED: usize = 4096;
+const SPILL_STEP: usize = 4096;
 
 /// How many entries there are, and how large they are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -79,7 +91,7 @@ impl Totals {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Storage {
     /// All; or, if there is a table, those that it lacks or has an older version of.
-    slots: Slots,
+    memtable: Memtable,
     revision: u64,
     /// Of all entries.
     totals: Totals,
@@ -87,7 +99,7 @@ pub(crate) struct Storage {
     in_memory: Totals,
     /// Invariant: when each value in memory expires that does.
     expiries: BTreeSet<(Expiry, Key)>,
-    shelf: Option<Shelf>,
+    spilled: Option<Spilled>,
     /// Keys in memory of which it is not known what the table has. Until it is, `totals` may count them twice.
     unsettled: Vec<Key>,
     planted: Planted,
@@ -99,21 +111,21 @@ impl Storage {
     }
 
     pub(crate) fn slot(&self, key: &Key) -> Option<Cow<'_, Slot>> {
-        match (self.slots.get(key), &self.shelf) {
+        match (self.memtable.get(key), &self.spilled) {
             (Some(slot), _) => Some(Cow::Borrowed(slot)),
-            (None, Some(shelf)) => shelf.slot(key).map(Cow::Owned),
+            (None, Some(spilled)) => spilled.slot(key).map(Cow::Owned),
             (None, None) => None,
         }
     }
 
     /// Those in memory: all, unless there is a table.
     pub(crate) fn in_memory(&self) -> impl Iterator<Item = (&Key, &Slot)> {
-        self.slots.from(Bound::Unbounded)
+        self.memtable.from(Bound::Unbounded)
     }
 
     /// The first of them after `last`.
     pub(crate) fn next_in_memory(&self, last: Option<&Key>) -> Option<(&Key, &Slot)> {
-        self.slots.from(last.map_or(Bound::Unbounded, Bound::Excluded)).next()
+        self.memtable.from(last.map_or(Bound::Unbounded, Bound::Excluded)).next()
     }
 
     /// The version of `key`; zero if it was never written here.
@@ -140,7 +152,7 @@ impl Storage {
         let until = expiry(&entry);
         self.expiries.extend(until.map(|until| (until, key.clone())));
         let mut slot = Slot { entry, revision: self.revision, persisted, row: Row::NONE };
-        match self.slots.get_mut(&key) {
+        match self.memtable.get_mut(&key) {
             Some(held) => {
                 slot.row = held.row;
                 let Slot { entry: before, .. } = std::mem::replace(held, slot);
@@ -152,16 +164,16 @@ impl Storage {
             }
             None => {
                 // To look for each while a node starts would take long.
-                if self.shelf.is_some() && persisted == PersistCount::default() {
+                if self.spilled.is_some() && persisted == PersistCount::default() {
                     slot.row = Row::UNKNOWN;
                     self.unsettled.push(key.clone());
-                } else if let Some(shelf) = &self.shelf {
-                    slot.row = shelf.row(&key);
-                    if !shelf.is_removed(&key) {
+                } else if let Some(spilled) = &self.spilled {
+                    slot.row = spilled.row(&key);
+                    if !spilled.is_removed(&key) {
                         self.totals.remove_row(slot.row);
                     }
                 }
-                self.slots.insert(key, slot);
+                self.memtable.insert(key, slot);
             }
         }
     }
@@ -180,8 +192,8 @@ impl Storage {
     }
 
     fn settle_row(&mut self, key: &Key) {
-        if let (Some(slot), Some(shelf)) = (self.slots.get_mut(key), &self.shelf) {
-            settle(slot, key, shelf, &mut self.totals);
+        if let (Some(slot), Some(spilled)) = (self.memtable.get_mut(key), &self.spilled) {
+            settle(slot, key, spilled, &mut self.totals);
         }
     }
 
@@ -192,13 +204,13 @@ impl Storage {
         self.revision += 1;
         self.totals.remove(key, &before.entry);
         self.leave_memory(key);
-        if let Some(shelf) = self.shelf.as_mut().filter(|_| before.row != Row::NONE) {
-            shelf.remove(key.clone(), before.row, persisted);
+        if let Some(spilled) = self.spilled.as_mut().filter(|_| before.row != Row::NONE) {
+            spilled.remove(key.clone(), before.row, persisted);
         }
     }
 
     fn leave_memory(&mut self, key: &Key) {
-        let Some(Slot { entry, .. }) = self.slots.remove(key) else { return };
+        let Some(Slot { entry, .. }) = self.memtable.remove(key) else { return };
         self.in_memory.remove(key, &entry);
         if let Some(until) = expiry(&entry) {
             self.expiries.remove(&(until, key.clone()));
@@ -206,54 +218,54 @@ impl Storage {
     }
 
     /// Begins with what is in the table.
-    pub(crate) fn open(&mut self, shelf: Shelf) {
-        self.totals = shelf.totals();
-        self.shelf = Some(shelf);
+    pub(crate) fn open(&mut self, spilled: Spilled) {
+        self.totals = spilled.totals();
+        self.spilled = Some(spilled);
     }
 
-    pub(crate) fn shelf(&self) -> Option<&Shelf> {
-        self.shelf.as_ref()
+    pub(crate) fn spilled(&self) -> Option<&Spilled> {
+        self.spilled.as_ref()
     }
 
     /// Moves some of what is in memory after `last`, and is older than record number `before`, to the table. Returns the last
     /// key that it has come to, none at the end, and how many bytes it has moved.
-    pub(crate) fn shelve(
+    pub(crate) fn spill(
         &mut self,
         last: Option<&Key>,
         before: PersistCount,
         bytes_max: usize,
     ) -> (Option<Key>, usize) {
-        let Some(shelf) = &mut self.shelf else { return (None, 0) };
+        let Some(spilled) = &mut self.spilled else { return (None, 0) };
         let from = last.map_or(Bound::Unbounded, Bound::Excluded);
         let (mut rows, mut bytes, mut end) = (Vec::new(), 0, None);
-        self.slots.visit(from, |key, slot| {
+        self.memtable.visit(from, |key, slot| {
             if slot.persisted < before {
-                settle(slot, key, shelf, &mut self.totals);
+                settle(slot, key, spilled, &mut self.totals);
                 bytes += slot.entry.size(key);
-                rows.push(shelf.replace(key, slot.row, Some(&slot.entry)));
+                rows.push(spilled.replace(key, slot.row, Some(&slot.entry)));
                 slot.row = Row::of(key, &slot.entry);
             }
-            if bytes >= bytes_max || rows.len() >= SHELVED {
+            if bytes >= bytes_max || rows.len() >= SPILL_STEP {
                 end = Some(key.clone());
                 return ControlFlow::Break(());
             }
             ControlFlow::Continue(())
         });
-        shelf.write(rows);
+        spilled.write(rows);
         (end, bytes)
     }
 
     /// Removes from the table what is gone by records that are older than number `before`, and has it make all safe.
-    pub(crate) fn finish_shelving(&mut self, before: PersistCount) {
-        if let Some(shelf) = &mut self.shelf {
-            shelf.drop_removed(before, |key| self.slots.get(key).is_some());
-            shelf.persist();
+    pub(crate) fn finish_spilling(&mut self, before: PersistCount) {
+        if let Some(spilled) = &mut self.spilled {
+            spilled.drop_removed(before, |key| self.memtable.get(key).is_some());
+            spilled.persist();
         }
     }
 
     /// The table has all that it was told before record number `before`.
     pub(crate) fn settle_table(&mut self, before: PersistCount) {
-        self.shelf.iter_mut().for_each(|shelf| shelf.settle(before));
+        self.spilled.iter_mut().for_each(|spilled| spilled.settle(before));
     }
 
     /// Drops some of what is in memory after `last`, and is older than record number `before`: the table has it. Returns the
@@ -264,9 +276,9 @@ impl Storage {
         before: PersistCount,
     ) -> Option<Key> {
         let from = last.map_or(Bound::Unbounded, Bound::Excluded);
-        let some = self.slots.from(from).take(SHELVED);
+        let some = self.memtable.from(from).take(SPILL_STEP);
         let some: Vec<_> = some.map(|(key, slot)| (key.clone(), slot.persisted < before)).collect();
-        let end = some.last().map(|(key, _)| key.clone()).filter(|_| some.len() == SHELVED);
+        let end = some.last().map(|(key, _)| key.clone()).filter(|_| some.len() == SPILL_STEP);
         for (key, _) in some.iter().filter(|(_, is_old)| *is_old) {
             self.leave_memory(key);
         }
@@ -293,11 +305,11 @@ impl Storage {
     }
 
     fn from(&self, first: Bound<&Key>) -> Entries<'_> {
-        let in_memory = self.slots.from(first);
+        let in_memory = self.memtable.from(first);
         let in_memory = in_memory.map(|(key, slot)| (key.clone(), Cow::Borrowed(slot)));
-        match &self.shelf {
+        match &self.spilled {
             None => Box::new(in_memory),
-            Some(shelf) => Box::new(merged(in_memory, shelf.from(first))),
+            Some(spilled) => Box::new(merged(in_memory, spilled.from(first))),
         }
     }
 
@@ -328,10 +340,10 @@ impl Storage {
 }
 
 /// Looks what the table has under this key, if that is not known.
-fn settle(slot: &mut Slot, key: &Key, shelf: &Shelf, totals: &mut Totals) {
+fn settle(slot: &mut Slot, key: &Key, spilled: &Spilled, totals: &mut Totals) {
     if slot.row == Row::UNKNOWN {
-        slot.row = shelf.row(key);
-        if !shelf.is_removed(key) {
+        slot.row = spilled.row(key);
+        if !spilled.is_removed(key) {
             totals.remove_row(slot.row);
         }
     }

@@ -5,15 +5,15 @@ use std::time::Duration;
 use cluster::call::{CallError, Caller, RetryDecision, RoutedRequest};
 use cluster::{NodeId, TooLong};
 
-use crate::cell::Condition;
 use crate::config::Guarantee;
 use crate::error::Error;
+use crate::keyspace::cell::Condition;
+use crate::keyspace::siblings::{Context, Siblings};
 use crate::layout::LayoutStatus;
 use crate::level::Level;
 use crate::listing::Keys;
 use crate::node::Replica;
 use crate::request::{Reply, Request, Response, Status};
-use crate::siblings::{Context, Siblings};
 use crate::version::{Key, Value, Version};
 
 /// How long a node may be silent before another is asked to read.

@@ -2,16 +2,16 @@
 
 use cluster::{NodeId, Now, RequestId};
 
-use crate::batch::{Needs, Terms};
 use crate::config::{Guarantee, Repair};
+use crate::coordinator::batch::{Needs, Terms};
+use crate::coordinator::operation::{Operation, Phase, Replies, Shared, Tally};
 use crate::expiry;
+use crate::keyspace::siblings;
 use crate::level::{Level, Needed};
 use crate::message::Message;
 use crate::mutants::Mutant;
 use crate::node::{Out, Replica};
-use crate::operation::{Operation, Phase, Replies, Shared, Tally};
 use crate::request::Reply;
-use crate::siblings;
 use crate::version::{Entry, Key, OpId};
 
 impl Replica {

@@ -28,16 +28,16 @@ use std::collections::BTreeMap;
 use cluster::{Members, NodeId, Now, PersistCount, RequestId, encoding};
 
 use super::{Layout, LayoutStatus, Layouts, Placement, Stage, value_of};
-use crate::cell::{Change, Condition, Proposal};
+use crate::coordinator::operation::Tally;
 use crate::error::Error;
+use crate::keyspace::cell::{Change, Condition, Proposal};
 use crate::level::Level;
 use crate::message::Message;
 use crate::mutants::Mutant;
 use crate::node::{Out, Replica};
-use crate::operation::Tally;
-use crate::rebuild::Source;
-use crate::record::Record;
+use crate::repair::rebuild::Source;
 use crate::request::Reply;
+use crate::storage::record::Record;
 use crate::version::{Incarnation, Key, OpId, Version};
 
 /// How many keys a node looks at with each probe, to drop those that it has lost.

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use cluster::{InvalidConfig, NodeId};
 
 use super::Layouts;
+use crate::coordinator::operation::Tally;
+use crate::layout::ring::{Place, Ring};
 use crate::level::{Needed, Spread};
-use crate::operation::Tally;
-use crate::ring::{Place, Ring};
 use crate::version::Key;
 
 /// Which nodes hold which keys: while the layout changes, those of both layouts.

@@ -3,7 +3,7 @@
 //! A deletion leaves a tombstone, without which an older value could come back: from a replica that missed the deletion,
 //! or in a message that is still on its way. So it may go when there is neither:
 //!
-//! 1. All replicas have it on their disks: [a comparison](crate::anti_entropy) has shown that.
+//! 1. All replicas have it on their disks: [a comparison](crate::repair::anti_entropy) has shown that.
 //! 2. Whatever any coordinator had begun by then is over, and no node keeps a hint. What was begun later has seen the
 //!    tombstone, and writes greater versions.
 //! 3. Each replica drops the tombstone. From then on it takes no message of those old operations for a key that it holds
@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 use crate::message::Message;
 use crate::mutants::Mutant;
 use crate::node::{Out, Replica};
-use crate::record::Record;
+use crate::storage::record::Record;
 use crate::version::{Incarnation, Key, OpId, Version};
 
 /// For how many probes a node waits for old operations to end, before it leaves the tombstones to a later comparison.

@@ -4,7 +4,7 @@ use cluster::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::layout::Layouts;
-use crate::tombstones::Collected;
+use crate::repair::tombstones::Collected;
 use crate::version::{Entry, Incarnation, Key, Version};
 
 /// What a node appends to its disk.
@@ -64,7 +64,7 @@ pub enum Record {
         ballot: Version,
     },
     /// What older records say of entries is in the node's table.
-    Shelved {
+    Spilled {
         /// Which it is.
         table: u64,
     },

@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use cluster::{NodeId, PersistCount, encoding};
 use serde::{Deserialize, Serialize};
 
+use crate::storage::table::{Table, Tables};
 use crate::storage::{Row, Slot, Totals};
-use crate::table::{Table, Tables};
 use crate::version::{Entry, Key};
 
 const HEAD: &[u8] = b"=";
@@ -22,7 +22,7 @@ const ENTRY: u8 = b'k';
 
 /// The table of a node, and what is known of it.
 #[derive(Clone)]
-pub(crate) struct Shelf {
+pub(crate) struct Spilled {
     table: Arc<dyn Table>,
     head: Head,
     /// Rows that do not count any more, each with the record that says so.
@@ -59,9 +59,9 @@ struct Head {
     totals: Totals,
 }
 
-impl fmt::Debug for Shelf {
+impl fmt::Debug for Spilled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Shelf").field("head", &self.head).finish_non_exhaustive()
+        f.debug_struct("Spilled").field("head", &self.head).finish_non_exhaustive()
     }
 }
 
@@ -75,7 +75,7 @@ fn encoded(value: &impl Serialize) -> Vec<u8> {
     bytes
 }
 
-impl Shelf {
+impl Spilled {
     /// The table of `node`, which its log says is the one named `id`. If it names none, the log has all that is needed, and
     /// the table begins empty.
     pub(crate) fn open(

@@ -3,11 +3,11 @@
 use cluster::NodeId;
 
 use crate::config::{Config, Guarantee};
+use crate::coordinator::operation::Tally;
+use crate::layout::ring::Place;
 use crate::level::{Level, Needed, Spread};
 use crate::mutants::Mutant;
 use crate::node::Replica;
-use crate::operation::Tally;
-use crate::ring::Place;
 
 /// The levels of a store, as they are for requests to one of its nodes.
 #[derive(Clone, Debug)]

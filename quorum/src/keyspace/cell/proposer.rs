@@ -7,13 +7,13 @@ use cluster::explore::{Fingerprint, Frame};
 use cluster::{NodeId, Now, RequestId, Timestamp};
 
 use super::{Cell, Change};
+use crate::coordinator::operation::Tally;
 use crate::error::Error;
+use crate::layout::ring::Place;
 use crate::level::{Level, Needed};
 use crate::message::Message;
 use crate::node::{ENTRY_HEAD, Out, Replica};
-use crate::operation::Tally;
 use crate::request::Reply;
-use crate::ring::Place;
 use crate::version::{Entry, Key, OpId, Version, size};
 
 /// How long a round between datacentres takes at most, as a rule.

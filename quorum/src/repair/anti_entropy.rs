@@ -10,7 +10,7 @@
 //!     ── Store: h v4 ──▶
 //! ```
 //! It sends what is newer. What the other one has newer, that one sends when it goes through its own keys. And where all
-//! replicas hold the same, their [tombstones](crate::tombstones) may go.
+//! replicas hold the same, their [tombstones](crate::repair::tombstones) may go.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

@@ -8,8 +8,8 @@ use super::{Cell, Promise};
 use crate::message::Message;
 use crate::mutants::Mutant;
 use crate::node::{Out, Replica};
-use crate::record::Record;
 use crate::replica::Safe;
+use crate::storage::record::Record;
 use crate::version::{Entry, Key, OpId, Version};
 
 impl Replica {

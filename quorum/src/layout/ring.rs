@@ -8,7 +8,7 @@
 use cluster::{InvalidConfig, Members, NodeId};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::datacentre::Datacentre;
+use crate::layout::datacentre::Datacentre;
 use crate::version::Key;
 
 /// Keeps the hashes of nodes apart from those of keys.

@@ -32,14 +32,14 @@ use std::collections::BTreeMap;
 
 use cluster::{Members, NodeId, Now, PersistCount};
 
+use crate::coordinator::operation::Tally;
+use crate::layout::ring::Ring;
 use crate::layout::{Layout, Layouts};
 use crate::message::Message;
 use crate::mutants::Mutant;
 use crate::node::{Out, Replica};
-use crate::operation::Tally;
-use crate::record::Record;
-use crate::ring::Ring;
-use crate::tombstones::Collected;
+use crate::repair::tombstones::Collected;
+use crate::storage::record::Record;
 use crate::version::{Entry, Incarnation, Key, OpId, Version};
 
 /// About how many bytes of entries are sent at a time: both nodes have others to answer.

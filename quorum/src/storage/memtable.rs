@@ -15,12 +15,12 @@ const MAPS: usize = 100;
 ///
 /// Invariant: `order` has the keys of all maps.
 #[derive(Clone, Debug)]
-pub(crate) struct Slots {
+pub(crate) struct Memtable {
     maps: Vec<HashMap<Key, Slot>>,
     order: BTreeSet<Key>,
 }
 
-impl Default for Slots {
+impl Default for Memtable {
     fn default() -> Self {
         Self { maps: vec![HashMap::new(); MAPS], order: BTreeSet::new() }
     }
@@ -31,7 +31,7 @@ fn map_of(key: &Key) -> usize {
     xxh3_64(key.as_str().as_bytes()) as usize % MAPS
 }
 
-impl Slots {
+impl Memtable {
     pub(crate) fn get(&self, key: &Key) -> Option<&Slot> {
         self.maps[map_of(key)].get(key)
     }

@@ -19,10 +19,10 @@ use cluster::{NodeId, PersistCount};
 
 use crate::mutants::Mutant;
 use crate::node::{Out, Replica};
-use crate::rebuild::Rebuild;
-use crate::record::Record;
-use crate::shelf::Shelf;
-use crate::tombstones::Collected;
+use crate::repair::rebuild::Rebuild;
+use crate::repair::tombstones::Collected;
+use crate::storage::record::Record;
+use crate::storage::spill::Spilled;
 use crate::version::{Entry, Key};
 
 /// How many bytes are written again for each that is new: so it ends before the log is much longer.
@@ -38,7 +38,7 @@ const HEAD: usize = 48;
 /// About how many bytes an entry takes in memory beside these.
 const SLOT: usize = 200;
 /// About how many bytes are moved to the table for one input at most: each entry costs a look at what is there.
-const SHELVED: usize = 64 << 10;
+const SPILL_STEP: usize = 64 << 10;
 
 /// What a node knows of the length of its log.
 #[derive(Clone, Debug, Default)]
@@ -115,7 +115,7 @@ impl Record {
             | Self::Again { .. }
             | Self::Emptied
             | Self::Whole
-            | Self::Shelved { .. }
+            | Self::Spilled { .. }
             | Self::Layouts(_) => 0,
         }
     }
@@ -141,14 +141,14 @@ impl Replica {
 
     /// Whether entries are to be moved to the table, if there is one: others come meanwhile.
     fn is_half_full(&self) -> bool {
-        self.storage.shelf().is_some() && self.memory() > self.config.memory_max() / 2
+        self.storage.spilled().is_some() && self.memory() > self.config.memory_max() / 2
     }
 
     /// Whether the table is to get nothing now: what a crash may undo does not go there, and no client shall wait for it.
     fn is_table_to_wait(&self, first: PersistCount) -> bool {
         let is_full = self.memory() > self.config.memory_max();
-        let is_busy = |shelf: &Shelf| first > self.durable || (shelf.is_busy() && !is_full);
-        self.storage.shelf().is_some_and(is_busy)
+        let is_busy = |spilled: &Spilled| first > self.durable || (spilled.is_busy() && !is_full);
+        self.storage.spilled().is_some_and(is_busy)
     }
 
     /// After each input: begins to write again what is needed, or goes on with it unless it is to write nothing now,
@@ -176,11 +176,11 @@ impl Replica {
             }
             return;
         };
-        let mut room = match self.storage.shelf() {
+        let mut room = match self.storage.spilled() {
             _ if !writes => 0,
             None => BATCH,
             // An input of many entries is not to outrun the table.
-            Some(_) => SHELVED.max(new.saturating_mul(PACE)),
+            Some(_) => SPILL_STEP.max(new.saturating_mul(PACE)),
         };
         let is_table_to_wait = self.is_table_to_wait(rewrite.first);
         let waits = |rewrite: &Rewrite| match rewrite.next {
@@ -199,14 +199,16 @@ impl Replica {
             {
                 out.forget(rewrite.first);
                 self.log.bytes -= rewrite.older;
-                if self.storage.shelf().is_some() {
+                if self.storage.spilled().is_some() {
                     self.storage.settle_table(rewrite.first);
                     self.log.rewrite = Some(Rewrite { next: Next::Leave(None), ..rewrite });
                 }
             }
             Next::Table if writes => {
-                if let Some(table) = self.storage.shelf().filter(|it| it.is_safe()).map(Shelf::id) {
-                    rewrite.next = Next::Sync(self.write(Record::Shelved { table }, out));
+                if let Some(table) =
+                    self.storage.spilled().filter(|it| it.is_safe()).map(Spilled::id)
+                {
+                    rewrite.next = Next::Sync(self.write(Record::Spilled { table }, out));
                 }
                 self.log.rewrite = Some(rewrite);
             }
@@ -237,12 +239,12 @@ impl Replica {
                     None
                 }
             },
-            Next::Entry(last) if self.storage.shelf().is_some() => {
-                let (last, bytes) = self.storage.shelve(last.as_ref(), rewrite.first, SHELVED);
+            Next::Entry(last) if self.storage.spilled().is_some() => {
+                let (last, bytes) = self.storage.spill(last.as_ref(), rewrite.first, SPILL_STEP);
                 rewrite.next = match last {
                     Some(last) => Next::Entry(Some(last)),
                     None => {
-                        self.storage.finish_shelving(rewrite.first);
+                        self.storage.finish_spilling(rewrite.first);
                         Next::Table
                     }
                 };

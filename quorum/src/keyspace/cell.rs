@@ -43,7 +43,7 @@ use cluster::{Now, PersistCount, Timestamp, encoding};
 use serde::{Deserialize, Serialize};
 
 use crate::expiry::{self, Expiry, stored};
-use crate::record::Record;
+use crate::storage::record::Record;
 use crate::version::{Entry, Key, Value, Version};
 
 pub(crate) use proposer::Proposal;

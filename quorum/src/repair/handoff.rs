@@ -2,11 +2,11 @@
 
 use cluster::NodeId;
 
-use crate::hints::Kept;
 use crate::message::Message;
 use crate::node::{Out, Replica};
-use crate::record::Record;
+use crate::repair::hints::Kept;
 use crate::request::Event;
+use crate::storage::record::Record;
 use crate::version::{Entry, Key, Version};
 
 impl Replica {

@@ -1,7 +1,7 @@
 //! Requests that a node is asked at the same time.
 //!
 //! What a request costs is above all its messages. So of the writes in one batch of inputs those with the same replicas
-//! share theirs: they are one [operation](crate::operation). Each has a version of its own, and its own answer. So do the
+//! share theirs: they are one [operation](crate::coordinator::operation). Each has a version of its own, and its own answer. So do the
 //! reads; but one goes on alone once two replicas have answered it with different versions.
 
 use std::collections::BTreeSet;
@@ -10,12 +10,12 @@ use std::mem::take;
 use cluster::{NodeId, Now};
 
 use crate::config::Guarantee;
+use crate::coordinator::operation::{Phase, Replies, Shared};
+use crate::layout::ring::Place;
 use crate::level::Needed;
 use crate::message::Message;
 use crate::node::{ENTRY_HEAD, Out, Replica};
-use crate::operation::{Phase, Replies, Shared};
 use crate::replica::{Overwrite, Safe};
-use crate::ring::Place;
 use crate::version::{Entry, Key, OpId, Version};
 
 /// How many bytes the entries in one message may have together: a long one keeps others waiting.

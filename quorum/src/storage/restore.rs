@@ -4,8 +4,8 @@ use cluster::{NodeId, PersistCount};
 
 use crate::mutants::Mutant;
 use crate::node::Replica;
-use crate::rebuild::Rebuild;
-use crate::record::Record;
+use crate::repair::rebuild::Rebuild;
+use crate::storage::record::Record;
 use crate::version::{Incarnation, Key, OpId, Version};
 
 impl Replica {
@@ -43,8 +43,8 @@ impl Replica {
                 self.check_place(&key, self.id)?;
                 self.cells.restore(key, ballot);
             }
-            Record::Shelved { table } => {
-                if self.storage.shelf().is_none() {
+            Record::Spilled { table } => {
+                if self.storage.spilled().is_none() {
                     return Err(format!("expected table {table:x}, and the node is to have none"));
                 }
             }

@@ -1,7 +1,7 @@
 //! Where a node keeps what need not be in memory.
 //!
 //! A node writes each change to its log, and holds it in memory. With a table it does so only for a while: when the log
-//! is long, it [moves](crate::rewrite) what it holds to the table, and drops both. So neither its memory nor the time that it
+//! is long, it [moves](crate::storage::rewrite) what it holds to the table, and drops both. So neither its memory nor the time that it
 //! takes to start depends on how much it keeps.
 //!
 //! ```text

@@ -7,9 +7,9 @@ use std::time::Duration;
 use cluster::{Now, RequestId, Timestamp};
 
 use crate::config::Guarantee;
+use crate::keyspace::siblings::{self, Addition};
+use crate::layout::ring::Place;
 use crate::level::Needed;
-use crate::ring::Place;
-use crate::siblings::{self, Addition};
 use crate::version::{Entry, Key, Value, Version};
 
 /// Which replicas of a key have answered, each counted once.

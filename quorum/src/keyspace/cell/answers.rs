@@ -8,11 +8,11 @@ use super::Cell;
 use super::Change;
 use super::proposer::{Fate, Proposal, Step};
 use crate::config::{Guarantee, Repair};
+use crate::coordinator::operation::Tally;
 use crate::error::Error;
 use crate::expiry;
 use crate::mutants::Mutant;
 use crate::node::{Out, Replica};
-use crate::operation::Tally;
 use crate::request::Reply;
 use crate::version::{Entry, OpId, Version};
 

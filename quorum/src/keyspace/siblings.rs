@@ -32,12 +32,12 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::config::Guarantee;
+use crate::coordinator::operation::{Operation, Phase, Replies, Tally};
 use crate::error::Error;
 use crate::expiry::{Expiry, has_value, stored};
 use crate::level::Level;
 use crate::mutants::Mutant;
 use crate::node::{ENTRY_HEAD, Out, Replica};
-use crate::operation::{Operation, Phase, Replies, Tally};
 use crate::version::{Entry, Incarnation, Key, OpId, Value, Version, size};
 
 /// Which writes a reader has seen: hand it in with what takes their place.

@@ -14,7 +14,7 @@ use fjall::compaction::Leveled;
 use fjall::config::PinningPolicy;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 
-use crate::table::{Table, Tables};
+use crate::storage::table::{Table, Tables};
 
 /// What is written to one before it must be on the disk, at most: that is read when a node starts.
 const JOURNAL_BYTES: u64 = 64 << 20;

@@ -1,0 +1,4 @@
+//! The kinds of keys.
+
+pub(crate) mod cell;
+pub(crate) mod siblings;
