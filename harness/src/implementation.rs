@@ -9,7 +9,9 @@ use cluster::{InvalidConfig, NodeId, sim};
 use serde::{Deserialize, Serialize};
 
 use crate::checkers::guarantee::Guarantee;
-use crate::implementations::quorum::{DATACENTRES, FARTHEST, nodes_of_datacentres};
+use crate::implementations::quorum::{
+    DATACENTRES, FARTHEST, WITH_SIBLINGS, nodes_of_datacentres, replicas_each,
+};
 use crate::operations::ReadPath;
 #[cfg(not(target_family = "wasm"))]
 use crate::processes::{self, OwnNode};
@@ -149,7 +151,7 @@ impl Implementation {
     pub fn seeds(&self) -> u64 {
         match self.name {
             DATACENTRES => 20,
-            "quorum-cells" => 60,
+            "quorum-cells" | "quorum-latest" | WITH_SIBLINGS => 60,
             _ => 200,
         }
     }
@@ -162,6 +164,19 @@ impl Implementation {
     /// The nodes of each datacentre, of `nodes` nodes in several.
     pub(crate) fn datacentres(&self, nodes: usize) -> Vec<Vec<NodeId>> {
         if self.name == DATACENTRES { nodes_of_datacentres(nodes) } else { Vec::new() }
+    }
+
+    /// Those of `members` that an operator can take out: no witness, and none that its datacentre needs.
+    pub(crate) fn removable(&self, members: &[NodeId]) -> Vec<NodeId> {
+        let mut needed = self.datacentres(members.len());
+        needed.retain(|nodes| nodes.len() <= replicas_each(members.len()));
+        let stays = |node| (self.witness)(node) || needed.iter().any(|nodes| nodes.contains(&node));
+        members.iter().copied().filter(|&node| members.len() > 1 && !stays(node)).collect()
+    }
+
+    /// Whether its native client asks in every scenario: the others have no words for levels, or for siblings.
+    pub(crate) fn needs_native_client(&self) -> bool {
+        [DATACENTRES, WITH_SIBLINGS].contains(&self.name)
     }
 
     /// The longest round trip between two of its nodes, where they are far apart.

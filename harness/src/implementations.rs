@@ -17,6 +17,8 @@ pub fn all() -> Vec<Implementation> {
         raft::witnessed(),
         dlock::dlock(),
         quorum::tagged(),
+        quorum::latest(),
+        quorum::siblings(),
         quorum::cells(),
         quorum::regular(),
         quorum::wall_clock(),

@@ -128,17 +128,22 @@ fn dlock(mutant: dlock::Mutant) -> Planted {
 }
 
 fn quorum(mutant: quorum::Mutant) -> Planted {
-    if mutant == quorum::Mutant::LocalCountsAll {
-        let config = quorum::Config::default().plant(mutant);
-        return planted("quorum", mutant, implementations::quorum::across(config));
-    }
-    let config = match mutant {
-        quorum::Mutant::ForgetsBeforeDurable
-        | quorum::Mutant::RewriteForgetsHints
-        | quorum::Mutant::RewriteForgetsEarlierLives => implementations::quorum::config(),
-        _ => quorum::Config::default(),
+    use implementations::quorum::{across, config, latest_with, siblings_with, with};
+    use quorum::Mutant::{
+        AcceptsSuperseded, ForgetsBeforeDurable, ForgetsOwnSiblings, KeepsNewerSiblings,
+        LocalCountsAll, RewriteForgetsEarlierLives, RewriteForgetsHints,
     };
-    planted("quorum", mutant, implementations::quorum::with(config.plant(mutant)))
+    let usual = quorum::Config::default().plant(mutant);
+    let implementation = match mutant {
+        LocalCountsAll => across(usual),
+        AcceptsSuperseded => latest_with(usual),
+        ForgetsOwnSiblings | KeepsNewerSiblings => siblings_with(usual),
+        ForgetsBeforeDurable | RewriteForgetsHints | RewriteForgetsEarlierLives => {
+            with(config().plant(mutant))
+        }
+        _ => with(usual),
+    };
+    planted("quorum", mutant, implementation)
 }
 
 /// A bug of the world, under a replicated log; what a log would notice by itself, under a store, one that keeps what

@@ -282,16 +282,19 @@ impl Run {
         let nemesis = Nemesis::new(&members, needs, implementation.grace, rng.fork(1));
         let mut clients = clients(implementation, case.clients, &mut rng);
         if case.operator {
-            let operator = Operator::new(implementation.witness);
-            let operator = Worker::new(case.clients, operator, rng.fork(2));
+            let operator = Operator::new(implementation.removable(&members));
+            let operator = Worker::of_nodes_apart(
+                implementation.farthest(),
+                case.clients,
+                operator,
+                rng.fork(2),
+            );
             clients.push(Box::new(operator));
         }
         let scenario = Scenario::named(&case.scenario);
         let restarts_shortened = scenario.is_some_and(|it| it.restarts_shortened);
         let asks_natively = scenario.is_some_and(|it| it.asks_natively);
-        // Clients have no words for levels, but the native one has.
-        let has_levels = scenario.is_some() && !implementation.farthest().is_zero();
-        if asks_natively || has_levels {
+        if asks_natively || (scenario.is_some() && implementation.needs_native_client()) {
             subject.start_native(case.seed);
         }
         Self {

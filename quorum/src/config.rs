@@ -1,17 +1,22 @@
-//! What a store is configured with, and what it may claim for that.
+//! What a store is configured with.
+
+mod check;
+mod guarantee;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::store::RECORD_MAX;
-use cluster::{InvalidConfig, Members, NodeId};
+use cluster::{Members, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::layout::datacentre::{self, Datacentre};
+use crate::layout::datacentre::Datacentre;
 use crate::level::{Level, Spread};
 use crate::mutants::{Mutant, Planted};
 use crate::node::ENTRY_HEAD;
 use crate::storage::table::{AnyTables, Tables};
+
+pub use guarantee::Guarantee;
 
 /// How writes get their versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
@@ -21,7 +26,7 @@ pub enum Versioning {
     /// trips, and no clock (Lynch and Shvartsman 1997, after Attiya, Bar-Noy and Dolev 1995).
     Tagged,
     /// A writer takes the time of its wall clock: one round trip, last write wins. A write by a
-    /// clock that is behind is acknowledged and lost.
+    /// clock that is behind is acknowledged and lost, unlike one to a key in [`latest`](crate::Key::latest).
     WallClock,
 }
 
@@ -36,25 +41,6 @@ pub enum Repair {
     Background,
     /// Nothing. Replicas that missed a write depend on hints and later writes alone.
     Off,
-}
-
-/// What a reply promises, weakest first. Each reply carries one.
-///
-/// It holds among all requests to the same key that carry the same or a stronger one; a write with
-/// a weaker one is, to the stronger, a write that takes effect at some time or never.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Guarantee {
-    /// Once faults have stopped, the hints are replayed and the key has been read with repair on,
-    /// all its replicas hold the same version. Until then a read may return anything that was
-    /// written, and an acknowledged write may lose to an earlier one.
-    Convergent,
-    /// And: a read returns the last write that was complete when it began, or a write that ran beside it or has an
-    /// unknown end. Two reads may see such a write and then not.
-    Regular,
-    /// And: the key is one atomic register; every request takes effect at one moment between its
-    /// start and its reply.
-    Linearizable,
 }
 
 /// The configuration of a store, alike on all its nodes.
@@ -74,10 +60,13 @@ pub struct Config {
     resend_interval: Duration,
     probe_interval: Duration,
     suspect_after: Duration,
+    clock_drift_max: Duration,
     anti_entropy_interval: Duration,
     hints_max: usize,
     hint_bytes_max: usize,
+    hint_window: Duration,
     hint_replay_batch: usize,
+    has_speculative_reads: bool,
     operations_max: usize,
     entry_bytes_max: usize,
     stale_bytes_max: usize,
@@ -101,10 +90,13 @@ impl Default for Config {
             resend_interval: Duration::from_millis(100),
             probe_interval: Duration::from_millis(100),
             suspect_after: Duration::from_millis(300),
+            clock_drift_max: Duration::from_millis(500),
             anti_entropy_interval: Duration::from_secs(1),
             hints_max: 100_000,
             hint_bytes_max: 256 << 20,
+            hint_window: Duration::from_secs(3 * 60 * 60),
             hint_replay_batch: 64,
+            has_speculative_reads: false,
             operations_max: 65_536,
             entry_bytes_max: 8 << 20,
             stale_bytes_max: 64 << 20,
@@ -134,7 +126,7 @@ impl Config {
 
     /// Where the nodes are, each in one datacentre. N is then what [these have](Datacentre::with_replication) together.
     ///
-    /// Requests at local levels wait for no other datacentre. Writes go to all, and what one misses it gets as hints.
+    /// Requests at local levels wait for no other datacentre. A write crosses to each once, and is passed on there.
     /// Others take a round trip or two between datacentres: let the [timeout](Config::with_timeout) exceed that. A node in
     /// another datacentre is [suspected](Config::with_suspect_after) after a second at the earliest.
     #[must_use]
@@ -215,6 +207,14 @@ impl Config {
         self
     }
 
+    /// How far a node's wall clock may be from those of a write quorum. Beyond it, the node refuses writes to keys in
+    /// [`latest`](crate::Key::latest): see [`Error::is_clock_drift`](crate::Error::is_clock_drift).
+    #[must_use]
+    pub fn with_clock_drift_max(mut self, clock_drift_max: Duration) -> Self {
+        self.clock_drift_max = clock_drift_max;
+        self
+    }
+
     /// How often a node compares two thousand of its keys with the other replicas, and sends them what they lack; rounded up
     /// to whole [probe intervals](Config::with_probe_interval). Where there was something to do, it goes on at once. Deleted
     /// keys leave the disk after that. With [`Repair::Off`] it compares nothing.
@@ -225,7 +225,7 @@ impl Config {
     }
 
     /// The most hints that one node keeps for others; what does not fit is dropped and counted.
-    /// Zero turns hinted handoff off.
+    /// Each datacentre has an equal part of it. Zero turns hinted handoff off.
     #[must_use]
     pub fn with_hints_max(mut self, hints_max: usize) -> Self {
         self.hints_max = hints_max;
@@ -237,6 +237,23 @@ impl Config {
     #[must_use]
     pub fn with_hint_bytes_max(mut self, hint_bytes_max: usize) -> Self {
         self.hint_bytes_max = hint_bytes_max;
+        self
+    }
+
+    /// For how long a silent node gets hints. After that, those kept for it are dropped and counted, and
+    /// [anti-entropy](Config::with_anti_entropy_interval) repairs it when it is back.
+    #[must_use]
+    pub fn with_hint_window(mut self, hint_window: Duration) -> Self {
+        self.hint_window = hint_window;
+        self
+    }
+
+    /// Whether a read first asks only the fastest replicas that are enough, and the others once one of these is slower
+    /// than its own 99th percentile. That saves messages, and changes no guarantee; but a read repairs only the replicas
+    /// that it has asked. Without it, a read asks all replicas at once. Nodes may differ in this.
+    #[must_use]
+    pub fn with_speculative_reads(mut self, has_speculative_reads: bool) -> Self {
+        self.has_speculative_reads = has_speculative_reads;
         self
     }
 
@@ -411,6 +428,11 @@ impl Config {
         self.suspect_after
     }
 
+    /// How far a node's wall clock may be from the replicas', for writes to keys in `latest`.
+    pub fn clock_drift_max(&self) -> Duration {
+        self.clock_drift_max
+    }
+
     /// How often a node compares some of its keys with the other replicas.
     pub fn anti_entropy_interval(&self) -> Duration {
         self.anti_entropy_interval
@@ -431,6 +453,16 @@ impl Config {
     /// How large the hints of one node may be together, in bytes.
     pub fn hint_bytes_max(&self) -> usize {
         self.hint_bytes_max
+    }
+
+    /// For how long a silent node gets hints.
+    pub fn hint_window(&self) -> Duration {
+        self.hint_window
+    }
+
+    /// Whether a read first asks only as many replicas as it needs.
+    pub fn has_speculative_reads(&self) -> bool {
+        self.has_speculative_reads
     }
 
     /// The most hints replayed to one node in one probe interval.
@@ -461,114 +493,4 @@ impl Config {
     pub fn stale_bytes_max(&self) -> usize {
         self.stale_bytes_max
     }
-
-    /// What requests at the store's own quorums are promised.
-    ///
-    /// | R + W | versioning | repair | guarantee |
-    /// |---|---|---|---|
-    /// | ≤ N | any | any | [`Convergent`](Guarantee::Convergent) |
-    /// | > N | wall clock | any | [`Convergent`](Guarantee::Convergent) |
-    /// | > N | tagged | background, off | [`Regular`](Guarantee::Regular) |
-    /// | > N | tagged | write-back | [`Linearizable`](Guarantee::Linearizable) |
-    ///
-    /// With levels, R + W > N stands for this: any replicas that are enough to read, at whichever node, and any that are
-    /// enough to write have one in common.
-    pub fn guarantee(&self) -> Guarantee {
-        if !self.spread().meet_everywhere(self.read_level, self.write_level) {
-            return Guarantee::Convergent;
-        }
-        match (self.versioning, self.repair) {
-            (Versioning::WallClock, _) => Guarantee::Convergent,
-            (Versioning::Tagged, Repair::Background | Repair::Off) => Guarantee::Regular,
-            (Versioning::Tagged, Repair::WriteBack) => Guarantee::Linearizable,
-        }
-    }
-
-    /// What a read of `quorum` replies is promised: what the store is, unless it asks fewer
-    /// replicas than the store's R.
-    ///
-    /// Fewer would do where R + W is more than N + 1, but only against writes of W. Two requests
-    /// that each ask for less need not meet.
-    pub fn read_guarantee(&self, quorum: usize) -> Guarantee {
-        self.read_guarantee_at(Level::Replicas(quorum))
-    }
-
-    /// What a write to `quorum` replicas is promised: what the store is, unless it asks fewer
-    /// replicas than the store's W.
-    pub fn write_guarantee(&self, quorum: usize) -> Guarantee {
-        self.write_guarantee_at(Level::Replicas(quorum))
-    }
-
-    /// What a read at `level` is promised: what the store is, if it has all answers that the store's own level needs.
-    pub fn read_guarantee_at(&self, level: Level) -> Guarantee {
-        self.guarantee_at(level, self.read_level)
-    }
-
-    /// What a write at `level` is promised: what the store is, if it has all answers that the store's own level needs.
-    pub fn write_guarantee_at(&self, level: Level) -> Guarantee {
-        self.guarantee_at(level, self.write_level)
-    }
-
-    fn guarantee_at(&self, level: Level, own: Level) -> Guarantee {
-        match self.spread().implies_everywhere(level, own) {
-            true => self.guarantee(),
-            false => Guarantee::Convergent,
-        }
-    }
-
-    /// Whether this makes sense for a cluster of `members`.
-    ///
-    /// # Errors
-    /// Names the first field that does not, what it held and what was expected.
-    pub fn check(&self, members: &Members) -> Result<(), InvalidConfig> {
-        if !self.datacentres.is_empty() {
-            datacentre::check(&self.datacentres, members)?;
-        }
-        let n = self.replication();
-        let most = members.count().min(Self::REPLICATION_MAX);
-        range("replication", n, 1, most, "the nodes of the cluster, and 64")?;
-        range("read_quorum", self.read_quorum(), 1, n, "the replication")?;
-        range("write_quorum", self.write_quorum(), 1, n, "the replication")?;
-        range("virtual_nodes", self.virtual_nodes, 1, 4096, "4096")?;
-        range("hint_replay_batch", self.hint_replay_batch, 1, usize::MAX, "anything")?;
-        range("operations_max", self.operations_max, 1, usize::MAX, "anything")?;
-        let (bytes, bytes_max) = (self.entry_bytes_max, Self::ENTRY_BYTES_MAX);
-        range("entry_bytes_max", bytes, 0, bytes_max, "what a record of a journal holds")?;
-        range("stale_bytes_max", self.stale_bytes_max, 1 << 10, usize::MAX, "anything")?;
-        positive("timeout", self.timeout)?;
-        positive("resend_interval", self.resend_interval)?;
-        positive("probe_interval", self.probe_interval)?;
-        if self.suspect_after < self.probe_interval {
-            let value = format!("{:?}", self.suspect_after);
-            let expected = format!("at least the probe interval, {:?}", self.probe_interval);
-            return Err(InvalidConfig::new("suspect_after", value, expected));
-        }
-        Ok(())
-    }
-}
-
-fn range(
-    field: &'static str,
-    value: usize,
-    least: usize,
-    most: usize,
-    most_is: &str,
-) -> Result<(), InvalidConfig> {
-    if (least..=most).contains(&value) {
-        return Ok(());
-    }
-    let expected = if most == usize::MAX {
-        format!("at least {least}")
-    } else {
-        format!("between {least} and {most} (at most {most_is})")
-    };
-    Err(InvalidConfig::new(field, value, expected))
-}
-
-/// Below a microsecond a node would do nothing but look at its clock.
-fn positive(field: &'static str, span: Duration) -> Result<(), InvalidConfig> {
-    if span >= Duration::from_micros(1) {
-        return Ok(());
-    }
-    Err(InvalidConfig::new(field, format!("{span:?}"), "at least 1µs"))
 }

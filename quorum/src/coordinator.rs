@@ -8,16 +8,18 @@
 //! ```
 
 pub(crate) mod batch;
+mod forward;
 pub(crate) mod operation;
 pub(crate) mod quorums;
 mod reads;
+pub(crate) mod speculation;
+mod writes;
 
 use std::time::Duration;
 
 use cluster::{NodeId, Now, RequestId};
 
-use crate::config::{Guarantee, Versioning};
-use crate::coordinator::batch::{Needs, Terms};
+use crate::config::Guarantee;
 use crate::coordinator::operation::{Operation, Phase, Shared, Tally};
 use crate::error::Error;
 use crate::layout::ring::Place;
@@ -25,60 +27,16 @@ use crate::level::{Level, Needed};
 use crate::message::Message;
 use crate::mutants::Mutant;
 use crate::node::{Out, Replica};
-use crate::request::Reply;
-use crate::version::{Entry, Key, OpId, Value, Version, size};
-
-use reads::answer_read;
+use crate::version::{Key, OpId, Version};
 
 /// How long a replica in another datacentre has to answer before it is asked again: what it was sent may be on its way
 /// around the world.
 const FAR_PATIENCE: Duration = Duration::from_millis(500);
+/// The same while a client waits for what was [forwarded](forward): the node in between may have died.
+const FORWARD_PATIENCE: Duration = Duration::from_millis(300);
 
 // Beginning.
 impl Replica {
-    pub(crate) fn begin_put(
-        &mut self,
-        now: Now,
-        request: RequestId,
-        key: Key,
-        value: Option<Value>,
-        level: Option<Level>,
-        out: &mut Out,
-    ) {
-        let (bytes, limit) = (size(&key, value.as_ref()), self.config.entry_bytes_max());
-        if bytes > limit {
-            return out.respond_now(request, Err(Error::TooLarge { bytes, limit }));
-        }
-        let (write_quorum, guarantee) = self.quorums.write(level, &self.config);
-        let asks = match self.config.versioning() {
-            Versioning::Tagged => !self.config.planted.is(Mutant::NoTagQuery),
-            Versioning::WallClock => false,
-        };
-        let place = self.placement.place(&key);
-        let all_needed = [Some(write_quorum), asks.then_some(self.quorums.query(write_quorum))];
-        if let Err(error) = self.admit(place, level, all_needed.into_iter().flatten()) {
-            return out.respond_now(request, Err(error));
-        }
-        if asks {
-            let needed = self.quorums.query(write_quorum);
-            let needs = Needs::Write { query: needed, store: write_quorum };
-            let entry = Entry { version: Version::ZERO, value };
-            let terms = Terms { needs, guarantee };
-            return self.begin_with_others(place, terms, Shared { request, key, entry });
-        }
-        let counter = match self.config.versioning() {
-            Versioning::WallClock => now.wall.as_nanos().clamp(1, Version::COUNTER_MAX),
-            Versioning::Tagged => {
-                self.own_counter += 1;
-                self.own_counter
-            }
-        };
-        let version = Version::new(counter, self.id, self.next_op());
-        let entry = Entry { version, value };
-        let phase = Phase::Store { needed: write_quorum, entry, acked: Tally::default() };
-        self.begin(now, (request, key, Vec::new()), guarantee, phase, out);
-    }
-
     /// Whether a request at this level, which needs all that is `needed`, can be begun for a key at `place`.
     pub(crate) fn admit(
         &mut self,
@@ -133,7 +91,7 @@ impl Replica {
         let patience = self.config.resend_interval();
         let wake = deadline.min(now.monotonic + patience);
         let began = self.new_op().count;
-        let operation = Operation {
+        let mut operation = Operation {
             request: Some(request),
             place: self.placement.place(&key),
             key,
@@ -145,8 +103,11 @@ impl Replica {
             patience,
             wake,
             alarm: None,
+            speculation: None,
         };
         self.op_count += operation.sharing() as u64;
+        self.stamp(now, began, &mut operation);
+        self.speculate(now, &mut operation);
         self.ask_all(began, &operation, out);
         self.operations.put(began, Box::new(operation));
     }
@@ -157,22 +118,25 @@ impl Replica {
         OpId { incarnation: self.incarnation, count: self.op_count }
     }
 
-    /// The name of the operation that [`begin`](Self::begin) will begin next.
-    fn next_op(&self) -> OpId {
-        OpId { incarnation: self.incarnation, count: self.op_count + 1 }
+    /// The version with this counter, of this node's operation number `count`.
+    pub(crate) fn version(&self, counter: u64, count: u64) -> Version {
+        Version::new(counter, self.id, OpId { incarnation: self.incarnation, count })
     }
 }
 
 // Asking.
 impl Replica {
     /// Asks all replicas, the suspected ones too: if one is there after all, it stays up to date.
-    fn ask_all(&mut self, count: u64, operation: &Operation, out: &mut Out) {
+    pub(crate) fn ask_all(&mut self, count: u64, operation: &Operation, out: &mut Out) {
         let replicas = self.placement.at(operation.place).len();
+        let forwarded = self.forward(count, operation, out);
         for nth in 0..replicas {
             let backwards = self.config.planted.is(Mutant::AsksBackwards);
             let slot = if backwards { replicas - 1 - nth } else { nth };
             let to = self.placement.at(operation.place)[slot];
-            self.ask(count, operation, slot, out);
+            if !forwarded.has(slot) {
+                self.ask(count, operation, slot, out);
+            }
             if let Phase::Store { entry, .. } = &operation.phase
                 && !self.peers.is_live(to)
             {
@@ -189,6 +153,7 @@ impl Replica {
         let op = OpId { incarnation: self.incarnation, count };
         let key = operation.key.clone();
         let message = match &operation.phase {
+            Phase::Read { .. } | Phase::ReadMany { .. } if operation.spares(slot) => return false,
             Phase::Query { replied, .. } if !replied.has(slot) => match operation.also[..] {
                 [] => Message::Query { op, key },
                 _ => {
@@ -196,6 +161,7 @@ impl Replica {
                     Message::QueryMany { op, keys: std::iter::once(key).chain(also).collect() }
                 }
             },
+            Phase::Clocks { agreed, .. } if !agreed.has(slot) => Message::ReadClock { op },
             Phase::Read { replies, .. } | Phase::Gather { replies, .. }
                 if !replies.replied.has(slot) =>
             {
@@ -207,16 +173,13 @@ impl Replica {
             Phase::Store { entry, acked, .. } | Phase::WriteBack { entry, acked, .. }
                 if !acked.has(slot) =>
             {
-                let entries = operation.written(entry);
                 match operation.also[..] {
                     [] => Message::Store { op, key, entry: entry.clone() },
-                    _ => Message::StoreMany {
-                        op,
-                        entries: entries.map(|(key, entry)| (key.clone(), entry.clone())).collect(),
-                    },
+                    _ => Message::StoreMany { op, entries: operation.entries(entry) },
                 }
             }
             Phase::Query { .. }
+            | Phase::Clocks { .. }
             | Phase::Read { .. }
             | Phase::ReadMany { .. }
             | Phase::Gather { .. }
@@ -229,7 +192,7 @@ impl Replica {
 
     /// Takes out the operation that an answer belongs to, with the number of the replica that
     /// answered. None, and counted, if it is over or `from` is no replica of its key.
-    fn answered(&mut self, from: NodeId, op: OpId) -> Option<(Box<Operation>, usize)> {
+    pub(crate) fn answered(&mut self, from: NodeId, op: OpId) -> Option<(Box<Operation>, usize)> {
         if op.incarnation != self.incarnation {
             self.counts.late += 1;
             return None;
@@ -247,17 +210,6 @@ impl Replica {
         Some((operation, slot))
     }
 
-    /// Forgets the hints for a replica that has acknowledged what the operation writes.
-    fn forget_hints(&mut self, from: NodeId, operation: &Operation, out: &mut Out) {
-        if let Phase::Store { entry, .. } | Phase::WriteBack { entry, .. } = &operation.phase
-            && self.hints.any_for(from)
-        {
-            for (key, entry) in operation.written(entry) {
-                self.forget_hint(from, key, entry.version, out);
-            }
-        }
-    }
-
     /// Counts an acknowledgement once.
     fn count(&self, tally: &mut Tally, slot: usize) {
         if self.config.planted.is(Mutant::DuplicateAcks) {
@@ -268,111 +220,8 @@ impl Replica {
     }
 }
 
-// Writing.
+// Beginning anew.
 impl Replica {
-    pub(crate) fn on_tag(
-        &mut self,
-        now: Now,
-        from: NodeId,
-        op: OpId,
-        version: Version,
-        out: &mut Out,
-    ) {
-        if version.counter() > Version::COUNTER_MAX {
-            self.counts.dropped += 1;
-            return;
-        }
-        let Some((mut operation, slot)) = self.answered(from, op) else { return };
-        if let Phase::Query { needed, replied, counter, value, write_quorum } = &mut operation.phase
-        {
-            self.count(replied, slot);
-            *counter = version.counter().max(*counter);
-            if self.is_met(operation.place, *replied, *needed) {
-                let version = Version::new(*counter + 1, self.id, op);
-                let entry = Entry { version, value: value.take() };
-                // The numbers after that of the operation are theirs.
-                for (count, write) in (op.count + 1..).zip(&mut operation.also) {
-                    let op = OpId { count, ..op };
-                    write.entry.version = Version::new(*counter + 1, self.id, op);
-                }
-                let (needed, acked) = (*write_quorum, Tally::default());
-                operation.phase = Phase::Store { needed, entry, acked };
-                operation.wait(now, self.config.resend_interval());
-                self.ask_all(op.count, &operation, out);
-            }
-        } else {
-            self.counts.late += 1;
-        }
-        self.operations.put(op.count, operation);
-    }
-
-    pub(crate) fn on_stored(
-        &mut self,
-        now: Now,
-        from: NodeId,
-        op: OpId,
-        version: Version,
-        out: &mut Out,
-    ) {
-        let Some((mut operation, slot)) = self.answered(from, op) else { return };
-        match &mut operation.phase {
-            Phase::Store { needed, entry, acked } if entry.version == version => {
-                self.count(acked, slot);
-                if self.is_met(operation.place, *acked, *needed)
-                    && let Some(request) = operation.request.take()
-                {
-                    // All acknowledgements came after a sync: this promises nothing undurable.
-                    let guarantee = operation.guarantee;
-                    out.respond_now(request, Ok(Reply::Written { version, guarantee }));
-                    for write in &operation.also {
-                        let version = write.entry.version;
-                        out.respond_now(write.request, Ok(Reply::Written { version, guarantee }));
-                    }
-                }
-                self.forget_hints(from, &operation, out);
-            }
-            Phase::WriteBack { needed, entry, acked, .. } if entry.version == version => {
-                self.count(acked, slot);
-                if self.is_met(operation.place, *acked, *needed)
-                    && let Some(request) = operation.request.take()
-                {
-                    let read = (operation.key.clone(), entry.clone());
-                    answer_read(now, request, read, operation.guarantee, out);
-                }
-            }
-            Phase::Query { .. }
-            | Phase::Read { .. }
-            | Phase::ReadMany { .. }
-            | Phase::Gather { .. }
-            | Phase::Store { .. }
-            | Phase::WriteBack { .. } => self.counts.late += 1,
-        }
-        self.put_back(op.count, operation, out);
-    }
-}
-
-// Replicas that do not count.
-impl Replica {
-    /// A replica has stored what it was told to after its disk was emptied.
-    pub(crate) fn on_kept(&mut self, from: NodeId, op: OpId, version: Version, out: &mut Out) {
-        let Some((mut operation, slot)) = self.answered(from, op) else { return };
-        match &mut operation.phase {
-            Phase::Store { entry, acked, .. } | Phase::WriteBack { entry, acked, .. }
-                if entry.version == version =>
-            {
-                acked.hear(slot);
-                self.forget_hints(from, &operation, out);
-            }
-            Phase::Query { .. }
-            | Phase::Read { .. }
-            | Phase::ReadMany { .. }
-            | Phase::Gather { .. }
-            | Phase::Store { .. }
-            | Phase::WriteBack { .. } => self.counts.late += 1,
-        }
-        self.put_back(op.count, operation, out);
-    }
-
     /// Ends the operations that are answered and listen to stragglers: those get hints.
     pub(crate) fn end_answered(&mut self, out: &mut Out) {
         let answered = self.operations.iter().filter(|(_, it)| it.request.is_none());
@@ -418,7 +267,7 @@ impl Replica {
     fn ask_anew(&mut self, now: Now, mut operation: Box<Operation>, out: &mut Out) {
         let place = self.placement.place(&operation.key);
         let replicas = self.placement.at(place).len();
-        operation.place = place;
+        (operation.place, operation.speculation) = (place, None);
         operation.phase.begin_anew(replicas, |needed| self.unheard(place, needed));
         operation.wait(now, self.config.resend_interval());
         let count = self.new_op().count;
@@ -434,11 +283,13 @@ impl Replica {
     /// live, if there are many operations: silent replicas could keep others from being begun.
     fn put_back(&mut self, count: u64, mut operation: Box<Operation>, out: &mut Out) {
         let has_heard = |slot| match &operation.phase {
-            Phase::Query { .. } | Phase::Gather { .. } => false,
+            Phase::Query { .. } | Phase::Clocks { .. } | Phase::Gather { .. } => false,
             Phase::Store { acked, .. } => acked.has(slot),
-            Phase::Read { replies, .. } => replies.replied.has(slot),
-            Phase::ReadMany { replied, .. } => replied.has(slot),
-            Phase::WriteBack { acked, replies, .. } => acked.has(slot) && replies.replied.has(slot),
+            Phase::Read { replies, .. } => replies.replied.has(slot) || operation.spares(slot),
+            Phase::ReadMany { replied, .. } => replied.has(slot) || operation.spares(slot),
+            Phase::WriteBack { acked, replies, .. } => {
+                acked.has(slot) && (replies.replied.has(slot) || operation.spares(slot))
+            }
         };
         let are_many = self.operations.len() >= self.config.operations_max() / 2;
         let is_given_up = |node| are_many && !self.peers.is_live(node);
@@ -458,11 +309,20 @@ impl Replica {
         if now.monotonic >= operation.deadline {
             return self.expire(count, operation, out);
         }
+        if self.ask_spare(now, count, &mut operation, out) {
+            return self.operations.put(count, operation);
+        }
+        let far_patience = match operation.phase {
+            Phase::Store { .. } | Phase::WriteBack { .. } if operation.request.is_some() => {
+                FORWARD_PATIENCE
+            }
+            _ => FAR_PATIENCE,
+        };
         let interval = self.config.resend_interval();
         let waited = operation.patience.saturating_mul(2).saturating_sub(interval);
         for slot in 0..self.placement.at(operation.place).len() {
             let node = self.placement.at(operation.place)[slot];
-            let is_late = waited >= FAR_PATIENCE || !self.config.are_apart(self.id, node);
+            let is_late = waited >= far_patience || !self.peers.is_far(node);
             if is_late && self.peers.is_live(node) && self.ask(count, &operation, slot, out) {
                 self.counts.resends += 1;
             }
@@ -472,26 +332,37 @@ impl Replica {
         self.put_back(count, operation, out);
     }
 
-    fn expire(&mut self, count: u64, mut operation: Box<Operation>, out: &mut Out) {
+    fn expire(&mut self, count: u64, operation: Box<Operation>, out: &mut Out) {
+        self.counts.timeouts += u64::from(operation.request.is_some());
+        let (tally, needed, may_be_written) = match &operation.phase {
+            Phase::Query { needed, replied, .. }
+            | Phase::ReadMany { needed, replied, .. }
+            | Phase::Clocks { needed, agreed: replied, .. } => (*replied, *needed, false),
+            Phase::Read { needed, replies, .. } | Phase::Gather { needed, replies, .. } => {
+                (replies.replied, *needed, false)
+            }
+            Phase::WriteBack { needed, acked, .. } => (*acked, *needed, false),
+            Phase::Store { needed, acked, .. } => {
+                (*acked, *needed, !self.config.planted.is(Mutant::TimesOutAsUnwritten))
+            }
+        };
+        let (counted, needed) = self.progress(operation.place, tally, needed);
+        let error = match may_be_written {
+            true => Error::Unknown { acked: counted, needed },
+            false => Error::TimedOut { replied: counted, needed },
+        };
+        self.fail(count, operation, error, out);
+    }
+
+    /// Ends an operation. Its clients get `error`, unless they have their answers.
+    pub(crate) fn fail(
+        &mut self,
+        count: u64,
+        mut operation: Box<Operation>,
+        error: Error,
+        out: &mut Out,
+    ) {
         if let Some(request) = operation.request.take() {
-            self.counts.timeouts += 1;
-            let (tally, needed, may_be_written) = match &operation.phase {
-                Phase::Query { needed, replied, .. } | Phase::ReadMany { needed, replied, .. } => {
-                    (*replied, *needed, false)
-                }
-                Phase::Read { needed, replies, .. } | Phase::Gather { needed, replies, .. } => {
-                    (replies.replied, *needed, false)
-                }
-                Phase::WriteBack { needed, acked, .. } => (*acked, *needed, false),
-                Phase::Store { needed, acked, .. } => {
-                    (*acked, *needed, !self.config.planted.is(Mutant::TimesOutAsUnwritten))
-                }
-            };
-            let (counted, needed) = self.progress(operation.place, tally, needed);
-            let error = match may_be_written {
-                true => Error::Unknown { acked: counted, needed },
-                false => Error::TimedOut { replied: counted, needed },
-            };
             if !matches!(operation.phase, Phase::ReadMany { .. }) {
                 out.respond_now(request, Err(error));
             }
@@ -506,7 +377,7 @@ impl Replica {
     /// read.
     fn end(&mut self, count: u64, operation: &mut Operation, out: &mut Out) {
         self.operations.end(count, operation);
-        self.end_addition(operation);
+        self.end_addition(operation, out);
         if let Phase::Store { entry, acked, .. } = &operation.phase {
             for slot in 0..self.placement.at(operation.place).len() {
                 let to = self.placement.at(operation.place)[slot];

@@ -1,17 +1,18 @@
 //! Which part of a node sees to which request and message, and what it does as time passes.
 
-use cluster::{NodeId, Now, RequestId};
+use cluster::{NodeId, Now, RequestId, WallTime};
 
+use crate::config::Guarantee;
 use crate::error::Error;
 use crate::expiry::Expiry;
-use crate::keyspace::siblings::Replaces;
+use crate::keyspace::siblings::Context;
 use crate::level::Level;
 use crate::message::Message;
 use crate::mutants::Mutant;
 use crate::node::{Early, Out, Replica};
 use crate::replica::Overwrite;
 use crate::request::{Reply, Request};
-use crate::version::Key;
+use crate::version::{Key, Value, Version};
 
 /// Of how many keys a node looks up what its table has with each probe.
 const SETTLED: usize = 256;
@@ -33,22 +34,22 @@ impl Replica {
             Request::Get { key, read_quorum } => {
                 self.begin_get(now, id, key, read_quorum.map(Level::Replicas), out);
             }
-            Request::Replace { key, value, context, level } => {
+            Request::Replace { key, value, context, level, time_to_live } => {
                 let key = Key::siblings(key.as_str());
-                let replaces = Replaces::Seen(context);
-                self.begin_addition(now, (id, key), (value, None), replaces, level, out);
+                let until = time_to_live.map(|span| Expiry::after(now, span));
+                self.begin_addition(now, (id, key), (value, until), context, level, out);
             }
             Request::Put { key, value, write_quorum } if key.has_siblings() => {
-                let (replaces, level) = (Replaces::default(), write_quorum.map(Level::Replicas));
+                let (replaces, level) = (Context::default(), write_quorum.map(Level::Replicas));
                 self.begin_addition(now, (id, key), (Some(value), None), replaces, level, out);
             }
             Request::Delete { key, write_quorum } if key.has_siblings() => {
                 let level = write_quorum.map(Level::Replicas);
-                self.begin_addition(now, (id, key), (None, None), Replaces::All, level, out);
+                self.begin_addition(now, (id, key), (None, None), Context::all(), level, out);
             }
             Request::Write { key, value, level, time_to_live, .. } if key.has_siblings() => {
                 let until = time_to_live.map(|span| Expiry::after(now, span));
-                let replaces = if value.is_none() { Replaces::All } else { Replaces::default() };
+                let replaces = if value.is_none() { Context::all() } else { Context::default() };
                 self.begin_addition(now, (id, key), (value, until), replaces, level, out);
             }
             Request::Put { key, value, write_quorum } => {
@@ -70,8 +71,13 @@ impl Replica {
                 self.begin_put(now, id, key, value, level, out);
             }
             Request::Status => out.respond_now(id, Ok(Reply::Status(self.status()))),
-            Request::Layout { change, is_preview } => {
-                self.on_layout_request(now, id, (change, is_preview), out);
+            Request::Usage => {
+                let (value, guarantee) =
+                    (Some(Value::encoded(&self.usage())), Guarantee::Convergent);
+                out.respond_now(id, Ok(Reply::Value { value, version: Version::ZERO, guarantee }));
+            }
+            Request::Layout { change, weights, is_preview } => {
+                self.on_layout_request(now, id, (change, &weights), is_preview, out);
             }
         }
     }
@@ -155,11 +161,8 @@ impl Replica {
             Message::StoreMany { op, entries } => self.on_store_many(from, op, entries, out),
             Message::Store { op, key, .. } if self.is_fenced(from, op, &key, out) => {}
             Message::Store { op, key, entry } => {
-                let version = entry.version;
-                let ack = match self.is_whole() {
-                    true => Message::Stored { op, version },
-                    false => Message::Kept { op, version },
-                };
+                let later = self.superseding(&key, entry.version);
+                let ack = self.acknowledgement(op, entry.version, later);
                 match key.is_cell() {
                     true => self.on_accept(from, Some(op), (key, entry), ack, out),
                     false => self.on_store(from, key, entry, ack, Overwrite::No, out),
@@ -235,7 +238,26 @@ impl Replica {
             }
             Message::Stored { op, version } => {
                 self.note_answer(from, out);
-                self.on_stored(now, from, op, version, out);
+                self.on_stored(now, from, op, (version, None), out);
+            }
+            Message::Superseded { op, version, counter } => {
+                self.note_answer(from, out);
+                self.on_stored(now, from, op, (version, Some(counter)), out);
+            }
+            Message::Forward { op, entries, others } => {
+                self.on_forward(now, (from, op), entries, &others, out);
+            }
+            Message::Forwarded { coordinator, op, entries } => {
+                let is_misled = self.config.planted.is(Mutant::AnswersForwarder);
+                let coordinator = if is_misled { from } else { coordinator };
+                self.on_forwarded(now, (coordinator, op), entries, out);
+            }
+            Message::ReadClock { op } => {
+                self.answer_now(from, Message::Time { op, nanos: now.wall.as_nanos() }, out);
+            }
+            Message::Time { op, nanos } => {
+                self.note_answer(from, out);
+                self.on_time(now, from, op, WallTime::from_nanos(nanos), out);
             }
             Message::HintStored { key, version } => {
                 self.note_answer(from, out);

@@ -5,8 +5,9 @@ use serde::{Deserialize, Serialize};
 /// Why a request has no other answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum Error {
-    /// Too few of the key's replicas are believed live. Said at once; nothing was written.
-    #[error("{live} of the key's replicas are live, {needed} are needed; nothing was written")]
+    /// Too few of the key's replicas are believed live, or [agree on the time](Self::is_clock_drift). Said at once;
+    /// nothing was written.
+    #[error("{}; nothing was written", unavailable(*live, *needed))]
     Unavailable {
         /// Replicas believed live by the node that was asked; if they would do, those that are also whole: see
         /// [`Replica::is_whole`](crate::Replica::is_whole).
@@ -58,7 +59,22 @@ pub enum Error {
     },
 }
 
+fn unavailable(live: usize, needed: usize) -> String {
+    if live < needed {
+        return format!("{live} of the key's replicas are live, {needed} are needed");
+    }
+    format!(
+        "the node's clock differs too much from those of the key's replicas, {needed} must agree: check their time service"
+    )
+}
+
 impl Error {
+    /// Whether enough replicas are live, but the node's clock is [too far](crate::Config::with_clock_drift_max) from
+    /// theirs. Another node may serve the write.
+    pub fn is_clock_drift(self) -> bool {
+        matches!(self, Self::Unavailable { live, needed } if live >= needed)
+    }
+
     /// Whether a write that ended so has had no effect and never will.
     pub fn is_without_effect(self) -> bool {
         match self {

@@ -49,8 +49,12 @@ fn millis_of(wall: WallTime) -> u64 {
 
 /// Whether `entry` has a value at `now`.
 pub(crate) fn has_value(entry: &Entry, now: Now) -> bool {
-    let lasts = |value: &Value| value.expiry().is_none_or(|until| !until.is_over(now.wall));
-    entry.value.as_ref().is_some_and(lasts)
+    entry.value.as_ref().is_some_and(|value| lasts(value, now))
+}
+
+/// Whether `value` has not expired at `now`.
+pub(crate) fn lasts(value: &Value, now: Now) -> bool {
+    value.expiry().is_none_or(|until| !until.is_over(now.wall))
 }
 
 /// What a reader is told of `entry`, and promised.

@@ -60,6 +60,7 @@ impl Explorable for Replica {
         }
         self.siblings.hash(into);
         self.cells.fingerprint(self.durable, frame, into);
+        self.clock.fingerprint(frame, into);
         self.anti_entropy.fingerprint(into);
         self.tombstones.hash(into);
         self.has_old_names.hash(into);
@@ -139,6 +140,8 @@ impl Operation {
         self.began.hash(into);
         into.write_u64(frame.until(self.deadline));
         self.patience.hash(into);
+        // When replicas were asked follows from the deadline, and from the next wake.
+        self.speculation.map(|it| (it.spare, it.spare_asked.is_some())).hash(into);
         into.write_u64(frame.until(self.wake));
     }
 }

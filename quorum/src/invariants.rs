@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use cluster::{NodeId, PersistCount};
 
+use crate::keyspace::Keyspace;
 use crate::layout::Stage;
 use crate::node::Replica;
 use crate::repair::rebuild::Rebuild;
@@ -34,7 +35,7 @@ pub struct Violation {
 ///
 /// 3. a version of a key has one value, on all nodes and in all hints, until it expires;
 /// 4. a replica's version of a key never goes back while it runs; only tombstones are dropped, and after that no version
-///    comes that is older;
+///    comes that is older, but for a key in `latest`;
 /// 5. nor does it, across a crash, to less than what was durable;
 /// 6. an incarnation that was durable, so that things were named by it, is never a node's again.
 #[derive(Clone, Debug, Default)]
@@ -60,25 +61,43 @@ struct Seen {
 /// What was seen of one key on one node.
 #[derive(Clone, Debug)]
 struct History {
-    version: Version,
-    /// Whether that is a tombstone, which may be dropped.
-    is_deleted: bool,
+    last: Held,
     /// The greatest version that any crash must leave.
-    durable: Version,
+    durable: Held,
     /// Versions in records that were not known to be durable, ascending by record.
-    pending: Vec<(PersistCount, Version)>,
+    pending: Vec<(PersistCount, Held)>,
+}
+
+/// A version that a node has held.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Held {
+    version: Version,
+    /// Whether it is a tombstone, which may be dropped.
+    is_deleted: bool,
+}
+
+impl Held {
+    const NEVER: Self = Self { version: Version::ZERO, is_deleted: false };
+
+    fn of(entry: &Entry) -> Self {
+        Self { version: entry.version, is_deleted: entry.is_tombstone() }
+    }
+
+    /// Whether `replica` may hold nothing in its place, because all had this deletion.
+    fn is_collected(self, replica: &Replica) -> bool {
+        self.is_deleted && self.version.counter() <= replica.tombstones.collected.counter
+    }
 }
 
 impl History {
-    /// Whether `replica` may hold nothing of the key, because all had its deletion.
-    fn is_collected(&self, replica: &Replica) -> bool {
-        self.is_deleted && self.version.counter() <= replica.tombstones.collected.counter
+    fn from(held: Held) -> Self {
+        Self { last: held, durable: held, pending: Vec::new() }
     }
 
     fn settle(&mut self, durable: PersistCount) {
         let settled = self.pending.partition_point(|&(record, _)| record <= durable);
-        for (_, version) in self.pending.drain(..settled) {
-            self.durable = self.durable.max(version);
+        for (_, held) in self.pending.drain(..settled) {
+            self.durable = self.durable.max(held);
         }
     }
 }
@@ -170,7 +189,7 @@ impl Monitor {
                 let what = format!("{} holds {:?} of {key}", replica.id, slot.entry);
                 return Err(Violation { guarantee: "placement", what });
             }
-            seen.note(replica.id, key, slot)?;
+            seen.note(replica, key, slot)?;
             note_value(&mut self.values, key, &slot.entry)?;
         }
         seen.check_nothing_vanished(replica)?;
@@ -205,17 +224,20 @@ impl Seen {
         }
         for (key, history) in &mut self.keys {
             history.settle(self.durable);
-            let version = match replica.storage.slot(key) {
-                None if history.is_collected(replica) => history.version,
-                slot => slot.map_or(Version::ZERO, |slot| slot.entry.version),
+            let held = match replica.storage.slot(key) {
+                Some(slot) => Held::of(&slot.entry),
+                None if history.last.is_collected(replica) => history.last,
+                // The crash has undone what was written after the tombstone had gone.
+                None if history.durable.is_collected(replica) => history.durable,
+                None => Held::NEVER,
             };
-            if version < history.durable {
-                let (id, durable) = (replica.id, history.durable);
+            if held.version < history.durable.version {
+                let (id, durable, version) = (replica.id, history.durable.version, held.version);
                 let what =
                     format!("{id} had {durable:?} of {key} on disk, came up with {version:?}");
                 return Err(Violation { guarantee: "durability", what });
             }
-            *history = History { version, durable: version, pending: Vec::new(), ..*history };
+            *history = History::from(held);
         }
         self.life = replica.life;
         self.revision = 0;
@@ -226,25 +248,24 @@ impl Seen {
 
     fn note(
         &mut self,
-        id: NodeId,
+        replica: &Replica,
         key: &Key,
         Slot { entry, persisted, .. }: &Slot,
     ) -> Result<(), Violation> {
-        let version = entry.version;
-        let history = self.keys.entry(key.clone()).or_insert_with(|| History {
-            version: Version::ZERO,
-            is_deleted: false,
-            durable: Version::ZERO,
-            pending: Vec::new(),
-        });
-        if version < history.version {
-            let what = format!("{id} went from {:?} to {version:?} of {key}", history.version);
-            return Err(Violation { guarantee: "versions never go back", what });
+        let held = Held::of(entry);
+        let history = self.keys.entry(key.clone()).or_insert(History::from(Held::NEVER));
+        if held.version < history.last.version {
+            // A write that began after the deletion may have an earlier stamp, until it is stamped again.
+            if key.keyspace() != Keyspace::Latest || !history.last.is_collected(replica) {
+                let (id, last, version) = (replica.id, history.last.version, held.version);
+                let what = format!("{id} went from {last:?} to {version:?} of {key}");
+                return Err(Violation { guarantee: "versions never go back", what });
+            }
+            *history = History::from(Held::NEVER);
         }
-        history.version = version;
-        history.is_deleted = entry.is_tombstone();
+        history.last = held;
         history.settle(self.durable);
-        history.pending.push((*persisted, version));
+        history.pending.push((*persisted, held));
         Ok(())
     }
 
@@ -255,8 +276,8 @@ impl Seen {
         }
         let is_gone = |(key, history): &(&Key, &History)| {
             replica.storage.slot(key).is_none()
-                && !history.version.is_zero()
-                && !history.is_collected(replica)
+                && !history.last.version.is_zero()
+                && !history.last.is_collected(replica)
         };
         let Some((key, _)) = self.keys.iter().find(is_gone) else { return Ok(()) };
         let what = format!("{} holds nothing of {key} any more", replica.id);

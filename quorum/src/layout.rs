@@ -10,6 +10,7 @@ mod placement;
 pub(crate) mod ring;
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use cluster::{InvalidConfig, Members, NodeId, encoding};
@@ -34,9 +35,16 @@ pub struct Layout {
     number: u64,
     datacentres: Vec<Datacentre>,
     virtual_nodes: usize,
+    /// Those that are not the usual one.
+    weights: BTreeMap<NodeId, u32>,
 }
 
 impl Layout {
+    /// The weight of a node that was given none.
+    pub const WEIGHT: u32 = 100;
+    /// The greatest weight.
+    pub const WEIGHT_MAX: u32 = 1_000;
+
     /// One of `nodes`, where `config` has them.
     pub(crate) fn new(number: u64, nodes: &Members, config: &Config) -> Self {
         let datacentres = match config.datacentres() {
@@ -46,7 +54,51 @@ impl Layout {
             }
             datacentres => datacentres.iter().map(|it| it.of_these(nodes)).collect(),
         };
-        Self { number, datacentres, virtual_nodes: config.virtual_nodes() }
+        Self {
+            number,
+            datacentres,
+            virtual_nodes: config.virtual_nodes(),
+            weights: BTreeMap::new(),
+        }
+    }
+
+    /// The one after this, of `nodes`. Those without new `weights` keep theirs.
+    ///
+    /// # Errors
+    /// Names a weight that is out of range, or of another node.
+    fn next(
+        &self,
+        nodes: &Members,
+        weights: &BTreeMap<NodeId, u32>,
+        config: &Config,
+    ) -> Result<Self, String> {
+        for (&node, weight) in weights {
+            if !nodes.contains(node) {
+                return Err(format!(
+                    "{node} has a weight, expected it among the nodes that hold data"
+                ));
+            }
+            if !(1..=Self::WEIGHT_MAX).contains(weight) {
+                return Err(format!(
+                    "{node} has weight {weight}, expected 1 to {}",
+                    Self::WEIGHT_MAX
+                ));
+            }
+        }
+        let weighed = |node| (node, weights.get(&node).copied().unwrap_or(self.weight(node)));
+        let weights = nodes.iter().map(weighed).filter(|it| it.1 != Self::WEIGHT).collect();
+        Ok(Self { weights, ..Self::new(self.number + 1, nodes, config) })
+    }
+
+    /// Whether both have the same nodes in the same places, with the same weights.
+    fn is_like(&self, other: &Self) -> bool {
+        self.datacentres == other.datacentres && self.weights == other.weights
+    }
+
+    /// How many points of the ring `node` owns, in percent of the [usual number](Config::with_virtual_nodes). A node with
+    /// twice the weight holds about twice as much, as far as there are nodes enough: none holds a key twice.
+    pub fn weight(&self, node: NodeId) -> u32 {
+        self.weights.get(&node).copied().unwrap_or(Self::WEIGHT)
     }
 
     /// How many layouts the store has had, with this one.
@@ -80,7 +132,11 @@ impl Layout {
             return Ok(ring);
         }
         let nodes = Members::new(self.nodes())?;
-        let ring = Arc::new(Ring::across(&nodes, self.virtual_nodes, &self.datacentres)?);
+        let points = |node| {
+            let weight = self.weight(node).min(Self::WEIGHT_MAX) as usize;
+            self.virtual_nodes.saturating_mul(weight).div_ceil(Self::WEIGHT as usize)
+        };
+        let ring = Arc::new(Ring::weighted(&nodes, points, &self.datacentres)?);
         RINGS.with_borrow_mut(|rings| rings.push((self.clone(), Arc::downgrade(&ring))));
         Ok(ring)
     }
@@ -182,6 +238,10 @@ pub struct Holder {
     pub holds: f64,
     /// By the next one, if there is one or one was looked at.
     pub will_hold: Option<f64>,
+    /// What it has to fetch for that.
+    pub fetches: f64,
+    /// Its [weight](Layout::weight), in the next layout if there is one.
+    pub weight: u32,
 }
 
 impl LayoutStatus {
@@ -194,7 +254,9 @@ impl LayoutStatus {
         nodes.dedup();
         let holder = |&node: &NodeId| {
             let will_hold = next_ring.as_ref().map(|ring| ring.share(node));
-            Holder { node, holds: ring.share(node), will_hold }
+            let fetches = next_ring.as_ref().map_or(0.0, |next| next.gained(&ring, node));
+            let weight = next.filter(|next| next.contains(node)).unwrap_or(current).weight(node);
+            Holder { node, holds: ring.share(node), will_hold, fetches, weight }
         };
         Ok(Self {
             number: current.number,
@@ -213,11 +275,4 @@ impl TryFrom<&Value> for LayoutStatus {
     fn try_from(value: &Value) -> Result<Self, String> {
         encoding::read(value.as_bytes())
     }
-}
-
-/// As bytes: a layout is the value of a cell, and its status that of a reply.
-fn value_of(content: &impl Serialize) -> Value {
-    let mut bytes = Vec::new();
-    encoding::append(content, &mut bytes).expect("numbers and text have an encoding");
-    bytes.into()
 }

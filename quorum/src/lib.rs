@@ -145,6 +145,7 @@ mod replica;
 mod request;
 mod storage;
 mod store;
+mod usage;
 mod version;
 
 /// The contract and the worlds that run it, so that users of this crate need not add that one.
@@ -153,6 +154,7 @@ pub use config::{Config, Guarantee, Repair, Versioning};
 pub use error::Error;
 pub use keyspace::cell::Condition;
 pub use keyspace::siblings::{Context, Siblings};
+pub use keyspace::{Keyspace, NoKeyspace};
 pub use layout::datacentre::Datacentre;
 pub use layout::ring::Ring;
 pub use layout::{Holder, Layout, LayoutStatus, Layouts};
@@ -169,6 +171,7 @@ pub use storage::fjall::tables_in;
 pub use storage::record::Record;
 pub use storage::table::{Table, Tables};
 pub use store::{Call, Read, Store, StoreError};
+pub use usage::{Size, Usage};
 pub use version::{Entry, Incarnation, Key, OpId, Value, Version};
 
 /// Compiles and runs the examples of the README.

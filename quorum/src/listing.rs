@@ -21,6 +21,7 @@ use crate::config::Guarantee;
 use crate::coordinator::operation::Tally;
 use crate::error::Error;
 use crate::expiry::has_value;
+use crate::keyspace::Keyspace;
 use crate::keyspace::cell::shown;
 use crate::keyspace::siblings;
 use crate::level::Needed;
@@ -54,9 +55,7 @@ impl TryFrom<&Value> for Keys {
 
 impl From<Keys> for Value {
     fn from(keys: Keys) -> Self {
-        let mut bytes = Vec::new();
-        encoding::append(&keys, &mut bytes).expect("text has an encoding");
-        bytes.into()
+        Self::encoded(&keys)
     }
 }
 
@@ -122,7 +121,7 @@ impl Replica {
 
     fn ask_for_page(&mut self, count: u64, wanted: &Wanted, node: NodeId, out: &mut Out) {
         let is_local = matches!(self.quorums.read, Needed::Local { .. });
-        if is_local && self.config.are_apart(self.id, node) {
+        if is_local && self.peers.is_far(node) {
             return;
         }
         let op = OpId { incarnation: self.incarnation, count };
@@ -168,7 +167,8 @@ impl Replica {
             return;
         }
         let keys = merge(listing.pages.into_values(), listing.wanted.max);
-        let guarantee = self.config.guarantee().min(Guarantee::Regular);
+        let best = self.quorums.best_of(listing.wanted.prefix.keyspace());
+        let guarantee = self.config.guarantee().min(best).min(Guarantee::Regular);
         let reply = Reply::Value { value: Some(keys.into()), version: Version::ZERO, guarantee };
         out.respond_now(listing.request, Ok(reply));
     }
@@ -257,7 +257,7 @@ impl Replica {
         // What was lost by a change of the layout is out of date.
         let has_lost = self.layouts.newest() > 1;
         let is_kind = |(key, _): &(Key, _)| {
-            key.mark() == prefix.mark()
+            key.keyspace() == prefix.keyspace()
                 && key.layout_number().is_none()
                 && (!has_lost || self.keeps(key))
         };
@@ -268,10 +268,10 @@ impl Replica {
                 break;
             }
             // What a crash may undo is listed all the same: its write is not over.
-            let has_value = match key.is_cell() {
-                true => has_value(&shown(&slot.entry), now),
-                false if key.has_siblings() => siblings::has_any(&slot.entry, now),
-                false => has_value(&slot.entry, now),
+            let has_value = match key.keyspace() {
+                Keyspace::Register | Keyspace::Latest => has_value(&slot.entry, now),
+                Keyspace::Siblings => siblings::has_any(&slot.entry, now),
+                Keyspace::Cell => has_value(&shown(&slot.entry), now),
             };
             keys.push((key, slot.entry.version, has_value));
         }

@@ -258,4 +258,43 @@ pub enum Message {
         /// Whether I want to know the same of you.
         asks: bool,
     },
+    /// What does your wall clock show? Answered by [`Message::Time`].
+    ReadClock {
+        /// For which operation.
+        op: OpId,
+    },
+    /// This.
+    Time {
+        /// For which operation.
+        op: OpId,
+        /// Since 1970.
+        nanos: u64,
+    },
+    /// As [`Message::Stored`], of a key in [`latest`](Key::latest) of which I hold or held a later version.
+    Superseded {
+        /// For which operation.
+        op: OpId,
+        /// Which version was to be stored.
+        version: Version,
+        /// What its counter has to exceed.
+        counter: u64,
+    },
+    /// As [`Message::StoreMany`], from another datacentre. Pass it on as [`Message::Forwarded`].
+    Forward {
+        /// For which operation.
+        op: OpId,
+        /// What, and under which keys.
+        entries: Vec<(Key, Entry)>,
+        /// To which replicas.
+        others: Vec<NodeId>,
+    },
+    /// As [`Message::StoreMany`] from that coordinator, which gets the answer.
+    Forwarded {
+        /// Which one.
+        coordinator: NodeId,
+        /// For which of its operations.
+        op: OpId,
+        /// What, and under which keys.
+        entries: Vec<(Key, Entry)>,
+    },
 }

@@ -72,6 +72,14 @@ pub enum Mutant {
     ForgetsOwnSiblings,
     /// Of two states of a key of siblings a replica keeps the newer one.
     KeepsNewerSiblings,
+    /// A write to a key in `latest` is acknowledged, though a replica holds a later stamp.
+    AcceptsSuperseded,
+    /// A node stamps writes whatever its clock shows.
+    IgnoresClockDrift,
+    /// A speculative read waits for the replicas that it chose first, whatever becomes of them.
+    NeverAsksSpare,
+    /// A replica takes a forwarded write for one of the node that passed it on.
+    AnswersForwarder,
     /// No bug: replicas are asked in the other order.
     AsksBackwards,
 }
@@ -79,7 +87,7 @@ pub enum Mutant {
 #[cfg(feature = "mutants")]
 impl Mutant {
     /// Every known bug.
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 36] = [
         Self::DuplicateAcks,
         Self::NoWriteBack,
         Self::TiesUnbroken,
@@ -112,11 +120,15 @@ impl Mutant {
         Self::AnswersOldLayout,
         Self::ForgetsOwnSiblings,
         Self::KeepsNewerSiblings,
+        Self::AcceptsSuperseded,
+        Self::IgnoresClockDrift,
+        Self::NeverAsksSpare,
+        Self::AnswersForwarder,
     ];
 
     /// Those that only tests of this crate find: they need one certain order of many messages, lists of keys, keys that
-    /// expire or are deleted, or cells.
-    const OWN: [Self; 15] = [
+    /// expire or are deleted, or cells; or they only make the store slow.
+    const OWN: [Self; 16] = [
         Self::CountsLostDisks,
         Self::ListsOneReplica,
         Self::IgnoresTimeToLive,
@@ -130,8 +142,9 @@ impl Mutant {
         Self::CountsOldLayout,
         Self::SettlesUnfilled,
         Self::AnswersOldLayout,
-        Self::ForgetsOwnSiblings,
-        Self::KeepsNewerSiblings,
+        Self::IgnoresClockDrift,
+        Self::NeverAsksSpare,
+        Self::AnswersForwarder,
     ];
 
     /// All others.

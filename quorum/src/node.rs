@@ -12,8 +12,10 @@ use crate::coordinator::batch::Batches;
 use crate::coordinator::operation::Operations;
 use crate::coordinator::quorums::Quorums;
 use crate::error::Error;
+use crate::keyspace::Keyspace;
 use crate::keyspace::cell::Cells;
-use crate::keyspace::siblings;
+use crate::keyspace::latest::HybridClock;
+use crate::keyspace::siblings::OwnWrites;
 use crate::layout::ring::Ring;
 use crate::layout::{Layouts, Placement, Relayout};
 use crate::listing::Listing;
@@ -29,6 +31,7 @@ use crate::storage::Storage;
 use crate::storage::record::Record;
 use crate::storage::rewrite::Log;
 use crate::storage::spill::Spilled;
+use crate::usage::Usage;
 use crate::version::{Entry, Incarnation, Key};
 
 /// One node of a store.
@@ -56,7 +59,8 @@ pub struct Replica {
     /// Requests for keys, by the count of the operation that asks for them.
     pub(crate) listings: BTreeMap<u64, Listing>,
     pub(crate) cells: Cells,
-    pub(crate) siblings: siblings::UnderWay,
+    pub(crate) clock: HybridClock,
+    pub(crate) siblings: BTreeMap<Key, OwnWrites>,
     pub(crate) anti_entropy: AntiEntropy,
     pub(crate) tombstones: Tombstones,
     /// How many operations it has begun in this life.
@@ -102,6 +106,12 @@ pub(crate) struct Counts {
     pub(crate) collected: u64,
     /// Reads that wrote back before they answered.
     pub(crate) write_backs: u64,
+    /// Operations on keys in `latest` that were stored a second time, above a later stamp.
+    pub(crate) restamps: u64,
+    /// Those that were refused, since the node's clock was too far from the replicas'.
+    pub(crate) clock_refusals: u64,
+    /// Speculative reads that asked their spare replicas.
+    pub(crate) speculations: u64,
     pub(crate) hints_dropped: u64,
     pub(crate) hints_replayed: u64,
     pub(crate) unavailable: u64,
@@ -159,6 +169,13 @@ impl Replica {
     /// How many changes its entries have seen in this life.
     pub fn revision(&self) -> u64 {
         self.storage.revision()
+    }
+
+    /// How much it holds in each keyspace.
+    pub fn usage(&self) -> Usage {
+        let size = |&keyspace: &Keyspace| (keyspace, self.storage.size_of(keyspace));
+        let keyspaces = Keyspace::ALL.iter().map(size).collect();
+        Usage { share: self.ring().share(self.id), keyspaces }
     }
 
     /// How many hints it keeps for other nodes.
@@ -244,7 +261,7 @@ impl Node for Replica {
             peers: Peers::new(id, &members, config),
             quorums: Quorums::new(config, id),
             storage: Storage::new(config.planted),
-            hints: Hints::new(),
+            hints: Hints::new(config),
             config: config.clone(),
             id,
             members,
@@ -257,7 +274,8 @@ impl Node for Replica {
             batches: Batches::default(),
             listings: BTreeMap::new(),
             cells: Cells::default(),
-            siblings: siblings::UnderWay::new(),
+            clock: HybridClock::default(),
+            siblings: BTreeMap::new(),
             anti_entropy: AntiEntropy::default(),
             tombstones: Tombstones::default(),
             op_count: 0,
@@ -401,6 +419,10 @@ impl Node for Replica {
             ("repairs", counts.repairs),
             ("collected", counts.collected),
             ("write-backs", counts.write_backs),
+            ("speculations", counts.speculations),
+            ("bytes", self.storage.size().bytes as u64),
+            ("restamps", counts.restamps),
+            ("clock-refusals", counts.clock_refusals),
             ("operations", (self.operations.len() + self.cells.len()) as u64),
             ("suspected", suspected as u64),
             ("layout", self.layouts.current.number()),

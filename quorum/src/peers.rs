@@ -15,11 +15,15 @@ use std::time::Duration;
 use cluster::{Members, NodeId};
 
 use crate::config::Config;
+use crate::coordinator::speculation::Latency;
 use crate::version::Incarnation;
 
 #[derive(Clone, Debug, Hash)]
 struct Peer {
     id: NodeId,
+    /// The place of its datacentre in the configuration.
+    datacentre: usize,
+    latency: Latency,
     /// Whether it was probed and has answered nothing since.
     awaited: bool,
     /// Probe intervals that ended so, in a row.
@@ -53,6 +57,7 @@ const HINTS_PATIENCE_MAX: u32 = 16;
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Peers {
     own: NodeId,
+    own_datacentre: usize,
     /// Ascending by id, the node itself not among them.
     peers: Vec<Peer>,
 }
@@ -70,6 +75,8 @@ impl Peers {
         };
         let peer = |id| Peer {
             id,
+            datacentre: config.datacentre_of(id),
+            latency: Latency::default(),
             misses_max: misses_max(id),
             awaited: false,
             misses: 0,
@@ -80,7 +87,7 @@ impl Peers {
             hints_patience: 1,
         };
         let peers = members.others(own).map(peer).collect();
-        Self { own, peers }
+        Self { own, own_datacentre: config.datacentre_of(own), peers }
     }
 
     fn index_of(&self, node: NodeId) -> Option<usize> {
@@ -91,6 +98,30 @@ impl Peers {
     pub(crate) fn is_live(&self, node: NodeId) -> bool {
         let live = |index: usize| !self.peers[index].is_suspected();
         node == self.own || self.index_of(node).is_some_and(live)
+    }
+
+    /// The place of the datacentre of `node` in the configuration.
+    pub(crate) fn datacentre_of(&self, node: NodeId) -> usize {
+        self.index_of(node).map_or(self.own_datacentre, |index| self.peers[index].datacentre)
+    }
+
+    /// Whether `node` is in another datacentre.
+    pub(crate) fn is_far(&self, node: NodeId) -> bool {
+        self.datacentre_of(node) != self.own_datacentre
+    }
+
+    /// How long `node` takes to answer reads.
+    pub(crate) fn latency(&self, node: NodeId) -> Latency {
+        self.index_of(node).map(|index| self.peers[index].latency).unwrap_or_default()
+    }
+
+    pub(crate) fn latency_mut(&mut self, node: NodeId) -> Option<&mut Latency> {
+        self.index_of(node).map(|index| &mut self.peers[index].latency)
+    }
+
+    /// For how many probes in a row `node` has been silent.
+    pub(crate) fn misses(&self, node: NodeId) -> u32 {
+        self.index_of(node).map_or(0, |index| self.peers[index].misses)
     }
 
     /// Whether it lacks something that its disk once held, as far as it has told.

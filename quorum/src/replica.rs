@@ -41,6 +41,20 @@ impl Replica {
         }
     }
 
+    /// The answer to a store of `version`, which may be [superseded](Self::superseding) by a `later` counter.
+    pub(crate) fn acknowledgement(
+        &self,
+        op: OpId,
+        version: Version,
+        later: Option<u64>,
+    ) -> Message {
+        match later {
+            _ if !self.is_whole() => Message::Kept { op, version },
+            Some(counter) => Message::Superseded { op, version, counter },
+            None => Message::Stored { op, version },
+        }
+    }
+
     /// Stores `entry` if it is news. Whether what is held then is durable; none, and counted, if no right node can have
     /// sent it here.
     pub(crate) fn store(
@@ -77,6 +91,7 @@ impl Replica {
     pub(crate) fn hold(&mut self, key: Key, entry: Entry, out: &mut Out) {
         let record = Record::Stored { key: key.clone(), entry: entry.clone() };
         let persisted = self.write(record, out);
+        self.clock.observe(&key, entry.version);
         self.cells.holds(&key, entry.version);
         self.storage.put(key, entry, persisted);
     }

@@ -1,5 +1,6 @@
 //! What clients ask, and what they and applications are told.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::NodeId;
@@ -84,14 +85,20 @@ pub enum Request {
         context: Context,
         /// Which replicas must store it; the store's W if none.
         level: Option<Level>,
+        /// After how long the value expires; never if none.
+        time_to_live: Option<Duration>,
     },
     /// Which nodes hold the data? Answered by a [`Reply::Value`] that [`LayoutStatus`](crate::LayoutStatus) reads.
     Layout {
         /// These are to, from now on. Answered when they do.
         change: Option<Vec<NodeId>>,
+        /// New [weights](crate::Layout::weight) of some of them.
+        weights: BTreeMap<NodeId, u32>,
         /// Change nothing, and tell what would move.
         is_preview: bool,
     },
+    /// How much does the node asked hold? Answered by a [`Reply::Value`] that [`Usage`](crate::Usage) reads.
+    Usage,
 }
 
 impl Request {
@@ -108,6 +115,17 @@ impl Request {
     /// A deletion at the store's W.
     pub fn delete(key: impl Into<Key>) -> Self {
         Self::Delete { key: key.into(), write_quorum: None }
+    }
+
+    /// A write to the [key of siblings](Key::siblings) of this name, in the place of what was read with `context`.
+    pub fn replace(name: impl AsRef<str>, value: impl Into<Value>, context: Context) -> Self {
+        let (key, value) = (Key::siblings(name), Some(value.into()));
+        Self::Replace { key, value, context, level: None, time_to_live: None }
+    }
+
+    /// Has `nodes` hold the data, with the weights that they have; only asks which do, if that is none.
+    pub fn layout(nodes: Option<Vec<NodeId>>) -> Self {
+        Self::Layout { change: nodes, weights: BTreeMap::new(), is_preview: false }
     }
 
     /// The same at `level`.
@@ -142,10 +160,12 @@ impl Request {
             (Self::Write { key, value, time_to_live, condition, .. }, level) => {
                 Self::Write { key, value, level: Some(level), time_to_live, condition }
             }
-            (Self::Replace { key, value, context, .. }, level) => {
-                Self::Replace { key, value, context, level: Some(level) }
+            (Self::Replace { key, value, context, time_to_live, .. }, level) => {
+                Self::Replace { key, value, context, level: Some(level), time_to_live }
             }
-            (other @ (Self::Status | Self::List { .. } | Self::Layout { .. }), _) => other,
+            (other @ (Self::Status | Self::Usage | Self::List { .. } | Self::Layout { .. }), _) => {
+                other
+            }
         }
     }
 
@@ -156,6 +176,9 @@ impl Request {
         match self.into_write() {
             Self::Write { key, value, level, condition, .. } => {
                 Self::Write { key, value, level, time_to_live: Some(time_to_live), condition }
+            }
+            Self::Replace { key, value, context, level, .. } => {
+                Self::Replace { key, value, context, level, time_to_live: Some(time_to_live) }
             }
             other => other,
         }
@@ -193,7 +216,11 @@ impl Request {
             | Self::Read { key, .. }
             | Self::Put { key, .. }
             | Self::Delete { key, .. } => key.is_cell(),
-            Self::Status | Self::List { .. } | Self::Layout { .. } | Self::Replace { .. } => false,
+            Self::Status
+            | Self::Usage
+            | Self::List { .. }
+            | Self::Layout { .. }
+            | Self::Replace { .. } => false,
         }
     }
 
@@ -221,7 +248,7 @@ pub type Response = Result<Reply, Error>;
 #[serde(rename_all = "kebab-case")]
 pub enum Reply {
     /// Answers [`Request::Get`] and [`Request::Read`], of a key of siblings with [`Siblings`](crate::Siblings) as the value;
-    /// also [`Request::List`], with [`Keys`](crate::Keys), and [`Request::Layout`].
+    /// also [`Request::List`], with [`Keys`](crate::Keys), [`Request::Layout`] and [`Request::Usage`].
     Value {
         /// What is stored; none if it was deleted, has expired or was never written.
         #[serde(with = "stored")]

@@ -20,9 +20,11 @@ use cluster::PersistCount;
 use serde::{Deserialize, Serialize};
 
 use crate::expiry::Expiry;
+use crate::keyspace::Keyspace;
 use crate::mutants::{Mutant, Planted};
 use crate::storage::memtable::Memtable;
 use crate::storage::spill::Spilled;
+use crate::usage::Size;
 use crate::version::{Entry, Key, Value, Version};
 
 /// One key's entry, and how safe it is.
@@ -54,34 +56,36 @@ impl Row {
 /// How many entries are moved to the table at a time, at most.
 const SPILL_STEP: usize = 4096;
 
-/// How many entries there are, and how large they are.
+/// How many entries each keyspace has, and how large they are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Totals {
-    entries: usize,
-    tombstones: usize,
-    /// Their keys and values.
-    bytes: usize,
-}
+pub(crate) struct Totals([Size; Keyspace::ALL.len()]);
 
 impl Totals {
     pub(crate) fn add(&mut self, key: &Key, entry: &Entry) {
-        self.entries += 1;
-        self.tombstones += usize::from(entry.is_tombstone());
-        self.bytes += entry.size(key);
+        let size = &mut self.0[key.keyspace() as usize];
+        *if entry.is_tombstone() { &mut size.tombstones } else { &mut size.keys } += 1;
+        size.bytes += entry.size(key);
     }
 
     pub(crate) fn remove(&mut self, key: &Key, entry: &Entry) {
-        self.entries -= 1;
-        self.tombstones -= usize::from(entry.is_tombstone());
-        self.bytes -= entry.size(key);
+        self.remove_row(key, Row::of(key, entry));
     }
 
-    pub(crate) fn remove_row(&mut self, Row(row): Row) {
-        if let Some(row) = row.checked_sub(1) {
-            self.entries -= 1;
-            self.tombstones -= row as usize % 2;
-            self.bytes -= row as usize / 2;
-        }
+    pub(crate) fn remove_row(&mut self, key: &Key, Row(row): Row) {
+        let Some(row) = row.checked_sub(1) else { return };
+        let size = &mut self.0[key.keyspace() as usize];
+        *if row % 2 == 1 { &mut size.tombstones } else { &mut size.keys } -= 1;
+        size.bytes -= row as usize / 2;
+    }
+
+    /// Of all keyspaces.
+    #[inline]
+    fn sum(&self) -> Size {
+        self.0.iter().fold(Size::default(), |sum, size| Size {
+            keys: sum.keys + size.keys,
+            tombstones: sum.tombstones + size.tombstones,
+            bytes: sum.bytes + size.bytes,
+        })
     }
 }
 
@@ -170,7 +174,7 @@ impl Storage {
                 } else if let Some(spilled) = &self.spilled {
                     slot.row = spilled.row(&key);
                     if !spilled.is_removed(&key) {
-                        self.totals.remove_row(slot.row);
+                        self.totals.remove_row(&key, slot.row);
                     }
                 }
                 self.memtable.insert(key, slot);
@@ -315,12 +319,13 @@ impl Storage {
 
     /// How large all entries in memory are together: keys and values.
     pub(crate) fn bytes_in_memory(&self) -> usize {
-        self.in_memory.bytes
+        self.in_memory.sum().bytes
     }
 
     /// How many entries are in memory.
     pub(crate) fn count_in_memory(&self) -> usize {
-        self.in_memory.entries
+        let Size { keys, tombstones, .. } = self.in_memory.sum();
+        keys + tombstones
     }
 
     /// How many changes there have been.
@@ -330,12 +335,21 @@ impl Storage {
 
     /// Keys with a value.
     pub(crate) fn keys(&self) -> usize {
-        self.totals.entries - self.totals.tombstones
+        self.size().keys
     }
 
     /// Keys with a deletion.
     pub(crate) fn tombstones(&self) -> usize {
-        self.totals.tombstones
+        self.size().tombstones
+    }
+
+    /// Of all entries.
+    pub(crate) fn size(&self) -> Size {
+        self.totals.sum()
+    }
+
+    pub(crate) fn size_of(&self, keyspace: Keyspace) -> Size {
+        self.totals.0[keyspace as usize]
     }
 }
 
@@ -344,7 +358,7 @@ fn settle(slot: &mut Slot, key: &Key, spilled: &Spilled, totals: &mut Totals) {
     if slot.row == Row::UNKNOWN {
         slot.row = spilled.row(key);
         if !spilled.is_removed(key) {
-            totals.remove_row(slot.row);
+            totals.remove_row(key, slot.row);
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The store as an application calls it: waited for or awaited, from any thread.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::call::{CallError, Caller, RetryDecision, RoutedRequest};
@@ -14,6 +15,7 @@ use crate::level::Level;
 use crate::listing::Keys;
 use crate::node::Replica;
 use crate::request::{Reply, Request, Response, Status};
+use crate::usage::Usage;
 use crate::version::{Key, Value, Version};
 
 /// How long a node may be silent before another is asked to read.
@@ -210,8 +212,7 @@ impl Store {
         value: impl Into<Value>,
         context: Context,
     ) -> Call<Version> {
-        let (key, value) = (Key::siblings(name), Some(value.into()));
-        self.through_any(Request::Replace { key, value, context, level: None }, written)
+        self.through_any(Request::replace(name, value, context), written)
     }
 
     /// The first keys that begin with `prefix` and have values, in their order; those after `after`, if there is one. Ask
@@ -247,14 +248,28 @@ impl Store {
 
     /// Which nodes hold the data, and how much of it.
     pub fn layout(&self) -> Call<LayoutStatus> {
-        self.through_any(Request::Layout { change: None, is_preview: false }, layout_of)
+        self.through_any(Request::layout(None), layout_of)
     }
 
     /// Has `nodes` hold the data, and no others, while the store goes on serving. Returns when they have it; if this ends
     /// earlier, the change goes on, and [`layout`](Self::layout) tells how far it is.
     pub fn change_layout(&self, nodes: impl IntoIterator<Item = NodeId>) -> Call<LayoutStatus> {
-        let change = Some(nodes.into_iter().collect());
-        self.through_any(Request::Layout { change, is_preview: false }, layout_of)
+        self.through_any(Request::layout(Some(nodes.into_iter().collect())), layout_of)
+    }
+
+    /// As [`change_layout`](Self::change_layout), each node with its [weight](crate::Layout::weight).
+    pub fn change_weights(
+        &self,
+        nodes: impl IntoIterator<Item = (NodeId, u32)>,
+    ) -> Call<LayoutStatus> {
+        let weights: BTreeMap<NodeId, u32> = nodes.into_iter().collect();
+        let change = Some(weights.keys().copied().collect());
+        self.through_any(Request::Layout { change, weights, is_preview: false }, layout_of)
+    }
+
+    /// How much `node` holds in each keyspace. [`Usage::of_store`] adds up those of several.
+    pub fn usage(&self, node: NodeId) -> Call<Usage> {
+        self.by(node, Request::Usage, |reply| Usage::try_from(&found(reply)?.value?).ok())
     }
 
     /// What any node that is up answers: for requests with quorums of their own.
@@ -297,6 +312,7 @@ impl Store {
             | Request::Read { .. }
             | Request::List { .. }
             | Request::Status
+            | Request::Usage
             | Request::Layout { change: None, .. } => Some(SILENCE_MAX),
             Request::Put { .. }
             | Request::Delete { .. }

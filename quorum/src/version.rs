@@ -5,70 +5,72 @@ use std::hash::{Hash, Hasher};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use cluster::{NodeId, Rng};
+use cluster::{NodeId, Rng, encoding};
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use crate::expiry::{Expiry, stored};
+use crate::keyspace::Keyspace;
 
 /// The name of a value. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Key(SmolStr);
 
-/// What the names of cells begin with: no text may have it.
-const CELL: char = '\u{10fffe}';
-/// The same for keys of siblings.
-const SIBLINGS: char = '\u{ffffe}';
-
 impl Key {
-    /// The cell of this name: a key that is written [on conditions](crate::Request::only_if), by consensus. It has nothing to
-    /// do with the key of that name.
+    /// The key of this name of which the last write wins, by the nodes' clocks. A write takes one round trip, and two
+    /// where a replica holds a later one. A node refuses it while its clock is
+    /// [too far](crate::Config::with_clock_drift_max) from the replicas'.
     #[must_use]
-    pub fn cell(name: impl AsRef<str>) -> Self {
-        let name = name.as_ref();
-        format!("{CELL}{}", name.strip_prefix(CELL).unwrap_or(name)).into()
+    pub fn latest(name: impl AsRef<str>) -> Self {
+        Keyspace::Latest.key(name)
     }
 
-    /// The key of this name that keeps all that is [written at the same time](crate::Siblings). It has nothing to do with
-    /// others of that name.
+    /// The key of this name that keeps all that is [written at the same time](crate::Siblings).
     #[must_use]
     pub fn siblings(name: impl AsRef<str>) -> Self {
-        let name = name.as_ref();
-        format!("{SIBLINGS}{}", name.strip_prefix(SIBLINGS).unwrap_or(name)).into()
+        Keyspace::Siblings.key(name)
+    }
+
+    /// The cell of this name: a key that is written [on conditions](crate::Request::only_if), by consensus.
+    #[must_use]
+    pub fn cell(name: impl AsRef<str>) -> Self {
+        Keyspace::Cell.key(name)
+    }
+
+    /// How it is versioned.
+    #[inline]
+    pub fn keyspace(&self) -> Keyspace {
+        Keyspace::of(&self.0)
     }
 
     /// Whether it keeps [siblings](Self::siblings).
     pub fn has_siblings(&self) -> bool {
-        self.0.starts_with(SIBLINGS)
-    }
-
-    /// What tells its kind from others.
-    pub(crate) fn mark(&self) -> Option<char> {
-        self.0.chars().next().filter(|&first| first == CELL || first == SIBLINGS)
+        self.keyspace() == Keyspace::Siblings
     }
 
     /// Whether it is that of a [cell](Self::cell).
     pub fn is_cell(&self) -> bool {
-        self.0.starts_with(CELL)
+        self.keyspace() == Keyspace::Cell
     }
 
-    /// The cell that holds layout number `number` while the store changes to it.
+    /// The cell that holds layout number `number` while the store changes to it. It has the mark of cells twice.
     pub(crate) fn of_layout(number: u64) -> Self {
-        format!("{CELL}{CELL}{number}").into()
+        format!("{}{}", Self::cell("").0, Self::cell(number.to_string()).0).into()
     }
 
     /// Of which layout it is the [cell](Self::of_layout).
     pub(crate) fn layout_number(&self) -> Option<u64> {
-        self.0.strip_prefix(CELL)?.strip_prefix(CELL)?.parse().ok()
+        let mark = Keyspace::Cell.mark()?;
+        self.0.strip_prefix(mark)?.strip_prefix(mark)?.parse().ok()
     }
 
-    /// The name that it was given, whatever its kind.
+    /// The name that it was given, whatever its keyspace.
     pub fn name(&self) -> &str {
-        self.0.strip_prefix([CELL, SIBLINGS]).unwrap_or(&self.0)
+        &self.0[self.keyspace().mark().map_or(0, char::len_utf8)..]
     }
 
-    /// The name as text; that of a cell, or of a key of siblings, begins with a character that no text has.
+    /// The name as text. Unless the key is a register, that begins with a mark of its keyspace.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -88,10 +90,9 @@ impl From<String> for Key {
 
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.mark() {
-            Some(CELL) => write!(f, "cell {}", self.name()),
-            Some(_) => write!(f, "siblings {}", self.name()),
-            None => f.write_str(&self.0),
+        match self.keyspace() {
+            Keyspace::Register => f.write_str(&self.0),
+            keyspace => write!(f, "{keyspace} {}", self.name()),
         }
     }
 }
@@ -122,6 +123,13 @@ impl Value {
     /// [told otherwise](crate::Request::expiring).
     pub fn until(&self) -> Option<SystemTime> {
         self.until.map(|Expiry(millis)| SystemTime::UNIX_EPOCH + Duration::from_millis(millis))
+    }
+
+    /// `content` as bytes: a reply carries lists and states so.
+    pub(crate) fn encoded(content: &impl Serialize) -> Self {
+        let mut bytes = Vec::new();
+        encoding::append(content, &mut bytes).expect("numbers, text and bytes have an encoding");
+        bytes.into()
     }
 
     pub(crate) fn expiry(&self) -> Option<Expiry> {
@@ -270,7 +278,7 @@ impl Version {
         Self { counter, writer, op }
     }
 
-    /// What orders versions first: a count, or nanoseconds since 1970 with
+    /// What orders versions first: a count, or nanoseconds since 1970 for [`Key::latest`] and with
     /// [`Versioning::WallClock`](crate::Versioning::WallClock).
     pub const fn counter(self) -> u64 {
         self.counter

@@ -21,16 +21,15 @@ const CONTENT: RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::
 /// between two memberships too.
 #[derive(Debug)]
 pub(crate) struct Operator {
-    /// Who is never taken out.
-    stays: fn(NodeId) -> bool,
+    /// The nodes that it may take out.
+    removable: Vec<NodeId>,
     /// What is left to do, the last first, since everything was repaired.
     left: Option<Vec<Membership>>,
 }
 
 impl Operator {
-    /// One that never removes a node that `stays`.
-    pub(crate) fn new(stays: fn(NodeId) -> bool) -> Self {
-        Self { stays, left: None }
+    pub(crate) fn new(removable: Vec<NodeId>) -> Self {
+        Self { removable, left: None }
     }
 
     /// All nodes vote, or all but one, or one on another disk.
@@ -40,7 +39,7 @@ impl Operator {
         match rng.below(4) {
             0 => return Membership::Renewed(members[place]),
             1 => {}
-            _ if voters.len() == 1 || (self.stays)(members[place]) => {}
+            _ if !self.removable.contains(&members[place]) => {}
             _ => drop(voters.remove(place)),
         }
         Membership::Voters(voters)

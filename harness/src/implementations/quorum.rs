@@ -1,20 +1,22 @@
 //! `quorum`, in the configurations that teach the most: overlapping quorums with tags, with and
-//! without write-back, overlapping quorums with wall clocks, quorums that do not overlap, and datacentres.
+//! without write-back, overlapping quorums with wall clocks, quorums that do not overlap, each keyspace, and
+//! datacentres.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use ::quorum::invariants::{self, Monitor};
 use ::quorum::{
-    Config, Datacentre, Entry, Error, Key, LayoutStatus, Level, Repair, Replica, Reply, Request,
-    Response, Value, Versioning,
+    Config, Context, Datacentre, Entry, Error, Key, Keyspace, LayoutStatus, Level, Repair, Replica,
+    Reply, Request, Response, Siblings, Value, Version, Versioning,
 };
 
 use cluster::{Node as _, NodeId};
 
 use crate::checkers::guarantee::{Guarantee, Violation};
-use crate::implementation::{Implementation, NODE_WORLDS, Workload, World, start_with};
-use crate::native::{NativeClient, quorum::StoreClient};
+use crate::implementation::{Implementation, NODE_WORLDS, Setting, Workload, World, start_with};
+use crate::native::NativeClient;
+use crate::native::quorum::StoreClient;
 use crate::operations::{Answer, Membership, Op, Outcome, Refusal};
 use crate::sometimes::{CoverageMonitor, Marks, quorum as sometimes};
 use crate::system::{InSim, Kept, Pattern, Seen};
@@ -22,9 +24,28 @@ use crate::system::{InSim, Kept, Pattern, Seen};
 /// How long after the last fault service is due: suspicion, a request that timed out, and a bit.
 const GRACE: Duration = Duration::from_millis(1_500);
 
-/// The defaults, but with logs so short that they are shortened again and again in every run.
+/// How far clocks may differ: more than any scenario makes them, since service is due all the same.
+const CLOCK_DRIFT_MAX: Duration = Duration::from_secs(600);
+
+/// The defaults, but with hints that last less long than many faults.
+fn impatient() -> Config {
+    Config::default().with_hint_window(Duration::from_secs(2))
+}
+
+/// The defaults, but with hints that do not last, and logs so short that they are shortened again and again in every run.
 pub fn config() -> Config {
-    Config::default().with_stale_bytes_max(1 << 10)
+    impatient().with_stale_bytes_max(1 << 10)
+}
+
+/// The same as the program has it.
+fn speculative() -> Config {
+    config().with_speculative_reads(true)
+}
+
+/// `config`, with speculative reads for every other seed.
+fn by_turns(config: &Config, setting: &Setting) -> Config {
+    let is_speculative = config.has_speculative_reads() || setting.sim.seed.is_multiple_of(2);
+    config.clone().with_speculative_reads(is_speculative)
 }
 
 /// `config`, with no more replicas than there are nodes.
@@ -38,7 +59,7 @@ fn fitting(config: &Config, nodes: usize) -> Config {
 
 /// R + W > N, tags, and write-back.
 pub fn tagged() -> Implementation {
-    with(config()).among_processes::<Store<REGISTERS>>(config())
+    with(config()).among_processes::<Store<REGISTERS>>(speculative())
 }
 
 /// Keys that are changed by consensus.
@@ -51,12 +72,58 @@ pub fn cells() -> Implementation {
     .among_processes::<Store<CELLS>>(config())
 }
 
+/// Keys of which the last write wins, by hybrid logical clocks.
+pub fn latest() -> Implementation {
+    let config = speculative().with_clock_drift_max(CLOCK_DRIFT_MAX);
+    latest_with(config.clone()).among_processes::<Store<LATEST>>(config)
+}
+
+/// The same, configured so.
+pub fn latest_with(config: Config) -> Implementation {
+    Implementation {
+        name: "quorum-latest",
+        summary: "N=3, R=2, W=2; the last write wins, by hybrid logical clocks, in one round trip",
+        claims: REGULAR,
+        disclaims: &[Guarantee::Linearizability, Guarantee::MonotonicReads],
+        ..of::<LATEST>(config.with_clock_drift_max(CLOCK_DRIFT_MAX))
+    }
+}
+
+/// The name of the store whose keys have siblings.
+pub(crate) const WITH_SIBLINGS: &str = "quorum-siblings";
+
+/// Keys that keep concurrent writes. A write replaces all that is there, and a read returns the oldest sibling: the first
+/// that would show if it came back. In simulation, one more client replaces only what it has read.
+pub fn siblings() -> Implementation {
+    siblings_with(speculative()).among_processes::<Store<SIBLINGS>>(speculative())
+}
+
+/// The same, configured so.
+pub fn siblings_with(config: Config) -> Implementation {
+    Implementation {
+        name: WITH_SIBLINGS,
+        summary: "N=3, R=2, W=2; concurrent writes are kept as siblings, by dotted version vectors",
+        claims: REGULAR,
+        ..of::<SIBLINGS>(config)
+    }
+}
+
+/// What a store claims of which reads may go back.
+const REGULAR: &[Guarantee] = &[
+    Guarantee::RegularReads,
+    Guarantee::ReadYourWrites,
+    Guarantee::Durability,
+    Guarantee::Convergence,
+    Guarantee::VersionSafety,
+    Guarantee::Availability,
+];
+
 /// R + W > N, tags and write-back, configured so.
 pub fn with(config: Config) -> Implementation {
     of::<REGISTERS>(config)
 }
 
-fn of<const KIND: bool>(config: Config) -> Implementation {
+fn of<const KIND: usize>(config: Config) -> Implementation {
     Implementation {
         name: "quorum",
         summary: "N=3, R=2, W=2; writers ask for the largest tag, readers write back",
@@ -81,7 +148,7 @@ fn of<const KIND: bool>(config: Config) -> Implementation {
         service_needs: |nodes| if nodes < 3 { nodes } else { nodes - 1 },
         grace: GRACE,
         start: Arc::new(move |setting| {
-            start_with::<Store<KIND>>(fitting(&config, setting.nodes))(setting)
+            start_with::<Store<KIND>>(fitting(&by_turns(&config, setting), setting.nodes))(setting)
         }),
         serve: None,
     }
@@ -89,18 +156,11 @@ fn of<const KIND: bool>(config: Config) -> Implementation {
 
 /// R + W > N and tags, but a reader does not write back before it answers.
 pub fn regular() -> Implementation {
-    let config = Config::default().with_repair(Repair::Background);
+    let config = impatient().with_repair(Repair::Background);
     Implementation {
         name: "quorum-regular",
         summary: "N=3, R=2, W=2; tags, and repair in the background",
-        claims: &[
-            Guarantee::RegularReads,
-            Guarantee::ReadYourWrites,
-            Guarantee::Durability,
-            Guarantee::Convergence,
-            Guarantee::VersionSafety,
-            Guarantee::Availability,
-        ],
+        claims: REGULAR,
         disclaims: &[Guarantee::Linearizability, Guarantee::MonotonicReads],
         reconfigures: false,
         ..with(config.clone())
@@ -110,7 +170,7 @@ pub fn regular() -> Implementation {
 
 /// R + W > N, but the writer's wall clock is the version.
 pub fn wall_clock() -> Implementation {
-    let config = Config::default().with_versioning(Versioning::WallClock);
+    let config = impatient().with_versioning(Versioning::WallClock);
     Implementation {
         name: "quorum-clock",
         summary: "N=3, R=2, W=2; the last write wins, by the writer's wall clock",
@@ -130,7 +190,7 @@ pub fn wall_clock() -> Implementation {
 
 /// R + W ≤ N.
 pub fn partial() -> Implementation {
-    let config = Config::default().with_quorums(3, 1, 1);
+    let config = impatient().with_quorums(3, 1, 1);
     Implementation {
         name: "quorum-partial",
         summary: "N=3, R=1, W=1; a read may miss the last write",
@@ -183,9 +243,8 @@ pub fn across(config: Config) -> Implementation {
         name: DATACENTRES,
         summary: "three datacentres with oceans between them; majorities of all replicas, or what a request names",
         worlds: &[World::Sim],
-        // No node can be spared.
-        reconfigures: false,
-        nodes: 9,
+        // Washington has one to spare.
+        nodes: 10,
         service_needs: |nodes| nodes - (replicas_each(nodes) * nodes.min(3) - 1) / 2,
         // Nodes that are far away are suspected later.
         grace: GRACE + 6 * FARTHEST,
@@ -196,7 +255,7 @@ pub fn across(config: Config) -> Implementation {
             let datacentres = datacentres.map(|(nodes, name)| {
                 Datacentre::new(name, nodes.clone()).with_replication(replicas)
             });
-            let config = config.clone().with_datacentres(datacentres);
+            let config = by_turns(&config, setting).with_datacentres(datacentres);
             let mut cluster = InSim::<Store<REGISTERS, true>>::start(config, setting)?;
             for (one, other, millis) in OCEANS.into_iter().filter(|ocean| ocean.1 < places.len()) {
                 let one_way = Duration::from_millis(millis) / 2;
@@ -212,16 +271,17 @@ pub fn across(config: Config) -> Implementation {
     }
 }
 
-/// What the suite's keys are.
-const REGISTERS: bool = false;
-const CELLS: bool = true;
+/// The keyspace of the suite's keys, by its place among all.
+const REGISTERS: usize = Keyspace::Register as usize;
+const LATEST: usize = Keyspace::Latest as usize;
+const SIBLINGS: usize = Keyspace::Siblings as usize;
+const CELLS: usize = Keyspace::Cell as usize;
 
 /// The words and invariants of the quorum store, whose keys are of this kind, and whose nodes may be far apart.
-struct Store<const KIND: bool, const APART: bool = false>;
+struct Store<const KIND: usize, const APART: bool = false>;
 
-fn key<const KIND: bool>(key: u32) -> Key {
-    let name = format!("key {key}");
-    if KIND == CELLS { Key::cell(name) } else { name.into() }
+fn key<const KIND: usize>(key: u32) -> Key {
+    Keyspace::ALL[KIND].key(format!("key {key}"))
 }
 
 /// The number in `value`. Only the suite writes, and it writes eight bytes.
@@ -230,7 +290,7 @@ fn number(value: &Value) -> u64 {
     number.expect("what was written is read whole")
 }
 
-impl<const KIND: bool, const APART: bool> Pattern for Store<KIND, APART> {
+impl<const KIND: usize, const APART: bool> Pattern for Store<KIND, APART> {
     type Node = Replica;
     type Monitor = CoverageMonitor<Monitor, sometimes::Last>;
 
@@ -240,11 +300,13 @@ impl<const KIND: bool, const APART: bool> Pattern for Store<KIND, APART> {
         match op {
             Op::Read { key: which, .. } => Request::get(key::<KIND>(which)),
             Op::Write { key: which, value, .. } => {
-                Request::put(key::<KIND>(which), Value::from(value.to_be_bytes().as_slice()))
+                let (key, value) = (key::<KIND>(which), Value::from(&value.to_be_bytes()[..]));
+                match KIND {
+                    SIBLINGS => Request::replace(key.name(), value, Context::all()),
+                    _ => Request::put(key, value),
+                }
             }
-            Op::Change(Membership::Voters(nodes)) => {
-                Request::Layout { change: Some(nodes), is_preview: false }
-            }
+            Op::Change(Membership::Voters(nodes)) => Request::layout(Some(nodes)),
             // A node sees by itself that its disk is another.
             Op::Change(Membership::Renewed(_)) => Request::Status,
             Op::Lead
@@ -260,11 +322,18 @@ impl<const KIND: bool, const APART: bool> Pattern for Store<KIND, APART> {
     fn answer(response: Response) -> Answer {
         match response {
             Ok(Reply::Value { value: None, .. }) => Ok(Outcome::Value(None)),
-            Ok(Reply::Value { value: Some(value), .. }) if value.as_bytes().len() > 8 => {
+            // No write has that version, and only a layout is that long.
+            Ok(Reply::Value { value: Some(value), version: Version::ZERO, .. })
+                if value.as_bytes().len() > 8 =>
+            {
                 match LayoutStatus::try_from(&value) {
                     Ok(LayoutStatus { refused: None, .. }) => Ok(Outcome::Changed),
                     Ok(_) | Err(_) => Err(Refusal::Unavailable),
                 }
+            }
+            Ok(Reply::Value { value: Some(value), .. }) if KIND == SIBLINGS => {
+                let siblings = Siblings::try_from(&value).expect("the suite wrote siblings");
+                Ok(Outcome::Value(siblings.values.iter().map(number).min()))
             }
             Ok(Reply::Value { value: Some(value), .. }) => Ok(Outcome::Value(Some(number(&value)))),
             Ok(Reply::Written { .. }) => Ok(Outcome::Written),
@@ -293,12 +362,16 @@ impl<const KIND: bool, const APART: bool> Pattern for Store<KIND, APART> {
                 format!("{key} holds {value}, version {version:?}"),
             )
         };
-        // Only the clients of one scenario write siblings, and these are no numbers.
+        // Siblings are no numbers.
         replica.entries().filter(|(key, _)| !key.has_siblings()).map(shown).collect()
     }
 
     fn native() -> Option<Box<dyn NativeClient<Self::Node>>> {
-        Some(Box::new(if APART { StoreClient::of_datacentres() } else { StoreClient::default() }))
+        Some(match KIND {
+            SIBLINGS => Box::new(StoreClient::of_siblings()),
+            _ if APART => Box::new(StoreClient::of_datacentres()),
+            _ => Box::new(StoreClient::default()),
+        })
     }
 
     fn asked(request: &<Self::Node as cluster::Node>::Request) -> Option<usize> {

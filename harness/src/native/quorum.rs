@@ -1,10 +1,12 @@
 //! A client that names in each request how many replicas it needs, and where.
 
+mod siblings;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use ::quorum::{
-    Condition, Context, Error, Guarantee as Promise, Key, Keys, LayoutStatus, Level, Record,
-    Replica, Reply, Request, Response, Value, Version,
+    Condition, Error, Guarantee as Promise, Key, Keys, LayoutStatus, Level, Record, Replica, Reply,
+    Request, Response, Usage, Value, Version,
 };
 use cluster::sim::Sim;
 use cluster::{Cluster, NodeId, Rng};
@@ -12,8 +14,9 @@ use cluster::{Cluster, NodeId, Rng};
 use super::{Ended, NativeClient, Question};
 use crate::checkers::guarantee::{Guarantee, Violation};
 use crate::implementations::quorum::{nodes_of_datacentres, replicas_each};
+use siblings::Cart;
 
-/// How many keys it has to itself.
+/// How many registers it has to itself; and one key in `latest`.
 const KEYS: u64 = 2;
 /// How many replicas a key has where all nodes are in one place, in each configuration that is judged.
 const REPLICAS: usize = 3;
@@ -33,8 +36,9 @@ const ROUND_ASKS: u64 = 200_000_000;
 #[derive(Default)]
 pub(crate) struct StoreClient {
     places: Places,
-    /// Whether a disk was lost, and with it what it had acknowledged. What a reply promises holds all the same.
-    lost_disk: bool,
+    /// Whether a disk was lost or the layout has changed, and with that what a replica had acknowledged. What a reply
+    /// promises holds all the same.
+    has_lost_copies: bool,
     number: u64,
     finishing: bool,
     asked: BTreeMap<u64, Asked>,
@@ -49,6 +53,9 @@ pub(crate) struct StoreClient {
     cells: BTreeMap<Key, Version>,
     /// Which versions of a cell were changed on the condition that they were the last, and by which write.
     followed: BTreeMap<(Key, Version), Version>,
+    cart: Cart,
+    /// Whether most of its questions are about siblings.
+    prefers_siblings: bool,
 }
 
 /// What is asked, and what was known of the key by then.
@@ -78,7 +85,7 @@ impl Places {
                 let replicas = vec![replicas_each(members.len()); nodes.len()];
                 (nodes, replicas)
             }
-            false => (vec![members.to_vec()], vec![REPLICAS]),
+            false => (vec![members.to_vec()], vec![REPLICAS.min(members.len())]),
         };
     }
 
@@ -181,6 +188,11 @@ impl StoreClient {
         Self { places: Places { are_apart: true, ..Places::default() }, ..Self::default() }
     }
 
+    /// A client that asks about siblings above all.
+    pub(crate) fn of_siblings() -> Self {
+        Self { prefers_siblings: true, ..Self::default() }
+    }
+
     fn written(
         &mut self,
         sim: &Sim<Replica>,
@@ -189,10 +201,16 @@ impl StoreClient {
         version: Version,
         promise: Promise,
     ) -> Result<(), Violation> {
-        let Asked { request, level, .. } = asked;
+        let Asked { request, level, known: before } = asked;
         let (Request::Put { key, .. } | Request::Delete { key, .. }) = request else {
             return broken(format!("{request:?} was answered as a write"));
         };
+        if promise >= Promise::Regular && version <= before.regular {
+            return broken(format!(
+                "{request:?} was written as {version:?}, {promise:?}, and is lost to the earlier {:?}",
+                before.regular
+            ));
+        }
         let known = self.keys.entry(key.clone()).or_default();
         if let Some(count) = count {
             let holders =
@@ -320,11 +338,17 @@ impl NativeClient<Replica> for StoreClient {
         }
         let datacentres = self.places.nodes.len();
         let rests = self.finishing && datacentres > 1 && sim.now().as_nanos() % ROUND >= ROUND_ASKS;
-        if rests || self.asked.len() >= OPEN_MAX * datacentres {
+        if rests || self.asked.len() + self.cart.open() >= OPEN_MAX * datacentres {
             return None;
         }
         self.number += 1;
-        let key = Key::from(format!("{PREFIX}{}", rng.below(KEYS)));
+        if rng.chance(if self.prefers_siblings { 800_000 } else { 150_000 }) {
+            return Some(self.cart.ask(self.number, rng));
+        }
+        let key = match rng.below(KEYS + 1) {
+            KEYS => Key::latest(PREFIX),
+            nth => Key::from(format!("{PREFIX}{nth}")),
+        };
         let all = self.places.all();
         let level = match rng.below(20) {
             0..4 => None,
@@ -335,7 +359,7 @@ impl NativeClient<Replica> for StoreClient {
         let request = match rng.below(20) {
             // Each key is read on and on, so that its replicas are repaired.
             _ if self.finishing && self.number.is_multiple_of(2) => {
-                Request::get(Key::cell(key.as_str()))
+                Request::get(Key::cell(key.name()))
             }
             _ if self.finishing => Request::get(key),
             0..9 => {
@@ -345,23 +369,20 @@ impl NativeClient<Replica> for StoreClient {
             9..17 => Request::get(key),
             17 => Request::delete(key),
             18 => {
-                let key = Key::cell(key.as_str());
+                let key = Key::cell(key.name());
                 let last = self.cells.get(&key).copied().unwrap_or(Version::ZERO);
                 let value = Value::from((u64::MAX - self.number).to_be_bytes().as_slice());
                 Request::put(key, value).only_if(Condition::Version(last))
             }
             _ if self.number.is_multiple_of(4) => Request::Status,
-            _ if self.number.is_multiple_of(2) => {
-                Request::Layout { change: None, is_preview: false }
-            }
-            _ if self.number % 4 == 1 => {
-                let value = Some(Value::from(self.number.to_be_bytes().as_slice()));
-                Request::Replace { key, value, context: Context::default(), level: None }
-            }
+            _ if self.number.is_multiple_of(2) => Request::layout(None),
+            _ if self.number % 4 == 1 => Request::Usage,
             _ => Request::List { prefix: PREFIX.into(), after: None, max: KEYS as usize / 2 },
         };
         let known = match &request {
-            Request::Get { key, .. } => self.keys.get(key).cloned().unwrap_or_default(),
+            Request::Get { key, .. } | Request::Put { key, .. } | Request::Delete { key, .. } => {
+                self.keys.get(key).cloned().unwrap_or_default()
+            }
             _ => Known::default(),
         };
         let is_plain = match request {
@@ -371,7 +392,7 @@ impl NativeClient<Replica> for StoreClient {
         };
         let level = level.filter(|_| is_plain);
         let sent = match level {
-            Some(level) if !self.places.are_apart && self.number.is_multiple_of(2) => {
+            Some(level) if self.places.replicas == [REPLICAS] && self.number.is_multiple_of(2) => {
                 request.clone().at(named(level))
             }
             Some(level) => request.clone().at(level),
@@ -385,14 +406,11 @@ impl NativeClient<Replica> for StoreClient {
     }
 
     fn heard(&mut self, sim: &Sim<Replica>, end: Ended<Response>) -> Result<(), Violation> {
+        if self.cart.awaits(end.number) {
+            return self.cart.heard(&end);
+        }
         let Some(asked) = self.asked.remove(&end.number) else { return Ok(()) };
         let Some(response) = end.response else { return Ok(()) };
-        if matches!(asked.request, Request::Replace { .. }) {
-            return match response {
-                Ok(Reply::Written { .. }) | Err(_) => Ok(()),
-                Ok(reply) => broken(format!("{:?} was answered: {reply:?}", asked.request)),
-            };
-        }
         if matches!(asked.request, Request::Write { .. }) {
             return self.changed(&asked.request, &response);
         }
@@ -403,7 +421,13 @@ impl NativeClient<Replica> for StoreClient {
             let Asked { request, level, .. } = &asked;
             return broken(format!("{request:?} at {level:?} was answered: {reply:?}"));
         }
-        let count = count.filter(|_| !self.lost_disk);
+        // Data moves by the store's own quorums, so what fewer replicas have may stay behind.
+        let has_moved = |&node| {
+            sim.node(node)
+                .is_some_and(|it| it.layouts().next.is_some() || it.layouts().current.number() > 1)
+        };
+        self.has_lost_copies |= sim.members().iter().any(has_moved);
+        let count = count.filter(|_| !self.has_lost_copies);
         match (&response, self.deletions.get_mut(&end.number)) {
             (Ok(Reply::Written { version, .. }), Some((_, known))) => *known = Some(*version),
             (Err(error), Some(_)) if error.is_without_effect() => {
@@ -432,6 +456,12 @@ impl NativeClient<Replica> for StoreClient {
                     None => broken(format!("{:?} was answered by something else", asked.request)),
                 }
             }
+            Ok(Reply::Value { value, .. }) if asked.request == Request::Usage => {
+                match value.and_then(|value| Usage::try_from(&value).ok()) {
+                    Some(usage) if (0.0..=1.0).contains(&usage.share) => Ok(()),
+                    usage => broken(format!("{:?} was answered: {usage:?}", asked.request)),
+                }
+            }
             Ok(Reply::Value { value, version, guarantee }) => {
                 self.value(&asked, count, value, version, guarantee)
             }
@@ -444,11 +474,12 @@ impl NativeClient<Replica> for StoreClient {
     }
 
     fn note_lost_disk(&mut self) {
-        self.lost_disk = true;
+        self.has_lost_copies = true;
     }
 
     fn finish(&mut self) {
         self.finishing = true;
+        self.cart.finish();
     }
 
     fn finished(&self) -> bool {

@@ -320,7 +320,16 @@ pub const ALL: &[Scenario] = &[
         }
     })
     .beyond("a node that forgets what it promised can promise it again to someone else")
-    .but_not_of(&["raft", "dlock", "quorum"]),
+    .but_not_of(&[
+        "raft",
+        "dlock",
+        "quorum",
+        "quorum-latest",
+        "quorum-siblings",
+        "quorum-cells",
+        "quorum-regular",
+        "quorum-datacentres",
+    ]),
     nodes("node-recovery", "a node is away for long, and catches up", 1, |plan| {
         plan.at(10, Move::Crash(Targets::Any(1)));
         plan.at(85, Move::Restart(Targets::All));

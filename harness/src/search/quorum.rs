@@ -71,6 +71,7 @@ fn does(request: &Request) -> Does {
         | Request::Write { .. }
         | Request::List { .. }
         | Request::Replace { .. }
+        | Request::Usage
         | Request::Layout { .. } => Does::Nothing,
     }
 }

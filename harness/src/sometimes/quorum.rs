@@ -30,6 +30,8 @@ pub(crate) const CATALOGUE: &[&str] = &[
     "a client asks: List",
     "a client asks: Layout",
     "a client asks: Replace",
+    "a client asks: Usage",
+    "a hint is dropped",
 ];
 
 /// The place in the catalogue of what a client asks. Every request has one, so that the suite must send it.
@@ -44,6 +46,7 @@ pub(crate) fn asked(request: &Request) -> usize {
         Request::List { .. } => 19,
         Request::Layout { .. } => 20,
         Request::Replace { .. } => 21,
+        Request::Usage => 22,
     }
 }
 
@@ -83,4 +86,5 @@ pub(crate) fn notice_gauges(gauges: &[(&'static str, u64)], marks: &mut Marks) {
     marks.set_if(9, gauge(gauges, "resends") > 0);
     marks.set_if(10, gauge(gauges, "late") > 0);
     marks.set_if(11, gauge(gauges, "operations") >= 3);
+    marks.set_if(23, gauge(gauges, "hints-dropped") > 0);
 }

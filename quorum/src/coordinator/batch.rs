@@ -60,6 +60,8 @@ pub(crate) enum Needs {
         /// Which acknowledgements.
         store: Needed,
     },
+    /// Of a write to a key in `latest`.
+    Latest { store: Needed },
     Read {
         needed: Needed,
         /// Which replicas must carry what it returns; none if that does not matter.
@@ -116,6 +118,11 @@ impl Replica {
                     let replied = self.unheard(place, query);
                     let value = entry.value;
                     Phase::Query { needed: query, replied, counter: 0, value, write_quorum: store }
+                }
+                Needs::Latest { store } => {
+                    requests.remove(0);
+                    let agreed = self.agreeing_clocks(now, place, store);
+                    Phase::Clocks { needed: store, agreed, value: entry.value }
                 }
                 Needs::Read { needed, carriers_needed } => {
                     let (replied, reads) = (self.unheard(place, needed), take(&mut requests));
@@ -185,7 +192,7 @@ impl Replica {
             self.counts.dropped += 1;
             return;
         };
-        let mut all = Safe::Yes;
+        let (mut all, mut later) = (Safe::Yes, None);
         for (key, entry) in entries {
             if key.is_cell() {
                 self.counts.dropped += 1;
@@ -194,16 +201,13 @@ impl Replica {
             if self.is_fenced(from, op, &key, out) {
                 return;
             }
+            later = later.max(self.superseding(&key, entry.version));
             match self.store(key, entry, Overwrite::No, out) {
                 Some(Safe::Yes) => {}
                 Some(Safe::No) => all = Safe::No,
                 None => return,
             }
         }
-        let ack = match self.is_whole() {
-            true => Message::Stored { op, version },
-            false => Message::Kept { op, version },
-        };
-        self.answer(from, ack, all, out);
+        self.answer(from, self.acknowledgement(op, version, later), all, out);
     }
 }

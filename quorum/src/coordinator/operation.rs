@@ -7,10 +7,11 @@ use std::time::Duration;
 use cluster::{Now, RequestId, Timestamp};
 
 use crate::config::Guarantee;
+use crate::coordinator::speculation::Speculation;
 use crate::keyspace::siblings::{self, Addition};
 use crate::layout::ring::Place;
 use crate::level::Needed;
-use crate::version::{Entry, Key, Value, Version};
+use crate::version::{Entry, Key, OpId, Value, Version};
 
 /// Which replicas of a key have answered, each counted once.
 ///
@@ -53,6 +54,13 @@ impl Tally {
 
     pub(crate) fn count(self) -> usize {
         self.count
+    }
+
+    /// Those of so many replicas that do not count.
+    pub(crate) fn others(self, replicas: usize) -> Self {
+        let mut others = Self::default();
+        (0..replicas).filter(|&slot| !self.is_counted(slot)).for_each(|slot| others.add(slot));
+        others
     }
 
     /// The replicas with these numbers, numbered anew in this order.
@@ -151,8 +159,16 @@ pub(crate) enum Phase {
         /// Which acknowledgements it will need.
         write_quorum: Needed,
     },
+    /// A write to a key in `latest` asks the replicas for their time.
+    Clocks {
+        /// Whose clocks must agree with the coordinator's, and which acknowledgements it will need.
+        needed: Needed,
+        agreed: Tally,
+        /// What to write then.
+        value: Option<Value>,
+    },
     /// A write stores.
-    Store { needed: Needed, entry: Entry, acked: Tally },
+    Store { needed: Needed, entry: Entry, acked: Tally, stamp: Stamp },
     /// A read asks, or has been answered and listens to stragglers.
     Read {
         /// Which answers it needs.
@@ -178,11 +194,29 @@ pub(crate) enum Phase {
     WriteBack { needed: Needed, entry: Entry, acked: Tally, replies: Replies },
 }
 
+/// Whether a write keeps the version with which it is being stored.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
+pub(crate) enum Stamp {
+    Final,
+    /// Only if no replica holds a later one: see [`latest`](crate::keyspace::latest).
+    Tentative {
+        /// The greatest counter that replicas have named.
+        superseded_by: Option<u64>,
+    },
+}
+
 impl Phase {
+    /// A write that no replica has acknowledged yet.
+    pub(crate) fn store(needed: Needed, entry: Entry, stamp: Stamp) -> Self {
+        Self::Store { needed, entry, acked: Tally::default(), stamp }
+    }
+
     /// Forgets which of so many replicas have answered, but for those that count as heard where that is needed.
     pub(crate) fn begin_anew(&mut self, replicas: usize, unheard: impl Fn(Needed) -> Tally) {
         match self {
-            Self::Query { needed, replied, .. } | Self::ReadMany { needed, replied, .. } => {
+            Self::Query { needed, replied, .. }
+            | Self::ReadMany { needed, replied, .. }
+            | Self::Clocks { needed, agreed: replied, .. } => {
                 *replied = unheard(*needed);
             }
             Self::Store { acked, .. } => *acked = Tally::default(),
@@ -228,6 +262,8 @@ pub(crate) struct Operation {
     pub(crate) wake: Timestamp,
     /// For when its alarm is set, if it is.
     pub(crate) alarm: Option<Timestamp>,
+    /// Of a speculative read.
+    pub(crate) speculation: Option<Speculation>,
 }
 
 impl Operation {
@@ -238,6 +274,27 @@ impl Operation {
     ) -> impl Iterator<Item = (&'a Key, &'a Entry)> {
         let also = self.also.iter().map(|write| (&write.key, &write.entry));
         std::iter::once((&self.key, entry)).chain(also)
+    }
+
+    /// The same, for a message.
+    pub(crate) fn entries(&self, entry: &Entry) -> Vec<(Key, Entry)> {
+        self.written(entry).map(|(key, entry)| (key.clone(), entry.clone())).collect()
+    }
+
+    /// Goes on to store `value` as `version`. The writes that share its messages get the same counter, and the next
+    /// operation numbers.
+    pub(crate) fn store(
+        &mut self,
+        version: Version,
+        value: Option<Value>,
+        needed: Needed,
+        stamp: Stamp,
+    ) {
+        for (count, write) in (version.op().count + 1..).zip(&mut self.also) {
+            let op = OpId { count, ..version.op() };
+            write.entry.version = Version::new(version.counter(), version.writer(), op);
+        }
+        self.phase = Phase::store(needed, Entry { version, value }, stamp);
     }
 
     /// How many requests share its messages; the numbers after its own are theirs.
@@ -284,9 +341,10 @@ impl Operation {
                     let (replied, value) = (Tally::default(), entry.value);
                     Phase::Query { needed, replied, counter: 0, value, write_quorum }
                 }
-                Phase::Store { needed, .. } => {
-                    Phase::Store { needed, entry, acked: Tally::default() }
+                Phase::Clocks { needed, .. } => {
+                    Phase::Clocks { needed, agreed: Tally::default(), value: entry.value }
                 }
+                Phase::Store { needed, stamp, .. } => Phase::store(needed, entry, stamp),
                 // No write shares the messages of these.
                 Phase::Read { .. }
                 | Phase::ReadMany { .. }

@@ -24,6 +24,7 @@ impl Replica {
         out: &mut Out,
     ) {
         let (needed, guarantee) = self.quorums.read(level, &self.config);
+        let guarantee = guarantee.min(self.quorums.best_of(key.keyspace()));
         // Writing back makes a read atomic only among quorums that meet; else it is only repair.
         let carriers_needed = match guarantee {
             Guarantee::Linearizable => Some(self.quorums.write),
@@ -61,6 +62,7 @@ impl Replica {
             return;
         }
         let Some((mut operation, slot)) = self.answered(from, op) else { return };
+        self.note_latency(now, &operation, slot, from);
         let Phase::ReadMany { replied, reads, alone, .. } = &mut operation.phase else {
             self.counts.late += 1;
             return self.operations.put(op.count, operation);
@@ -97,7 +99,7 @@ impl Replica {
             {
                 for read in operation.reads() {
                     let found = (read.key.clone(), read.entry.clone());
-                    answer_read(now, read.request, found, operation.guarantee, out);
+                    self.answer_read(now, read.request, found, operation.guarantee, out);
                 }
             }
         }
@@ -123,6 +125,7 @@ impl Replica {
             return;
         }
         let Some((mut operation, slot)) = self.answered(from, op) else { return };
+        self.note_latency(now, &operation, slot, from);
         match &mut operation.phase {
             Phase::Read { needed, carriers_needed, replies } => {
                 self.count(&mut replies.replied, slot);
@@ -154,10 +157,13 @@ impl Replica {
                     && let Some(request) = operation.request.take()
                 {
                     let read = (operation.key.clone(), chosen.clone());
-                    answer_read(now, request, read, operation.guarantee, out);
+                    self.answer_read(now, request, read, operation.guarantee, out);
                 }
             }
-            Phase::Query { .. } | Phase::ReadMany { .. } | Phase::Store { .. } => {
+            Phase::Query { .. }
+            | Phase::Clocks { .. }
+            | Phase::ReadMany { .. }
+            | Phase::Store { .. } => {
                 self.counts.late += 1;
             }
         }
@@ -184,7 +190,13 @@ impl Replica {
             .filter(|_| !self.config.planted.is(Mutant::NoWriteBack));
         let Some(needed) = needed else {
             if let Some(request) = operation.request.take() {
-                answer_read(now, request, (operation.key.clone(), best), operation.guarantee, out);
+                self.answer_read(
+                    now,
+                    request,
+                    (operation.key.clone(), best),
+                    operation.guarantee,
+                    out,
+                );
             }
             return;
         };
@@ -206,6 +218,7 @@ impl Replica {
             }
             // Replicas hold the same of what several reads still share.
             Phase::Query { .. }
+            | Phase::Clocks { .. }
             | Phase::ReadMany { .. }
             | Phase::Gather { .. }
             | Phase::Store { .. } => return,
@@ -222,20 +235,22 @@ impl Replica {
             self.post(to, Message::Store { op, key, entry }, out);
         }
     }
-}
 
-pub(super) fn answer_read(
-    now: Now,
-    request: RequestId,
-    (key, mut entry): (Key, Entry),
-    guarantee: Guarantee,
-    out: &mut Out,
-) {
-    if key.has_siblings() {
-        entry = siblings::shown(&entry, now);
+    pub(super) fn answer_read(
+        &mut self,
+        now: Now,
+        request: RequestId,
+        (key, mut entry): (Key, Entry),
+        guarantee: Guarantee,
+        out: &mut Out,
+    ) {
+        self.clock.observe(&key, entry.version);
+        if key.has_siblings() {
+            entry = siblings::shown(&entry, now);
+        }
+        let guarantee = expiry::seen(&mut entry, guarantee, now);
+        let Entry { version, value } = entry;
+        // Every replica that was counted answered for what is on its disk.
+        out.respond_now(request, Ok(Reply::Value { value, version, guarantee }));
     }
-    let guarantee = expiry::seen(&mut entry, guarantee, now);
-    let Entry { version, value } = entry;
-    // Every replica that was counted answered for what is on its disk.
-    out.respond_now(request, Ok(Reply::Value { value, version, guarantee }));
 }

@@ -18,7 +18,8 @@
 //! vector sets: Preguiça et al., "Dotted Version Vectors", 2010).
 //!
 //! So a state must know all writes of a writer up to that number. It does, since a coordinator adds each write to what a read
-//! quorum holds and to what it has under way itself, or keeps as a hint.
+//! quorum holds, and to its own writes that a read quorum could miss: it keeps those in memory. When they are too many, it
+//! forgets them and goes on as another writer.
 //!
 //! # A key like any other
 //! Hints, repair, comparisons and emptied disks go by versions. The [version](Version) of a state has the sum of these
@@ -32,18 +33,33 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::config::Guarantee;
-use crate::coordinator::operation::{Operation, Phase, Replies, Tally};
+use crate::coordinator::operation::{Operation, Phase, Replies, Stamp, Tally};
 use crate::error::Error;
-use crate::expiry::{Expiry, has_value, stored};
+use crate::expiry::{Expiry, lasts, stored};
+use crate::layout::ring::Place;
 use crate::level::Level;
 use crate::mutants::Mutant;
 use crate::node::{ENTRY_HEAD, Out, Replica};
 use crate::version::{Entry, Incarnation, Key, OpId, Value, Version, size};
 
-/// Which writes a reader has seen: hand it in with what takes their place.
+/// Which writes a reader has seen: hand it in with what takes their place. The default has seen none.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Hash, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Context(BTreeMap<Writer, u64>);
+pub struct Context {
+    seen: BTreeMap<Writer, u64>,
+    is_all: bool,
+}
+
+impl Context {
+    /// Stands for all that the coordinator of the write finds, unread: the write replaces every write that was complete
+    /// before it began.
+    pub fn all() -> Self {
+        Self { is_all: true, ..Self::default() }
+    }
+
+    fn covers(&self, (writer, count): Dot) -> bool {
+        self.is_all || self.seen.get(&writer).is_some_and(|&seen| seen >= count)
+    }
+}
 
 /// A coordinator in one of its lives: what it had under way in another it has forgotten.
 type Writer = (NodeId, Incarnation);
@@ -51,7 +67,7 @@ type Writer = (NodeId, Incarnation);
 type Dot = (Writer, u64);
 
 /// What a [key of siblings](Key::siblings) holds.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Siblings {
     /// The values that no write has replaced; more than one if they were written at the same time.
     pub values: Vec<Value>,
@@ -64,23 +80,9 @@ impl TryFrom<&Value> for Siblings {
     type Error = String;
 
     fn try_from(value: &Value) -> Result<Self, String> {
-        encoding::read(value.as_bytes())
-    }
-}
-
-/// What a write takes the place of.
-#[derive(Clone, PartialEq, Eq, Debug, Hash)]
-pub(crate) enum Replaces {
-    /// What its client has seen.
-    Seen(Context),
-    /// All that there is.
-    All,
-}
-
-/// Nothing.
-impl Default for Replaces {
-    fn default() -> Self {
-        Self::Seen(Context::default())
+        let State { known, values } = encoding::read(value.as_bytes())?;
+        let values = values.into_iter().filter_map(|it| it.value).collect();
+        Ok(Self { values, context: Context { seen: known, is_all: false } })
     }
 }
 
@@ -88,7 +90,7 @@ impl Default for Replaces {
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Addition {
     pub(crate) value: Option<Value>,
-    pub(crate) replaces: Replaces,
+    pub(crate) replaces: Context,
 }
 
 /// What a replica holds of such a key, as the value of its entry.
@@ -107,6 +109,12 @@ struct Dotted {
     value: Option<Value>,
 }
 
+impl Dotted {
+    fn lasts(&self, now: Now) -> bool {
+        self.value.as_ref().is_some_and(|value| lasts(value, now))
+    }
+}
+
 impl State {
     fn of(entry: &Entry) -> Self {
         let state = entry.value.as_ref().map(|value| encoding::read(value.as_bytes()));
@@ -123,9 +131,7 @@ impl State {
         let sum = self.known.values().fold(0, |sum: u64, &count| sum.saturating_add(count));
         let op = OpId { incarnation: Incarnation::new(other as u32), count: one };
         let writer = NodeId::new((other >> 32) as u32);
-        let mut bytes = Vec::new();
-        encoding::append(&self, &mut bytes).expect("numbers and bytes have an encoding");
-        Entry { version: Version::new(sum, writer, op), value: Some(bytes.into()) }
+        Entry { version: Version::new(sum, writer, op), value: Some(Value::encoded(&self)) }
     }
 
     fn knows(&self, (writer, count): Dot) -> bool {
@@ -143,24 +149,22 @@ impl State {
         let new: Vec<_> = other.values.iter().filter(|it| is_new(it)).cloned().collect();
         self.values.extend(new);
         self.values.sort_unstable_by_key(|it| it.dot);
-        for (writer, count) in other.known {
+        self.learn(other.known);
+        self
+    }
+
+    fn learn(&mut self, dots: impl IntoIterator<Item = Dot>) {
+        for (writer, count) in dots {
             let known = self.known.entry(writer).or_default();
             *known = count.max(*known);
         }
-        self
     }
 
     /// Adds a write of this dot.
     fn add(&mut self, addition: Addition, dot: Dot) {
-        match addition.replaces {
-            Replaces::All => self.values.clear(),
-            Replaces::Seen(Context(seen)) => {
-                let is_seen =
-                    |(writer, count): Dot| seen.get(&writer).is_some_and(|&seen| seen >= count);
-                self.values.retain(|it| !is_seen(it.dot));
-            }
-        }
-        self.known.insert(dot.0, dot.1);
+        self.values.retain(|it| !addition.replaces.covers(it.dot));
+        // The client may have read what this state has not heard of yet.
+        self.learn(addition.replaces.seen.into_iter().chain([dot]));
         if addition.value.is_some() {
             self.values.push(Dotted { dot, value: addition.value });
             self.values.sort_unstable_by_key(|it| it.dot);
@@ -178,25 +182,25 @@ pub(crate) fn merge(one: &Entry, other: &Entry) -> Entry {
 
 /// What a reader is told of `entry`.
 pub(crate) fn shown(entry: &Entry, now: Now) -> Entry {
-    let State { known, values } = State::of(entry);
-    let lasts = |value: &Option<Value>| {
-        has_value(&Entry { version: entry.version, value: value.clone() }, now)
-    };
-    let values = values.into_iter().map(|it| it.value).filter(lasts).flatten().collect();
-    let mut bytes = Vec::new();
-    encoding::append(&Siblings { values, context: Context(known) }, &mut bytes)
-        .expect("numbers and bytes have an encoding");
-    Entry { version: entry.version, value: Some(bytes.into()) }
+    let mut state = State::of(entry);
+    state.values.retain(|it| it.lasts(now));
+    Entry { version: entry.version, value: Some(Value::encoded(&state)) }
 }
 
 /// Whether a reader would find any value.
 pub(crate) fn has_any(entry: &Entry, now: Now) -> bool {
-    let has_value = |it: Dotted| has_value(&Entry { version: entry.version, value: it.value }, now);
-    State::of(entry).values.into_iter().any(has_value)
+    State::of(entry).values.iter().any(|it| it.lasts(now))
 }
 
-/// What a coordinator has under way, by key: what it has written, and how many writes there are.
-pub(crate) type UnderWay = BTreeMap<Key, (Entry, usize)>;
+/// A coordinator's writes of one key, while a read quorum could miss any.
+#[derive(Clone, Debug, Hash)]
+pub(crate) struct OwnWrites {
+    /// The state that the last one stores, which knows them all.
+    last: Entry,
+    /// Whether every read quorum finds that.
+    is_found: bool,
+    under_way: usize,
+}
 
 // Writing.
 impl Replica {
@@ -206,7 +210,7 @@ impl Replica {
         now: Now,
         (request, key): (RequestId, Key),
         (value, until): (Option<Value>, Option<Expiry>),
-        replaces: Replaces,
+        replaces: Context,
         level: Option<Level>,
         out: &mut Out,
     ) {
@@ -226,7 +230,8 @@ impl Replica {
         let value = value.map(|value| value.lasting(until));
         let addition = Addition { value, replaces };
         let phase = Phase::Gather { needed, replies, addition, write_quorum };
-        self.siblings.entry(key.clone()).or_insert((Entry::NEVER, 0)).1 += 1;
+        let none = OwnWrites { last: Entry::NEVER, is_found: true, under_way: 0 };
+        self.siblings.entry(key.clone()).or_insert(none).under_way += 1;
         // No write is the last one: there is no register to be had.
         let guarantee = guarantee.min(Guarantee::Regular);
         self.begin(now, (request, key, Vec::new()), guarantee, phase, out);
@@ -238,31 +243,45 @@ impl Replica {
             return;
         };
         let (needed, addition) = (*write_quorum, addition.clone());
-        let key = &operation.key;
-        let under_way = self.siblings.get(key).map(|(entry, _)| entry);
-        let own = under_way.into_iter().chain(self.hints.of(key));
+        let own = self.siblings.get(&operation.key).map(|own| State::of(&own.last));
         let own = own.filter(|_| !self.config.planted.is(Mutant::ForgetsOwnSiblings));
-        let mut state = own.map(State::of).fold(State::of(&replies.best), State::merge);
+        let mut state = own.into_iter().fold(State::of(&replies.best), State::merge);
         let count = self.new_op().count;
         state.add(addition, ((self.id, self.incarnation), count));
         let entry = state.into_entry();
-        if let Some((own, _)) = self.siblings.get_mut(&operation.key) {
-            *own = entry.clone();
+        if let Some(own) = self.siblings.get_mut(&operation.key) {
+            (own.last, own.is_found) = (entry.clone(), false);
         }
-        operation.phase = Phase::Store { needed, entry, acked: Tally::default() };
+        operation.phase = Phase::store(needed, entry, Stamp::Final);
     }
 
-    /// An operation is over: others of the same key need not know of it any more, once there are none.
-    pub(crate) fn end_addition(&mut self, operation: &Operation) {
-        let is_addition = matches!(operation.phase, Phase::Gather { .. } | Phase::Store { .. });
-        if !is_addition || !operation.key.has_siblings() {
-            return;
-        }
-        if let Some((_, count)) = self.siblings.get_mut(&operation.key) {
-            *count -= 1;
-            if *count == 0 {
-                self.siblings.remove(&operation.key);
+    /// An operation is over. The coordinator forgets its writes of that key, if the next one will find them anyway.
+    pub(crate) fn end_addition(&mut self, operation: &Operation, out: &mut Out) {
+        let found = match &operation.phase {
+            _ if !operation.key.has_siblings() => return,
+            Phase::Store { entry, acked, .. } => {
+                self.is_found(operation.place, *acked).then_some(entry.version)
             }
+            Phase::Gather { .. } => None,
+            _ => return,
+        };
+        let Some(own) = self.siblings.get_mut(&operation.key) else { return };
+        own.under_way -= 1;
+        own.is_found |= found == Some(own.last.version);
+        if own.under_way == 0 && own.is_found {
+            self.siblings.remove(&operation.key);
+        } else if self.siblings.len() > self.config.operations_max().saturating_mul(2) {
+            self.siblings.retain(|_, own| own.under_way > 0);
+            self.on_outlived(self.incarnation, out);
         }
+    }
+
+    /// Whether each later write of this node finds what these replicas have `acked`, at any level and by any layout.
+    fn is_found(&self, place: Place, acked: Tally) -> bool {
+        let others = acked.others(self.placement.at(place).len());
+        let local = self.quorums.query(self.quorums.write(Some(Level::LocalOne), &self.config).0);
+        self.is_met(place, acked, self.quorums.write)
+            && !self.is_met(place, others, self.quorums.read)
+            && !self.is_met(place, others, local)
     }
 }

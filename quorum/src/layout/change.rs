@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 
 use cluster::{Members, NodeId, Now, PersistCount, RequestId, encoding};
 
-use super::{Layout, LayoutStatus, Layouts, Placement, Stage, value_of};
+use super::{Layout, LayoutStatus, Layouts, Placement, Stage};
 use crate::coordinator::operation::Tally;
 use crate::error::Error;
 use crate::keyspace::cell::{Change, Condition, Proposal};
@@ -38,7 +38,7 @@ use crate::node::{Out, Replica};
 use crate::repair::rebuild::Source;
 use crate::request::Reply;
 use crate::storage::record::Record;
-use crate::version::{Incarnation, Key, OpId, Version};
+use crate::version::{Incarnation, Key, OpId, Value, Version};
 
 /// How many keys a node looks at with each probe, to drop those that it has lost.
 const TIDIED: usize = 8192;
@@ -130,18 +130,17 @@ impl Replica {
         &mut self,
         now: Now,
         request: RequestId,
-        (nodes, only_looks): (Option<Vec<NodeId>>, bool),
+        (nodes, weights): (Option<Vec<NodeId>>, &BTreeMap<NodeId, u32>),
+        only_looks: bool,
         out: &mut Out,
     ) {
-        let status = match nodes.map(|nodes| self.next_layout(nodes)) {
+        let status = match nodes.map(|nodes| self.next_layout(nodes, weights)) {
             None => self.layout_status(),
             Some(Err(refused)) => LayoutStatus { refused: Some(refused), ..self.layout_status() },
             Some(Ok(next)) if only_looks => self.status_with(Some(&next)),
-            Some(Ok(next)) if next.datacentres == self.layouts.current.datacentres => {
-                self.layout_status()
-            }
+            Some(Ok(next)) if next.is_like(&self.layouts.current) => self.layout_status(),
             Some(Ok(next)) => {
-                let (key, value) = (Key::of_layout(next.number), Some(value_of(&next)));
+                let (key, value) = (Key::of_layout(next.number), Some(Value::encoded(&next)));
                 let condition = Some(Condition::Absent);
                 let change = Change::Write { value, condition, time_to_live: None };
                 return self.begin_change(now, request, key, change, None, out);
@@ -151,7 +150,11 @@ impl Replica {
     }
 
     /// The one after the current, in which `nodes` hold the data; or why there is to be none.
-    fn next_layout(&self, nodes: Vec<NodeId>) -> Result<Layout, String> {
+    fn next_layout(
+        &self,
+        nodes: Vec<NodeId>,
+        weights: &BTreeMap<NodeId, u32>,
+    ) -> Result<Layout, String> {
         if let Some(next) = &self.layouts.next {
             let waits_for = self.unfilled(next);
             return Err(format!("the last change is under way, and waits for {waits_for:?}"));
@@ -160,10 +163,9 @@ impl Replica {
         if let Some(stranger) = nodes.iter().find(|&node| !self.members.contains(node)) {
             return Err(format!("{stranger} is none of the nodes that {} was told of", self.id));
         }
-        let number = self.layouts.current.number + 1;
-        let next = Layout::new(number, &nodes, &self.config);
+        let next = self.layouts.current.next(&nodes, weights, &self.config)?;
         next.ring().map_err(|invalid| invalid.to_string())?;
-        if next.datacentres == self.layouts.current.datacentres {
+        if next.is_like(&self.layouts.current) {
             return Ok(next);
         }
         if self.relayout.is_tidying() {
@@ -190,7 +192,7 @@ impl Replica {
     }
 
     fn tell_status(&self, request: RequestId, status: &LayoutStatus, out: &mut Out) {
-        let (value, version) = (Some(value_of(status)), Version::ZERO);
+        let (value, version) = (Some(Value::encoded(status)), Version::ZERO);
         let guarantee = self.config.guarantee();
         out.respond(request, Ok(Reply::Value { value, version, guarantee }));
     }

@@ -41,9 +41,7 @@ impl Placement {
         let current = layouts.current.ring()?;
         let Some(next) = &layouts.next else { return Ok(Self { current, change: None }) };
         let next = next.ring()?;
-        let mut points = [current.points(), next.points()].concat();
-        points.sort_unstable();
-        points.dedup();
+        let points = current.points_with(&next);
         let joint = |&point: &u64| {
             let mut nodes = current.from(point).to_vec();
             let place = |&node: &NodeId| {

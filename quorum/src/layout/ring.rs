@@ -68,7 +68,17 @@ impl Ring {
         virtual_nodes: usize,
         datacentres: &[Datacentre],
     ) -> Result<Self, InvalidConfig> {
-        if virtual_nodes == 0 {
+        Self::weighted(members, |_| virtual_nodes, datacentres)
+    }
+
+    /// The same, where each node has its own number of points. Its first points are the same whatever that is, so a new
+    /// weight moves only the keys that this node gains or loses.
+    pub(crate) fn weighted(
+        members: &Members,
+        points: impl Fn(NodeId) -> usize,
+        datacentres: &[Datacentre],
+    ) -> Result<Self, InvalidConfig> {
+        if members.iter().any(|node| points(node) == 0) {
             return Err(InvalidConfig::new("virtual_nodes", 0, "at least 1"));
         }
         for datacentre in datacentres {
@@ -88,7 +98,7 @@ impl Ring {
         };
         let nodes: Vec<(NodeId, Option<Home>)> = members.iter().map(|it| (it, home(it))).collect();
         let mut marks: Vec<(u64, usize)> = (0..nodes.len())
-            .flat_map(|place| (0..virtual_nodes).map(move |count| (place, count)))
+            .flat_map(|place| (0..points(nodes[place].0)).map(move |count| (place, count)))
             .map(|(place, count)| (point(nodes[place].0, count), place))
             .collect();
         marks.sort_unstable();
@@ -131,12 +141,21 @@ impl Ring {
 
     /// How much of all keys `node` holds: from 0 to 1.
     pub fn share(&self, node: NodeId) -> f64 {
-        let before = self.points.iter().cycle().skip(self.points.len() - 1);
-        let stretches = self.points.iter().zip(before).zip(self.lists());
-        let held = stretches.filter(|(_, replicas)| replicas.contains(&node));
-        let held = held.map(|((point, before), _)| u128::from(point.wrapping_sub(*before)));
-        // A single point has everything, and no distance from itself.
-        if self.points.len() == 1 { 1.0 } else { held.sum::<u128>() as f64 / 2_f64.powi(64) }
+        part_of_all(&self.points, |point| self.from(point).contains(&node))
+    }
+
+    /// How much of all keys `node` holds on this ring, and not on the one `before`.
+    pub(crate) fn gained(&self, before: &Self, node: NodeId) -> f64 {
+        let is_gained = |at| self.from(at).contains(&node) && !before.from(at).contains(&node);
+        part_of_all(&self.points_with(before), is_gained)
+    }
+
+    /// The points of both rings, ascending.
+    pub(crate) fn points_with(&self, other: &Self) -> Vec<u64> {
+        let mut points = [&self.points[..], &other.points].concat();
+        points.sort_unstable();
+        points.dedup();
+        points
     }
 
     /// The replicas of all places.
@@ -148,6 +167,18 @@ impl Ring {
     pub(crate) fn at(&self, place: Place) -> &[NodeId] {
         &self.lists[place.0 * self.replication..][..self.replication]
     }
+}
+
+/// How much of all keys are in the stretches that end at some of `points`: from 0 to 1.
+fn part_of_all(points: &[u64], counts: impl Fn(u64) -> bool) -> f64 {
+    // A single point has everything, and no distance from itself.
+    if let [only] = points {
+        return f64::from(counts(*only));
+    }
+    let before = points.iter().cycle().skip(points.len() - 1);
+    let stretches = points.iter().zip(before).filter(|&(&point, _)| counts(point));
+    let lengths = stretches.map(|(point, before)| u128::from(point.wrapping_sub(*before)));
+    lengths.sum::<u128>() as f64 / 2_f64.powi(64)
 }
 
 /// The places of a node's datacentre, and of its zone there.

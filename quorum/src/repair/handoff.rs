@@ -9,6 +9,9 @@ use crate::request::Event;
 use crate::storage::record::Record;
 use crate::version::{Entry, Key, Version};
 
+/// How many hints for one node are dropped with each probe, once its window is over: each is a record.
+const DROPPED: usize = 4096;
+
 impl Replica {
     pub(crate) fn note_answer(&mut self, from: NodeId, out: &mut Out) {
         if self.peers.answered(from) {
@@ -32,8 +35,13 @@ impl Replica {
         if self.hints.count() == 0 {
             return;
         }
-        for node in self.members.others(self.id) {
-            if self.peers.is_live(node)
+        for node in self.members.others(self.id).collect::<Vec<_>>() {
+            if self.is_beyond_window(node) {
+                for (key, entry) in self.hints.batch(node, DROPPED) {
+                    self.forget_hint(node, &key, entry.version, out);
+                    self.counts.hints_dropped += 1;
+                }
+            } else if self.peers.is_live(node)
                 && self.hints.any_for(node)
                 && self.peers.are_hints_due(node)
             {
@@ -44,6 +52,12 @@ impl Replica {
                 }
             }
         }
+    }
+
+    /// Whether `node` has been silent for longer than it gets hints. Anti-entropy repairs it when it is back.
+    fn is_beyond_window(&self, node: NodeId) -> bool {
+        let silence = self.config.probe_interval().saturating_mul(self.peers.misses(node));
+        !self.peers.is_live(node) && silence > self.config.hint_window()
     }
 
     pub(crate) fn on_hint_stored(
@@ -66,6 +80,9 @@ impl Replica {
 
     /// Keeps `entry` for a replica that has not acknowledged it, if there is room.
     pub(crate) fn hint(&mut self, to: NodeId, key: &Key, entry: &Entry, out: &mut Out) -> Kept {
+        if self.is_beyond_window(to) {
+            return Kept::NoRoom;
+        }
         let kept = self.hints.keep(to, key, entry);
         if kept == Kept::Yes {
             self.write(Record::Hinted { to, key: key.clone(), entry: entry.clone() }, out);

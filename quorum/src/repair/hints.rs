@@ -5,6 +5,8 @@ use std::ops::Bound;
 
 use cluster::NodeId;
 
+use crate::config::Config;
+use crate::layout::datacentre::Datacentre;
 use crate::version::{Entry, Key, Version};
 
 /// About how many bytes of hints are sent to a node at a time: it has other things to hear.
@@ -15,16 +17,25 @@ const BATCH_BYTES: usize = 1 << 20;
 /// A replica keeps only the greatest version of a key, so one hint for each node and key is
 /// enough: a greater one takes the place of a lesser.
 ///
-/// Invariants: `count` is the number of hints and at most `max`, `bytes` their size and at most `bytes_max`; no
-/// node has an empty map.
+/// Each datacentre has an equal part of the room, so hints for one that is lost do not crowd out those for the others.
+///
+/// Invariants: `used` tells the hints for each datacentre, and stays within `room`; no node has an empty map.
 #[derive(Clone, Debug)]
 pub(crate) struct Hints {
     by_node: BTreeMap<NodeId, BTreeMap<Key, Entry>>,
-    count: usize,
-    max: usize,
-    bytes: usize,
-    bytes_max: usize,
+    /// The place of each node's datacentre; nothing if there are none.
+    datacentres: BTreeMap<NodeId, usize>,
+    used: Vec<Room>,
+    /// For each datacentre.
+    room: Room,
     revision: u64,
+}
+
+/// So many hints, of so many bytes together.
+#[derive(Clone, Copy, Debug, Default)]
+struct Room {
+    count: usize,
+    bytes: usize,
 }
 
 /// What came of a hint.
@@ -40,36 +51,47 @@ pub(crate) enum Kept {
 
 impl Hints {
     /// None, and room for any.
-    pub(crate) fn new() -> Self {
-        let (max, bytes_max) = (usize::MAX, usize::MAX);
-        Self { by_node: BTreeMap::new(), count: 0, max, bytes: 0, bytes_max, revision: 0 }
+    pub(crate) fn new(config: &Config) -> Self {
+        let nodes = config.datacentres().iter().flat_map(Datacentre::nodes);
+        Self {
+            by_node: BTreeMap::new(),
+            datacentres: nodes.map(|node| (node, config.datacentre_of(node))).collect(),
+            used: vec![Room::default(); config.datacentres().len().max(1)],
+            room: Room { count: usize::MAX, bytes: usize::MAX },
+            revision: 0,
+        }
+    }
+
+    fn datacentre_of(&self, node: NodeId) -> usize {
+        self.datacentres.get(&node).copied().unwrap_or(0)
     }
 
     /// From now on there may be so many, of so many bytes together. Returns how many had to go for that: the last ones.
     pub(crate) fn limit(&mut self, max: usize, bytes_max: usize) -> u64 {
-        (self.max, self.bytes_max) = (max, bytes_max);
-        let mut gone = 0;
-        while self.count > max || self.bytes > bytes_max {
-            let Some(mut hints) = self.by_node.last_entry() else { break };
-            if let Some((key, entry)) = hints.get_mut().pop_last() {
-                self.bytes -= entry.size(&key);
-                self.count -= 1;
-                gone += 1;
-            }
-            if hints.get().is_empty() {
-                hints.remove();
+        let parts = self.used.len();
+        self.room = Room { count: max / parts, bytes: bytes_max / parts };
+        let before = self.count();
+        for node in self.by_node.keys().rev().copied().collect::<Vec<_>>() {
+            while let Room { count, bytes } = self.used[self.datacentre_of(node)]
+                && (count > self.room.count || bytes > self.room.bytes)
+                && let Some((key, entry)) =
+                    self.by_node.get(&node).and_then(|it| it.last_key_value())
+            {
+                self.done(node, &key.clone(), entry.version);
             }
         }
-        gone
+        (before - self.count()) as u64
     }
 
+    #[inline]
     pub(crate) fn count(&self) -> usize {
-        self.count
+        self.used.iter().map(|used| used.count).sum()
     }
 
     /// How large they are together: keys and values.
+    #[inline]
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+        self.used.iter().map(|used| used.bytes).sum()
     }
 
     /// How often a hint has been added or replaced.
@@ -110,42 +132,40 @@ impl Hints {
 
     /// Keeps `entry` for `node`, if it is news and there is room.
     pub(crate) fn keep(&mut self, node: NodeId, key: &Key, entry: &Entry) -> Kept {
+        let datacentre = self.datacentre_of(node);
+        let used = &mut self.used[datacentre];
         let held = self.by_node.get_mut(&node).and_then(|hints| hints.get_mut(key));
         let before = held.as_ref().map_or(0, |held| held.size(key));
-        let bytes = self.bytes - before + entry.size(key);
+        let bytes = used.bytes - before + entry.size(key);
         match held {
             Some(held) if held.version >= entry.version => return Kept::Already,
-            _ if bytes > self.bytes_max => return Kept::NoRoom,
+            _ if bytes > self.room.bytes => return Kept::NoRoom,
             Some(held) => *held = entry.clone(),
-            None if self.count >= self.max => return Kept::NoRoom,
+            None if used.count >= self.room.count => return Kept::NoRoom,
             None => {
                 self.by_node.entry(node).or_default().insert(key.clone(), entry.clone());
-                self.count += 1;
+                used.count += 1;
             }
         }
-        self.bytes = bytes;
+        used.bytes = bytes;
         self.revision += 1;
         Kept::Yes
     }
 
     /// Forgets the hint for `node` and `key` if it is of `version` or less. True if there was one.
     pub(crate) fn done(&mut self, node: NodeId, key: &Key, version: Version) -> bool {
+        let datacentre = self.datacentre_of(node);
         let Some(hints) = self.by_node.get_mut(&node) else { return false };
         if hints.get(key).is_none_or(|held| held.version > version) {
             return false;
         }
         let removed = hints.remove(key);
-        self.bytes -= removed.map_or(0, |entry| entry.size(key));
-        self.count -= 1;
+        self.used[datacentre].bytes -= removed.map_or(0, |entry| entry.size(key));
+        self.used[datacentre].count -= 1;
         if hints.is_empty() {
             self.by_node.remove(&node);
         }
         true
-    }
-
-    /// Those of `key`, for any node.
-    pub(crate) fn of<'a>(&'a self, key: &'a Key) -> impl Iterator<Item = &'a Entry> {
-        self.by_node.values().filter_map(|hints| hints.get(key))
     }
 
     /// Whether there is any for `node`.

@@ -257,7 +257,7 @@ impl Replica {
 
 // A coordinator whose disk was emptied.
 impl Replica {
-    /// Counts its lives on from `incarnation`, since others no longer listen to those before.
+    /// Counts its lives on from `incarnation`: others no longer listen to those before, or it has forgotten what it wrote in them.
     pub(crate) fn on_outlived(&mut self, incarnation: Incarnation, out: &mut Out) {
         // What was sent in an earlier life may be answered now.
         if incarnation < self.incarnation {

@@ -191,7 +191,7 @@ impl Spilled {
         entry: Option<&Entry>,
     ) -> (Vec<u8>, Option<Vec<u8>>) {
         self.recent.lock().remove(key);
-        self.head.totals.remove_row(row);
+        self.head.totals.remove_row(key, row);
         entry.iter().for_each(|entry| self.head.totals.add(key, entry));
         (name(key), entry.map(encoded))
     }

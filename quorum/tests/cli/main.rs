@@ -140,7 +140,10 @@ fn a_backup_goes_into_another_store() {
     assert_eq!(asked(&dev, 0, "SETEX session 1000 mine").as_deref(), Some("+OK"));
     assert_eq!(asked(&dev, 0, "SET short lived PX 1").as_deref(), Some("+OK"));
     assert_eq!(dev.said("put", &["--cell", "leader", "me"]).0, Some(0));
-    assert_eq!(dev.said("backup", &[file]), (Some(0), "3 keys\n".to_owned()));
+    for (keyspace, value) in [("latest", "late"), ("siblings", "bread"), ("siblings", "milk")] {
+        assert_eq!(dev.said("put", &["--keyspace", keyspace, "cart", value]).0, Some(0));
+    }
+    assert_eq!(dev.said("backup", &[file]), (Some(0), "6 keys\n".to_owned()));
     let (code, said) = dev.said("backup", &[file]);
     assert!(code != Some(0) && said.contains("exists, expected a new file"), "{said}");
     let cells = format!("{file}-cells");
@@ -149,8 +152,19 @@ fn a_backup_goes_into_another_store() {
 
     let dev = Dev::start(QUORUM, 12_000);
     answers(&dev, 0, "SET sky grey", "+OK");
+    assert_eq!(dev.said("put", &["--replace", "cart", "stale"]).0, Some(0));
     let (code, said) = dev.said("restore", &[file]);
-    assert_eq!((code, &*said), (Some(0), "3 keys, and 0 that have expired\n"));
+    assert_eq!((code, &*said), (Some(0), "6 keys, and 0 that have expired\n"));
+    assert!(dev.said("get", &["--keyspace", "latest", "cart"]).1.starts_with("late\n"));
+    let cart = dev.said("get", &["--keyspace", "siblings", "cart"]).1;
+    let mut siblings: Vec<&str> = cart.lines().filter(|line| !line.starts_with('v')).collect();
+    siblings.sort_unstable();
+    assert_eq!(siblings, ["bread", "milk"]);
+    eventually("the third replica has all keys", || {
+        let usage = dev.said("usage", &[]).1;
+        let keys = usage.lines().skip(1).filter_map(|line| line.split_whitespace().nth(1));
+        keys.eq(["3", "1", "1", "1"]).then_some(())
+    });
     assert_eq!(asked(&dev, 1, "GET sky").as_deref(), Some("blue"));
     assert_eq!(asked(&dev, 2, "GET sea").as_deref(), Some("green"));
     let left = asked(&dev, 2, "TTL session").expect("an answer");
@@ -158,6 +172,9 @@ fn a_backup_goes_into_another_store() {
     assert!((900..=1000).contains(&seconds), "{left}");
     assert_eq!(dev.said("restore", &["--cells", &cells]).0, Some(0));
     assert!(dev.said("get", &["--cell", "leader"]).1.starts_with("me\n"));
+
+    let (code, said) = dev.said("restore", &["--keyspace", "register", file]);
+    assert!(code != Some(0) && said.contains("cart has 2 siblings"), "{said}");
 
     let whole = std::fs::read(file).expect("it is there");
     for (bytes, expected) in [(40, "no whole backup: at byte"), (0, "at byte 0")] {

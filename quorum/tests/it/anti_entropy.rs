@@ -104,3 +104,20 @@ fn replicas_that_are_alike_send_no_entries() {
         Fate::Deliver
     });
 }
+
+#[test]
+fn a_node_that_is_away_for_longer_than_hints_last_gets_its_keys_all_the_same() {
+    let mut rig = Rig::new(Config::default().with_hint_window(Duration::from_secs(2)), 3);
+    rig.crash(n(3));
+    rig.done(n(1), Request::put("early", "value"));
+    rig.run(Duration::from_secs(1), all);
+    assert_eq!(rig.node(n(1)).hint_count(), 1);
+    rig.run(Duration::from_secs(2), all);
+    rig.done(n(1), Request::put("late", "value"));
+    rig.run(Duration::from_secs(1), all);
+    assert_eq!((rig.node(n(1)).hint_count(), rig.gauge(n(1), "hints-dropped")), (0, 2));
+
+    rig.restart(n(3));
+    rig.run(Duration::from_secs(5), all);
+    assert!(["early", "late"].iter().all(|key| rig.entry(n(3), key).value.is_some()));
+}

@@ -179,3 +179,49 @@ proptest! {
         }
     }
 }
+
+/// Whether a write at level `All` is answered before any time has passed, and how often its value crossed to the west.
+pub(crate) fn written_everywhere(config: Config) -> (bool, usize) {
+    let mut rig = Rig::new(config.with_datacentres(two().datacentres().to_vec()), 6);
+    let write = rig.request(n(1), write("the value", Level::All));
+    let mut copies = 0;
+    while let Some(letter) = rig.wire.pop_front() {
+        let has_value = format!("{:?}", letter.message).contains("the value");
+        copies += usize::from(has_value && cut(&letter) == Fate::Drop);
+        rig.hand_over(letter);
+    }
+    (rig.answer(write).is_some_and(Result::is_ok), copies)
+}
+
+#[test]
+fn a_write_crosses_to_another_datacentre_once() {
+    assert_eq!(written_everywhere(Config::default()), (true, 1));
+}
+
+#[test]
+fn a_write_goes_around_a_node_that_does_not_pass_it_on() {
+    let mut rig = Rig::new(two(), 6);
+    let write = rig.request(n(1), write("value", Level::EachQuorum));
+    rig.run(Duration::from_millis(400), |letter| match letter.message {
+        Message::Forward { .. } => Fate::Drop,
+        _ => Fate::Deliver,
+    });
+    assert!(matches!(rig.answer(write), Some(Ok(_))), "{:?}", rig.answer(write));
+}
+
+#[test]
+fn hints_for_a_lost_datacentre_leave_room_for_the_own() {
+    let mut rig = Rig::new(two().with_hints_max(20), 6);
+    rig.run(NOTICED, cut);
+    for number in 0..20 {
+        rig.request(n(1), Request::put(format!("key {number}"), "value"));
+        rig.deliver(cut);
+    }
+    assert_eq!(rig.node(n(1)).hint_count(), 10);
+    rig.run(NOTICED, among(&[n(1), n(2)]));
+    rig.request(n(1), Request::put("key", "value"));
+    rig.deliver(among(&[n(1), n(2)]));
+    assert_eq!(rig.node(n(1)).hint_count(), 11);
+    rig.restart(n(1));
+    assert_eq!((rig.node(n(1)).hint_count(), &rig.violation), (11, &None));
+}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster::NodeId;
 use proptest::prelude::*;
-use quorum::{Config, Entry, Incarnation, Key, Message, OpId, Request, Value, Version};
+use quorum::{Config, Entry, Incarnation, Key, Keyspace, Message, OpId, Request, Value, Version};
 
 use crate::rig::{Letter, Rig, all, n};
 
@@ -22,7 +22,13 @@ fn version() -> impl Strategy<Value = Version> {
 
 fn key() -> impl Strategy<Value = Key> {
     let of_any = ".*".prop_map(Key::from);
-    prop_oneof![Just("key".into()), Just(Key::cell("key")), Just("other".into()), of_any]
+    prop_oneof![
+        Just("key".into()),
+        Just(Key::cell("key")),
+        Just(Key::latest("key")),
+        Just("other".into()),
+        of_any
+    ]
 }
 
 fn entry() -> impl Strategy<Value = Entry> {
@@ -50,6 +56,18 @@ fn message() -> impl Strategy<Value = Message> {
         (op(), version()).prop_map(|(op, version)| Message::Stored { op, version }),
         (key(), entry()).prop_map(|(key, entry)| Message::Hint { key, entry }),
         (key(), version()).prop_map(|(key, version)| Message::HintStored { key, version }),
+        op().prop_map(|op| Message::ReadClock { op }),
+        (op(), any::<u64>()).prop_map(|(op, nanos)| Message::Time { op, nanos }),
+        (op(), version(), prop_oneof![any::<u64>(), Just(u64::MAX)])
+            .prop_map(|(op, version, counter)| Message::Superseded { op, version, counter }),
+        (
+            op(),
+            prop::collection::vec((key(), entry()), 0..3),
+            prop::collection::vec((0..7u32).prop_map(n), 0..3)
+        )
+            .prop_map(|(op, entries, others)| Message::Forward { op, entries, others }),
+        (op(), prop::collection::vec((key(), entry()), 0..3), (0..7u32).prop_map(n))
+            .prop_map(|(op, entries, coordinator)| Message::Forwarded { coordinator, op, entries }),
         (op(), version()).prop_map(|(op, version)| Message::Kept { op, version }),
         (op(), key(), version(), any::<u32>())
             .prop_map(|(op, key, ballot, tries)| Message::Prepare { op, key, ballot, tries }),
@@ -71,9 +89,9 @@ proptest! {
     #[test]
     fn no_message_breaks_a_node(
         letters in prop::collection::vec((0..7u32, message()), 1..60), write in any::<bool>(),
-        of_cell in any::<bool>(),
+        keyspace in prop::sample::select(Keyspace::ALL),
     ) {
-        let key = if of_cell { Key::cell("key") } else { "key".into() };
+        let key = keyspace.key("key");
         let mut rig = Rig::new(Config::default(), 5);
         for (from, message) in letters {
             rig.request(n(1), match write {

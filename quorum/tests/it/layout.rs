@@ -10,7 +10,7 @@ const KEYS: u32 = 200;
 const A_WHILE: Duration = Duration::from_secs(2);
 
 fn change(nodes: &[u32]) -> Request {
-    Request::Layout { change: Some(nodes.iter().copied().map(n).collect()), is_preview: false }
+    Request::layout(Some(nodes.iter().copied().map(n).collect()))
 }
 
 fn key(number: u32) -> String {
@@ -252,7 +252,8 @@ fn a_node_that_has_lost_its_disk_is_not_answered_until_it_knows_the_layout_again
 fn a_preview_moves_nothing() {
     let mut rig = filled(4);
     let nodes = Some(vec![n(1), n(2), n(3)]);
-    let preview = rig.done(n(1), Request::Layout { change: nodes, is_preview: true });
+    let preview =
+        rig.done(n(1), Request::Layout { change: nodes, weights: [].into(), is_preview: true });
     let shares = status(preview).nodes.into_iter().map(|node| node.will_hold);
     assert_eq!(shares.collect::<Vec<_>>(), [Some(1.0), Some(1.0), Some(1.0), Some(0.0)]);
     rig.run(A_WHILE, all);
@@ -303,4 +304,31 @@ fn a_write_to_old_nodes_alone_is_not_acknowledged_while_the_layout_changes() {
         let (is_written, read) = written_to_old_nodes(Config::default(), writer);
         assert_eq!((is_written, read), (false, Some("old".into())), "n{writer}");
     }
+}
+
+#[test]
+fn a_weight_moves_keys_to_one_node_and_stays() {
+    let mut rig = filled(6);
+    let weighing = |node, weight, is_preview| {
+        let change = Some((1..=5).map(n).collect());
+        Request::Layout { change, weights: [(n(node), weight)].into(), is_preview }
+    };
+    for (node, weight, why) in [(1, 0, "n1 has weight 0, expected 1"), (6, 50, "n6 has a weight")] {
+        let refused = status(rig.done(n(1), weighing(node, weight, false))).refused;
+        assert!(refused.as_ref().is_some_and(|it| it.starts_with(why)), "{refused:?}");
+    }
+    let before = changed(&mut rig, 1, &[1, 2, 3, 4, 5]).nodes[0].holds;
+    let preview = status(rig.done(n(1), weighing(1, 300, true)));
+    let (heavy, others) = preview.nodes.split_first().expect("nodes");
+    let after = heavy.will_hold.expect("a next layout");
+    assert!(after > before + 0.2 && (heavy.fetches - (after - before)).abs() < 1e-9, "{heavy:?}");
+    assert!(others.iter().all(|holder| holder.fetches == 0.0), "{others:?}");
+
+    rig.request(n(2), weighing(1, 300, false));
+    rig.run(A_WHILE, all);
+    assert!((held(&rig, 1) as f64 / f64::from(KEYS) - after).abs() < 0.1, "{}", held(&rig, 1));
+    rig.restart(n(1));
+    rig.run(A_WHILE, all);
+    assert_eq!(changed(&mut rig, 1, &[1, 2, 3, 6]).nodes[0].weight, 300);
+    check_all(&mut rig, 1, all);
 }

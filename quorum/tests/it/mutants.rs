@@ -455,3 +455,35 @@ fn siblings_that_are_lost() {
         assert!(found.is_some(), "{mutant:?}");
     }
 }
+
+#[test]
+fn writes_that_a_clock_loses() {
+    check(Mutant::AcceptsSuperseded, |config| {
+        match crate::latest::after_a_clock_that_is_behind(config) {
+            Some(value) if value == "later".into() => Ok(()),
+            other => Err(format!("read {other:?}")),
+        }
+    });
+    check(Mutant::IgnoresClockDrift, |config| match crate::latest::after_a_jump(config).1 {
+        Ok(()) => Err("written by a wrong clock".into()),
+        Err(_) => Ok(()),
+    });
+}
+
+#[test]
+fn never_asks_spare() {
+    check(Mutant::NeverAsksSpare, |config| {
+        let survives = crate::speculation::survives_a_silent_replica(config);
+        survives.then_some(()).ok_or_else(|| "the read waits for a dead replica".into())
+    });
+}
+
+#[test]
+fn answers_forwarder() {
+    check(Mutant::AnswersForwarder, |config| {
+        match crate::datacentres::written_everywhere(config) {
+            (true, _) => Ok(()),
+            (false, _) => Err("not all replicas have answered".into()),
+        }
+    });
+}

@@ -10,8 +10,8 @@ use cluster::{
 };
 use quorum::invariants::{Monitor, converged};
 use quorum::{
-    Condition, Config, Guarantee, Key, Repair, Replica, Reply, Request, Response, Value, Version,
-    Versioning,
+    Condition, Config, Guarantee, Key, Keyspace, Repair, Replica, Reply, Request, Response, Value,
+    Version, Versioning,
 };
 
 use crate::history::{self, End, Op};
@@ -28,8 +28,8 @@ const PATIENCE: Duration = Duration::from_millis(800);
 struct Kind {
     /// Disks are emptied, one at a time.
     empties: bool,
-    /// The keys are cells. Half of their writes are on a condition: that no client has written since.
-    of_cells: bool,
+    /// Half of the writes to cells are on a condition: that no client has written since.
+    keyspace: Keyspace,
     /// Half of the writes delete. There is time between the faults for tombstones to go, and messages may take a second.
     deletes: bool,
     /// Entries are in tables, and few in memory.
@@ -42,7 +42,7 @@ struct Kind {
 
 const PLAIN: Kind = Kind {
     empties: false,
-    of_cells: false,
+    keyspace: Keyspace::Register,
     deletes: false,
     tables: false,
     moves: false,
@@ -50,7 +50,7 @@ const PLAIN: Kind = Kind {
 };
 const TOGETHER: Kind = Kind { together: true, ..PLAIN };
 const EMPTIES: Kind = Kind { empties: true, ..PLAIN };
-const CELLS: Kind = Kind { of_cells: true, ..PLAIN };
+const CELLS: Kind = Kind { keyspace: Keyspace::Cell, ..PLAIN };
 const MOVES: Kind = Kind { moves: true, ..PLAIN };
 
 thread_local! {
@@ -88,7 +88,10 @@ impl Run {
 
     fn of(kind: Kind, config: Config, nodes: usize, seed: u64) -> Self {
         let members = Members::first(nodes).expect("a cluster");
-        let claim = config.guarantee();
+        let claim = match kind.keyspace {
+            Keyspace::Latest => config.guarantee().min(Guarantee::Regular),
+            _ => config.guarantee(),
+        };
         let mut options = Options::seeded(seed);
         if kind.together {
             options.client_latency = Duration::from_micros(50)..=Duration::from_micros(50);
@@ -117,7 +120,7 @@ impl Run {
     }
 
     fn key(&self, name: &str) -> Key {
-        if self.kind.of_cells { Key::cell(name) } else { name.into() }
+        self.kind.keyspace.key(name)
     }
 
     fn any_node(&mut self) -> NodeId {
@@ -201,7 +204,7 @@ impl Run {
         let node = node.unwrap_or_else(|| self.any_node());
         let start = self.sim.now();
         let base = self.seen.get(&key).copied().unwrap_or(Version::ZERO);
-        let has_condition = self.kind.of_cells && write.is_some() && self.rng.chance(500_000);
+        let has_condition = key.is_cell() && write.is_some() && self.rng.chance(500_000);
         let id = if has_condition {
             let id = self.sim.submit(node, request.only_if(Condition::Version(base)));
             self.bases.insert(id, base);
@@ -279,7 +282,7 @@ impl Run {
         self.rng.shuffle(&mut nodes);
         nodes.truncate(3 + self.rng.index(nodes.len() - 2));
         let node = self.any_node();
-        self.sim.submit(node, Request::Layout { change: Some(nodes), is_preview: false });
+        self.sim.submit(node, Request::layout(Some(nodes)));
     }
 
     fn load(&mut self) -> Result<(), String> {
@@ -391,7 +394,6 @@ fn check(config: Config, nodes: usize, seeds: std::ops::Range<u64>) {
 /// Returns how many tombstones were dropped, as far as the nodes remember at the end.
 #[track_caller]
 fn check_kind(config: Config, nodes: usize, seeds: std::ops::Range<u64>, kind: Kind) -> u64 {
-    let claim = config.guarantee();
     let (mut done, mut collected) = (0, 0);
     let count = seeds.end - seeds.start;
     for seed in seeds {
@@ -402,7 +404,7 @@ fn check_kind(config: Config, nodes: usize, seeds: std::ops::Range<u64>, kind: K
         let run = Run::of(kind, config, nodes, seed);
         let (result, run) = run_through(run);
         result.unwrap_or_else(|what| panic!("seed {seed}: {what}"));
-        history::check(&run.ops, claim).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
+        history::check(&run.ops, run.claim).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
         let gauges = run.nodes().flat_map(cluster::Node::gauges);
         collected += gauges.filter(|(name, _)| *name == "collected").map(|(_, it)| it).sum::<u64>();
         let layouts = run.nodes().map(|node| node.layouts().current.number() - 1);
@@ -463,7 +465,7 @@ fn so_it_is_with_tables() {
     check_kind(Config::default(), 5, 900..940, tables);
     check_kind(often.clone(), 3, 940..970, Kind { deletes: true, ..tables });
     check_kind(often, 4, 970..1000, Kind { deletes: true, empties: true, ..tables });
-    check_kind(Config::default(), 3, 1000..1030, Kind { of_cells: true, ..tables });
+    check_kind(Config::default(), 3, 1000..1030, Kind { keyspace: Keyspace::Cell, ..tables });
 }
 
 /// Each is whole again before the next one is.
@@ -505,10 +507,31 @@ fn so_it_is_while_the_layout_changes() {
     check_moving(Config::default(), 6, 2_060..2_100, MOVES);
     check_moving(Config::default().with_quorums(3, 1, 3), 5, 2_150..2_180, MOVES);
     check_moving(Config::default().with_stale_bytes_max(1 << 10), 5, 2_180..2_220, MOVES);
-    check_moving(Config::default(), 5, 2_220..2_260, Kind { of_cells: true, ..MOVES });
+    check_moving(Config::default(), 5, 2_220..2_260, Kind { keyspace: Keyspace::Cell, ..MOVES });
     check_moving(often.clone(), 5, 2_260..2_320, Kind { deletes: true, ..MOVES });
     check_moving(often.clone(), 5, 2_320..2_360, Kind { tables: true, deletes: true, ..MOVES });
     check_moving(often, 5, 2_360..2_420, Kind { empties: true, ..MOVES });
+}
+
+#[test]
+fn so_it_is_with_speculative_reads() {
+    let config = || Config::default().with_speculative_reads(true);
+    check(config(), 5, 4_000..4_030);
+    check_kind(config(), 3, 4_030..4_050, Kind { empties: true, ..TOGETHER });
+    check_moving(config(), 5, 4_050..4_070, Kind { moves: true, ..TOGETHER });
+}
+
+/// Clocks jump by up to 10 s: beyond the bound of the first runs, and within that of the others.
+#[test]
+fn no_clock_makes_a_key_in_latest_lose_a_write() {
+    let latest = Kind { keyspace: Keyspace::Latest, ..PLAIN };
+    let lax = Config::default().with_clock_drift_max(Duration::from_secs(600));
+    let often = lax.clone().with_anti_entropy_interval(Duration::from_millis(1));
+    check_kind(Config::default(), 5, 5_000..5_030, latest);
+    check_kind(lax.clone(), 5, 5_030..5_060, latest);
+    check_kind(lax.clone(), 3, 5_060..5_080, Kind { together: true, empties: true, ..latest });
+    assert!(check_kind(often, 4, 5_080..5_120, Kind { deletes: true, ..latest }) > 100);
+    check_moving(lax, 5, 5_120..5_140, Kind { together: true, moves: true, ..latest });
 }
 
 /// All nodes write their logs again and again, and crash while they do.

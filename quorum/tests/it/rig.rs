@@ -39,6 +39,8 @@ pub(crate) struct Rig {
     pub(crate) wire: VecDeque<Letter>,
     answers: BTreeMap<RequestId, Response>,
     now: Timestamp,
+    /// How far some wall clocks are ahead.
+    ahead: BTreeMap<NodeId, Duration>,
     sync: Sync,
     boots: u64,
     requests: u64,
@@ -84,6 +86,7 @@ impl Rig {
             wire: VecDeque::new(),
             answers: BTreeMap::new(),
             now: Timestamp::from_millis(1_000),
+            ahead: BTreeMap::new(),
             sync: Sync::AtOnce,
             boots: 0,
             requests: 0,
@@ -125,6 +128,11 @@ impl Rig {
         gauges.iter().find(|(gauge, _)| *gauge == name).expect("a gauge").1
     }
 
+    /// From now on the wall clock of `id` is so far ahead.
+    pub(crate) fn set_ahead(&mut self, id: NodeId, ahead: Duration) {
+        self.ahead.insert(id, ahead);
+    }
+
     /// From now on disks sync so.
     pub(crate) fn set_sync(&mut self, sync: Sync) {
         self.sync = sync;
@@ -139,7 +147,7 @@ impl Rig {
 
     /// Asks all of them in one batch.
     pub(crate) fn requests(&mut self, node: NodeId, requests: Vec<Request>) -> Vec<RequestId> {
-        let now = self.clocks();
+        let now = self.clocks(node);
         let machine = self.machines.get_mut(&node).expect("a member");
         let hand_in = |body| {
             self.requests += 1;
@@ -249,7 +257,7 @@ impl Rig {
         self.boots += 1;
         // What the node has let go is not there any more.
         let mut machine = Machine::with_disk(self.disk(id).to_vec());
-        let booted = machine.boot(&self.config, (id, &self.members), self.clocks(), self.boots);
+        let booted = machine.boot(&self.config, (id, &self.members), self.clocks(id), self.boots);
         booted.expect("a sound disk");
         self.machines.insert(id, machine);
         self.settle(id);
@@ -268,7 +276,7 @@ impl Rig {
     }
 
     fn input(&mut self, id: NodeId, input: InputOf<Replica>) {
-        let now = self.clocks();
+        let now = self.clocks(id);
         let machine = self.machines.get_mut(&id).expect("a member");
         if machine.node().is_some() {
             machine.handle(now, input);
@@ -278,7 +286,7 @@ impl Rig {
 
     /// Carries out what the node wants, and tells it of its disk.
     fn settle(&mut self, id: NodeId) {
-        let now = self.clocks();
+        let now = self.clocks(id);
         let machine = self.machines.get_mut(&id).expect("a member");
         let mut out = Vec::new();
         machine.flush(now, &mut out);
@@ -303,8 +311,9 @@ impl Rig {
         }
     }
 
-    fn clocks(&self) -> Now {
-        Now { monotonic: self.now, wall: WallTime::from_nanos(self.now.as_nanos()) }
+    fn clocks(&self, id: NodeId) -> Now {
+        let wall = self.now + self.ahead.get(&id).copied().unwrap_or_default();
+        Now { monotonic: self.now, wall: WallTime::from_nanos(wall.as_nanos()) }
     }
 }
 

@@ -6,7 +6,9 @@ use std::time::Duration;
 use cluster::sim::{Options, Sim};
 use cluster::{Cluster, Fault, LinkFault, Members, NodeId, RequestId, Rng, Timestamp};
 use quorum::invariants::{Monitor, converged};
-use quorum::{Config, Context, Key, Replica, Reply, Request, Response, Siblings, Value};
+use quorum::{
+    Config, Context, Key, Message, Repair, Replica, Reply, Request, Response, Siblings, Value,
+};
 
 use crate::rig::{Fate, Letter, Rig, all, among, n};
 
@@ -16,7 +18,7 @@ fn cart() -> Key {
 
 fn replace(value: &str, context: &Context) -> Request {
     let (value, context) = (Some(value.into()), context.clone());
-    Request::Replace { key: cart(), value, context, level: None }
+    Request::Replace { key: cart(), value, context, level: None, time_to_live: None }
 }
 
 #[track_caller]
@@ -153,7 +155,13 @@ fn run(config: &Config, seed: u64) -> Result<(Vec<Write>, Vec<Read>), String> {
                 let value = writes.len() as u64;
                 let bytes = Some(Value::from(value.to_be_bytes().as_slice()));
                 let context = seen[client].clone();
-                let request = Request::Replace { key: cart(), value: bytes, context, level: None };
+                let request = Request::Replace {
+                    key: cart(),
+                    value: bytes,
+                    context,
+                    level: None,
+                    time_to_live: None,
+                };
                 let replaces = seen_values[client].clone();
                 writes.push(Write { value, start: sim.now(), end: None, replaces });
                 asked.insert(sim.submit(node, request), Asked::Write(writes.len() - 1));
@@ -234,4 +242,72 @@ fn no_acknowledged_write_is_lost_and_none_comes_back() {
         (writes.iter().filter(|write| write.end.is_some()).count(), reads.len())
     });
     assert!(done.as_ref().is_ok_and(|&(writes, reads)| writes > 30 && reads > 30), "{done:?}");
+}
+
+#[test]
+fn a_write_can_replace_all_that_it_has_not_read() {
+    let mut rig = Rig::new(Config::default(), 3);
+    rig.done(n(1), Request::put(cart(), "bread"));
+    rig.done(n(2), Request::put(cart(), "milk"));
+    let lasting = Duration::from_secs(60);
+    rig.done(n(3), Request::replace("cart", "tea", Context::all()).expiring(lasting));
+    let values = siblings(&Ok(rig.done(n(1), Request::get(cart())))).values;
+    assert!(matches!(&values[..], [tea] if tea.as_bytes() == b"tea" && tea.until().is_some()));
+}
+
+/// The reader saw it on one replica, which the write in its place does not ask.
+#[test]
+fn a_value_that_was_replaced_while_it_was_being_written_does_not_come_back() {
+    let mut rig = Rig::new(Config::default().with_repair(Repair::Background), 3);
+    let is_store = |letter: &Letter| matches!(letter.message, Message::Store { .. });
+    let slow = |letter: &Letter| if is_store(letter) { Fate::Keep } else { Fate::Deliver };
+    rig.request(n(1), Request::put(cart(), "bread"));
+    rig.deliver(slow);
+    let read = rig.request(n(1), Request::get(cart()));
+    rig.deliver(slow);
+    let Siblings { values, context } = siblings(rig.answer(read).expect("an answer"));
+    assert_eq!(values, ["bread".into()]);
+
+    let late = std::mem::take(&mut rig.wire);
+    rig.request(n(2), Request::replace("cart", "toast", context));
+    rig.deliver(among(&[n(2), n(3)]));
+    rig.wire.extend(late);
+    rig.deliver(all);
+    assert_eq!(siblings(&Ok(rig.done(n(3), Request::get(cart())))).values, ["toast".into()]);
+}
+
+/// A coordinator that is no replica replaces the bread, which reaches one replica and leaves no hint. Then so many `others`
+/// end as unknown, and it adds milk without that replica. Returns what the cart holds in the end, and whether the coordinator
+/// has taken a new incarnation.
+fn after_a_write_without_hints(config: Config, others: usize) -> (Vec<Value>, bool) {
+    let mut rig = Rig::new(config.with_hints_max(0), 4);
+    let [one, two, three, coordinator] = rig.preference(cart().as_str())[..] else {
+        unreachable!()
+    };
+    let incarnation = rig.node(coordinator).incarnation();
+    rig.done(one, Request::put(cart(), "bread"));
+    let context = siblings(&Ok(rig.done(one, Request::get(cart())))).context;
+    let others = (0..others).map(|nth| Request::put(Key::siblings(nth.to_string()), "value"));
+    for request in [Request::replace("cart", "toast", context)].into_iter().chain(others) {
+        rig.request(coordinator, request);
+        rig.run(Duration::from_millis(600), |letter| match &letter.message {
+            Message::Store { key, .. } if (key, letter.to) == (&cart(), one) => Fate::Deliver,
+            Message::Store { .. } => Fate::Drop,
+            _ => Fate::Deliver,
+        });
+    }
+    rig.request(coordinator, Request::put(cart(), "milk"));
+    rig.deliver(among(&[coordinator, two, three]));
+    rig.run(Duration::from_secs(3), all);
+    assert_eq!(rig.violation, None);
+    let values = siblings(&Ok(rig.done(one, Request::get(cart())))).values;
+    (values, rig.node(coordinator).incarnation() != incarnation)
+}
+
+#[test]
+fn a_write_of_unknown_end_does_not_vanish_with_what_it_replaced() {
+    let both = || vec!["toast".into(), "milk".into()];
+    assert_eq!(after_a_write_without_hints(Config::default(), 0), (both(), false));
+    let cramped = Config::default().with_operations_max(2);
+    assert_eq!(after_a_write_without_hints(cramped, 6), (both(), true));
 }

@@ -3,9 +3,13 @@
 use std::time::Duration;
 
 use cluster::cli::{ClusterArgs, Exit, Unhealthy, complain, print, say, span, table};
-use quorum::{Condition, Error, Key, Level, Reply, Request, Store, StoreError};
+use quorum::{
+    Condition, Context, Error, Key, Keyspace, Level, Reply, Request, Siblings, Store, StoreError,
+    Value,
+};
 
 use crate::consistency::at;
+use crate::keyspace::KeyspaceArg;
 
 /// What the program ends with for that.
 pub(crate) fn exit(error: &anyhow::Error) -> Exit {
@@ -27,19 +31,28 @@ pub(crate) fn store(cluster: &ClusterArgs) -> anyhow::Result<Store> {
     Ok(Store::new(cluster.caller()?, cluster.timeout))
 }
 
-/// Which of the two keys that may have the same name.
+/// A key, by its keyspace and its name.
 #[derive(clap::Args)]
 struct Named {
-    /// It is a cell: changed by consensus, as the keys of Redis clients are under `run --redis-cells`
-    #[arg(long)]
-    cell: bool,
+    #[command(flatten)]
+    keyspace: KeyspaceArg,
     /// Which key
     key: String,
 }
 
 impl Named {
     fn key(&self) -> Key {
-        if self.cell { Key::cell(&self.key) } else { self.key.as_str().into() }
+        self.keyspace.or_register().key(&self.key)
+    }
+}
+
+/// The values in what a read of `key` has returned: one, unless the key has siblings.
+pub(crate) fn values(key: &Key, read: Option<Value>) -> Result<Vec<Value>, StoreError> {
+    match read {
+        Some(state) if key.has_siblings() => {
+            Siblings::try_from(&state).map(|it| it.values).map_err(|_| StoreError::Mismatch)
+        }
+        value => Ok(Vec::from_iter(value)),
     }
 }
 
@@ -91,7 +104,7 @@ impl Status {
 /// Print what a key holds, and what that is worth.
 ///
 /// The value goes to standard output, byte for byte, with a newline after it that is not part of it; its
-/// version, and what the read is promised, go to standard error. Ends with 1 if the key holds nothing, and with another
+/// version, and what the read is promised, go to standard error. Siblings get a line each. Ends with 1 if the key holds nothing, and with another
 /// code if that is not known.
 #[derive(clap::Args)]
 pub(crate) struct Get {
@@ -106,17 +119,21 @@ pub(crate) struct Get {
 
 impl Get {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let request = at(Request::get(self.named.key()), self.quorum);
-        match store(&self.cluster)?.ask(request).wait()? {
-            Reply::Value { value: Some(value), version, guarantee } => {
-                // Whatever it is: for a person the newline ends the line, and `$(…)` takes it off.
-                print([value.as_bytes(), b"\n"].concat())?;
-                complain!("{version:?}, {guarantee:?}");
-                Ok(())
-            }
-            Reply::Value { value: None, .. } => anyhow::bail!("{} holds nothing", self.named.key),
-            Reply::Written { .. } | Reply::Status(_) => Err(StoreError::Mismatch.into()),
+        let key = self.named.key();
+        let request = at(Request::get(key.clone()), self.quorum);
+        let Reply::Value { value, version, guarantee } =
+            store(&self.cluster)?.ask(request).wait()?
+        else {
+            return Err(StoreError::Mismatch.into());
+        };
+        let values = values(&key, value)?;
+        anyhow::ensure!(!values.is_empty(), "{} holds nothing", self.named.key);
+        for value in values {
+            // Whatever it is: for a person the newline ends the line, and `$(…)` takes it off.
+            print([value.as_bytes(), b"\n"].concat())?;
         }
+        complain!("{version:?}, {guarantee:?}");
+        Ok(())
     }
 }
 
@@ -130,9 +147,12 @@ pub(crate) struct Put {
     /// After how long the key expires; never, if it is not given
     #[arg(long, value_name = "SPAN", value_parser = span)]
     expires_in: Option<Duration>,
-    /// Only if it holds nothing. The key is that of a cell, as with `--cell`
+    /// Only if it holds nothing. The key is a cell, as with `--keyspace cell`
     #[arg(long)]
     if_absent: bool,
+    /// In place of the siblings that are there, not beside them. The key has siblings, as with `--keyspace siblings`
+    #[arg(long, conflicts_with = "if_absent")]
+    replace: bool,
     #[command(flatten)]
     named: Named,
     /// What it is to hold
@@ -141,7 +161,20 @@ pub(crate) struct Put {
 
 impl Put {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let request = Request::put(self.named.key(), self.value.as_str());
+        let options = [
+            (self.if_absent, "--if-absent", Keyspace::Cell),
+            (self.replace, "--replace", Keyspace::Siblings),
+        ];
+        for (_, option, own) in options.into_iter().filter(|(is_given, ..)| *is_given) {
+            if let Some(other) = self.named.keyspace.named().filter(|&named| named != own) {
+                let text = format!("{option} with keyspace {other}, expected keyspace {own}\n");
+                clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, text).exit();
+            }
+        }
+        let request = match self.replace {
+            true => Request::replace(&self.named.key, self.value.as_str(), Context::all()),
+            false => Request::put(self.named.key(), self.value.as_str()),
+        };
         let mut request = at(request, self.quorum);
         if let Some(span) = self.expires_in {
             request = request.expiring(span);
@@ -174,9 +207,8 @@ impl Del {
 pub(crate) struct Keys {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Cells, and no others
-    #[arg(long)]
-    cells: bool,
+    #[command(flatten)]
+    keyspace: KeyspaceArg,
     /// What they begin with
     #[arg(default_value = "")]
     prefix: String,
@@ -185,7 +217,7 @@ pub(crate) struct Keys {
 impl Keys {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let (store, mut after) = (store(&self.cluster)?, None);
-        let prefix = if self.cells { Key::cell(&self.prefix) } else { self.prefix.as_str().into() };
+        let prefix = self.keyspace.or_register().key(&self.prefix);
         loop {
             let page = store.keys(prefix.clone(), after).wait()?;
             let lines = page.keys.iter().map(|key| format!("{}\n", key.name()));

@@ -1,7 +1,13 @@
 //! Backups: files of Redis commands, one for each key.
 //!
-//! Any Redis takes them too (`redis-cli --pipe`). The last command says how many there are, so that a file that was cut off
-//! is noticed.
+//! | command | what it stands for |
+//! |---|---|
+//! | `SELECT n` | the next keys are of keyspace number `n`: 0 (at first) `register`, 1 `latest`, 2 `siblings`, 3 `cell` |
+//! | `SET key value [PXAT millis]` | a key, and when it expires |
+//! | `ZADD key millis value …` | a key of siblings, each with when it expires: `+inf` for never |
+//! | `ECHO "keys in this backup: n"` | the end, so that a file that was cut off is noticed |
+//!
+//! Any Redis takes them too (`redis-cli --pipe`).
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -9,11 +15,12 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read as _, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use cluster::cli::{ClusterArgs, say};
-use quorum::{Call, Key, Read, Request, Store, StoreError, Value};
+use quorum::{Call, Key, Keyspace, Read, Request, Store, StoreError, Value};
 
-use crate::ask::store;
+use crate::ask::{store, values};
+use crate::keyspace::KeyspaceArg;
 use crate::names::{bytes_of, named};
 
 /// How many keys are asked for at the same time.
@@ -22,6 +29,8 @@ const TOGETHER: usize = 256;
 const TRIES: usize = 5;
 /// What the last command says, before the count.
 const END: &str = "keys in this backup: ";
+/// When a value expires that does not.
+const NEVER: &[u8] = b"+inf";
 /// More bytes than a key or a value has.
 const BYTES_MAX: usize = 1 << 30;
 
@@ -29,12 +38,12 @@ const BYTES_MAX: usize = 1 << 30;
 ///
 /// Each key is read at the store's R at some moment meanwhile. The file has Redis commands: `redis-cli --pipe` takes it too.
 #[derive(clap::Args)]
+#[command(mut_arg("keyspace", |arg| arg.help("Only this keyspace, not all")))]
 pub(crate) struct Backup {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Cells, and no others
-    #[arg(long)]
-    cells: bool,
+    #[command(flatten)]
+    only: KeyspaceArg,
     /// The file, which must not exist
     file: PathBuf,
 }
@@ -48,41 +57,53 @@ impl Backup {
         let file =
             File::create(&draft).with_context(|| format!("cannot make {}", draft.display()))?;
         let mut file = BufWriter::new(file);
-        let count = self.write(&store, &mut file)?;
+        let mut count = 0;
+        for (number, &keyspace) in Keyspace::ALL.iter().enumerate() {
+            if self.only.named().is_none_or(|only| only == keyspace) {
+                write_command(&mut file, &[b"SELECT".to_vec(), number.to_string().into_bytes()])?;
+                count += write_keyspace(&store, keyspace, &mut file)?;
+            }
+        }
+        write_command(&mut file, &[b"ECHO".to_vec(), format!("{END}{count}").into_bytes()])?;
         file.into_inner().map_err(io::IntoInnerError::into_error)?.sync_all()?;
         fs::rename(&draft, path)?;
         Ok(say!("{count} keys")?)
     }
+}
 
-    fn write(&self, store: &Store, file: &mut impl Write) -> anyhow::Result<usize> {
-        let prefix = if self.cells { Key::cell("") } else { "".into() };
-        let (mut after, mut count) = (None, 0);
-        let mut asked: VecDeque<(Key, Call<Read>)> = VecDeque::new();
-        let mut take = |(key, call): (Key, Call<Read>)| -> anyhow::Result<()> {
-            let read = again(call, || store.get(key.clone()));
-            let read = read.with_context(|| format!("cannot read {key}"))?;
-            if let Some(value) = read.value {
-                write_command(file, &set(&key, &value))?;
-                count += 1;
+/// Returns how many keys it has written.
+fn write_keyspace(
+    store: &Store,
+    keyspace: Keyspace,
+    file: &mut impl Write,
+) -> anyhow::Result<usize> {
+    let prefix = keyspace.key("");
+    let (mut after, mut count) = (None, 0);
+    let mut asked: VecDeque<(Key, Call<Read>)> = VecDeque::new();
+    let mut take = |(key, call): (Key, Call<Read>)| -> anyhow::Result<()> {
+        let read = again(call, || store.get(key.clone()));
+        let read = read.with_context(|| format!("cannot read {key}"))?;
+        let values = values(&key, read.value)?;
+        if !values.is_empty() {
+            write_command(file, &command(&key, &values))?;
+            count += 1;
+        }
+        Ok(())
+    };
+    loop {
+        let page = again(store.keys(prefix.clone(), after.clone()), || {
+            store.keys(prefix.clone(), after.clone())
+        })?;
+        for key in page.keys {
+            if asked.len() == TOGETHER {
+                asked.pop_front().map_or(Ok(()), &mut take)?;
             }
-            Ok(())
-        };
-        loop {
-            let page = again(store.keys(prefix.clone(), after.clone()), || {
-                store.keys(prefix.clone(), after.clone())
-            })?;
-            for key in page.keys {
-                if asked.len() == TOGETHER {
-                    asked.pop_front().map_or(Ok(()), &mut take)?;
-                }
-                asked.push_back((key.clone(), store.get(key)));
-            }
-            after = page.next;
-            if after.is_none() {
-                asked.into_iter().try_for_each(&mut take)?;
-                write_command(file, &[b"ECHO".to_vec(), format!("{END}{count}").into_bytes()])?;
-                return Ok(count);
-            }
+            asked.push_back((key.clone(), store.get(key)));
+        }
+        after = page.next;
+        if after.is_none() {
+            asked.into_iter().try_for_each(&mut take)?;
+            return Ok(count);
         }
     }
 }
@@ -91,12 +112,12 @@ impl Backup {
 ///
 /// Keys that have expired since are left out. Others may be written twice, if it is run again.
 #[derive(clap::Args)]
+#[command(mut_arg("keyspace", |arg| arg.help("Write all keys to this keyspace, not each to its own")))]
 pub(crate) struct Restore {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// As cells, whatever they were
-    #[arg(long)]
-    cells: bool,
+    #[command(flatten)]
+    into: KeyspaceArg,
     /// The file
     file: PathBuf,
 }
@@ -111,35 +132,38 @@ impl Restore {
             again(call, || store.ask(request.clone()))?;
             Ok(())
         };
-        let (mut count, mut expired) = (0, 0);
+        let (mut count, mut expired, mut keyspace) = (0, 0, Keyspace::Register);
         let told = loop {
-            let words = commands.next(path)?;
-            let [name, words @ ..] = &words[..] else { bail!(commands.wrong(path, "a command")) };
-            let (key, value, until) = match (&name[..], words) {
-                (b"ECHO", [told]) => break String::from_utf8_lossy(told).into_owned(),
-                (b"SET", [key, value]) => (key, value, None),
-                (b"SET", [key, value, _, millis]) => {
-                    let millis = std::str::from_utf8(millis).ok().and_then(|it| it.parse().ok());
-                    let millis = millis.with_context(|| commands.wrong(path, "a time"))?;
-                    (key, value, Some(SystemTime::UNIX_EPOCH + Duration::from_millis(millis)))
+            let (key, values) = match commands.next(path)? {
+                Line::End(told) => break told,
+                Line::Keyspace(next) => {
+                    keyspace = next;
+                    continue;
                 }
-                _ => bail!(commands.wrong(path, "SET or ECHO")),
+                Line::Key(key, values) => (key, values),
             };
             count += 1;
-            let key = named(key.clone());
-            let key = if self.cells { Key::cell(key.as_str()) } else { key };
-            let mut request = Request::put(key, Value::from(value.clone()));
-            if let Some(until) = until {
-                let Ok(span) = until.duration_since(SystemTime::now()) else {
-                    expired += 1;
-                    continue;
-                };
-                request = request.expiring(span);
+            let key = self.into.named().unwrap_or(keyspace).key(named(key).as_str());
+            ensure!(
+                values.len() == 1 || key.has_siblings(),
+                "{} has {} siblings, and a key in {} has room for one",
+                key.name(),
+                values.len(),
+                key.keyspace()
+            );
+            let mut requests = writes(&key, values);
+            let Some(last) = requests.pop() else {
+                expired += 1;
+                continue;
+            };
+            // The first sibling replaces what is there, so the next must not overtake it.
+            for request in requests {
+                take((request.clone(), store.ask(request)))?;
             }
             if asked.len() == TOGETHER {
                 asked.pop_front().map_or(Ok(()), take)?;
             }
-            asked.push_back((request.clone(), store.ask(request)));
+            asked.push_back((last.clone(), store.ask(last)));
         };
         asked.into_iter().try_for_each(take)?;
         let expected = format!("{END}{count}");
@@ -160,11 +184,37 @@ fn again<T>(call: Call<T>, ask: impl Fn() -> Call<T>) -> Result<T, StoreError> {
     outcome
 }
 
-fn set(key: &Key, value: &Value) -> Vec<Vec<u8>> {
-    let mut words = vec![b"SET".to_vec(), bytes_of(key), value.as_bytes().to_vec()];
-    if let Some(until) = value.until() {
-        let millis = until.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis();
-        words.extend([b"PXAT".to_vec(), millis.to_string().into_bytes()]);
+/// The requests that have `key` hold those of `values` that have not expired, and nothing else.
+fn writes(key: &Key, values: Vec<Lasting>) -> Vec<Request> {
+    let left = values.into_iter().filter_map(|(value, until)| match until {
+        Some(until) => Some((value, Some(until.duration_since(SystemTime::now()).ok()?))),
+        None => Some((value, None)),
+    });
+    let write = |(nth, (value, span))| {
+        let request = match nth == 0 && key.has_siblings() {
+            true => Request::replace(key.name(), value, quorum::Context::all()),
+            false => Request::put(key.clone(), value),
+        };
+        if let Some(span) = span { request.expiring(span) } else { request }
+    };
+    left.enumerate().map(write).collect()
+}
+
+/// The command that stands for `key` with these values.
+fn command(key: &Key, values: &[Value]) -> Vec<Vec<u8>> {
+    let millis = |value: &Value| {
+        let since = value.until()?.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        Some(since.as_millis().to_string().into_bytes())
+    };
+    let name = if key.has_siblings() { "ZADD" } else { "SET" };
+    let mut words = vec![name.into(), bytes_of(key)];
+    for value in values {
+        let bytes = value.as_bytes().to_vec();
+        match millis(value) {
+            until if key.has_siblings() => words.extend([until.unwrap_or(NEVER.into()), bytes]),
+            Some(until) => words.extend([bytes, b"PXAT".to_vec(), until]),
+            None => words.push(bytes),
+        }
     }
     words
 }
@@ -179,6 +229,40 @@ fn write_command(file: &mut impl Write, words: &[Vec<u8>]) -> io::Result<()> {
     Ok(())
 }
 
+/// A value, and when it expires.
+type Lasting = (Value, Option<SystemTime>);
+
+/// What a command of a backup says.
+enum Line {
+    Keyspace(Keyspace),
+    Key(Vec<u8>, Vec<Lasting>),
+    End(String),
+}
+
+impl Line {
+    fn of(words: &[Vec<u8>]) -> Option<Self> {
+        let number = |word: &[u8]| std::str::from_utf8(word).ok()?.parse::<u64>().ok();
+        let lasting = |value: &[u8], until: &[u8]| {
+            let time = || SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(number(until)?));
+            Some((value.into(), if until == NEVER { None } else { Some(time()?) }))
+        };
+        let (name, words) = words.split_first()?;
+        Some(match (&name[..], words) {
+            (b"SELECT", [nth]) => Self::Keyspace(*Keyspace::ALL.get(number(nth)? as usize)?),
+            (b"SET", [key, value]) => Self::Key(key.clone(), vec![lasting(value, NEVER)?]),
+            (b"SET", [key, value, _, until]) => {
+                Self::Key(key.clone(), vec![lasting(value, until)?])
+            }
+            (b"ZADD", [key, pairs @ ..]) if !pairs.is_empty() => {
+                let values = pairs.chunks(2).map(|pair| lasting(pair.get(1)?, &pair[0]));
+                Self::Key(key.clone(), values.collect::<Option<_>>()?)
+            }
+            (b"ECHO", [told]) => Self::End(String::from_utf8_lossy(told).into_owned()),
+            _ => return None,
+        })
+    }
+}
+
 /// The commands of a file, in their order.
 struct Commands<F> {
     file: F,
@@ -187,11 +271,15 @@ struct Commands<F> {
 }
 
 impl<F: BufRead> Commands<F> {
-    fn next(&mut self, path: &Path) -> anyhow::Result<Vec<Vec<u8>>> {
+    fn next(&mut self, path: &Path) -> anyhow::Result<Line> {
         let mut bytes = 0;
         let words = self.read(&mut bytes).with_context(|| self.wrong(path, "a Redis command"))?;
+        let line = Line::of(&words);
+        let line = line.with_context(|| {
+            self.wrong(path, "SELECT, SET, ZADD or ECHO, as `backup` writes them")
+        })?;
         self.at += bytes;
-        Ok(words)
+        Ok(line)
     }
 
     fn wrong(&self, path: &Path, expected: &str) -> String {

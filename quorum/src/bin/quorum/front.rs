@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, SystemTime};
 
 use cluster::NodeId;
-use quorum::{Call, Config, Error, Key, Keys, Request, Store, StoreError, Value};
+use quorum::{Call, Config, Error, Key, Keys, Keyspace, Request, Store, StoreError, Value};
 use resp::{
     Command, Condition, Pipeline, REPLY_MAX, Reply, Scan, integer, matches, prefix, side_by_side,
 };
@@ -25,12 +25,12 @@ const UNDER_WAY_MAX: usize = 1024;
 /// Has the node in this process coordinate what its clients ask: commands of different keys side by side, so that none
 /// waits for another, and one client's commands of the same key one after the other.
 ///
-/// A key is a register that is read or written as a whole, or a cell, for all clients alike. Of registers it refuses what
+/// The keys of all clients are in one keyspace. Unless they are cells, it refuses what
 /// reads and writes at one moment (`SET` with `NX`, `XX` or `GET`, `INCR`, `EXPIRE`), and `DEL` answers how many of the
 /// keys were there a moment before. `MSET` sets each key by itself.
 #[derive(Clone)]
 pub(crate) struct Front {
-    of_cells: bool,
+    keyspace: Keyspace,
     here: NodeId,
     store: Store,
     config: Config,
@@ -38,8 +38,8 @@ pub(crate) struct Front {
 
 impl Front {
     /// In front of the node `here`, of the nodes of `store`, which are configured so.
-    pub(crate) fn new(here: NodeId, store: Store, config: Config, of_cells: bool) -> Self {
-        Self { of_cells, here, store, config }
+    pub(crate) fn new(here: NodeId, store: Store, config: Config, keyspace: Keyspace) -> Self {
+        Self { keyspace, here, store, config }
     }
 
     /// The key of the store that clients call so.
@@ -48,7 +48,11 @@ impl Front {
     }
 
     fn of_kind(&self, key: Key) -> Key {
-        if self.of_cells { Key::cell(key.as_str()) } else { key }
+        if self.keyspace == Keyspace::Register { key } else { self.keyspace.key(key.as_str()) }
+    }
+
+    fn of_cells(&self) -> bool {
+        self.keyspace == Keyspace::Cell
     }
 }
 
@@ -133,7 +137,7 @@ enum Begun {
 impl Front {
     /// Whether the client asks for one value, or sets some, each key once.
     fn is_independent(&self, pipeline: &Pipeline<Consistency>) -> bool {
-        if self.of_cells {
+        if self.of_cells() {
             return false;
         }
         let set = |command| match command {
@@ -217,7 +221,7 @@ impl Front {
             Command::MGet(keys) => self.mget(consistency, keys).await,
             Command::Exists(keys) => self.count(consistency, keys).await,
             Command::Del(keys) => self.del(consistency, keys).await,
-            Command::Set { key, value, condition, expires_in, returns_old } if self.of_cells => {
+            Command::Set { key, value, condition, expires_in, returns_old } if self.of_cells() => {
                 let set = Set { value: value.into(), condition, expires_in, returns_old };
                 self.set_cell(consistency, self.key(key), set).await
             }
@@ -232,13 +236,13 @@ impl Front {
                 self.ask(lasting(put, expires_in)).await.map_err(failed)?;
                 Ok(Reply::Ok)
             }
-            Command::Add { key, by } if self.of_cells => {
+            Command::Add { key, by } if self.of_cells() => {
                 self.add(consistency, self.key(key), by).await
             }
             Command::Own {
                 name: name @ ("SETNX" | "GETDEL" | "EXPIRE" | "PEXPIRE" | "PERSIST"),
                 args,
-            } if self.of_cells => self.carry_out_on_cell(consistency, name, args).await,
+            } if self.of_cells() => self.carry_out_on_cell(consistency, name, args).await,
             Command::Own { name: "KEYS", args } => {
                 let keys = self.keys(prefix(&args[0]), |key| matches(&args[0], key)).await?;
                 Ok(Reply::Array(keys.into_iter().map(Reply::Bytes).collect()))
@@ -269,7 +273,7 @@ impl Front {
             Command::Own { name: Consistency::COMMAND, .. } => Ok(Reply::Ok),
             Command::MSet(pairs) => self.mset(consistency, pairs).await,
             Command::Set { .. } | Command::Add { .. } | Command::Own { .. } => Err(Reply::err(
-                "a key here is only read or written, as a whole; where nodes run with --redis-cells it may also be changed",
+                "a key here is only read or written, as a whole; where nodes run with --redis-keyspace cell it may also be changed",
             )),
         }
     }
@@ -387,7 +391,7 @@ impl Front {
     /// Whether it was there. What the read does not find is deleted too: it may have asked a replica that has missed
     /// the write.
     async fn delete(&self, consistency: Consistency, key: Key) -> Result<bool, StoreError> {
-        if self.of_cells {
+        if self.of_cells() {
             let delete = consistency.delete(key).only_if(quorum::Condition::Present);
             return Ok(matches!(self.ask(delete).await?, quorum::Reply::Written { .. }));
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster::NodeId;
 use cluster::cli::{ClusterArgs, complain, node, print, table};
-use quorum::{LayoutStatus, Reply, Request, StoreError};
+use quorum::{LayoutStatus, Reply, Request, Store, StoreError};
 
 use crate::ask;
 
@@ -23,27 +23,41 @@ pub(crate) struct Layout {
     /// Change nothing, and show how much each node would hold
     #[arg(long, requires = "holders")]
     preview: bool,
-    /// The nodes that are to hold the data, and no others: `1,2,4`
-    #[arg(value_name = "ID,…", value_delimiter = ',', value_parser = node)]
-    holders: Vec<NodeId>,
+    /// The nodes that are to hold the data, and no others: `1,2,4`. A weight gives a node more or less of it: `1,2,4=150`. That is
+    /// 100 at first, and stays until it is given again
+    #[arg(value_name = "ID[=WEIGHT],…", value_delimiter = ',', value_parser = holder)]
+    holders: Vec<(NodeId, Option<u32>)>,
+}
+
+/// A node, and its weight if one is given.
+fn holder(text: &str) -> Result<(NodeId, Option<u32>), String> {
+    let Some((id, weight)) = text.split_once('=') else { return Ok((node(text)?, None)) };
+    let max = quorum::Layout::WEIGHT_MAX;
+    let parsed = weight.trim().parse().ok().filter(|weight| (1..=max).contains(weight));
+    let weight = parsed.ok_or_else(|| format!("{weight:?} is no weight, expected 1 to {max}"))?;
+    Ok((node(id)?, Some(weight)))
 }
 
 impl Layout {
+    fn ask(&self, store: &Store) -> Result<LayoutStatus, StoreError> {
+        let change = Some(self.holders.iter().map(|&(node, _)| node).collect());
+        let weights = self.holders.iter().filter_map(|&(node, it)| Some((node, it?))).collect();
+        match store.ask(Request::Layout { change, weights, is_preview: self.preview }).wait()? {
+            Reply::Value { value: Some(value), .. } => LayoutStatus::try_from(&value).ok(),
+            _ => None,
+        }
+        .ok_or(StoreError::Mismatch)
+    }
+
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let store = ask::store(&self.cluster)?;
         if self.holders.is_empty() {
             return show(&store.layout().wait()?);
         }
         if self.preview {
-            let change = Some(self.holders.clone());
-            let reply = store.ask(Request::Layout { change, is_preview: true }).wait()?;
-            let Reply::Value { value: Some(value), .. } = reply else {
-                return Err(StoreError::Mismatch.into());
-            };
-            let status = LayoutStatus::try_from(&value).map_err(anyhow::Error::msg)?;
-            return show(&accepted(status)?);
+            return show(&accepted(self.ask(&store)?)?);
         }
-        let mut status = match store.change_layout(self.holders.iter().copied()).wait() {
+        let mut status = match self.ask(&store) {
             Ok(status) => accepted(status)?,
             // It goes on, however long it takes.
             Err(error) if !error.is_without_effect() => store.layout().wait()?,
@@ -56,10 +70,12 @@ impl Layout {
             status = store.layout().wait()?;
         }
         show(&status)?;
-        let holds: Vec<_> = status.nodes.iter().map(|holder| holder.node).collect();
-        let mut wanted = self.holders.clone();
-        wanted.sort_unstable();
-        anyhow::ensure!(holds == wanted, "nothing was changed in time: try again");
+        let is_there = |&(node, weight): &(NodeId, Option<u32>)| {
+            let holder = status.nodes.iter().find(|holder| holder.node == node);
+            holder.is_some_and(|holder| weight.is_none_or(|weight| weight == holder.weight))
+        };
+        let is_done = status.nodes.len() == self.holders.len() && self.holders.iter().all(is_there);
+        anyhow::ensure!(is_done, "nothing was changed in time: try again");
         Ok(())
     }
 }
@@ -75,9 +91,17 @@ fn show(status: &LayoutStatus) -> anyhow::Result<()> {
     let percent = |part: f64| format!("{:.0} %", 100.0 * part);
     let rows = status.nodes.iter().map(|holder| {
         let will_hold = holder.will_hold.map(percent).unwrap_or_default();
-        [holder.node.to_string(), percent(holder.holds), will_hold]
+        let fetches = holder.will_hold.map(|_| percent(holder.fetches)).unwrap_or_default();
+        [
+            holder.node.to_string(),
+            holder.weight.to_string(),
+            percent(holder.holds),
+            will_hold,
+            fetches,
+        ]
     });
     let rows: Vec<_> = rows.collect();
-    let will_hold = if rows.iter().any(|row| !row[2].is_empty()) { "will hold" } else { "" };
-    Ok(print(table(["node", "holds of all keys", will_hold], &rows))?)
+    let has_next = status.nodes.iter().any(|holder| holder.will_hold.is_some());
+    let [will_hold, fetches] = if has_next { ["will hold", "fetches"] } else { ["", ""] };
+    Ok(print(table(["node", "weight", "holds of all keys", will_hold, fetches], &rows))?)
 }

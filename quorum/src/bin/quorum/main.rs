@@ -5,9 +5,11 @@ mod ask;
 mod backup;
 mod consistency;
 mod front;
+mod keyspace;
 mod layout;
 mod names;
 mod run;
+mod usage;
 
 use std::process::ExitCode;
 
@@ -40,6 +42,8 @@ enum Command {
     Del(ask::Del),
     /// Print the keys that hold something, a line each
     Keys(ask::Keys),
+    /// Show how many keys each keyspace has, and how large they are
+    Usage(usage::Usage),
     /// Show which nodes hold the data, or have others hold it while the store serves
     Layout(layout::Layout),
     /// Write all that the store holds to a file, while it serves
@@ -68,6 +72,7 @@ impl Command {
             Self::Put(put) => put.run(),
             Self::Del(del) => del.run(),
             Self::Keys(keys) => keys.run(),
+            Self::Usage(usage) => usage.run(),
             Self::Layout(layout) => layout.run(),
             Self::Backup(backup) => backup.run(),
             Self::Restore(restore) => restore.run(),

@@ -1,15 +1,18 @@
 //! The names that the store has for the keys of Redis clients, which are any bytes.
 
-use quorum::Key;
+use quorum::{Key, Keyspace};
 
 /// What begins the names of keys that are no text: no text may have it. Their bytes follow, a character each.
 pub(crate) const BYTES: char = '\u{10ffff}';
 
 /// The name under which the store has `key`: itself, if it is text.
 pub(crate) fn named(key: Vec<u8>) -> Key {
-    match String::from_utf8(key) {
-        Ok(text) if !text.starts_with(BYTES) => text.into(),
-        Ok(text) => bytes_named(text.as_bytes()),
+    let is_plain =
+        |key: &Key| key.keyspace() == Keyspace::Register && !key.as_str().starts_with(BYTES);
+    match String::from_utf8(key).map(Key::from) {
+        Ok(key) if is_plain(&key) => key,
+        // It would be taken for a key of another kind.
+        Ok(key) => bytes_named(key.as_str().as_bytes()),
         Err(no_text) => bytes_named(no_text.as_bytes()),
     }
 }

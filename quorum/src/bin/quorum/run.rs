@@ -6,9 +6,10 @@ use anyhow::Context;
 use cluster::NodeId;
 use cluster::call::Caller;
 use cluster::cli::{Redis, Serving, span};
-use quorum::{Config, Datacentre, Level, Replica, Store, tables_in};
+use quorum::{Config, Datacentre, Keyspace, Level, Replica, Store, tables_in};
 
 use crate::front::Front;
+use crate::keyspace;
 
 /// How much longer than it tries the node may take to answer, so that it says what became of a request. With the usual
 /// timeout that is before any Redis client gives up, and sends the same again.
@@ -16,6 +17,8 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// How much longer than a request is tried, a minute at most, Redis clients that are being served may keep a node that
 /// is told to stop: what can be answered at all is answered by then.
 const PARTING: Duration = Duration::from_secs(2);
+/// The keyspaces that Redis clients can use: they expect one value of a key.
+const OF_ONE_VALUE: &[Keyspace] = &[Keyspace::Register, Keyspace::Latest, Keyspace::Cell];
 
 #[derive(clap::Args)]
 pub(crate) struct Run {
@@ -39,15 +42,28 @@ pub(crate) struct Run {
     /// slow links
     #[arg(long, value_name = "SPAN", default_value = "500ms", value_parser = span)]
     timeout: Duration,
+    /// Have each read ask all replicas at once, and repair them all. Without it, a read asks the fastest that are enough, and
+    /// the others only when these are slow
+    #[arg(long)]
+    no_speculative_reads: bool,
+    /// For how long a silent node gets hints; after that it is repaired in the background when it is back
+    #[arg(long, value_name = "SPAN", default_value = "3h", value_parser = span)]
+    hint_window: Duration,
+    /// How far the node's clock may be from the replicas' before it refuses writes in the keyspace `latest`
+    #[arg(long, value_name = "SPAN", default_value = "500ms", value_parser = span)]
+    clock_drift_max: Duration,
     /// Keep the data in a table on the disk, and use about so many MiB of memory for it: for more than fits in memory, and
     /// so that the node starts in a moment. A node that has once had its table needs this option
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(16..))]
     table: Option<u32>,
     #[command(flatten)]
     redis: Redis,
-    /// Has Redis clients change keys by consensus: then `INCR`, `SET … NX` and `EXPIRE` work, and writes do not depend on R
-    /// and W. Such keys are others than those without it, so tell all nodes the same
-    #[arg(long)]
+    /// The keyspace of Redis clients; tell all nodes the same. In `cell`, `INCR`, `SET … NX` and `EXPIRE` work. In `latest`, a
+    /// write takes one round trip
+    #[arg(long, value_name = "KEYSPACE", default_value_t, value_parser = keyspace::one_of(OF_ONE_VALUE))]
+    redis_keyspace: Keyspace,
+    /// The same as `--redis-keyspace cell`
+    #[arg(long, hide = true, conflicts_with = "redis_keyspace")]
     redis_cells: bool,
 }
 
@@ -63,6 +79,9 @@ impl Run {
             .with_replication(self.replication)
             .with_datacentres(datacentres.map(|it| it.with_replication(self.replication)))
             .with_levels(self.read_quorum.unwrap_or(own), self.write_quorum.unwrap_or(own))
+            .with_speculative_reads(!self.no_speculative_reads)
+            .with_hint_window(self.hint_window)
+            .with_clock_drift_max(self.clock_drift_max)
             .with_timeout(self.timeout);
         if let Some(mib) = self.table {
             // One half for what is written, the other for what is read.
@@ -75,7 +94,8 @@ impl Run {
             Caller::over(running.server().port()?),
             PATIENCE.saturating_add(self.timeout),
         );
-        let front = Front::new(self.serving.id(), store, config, self.redis_cells);
+        let keyspace = if self.redis_cells { Keyspace::Cell } else { self.redis_keyspace };
+        let front = Front::new(self.serving.id(), store, config, keyspace);
         let connections_max = self.redis.clients_max();
         let limits = resp::Limits { connections_max, ..resp::Limits::default() };
         let serve = |door| resp::Server::start(front, door, limits);

@@ -1,0 +1,66 @@
+//! Which configurations make no sense.
+
+use std::time::Duration;
+
+use cluster::{InvalidConfig, Members};
+
+use super::Config;
+use crate::layout::datacentre;
+
+impl Config {
+    /// Whether this makes sense for a cluster of `members`.
+    ///
+    /// # Errors
+    /// Names the first field that does not, what it held and what was expected.
+    pub fn check(&self, members: &Members) -> Result<(), InvalidConfig> {
+        if !self.datacentres.is_empty() {
+            datacentre::check(&self.datacentres, members)?;
+        }
+        let n = self.replication();
+        let most = members.count().min(Self::REPLICATION_MAX);
+        range("replication", n, 1, most, "the nodes of the cluster, and 64")?;
+        range("read_quorum", self.read_quorum(), 1, n, "the replication")?;
+        range("write_quorum", self.write_quorum(), 1, n, "the replication")?;
+        range("virtual_nodes", self.virtual_nodes, 1, 4096, "4096")?;
+        range("hint_replay_batch", self.hint_replay_batch, 1, usize::MAX, "anything")?;
+        range("operations_max", self.operations_max, 1, usize::MAX, "anything")?;
+        let (bytes, bytes_max) = (self.entry_bytes_max, Self::ENTRY_BYTES_MAX);
+        range("entry_bytes_max", bytes, 0, bytes_max, "what a record of a journal holds")?;
+        range("stale_bytes_max", self.stale_bytes_max, 1 << 10, usize::MAX, "anything")?;
+        positive("timeout", self.timeout)?;
+        positive("resend_interval", self.resend_interval)?;
+        positive("probe_interval", self.probe_interval)?;
+        if self.suspect_after < self.probe_interval {
+            let value = format!("{:?}", self.suspect_after);
+            let expected = format!("at least the probe interval, {:?}", self.probe_interval);
+            return Err(InvalidConfig::new("suspect_after", value, expected));
+        }
+        Ok(())
+    }
+}
+
+fn range(
+    field: &'static str,
+    value: usize,
+    least: usize,
+    most: usize,
+    most_is: &str,
+) -> Result<(), InvalidConfig> {
+    if (least..=most).contains(&value) {
+        return Ok(());
+    }
+    let expected = if most == usize::MAX {
+        format!("at least {least}")
+    } else {
+        format!("between {least} and {most} (at most {most_is})")
+    };
+    Err(InvalidConfig::new(field, value, expected))
+}
+
+/// Below a microsecond a node would do nothing but look at its clock.
+fn positive(field: &'static str, span: Duration) -> Result<(), InvalidConfig> {
+    if span >= Duration::from_micros(1) {
+        return Ok(());
+    }
+    Err(InvalidConfig::new(field, format!("{span:?}"), "at least 1µs"))
+}

@@ -1,0 +1,160 @@
+//! Keys of which the last write wins: one round trip, and no write lost to a clock.
+
+use std::time::Duration;
+
+use cluster::NodeId;
+use quorum::{Config, Error, Guarantee, Key, Message, Reply, Request, Value};
+
+use crate::rig::{Fate, Letter, Rig, all, among, n};
+
+fn key() -> Key {
+    Key::latest("key")
+}
+
+fn put(value: &str) -> Request {
+    Request::put(key(), value)
+}
+
+#[track_caller]
+fn read(rig: &mut Rig, node: NodeId) -> Option<Value> {
+    rig.read(node, key().as_str(), all).0
+}
+
+/// Delivers all messages, and returns them.
+fn delivered(rig: &mut Rig) -> Vec<Message> {
+    let mut messages = Vec::new();
+    while let Some(letter) = rig.wire.pop_front() {
+        messages.push(letter.message.clone());
+        rig.hand_over(letter);
+    }
+    messages
+}
+
+#[test]
+fn a_write_takes_one_round_trip_once_the_clocks_are_compared() {
+    let mut rig = Rig::new(Config::default(), 3);
+    rig.done(n(1), put("first"));
+    let write = rig.request(n(1), put("second"));
+    let messages = delivered(&mut rig);
+    let is_store = |it: &Message| matches!(it, Message::Store { .. } | Message::Stored { .. });
+    assert!(messages.len() == 4 && messages.iter().all(is_store), "{messages:?}");
+    let Some(Ok(Reply::Written { guarantee, .. })) = rig.answer(write) else { panic!("no answer") };
+    assert_eq!(*guarantee, Guarantee::Regular);
+    assert_eq!(read(&mut rig, n(3)), Some("second".into()));
+    assert_eq!(rig.read(n(3), "key", all).0, None, "the register of that name is another key");
+}
+
+#[test]
+fn writes_that_arrive_together_share_their_messages_and_keep_their_order() {
+    let mut rig = Rig::new(Config::default(), 3);
+    rig.done(n(1), put("first"));
+    rig.requests(n(1), ["a", "b", "c"].map(put).into());
+    assert_eq!(delivered(&mut rig).len(), 4);
+    assert_eq!(read(&mut rig, n(2)), Some("c".into()));
+}
+
+/// n1 is ahead, within the bound. n3 has not seen its write, and writes next. Returns what is read then.
+pub(crate) fn after_a_clock_that_is_behind(config: Config) -> Option<Value> {
+    let mut rig = Rig::new(config, 3);
+    rig.set_ahead(n(1), Duration::from_millis(400));
+    rig.request(n(1), put("earlier"));
+    rig.deliver(among(&[n(1), n(2)]));
+    let write = rig.request(n(3), put("later"));
+    rig.deliver(among(&[n(2), n(3)]));
+    assert!(matches!(rig.answer(write), Some(Ok(_))), "{:?}", rig.answer(write));
+    read(&mut rig, n(2))
+}
+
+#[test]
+fn a_write_by_a_clock_that_is_behind_is_not_lost() {
+    assert_eq!(after_a_clock_that_is_behind(Config::default()), Some("later".into()));
+}
+
+#[test]
+fn nor_is_one_after_a_deletion_that_only_some_replicas_have_forgotten() {
+    let mut rig = Rig::new(Config::default().with_clock_drift_max(Duration::from_secs(60)), 3);
+    rig.set_ahead(n(3), Duration::from_secs(30));
+    rig.done(n(3), Request::delete(key()));
+    rig.run(Duration::from_secs(3), |letter| match letter.message {
+        Message::Collect { .. } if letter.to == n(3) => Fate::Drop,
+        Message::Compare { .. } if letter.from == n(3) => Fate::Drop,
+        _ => Fate::Deliver,
+    });
+    assert_eq!([1, 2, 3].map(|node| rig.gauge(n(node), "tombstones")), [0, 0, 1]);
+    // It forgets the stamps that it has seen.
+    rig.restart(n(1));
+    rig.request(n(1), put("again"));
+    rig.deliver(among(&[n(1), n(2)]));
+    assert_eq!(rig.gauge(n(1), "restamps"), 1);
+    assert_eq!(rig.read(n(3), key().as_str(), among(&[n(2), n(3)])), "again");
+    assert_eq!(rig.violation, None);
+}
+
+/// What a write ends with at n1, of which the clock jumps ahead after its first write.
+pub(crate) fn after_a_jump(config: Config) -> (Rig, Result<(), Error>) {
+    let mut rig = Rig::new(config, 3);
+    rig.done(n(1), put("before"));
+    rig.set_ahead(n(1), Duration::from_secs(1));
+    let write = rig.request(n(1), put("from the future"));
+    rig.deliver(all);
+    let end = rig.answer(write).expect("an answer").clone().map(drop);
+    (rig, end)
+}
+
+#[test]
+fn a_node_refuses_writes_while_its_clock_is_beyond_the_bound() {
+    let (mut rig, end) = after_a_jump(Config::default());
+    let error = end.unwrap_err();
+    assert!(error.is_clock_drift() && error.is_without_effect(), "{error:?}");
+    assert!(error.to_string().contains("clock differs too much"), "{error}");
+    assert_eq!(rig.gauge(n(1), "clock-refusals"), 1);
+    assert_eq!(read(&mut rig, n(1)), Some("before".into()));
+    rig.done(n(1), Request::put("a register", "needs no clock"));
+    rig.done(n(2), put("by a right clock"));
+
+    rig.set_ahead(n(1), Duration::ZERO);
+    rig.done(n(1), put("set right"));
+    assert_eq!(read(&mut rig, n(3)), Some("set right".into()));
+}
+
+#[test]
+fn so_it_does_when_it_starts_with_a_clock_that_is_behind() {
+    let mut rig = Rig::new(Config::default(), 3);
+    [2, 3].into_iter().for_each(|node| rig.set_ahead(n(node), Duration::from_secs(3_600)));
+    let write = rig.request(n(1), put("from the past"));
+    let messages = delivered(&mut rig);
+    assert!(rig.answer(write).is_some_and(|it| it.as_ref().is_err_and(|it| it.is_clock_drift())));
+    assert!(!messages.iter().any(|it| matches!(it, Message::Store { .. })), "{messages:?}");
+}
+
+#[test]
+fn a_slow_answer_is_not_taken_for_a_wrong_clock() {
+    let mut rig = Rig::new(Config::default().with_clock_drift_max(Duration::from_millis(10)), 3);
+    let write = rig.request(n(1), put("value"));
+    let is_time = |letter: &Letter| matches!(letter.message, Message::Time { .. });
+    rig.deliver(|letter| if is_time(letter) { Fate::Keep } else { Fate::Deliver });
+    rig.pass(Duration::from_millis(90));
+    rig.deliver(all);
+    assert!(matches!(rig.answer(write), Some(Ok(_))), "{:?}", rig.answer(write));
+}
+
+#[test]
+fn dead_replicas_are_not_taken_for_wrong_clocks() {
+    let mut rig = Rig::new(Config::default(), 3);
+    rig.run(Duration::from_secs(1), among(&[n(1)]));
+    let write = rig.request(n(1), put("value"));
+    assert_eq!(rig.answer(write), Some(&Err(Error::Unavailable { live: 1, needed: 2 })));
+    assert!(!Error::Unavailable { live: 1, needed: 2 }.is_clock_drift());
+}
+
+#[test]
+fn where_two_writes_need_not_share_a_replica_they_only_converge() {
+    let mut rig = Rig::new(Config::default().with_quorums(3, 3, 1), 3);
+    let replies = [put("value"), Request::get(key())].map(|request| rig.done(n(1), request));
+    for reply in replies {
+        let (Reply::Written { guarantee, .. } | Reply::Value { guarantee, .. }) = reply else {
+            panic!("{reply:?}")
+        };
+        assert_eq!(guarantee, Guarantee::Convergent);
+    }
+}

@@ -1,0 +1,89 @@
+//! Reads that ask only as many replicas as they need, until one of these is slow.
+
+use std::time::Duration;
+
+use cluster::NodeId;
+use quorum::{Config, Message, Reply, Request};
+
+use crate::rig::{Fate, Rig, all, among, n};
+
+const MILLI: Duration = Duration::from_millis(1);
+
+fn filled(config: Config) -> Rig {
+    let mut rig = Rig::new(config.with_speculative_reads(true), 3);
+    rig.done(n(1), Request::put("key", "value"));
+    rig
+}
+
+/// The nodes that a read is on its way to.
+fn asked(rig: &Rig) -> Vec<NodeId> {
+    let reads = rig.wire.iter().filter(|it| matches!(it.message, Message::Read { .. }));
+    reads.map(|letter| letter.to).collect()
+}
+
+/// Reads at n1; the other nodes take so long to answer. Returns which one was asked first.
+fn read_taking(rig: &mut Rig, takes: impl Fn(NodeId) -> Duration) -> NodeId {
+    let read = rig.request(n(1), Request::get("key"));
+    let first = asked(rig)[0];
+    rig.pass(takes(first));
+    rig.deliver(all);
+    assert!(matches!(rig.answer(read), Some(Ok(Reply::Value { value: Some(_), .. }))));
+    first
+}
+
+#[test]
+fn a_read_asks_its_own_node_and_one_more() {
+    let mut rig = filled(Config::default());
+    let read = rig.request(n(1), Request::get("key"));
+    assert_eq!(asked(&rig).len(), 1);
+    rig.deliver(all);
+    assert!(rig.answer(read).is_some());
+    assert_eq!(rig.gauge(n(1), "operations"), 0, "it does not wait for the third");
+}
+
+/// Whether a read is answered within 2 ms, though the replica that it asks has just died.
+pub(crate) fn survives_a_silent_replica(config: Config) -> bool {
+    let mut rig = filled(config);
+    let read = rig.request(n(1), Request::get("key"));
+    rig.crash(asked(&rig)[0]);
+    rig.pass(2 * MILLI);
+    rig.deliver(all);
+    rig.answer(read).is_some_and(Result::is_ok)
+}
+
+#[test]
+fn a_silent_replica_delays_a_read_by_a_millisecond() {
+    assert!(survives_a_silent_replica(Config::default()));
+}
+
+#[test]
+fn the_next_read_does_not_ask_it_first() {
+    let mut rig = filled(Config::default());
+    rig.request(n(1), Request::get("key"));
+    let silent = asked(&rig)[0];
+    rig.pass(2 * MILLI);
+    rig.deliver(|letter| if letter.to == silent { Fate::Drop } else { Fate::Deliver });
+    assert_ne!(read_taking(&mut rig, |_| Duration::ZERO), silent);
+}
+
+#[test]
+fn reads_go_to_the_faster_replica_and_wait_as_long_as_it_usually_takes() {
+    let mut rig = filled(Config::default());
+    let takes = |node| if node == n(2) { 20 * MILLI } else { 5 * MILLI };
+    (0..50).for_each(|_| _ = read_taking(&mut rig, takes));
+    let before = rig.gauge(n(1), "speculations");
+    assert!((0..50).all(|_| read_taking(&mut rig, takes) == n(3)));
+    assert_eq!(rig.gauge(n(1), "speculations"), before, "5 ms are usual for it");
+    read_taking(&mut rig, |_| 15 * MILLI);
+    assert_eq!(rig.gauge(n(1), "speculations"), before + 1);
+}
+
+#[test]
+fn a_read_that_finds_two_versions_writes_back_and_ends() {
+    let mut rig = filled(Config::default().with_hints_max(0));
+    rig.request(n(2), Request::put("key", "newer"));
+    rig.deliver(among(&[n(2), n(3)]));
+    assert_eq!(rig.read(n(1), "key", all), "newer");
+    assert_eq!(rig.entry(n(1), "key").value, Some("newer".into()));
+    assert_eq!(rig.gauge(n(1), "operations"), 0);
+}

@@ -1,0 +1,42 @@
+//! How much a store holds, by keyspace.
+
+use quorum::{Config, Key, Keyspace, Reply, Request, Size, Usage};
+
+use crate::rig::{Rig, n};
+
+#[test]
+fn each_key_counts_once_in_its_own_keyspace() {
+    let mut rig = Rig::new(Config::default(), 5);
+    for number in 0..100 {
+        rig.done(n(1), Request::put(format!("key {number:03}"), "12345"));
+    }
+    rig.done(n(2), Request::put("key 000", "123456"));
+    rig.done(n(2), Request::delete("key 001"));
+    for &keyspace in &Keyspace::ALL[1..] {
+        rig.done(n(3), Request::put(keyspace.key("key"), "value"));
+    }
+    rig.done(n(3), Request::put(Key::latest("other"), "value"));
+    let usage = |node| match rig.done(n(node), Request::Usage) {
+        Reply::Value { value: Some(value), .. } => Usage::try_from(&value).expect("a usage"),
+        other => panic!("{other:?}"),
+    };
+    let nodes: Vec<Usage> = (1..=5).map(usage).collect();
+    let size = |keyspace| Usage::of_store(&nodes, keyspace);
+    assert_eq!(size(Keyspace::Register), Size { keys: 99, tombstones: 1, bytes: 100 * 12 + 1 - 5 });
+    let keys: Vec<usize> = Keyspace::ALL.iter().map(|&keyspace| size(keyspace).keys).collect();
+    assert_eq!(keys, [99, 2, 1, 1]);
+    let estimate = Usage::of_store(&nodes[1..], Keyspace::Register).keys;
+    assert!((90..=110).contains(&estimate), "{estimate} without n1");
+}
+
+#[test]
+fn a_keyspace_is_read_as_it_is_written_and_has_keys_of_its_own() {
+    for &keyspace in Keyspace::ALL {
+        assert_eq!(keyspace.to_string().to_uppercase().parse(), Ok(keyspace));
+        let key = keyspace.key("naïve 😀");
+        assert_eq!((key.keyspace(), key.name()), (keyspace, "naïve 😀"));
+    }
+    assert_eq!(Key::from("😀").keyspace(), Keyspace::Register);
+    let error = "cells".parse::<Keyspace>().unwrap_err().to_string();
+    assert!(error.contains("\"cells\", expected register"), "{error}");
+}
