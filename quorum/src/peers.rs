@@ -90,7 +90,13 @@ impl Peers {
         Self { own, own_datacentre: config.datacentre_of(own), peers }
     }
 
+    #[inline]
     fn index_of(&self, node: NodeId) -> Option<usize> {
+        // As a rule nodes are numbered from 1.
+        let guess = (node.get() as usize).wrapping_sub(1 + usize::from(node > self.own));
+        if self.peers.get(guess).is_some_and(|peer| peer.id == node) {
+            return Some(guess);
+        }
         self.peers.binary_search_by_key(&node, |peer| peer.id).ok()
     }
 

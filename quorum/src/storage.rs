@@ -122,6 +122,11 @@ impl Storage {
         }
     }
 
+    /// These keys are looked up next.
+    pub(crate) fn prefetch<'a>(&self, keys: impl ExactSizeIterator<Item = &'a Key>) {
+        self.memtable.prefetch(keys);
+    }
+
     /// Those in memory: all, unless there is a table.
     pub(crate) fn in_memory(&self) -> impl Iterator<Item = (&Key, &Slot)> {
         self.memtable.from(Bound::Unbounded)

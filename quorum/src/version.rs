@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
+use std::num::NonZeroU64;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -108,9 +109,9 @@ impl fmt::Display for Key {
 #[serde(transparent)]
 pub struct Value {
     bytes: Bytes,
-    /// Only what a node [stores](stored) has one.
+    /// Its [`Expiry`]. Only what a node [stores](stored) has one.
     #[serde(skip)]
-    until: Option<Expiry>,
+    until: Option<NonZeroU64>,
 }
 
 impl Value {
@@ -122,7 +123,7 @@ impl Value {
     /// When the key expires; none if it does not. A value that is written again does so for ever, unless
     /// [told otherwise](crate::Request::expiring).
     pub fn until(&self) -> Option<SystemTime> {
-        self.until.map(|Expiry(millis)| SystemTime::UNIX_EPOCH + Duration::from_millis(millis))
+        self.expiry().map(|Expiry(millis)| SystemTime::UNIX_EPOCH + Duration::from_millis(millis))
     }
 
     /// `content` as bytes: a reply carries lists and states so.
@@ -133,13 +134,13 @@ impl Value {
     }
 
     pub(crate) fn expiry(&self) -> Option<Expiry> {
-        self.until
+        self.until.map(|millis| Expiry(millis.get()))
     }
 
     /// The same bytes, until then.
     #[must_use]
     pub(crate) fn lasting(self, until: Option<Expiry>) -> Self {
-        Self { until, ..self }
+        Self { until: until.and_then(|Expiry(millis)| NonZeroU64::new(millis.max(1))), ..self }
     }
 }
 
@@ -147,7 +148,7 @@ impl Value {
 impl Hash for Value {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.bytes.hash(state);
-        if let Some(until) = self.until {
+        if let Some(until) = self.expiry() {
             until.hash(state);
         }
     }
@@ -255,19 +256,40 @@ impl fmt::Debug for OpId {
 ///
 /// Prints as `v5.n2.b1#7`: counter 5, written by node 2 in operation `b1#7`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(from = "Parts", into = "Parts")]
 pub struct Version {
+    counter: u64,
+    writer: NodeId,
+    // Not an `OpId`, which has padding: every entry and most messages carry a version.
+    incarnation: Incarnation,
+    count: u64,
+}
+
+/// A [`Version`] as it is written.
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "Version")]
+struct Parts {
     counter: u64,
     writer: NodeId,
     op: OpId,
 }
 
+impl From<Parts> for Version {
+    fn from(Parts { counter, writer, op }: Parts) -> Self {
+        Self::new(counter, writer, op)
+    }
+}
+
+impl From<Version> for Parts {
+    fn from(version: Version) -> Self {
+        Self { counter: version.counter, writer: version.writer, op: version.op() }
+    }
+}
+
 impl Version {
     /// The version of what was never written.
-    pub const ZERO: Self = Self {
-        counter: 0,
-        writer: NodeId::new(0),
-        op: OpId { incarnation: Incarnation::ZERO, count: 0 },
-    };
+    pub const ZERO: Self =
+        Self::new(0, NodeId::new(0), OpId { incarnation: Incarnation::ZERO, count: 0 });
 
     /// The largest counter that replicas accept. No store counts that far; a node that sends more is broken, and would
     /// leave no room for a next version.
@@ -275,7 +297,7 @@ impl Version {
 
     /// The version numbered `counter`, of the write `op` that `writer` coordinates.
     pub const fn new(counter: u64, writer: NodeId, op: OpId) -> Self {
-        Self { counter, writer, op }
+        Self { counter, writer, incarnation: op.incarnation, count: op.count }
     }
 
     /// What orders versions first: a count, or nanoseconds since 1970 for [`Key::latest`] and with
@@ -291,7 +313,7 @@ impl Version {
 
     /// The operation that wrote it.
     pub const fn op(self) -> OpId {
-        self.op
+        OpId { incarnation: self.incarnation, count: self.count }
     }
 
     /// Whether it is the version of what was never written.
@@ -310,7 +332,7 @@ impl fmt::Debug for Version {
         if self.is_zero() {
             return f.write_str("v0");
         }
-        write!(f, "v{}.{:?}.{:?}", self.counter, self.writer, self.op)
+        write!(f, "v{}.{:?}.{:?}", self.counter, self.writer, self.op())
     }
 }
 

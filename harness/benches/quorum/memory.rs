@@ -100,7 +100,9 @@ fn of_maps(kind: Kind, span: Duration) -> f64 {
 /// Three nodes on threads, which send each other messages.
 fn of_nodes(kind: Kind, span: Duration) -> anyhow::Result<f64> {
     let members = Members::first(COPIES)?;
-    let nodes: Threads<Replica> = Threads::start(Config::default(), members, Options::default())?;
+    // As the program has it.
+    let config = Config::default().with_speculative_reads(true);
+    let nodes: Threads<Replica> = Threads::start(config, members, Options::default())?;
     let store = Store::new(nodes.caller(), Duration::from_secs(10));
     let keys: Vec<Key> = (0..KEYS).map(|key| name(key).into()).collect();
     let value = Value::from(vec![b'v'; VALUE]);

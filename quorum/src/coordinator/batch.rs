@@ -150,6 +150,7 @@ impl Replica {
     pub(crate) fn on_read_many(&mut self, from: NodeId, op: OpId, keys: &[Key], out: &mut Out) {
         let (mut entries, mut alone) = (Vec::with_capacity(keys.len()), Vec::new());
         let mut room = self.shared_bytes_max();
+        self.storage.prefetch(keys.iter());
         for (count, key) in (op.count.saturating_add(1)..).zip(keys) {
             let Some((entry, safe)) = self.held_entry(key) else { return };
             let bytes = entry.size(key) + ENTRY_HEAD;
@@ -170,6 +171,7 @@ impl Replica {
     /// As [`on_query`](Self::on_query), of several keys: answers with a version whose counter none of theirs exceeds.
     pub(crate) fn on_query_many(&mut self, from: NodeId, op: OpId, keys: &[Key], out: &mut Out) {
         let mut counter = 0;
+        self.storage.prefetch(keys.iter());
         for key in keys {
             let Some((held, _)) = self.held(key) else { return };
             let bound =
@@ -193,6 +195,7 @@ impl Replica {
             return;
         };
         let (mut all, mut later) = (Safe::Yes, None);
+        self.storage.prefetch(entries.iter().map(|(key, _)| key));
         for (key, entry) in entries {
             if key.is_cell() {
                 self.counts.dropped += 1;

@@ -254,7 +254,7 @@ impl Replica {
     pub(crate) fn places(&self, key: &Key, node: NodeId) -> bool {
         let current = self.layouts.current.number;
         let is_over = current > 1 && key.layout_number().is_some_and(|number| number <= current);
-        self.placement.replicas(key).contains(&node) && !is_over
+        self.placement.has(key, node) && !is_over
     }
 
     /// Goes by `layouts` from now on, and begins anew what is under way.

@@ -6,7 +6,7 @@ use cluster::{InvalidConfig, NodeId};
 
 use super::Layouts;
 use crate::coordinator::operation::Tally;
-use crate::layout::ring::{Place, Ring};
+use crate::layout::ring::{Place, Points, Ring};
 use crate::level::{Needed, Spread};
 use crate::version::Key;
 
@@ -21,8 +21,8 @@ pub(crate) struct Placement {
 #[derive(Clone, Debug)]
 struct Change {
     next: Arc<Ring>,
-    /// The points of both rings, ascending.
-    points: Vec<u64>,
+    /// The points of both rings.
+    points: Points,
     /// For each, the replicas of both.
     places: Vec<Joint>,
 }
@@ -53,7 +53,7 @@ impl Placement {
             let next = next.from(point).iter().map(place).collect();
             Joint { nodes, next }
         };
-        let places = points.iter().map(joint).collect();
+        let places = points.as_slice().iter().map(joint).collect();
         Ok(Self { current, change: Some(Change { next, points, places }) })
     }
 
@@ -72,7 +72,7 @@ impl Placement {
     pub(crate) fn place(&self, key: &Key) -> Place {
         match &self.change {
             None => self.current.place(key),
-            Some(change) => Place::among(&change.points, key),
+            Some(change) => change.points.place(key),
         }
     }
 
@@ -85,6 +85,12 @@ impl Placement {
         }
     }
 
+    /// Whether `node` is a replica of `key`, by either layout.
+    #[inline]
+    pub(crate) fn has(&self, key: &Key, node: NodeId) -> bool {
+        self.current.has(key, node) || self.change.as_ref().is_some_and(|it| it.next.has(key, node))
+    }
+
     pub(crate) fn replicas(&self, key: &Key) -> &[NodeId] {
         self.at(self.place(key))
     }
@@ -93,6 +99,9 @@ impl Placement {
     pub(crate) fn are_alike(&self, one: Place, other: Place) -> bool {
         if self.change.is_some() {
             return one == other;
+        }
+        if self.current.is_full() {
+            return true;
         }
         // In any order: within a datacentre none is more than another.
         let (one, other) = (self.at(one), self.at(other));

@@ -23,25 +23,60 @@ const NODE_SEED: u64 = 0x7175_6f72_756d_0001;
 ///    it, and the other way round when a node leaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ring {
-    /// Where the virtual nodes are, ascending.
-    points: Vec<u64>,
+    /// Where the virtual nodes are.
+    points: Points,
     /// For each point, the N nodes met from there on.
     lists: Vec<NodeId>,
     replication: usize,
+    is_full: bool,
 }
 
 /// A key's place on a [`Ring`], found once and kept while an operation runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Place(pub(crate) usize);
 
-impl Place {
-    /// The place of `key` on a ring with these points.
-    #[inline]
-    pub(crate) fn among(points: &[u64], key: &Key) -> Self {
-        let hash = xxh3_64(key.as_str().as_bytes());
-        let next = points.partition_point(|&point| point < hash);
-        Self(next % points.len())
+/// Points on a ring, with an index: each request looks for its key among them several times.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Points {
+    /// Ascending; at least one.
+    all: Vec<u64>,
+    /// For each of some equal arcs of the ring, how many points come before it.
+    before: Vec<u32>,
+}
+
+impl Points {
+    fn new(all: Vec<u64>) -> Self {
+        let arcs = 4 * all.len();
+        let mut before = Vec::with_capacity(arcs);
+        for (count, &point) in (0..).zip(&all) {
+            before.resize(arc_of(point, arcs) + 1, count);
+        }
+        before.resize(arcs, all.len() as u32);
+        Self { all, before }
     }
+
+    pub(crate) fn as_slice(&self) -> &[u64] {
+        &self.all
+    }
+
+    /// The place of `key`: the first point from its hash on.
+    #[inline]
+    pub(crate) fn place(&self, key: &Key) -> Place {
+        self.from(xxh3_64(key.as_str().as_bytes()))
+    }
+
+    #[inline]
+    fn from(&self, hash: u64) -> Place {
+        let first = self.before[arc_of(hash, self.before.len())] as usize;
+        let next = self.all[first..].iter().position(|&point| point >= hash);
+        Place(next.map_or(0, |next| first + next))
+    }
+}
+
+/// In which of so many equal arcs `point` is.
+#[inline]
+fn arc_of(point: u64, arcs: usize) -> usize {
+    ((u128::from(point) * arcs as u128) >> 64) as usize
 }
 
 impl Ring {
@@ -114,8 +149,8 @@ impl Ring {
                 lists.extend_from_slice(choice.of(here, datacentre));
             }
         }
-        let points = marks.into_iter().map(|(point, _)| point).collect();
-        Ok(Self { points, lists, replication })
+        let points = Points::new(marks.into_iter().map(|(point, _)| point).collect());
+        Ok(Self { points, lists, replication, is_full: replication == nodes.len() })
     }
 
     /// The replicas of `key`, in order of preference. No allocation.
@@ -123,39 +158,50 @@ impl Ring {
         self.at(self.place(key))
     }
 
+    /// Whether each of its nodes holds every key.
+    pub(crate) fn is_full(&self) -> bool {
+        self.is_full
+    }
+
+    /// Whether `node` is a replica of `key`.
+    #[inline]
+    pub(crate) fn has(&self, key: &Key, node: NodeId) -> bool {
+        self.at(if self.is_full { Place(0) } else { self.place(key) }).contains(&node)
+    }
+
     /// Where `key` is.
+    #[inline]
     pub(crate) fn place(&self, key: &Key) -> Place {
-        Place::among(&self.points, key)
+        self.points.place(key)
     }
 
     /// Where the virtual nodes are, ascending.
     pub(crate) fn points(&self) -> &[u64] {
-        &self.points
+        self.points.as_slice()
     }
 
     /// The replicas of the keys that end at `point`, which is on this ring or another.
     pub(crate) fn from(&self, point: u64) -> &[NodeId] {
-        let next = self.points.partition_point(|&it| it < point);
-        self.at(Place(next % self.points.len()))
+        self.at(self.points.from(point))
     }
 
     /// How much of all keys `node` holds: from 0 to 1.
     pub fn share(&self, node: NodeId) -> f64 {
-        part_of_all(&self.points, |point| self.from(point).contains(&node))
+        part_of_all(self.points(), |point| self.from(point).contains(&node))
     }
 
     /// How much of all keys `node` holds on this ring, and not on the one `before`.
     pub(crate) fn gained(&self, before: &Self, node: NodeId) -> f64 {
         let is_gained = |at| self.from(at).contains(&node) && !before.from(at).contains(&node);
-        part_of_all(&self.points_with(before), is_gained)
+        part_of_all(self.points_with(before).as_slice(), is_gained)
     }
 
-    /// The points of both rings, ascending.
-    pub(crate) fn points_with(&self, other: &Self) -> Vec<u64> {
-        let mut points = [&self.points[..], &other.points].concat();
+    /// The points of both rings.
+    pub(crate) fn points_with(&self, other: &Self) -> Points {
+        let mut points = [self.points(), other.points()].concat();
         points.sort_unstable();
         points.dedup();
-        points
+        Points::new(points)
     }
 
     /// The replicas of all places.
@@ -230,4 +276,26 @@ fn point(node: NodeId, count: usize) -> u64 {
     name[..4].copy_from_slice(&node.get().to_le_bytes());
     name[4..].copy_from_slice(&(count as u64).to_le_bytes());
     xxh3_64_with_seed(&name, NODE_SEED)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn the_index_finds_what_a_search_finds(
+            points in prop::collection::btree_set(prop_oneof![any::<u64>(), 0..3u64, u64::MAX - 2..], 1..40),
+            hash in any::<u64>(),
+        ) {
+            let all: Vec<u64> = points.into_iter().collect();
+            let points = Points::new(all.clone());
+            for hash in all.iter().flat_map(|&it| [it, it.wrapping_add(1)]).chain([hash]) {
+                let next = all.partition_point(|&point| point < hash) % all.len();
+                prop_assert_eq!(points.from(hash), Place(next));
+            }
+        }
+    }
 }

@@ -225,7 +225,7 @@ impl Replica {
         let is_newer = |(key, slot): &(Key, Cow<'_, Slot>)| {
             slot.revision <= self.anti_entropy.settled
                 && held.get(key).is_none_or(|&held| held < slot.entry.version)
-                && self.placement.replicas(key).contains(&node)
+                && self.placement.has(key, node)
         };
         let between = self.storage.after(after).take_while(|(key, _)| key <= upto);
         between.filter(is_newer).map(|(key, slot)| (key, slot.into_owned().entry)).collect()
@@ -286,7 +286,7 @@ impl Replica {
                 if looked_at > LOOKED_AT {
                     break 'parts;
                 }
-                if self.placement.replicas(&key).contains(&from) {
+                if self.placement.has(&key, from) {
                     own = own.wrapping_add(digest(&key, &slot.entry, &self.config.planted));
                     is_safe &= slot.persisted <= self.durable;
                     // What it does not name it is sent, and knows already.

@@ -1,55 +1,92 @@
 //! Entries in memory: found by the hash of their key, and gone through in the order of their keys.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, Hasher, RandomState};
+use std::hint::black_box;
 use std::ops::{Bound, ControlFlow};
 
-use xxhash_rust::xxh3::xxh3_64;
+use hashbrown::HashTable;
 
 use crate::storage::Slot;
 use crate::version::Key;
 
-/// How many maps there are: one that grows moves all that it has, and the node answers nothing meanwhile.
-const MAPS: usize = 100;
+/// How many tables there are: one that grows moves all that it has, and the node answers nothing meanwhile.
+const SHARDS: usize = 100;
+/// So few entries stay in the processor's cache.
+const CACHED: usize = 4096;
+/// How many keys are prefetched side by side.
+const PREFETCHED: usize = 32;
 
 /// Slots by key.
 ///
-/// Invariant: `order` has the keys of all maps.
+/// Invariant: `order` has the keys of all shards.
 #[derive(Clone, Debug)]
 pub(crate) struct Memtable {
-    maps: Vec<HashMap<Key, Slot>>,
+    /// Keyed, since clients choose the keys. Nothing that a node does depends on the hashes.
+    hasher: RandomState,
+    shards: Vec<HashTable<(Key, Slot)>>,
     order: BTreeSet<Key>,
 }
 
 impl Default for Memtable {
     fn default() -> Self {
-        Self { maps: vec![HashMap::new(); MAPS], order: BTreeSet::new() }
+        let shards = vec![HashTable::new(); SHARDS];
+        Self { hasher: RandomState::new(), shards, order: BTreeSet::new() }
     }
 }
 
-/// In which map `key` is.
-fn map_of(key: &Key) -> usize {
-    xxh3_64(key.as_str().as_bytes()) as usize % MAPS
+#[inline]
+fn hash(hasher: &RandomState, key: &Key) -> u64 {
+    let mut hasher = hasher.build_hasher();
+    hasher.write(key.as_str().as_bytes());
+    hasher.finish()
+}
+
+/// By bits that the table does not use.
+#[inline]
+fn shard(hash: u64) -> usize {
+    usize::from((hash >> 32) as u16) % SHARDS
 }
 
 impl Memtable {
+    #[inline]
     pub(crate) fn get(&self, key: &Key) -> Option<&Slot> {
-        self.maps[map_of(key)].get(key)
+        let hash = hash(&self.hasher, key);
+        self.shards[shard(hash)].find(hash, |(other, _)| other == key).map(|(_, slot)| slot)
     }
 
     pub(crate) fn get_mut(&mut self, key: &Key) -> Option<&mut Slot> {
-        self.maps[map_of(key)].get_mut(key)
+        let hash = hash(&self.hasher, key);
+        self.shards[shard(hash)].find_mut(hash, |(other, _)| other == key).map(|(_, slot)| slot)
+    }
+
+    /// Brings the slots of `keys` into the processor's cache. A look-up mostly waits for memory, and in a loop this short
+    /// the waits overlap.
+    pub(crate) fn prefetch<'a>(&self, mut keys: impl ExactSizeIterator<Item = &'a Key>) {
+        while self.order.len() > CACHED && keys.len() > 1 {
+            let mut hashes = [0; PREFETCHED];
+            let hashes = &mut hashes[..keys.len().min(PREFETCHED)];
+            hashes.iter_mut().zip(&mut keys).for_each(|(it, key)| *it = hash(&self.hasher, key));
+            for &hash in &*hashes {
+                if let Some((key, slot)) = self.shards[shard(hash)].find(hash, |_| true) {
+                    black_box((key.as_str().len(), slot.persisted, slot.entry.version));
+                }
+            }
+        }
     }
 
     /// Puts `slot` under `key`, which has none.
     pub(crate) fn insert(&mut self, key: Key, slot: Slot) {
         self.order.insert(key.clone());
-        self.maps[map_of(&key)].insert(key, slot);
+        let own = hash(&self.hasher, &key);
+        self.shards[shard(own)].insert_unique(own, (key, slot), |(key, _)| hash(&self.hasher, key));
     }
 
     pub(crate) fn remove(&mut self, key: &Key) -> Option<Slot> {
-        let slot = self.maps[map_of(key)].remove(key)?;
+        let hash = hash(&self.hasher, key);
+        let found = self.shards[shard(hash)].find_entry(hash, |(other, _)| other == key).ok()?;
         self.order.remove(key);
-        Some(slot)
+        Some(found.remove().0.1)
     }
 
     /// Those from there on, by key.
@@ -68,8 +105,9 @@ impl Memtable {
         mut visit: impl FnMut(&Key, &mut Slot) -> ControlFlow<()>,
     ) {
         for key in self.order.range::<Key, _>((first, Bound::Unbounded)) {
-            let slot = self.maps[map_of(key)].get_mut(key);
-            if slot.is_some_and(|slot| visit(key, slot).is_break()) {
+            let hash = hash(&self.hasher, key);
+            let found = self.shards[shard(hash)].find_mut(hash, |(other, _)| other == key);
+            if found.is_some_and(|(_, slot)| visit(key, slot).is_break()) {
                 return;
             }
         }
