@@ -76,6 +76,9 @@ impl resp::Store for Front {
     ];
     const TURN_BYTES: usize = 512 << 10;
 
+    /// Requests that arrive together share their messages, and a sync.
+    const GATHERS: bool = true;
+
     fn carry_out(&self, pipeline: &mut Pipeline<Consistency>) {
         self.carry_out_all(&mut [pipeline]);
     }
