@@ -87,10 +87,12 @@ struct Tail<'a> {
 impl Flavor for Tail<'_> {
     type Output = usize;
 
+    #[inline]
     fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
         self.try_extend(&[byte])
     }
 
+    #[inline]
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
         if bytes.len() <= self.end - self.bytes.len() {
             self.bytes.extend_from_slice(bytes);

@@ -249,7 +249,7 @@ impl Node for Replica {
         let corrupt = |position, problem: String| CorruptRecords { node: id, position, problem };
         let config = &config.with_outsiders(&members);
         let recorded = records.iter().rev().find_map(|record| match record {
-            Record::Layouts(layouts) => Some(layouts.clone()),
+            Record::Layouts(layouts) => Some(Layouts::clone(layouts)),
             _ => None,
         });
         let is_recorded = recorded.is_some();

@@ -26,8 +26,6 @@
 //! numbers as its counter, so what is made of two states is newer than both; and a digest of them, so no two states have the
 //! same.
 
-use std::collections::BTreeMap;
-
 use cluster::{NodeId, Now, RequestId, encoding};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -45,7 +43,7 @@ use crate::version::{Entry, Incarnation, Key, OpId, Value, Version, size};
 /// Which writes a reader has seen: hand it in with what takes their place. The default has seen none.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Hash, Serialize, Deserialize)]
 pub struct Context {
-    seen: BTreeMap<Writer, u64>,
+    seen: Known,
     is_all: bool,
 }
 
@@ -56,8 +54,34 @@ impl Context {
         Self { is_all: true, ..Self::default() }
     }
 
-    fn covers(&self, (writer, count): Dot) -> bool {
-        self.is_all || self.seen.get(&writer).is_some_and(|&seen| seen >= count)
+    fn covers(&self, dot: Dot) -> bool {
+        self.is_all || self.seen.has(dot)
+    }
+}
+
+/// A version vector: of each writer the last write that is known, ascending by writer.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+struct Known(Vec<Dot>);
+
+impl Known {
+    fn place(&self, writer: Writer) -> Result<usize, usize> {
+        self.0.binary_search_by_key(&writer, |&(writer, _)| writer)
+    }
+
+    fn has(&self, (writer, count): Dot) -> bool {
+        self.place(writer).is_ok_and(|place| self.0[place].1 >= count)
+    }
+
+    fn has_all(&self, other: &Self) -> bool {
+        other.0.iter().all(|&dot| self.has(dot))
+    }
+
+    fn add(&mut self, (writer, count): Dot) {
+        match self.place(writer) {
+            Ok(place) => self.0[place].1 = count.max(self.0[place].1),
+            Err(place) => self.0.insert(place, (writer, count)),
+        }
     }
 }
 
@@ -96,8 +120,7 @@ pub(crate) struct Addition {
 /// What a replica holds of such a key, as the value of its entry.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 struct State {
-    /// Of each writer the last write that this one knows of.
-    known: BTreeMap<Writer, u64>,
+    known: Known,
     values: Vec<Dotted>,
 }
 
@@ -122,20 +145,16 @@ impl State {
     }
 
     fn into_entry(self) -> Entry {
-        if self.known.is_empty() {
+        if self.known.0.is_empty() {
             return Entry::NEVER;
         }
         let mut known = Vec::new();
         encoding::append(&self.known, &mut known).expect("numbers have an encoding");
         let (one, other) = (xxh3_64(&known), xxh3_64_with_seed(&known, 1));
-        let sum = self.known.values().fold(0, |sum: u64, &count| sum.saturating_add(count));
+        let sum = self.known.0.iter().fold(0, |sum: u64, &(_, count)| sum.saturating_add(count));
         let op = OpId { incarnation: Incarnation::new(other as u32), count: one };
         let writer = NodeId::new((other >> 32) as u32);
         Entry { version: Version::new(sum, writer, op), value: Some(Value::encoded(&self)) }
-    }
-
-    fn knows(&self, (writer, count): Dot) -> bool {
-        self.known.get(&writer).is_some_and(|&known| known >= count)
     }
 
     fn has(&self, dot: Dot) -> bool {
@@ -144,27 +163,20 @@ impl State {
 
     /// What both of them know.
     fn merge(mut self, other: Self) -> Self {
-        self.values.retain(|it| other.has(it.dot) || !other.knows(it.dot));
-        let is_new = |it: &Dotted| !self.has(it.dot) && !self.knows(it.dot);
+        self.values.retain(|it| other.has(it.dot) || !other.known.has(it.dot));
+        let is_new = |it: &Dotted| !self.has(it.dot) && !self.known.has(it.dot);
         let new: Vec<_> = other.values.iter().filter(|it| is_new(it)).cloned().collect();
         self.values.extend(new);
         self.values.sort_unstable_by_key(|it| it.dot);
-        self.learn(other.known);
+        other.known.0.into_iter().for_each(|dot| self.known.add(dot));
         self
-    }
-
-    fn learn(&mut self, dots: impl IntoIterator<Item = Dot>) {
-        for (writer, count) in dots {
-            let known = self.known.entry(writer).or_default();
-            *known = count.max(*known);
-        }
     }
 
     /// Adds a write of this dot.
     fn add(&mut self, addition: Addition, dot: Dot) {
         self.values.retain(|it| !addition.replaces.covers(it.dot));
         // The client may have read what this state has not heard of yet.
-        self.learn(addition.replaces.seen.into_iter().chain([dot]));
+        addition.replaces.seen.0.into_iter().chain([dot]).for_each(|dot| self.known.add(dot));
         if addition.value.is_some() {
             self.values.push(Dotted { dot, value: addition.value });
             self.values.sort_unstable_by_key(|it| it.dot);
@@ -174,15 +186,24 @@ impl State {
 
 /// What is to be held where there are both.
 pub(crate) fn merge(one: &Entry, other: &Entry) -> Entry {
-    if one.version == other.version {
-        return one.clone();
+    let (older, newer) = if one.version < other.version { (one, other) } else { (other, one) };
+    if older.version == newer.version || older.version.is_zero() {
+        return newer.clone();
     }
-    State::of(one).merge(State::of(other)).into_entry()
+    // As a rule the newer one has followed the older.
+    let (older_state, newer_state) = (State::of(older), State::of(newer));
+    match newer_state.known.has_all(&older_state.known) {
+        true => newer.clone(),
+        false => older_state.merge(newer_state).into_entry(),
+    }
 }
 
 /// What a reader is told of `entry`.
 pub(crate) fn shown(entry: &Entry, now: Now) -> Entry {
     let mut state = State::of(entry);
+    if entry.value.is_some() && state.values.iter().all(|it| it.lasts(now)) {
+        return entry.clone();
+    }
     state.values.retain(|it| it.lasts(now));
     Entry { version: entry.version, value: Some(Value::encoded(&state)) }
 }

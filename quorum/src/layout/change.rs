@@ -300,7 +300,7 @@ impl Replica {
 
     pub(crate) fn record_layouts(&mut self, out: &mut Out) -> PersistCount {
         self.relayout.is_recorded = true;
-        self.write(Record::Layouts(self.layouts.clone()), out)
+        self.write(Record::Layouts(Box::new(self.layouts.clone())), out)
     }
 
     /// Forgets hints for nodes that have lost the key, and promises of cells that this node has lost.

@@ -76,5 +76,5 @@ pub enum Record {
         collected: Collected,
     },
     /// Which nodes hold data, from here on.
-    Layouts(Layouts),
+    Layouts(Box<Layouts>),
 }

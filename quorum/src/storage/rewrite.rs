@@ -166,7 +166,7 @@ impl Replica {
                 let collected = Some(&self.tombstones.collected);
                 let collected = collected.filter(|it| **it != Collected::default());
                 let collected = collected.map(|it| it.record(Vec::new()));
-                let layouts = self.relayout.is_recorded.then(|| self.layouts.clone());
+                let layouts = self.relayout.is_recorded.then(|| Box::new(self.layouts.clone()));
                 let layouts = layouts.map(Record::Layouts);
                 let all = rebuild.chain(layouts).chain(promises).chain(collected);
                 for record in all.collect::<Vec<_>>() {
