@@ -16,6 +16,9 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser};
 use cluster::cli::{Dev, EXIT_CODES, Logging, Manual, Trial, fail, print};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// A store that any node coordinates: N replicas a key, R to read, W to write.
 #[derive(Parser)]
 #[command(version, propagate_version = true, after_long_help = EXIT_CODES)]
