@@ -151,7 +151,7 @@ impl Implementation {
     pub fn seeds(&self) -> u64 {
         match self.name {
             DATACENTRES => 20,
-            "quorum-cells" | "quorum-latest" | WITH_SIBLINGS => 60,
+            "quorum-latest" | WITH_SIBLINGS => 40,
             _ => 200,
         }
     }

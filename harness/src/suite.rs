@@ -213,8 +213,8 @@ pub fn coverage(cells: &[Cell]) -> Vec<(&'static str, Coverage)> {
 
 /// Makes every selected run, a few at a time, and tells `progress` of each that is over.
 ///
-/// Real-time cells run first, many at once, since they mostly wait; then the simulated ones, as many
-/// at once as there are cores.
+/// One world comes after the other. Real-time cells run many at once, since they mostly wait; of the simulated ones as
+/// many as there are cores.
 ///
 /// # Errors
 /// [`NoStart::Config`], when an implementation cannot be configured as selected.
@@ -229,9 +229,12 @@ pub fn judge(selection: &Selection, progress: &(dyn Fn() + Sync)) -> Result<Vec<
             .collect();
         match world {
             World::Sim => {
-                for (implementation, scenario) in wanted {
-                    cells.push(simulated(selection, implementation, scenario, progress)?);
-                }
+                // So no core idles while the last runs of a cell end.
+                let judged =
+                    wanted.into_par_iter().with_max_len(1).map(|(implementation, scenario)| {
+                        simulated(selection, implementation, scenario, progress)
+                    });
+                cells.extend(judged.collect::<Result<Vec<_>, _>>()?);
             }
             World::Threads | World::Net => {
                 cells.extend(real(selection, world, &wanted, progress)?);

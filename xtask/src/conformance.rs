@@ -2,9 +2,8 @@
 
 mod pages;
 mod progress;
+mod runs;
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -28,7 +27,6 @@ use harness::sometimes;
 use harness::suite::{self, Cell, Selection};
 
 use crate::input;
-use progress::Progress;
 
 /// The largest scenario file, and the largest matrix of planted bugs.
 const MEBIBYTES_MAX: u64 = 4;
@@ -49,7 +47,7 @@ pub(crate) struct Args {
     /// is judged among processes
     #[arg(long, short, value_parser = PossibleValuesParser::new(World::ALL.map(World::name)))]
     world: Vec<String>,
-    /// How many seeds each simulated cell is run with [default: 200; 60 of quorum-cells, 20 of quorum-datacentres]
+    /// How many seeds each simulated cell is run with [default: 200; fewer of some variants of quorum]
     #[arg(long, value_parser = whole::<1, 1_000_000>)]
     seeds: Option<u64>,
     /// The first of those seeds
@@ -234,24 +232,6 @@ fn select(args: &Args) -> anyhow::Result<Selection> {
     })
 }
 
-/// `selection`, in parts of which each has the seeds that all of its implementations are run with.
-fn parts(args: &Args, selection: &Selection) -> Vec<Selection> {
-    if args.seeds.is_some() {
-        return vec![selection.clone()];
-    }
-    let mut parts: BTreeMap<Reverse<u64>, Selection> = BTreeMap::new();
-    for implementation in &selection.implementations {
-        let seeds = implementation.seeds();
-        let part = parts.entry(Reverse(seeds)).or_insert_with(|| Selection {
-            implementations: Vec::new(),
-            seeds: args.first_seed..args.first_seed + seeds,
-            ..selection.clone()
-        });
-        part.implementations.push(implementation.clone());
-    }
-    parts.into_values().collect()
-}
-
 /// What lives elsewhere too is judged among processes only when that is asked for: it takes its time.
 fn spare_processes(implementation: &mut Implementation) {
     if implementation.worlds.contains(&World::Sim) {
@@ -277,13 +257,7 @@ fn check_hosts(implementations: &[Implementation], worlds: &[World]) -> anyhow::
 /// Every selected run, and the tables.
 fn judge(args: &Args, selection: &Selection, killed: &[Killed]) -> anyhow::Result<ExitCode> {
     let start = Instant::now();
-    let parts = parts(args, selection);
-    let progress = Progress::new(parts.iter().map(suite::runs).sum());
-    let mut cells = Vec::new();
-    for part in &parts {
-        cells.extend(suite::judge(part, &|| progress.step())?);
-    }
-    progress.finish();
+    let cells = runs::all(selection, args.seeds.is_none())?;
     // Before the table: a reader who closes the pipe still gets the files.
     if let Some(path) = &args.json {
         let json = serde_json::to_string_pretty(&cells).context("verdicts as JSON")?;

@@ -138,8 +138,18 @@ pub(crate) fn cpu_of(processes: &[u32]) -> Duration {
 
 /// How many bytes that process holds in memory; 0 if it is gone.
 pub(crate) fn resident(id: u32) -> u64 {
+    memory(id, "VmRSS:")
+}
+
+/// The most that it has ever held.
+#[allow(dead_code, reason = "the bench `quorum` shares this file")]
+pub(crate) fn resident_max(id: u32) -> u64 {
+    memory(id, "VmHWM:")
+}
+
+fn memory(id: u32, name: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let line = status.lines().find_map(|line| line.strip_prefix(name));
     let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
     kib.unwrap_or(0) * 1024
 }

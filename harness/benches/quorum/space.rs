@@ -6,8 +6,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use tempfile::TempDir;
 
 use crate::clients::{self, RespWire, Said, Wire};
+use crate::equals::Equals;
 use crate::ours;
 use crate::place::{self, Place};
 use crate::process;
@@ -18,48 +20,90 @@ use crate::table;
 const MEMORY: &str = "384";
 /// How many requests a cost is measured by.
 const SAMPLE: u64 = 200_000;
+/// How often it is measured; the median counts.
+const ROUNDS: u64 = 5;
 /// How long a node may take for anything.
 const PATIENCE: Duration = Duration::from_secs(1_800);
 
 pub(crate) fn measure(counts: &[u64], place: &Place) -> anyhow::Result<()> {
+    let mut stores = Vec::new();
+    for &count in counts {
+        let directory = place.fresh(&format!("space-{count}"))?;
+        let (nodes, rate) = place::telling_why(directory.path(), || fill(directory.path(), count))?;
+        stores.push(Filled { nodes, directory, count, rate, puts: Vec::new(), gets: Vec::new() });
+    }
+    // By turns, so that the machine's moods hit all alike.
+    for round in 0..ROUNDS {
+        for store in &mut stores {
+            store.puts.push(store.cost(Ask::Put, 2 * round)?);
+            store.gets.push(store.cost(Ask::Get, 2 * round + 1)?);
+        }
+    }
     let mut table = table::new([
         "keys",
         "to write, k/s",
-        "a node's memory, MiB",
-        "its disk, MiB",
+        "a node's most memory, MB",
+        "its disk, MB",
         "CPU µs a put",
         "a get",
         "start to first read, s",
         "all keys listed, s",
         "lost disk to whole, s",
     ]);
-    for &count in counts {
-        let directory = place.fresh(&format!("space-{count}"))?;
-        let row = place::telling_why(directory.path(), || one(directory.path(), count))?;
-        table.add_row([count.to_string()].into_iter().chain(row));
-        println!("{table}");
+    for Filled { mut nodes, directory, count, rate, puts, gets } in stores {
+        let path = directory.path();
+        let ids = nodes.processes.iter().map(process::Process::id);
+        let memory = ids.map(process::resident_max).max().unwrap_or_default();
+        let sizes = [memory, bytes_in(&ours::data(path, 0))?].map(|bytes| bytes / 1_000_000);
+        let [put, get] = [puts, gets].map(|it| table::median(&table::sorted(it.into_iter())));
+        let row = [count.to_string(), format!("{rate:.0}")].into_iter();
+        let row = row
+            .chain(sizes.map(|it| it.to_string()))
+            .chain([put, get].map(|it| format!("{it:.1}")));
+        table.add_row(row.chain(place::telling_why(path, || recover(&mut nodes, path, count))?));
     }
+    println!("{table}");
     Ok(())
 }
 
-fn one(directory: &Path, count: u64) -> anyhow::Result<Vec<String>> {
-    // All three share a disk, and are sent more than it takes: a write may have to wait.
-    let mut nodes = ours::start(directory, &["--table", MEMORY, "--timeout", "10s"])?;
-    let doors = nodes.doors;
-    let ids: Vec<u32> = nodes.processes.iter().map(process::Process::id).collect();
-    let begun = Instant::now();
-    ask_all(doors[0], (0..count).map(Ask::Put))?;
-    let rate = count as f64 / begun.elapsed().as_secs_f64() / 1e3;
-    let cost = |ask: fn(u64) -> Ask| {
-        let before = process::cpu_of(&ids);
-        let any = |number: u64| (number.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 20) % count;
-        ask_all(doors[0], (0..SAMPLE).map(any).map(ask))?;
-        anyhow::Ok((process::cpu_of(&ids) - before).as_secs_f64() * 1e6 / SAMPLE as f64)
-    };
-    let (put, get) = (cost(Ask::Put)?, cost(Ask::Get)?);
-    let memory = ids.iter().map(|&id| process::resident(id)).max().unwrap_or_default() >> 20;
-    let disk = bytes_in(&ours::data(directory, 0))? >> 20;
+/// A store with so many keys, and what was measured of it.
+struct Filled {
+    nodes: Equals<RespWire>,
+    directory: TempDir,
+    count: u64,
+    /// Thousands of keys a second, while it was filled.
+    rate: f64,
+    puts: Vec<f64>,
+    gets: Vec<f64>,
+}
 
+impl Filled {
+    /// The processor time of all nodes for a request, in microseconds, by sample number `nth` of random keys.
+    fn cost(&self, ask: fn(u64) -> Ask, nth: u64) -> anyhow::Result<f64> {
+        let ids: Vec<u32> = self.nodes.processes.iter().map(process::Process::id).collect();
+        let (before, count, size) = (process::cpu_of(&ids), self.count, SAMPLE.min(self.count));
+        let any = |number: u64| (number.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 20) % count;
+        ask_all(self.nodes.doors[0], (nth * size..(nth + 1) * size).map(any).map(ask))?;
+        Ok((process::cpu_of(&ids) - before).as_secs_f64() * 1e6 / size as f64)
+    }
+}
+
+/// Nodes that hold `count` keys, and how many thousands of them were written a second.
+fn fill(directory: &Path, count: u64) -> anyhow::Result<(Equals<RespWire>, f64)> {
+    // All three share a disk, and are sent more than it takes: a write may have to wait.
+    let nodes = ours::start(directory, &["--table", MEMORY, "--timeout", "10s"])?;
+    let begun = Instant::now();
+    ask_all(nodes.doors[0], (0..count).map(Ask::Put))?;
+    Ok((nodes, count as f64 / begun.elapsed().as_secs_f64() / 1e3))
+}
+
+/// How long it takes to restart a node, to list all keys, and to refill a lost disk, in seconds.
+fn recover(
+    nodes: &mut Equals<RespWire>,
+    directory: &Path,
+    count: u64,
+) -> anyhow::Result<[String; 3]> {
+    let doors = nodes.doors;
     let last = &mut nodes.processes[2];
     last.kill()?;
     let begun = Instant::now();
@@ -86,16 +130,7 @@ fn one(directory: &Path, count: u64) -> anyhow::Result<Vec<String>> {
         anyhow::ensure!(begun.elapsed() < PATIENCE, "not whole within {PATIENCE:?}");
     }
     let repair = begun.elapsed().as_secs_f64();
-    Ok(vec![
-        format!("{rate:.0}"),
-        memory.to_string(),
-        disk.to_string(),
-        format!("{put:.1}"),
-        format!("{get:.1}"),
-        format!("{start:.2}"),
-        format!("{list:.1}"),
-        format!("{repair:.0}"),
-    ])
+    Ok([format!("{start:.2}"), format!("{list:.1}"), format!("{repair:.0}")])
 }
 
 /// Asks all of these on one connection, without waiting for answers, and returns once all are there.

@@ -40,13 +40,15 @@ pub fn summary(selection: &Selection, cells: &[Cell]) -> String {
     text
 }
 
-/// How many of `implementations` fit into `room`, one at least.
+/// How many of `implementations` fit into `room`, one at least. The variants of one pattern stay together, if they can.
 fn fitting(implementations: &[Implementation], room: usize) -> usize {
     let widths = implementations.iter().scan(0, |sum, implementation| {
         *sum += GAP + width(implementation.name);
         Some(*sum)
     });
-    widths.take_while(|&sum| sum <= room).count().max(1)
+    let most = widths.take_while(|&sum| sum <= room).count().max(1);
+    let pattern = |place: usize| implementations.get(place).map(|it| halves(it.name).0);
+    (1..=most).rfind(|&count| pattern(count - 1) != pattern(count)).unwrap_or(most)
 }
 
 /// A name stands in two lines, the second from its first hyphen on: `quorum` over `clock`.
