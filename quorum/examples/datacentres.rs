@@ -1,4 +1,5 @@
 //! A store across three datacentres, in virtual time: Washington, Frankfurt and Tokyo, three replicas of each key in each.
+//! The last write wins, so a write takes one round trip.
 //!
 //! `cargo run -p quorum --example datacentres`. It measures what each level costs with the round trips of the real oceans,
 //! destroys a datacentre while clients write, and counts what was lost. Exits with an error if an expectation fails: add
@@ -40,6 +41,7 @@ fn start(level: Level) -> Result<Sim<Replica>> {
     let config = Config::default()
         .with_datacentres(datacentres)
         .with_levels(level, level)
+        .with_speculative_reads(true)
         .with_timeout(Duration::from_secs(2));
     let members = Members::first(NAMES.len() * NODES)?;
     let mut sim = Sim::new(config, members.clone(), Options::seeded(1))?;
@@ -93,7 +95,7 @@ impl Clients {
     /// Every other request reads what an earlier one has written.
     fn ask(&mut self, sim: &mut Sim<Replica>, datacentre: usize) {
         self.count += 1;
-        let key = |count: usize| Key::from(format!("{datacentre}/{count}"));
+        let key = |count: usize| Key::latest(format!("{datacentre}/{count}"));
         let request = match self.count.is_multiple_of(2) {
             true => Request::get(key(1 + self.rng.index(self.count))).at(self.level),
             false => {

@@ -44,13 +44,14 @@
 //! [`Config::guarantee`] tells beforehand. R + W ≤ N is accepted and gives
 //! [`Guarantee::Convergent`].
 //!
-//! [Cells](Key::cell) are keys of another kind, which are changed by consensus, on [conditions](Request::only_if): each is
+//! That is of registers; there are three more [keyspaces](Keyspace). Keys in [`latest`](Key::latest) are written in one round
+//! trip, and are regular at best. [Cells](Key::cell) are changed by consensus, on [conditions](Request::only_if): each is
 //! linearizable with a majority of its replicas, whatever R and W are. [Keys of siblings](Key::siblings) keep all that is
 //! written at the same time: no acknowledged write is lost, and a reader gets several values until one replaces them.
 //!
 //! Claimed, as long as disks keep what they synced or are emptied, whatever crashes, pauses, clocks and links do:
 //! 1. *What the reply's guarantee says*, per key. No wall clock decides it, unless configured to, but for the end of
-//!    keys that expire.
+//!    keys that expire. A wrong clock makes a node refuse writes to keys in `latest`.
 //! 2. *Durability.* An acknowledged write is on the disks of W of the key's own replicas. Nothing
 //!    else counts: no hint, no fallback node, no replica twice.
 //! 3. *Honest errors.* [`Error::Unknown`] is a write that may have or may yet take effect, and then even replace later
