@@ -55,7 +55,7 @@ use crate::{
 use answers::Answers;
 use host::{FailureNotice, Host};
 use links::Links;
-use mailbox::{CalledBack, ClusterPort, Control, Mail, Mailbox, PeerMailboxes};
+use mailbox::{ClusterPort, Control, Mail, Mailbox, PeerMailboxes, RequestIds};
 use storage::{Opener, Storage};
 use workers::{Panic, Scheduler, WorkerPool};
 
@@ -104,7 +104,7 @@ struct Shared<N: Node> {
     /// To the thread that polls. Kept here too, so that waiting for completions takes its time even when no node is
     /// left.
     polled: Sender<Answers<N::Response>>,
-    called_back: CalledBack,
+    request_ids: RequestIds,
 }
 
 impl<N: Node> Shared<N> {
@@ -118,7 +118,7 @@ impl<N: Node> Shared<N> {
         self.mailboxes[index].send(Mail::Request { id, body, reply: None }).is_ok()
     }
 
-    /// The same for several, with names that follow `first`.
+    /// The same for several, with ids that follow `first`.
     fn submit_all(&self, node: NodeId, first: RequestId, bodies: Vec<N::Request>) -> bool {
         let Some(index) = self.members.index_of(node) else { return false };
         self.mailboxes[index].send(Mail::Requests { first, bodies }).is_ok()
@@ -211,11 +211,11 @@ impl<N: Node> Threads<N> {
         let mailboxes =
             mailboxes.map(|(place, inbox)| Mailbox::new(place, inbox, Arc::clone(&scheduler)));
         let mailboxes = mailboxes.collect();
-        let called_back = CalledBack::default();
+        let request_ids = RequestIds::default();
         let spins = options.spins;
         let notices = members.iter().map(|_| FailureNotice::default()).collect();
         let (polled, completions) = unbounded();
-        let shared = Shared { members, mailboxes, notices, start, spins, polled, called_back };
+        let shared = Shared { members, mailboxes, notices, start, spins, polled, request_ids };
         let shared = Arc::new(shared);
         let on_stores = opener.is_some();
         let host = |((index, id), inbox): ((usize, NodeId), _)| {
@@ -312,11 +312,11 @@ impl<N: Node> Threads<N> {
     ) -> Vec<RequestId> {
         let bodies = Vec::from_iter(requests);
         let first = self.name(bodies.len());
-        let names: Vec<_> = first.following().take(bodies.len()).collect();
-        if !names.is_empty() && !self.shared.submit_all(node, first, bodies) {
-            names.iter().for_each(|&id| self.refuse(id));
+        let ids: Vec<_> = first.following().take(bodies.len()).collect();
+        if !ids.is_empty() && !self.shared.submit_all(node, first, bodies) {
+            ids.iter().for_each(|&id| self.refuse(id));
         }
-        names
+        ids
     }
 
     /// The first of so many names for requests.

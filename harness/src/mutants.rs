@@ -91,7 +91,8 @@ fn raft(mutant: raft::Mutant) -> Planted {
     use raft::Mutant::{
         BacksOffForEver, ChangesBeforeNoop, ChangesTwiceAtOnce, CheckpointForgetsTail,
         CheckpointForgetsVote, ForgetsConfiguration, HeartbeatsTwiceAsOften,
-        KeepsTruncatedConfiguration, LeaseNeverEnds, NoopTwice, StaysJoint,
+        KeepsTruncatedConfiguration, LaterCheckpointsForgetTail, LeaseNeverEnds, NoopTwice,
+        StaysJoint,
     };
     let config = match mutant {
         BacksOffForEver
@@ -101,6 +102,7 @@ fn raft(mutant: raft::Mutant) -> Planted {
         | CheckpointForgetsVote
         | ForgetsConfiguration
         | KeepsTruncatedConfiguration
+        | LaterCheckpointsForgetTail
         | LeaseNeverEnds
         | StaysJoint => config().with_lease(DRIFT_PPM),
         // What breaks nothing is tried where every claim is kept: by the paper's elections alone, a node that

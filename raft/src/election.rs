@@ -70,8 +70,8 @@ impl<S: StateMachine> Raft<S> {
         self.lose_leader();
         self.ack = None;
         self.counts.campaigns += 1;
-        self.ballot_unsaved = true;
-        self.save_ballot();
+        self.hard_state_unsaved = true;
+        self.save_hard_state();
         let votes = vec![None; self.members.count()];
         self.role = RoleState::Candidate(Campaign { votes, ballot: self.out.persisted() });
         // Gated: a vote may be given on what this log holds, so it must not shrink in a crash.
@@ -95,7 +95,7 @@ impl<S: StateMachine> Raft<S> {
         self.vote = None;
         self.lose_leader();
         self.ack = None;
-        self.ballot_unsaved = true;
+        self.hard_state_unsaved = true;
     }
 
     /// Becomes a follower, whatever it was.
@@ -124,7 +124,8 @@ impl<S: StateMachine> Raft<S> {
         let free = self.vote.is_none_or(|vote| vote == from || planted.is(Mutant::VotesTwice));
         let granted = term == self.term && free && self.is_up_to_date(last) && self.may_promise();
         if granted {
-            self.ballot_unsaved |= self.vote != Some(from);
+            self.hard_state_unsaved |=
+                self.vote != Some(from) && !planted.skips_vote(self.log.last_index());
             self.vote = Some(from);
             self.draw_election_timeout(now);
             // It helps another one now.
@@ -132,7 +133,7 @@ impl<S: StateMachine> Raft<S> {
                 self.role = RoleState::Follower;
             }
         }
-        self.save_ballot();
+        self.save_hard_state();
         let vote = Message::Vote { term: self.term, granted, by: self.identity() };
         planted.send(Mutant::VotesBeforeDurable, &mut self.out, from, vote);
     }

@@ -55,7 +55,7 @@ where
     fn fingerprint(&self, frame: &Frame<'_>, into: &mut Fingerprint) {
         debug_assert!(self.completed.is_empty() && self.events.is_empty() && self.ack.is_none());
         debug_assert!(self.snapshots.forget.is_none(), "a flush says so");
-        debug_assert!(!self.ballot_unsaved, "a flush saves the ballot");
+        debug_assert!(!self.hard_state_unsaved, "a flush saves term and vote");
         self.term.hash(into);
         name(self.vote, frame, into);
         name(self.leader, frame, into);
@@ -213,7 +213,7 @@ impl<S: StateMachine> Raft<S> {
         if self.config.trusts_disks {
             return;
         }
-        debug_assert!(!self.identities.unsaved, "a flush saves the papers");
+        debug_assert!(!self.identities.unsaved, "a flush saves the metadata");
         (&self.identities.metadata, &self.identities.bootstrap).hash(into);
         for place in frame.places() {
             self.identities.peers[place].hash(into);
@@ -353,7 +353,7 @@ impl Reads {
 
 impl Leadership {
     fn fingerprint(&self, own: usize, frame: &Frame<'_>, into: &mut Fingerprint) {
-        self.first.hash(into);
+        self.term_start.hash(into);
         for place in frame.places().filter(|&place| place != own) {
             self.followers[place].hash(into);
         }

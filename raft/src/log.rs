@@ -32,13 +32,13 @@ pub(crate) struct Log<C> {
     base: Position,
     /// Where the log ends, asked for at every turn.
     last: Position,
-    /// What follows the base, without a gap, but for what is open.
+    /// What follows the base, without a gap, but for the tail.
     runs: Vec<Run<C>>,
     /// The last entries: what was proposed since runs were last made.
-    open: Vec<Entry<C>>,
+    tail: Vec<Entry<C>>,
     /// What is no part of the log any more.
     dropped: DeferredFree<C>,
-    /// The last index that has been handed to the disk.
+    /// The last index that has been handed to the disk, which may not have synced it yet.
     saved: LogIndex,
     /// The last index that will survive any crash.
     durable: LogIndex,
@@ -53,7 +53,7 @@ pub(crate) struct Log<C> {
 /// See [`Log::slices`].
 pub(crate) struct Slices<'a, C> {
     in_runs: Parts<'a, C>,
-    open: &'a [Entry<C>],
+    tail: &'a [Entry<C>],
 }
 
 impl<'a, C> Iterator for Slices<'a, C> {
@@ -63,14 +63,14 @@ impl<'a, C> Iterator for Slices<'a, C> {
         if let Some((run, places)) = self.in_runs.next() {
             return Some(&run[places]);
         }
-        let open = std::mem::take(&mut self.open);
-        (!open.is_empty()).then_some(open)
+        let tail = std::mem::take(&mut self.tail);
+        (!tail.is_empty()).then_some(tail)
     }
 }
 
 impl<C> Clone for Slices<'_, C> {
     fn clone(&self) -> Self {
-        Self { in_runs: self.in_runs.clone(), open: self.open }
+        Self { in_runs: self.in_runs.clone(), tail: self.tail }
     }
 }
 
@@ -81,7 +81,7 @@ impl<C> Log<C> {
             base: Position::ZERO,
             last: Position::ZERO,
             runs: Vec::new(),
-            open: Vec::new(),
+            tail: Vec::new(),
             dropped: DeferredFree::new(),
             saved: LogIndex::ZERO,
             durable: LogIndex::ZERO,
@@ -116,7 +116,7 @@ impl<C> Log<C> {
     }
 
     fn last_in_runs(&self) -> LogIndex {
-        LogIndex::new(self.last.index.get() - self.open.len() as u64)
+        LogIndex::new(self.last.index.get() - self.tail.len() as u64)
     }
 
     pub(crate) fn last(&self) -> Position {
@@ -149,7 +149,7 @@ impl<C> Log<C> {
     pub(crate) fn get(&self, index: LogIndex) -> Option<&Entry<C>> {
         let in_runs = self.last_in_runs();
         if index > in_runs {
-            return self.open.get(index.prev().since(in_runs));
+            return self.tail.get(index.prev().since(in_runs));
         }
         if index <= self.base.index {
             return None;
@@ -197,17 +197,17 @@ impl<C> Log<C> {
     /// The same, as many at a time as lie together.
     pub(crate) fn slices(&self, from: LogIndex, max: usize) -> Slices<'_, C> {
         let from = from.max(self.base.index.next());
-        if self.open.is_empty() {
-            return Slices { in_runs: self.parts(from, max), open: &[] };
+        if self.tail.is_empty() {
+            return Slices { in_runs: self.parts(from, max), tail: &[] };
         }
-        let first_open = self.last_in_runs().next();
-        let left = max.saturating_sub(first_open.since(from));
-        let start = from.since(first_open).min(self.open.len());
-        let end = start.saturating_add(left).min(self.open.len());
-        Slices { in_runs: self.parts(from, max), open: &self.open[start..end] }
+        let first_in_tail = self.last_in_runs().next();
+        let left = max.saturating_sub(first_in_tail.since(from));
+        let start = from.since(first_in_tail).min(self.tail.len());
+        let end = start.saturating_add(left).min(self.tail.len());
+        Slices { in_runs: self.parts(from, max), tail: &self.tail[start..end] }
     }
 
-    /// As [`slice`](Self::slice), shared; without what is open.
+    /// As [`slice`](Self::slice), shared; without the tail.
     pub(crate) fn share(&self, from: LogIndex, max: usize) -> Entries<C> {
         match self.runs.last() {
             // What came since the last flush is one run, unless it was much.
@@ -252,25 +252,25 @@ impl<C> Log<C> {
         debug_assert!(entry.term >= self.last().term, "terms never decrease");
         self.history.appended(&entry);
         self.last = entry.position();
-        self.open.push(entry);
+        self.tail.push(entry);
     }
 
     /// Appends entries that are yet to be saved.
     pub(crate) fn extend(&mut self, entries: Entries<C>) {
         entries.iter().for_each(|entry| self.history.appended(entry));
-        self.close();
+        self.seal_tail();
         self.last = entries.last().map_or(self.last, Entry::position);
         entries.append_to(&mut self.runs);
     }
 
-    /// Makes runs of what is open.
+    /// Makes runs of the tail.
     #[inline]
-    fn close(&mut self) {
-        match self.open.len() {
+    fn seal_tail(&mut self) {
+        match self.tail.len() {
             0 => {}
             // One command at a time: its client waits for it, so this case is kept fast.
-            1 => self.runs.extend(self.open.pop().map(Run::from)),
-            _ => self.runs.extend(runs_of(&mut self.open)),
+            1 => self.runs.extend(self.tail.pop().map(Run::from)),
+            _ => self.runs.extend(runs_of(&mut self.tail)),
         }
     }
 
@@ -280,7 +280,7 @@ impl<C> Log<C> {
         if index >= self.last_index() {
             return;
         }
-        self.close();
+        self.seal_tail();
         self.runs.truncate(self.runs.partition_point(|run| run.first_index() <= index));
         if let Some(run) = self.runs.last_mut() {
             let kept = index.next().since(run.first_index()).min(run.len());
@@ -332,7 +332,7 @@ impl<C> Log<C> {
         }
         self.truncations += u64::from(self.last_index() > self.base.index);
         self.runs.clear();
-        self.open.clear();
+        self.tail.clear();
         self.history.restarted(since, configuration);
         (self.base, self.last) = (base, base);
         self.saved = base.index;
@@ -344,7 +344,7 @@ impl<C> Log<C> {
 
     /// What has not been handed to the disk yet; none if nothing.
     pub(crate) fn unsaved(&mut self) -> Option<Entries<C>> {
-        self.close();
+        self.seal_tail();
         (self.saved < self.last.index).then(|| self.share(self.saved.next(), usize::MAX))
     }
 
@@ -498,7 +498,7 @@ mod tests {
                     let start = from.clamp(base, plain.len());
                     let expected = &plain[start..plain.len().min(start.saturating_add(max))];
                     assert!(log.slice(first, max).eq(expected), "{max} from {first} on");
-                    let in_runs = expected.len() - log.open.len().min(expected.len());
+                    let in_runs = expected.len() - log.tail.len().min(expected.len());
                     let shared = log.share(first, max);
                     assert!(shared.iter().eq(&expected[..shared.len()]));
                     assert!(shared.len() >= in_runs, "{max} from {first} on");

@@ -7,8 +7,8 @@ use cluster::NodeId;
 
 use crate::quorum::reached_by_majority;
 use crate::record::Outbox;
-use crate::replication::progress::{Pace, Progress};
-use crate::{LogIndex, Message, Position};
+use crate::replication::progress::{Progress, ProgressState};
+use crate::{LogIndex, Message, Position, ReadLevel};
 
 /// A bug that someone has shipped, or might.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
@@ -194,6 +194,12 @@ pub enum Mutant {
     RemembersOneAnswer,
     /// Of an even number of voters, half elect a leader.
     HalfIsMajority,
+    /// A voter with an empty log does not write its vote down, as if it had nothing to lose yet.
+    FirstVoteUnsaved,
+    /// From its fourth snapshot on, a node's checkpoints hold no entries after the snapshot.
+    LaterCheckpointsForgetTail,
+    /// A read at the level `Follower` is answered at the level `Local`.
+    IgnoresReadLevel,
     /// No bug: a leader is heard twice as often.
     HeartbeatsTwiceAsOften,
     /// No bug: a new leader begins its term with two empty entries.
@@ -203,7 +209,7 @@ pub enum Mutant {
 impl Mutant {
     /// All of them.
     #[cfg(feature = "mutants")]
-    pub const ALL: [Self; 90] = [
+    pub const ALL: [Self; 93] = [
         Self::VotesTwice,
         Self::VotesBeforeDurable,
         Self::NoUpToDateCheck,
@@ -294,6 +300,9 @@ impl Mutant {
         Self::TransfersElsewhere,
         Self::RemembersOneAnswer,
         Self::HalfIsMajority,
+        Self::FirstVoteUnsaved,
+        Self::LaterCheckpointsForgetTail,
+        Self::IgnoresReadLevel,
     ];
 
     /// Those that only this crate's own tests look for: what they cost is time, peace, or a margin of a
@@ -370,7 +379,7 @@ cluster::planted!(pub(crate) Mutant);
 // Rules that several bugs change.
 impl Planted {
     /// Up to where a leader counts its own log.
-    pub(crate) fn own_match(self, last: LogIndex, durable: LogIndex) -> LogIndex {
+    pub(crate) fn own_match(self, durable: LogIndex, last: LogIndex) -> LogIndex {
         match self.is(Mutant::CountsItselfBeforeDurable) {
             true => last,
             false => durable,
@@ -399,7 +408,9 @@ impl Planted {
     /// A follower held no entry at `prev`, and its log may agree with the leader's up to `agree`.
     pub(crate) fn refused(self, follower: &mut Progress, prev: LogIndex, agree: LogIndex) {
         let agree = if self.is(Mutant::BacktracksByOne) { prev.prev() } else { agree };
-        if self.is(Mutant::WindowStaysShut) && matches!(follower.pace, Pace::Stream { .. }) {
+        if self.is(Mutant::WindowStaysShut)
+            && matches!(follower.state, ProgressState::Replicate { .. })
+        {
             follower.next = agree.next().max(follower.matched.next());
         } else if !self.is(Mutant::NeverProbes) {
             follower.refused(prev, agree);
@@ -426,6 +437,23 @@ impl Planted {
             true => (last.index, last.term) >= (own.index, own.term),
             false => last >= own,
         }
+    }
+
+    /// Whether a voter whose log ends at `last` forgets to write its vote down.
+    pub(crate) fn skips_vote(self, last: LogIndex) -> bool {
+        self.is(Mutant::FirstVoteUnsaved) && last == LogIndex::ZERO
+    }
+
+    /// Whether the checkpoint of a node's snapshot number `nth` lacks the entries after it.
+    pub(crate) fn forgets_tail(self, nth: u64) -> bool {
+        self.is(Mutant::CheckpointForgetsTail)
+            || self.is(Mutant::LaterCheckpointsForgetTail) && nth > 3
+    }
+
+    /// The level at which a node answers a read that asks for `level`.
+    pub(crate) fn read_level(self, level: ReadLevel) -> ReadLevel {
+        let is_ignored = self.is(Mutant::IgnoresReadLevel) && level == ReadLevel::Follower;
+        if is_ignored { ReadLevel::Local } else { level }
     }
 
     /// Sends `message` once what it promises is durable; at once with the bug `too_soon`.

@@ -66,7 +66,7 @@ pub struct Raft<S: StateMachine> {
     pub(crate) term: Term,
     pub(crate) vote: Option<NodeId>,
     /// Whether `term` and `vote` are yet to be handed to the disk.
-    pub(crate) ballot_unsaved: bool,
+    pub(crate) hard_state_unsaved: bool,
     pub(crate) log: Log<S::Command>,
     pub(crate) commit: LogIndex,
     pub(crate) replica: Replica<S>,
@@ -137,7 +137,7 @@ impl<S: StateMachine> Node for Raft<S> {
     fn deadline(&self) -> Option<Timestamp> {
         let hurries = self.snapshots.writing.as_ref().is_some_and(Writing::hurries);
         // An acknowledgement that was held back is due as soon as all is applied.
-        if self.replica.undone.is_some() || self.ack.is_some() || hurries {
+        if self.replica.backlog.is_some() || self.ack.is_some() || hurries {
             return Some(Timestamp::ZERO);
         }
         match &self.role {
@@ -387,7 +387,7 @@ impl<S: StateMachine> Raft<S> {
             }
             Message::Hello { disk, known, asks } => self.on_hello(from, (disk, known, asks)),
         }
-        self.save_ballot();
+        self.save_hard_state();
     }
 
     /// Whether the higher term in `message` makes this node give up its own: always, but for a
@@ -455,11 +455,12 @@ impl<S: StateMachine> Raft<S> {
     }
 
     fn end_batch(&mut self, now: Now) {
-        self.save_ballot();
+        self.save_hard_state();
         if !self.identities.bootstrap.greeted {
             self.greet();
         }
         if self.is_leader() {
+            // First what earlier batches have replicated, then the new entries of this one.
             self.advance_commit();
             self.apply();
             self.drive_change(now);
@@ -467,6 +468,7 @@ impl<S: StateMachine> Raft<S> {
             self.confirm_reads(now);
             self.drop_departed(now);
             self.replicate(now);
+            // Changes of members and of the leader: no part of a plain write.
             self.renew_term(now);
             self.retire(now);
             self.tell_target(now);
@@ -513,13 +515,13 @@ impl<S: StateMachine> Raft<S> {
             if let Some(patience) = patience.filter(|_| self.replica.applied < upto) {
                 let now = Instant::now();
                 if now - *begun.get_or_insert(now) > patience {
-                    self.replica.undone.get_or_insert(0);
+                    self.replica.backlog.get_or_insert(0);
                     return;
                 }
                 part = (part * 2).min(64);
             }
         }
-        self.replica.undone = None;
+        self.replica.backlog = None;
     }
 
     /// Applies the committed entries up to `upto`.
@@ -528,7 +530,7 @@ impl<S: StateMachine> Raft<S> {
         let count = upto.since(applied);
         self.completed.reserve(count);
         let own_from = match &self.role {
-            RoleState::Leader(leadership) => leadership.first,
+            RoleState::Leader(leadership) => leadership.term_start,
             RoleState::Follower | RoleState::PreCandidate(_) | RoleState::Candidate(_) => {
                 LogIndex::new(u64::MAX)
             }

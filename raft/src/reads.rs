@@ -32,7 +32,7 @@ impl<S: StateMachine> Raft<S> {
     /// [`Error::NotLeader`] and [`Error::Overloaded`], [`Error::NoSuchMember`] at a node that takes
     /// no part, and [`Error::Witness`] at a witness; nothing is done then.
     pub fn read(&mut self, now: Now, request: RequestId, level: ReadLevel) -> Result<(), Error> {
-        match level {
+        match self.config.planted.read_level(level) {
             ReadLevel::Index => self.read_index(now, request),
             ReadLevel::Lease => {
                 self.reads_of_leader()?.by_lease.push(request);
@@ -100,7 +100,7 @@ impl<S: StateMachine> Raft<S> {
             return;
         }
         // Until an entry of its term is committed, it does not know what is (§8).
-        let knows = self.commit >= leadership.first;
+        let knows = self.commit >= leadership.term_start;
         if knows || self.config.planted.is(Mutant::ReadsBeforeNoop) {
             if !self.config.planted.is(Mutant::ReusesRounds) || reads.round == Round::ZERO {
                 reads.begin_round(now, leases);
@@ -139,7 +139,7 @@ impl<S: StateMachine> Raft<S> {
     pub fn holds_lease(&self, now: Now) -> bool {
         let RoleState::Leader(leadership) = &self.role else { return false };
         let Some(from) = leadership.reads.leased_from else { return false };
-        let knows = self.commit >= leadership.first;
+        let knows = self.commit >= leadership.term_start;
         let lasts = |lease| knows && !leadership.lease_void && now.monotonic < from + lease;
         self.config.lease().is_some_and(lasts) || self.config.planted.is(Mutant::LeaseNeverEnds)
     }
@@ -172,7 +172,7 @@ impl<S: StateMachine> Raft<S> {
         match self.reads_of_leader() {
             Ok(reads) if served => reads.arrived.push(Asker::Follower(from, tag)),
             Ok(_) | Err(_) => {
-                self.save_ballot();
+                self.save_hard_state();
                 self.out.send(from, Message::ReadFrom { term: self.term, tag, index: None });
             }
         }
@@ -233,7 +233,7 @@ impl<S: StateMachine> Raft<S> {
                 let tag = ReadTag { life: self.reads.life, number: self.reads.number };
                 self.reads.ask_again_at = now.monotonic + self.config.heartbeat;
                 // Ungated: its term is in earlier messages, or in the batch's acknowledgement.
-                self.save_ballot();
+                self.save_hard_state();
                 self.out.send(leader, Message::AskIndex { term: self.term, tag });
             }
             None => self.fail_follower_reads(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use crate::threads::mailbox::{CalledBack, Mailbox};
+use crate::threads::mailbox::{Mailbox, RequestIds};
 use crate::{NoAnswer, Node, ReplyTo};
 
 /// Takes requests for a node, until it is shut.
@@ -14,7 +14,7 @@ pub(super) struct RequestIntake<N: Node> {
 
 #[derive(Default)]
 struct Common {
-    names: CalledBack,
+    ids: RequestIds,
     shut: AtomicBool,
     open: AtomicUsize,
 }
@@ -37,7 +37,7 @@ impl<N: Node> RequestIntake<N> {
         if self.common.shut.load(Ordering::SeqCst) {
             return reply.complete(Err(NoAnswer::Unreachable));
         }
-        self.mailbox.submit(&self.common.names, request, reply);
+        self.mailbox.submit(&self.common.ids, request, reply);
     }
 
     /// Passes several requests on, unless the intake is shut.
@@ -46,7 +46,7 @@ impl<N: Node> RequestIntake<N> {
             let refuse = |(_, reply): (_, ReplyTo<_>)| reply.complete(Err(NoAnswer::Unreachable));
             return requests.into_iter().for_each(refuse);
         }
-        self.mailbox.submit_all(&self.common.names, requests);
+        self.mailbox.submit_all(&self.common.ids, requests);
     }
 
     /// Begins a request from another process, unless the intake is shut.

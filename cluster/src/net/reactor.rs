@@ -24,7 +24,7 @@ pub(super) trait Handler: Send + 'static {
 
     /// The thread is to end soon: tells connected clients. Returns whether all have heard it; if not, the thread calls
     /// again after the next round of events.
-    fn drain(&mut self, _desk: &mut LoopContext<'_>) -> bool {
+    fn drain(&mut self, _context: &mut LoopContext<'_>) -> bool {
         true
     }
 

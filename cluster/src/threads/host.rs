@@ -76,7 +76,7 @@ pub(crate) struct Start<N: Node> {
 }
 
 pub(crate) struct Host<N: Node> {
-    given: Start<N>,
+    setup: Start<N>,
     node: Option<N>,
     paused: bool,
     clock: Clock,
@@ -112,12 +112,12 @@ struct Sync {
     ends: Option<Instant>,
 }
 
-/// How much a thread may do for the node that it serves.
+/// Whether a thread may wait for the disk of the node that it serves.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Reach {
-    All,
-    /// What needs no disk, which may hang.
-    Memory,
+enum DiskAccess {
+    Allowed,
+    /// A disk may hang, and this thread serves connections.
+    Forbidden,
 }
 
 /// Whether the thread goes on.
@@ -128,11 +128,11 @@ enum Then {
 }
 
 impl<N: Node> Host<N> {
-    pub(crate) fn new(given: Start<N>) -> Self {
-        let true_now = Timestamp::ZERO + given.start.elapsed();
+    pub(crate) fn new(setup: Start<N>) -> Self {
+        let true_now = Timestamp::ZERO + setup.start.elapsed();
         let system = SystemClock::new();
         Self {
-            given,
+            setup,
             node: None,
             paused: false,
             clock: Clock::new(true_now, Timestamp::ZERO, system.begun()),
@@ -160,30 +160,30 @@ impl<N: Node> Host<N> {
 
     /// Does what there is to do, for at most one batch. None if it was told to stop.
     pub(super) fn run_batch(&mut self) -> Option<Until> {
-        self.run_batch_within(Reach::All)
+        self.run_batch_within(DiskAccess::Allowed)
     }
 
-    /// As [`run_batch`](Self::attend), but leaves what may have to wait for the disk to be done by that, and what
+    /// As [`run_batch`](Self::run_batch), but leaves what may have to wait for the disk to be done by that, and what
     /// comes after it too.
     #[cfg(feature = "net")]
     pub(super) fn run_batch_in_memory(&mut self) -> Option<Until> {
         if self.is_half_done() {
             return Some(Until::Now);
         }
-        self.run_batch_within(Reach::Memory)
+        self.run_batch_within(DiskAccess::Forbidden)
     }
 
-    fn run_batch_within(&mut self, reach: Reach) -> Option<Until> {
+    fn run_batch_within(&mut self, access: DiskAccess) -> Option<Until> {
         let first = self.next_mail();
-        (self.turn(first, reach) == Then::GoOn).then(|| self.until())
+        (self.turn(first, access) == Then::GoOn).then(|| self.until())
     }
 
     fn next_mail(&mut self) -> Option<Mail<N>> {
-        self.put_back.take().or_else(|| self.given.inbox.try_recv().ok())
+        self.put_back.take().or_else(|| self.setup.inbox.try_recv().ok())
     }
 
     fn until(&self) -> Until {
-        if self.is_half_done() || !self.given.inbox.is_empty() {
+        if self.is_half_done() || !self.setup.inbox.is_empty() {
             return Until::Now;
         }
         self.next_wake().map_or(Until::Ever, Until::Then)
@@ -195,7 +195,7 @@ impl<N: Node> Host<N> {
     }
 
     /// One batch: what arrived, what was held back until now, the timer; then one flush.
-    fn turn(&mut self, first: Option<Mail<N>>, reach: Reach) -> Then {
+    fn turn(&mut self, first: Option<Mail<N>>, access: DiskAccess) -> Then {
         let mut next = first;
         let mut taken = 0;
         while let Some(mail) = next {
@@ -203,21 +203,21 @@ impl<N: Node> Host<N> {
             // since the last reading must not be handled as of before (leases).
             let now = self.now();
             let was_control = matches!(mail, Mail::Control(_));
-            if was_control && reach == Reach::Memory {
+            if was_control && access == DiskAccess::Forbidden {
                 self.put_back = Some(mail);
                 break;
             }
             taken += mail.count();
             if self.take(now, mail) == Then::Stop {
                 // What this batch has answered by now is still worth telling.
-                self.finish_batch(now, reach);
+                self.finish_batch(now, access);
                 return Then::Stop;
             }
             if was_control {
-                self.deliver();
+                self.flush_outputs();
             }
             next =
-                (taken < self.given.batch_max).then(|| self.given.inbox.try_recv().ok()).flatten();
+                (taken < self.setup.batch_max).then(|| self.setup.inbox.try_recv().ok()).flatten();
         }
         self.take_delayed();
         let now = self.now();
@@ -227,9 +227,9 @@ impl<N: Node> Host<N> {
             if due.is_some_and(|deadline| deadline <= now.monotonic) {
                 self.handle(now, Input::Timer);
             }
-            self.finish_batch(now, reach);
+            self.finish_batch(now, access);
         }
-        self.deliver();
+        self.flush_outputs();
         Then::GoOn
     }
 
@@ -296,13 +296,13 @@ impl<N: Node> Host<N> {
             && ends <= Instant::now()
         {
             self.sync = None;
-            self.given.storage.synced(upto);
+            self.setup.storage.synced(upto);
             self.tell_durable(now);
         }
     }
 
     fn tell_durable(&mut self, now: Now) {
-        let durable = PersistCount(self.given.storage.durable_since_boot());
+        let durable = PersistCount(self.setup.storage.durable_since_boot());
         self.handle(now, Input::Durable(durable));
     }
 
@@ -317,21 +317,23 @@ impl<N: Node> Host<N> {
 
     /// Flushes, carries out, syncs, and repeats while that has made anything durable: what waited for
     /// it leaves then.
-    fn finish_batch(&mut self, mut now: Now, reach: Reach) {
+    fn finish_batch(&mut self, mut now: Now, access: DiskAccess) {
         while !self.paused {
             let Some(node) = &mut self.node else { return };
             node.flush(now, &mut self.effects);
-            if reach == Reach::Memory && self.effects.as_slice().iter().any(Effect::is_for_disk) {
+            if access == DiskAccess::Forbidden
+                && self.effects.as_slice().iter().any(Effect::is_for_disk)
+            {
                 return;
             }
-            let durable_before = self.given.storage.durable();
+            let durable_before = self.setup.storage.durable();
             self.carry_out_batch();
-            self.deliver();
+            self.flush_outputs();
             if self.sync_store() {
                 // It took its time: what is decided by time is decided by the time that it is now.
                 now = self.now();
             }
-            if self.node.is_none() || self.given.storage.durable() == durable_before {
+            if self.node.is_none() || self.setup.storage.durable() == durable_before {
                 break;
             }
             self.tell_durable(now);
@@ -341,7 +343,7 @@ impl<N: Node> Host<N> {
 
     /// Whether time has passed. The process dies if it fails.
     fn sync_store(&mut self) -> bool {
-        match self.given.storage.sync() {
+        match self.setup.storage.sync() {
             Ok(took_time) => took_time,
             Err(error) => {
                 self.die_of(error);
@@ -352,7 +354,7 @@ impl<N: Node> Host<N> {
 
     fn start_sync(&mut self) {
         if self.node.is_some()
-            && let Some((upto, fault)) = self.given.storage.start_sync()
+            && let Some((upto, fault)) = self.setup.storage.start_sync()
         {
             let ends = (!fault.stalled).then(|| super::after(Instant::now(), fault.slow));
             self.sync = Some(Sync { upto, ends });
@@ -364,7 +366,7 @@ impl<N: Node> Host<N> {
     }
 
     fn true_now(&self) -> Timestamp {
-        Timestamp::ZERO + self.given.start.elapsed()
+        Timestamp::ZERO + self.setup.start.elapsed()
     }
 
     fn now(&self) -> Now {
@@ -377,7 +379,7 @@ impl<N: Node> Host<N> {
         let deadline = self.node.as_ref().filter(|_| !self.paused).and_then(N::deadline);
         let alarm = deadline.map(|at| {
             let true_time = self.clock.true_time(at).since(Timestamp::ZERO);
-            super::after(self.given.start, true_time)
+            super::after(self.setup.start, true_time)
         });
         let delayed = self.delayed.peek().map(|message| message.due);
         let synced = self.sync.and_then(|sync| sync.ends);
@@ -392,18 +394,18 @@ impl<N: Node> NodeIo<N> for Host<N> {
     }
 
     fn written(&self) -> usize {
-        self.given.storage.written()
+        self.setup.storage.written()
     }
 
     fn durable(&self) -> usize {
-        self.given.storage.durable()
+        self.setup.storage.durable()
     }
 
     fn persist(&mut self, record: N::Record) -> bool {
         if self.crash_after == Some(0) {
             return self.die();
         }
-        match self.given.storage.write(record) {
+        match self.setup.storage.write(record) {
             Ok(()) => self.count_effect(),
             Err(error) => self.die_of(error),
         }
@@ -413,7 +415,7 @@ impl<N: Node> NodeIo<N> for Host<N> {
         if self.crash_after == Some(0) {
             return self.die();
         }
-        match self.given.storage.forget(before.0) {
+        match self.setup.storage.forget(before.0) {
             Ok(()) => self.count_effect(),
             Err(error) => self.die_of(error),
         }
@@ -425,7 +427,7 @@ impl<N: Node> NodeIo<N> for Host<N> {
         }
         match effect {
             Effect::Persist(_) | Effect::Forget { .. } => unreachable!("never waits"),
-            Effect::Send { to, message, .. } => self.given.transport.send(to, message),
+            Effect::Send { to, message, .. } => self.setup.transport.send(to, message),
             Effect::Respond { request, response, .. } => {
                 if let Some(reply) = self.asked.remove(&request) {
                     self.answer(request, reply, Ok(response));
@@ -462,7 +464,7 @@ impl<N: Node> Host<N> {
     /// The disk failed, and what is on it is unknown: the process must not go on (fsync failures are not retried).
     /// False, as [`die`](Self::die).
     pub(super) fn die_of(&mut self, error: StoreError) -> bool {
-        self.given.notice.write(Some(error.into()));
+        self.setup.notice.write(Some(error.into()));
         self.die()
     }
 
@@ -480,22 +482,22 @@ impl<N: Node> Host<N> {
         }
     }
 
-    pub(super) fn deliver(&mut self) {
+    pub(super) fn flush_outputs(&mut self) {
         if !self.answers.is_empty() {
             // The next batch will be about as large.
             let room = Vec::with_capacity(self.answers.len());
             let list = std::mem::replace(&mut self.answers, room);
-            let _ = self.given.polled.send(Answers { at: self.true_now(), list });
+            let _ = self.setup.polled.send(Answers { at: self.true_now(), list });
         }
-        self.given.transport.flush();
+        self.setup.transport.flush();
     }
 
     fn emit(&mut self, event: &N::Event) {
         if self.subscribers.is_empty() {
             return;
         }
-        let at = Timestamp::ZERO + self.given.start.elapsed();
-        let node = self.given.id;
+        let at = Timestamp::ZERO + self.setup.start.elapsed();
+        let node = self.setup.id;
         self.subscribers.retain(|subscriber| {
             subscriber.send(Emitted { at, node, event: event.clone() }).is_ok()
         });

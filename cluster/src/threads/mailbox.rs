@@ -31,9 +31,9 @@ pub(crate) enum Mail<N: Node> {
     },
     /// From a client. Without a `reply`, the answer goes to the thread that polls.
     Request { id: RequestId, body: N::Request, reply: Option<ReplyTo<N::Response>> },
-    /// Several from the thread that polls, with names that follow each other.
+    /// Several from the thread that polls, with ids that follow each other.
     Requests { first: RequestId, bodies: Vec<N::Request> },
-    /// Several from one client, with names that follow each other.
+    /// Several from one client, with ids that follow each other.
     Several { first: RequestId, requests: Vec<(N::Request, ReplyTo<N::Response>)> },
     /// The process of this node has ended. Only where nodes are processes.
     #[cfg(feature = "net")]
@@ -111,9 +111,9 @@ impl<N: Node> Mailbox<N> {
         Ok(())
     }
 
-    /// Sends a request, under a new name of `names`. `reply` gets the outcome.
-    pub(crate) fn submit(&self, names: &CalledBack, body: N::Request, reply: ReplyTo<N::Response>) {
-        let mail = Mail::Request { id: names.next(), body, reply: Some(reply) };
+    /// Sends a request, under a new id of `ids`. `reply` gets the outcome.
+    pub(crate) fn submit(&self, ids: &RequestIds, body: N::Request, reply: ReplyTo<N::Response>) {
+        let mail = Mail::Request { id: ids.next(), body, reply: Some(reply) };
         // The node has shut down, and reads no mail.
         if let Err(SendError(Mail::Request { reply: Some(reply), .. })) = self.send(mail) {
             reply.complete(Err(NoAnswer::Unreachable));
@@ -123,10 +123,10 @@ impl<N: Node> Mailbox<N> {
     /// Sends several requests at once.
     pub(crate) fn submit_all(
         &self,
-        names: &CalledBack,
+        ids: &RequestIds,
         requests: Vec<(N::Request, ReplyTo<N::Response>)>,
     ) {
-        let first = names.next_of(requests.len());
+        let first = ids.next_of(requests.len());
         // The node has shut down, and reads no mail.
         if let Err(SendError(Mail::Several { requests, .. })) =
             self.send(Mail::Several { first, requests })
@@ -160,9 +160,9 @@ impl<N: Node> Clone for Mailbox<N> {
 /// Gives out the ids of requests that have a [`ReplyTo`]. They are of the upper half of all ids, so they differ from those
 /// of requests that are polled for.
 #[derive(Default)]
-pub(crate) struct CalledBack(AtomicU64);
+pub(crate) struct RequestIds(AtomicU64);
 
-impl CalledBack {
+impl RequestIds {
     const FIRST: RequestId = RequestId::new((RequestId::CLIENT_MAX >> 1) + 1, 0);
 
     fn next(&self) -> RequestId {
@@ -189,13 +189,13 @@ impl<N: Node> Port<N> for ClusterPort<N> {
         let Some(index) = self.shared.members.index_of(node) else {
             return reply.complete(Err(NoAnswer::Unreachable));
         };
-        self.shared.mailboxes[index].submit(&self.shared.called_back, body, reply);
+        self.shared.mailboxes[index].submit(&self.shared.request_ids, body, reply);
     }
 
     fn submit_all(&self, node: NodeId, requests: Vec<(N::Request, ReplyTo<N::Response>)>) {
         match self.shared.members.index_of(node) {
             Some(index) => {
-                self.shared.mailboxes[index].submit_all(&self.shared.called_back, requests);
+                self.shared.mailboxes[index].submit_all(&self.shared.request_ids, requests);
             }
             None => requests
                 .into_iter()
@@ -246,13 +246,13 @@ impl<N: Node> Transport<N> for PeerMailboxes<N> {
 
 #[cfg(test)]
 mod tests {
-    use super::{CalledBack, RequestId};
+    use super::{RequestId, RequestIds};
 
     #[test]
-    fn names_are_unlike_each_other_and_all_others() {
+    fn ids_are_unlike_each_other_and_all_others() {
         let last = RequestId::new(7, RequestId::COUNT_MAX);
         assert!(last.following().take(2).eq([last, RequestId::new(8, 0)]));
         let polled_for = RequestId::new(RequestId::CLIENT_MAX / 2, RequestId::COUNT_MAX);
-        assert_eq!(CalledBack::default().next(), polled_for.after(1));
+        assert_eq!(RequestIds::default().next(), polled_for.after(1));
     }
 }

@@ -9,10 +9,10 @@
 //! thread, and there is one left for each of the others.
 //!
 //! ```text
-//!              ring                 take                 leave
+//!             notify                take                 leave
 //!   idle ─────────────▶ wanted ─────────────▶ served ─────────────▶ idle
 //!     └── its time has come ──────take───────▶│   ▲
-//!                                        ring └───┘ then it is wanted when left
+//!                                      notify └───┘ then it is wanted when left
 //! ```
 
 mod scheduler;

@@ -9,7 +9,7 @@ use super::{locks, quorum, raft, service};
 type Search = fn(Config<Cell>, &Limits) -> Report;
 
 /// Which search finds which bug of `raft`.
-const RAFT: [(Mutant, &str, Search); 10] = [
+const RAFT: [(Mutant, &str, Search); 9] = [
     (Mutant::CommitsOldTerms, "figure 8", raft::figure8),
     (Mutant::AcknowledgesOwnLast, "overtaken, 5 in flight", |config, limits| {
         raft::overtaken(config, 5, limits)
@@ -20,7 +20,6 @@ const RAFT: [(Mutant, &str, Search); 10] = [
     (Mutant::FollowerReadsUnapplied, "reads, follower", follower_reads),
     (Mutant::ForgetsBeforeDurable, "compaction", raft::compaction),
     (Mutant::CountsOutgoingOnly, "joint consensus", membership::joint),
-    (Mutant::ChangesManyAtOnce, "joint consensus", membership::joint),
     (Mutant::LeavesJointEarly, "joint consensus", membership::joint),
 ];
 

@@ -77,7 +77,7 @@ impl<S: StateMachine> Raft<S> {
         if granted && planted.is(Mutant::PreVoteResetsTimer) {
             self.draw_election_timeout(now);
         }
-        self.save_ballot();
+        self.save_hard_state();
         let own = if planted.is(Mutant::PreVoteHidesTerm) { term } else { self.term };
         // Gated, though it promises nothing: while its disk hangs this node cannot vote, so it must not encourage a
         // candidate.
@@ -181,11 +181,11 @@ impl<S: StateMachine> Raft<S> {
             }
             self.term = self.term.next();
             self.vote = None;
-            self.ballot_unsaved = true;
-            self.save_ballot();
+            self.hard_state_unsaved = true;
+            self.save_hard_state();
         }
         let borrowed = entries.len() - held;
-        if self.take_over(entries, prev.index) {
+        if self.truncate_and_append(entries, prev.index) {
             self.counts.borrowed += borrowed as u64;
             self.pre_vote(now, self.log.last());
         }

@@ -75,6 +75,6 @@ impl<S: StateMachine> Raft<S> {
         }
         self.adopt_term(now, beyond);
         self.campaign(now, false);
-        self.save_ballot();
+        self.save_hard_state();
     }
 }

@@ -20,7 +20,7 @@ pub(crate) struct DeferredFree<C> {
     taken_at: LogIndex,
     seen_at: LogIndex,
     /// How many go with each entry that comes.
-    pace: usize,
+    state: usize,
     /// How many may go.
     owed: usize,
 }
@@ -29,14 +29,14 @@ impl<C> DeferredFree<C> {
     /// Nothing.
     pub(crate) fn new() -> Self {
         let (taken_at, seen_at) = (LogIndex::ZERO, LogIndex::ZERO);
-        Self { runs: VecDeque::new(), held: 0, taken_at, seen_at, pace: 0, owed: 0 }
+        Self { runs: VecDeque::new(), held: 0, taken_at, seen_at, state: 0, owed: 0 }
     }
 
     /// The log has dropped these, and ends at `last`.
     pub(crate) fn take(&mut self, runs: impl Iterator<Item = Run<C>>, last: LogIndex) {
         let held = &mut self.held;
         self.runs.extend(runs.inspect(|run| *held += run.len()));
-        self.pace = self.held.div_ceil(last.since(self.taken_at).max(1));
+        self.state = self.held.div_ceil(last.since(self.taken_at).max(1));
         self.taken_at = last;
     }
 
@@ -44,7 +44,7 @@ impl<C> DeferredFree<C> {
     pub(crate) fn free_some(&mut self, last: LogIndex) {
         let came = last.since(self.seen_at);
         self.seen_at = last;
-        let more = if came == 0 { RUN_MAX } else { came.saturating_mul(self.pace) };
+        let more = if came == 0 { RUN_MAX } else { came.saturating_mul(self.state) };
         self.owed = self.owed.saturating_add(more).min(self.held);
         while let Some(count) = self.runs.front().map(Run::len).filter(|&it| it <= self.owed) {
             self.runs.pop_front();

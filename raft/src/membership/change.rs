@@ -148,7 +148,7 @@ impl<S: StateMachine> Raft<S> {
         let RoleState::Leader(leadership) = &self.role else { return false };
         let planted = self.config.planted;
         let effective = self.log.effective();
-        let knows = self.commit >= leadership.first || planted.is(Mutant::ChangesBeforeNoop);
+        let knows = self.commit >= leadership.term_start || planted.is(Mutant::ChangesBeforeNoop);
         let open = effective.index > self.commit || effective.configuration.is_joint();
         !knows || leadership.change.is_some() || open && !planted.is(Mutant::ChangesTwiceAtOnce)
     }
@@ -234,7 +234,7 @@ impl<S: StateMachine> Raft<S> {
         let planted = self.config.planted;
         let RoleState::Leader(leadership) = &mut self.role else { return };
         let effective = self.log.effective();
-        let committed = effective.index <= self.commit && self.commit >= leadership.first;
+        let committed = effective.index <= self.commit && self.commit >= leadership.term_start;
         let leaves = effective.configuration.leaves_by_itself()
             && (committed || planted.is(Mutant::LeavesJointEarly));
         let forsaken = leadership.change.is_none() && planted.is(Mutant::StaysJoint);

@@ -30,7 +30,7 @@
 //! Without a witness an entry that is committed by two of three is in two whole copies. With one it may be in the
 //! leader's alone: if that dies, the witness refuses all candidates with shorter logs, and service waits for the
 //! leader's disk. A wrong answer is never given. To have that only where there is no choice, a leader sends a witness
-//! nothing that no other full replica has acknowledged, as long as one answers and keeps pace: so the crash of the
+//! nothing that no other full replica has acknowledged, as long as one answers and keeps state: so the crash of the
 //! leader alone, or of any one node while the others are well, stops nothing. And it never sends one what is on no full
 //! replica's disk yet, its own among them: else all of them could come back from a loss of power with less than the
 //! witness holds, which then would refuse them for ever.

@@ -46,7 +46,7 @@ impl<S: StateMachine> Raft<S> {
             rng,
             term: Term::ZERO,
             vote: None,
-            ballot_unsaved: false,
+            hard_state_unsaved: false,
             log: Log::new(history),
             commit: LogIndex::ZERO,
             replica: Replica::new(config.machine.clone()),
@@ -87,8 +87,8 @@ impl<S: StateMachine> Raft<S> {
 impl<S: StateMachine> Raft<S> {
     /// Hands to the disk who it is, its term and its vote, if they have changed.
     #[inline]
-    pub(crate) fn save_ballot(&mut self) {
-        if self.identities.unsaved || self.ballot_unsaved {
+    pub(crate) fn save_hard_state(&mut self) {
+        if self.identities.unsaved || self.hard_state_unsaved {
             self.save_unsaved();
         }
     }
@@ -96,7 +96,7 @@ impl<S: StateMachine> Raft<S> {
     #[cold]
     fn save_unsaved(&mut self) {
         self.save_metadata();
-        if std::mem::take(&mut self.ballot_unsaved) {
+        if std::mem::take(&mut self.hard_state_unsaved) {
             self.out.persist(Record::Ballot { term: self.term, vote: self.vote });
         }
     }

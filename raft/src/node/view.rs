@@ -5,7 +5,7 @@ use cluster::{Node, NodeId, Role};
 use crate::log::entries::Entries;
 use crate::membership::configuration::Configuration;
 use crate::node::{Raft, RoleState};
-use crate::replication::progress::Pace;
+use crate::replication::progress::ProgressState;
 use crate::snapshot::transfer::Incoming;
 use crate::{
     Completed, Entry, Follower, Kind, LogIndex, MemberStatus, Position, StateMachine, Status, Term,
@@ -54,7 +54,7 @@ impl<S: StateMachine> Raft<S> {
     /// committed, it knows everything that earlier leaders committed.
     pub fn leads_from(&self) -> Option<LogIndex> {
         match &self.role {
-            RoleState::Leader(leadership) => Some(leadership.first),
+            RoleState::Leader(leadership) => Some(leadership.term_start),
             RoleState::Follower | RoleState::PreCandidate(_) | RoleState::Candidate(_) => None,
         }
     }
@@ -112,7 +112,7 @@ impl<S: StateMachine> Raft<S> {
         let follower = |&place: &usize| Follower {
             node: self.members.as_slice()[place],
             matched: leadership.followers[place].matched,
-            installs: matches!(leadership.followers[place].pace, Pace::Install(_)),
+            installs: matches!(leadership.followers[place].state, ProgressState::Snapshot(_)),
         };
         others.map(follower).collect()
     }

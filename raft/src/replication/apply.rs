@@ -22,7 +22,7 @@ pub(crate) struct Replica<S: StateMachine> {
     pub(crate) applied: LogIndex,
     /// Set while the last flush has left committed entries to the next one: the bytes of the entries that this node has
     /// taken from its leader since it had applied all.
-    pub(crate) undone: Option<usize>,
+    pub(crate) backlog: Option<usize>,
     pub(crate) machine: S,
     /// As of `applied`, like the machine.
     pub(crate) sessions: Sessions<S::Output>,
@@ -31,7 +31,7 @@ pub(crate) struct Replica<S: StateMachine> {
 impl<S: StateMachine> Replica<S> {
     /// A machine to which no entry was applied.
     pub(crate) fn new(machine: S) -> Self {
-        Self { applied: LogIndex::ZERO, undone: None, machine, sessions: Sessions::new() }
+        Self { applied: LogIndex::ZERO, backlog: None, machine, sessions: Sessions::new() }
     }
 
     /// Applies the next entries of the log, `batch`, up to `upto`, and adds what they completed. Commands after

@@ -15,7 +15,7 @@ use crate::{Entry, Kind, LogIndex, Position, Round, StateMachine};
 impl<S: StateMachine> Raft<S> {
     /// AppendEntries, as its receiver (figure 2).
     pub(crate) fn on_append(&mut self, now: Now, from: NodeId, mut append: Append<S::Command>) {
-        self.save_ballot();
+        self.save_hard_state();
         if append.term < self.term {
             let (term, round, outcome) = (self.term, append.round, Appended::Stale);
             self.out.send(from, Message::Appended { term, round, outcome, by: self.identity() });
@@ -43,7 +43,7 @@ impl<S: StateMachine> Raft<S> {
             self.refuse(from, &append, hint);
             return;
         }
-        if let Some(taken) = &mut self.replica.undone {
+        if let Some(taken) = &mut self.replica.backlog {
             let (count, bytes, _) = fitting::<S>(&append.entries, usize::MAX);
             *taken = taken.saturating_add(bytes + count * size_of::<Entry<S::Command>>());
         }
@@ -55,7 +55,7 @@ impl<S: StateMachine> Raft<S> {
             }
             Kind::Witness | Kind::Full => append.entries,
         };
-        if !self.take_over(entries, append.prev.index) {
+        if !self.truncate_and_append(entries, append.prev.index) {
             self.counts.dropped += 1;
             return;
         }
@@ -141,7 +141,11 @@ impl<S: StateMachine> Raft<S> {
     /// follow it; append any new entries not already in the log" (figure 2).
     ///
     /// False, and nothing is done, if the conflict is with an entry that is committed here.
-    pub(crate) fn take_over(&mut self, entries: Entries<S::Command>, prev: LogIndex) -> bool {
+    pub(crate) fn truncate_and_append(
+        &mut self,
+        entries: Entries<S::Command>,
+        prev: LogIndex,
+    ) -> bool {
         let always = self.config.planted.is(Mutant::TruncatesAlways);
         let held = if always || prev == self.log.last_index() {
             0
@@ -180,12 +184,12 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Sends what this batch's appends have earned.
+    /// Sends one answer for all appends of this batch, once their entries are durable.
     pub(crate) fn acknowledge(&mut self) {
         let Some(Ack { to, mut matched, round }) = self.ack.take() else { return };
-        // More than its machine can take must not gather here. Who hears of no more sends no more.
+        // Backpressure: while its machine lags, the follower acknowledges only what it has applied.
         let has_enough = |taken| taken > self.config.pending_bytes_max;
-        if matched > self.replica.applied && self.replica.undone.is_some_and(has_enough) {
+        if matched > self.replica.applied && self.replica.backlog.is_some_and(has_enough) {
             self.ack = Some(Ack { to, matched, round });
             matched = self.replica.applied;
         }

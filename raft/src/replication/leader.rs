@@ -20,10 +20,10 @@ use crate::{
 
 // What is asked of a leader.
 impl<S: StateMachine> Raft<S> {
-    /// Appends `command` to the log and returns its place. It is written and sent by
+    /// Appends `command` to the log and returns its index. It is written and sent by
     /// [`flush_core`](Raft::flush_core), and is applied once committed, if it ever is:
-    /// [`Completed::Applied`](crate::Settled::Applied) at that index and in this term, with `request`, says so;
-    /// [`Completed::Failed`](crate::Settled::Failed) with [`Error::Deposed`] says that this node will not know.
+    /// [`Completed::Applied`](crate::Completed::Applied) at that index and in this term, with `request`, says so;
+    /// [`Completed::Failed`](crate::Completed::Failed) with [`Error::Deposed`] says that this node will not know.
     ///
     /// # Errors
     /// [`Error::NotLeader`], [`Error::TooLarge`], [`Error::Transferring`] and [`Error::Overloaded`];
@@ -37,8 +37,8 @@ impl<S: StateMachine> Raft<S> {
         self.propose_payload(request, Payload::Command(command))
     }
 
-    /// Asks for a session, and returns the place of the entry that is to open it:
-    /// [`Completed::Opened`](crate::Settled::Opened) names it once it is open.
+    /// Asks for a session, and returns the index of the entry that is to open it:
+    /// [`Completed::Opened`](crate::Completed::Opened) names it once it is open.
     ///
     /// # Errors
     /// As [`propose`](Raft::propose).
@@ -51,8 +51,8 @@ impl<S: StateMachine> Raft<S> {
         self.propose_payload(request, Payload::OpenOn { disk, sessions_max })
     }
 
-    /// Ends a session at the returned place, if it is still open then:
-    /// [`Completed::Closed`](crate::Settled::Closed) says so.
+    /// Ends a session at the returned index, if it is still open then:
+    /// [`Completed::Closed`](crate::Completed::Closed) says so.
     ///
     /// # Errors
     /// As [`propose`](Raft::propose).
@@ -66,7 +66,7 @@ impl<S: StateMachine> Raft<S> {
     }
 
     /// As [`propose`](Raft::propose), for a command that is applied once however often it comes:
-    /// [`Completed::Applied`](crate::Settled::Applied) or [`Completed::Repeated`](crate::Settled::Repeated), or [`Completed::Failed`](crate::Settled::Failed) with
+    /// [`Completed::Applied`](crate::Completed::Applied) or [`Completed::Repeated`](crate::Completed::Repeated), or [`Completed::Failed`](crate::Completed::Failed) with
     /// [`Error::SessionExpired`].
     ///
     /// # Errors
@@ -102,7 +102,7 @@ impl<S: StateMachine> Raft<S> {
         let pending = self.proposals.pending.saturating_add(bytes);
         let is_much = self.proposals.pending > 0 && pending > self.config.pending_bytes_max;
         // What earlier leaders left is not of its clients' making: after a restart that may be the whole log.
-        let own = last.since(self.replica.applied.max(leadership.first));
+        let own = last.since(self.replica.applied.max(leadership.term_start));
         if is_much || own >= self.config.pending_max {
             return Err(Error::Overloaded);
         }
@@ -216,11 +216,12 @@ impl<S: StateMachine> Raft<S> {
             return;
         }
         let planted = self.config.planted;
-        let own = (self.place, planted.own_match(self.log.last_index(), self.log.durable()));
+        // The leader counts itself only for what is on its disk.
+        let own = (self.place, planted.own_match(self.log.durable(), self.log.last_index()));
         let reached =
-            leadership.matched(self.log.effective(), &self.identities.peers, own, planted);
+            leadership.majority_match(self.log.effective(), &self.identities.peers, own, planted);
         // The first entry of the term and all after it are of the term.
-        if reached >= leadership.first || planted.is(Mutant::CommitsOldTerms) {
+        if reached >= leadership.term_start || planted.is(Mutant::CommitsOldTerms) {
             self.commit = self.commit.max(reached);
         }
     }

@@ -7,14 +7,14 @@ use crate::membership::catch_up::{Leaving, Ongoing};
 use crate::membership::history::EffectiveConfiguration;
 use crate::mutants::{Mutant, Planted};
 use crate::reads::waiting::Reads;
-use crate::replication::progress::{Pace, Progress};
+use crate::replication::progress::{Progress, ProgressState};
 use crate::{Config, Identity, Kind, LogIndex, Round, StateMachine, Term};
 
 /// What a leader knows.
 #[derive(Clone)]
 pub(crate) struct Leadership {
     /// The first entry of its term: a no-op.
-    pub(crate) first: LogIndex,
+    pub(crate) term_start: LogIndex,
     pub(crate) heartbeat_at: Timestamp,
     /// One a member, by its place; only those of the targets are used, and its own is not.
     pub(crate) followers: Vec<Progress>,
@@ -49,7 +49,7 @@ impl Leadership {
     pub(crate) fn new(now: Now, first: LogIndex, followers: Vec<Progress>) -> Self {
         let (count, began) = (followers.len(), now.monotonic);
         Self {
-            first,
+            term_start: first,
             heartbeat_at: began,
             followers,
             targets: Vec::new(),
@@ -68,9 +68,9 @@ impl Leadership {
         }
     }
 
-    /// Up to where the logs of a majority equal this leader's. Its own, at the place that `own` names, does as far as
-    /// `own` says.
-    pub(crate) fn matched(
+    /// The highest index that a majority has stored. `own` is the leader's place among the members, and the last index on
+    /// its own disk.
+    pub(crate) fn majority_match(
         &mut self,
         effective: &EffectiveConfiguration,
         peers: &[Identity],
@@ -109,7 +109,7 @@ impl Leadership {
         if holds_snapshot {
             for follower in &mut self.followers {
                 follower.silent = follower.silent.saturating_add(1);
-                if let Pace::Install(transfer) = &mut follower.pace {
+                if let ProgressState::Snapshot(transfer) = &mut follower.state {
                     transfer.beat();
                 }
             }
@@ -166,8 +166,10 @@ impl Leadership {
         self.targets.dedup();
         for (place, follower) in self.followers.iter_mut().enumerate() {
             // A node that gets nothing more must not keep a snapshot in memory.
-            if matches!(follower.pace, Pace::Install(_)) && !self.targets.contains(&place) {
-                follower.pace = Pace::Probe { asked: None };
+            if matches!(follower.state, ProgressState::Snapshot(_))
+                && !self.targets.contains(&place)
+            {
+                follower.state = ProgressState::Probe { asked: None };
             }
         }
         let mut kinds = self.targets.iter().map(|&place| self.followers[place].kind);

@@ -28,7 +28,7 @@ pub(crate) struct Progress {
     pub(crate) matched: LogIndex,
     /// The next index to send.
     pub(crate) next: LogIndex,
-    pub(crate) pace: Pace,
+    pub(crate) state: ProgressState,
     /// The latest round of reading that the follower has answered.
     pub(crate) round: Round,
     /// Whether something must be sent in the next flush, be it empty.
@@ -46,21 +46,21 @@ pub(crate) struct Progress {
 }
 
 #[derive(Debug, Clone, Hash)]
-pub(crate) enum Pace {
+pub(crate) enum ProgressState {
     /// One append at a time.
     Probe {
         /// How large the append is that awaits an answer; none if none does.
         asked: Option<usize>,
     },
     /// Ahead of the answers.
-    Stream {
+    Replicate {
         /// The last index and the size of each append that is not answered.
         inflight: VecDeque<(LogIndex, usize)>,
         /// Invariant: the sum of their sizes.
         bytes: usize,
     },
     /// No appends; a snapshot.
-    Install(Transfer),
+    Snapshot(Transfer),
 }
 
 impl Progress {
@@ -69,7 +69,7 @@ impl Progress {
         Self {
             matched: LogIndex::ZERO,
             next: last.next(),
-            pace: Pace::Probe { asked: None },
+            state: ProgressState::Probe { asked: None },
             round: Round::ZERO,
             due: true,
             silent: 0,
@@ -83,20 +83,20 @@ impl Progress {
     pub(crate) fn matched(&mut self, index: LogIndex) {
         self.matched = self.matched.max(index);
         self.next = self.next.max(self.matched.next());
-        match &mut self.pace {
-            Pace::Probe { .. } => {
-                self.pace = Pace::Stream { inflight: VecDeque::new(), bytes: 0 };
+        match &mut self.state {
+            ProgressState::Probe { .. } => {
+                self.state = ProgressState::Replicate { inflight: VecDeque::new(), bytes: 0 };
             }
-            Pace::Stream { inflight, bytes } => {
+            ProgressState::Replicate { inflight, bytes } => {
                 while let Some(&(_, size)) = inflight.front().filter(|(last, _)| *last <= index) {
                     inflight.pop_front();
                     *bytes -= size;
                 }
             }
-            Pace::Install(transfer) => {
+            ProgressState::Snapshot(transfer) => {
                 if index >= transfer.covers() {
                     self.in_vain = 0;
-                    self.pace = Pace::Stream { inflight: VecDeque::new(), bytes: 0 };
+                    self.state = ProgressState::Replicate { inflight: VecDeque::new(), bytes: 0 };
                 }
             }
         }
@@ -106,41 +106,43 @@ impl Progress {
     /// False if this is old news, or contradicts what the follower acknowledged: then nothing has
     /// changed.
     pub(crate) fn refused(&mut self, prev: LogIndex, agree: LogIndex) -> bool {
-        let current = match &self.pace {
-            Pace::Probe { .. } => prev == self.next.prev(),
-            Pace::Stream { .. } => true,
-            Pace::Install(_) => false,
+        let current = match &self.state {
+            ProgressState::Probe { .. } => prev == self.next.prev(),
+            ProgressState::Replicate { .. } => true,
+            ProgressState::Snapshot(_) => false,
         };
         if !current || prev <= self.matched {
             return false;
         }
         self.next = agree.next().min(prev).max(self.matched.next());
-        self.pace = Pace::Probe { asked: None };
+        self.state = ProgressState::Probe { asked: None };
         true
     }
 
     /// Whether an append with entries may be sent now, if so many appends of so many bytes together
     /// may be without an answer. One may be, however large it is.
     pub(crate) fn may_send(&self, (inflight_max, bytes_max): (usize, usize)) -> bool {
-        match &self.pace {
-            Pace::Probe { asked } => asked.is_none(),
-            Pace::Stream { inflight, bytes } => inflight.len() < inflight_max && *bytes < bytes_max,
-            Pace::Install(_) => false,
+        match &self.state {
+            ProgressState::Probe { asked } => asked.is_none(),
+            ProgressState::Replicate { inflight, bytes } => {
+                inflight.len() < inflight_max && *bytes < bytes_max
+            }
+            ProgressState::Snapshot(_) => false,
         }
     }
 
     /// `count` entries from `next` on are on their way, of `size` bytes together.
     pub(crate) fn sent(&mut self, count: usize, size: usize) {
-        match &mut self.pace {
-            Pace::Probe { asked } => *asked = Some(size),
-            Pace::Stream { inflight, bytes } => {
+        match &mut self.state {
+            ProgressState::Probe { asked } => *asked = Some(size),
+            ProgressState::Replicate { inflight, bytes } => {
                 if count > 0 {
                     self.next = self.next.plus(count);
                     inflight.push_back((self.next.prev(), size));
                     *bytes += size;
                 }
             }
-            Pace::Install(_) => {}
+            ProgressState::Snapshot(_) => {}
         }
     }
 
@@ -152,32 +154,34 @@ impl Progress {
         base: Position,
         latest: impl FnOnce() -> Option<Arc<Held>>,
     ) -> Option<&mut Transfer> {
-        let lacks = match &self.pace {
-            Pace::Probe { .. } | Pace::Stream { .. } => self.next.prev() < base.index,
+        let lacks = match &self.state {
+            ProgressState::Probe { .. } | ProgressState::Replicate { .. } => {
+                self.next.prev() < base.index
+            }
             // What follows that snapshot is gone as well.
-            Pace::Install(transfer) => transfer.covers() < base.index,
+            ProgressState::Snapshot(transfer) => transfer.covers() < base.index,
         };
         if lacks {
-            let rests = match &self.pace {
-                Pace::Probe { .. } | Pace::Stream { .. } => 0,
-                Pace::Install(transfer) => {
+            let rests = match &self.state {
+                ProgressState::Probe { .. } | ProgressState::Replicate { .. } => 0,
+                ProgressState::Snapshot(transfer) => {
                     self.in_vain = self.in_vain.saturating_add(1);
                     transfer.rests
                 }
             };
             let transfer = Transfer::new(latest()?, rests);
             self.next = transfer.covers().next();
-            self.pace = Pace::Install(transfer);
+            self.state = ProgressState::Snapshot(transfer);
         }
-        match &mut self.pace {
-            Pace::Probe { .. } | Pace::Stream { .. } => None,
-            Pace::Install(transfer) => Some(transfer),
+        match &mut self.state {
+            ProgressState::Probe { .. } | ProgressState::Replicate { .. } => None,
+            ProgressState::Snapshot(transfer) => Some(transfer),
         }
     }
 
     /// The leader has the bytes of `latest`, for which the follower may have waited.
     pub(crate) fn offer(&mut self, latest: &Arc<Held>) {
-        if let Pace::Install(transfer) = &mut self.pace
+        if let ProgressState::Snapshot(transfer) = &mut self.state
             && transfer.awaits_bytes()
         {
             *transfer = Transfer::new(Arc::clone(latest), transfer.rests);
@@ -188,10 +192,10 @@ impl Progress {
     /// How long the follower may be silent because of what it was sent: that is on its way, or it takes it up and
     /// answers nothing meanwhile.
     pub(crate) fn busy_for(&self) -> Duration {
-        let (sent, whole) = match &self.pace {
-            Pace::Probe { asked } => (asked.unwrap_or(0) as u64, 0),
-            Pace::Stream { bytes, .. } => (*bytes as u64, 0),
-            Pace::Install(transfer) => transfer.under_way(),
+        let (sent, whole) = match &self.state {
+            ProgressState::Probe { asked } => (asked.unwrap_or(0) as u64, 0),
+            ProgressState::Replicate { bytes, .. } => (*bytes as u64, 0),
+            ProgressState::Snapshot(transfer) => transfer.under_way(),
         };
         let arrives = sent.saturating_mul(BYTE_ARRIVES_IN);
         Duration::from_nanos(arrives.saturating_add(whole.saturating_mul(RESTORES_BYTE_IN)))
@@ -199,9 +203,9 @@ impl Progress {
 
     /// The first index after which the leader must keep its log for this follower.
     pub(crate) fn needs(&self) -> LogIndex {
-        match &self.pace {
-            Pace::Probe { .. } | Pace::Stream { .. } => self.matched,
-            Pace::Install(transfer) => transfer.covers(),
+        match &self.state {
+            ProgressState::Probe { .. } | ProgressState::Replicate { .. } => self.matched,
+            ProgressState::Snapshot(transfer) => transfer.covers(),
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::log::size::{in_records, payload_size};
 use crate::mutants::Mutant;
 use crate::node::{Raft, RoleState};
 use crate::replication::apply::Sessions;
-use crate::replication::progress::Pace;
+use crate::replication::progress::ProgressState;
 use crate::request::Event;
 use crate::snapshot::contents::prefix;
 use crate::snapshot::writing::Writing;
@@ -76,8 +76,10 @@ impl<S: StateMachine> Raft<S> {
 
     fn is_snapshot_awaited(&self) -> bool {
         let RoleState::Leader(leadership) = &self.role else { return false };
-        let mut paces = leadership.followers.iter().map(|follower| &follower.pace);
-        paces.any(|pace| matches!(pace, Pace::Install(transfer) if transfer.awaits_bytes()))
+        let mut states = leadership.followers.iter().map(|follower| &follower.state);
+        states.any(
+            |state| matches!(state, ProgressState::Snapshot(transfer) if transfer.awaits_bytes()),
+        )
     }
 
     fn begin_snapshot(&mut self) {
@@ -121,7 +123,7 @@ impl<S: StateMachine> Raft<S> {
         if writing.first.is_none() {
             let planted = self.config.planted;
             let mut rest = in_records::<S>(&self.log, position.index.next())
-                .take_while(|_| !planted.is(Mutant::CheckpointForgetsTail));
+                .take_while(|_| !planted.forgets_tail(self.counts.snapshots));
             writing.first = Some(self.out.persist(Record::Checkpoint(Box::new(Checkpoint {
                 position,
                 term: self.term,
@@ -189,7 +191,8 @@ impl<S: StateMachine> Raft<S> {
                 leadership.followers.iter_mut().for_each(|follower| follower.offer(&held));
             }
             let mut followers = leadership.followers.iter();
-            let beside = followers.any(|follower| matches!(follower.pace, Pace::Install(_)));
+            let beside =
+                followers.any(|follower| matches!(follower.state, ProgressState::Snapshot(_)));
             self.counts.beside += u64::from(beside);
         }
         self.snapshots.latest = Some(held.kept());

@@ -18,7 +18,7 @@ use crate::log::entries::Entries;
 use crate::message::{Append, Appended, Install, Installed, Message};
 use crate::mutants::Mutant;
 use crate::node::{Raft, RoleState};
-use crate::replication::progress::Pace;
+use crate::replication::progress::ProgressState;
 use crate::request::{Completed, Event};
 use crate::snapshot::contents::Restored;
 use crate::snapshot::transfer::{Incoming, RESTS_MAX};
@@ -47,7 +47,7 @@ impl<S: StateMachine> Raft<S> {
         if round <= leadership.reads.round {
             follower.round = follower.round.max(round);
         }
-        let Pace::Install(transfer) = &mut follower.pace else { return };
+        let ProgressState::Snapshot(transfer) = &mut follower.state else { return };
         if transfer.snapshot.id != id {
             return;
         }
@@ -71,7 +71,7 @@ impl<S: StateMachine> Raft<S> {
 impl<S: StateMachine> Raft<S> {
     /// InstallSnapshot, as its receiver (figure 13).
     pub(crate) fn on_install(&mut self, now: Now, from: NodeId, install: Install) {
-        self.save_ballot();
+        self.save_hard_state();
         let Install { term, id, offset, chunk, round, kind } = install;
         if term < self.term {
             let (term, outcome) = (self.term, Appended::Stale);

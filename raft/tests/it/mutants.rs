@@ -105,7 +105,10 @@ fn sentence(mutant: Mutant) -> Option<fn(Config<Journal>)> {
         | Mutant::CheckpointForgetsTail
         | Mutant::TransfersElsewhere
         | Mutant::RemembersOneAnswer
-        | Mutant::HalfIsMajority => None,
+        | Mutant::HalfIsMajority
+        | Mutant::FirstVoteUnsaved
+        | Mutant::LaterCheckpointsForgetTail
+        | Mutant::IgnoresReadLevel => None,
         // No bugs.
         Mutant::HeartbeatsTwiceAsOften | Mutant::NoopTwice => None,
     }
@@ -113,13 +116,16 @@ fn sentence(mutant: Mutant) -> Option<fn(Config<Journal>)> {
 
 /// Bugs that `harness` catches, where faults last for long, clients send every request and each checkpoint is compared
 /// with its node.
-const LEFT_TO_THE_SUITE: [Mutant; 6] = [
+const LEFT_TO_THE_SUITE: [Mutant; 9] = [
     Mutant::BacksOffForEver,
     Mutant::CheckpointForgetsVote,
     Mutant::CheckpointForgetsTail,
     Mutant::TransfersElsewhere,
     Mutant::RemembersOneAnswer,
     Mutant::HalfIsMajority,
+    Mutant::FirstVoteUnsaved,
+    Mutant::LaterCheckpointsForgetTail,
+    Mutant::IgnoresReadLevel,
 ];
 
 /// The tests that tell each bug in what the thesis adds from its absence.

@@ -5,7 +5,7 @@ use std::time::Instant;
 use crate::store::Store;
 use crate::{Boot, ClockFault, DiskFault, NoAnswer, Node, NodeState, Now, Timestamp};
 
-use super::{Host, Reach, Sync, Then, no_effects};
+use super::{DiskAccess, Host, Sync, Then, no_effects};
 use crate::threads::mailbox::{Control, Mail};
 
 impl<N: Node> Host<N> {
@@ -20,7 +20,7 @@ impl<N: Node> Host<N> {
                 tell(node.map(N::gauges));
             }
             Control::Refusal(reply) => {
-                let _ = reply.send(self.given.notice.read());
+                let _ = reply.send(self.setup.notice.read());
             }
             // What the node wanted before it died in this batch may be lost: so it is.
             Control::Crash { power_loss } => self.crash(power_loss),
@@ -35,7 +35,7 @@ impl<N: Node> Host<N> {
             }
             Control::Pause => {
                 if self.node.is_some() {
-                    self.finish_batch(now, Reach::All);
+                    self.finish_batch(now, DiskAccess::Allowed);
                     // It may have died of that.
                     self.paused = self.node.is_some();
                 }
@@ -52,10 +52,10 @@ impl<N: Node> Host<N> {
                 self.clock.jump_wall(at, jump_nanos);
             }
             Control::Disk(fault) => self.change_disk(fault),
-            Control::Rot { at_ppm, damage } => self.given.storage.rot(at_ppm, damage),
+            Control::Rot { at_ppm, damage } => self.setup.storage.rot(at_ppm, damage),
             Control::Wipe => {
                 self.crash(false);
-                self.given.storage.wipe();
+                self.setup.storage.wipe();
             }
             Control::Stop => {
                 self.stopped = true;
@@ -66,7 +66,7 @@ impl<N: Node> Host<N> {
     }
 
     fn change_disk(&mut self, fault: DiskFault) {
-        self.given.storage.misbehave(fault);
+        self.setup.storage.misbehave(fault);
         if let Some(Sync { ends, .. }) = &mut self.sync {
             *ends = match ends {
                 _ if fault.stalled => None,
@@ -77,38 +77,38 @@ impl<N: Node> Host<N> {
     }
 
     pub(super) fn boot(&mut self) {
-        let records = match self.given.storage.boot(self.given.id) {
+        let records = match self.setup.storage.boot(self.setup.id) {
             Ok(records) => records,
             Err(refusal) => {
-                self.given.notice.write(Some(refusal));
+                self.setup.notice.write(Some(refusal));
                 return;
             }
         };
         let at = self.true_now();
-        let origin = Timestamp::from_nanos(self.given.rng.below(3_600_000_000_000));
+        let origin = Timestamp::from_nanos(self.setup.rng.below(3_600_000_000_000));
         self.clock.reboot(at, origin);
         self.effects = no_effects::<N>();
         let boot = Boot {
-            id: self.given.id,
-            members: self.given.members.clone(),
+            id: self.setup.id,
+            members: self.setup.members.clone(),
             now: self.now(),
-            seed: self.given.rng.next(),
+            seed: self.setup.rng.next(),
             records,
         };
-        match N::boot(&self.given.config, boot, &mut self.effects) {
+        match N::boot(&self.setup.config, boot, &mut self.effects) {
             Ok(node) => {
                 self.node = Some(node);
-                self.given.notice.write(None);
+                self.setup.notice.write(None);
             }
             Err(refusal) => {
-                self.given.notice.write(Some(refusal.into()));
+                self.setup.notice.write(Some(refusal.into()));
                 // A node that did not boot wants nothing.
                 self.effects = no_effects::<N>();
                 // No node runs that would keep the store open.
-                self.given.storage.crash(false, &mut self.given.rng);
+                self.setup.storage.crash(false, &mut self.setup.rng);
             }
         }
-        self.finish_batch(self.now(), Reach::All);
+        self.finish_batch(self.now(), DiskAccess::Allowed);
     }
 
     /// The node is gone, and so is what it had not answered.
@@ -119,7 +119,7 @@ impl<N: Node> Host<N> {
         self.crash_after = None;
         self.sync = None;
         self.waiting.clear();
-        self.given.storage.crash(power_loss, &mut self.given.rng);
+        self.setup.storage.crash(power_loss, &mut self.setup.rng);
         self.paused = false;
         self.effects = no_effects::<N>();
         self.held.clear();
@@ -141,11 +141,11 @@ impl<N: Node> Host<N> {
 impl<N: Node> Drop for Host<N> {
     fn drop(&mut self) {
         // A node that has died, by a fault or a failure, has no store any more.
-        let store = if self.stopped { self.given.storage.take_store() } else { None };
+        let store = if self.stopped { self.setup.storage.take_store() } else { None };
         self.crash(false);
         // Not until the inbox is empty: others may fill it as fast as it is read.
-        for _ in 0..self.given.inbox.len() {
-            let Ok(mail) = self.given.inbox.try_recv() else { break };
+        for _ in 0..self.setup.inbox.len() {
+            let Ok(mail) = self.setup.inbox.try_recv() else { break };
             match mail {
                 Mail::Request { id, reply, .. } => {
                     self.answer(id, reply, Err(NoAnswer::Unreachable));
@@ -165,9 +165,9 @@ impl<N: Node> Drop for Host<N> {
                 Mail::Ended { .. } => {}
             }
         }
-        self.deliver();
+        self.flush_outputs();
         // Last, since the disk takes its time, and with the inbox closed. The next boot finds out if this fails.
-        self.given.inbox = crossbeam_channel::never();
+        self.setup.inbox = crossbeam_channel::never();
         let _ = store.map(Store::close);
     }
 }
