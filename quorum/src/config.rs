@@ -126,8 +126,9 @@ impl Config {
 
     /// Where the nodes are, each in one datacentre. N is then what [these have](Datacentre::with_replication) together.
     ///
-    /// Requests at local levels wait for no other datacentre. A write crosses to each once, and is passed on there.
-    /// Others take a round trip or two between datacentres: let the [timeout](Config::with_timeout) exceed that. A node in
+    /// Requests at local levels wait for no other datacentre. Others take a round trip or two between
+    /// datacentres: let the [timeout](Config::with_timeout) be a second at least. Then a write at any level crosses to each
+    /// datacentre once, and is passed on there; else only one at a local level does. A node in
     /// another datacentre is [suspected](Config::with_suspect_after) after a second at the earliest.
     #[must_use]
     pub fn with_datacentres(mut self, datacentres: impl IntoIterator<Item = Datacentre>) -> Self {
@@ -241,7 +242,8 @@ impl Config {
     }
 
     /// For how long a silent node gets hints. After that, those kept for it are dropped and counted, and
-    /// [anti-entropy](Config::with_anti_entropy_interval) repairs it when it is back.
+    /// [anti-entropy](Config::with_anti_entropy_interval) repairs it when it is back. With [`Repair::Off`] nothing else
+    /// would, so hints last.
     #[must_use]
     pub fn with_hint_window(mut self, hint_window: Duration) -> Self {
         self.hint_window = hint_window;

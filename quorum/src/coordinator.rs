@@ -32,8 +32,6 @@ use crate::version::{Key, OpId, Version};
 /// How long a replica in another datacentre has to answer before it is asked again: what it was sent may be on its way
 /// around the world.
 const FAR_PATIENCE: Duration = Duration::from_millis(500);
-/// The same while a client waits for what was [forwarded](forward): the node in between may have died.
-const FORWARD_PATIENCE: Duration = Duration::from_millis(300);
 
 // Beginning.
 impl Replica {
@@ -193,7 +191,8 @@ impl Replica {
     /// Takes out the operation that an answer belongs to, with the number of the replica that
     /// answered. None, and counted, if it is over or `from` is no replica of its key.
     pub(crate) fn answered(&mut self, from: NodeId, op: OpId) -> Option<(Box<Operation>, usize)> {
-        if op.incarnation != self.incarnation {
+        // Nothing goes on under a name that is not on the disk yet.
+        if op.incarnation != self.incarnation || self.has_old_names {
             self.counts.late += 1;
             return None;
         }
@@ -264,7 +263,7 @@ impl Replica {
         }
     }
 
-    fn ask_anew(&mut self, now: Now, mut operation: Box<Operation>, out: &mut Out) {
+    pub(crate) fn ask_anew(&mut self, now: Now, mut operation: Box<Operation>, out: &mut Out) {
         let place = self.placement.place(&operation.key);
         let replicas = self.placement.at(place).len();
         (operation.place, operation.speculation) = (place, None);
@@ -314,7 +313,7 @@ impl Replica {
         }
         let far_patience = match operation.phase {
             Phase::Store { .. } | Phase::WriteBack { .. } if operation.request.is_some() => {
-                FORWARD_PATIENCE
+                forward::PATIENCE
             }
             _ => FAR_PATIENCE,
         };

@@ -10,6 +10,7 @@
 //! ```
 //! Of each key the greatest version counts, so one that was deleted is not listed because one replica has not heard.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 
@@ -29,6 +30,7 @@ use crate::message::Message;
 use crate::mutants::Mutant;
 use crate::node::{Out, Replica};
 use crate::request::Reply;
+use crate::storage::Slot;
 use crate::version::{Key, OpId, Value, Version};
 
 /// The most keys in a page, and about how many bytes they have.
@@ -153,7 +155,7 @@ impl Replica {
         out: &mut Out,
     ) {
         let is_own = op.incarnation == self.incarnation;
-        let Some(mut listing) = self.listings.remove(&op.count).filter(|_| is_own) else {
+        let Some(mut listing) = is_own.then(|| self.listings.remove(&op.count)).flatten() else {
             self.counts.late += 1;
             return;
         };
@@ -223,8 +225,12 @@ fn merge(pages: impl Iterator<Item = Page>, max: usize) -> Keys {
             upto = Some(last.clone());
         }
         for (key, version, has_value) in keys {
+            // Of siblings, the greater version need not know of the other's values.
+            let has_siblings = key.has_siblings();
             let held = newest.entry(key).or_insert((version, has_value));
-            if version > held.0 {
+            if has_siblings {
+                held.1 |= has_value;
+            } else if version > held.0 {
                 *held = (version, has_value);
             }
         }
@@ -256,12 +262,9 @@ impl Replica {
         let fits = |(key, _): &(Key, _)| key.as_str().starts_with(prefix.as_str());
         // What was lost by a change of the layout is out of date.
         let has_lost = self.layouts.newest() > 1;
-        let is_kind = |(key, _): &(Key, _)| {
-            key.keyspace() == prefix.keyspace()
-                && key.layout_number().is_none()
-                && (!has_lost || self.keeps(key))
-        };
-        for (key, slot) in self.storage.between(prefix, after).take_while(fits).filter(is_kind) {
+        let is_current =
+            |(key, _): &(Key, _)| key.layout_number().is_none() && (!has_lost || self.keeps(key));
+        for (key, slot) in self.of_keyspace(prefix, after).take_while(fits).filter(is_current) {
             bytes += key.as_str().len();
             if keys.len() >= max.min(PAGE_KEYS) || (bytes > PAGE_BYTES && !keys.is_empty()) {
                 is_last = false;
@@ -276,5 +279,26 @@ impl Replica {
             keys.push((key, slot.entry.version, has_value));
         }
         self.post(from, Message::Listed { op, keys, is_last }, out);
+    }
+
+    /// The entries in the keyspace of `first`, from that key on and `after` that one. Registers lie around the other
+    /// keyspaces, which may be large: it jumps over them.
+    fn of_keyspace<'a>(
+        &'a self,
+        first: &Key,
+        after: Option<&Key>,
+    ) -> impl Iterator<Item = (Key, Cow<'a, Slot>)> + use<'a> {
+        let (keyspace, mut entries) = (first.keyspace(), self.storage.between(first, after));
+        std::iter::from_fn(move || {
+            loop {
+                let (key, slot) = entries.next()?;
+                if key.keyspace() == keyspace {
+                    return Some((key, slot));
+                }
+                let mark = key.keyspace().mark().filter(|_| keyspace == Keyspace::Register)?;
+                let behind = char::from_u32(u32::from(mark) + 1)?;
+                entries = self.storage.between(&behind.to_string().into(), None);
+            }
+        })
     }
 }

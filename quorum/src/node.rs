@@ -60,7 +60,7 @@ pub struct Replica {
     pub(crate) listings: BTreeMap<u64, Listing>,
     pub(crate) cells: Cells,
     pub(crate) clock: HybridClock,
-    pub(crate) siblings: BTreeMap<Key, OwnWrites>,
+    pub(crate) siblings: OwnWrites,
     pub(crate) anti_entropy: AntiEntropy,
     pub(crate) tombstones: Tombstones,
     /// How many operations it has begun in this life.
@@ -275,7 +275,7 @@ impl Node for Replica {
             listings: BTreeMap::new(),
             cells: Cells::default(),
             clock: HybridClock::default(),
-            siblings: BTreeMap::new(),
+            siblings: OwnWrites::default(),
             anti_entropy: AntiEntropy::default(),
             tombstones: Tombstones::default(),
             op_count: 0,

@@ -28,7 +28,7 @@ pub struct Size {
 
 impl Usage {
     /// What a store holds in `keyspace`, each key counted once, by what some of its nodes hold. That is exact where they
-    /// are all its nodes and their replicas agree, and else an estimate.
+    /// are all its nodes, their replicas agree and no data moves, and else an estimate.
     pub fn of_store(nodes: &[Self], keyspace: Keyspace) -> Size {
         let copies: f64 = nodes.iter().map(|node| node.share).sum();
         let sizes = nodes.iter().flat_map(|node| &node.keyspaces).filter(|it| it.0 == keyspace);

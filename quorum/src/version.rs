@@ -19,8 +19,9 @@ use crate::keyspace::Keyspace;
 pub struct Key(SmolStr);
 
 impl Key {
-    /// The key of this name of which the last write wins, by the nodes' clocks. A write takes one round trip, and two
-    /// where a replica holds a later one. A node refuses it while its clock is
+    /// The key of this name of which the last write wins, by the nodes' clocks. A write takes one round trip; one
+    /// more where a replica holds a later one, or the node has not compared its clock with theirs for ten seconds.
+    /// A node refuses it while its clock is
     /// [too far](crate::Config::with_clock_drift_max) from the replicas'.
     #[must_use]
     pub fn latest(name: impl AsRef<str>) -> Self {

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Config, Repair, Versioning};
+use crate::keyspace::Keyspace;
 use crate::level::Level;
 
 /// What a reply promises, weakest first. Each reply carries one.
@@ -12,8 +13,8 @@ use crate::level::Level;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Guarantee {
-    /// Once faults have stopped, the hints are replayed and the key has been read with repair on,
-    /// all its replicas hold the same version. Until then a read may return anything that was
+    /// Once faults have stopped, all replicas of the key come to hold the same version, with repair
+    /// on: by hints, reads, or anti-entropy. Until then a read may return anything that was
     /// written, and an acknowledged write may lose to an earlier one.
     Convergent,
     /// And: a read returns the last write that was complete when it began, or a write that ran beside it or has an
@@ -44,6 +45,18 @@ impl Config {
             (Versioning::WallClock, _) => Guarantee::Convergent,
             (Versioning::Tagged, Repair::Background | Repair::Off) => Guarantee::Regular,
             (Versioning::Tagged, Repair::WriteBack) => Guarantee::Linearizable,
+        }
+    }
+
+    /// The most that requests in `keyspace` are promised, whatever their level.
+    pub fn best_guarantee(&self, keyspace: Keyspace) -> Guarantee {
+        let do_writes_overlap =
+            || self.spread().meet_everywhere(self.write_level, self.write_level);
+        match keyspace {
+            // A write that is stamped twice shows twice.
+            Keyspace::Latest if do_writes_overlap() => Guarantee::Regular,
+            Keyspace::Latest => Guarantee::Convergent,
+            Keyspace::Register | Keyspace::Siblings | Keyspace::Cell => Guarantee::Linearizable,
         }
     }
 

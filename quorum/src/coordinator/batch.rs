@@ -151,7 +151,8 @@ impl Replica {
         let (mut entries, mut alone) = (Vec::with_capacity(keys.len()), Vec::new());
         let mut room = self.shared_bytes_max();
         self.storage.prefetch(keys.iter());
-        for (count, key) in (op.count.saturating_add(1)..).zip(keys) {
+        for (nth, key) in (1..).zip(keys) {
+            let count = op.count.saturating_add(nth);
             let Some((entry, safe)) = self.held_entry(key) else { return };
             let bytes = entry.size(key) + ENTRY_HEAD;
             if safe == Safe::Yes && bytes <= room {

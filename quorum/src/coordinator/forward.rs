@@ -5,24 +5,35 @@
 //!     ◀───────── Stored ─── n4, n5, n6
 //! ```
 //! Each replica answers the coordinator itself, so the coordinator counts what it would have counted anyway. It sends what
-//! it repeats, and hints, straight to their replica: the node in between may be the reason for the silence.
+//! it repeats, and hints, straight to their replica: the node in between may be the reason for the silence. A write that waits
+//! for the other datacentres is forwarded only where its timeout leaves room for that repetition.
+
+use std::time::Duration;
 
 use cluster::{NodeId, Now};
 
 use crate::coordinator::operation::{Operation, Phase, Tally};
+use crate::level::Needed;
 use crate::message::Message;
 use crate::node::{Out, Replica};
 use crate::version::{Entry, Key, OpId};
+
+/// How long a client waits for what was forwarded, before the coordinator sends it straight: a round trip around the world.
+pub(super) const PATIENCE: Duration = Duration::from_millis(300);
 
 impl Replica {
     /// Sends what `operation` stores to one live replica in each other datacentre. Returns the replicas that get it so.
     pub(super) fn forward(&mut self, count: u64, operation: &Operation, out: &mut Out) -> Tally {
         let mut reached = Tally::default();
-        let (Phase::Store { entry, acked, .. } | Phase::WriteBack { entry, acked, .. }) =
-            &operation.phase
+        let (Phase::Store { needed, entry, acked, .. }
+        | Phase::WriteBack { needed, entry, acked, .. }) = &operation.phase
         else {
             return reached;
         };
+        // The question for the version, the forwarded write, and its repetition.
+        if !matches!(needed, Needed::Local { .. }) && self.config.timeout() < 3 * PATIENCE {
+            return reached;
+        }
         let own = self.peers.datacentre_of(self.id);
         for datacentre in (0..self.config.datacentres().len()).filter(|&it| it != own) {
             let replicas = self.placement.at(operation.place).iter().copied().enumerate();

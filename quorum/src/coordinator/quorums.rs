@@ -20,8 +20,8 @@ pub(crate) struct Quorums {
     /// What a write needs that chooses no level.
     pub(crate) write: Needed,
     guarantee: Guarantee,
-    /// Whether any two writes at the store's level share a replica.
-    do_writes_overlap: bool,
+    /// The [best one](Config::best_guarantee) of each keyspace.
+    best: [Guarantee; Keyspace::ALL.len()],
 }
 
 impl Quorums {
@@ -33,18 +33,12 @@ impl Quorums {
         let datacentre = config.datacentre_of(node).min(spread.datacentres() - 1);
         let read = spread.needed(config.read_level(), datacentre);
         let write = spread.needed(config.write_level(), datacentre);
-        let do_writes_overlap = spread.meet_everywhere(config.write_level(), config.write_level());
-        Self { spread, datacentre, read, write, guarantee: config.guarantee(), do_writes_overlap }
+        let best = std::array::from_fn(|nth| config.best_guarantee(Keyspace::ALL[nth]));
+        Self { spread, datacentre, read, write, guarantee: config.guarantee(), best }
     }
 
-    /// The strongest guarantee of a register or a key in `latest`, whatever the level.
     pub(crate) fn best_of(&self, keyspace: Keyspace) -> Guarantee {
-        match keyspace {
-            // A write that is stamped twice shows twice.
-            Keyspace::Latest if self.do_writes_overlap => Guarantee::Regular,
-            Keyspace::Latest => Guarantee::Convergent,
-            Keyspace::Register | Keyspace::Siblings | Keyspace::Cell => Guarantee::Linearizable,
-        }
+        self.best[keyspace as usize]
     }
 
     /// Which replicas must answer a read at `level`, the store's own if that is none.

@@ -141,7 +141,9 @@ impl Replica {
                 self.count(&mut replies.replied, slot);
                 replies.add(slot, &operation.key, entry);
                 if self.is_met(operation.place, replies.replied, *needed) {
-                    self.add(&mut operation);
+                    if let Err(error) = self.add(&mut operation) {
+                        return self.fail(op.count, operation, error, out);
+                    }
                     operation.wait(now, self.config.resend_interval());
                     self.ask_all(op.count, &operation, out);
                 }

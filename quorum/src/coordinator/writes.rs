@@ -111,8 +111,11 @@ impl Replica {
                 }
                 let is_due =
                     operation.request.is_some() && self.is_met(operation.place, *acked, *needed);
-                if is_due && self.restamp(now, op.count, &mut operation, out) {
-                    return self.operations.put(op.count, operation);
+                if is_due
+                    && let Stamp::Tentative { superseded_by: Some(counter) } = *stamp
+                    && !self.config.planted.is(Mutant::AcceptsSuperseded)
+                {
+                    return self.restamp(now, (op.count, operation), counter, out);
                 }
                 if let Some(request) = operation.request.take_if(|_| is_due) {
                     // All acknowledgements came after a sync: this promises nothing undurable.

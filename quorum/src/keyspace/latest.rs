@@ -166,19 +166,22 @@ impl Replica {
         self.operations.put(op.count, operation);
     }
 
-    /// A write quorum has the writes of an operation. If a replica held a later stamp, stores them again above it, and
-    /// returns true.
+    /// A write quorum has the writes of an operation, and a replica held a later stamp: stores them again above `counter`.
     pub(crate) fn restamp(
         &mut self,
         now: Now,
-        count: u64,
-        operation: &mut Operation,
+        (count, mut operation): (u64, Box<Operation>),
+        counter: u64,
         out: &mut Out,
-    ) -> bool {
-        let Phase::Store { needed, entry, stamp, .. } = &mut operation.phase else { return false };
-        let Stamp::Tentative { superseded_by: Some(counter) } = *stamp else { return false };
-        if self.config.planted.is(Mutant::AcceptsSuperseded) {
-            return false;
+    ) {
+        let Phase::Store { needed, entry, stamp, .. } = &mut operation.phase else { return };
+        if !operation.also.is_empty() && self.is_from_the_future(now, counter) {
+            // Only the key that has such a stamp shall follow it: each write asks again, alone.
+            *stamp = Stamp::Tentative { superseded_by: None };
+            self.operations.end(count, &mut operation);
+            let others = operation.part();
+            self.ask_anew(now, operation, out);
+            return others.into_iter().for_each(|other| self.ask_anew(now, Box::new(other), out));
         }
         let (needed, value) = (*needed, entry.value.take());
         let version = self.version(counter.max(entry.version.counter()) + 1, count);
@@ -186,8 +189,13 @@ impl Replica {
         self.counts.restamps += 1;
         operation.store(version, value, needed, Stamp::Final);
         operation.wait(now, self.config.resend_interval());
-        self.ask_all(count, operation, out);
-        true
+        self.ask_all(count, &operation, out);
+        self.operations.put(count, operation);
+    }
+
+    /// Whether no clock within the bound has given this stamp yet.
+    pub(crate) fn is_from_the_future(&self, now: Now, stamp: u64) -> bool {
+        stamp > now.wall.as_nanos().saturating_add(nanos(self.config.clock_drift_max()))
     }
 }
 

@@ -26,6 +26,8 @@
 //! numbers as its counter, so what is made of two states is newer than both; and a digest of them, so no two states have the
 //! same.
 
+use std::collections::BTreeMap;
+
 use cluster::{NodeId, Now, RequestId, encoding};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -40,7 +42,8 @@ use crate::mutants::Mutant;
 use crate::node::{ENTRY_HEAD, Out, Replica};
 use crate::version::{Entry, Incarnation, Key, OpId, Value, Version, size};
 
-/// Which writes a reader has seen: hand it in with what takes their place. The default has seen none.
+/// Which writes a reader has seen: hand it in with what takes their place. The default has seen none. It is of one
+/// key: with another, it may replace values that its reader never saw.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Hash, Serialize, Deserialize)]
 pub struct Context {
     seen: Known,
@@ -84,6 +87,9 @@ impl Known {
         }
     }
 }
+
+/// More writes than any writer makes: a context that names such a dot is damaged.
+const COUNT_MAX: u64 = 1 << 48;
 
 /// A coordinator in one of its lives: what it had under way in another it has forgotten.
 type Writer = (NodeId, Incarnation);
@@ -172,11 +178,16 @@ impl State {
         self
     }
 
-    /// Adds a write of this dot.
-    fn add(&mut self, addition: Addition, dot: Dot) {
+    /// Adds a write of this writer, with this count at least.
+    fn add(&mut self, addition: Addition, (writer, count): Dot) {
         self.values.retain(|it| !addition.replaces.covers(it.dot));
         // The client may have read what this state has not heard of yet.
-        addition.replaces.seen.0.into_iter().chain([dot]).for_each(|dot| self.known.add(dot));
+        let seen = addition.replaces.seen.0.into_iter().filter(|&(_, count)| count <= COUNT_MAX);
+        seen.for_each(|dot| self.known.add(dot));
+        // A damaged context may have named a later write of this writer, or a lost disk that drew the same incarnation.
+        let known = self.known.place(writer).map_or(0, |place| self.known.0[place].1);
+        let dot = (writer, count.max(known.saturating_add(1)));
+        self.known.add(dot);
         if addition.value.is_some() {
             self.values.push(Dotted { dot, value: addition.value });
             self.values.sort_unstable_by_key(|it| it.dot);
@@ -213,14 +224,29 @@ pub(crate) fn has_any(entry: &Entry, now: Now) -> bool {
     State::of(entry).values.iter().any(|it| it.lasts(now))
 }
 
-/// A coordinator's writes of one key, while a read quorum could miss any.
-#[derive(Clone, Debug, Hash)]
+/// A coordinator's writes that a read quorum could miss.
+#[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct OwnWrites {
+    by_key: BTreeMap<Key, Own>,
+    /// Invariant: the size of their last states.
+    bytes: usize,
+}
+
+/// Those of one key.
+#[derive(Clone, Debug, Hash)]
+struct Own {
     /// The state that the last one stores, which knows them all.
     last: Entry,
     /// Whether every read quorum finds that.
     is_found: bool,
     under_way: usize,
+}
+
+/// How large they may be together, beside those under way.
+const OWN_BYTES_MAX: usize = 32 << 20;
+
+fn own_size(state: &Entry) -> usize {
+    state.value.as_ref().map_or(0, |value| value.as_bytes().len())
 }
 
 // Writing.
@@ -251,29 +277,38 @@ impl Replica {
         let value = value.map(|value| value.lasting(until));
         let addition = Addition { value, replaces };
         let phase = Phase::Gather { needed, replies, addition, write_quorum };
-        let none = OwnWrites { last: Entry::NEVER, is_found: true, under_way: 0 };
-        self.siblings.entry(key.clone()).or_insert(none).under_way += 1;
+        let none = Own { last: Entry::NEVER, is_found: true, under_way: 0 };
+        self.siblings.by_key.entry(key.clone()).or_insert(none).under_way += 1;
         // No write is the last one: there is no register to be had.
         let guarantee = guarantee.min(Guarantee::Regular);
         self.begin(now, (request, key, Vec::new()), guarantee, phase, out);
     }
 
     /// It is known what there is: adds the write to that, and has it stored.
-    pub(crate) fn add(&mut self, operation: &mut Operation) {
+    ///
+    /// # Errors
+    /// When the key would have more siblings than an entry holds.
+    pub(crate) fn add(&mut self, operation: &mut Operation) -> Result<(), Error> {
         let Phase::Gather { replies, addition, write_quorum, .. } = &operation.phase else {
-            return;
+            return Ok(());
         };
         let (needed, addition) = (*write_quorum, addition.clone());
-        let own = self.siblings.get(&operation.key).map(|own| State::of(&own.last));
+        let own = self.siblings.by_key.get(&operation.key).map(|own| State::of(&own.last));
         let own = own.filter(|_| !self.config.planted.is(Mutant::ForgetsOwnSiblings));
         let mut state = own.into_iter().fold(State::of(&replies.best), State::merge);
         let count = self.new_op().count;
         state.add(addition, ((self.id, self.incarnation), count));
         let entry = state.into_entry();
-        if let Some(own) = self.siblings.get_mut(&operation.key) {
+        let (bytes, limit) = (entry.size(&operation.key), self.config.entry_bytes_max());
+        if bytes > limit || !entry.version.is_credible() {
+            return Err(Error::TooLarge { bytes, limit });
+        }
+        if let Some(own) = self.siblings.by_key.get_mut(&operation.key) {
+            self.siblings.bytes = self.siblings.bytes + own_size(&entry) - own_size(&own.last);
             (own.last, own.is_found) = (entry.clone(), false);
         }
         operation.phase = Phase::store(needed, entry, Stamp::Final);
+        Ok(())
     }
 
     /// An operation is over. The coordinator forgets its writes of that key, if the next one will find them anyway.
@@ -286,13 +321,21 @@ impl Replica {
             Phase::Gather { .. } => None,
             _ => return,
         };
-        let Some(own) = self.siblings.get_mut(&operation.key) else { return };
+        let Some(own) = self.siblings.by_key.get_mut(&operation.key) else { return };
         own.under_way -= 1;
         own.is_found |= found == Some(own.last.version);
-        if own.under_way == 0 && own.is_found {
-            self.siblings.remove(&operation.key);
-        } else if self.siblings.len() > self.config.operations_max().saturating_mul(2) {
-            self.siblings.retain(|_, own| own.under_way > 0);
+        if own.under_way > 0 {
+            return;
+        }
+        if own.is_found {
+            self.siblings.bytes -= own_size(&own.last);
+            self.siblings.by_key.remove(&operation.key);
+        } else if self.siblings.by_key.len() > self.config.operations_max().saturating_mul(2)
+            || self.siblings.bytes > OWN_BYTES_MAX
+        {
+            self.siblings.by_key.retain(|_, own| own.under_way > 0);
+            self.siblings.bytes =
+                self.siblings.by_key.values().map(|own| own_size(&own.last)).sum();
             self.on_outlived(self.incarnation, out);
         }
     }

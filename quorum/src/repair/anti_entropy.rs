@@ -22,6 +22,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::config::Repair;
 use crate::expiry::Expiry;
+use crate::keyspace::Keyspace;
 use crate::message::Message;
 use crate::mutants::{Mutant, Planted};
 use crate::node::{Out, Replica};
@@ -137,7 +138,13 @@ impl Replica {
             }
             let nth = parts.len() - 1;
             parts[nth].upto = key.clone();
-            if slot.entry.is_tombstone() && !key.is_cell() {
+            let may_go = match key.keyspace() {
+                Keyspace::Cell => false,
+                // All later writes of any key would have to exceed its stamp.
+                Keyspace::Latest => !self.is_from_the_future(now, slot.entry.version.counter()),
+                Keyspace::Register | Keyspace::Siblings => true,
+            };
+            if slot.entry.is_tombstone() && may_go {
                 parts[nth].tombstones.push((key.clone(), slot.entry.version));
             }
             let expiry = slot.entry.value.as_ref().and_then(Value::expiry);

@@ -2,6 +2,7 @@
 
 use cluster::NodeId;
 
+use crate::config::Repair;
 use crate::message::Message;
 use crate::node::{Out, Replica};
 use crate::repair::hints::Kept;
@@ -57,7 +58,9 @@ impl Replica {
     /// Whether `node` has been silent for longer than it gets hints. Anti-entropy repairs it when it is back.
     fn is_beyond_window(&self, node: NodeId) -> bool {
         let silence = self.config.probe_interval().saturating_mul(self.peers.misses(node));
-        !self.peers.is_live(node) && silence > self.config.hint_window()
+        silence > self.config.hint_window()
+            && !self.peers.is_live(node)
+            && self.config.repair() != Repair::Off
     }
 
     pub(crate) fn on_hint_stored(

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::thread;
 
 use super::dev::{Dev, wait::eventually};
-use super::{QUORUM, asked};
+use super::{QUORUM, answers, asked};
 
 const ADDED: i64 = 50;
 
@@ -62,4 +62,13 @@ fn counters_count_and_locks_lock() {
     assert!(dev.said("get", &["--cell", "once"]).1.starts_with("yes\n"));
     assert_eq!(dev.said("get", &["once"]).0, Some(1));
     assert_eq!(dev.said("keys", &["--cells"]), (Some(0), "once\n".to_owned()));
+}
+
+#[test]
+fn clients_in_the_keyspace_latest_are_told_what_it_promises() {
+    let dev = Dev::start_with(QUORUM, 12_500, &["--redis-keyspace", "latest"]);
+    answers(&dev, 0, "SET sky blue", "+OK");
+    answers(&dev, 1, "CONSISTENCY", "n=3 r=2 regular w=2 regular");
+    assert!(dev.said("get", &["--keyspace", "latest", "sky"]).1.starts_with("blue\n"));
+    assert_eq!(dev.said("get", &["sky"]).0, Some(1));
 }

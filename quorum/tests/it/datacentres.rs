@@ -182,7 +182,8 @@ proptest! {
 
 /// Whether a write at level `All` is answered before any time has passed, and how often its value crossed to the west.
 pub(crate) fn written_everywhere(config: Config) -> (bool, usize) {
-    let mut rig = Rig::new(config.with_datacentres(two().datacentres().to_vec()), 6);
+    let config = config.with_datacentres(two().datacentres().to_vec());
+    let mut rig = Rig::new(config.with_timeout(Duration::from_secs(1)), 6);
     let write = rig.request(n(1), write("the value", Level::All));
     let mut copies = 0;
     while let Some(letter) = rig.wire.pop_front() {
@@ -198,15 +199,24 @@ fn a_write_crosses_to_another_datacentre_once() {
     assert_eq!(written_everywhere(Config::default()), (true, 1));
 }
 
+/// A round trip takes 150 ms. With the shorter timeout there is no time for a third.
 #[test]
-fn a_write_goes_around_a_node_that_does_not_pass_it_on() {
-    let mut rig = Rig::new(two(), 6);
-    let write = rig.request(n(1), write("value", Level::EachQuorum));
-    rig.run(Duration::from_millis(400), |letter| match letter.message {
-        Message::Forward { .. } => Fate::Drop,
-        _ => Fate::Deliver,
-    });
-    assert!(matches!(rig.answer(write), Some(Ok(_))), "{:?}", rig.answer(write));
+fn a_node_that_passes_nothing_on_fails_no_write() {
+    for timeout in [500, 1_000].map(Duration::from_millis) {
+        let config = two().with_levels(Level::Quorum, Level::Quorum).with_timeout(timeout);
+        let mut rig = Rig::new(config, 6);
+        let write = rig.request(n(1), write("value", Level::EachQuorum));
+        while rig.answer(write).is_none() {
+            rig.deliver(
+                |letter| if cut(letter) == Fate::Drop { Fate::Keep } else { Fate::Deliver },
+            );
+            let crossing = std::mem::take(&mut rig.wire);
+            rig.pass(Duration::from_millis(75));
+            let arrives = |letter: &Letter| !matches!(letter.message, Message::Forward { .. });
+            crossing.into_iter().filter(arrives).for_each(|letter| rig.hand_over(letter));
+        }
+        assert!(matches!(rig.answer(write), Some(Ok(_))), "{timeout:?}: {:?}", rig.answer(write));
+    }
 }
 
 #[test]

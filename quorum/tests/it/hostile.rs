@@ -10,7 +10,7 @@ use crate::rig::{Letter, Rig, all, n};
 
 fn op() -> impl Strategy<Value = OpId> {
     let incarnation = prop_oneof![0..3u32, any::<u32>()].prop_map(Incarnation::new);
-    let count = prop_oneof![0..6u64, any::<u64>()];
+    let count = prop_oneof![0..6u64, any::<u64>(), Just(u64::MAX)];
     (incarnation, count).prop_map(|(incarnation, count)| OpId { incarnation, count })
 }
 

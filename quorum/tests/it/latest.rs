@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster::NodeId;
-use quorum::{Config, Error, Guarantee, Key, Message, Reply, Request, Value};
+use quorum::{Config, Error, Guarantee, Key, Level, Message, Reply, Request, Value};
 
 use crate::rig::{Fate, Letter, Rig, all, among, n};
 
@@ -157,4 +157,22 @@ fn where_two_writes_need_not_share_a_replica_they_only_converge() {
         };
         assert_eq!(guarantee, Guarantee::Convergent);
     }
+}
+
+/// At `One`, n3 compares its clock with no other.
+#[test]
+fn a_stamp_from_the_future_stays_with_its_key() {
+    let mut rig = Rig::new(Config::default(), 3);
+    rig.set_ahead(n(3), Duration::from_secs(3_600));
+    rig.done(n(3), Request::delete(key()).at(Level::One));
+    rig.set_ahead(n(3), Duration::ZERO);
+    rig.run(Duration::from_secs(5), all);
+    let writes =
+        rig.requests(n(1), vec![Request::put(Key::latest("other"), "value"), put("again")]);
+    rig.deliver(all);
+    assert!(writes.iter().all(|&write| rig.answer(write).is_some_and(Result::is_ok)));
+    assert_eq!(read(&mut rig, n(2)), Some("again".into()));
+    let stamp = rig.node(n(2)).entry(&Key::latest("other")).version.counter();
+    assert!(Duration::from_nanos(stamp) < Duration::from_secs(10), "{stamp}");
+    assert_eq!((rig.gauge(n(1), "operations"), rig.violation), (0, None));
 }

@@ -7,7 +7,8 @@ use cluster::sim::{Options, Sim};
 use cluster::{Cluster, Fault, LinkFault, Members, NodeId, RequestId, Rng, Timestamp};
 use quorum::invariants::{Monitor, converged};
 use quorum::{
-    Config, Context, Key, Message, Repair, Replica, Reply, Request, Response, Siblings, Value,
+    Config, Context, Error, Key, Keys, Message, Repair, Replica, Reply, Request, Response,
+    Siblings, Value,
 };
 
 use crate::rig::{Fate, Letter, Rig, all, among, n};
@@ -310,4 +311,49 @@ fn a_write_of_unknown_end_does_not_vanish_with_what_it_replaced() {
     assert_eq!(after_a_write_without_hints(Config::default(), 0), (both(), false));
     let cramped = Config::default().with_operations_max(2);
     assert_eq!(after_a_write_without_hints(cramped, 6), (both(), true));
+}
+
+#[test]
+fn a_damaged_context_costs_no_later_write() {
+    for count in [1 << 40, u64::MAX] {
+        let mut rig = Rig::new(Config::default(), 3);
+        let mut bytes = Vec::new();
+        let seen = vec![((n(2), rig.node(n(2)).incarnation()), count)];
+        cluster::encoding::append(&(seen, false), &mut bytes).expect("it has an encoding");
+        let context: Context = cluster::encoding::read(&bytes).expect("it is one");
+        rig.done(n(1), Request::replace("cart", "bread", context));
+        rig.done(n(2), Request::put(cart(), "milk"));
+        rig.restart(n(1));
+        let values = siblings(&Ok(rig.done(n(1), Request::get(cart())))).values;
+        assert_eq!(values, ["bread".into(), "milk".into()]);
+    }
+}
+
+#[test]
+fn more_siblings_than_an_entry_holds_are_refused_until_they_are_replaced() {
+    let mut rig = Rig::new(Config::default().with_entry_bytes_max(1_000), 3);
+    let add = || Request::put(cart(), vec![0; 400]);
+    (0..2).for_each(|_| drop(rig.done(n(1), add())));
+    let third = rig.request(n(1), add());
+    rig.deliver(all);
+    assert!(matches!(rig.answer(third), Some(Err(Error::TooLarge { limit: 1_000, .. }))));
+    rig.done(n(1), Request::replace("cart", vec![0; 400], Context::all()));
+    rig.done(n(1), add());
+}
+
+#[test]
+fn a_key_is_listed_for_a_value_that_a_later_deletion_has_not_seen() {
+    let mut rig = Rig::new(Config::default(), 3);
+    let is_store = |letter: &Letter| matches!(letter.message, Message::Store { .. });
+    // More operations make a greater version.
+    (0..10).for_each(|_| drop(rig.done(n(3), Request::get(cart()))));
+    rig.request(n(3), Request::delete(cart()));
+    rig.deliver(|letter| if is_store(letter) { Fate::Drop } else { Fate::Deliver });
+    rig.request(n(1), Request::put(cart(), "bread"));
+    rig.deliver(among(&[n(1), n(2)]));
+    let list = Request::List { prefix: Key::siblings(""), after: None, max: 10 };
+    let list = rig.request(n(1), list);
+    rig.deliver(among(&[n(1), n(3)]));
+    let Some(Ok(Reply::Value { value: Some(keys), .. })) = rig.answer(list) else { panic!() };
+    assert_eq!(Keys::try_from(keys).expect("keys").keys, [cart()]);
 }

@@ -1,6 +1,6 @@
 //! How much a store holds, by keyspace.
 
-use quorum::{Config, Key, Keyspace, Reply, Request, Size, Usage};
+use quorum::{Config, Key, Keys, Keyspace, Reply, Request, Size, Usage};
 
 use crate::rig::{Rig, n};
 
@@ -39,4 +39,20 @@ fn a_keyspace_is_read_as_it_is_written_and_has_keys_of_its_own() {
     assert_eq!(Key::from("😀").keyspace(), Keyspace::Register);
     let error = "cells".parse::<Keyspace>().unwrap_err().to_string();
     assert!(error.contains("\"cells\", expected register"), "{error}");
+}
+
+#[test]
+fn each_keyspace_lists_its_own_keys_wherever_they_sort() {
+    let mut rig = Rig::new(Config::default(), 3);
+    let names = ["a", "\u{f0000}", "\u{10ffff}"];
+    for keyspace in Keyspace::ALL {
+        names
+            .iter()
+            .for_each(|name| drop(rig.done(n(1), Request::put(keyspace.key(name), "value"))));
+    }
+    for keyspace in Keyspace::ALL {
+        let list = Request::List { prefix: keyspace.key(""), after: None, max: 10 };
+        let Reply::Value { value: Some(keys), .. } = rig.done(n(2), list) else { panic!() };
+        assert_eq!(Keys::try_from(&keys).expect("keys").keys, names.map(|name| keyspace.key(name)));
+    }
 }

@@ -1,6 +1,6 @@
 //! How consistent a connection wants to be.
 
-use quorum::{Config, Key, Level, Request, Value};
+use quorum::{Config, Key, Keyspace, Level, Request, Value};
 use resp::Reply;
 
 /// R and W of one connection's commands; those of the store where it has chosen none.
@@ -48,12 +48,12 @@ impl Consistency {
     }
 
     /// What it comes to in a store with this configuration, and what reads and writes are promised.
-    pub(crate) fn told(self, config: &Config) -> String {
+    pub(crate) fn told(self, config: &Config, keyspace: Keyspace) -> String {
         let all = config.replication();
         let read = self.read.unwrap_or(config.read_level());
         let write = self.write.unwrap_or(config.write_level());
-        let reads = config.read_guarantee_at(read);
-        let writes = config.write_guarantee_at(write);
+        let reads = config.read_guarantee_at(read).min(config.best_guarantee(keyspace));
+        let writes = config.write_guarantee_at(write).min(config.best_guarantee(keyspace));
         let [read, write] = [read, write].map(|level| match level {
             Level::One => "1".to_owned(),
             Level::Quorum => (all / 2 + 1).to_string(),

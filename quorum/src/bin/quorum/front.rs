@@ -119,7 +119,7 @@ impl resp::Store for Front {
             }
             Err(error) => format!("why:{error}\r\n"),
         };
-        let own = Consistency::default().told(&self.config);
+        let own = Consistency::default().told(&self.config, self.keyspace);
         let server = resp::about_server();
         let role = "role:master\r\nconnected_slaves:0";
         format!(
@@ -270,7 +270,7 @@ impl Front {
                 Ok(Reply::Integer(end(name, value.as_ref())))
             }
             Command::Own { name: Consistency::COMMAND, args } if args.is_empty() => {
-                Ok(Reply::Bytes(consistency.told(&self.config).into_bytes()))
+                Ok(Reply::Bytes(consistency.told(&self.config, self.keyspace).into_bytes()))
             }
             // It has chosen.
             Command::Own { name: Consistency::COMMAND, .. } => Ok(Reply::Ok),

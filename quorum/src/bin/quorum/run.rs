@@ -39,9 +39,9 @@ pub(crate) struct Run {
     #[arg(long = "datacentre", value_name = "NAME=NODES", value_parser = datacentre)]
     datacentres: Vec<Datacentre>,
     /// How long a request is tried before it has failed, or ends as unknown: values of megabytes take their time on
-    /// slow links
-    #[arg(long, value_name = "SPAN", default_value = "500ms", value_parser = span)]
-    timeout: Duration,
+    /// slow links [default: 500ms; with datacentres, 1s]
+    #[arg(long, value_name = "SPAN", value_parser = span)]
+    timeout: Option<Duration>,
     /// Have each read ask all replicas at once, and repair them all. Without it, a read asks the fastest that are enough, and
     /// the others only when these are slow
     #[arg(long)]
@@ -70,10 +70,11 @@ pub(crate) struct Run {
 impl Run {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let door = self.redis.open(&self.serving)?;
-        let own = match self.datacentres[..] {
-            [] => Level::Replicas(2),
-            _ => Level::Quorum,
+        let (own, timeout) = match self.datacentres[..] {
+            [] => (Level::Replicas(2), Duration::from_millis(500)),
+            _ => (Level::Quorum, Duration::from_secs(1)),
         };
+        let timeout = self.timeout.unwrap_or(timeout);
         let datacentres = self.datacentres.iter().cloned();
         let mut config = Config::default()
             .with_replication(self.replication)
@@ -82,7 +83,7 @@ impl Run {
             .with_speculative_reads(!self.no_speculative_reads)
             .with_hint_window(self.hint_window)
             .with_clock_drift_max(self.clock_drift_max)
-            .with_timeout(self.timeout);
+            .with_timeout(timeout);
         if let Some(mib) = self.table {
             // One half for what is written, the other for what is read.
             let half = (mib as usize) << 19;
@@ -90,10 +91,8 @@ impl Run {
             config = config.with_tables(tables).with_memory_max(half);
         }
         let running = self.serving.start::<Replica>(config.clone())?;
-        let store = Store::new(
-            Caller::over(running.server().port()?),
-            PATIENCE.saturating_add(self.timeout),
-        );
+        let store =
+            Store::new(Caller::over(running.server().port()?), PATIENCE.saturating_add(timeout));
         let keyspace = if self.redis_cells { Keyspace::Cell } else { self.redis_keyspace };
         let front = Front::new(self.serving.id(), store, config, keyspace);
         let connections_max = self.redis.clients_max();
@@ -102,7 +101,7 @@ impl Run {
         let front = door.map(serve).transpose().context("cannot serve Redis clients")?;
         // No node is more than another: there is nothing to hand over. But it is to answer what its clients
         // have under way before it stops.
-        let parting = PARTING + self.timeout.min(Duration::from_secs(60));
+        let parting = PARTING + timeout.min(Duration::from_secs(60));
         Ok(running.until_told(|_| front.into_iter().for_each(|front| front.retire(parting)))?)
     }
 }

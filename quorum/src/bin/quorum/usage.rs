@@ -7,7 +7,7 @@ use crate::ask;
 
 /// Show how many keys each keyspace has, and how large they are.
 ///
-/// Each key counts once, however many replicas it has. The figures are estimates while a node is down or lags behind.
+/// Each key counts once, however many replicas it has. The figures are estimates while a node is down or lags behind, or data moves.
 #[derive(clap::Args)]
 pub(crate) struct Usage {
     #[command(flatten)]
