@@ -10,7 +10,7 @@ use anyhow::{Context, ensure};
 use cluster::command::say;
 
 use crate::package;
-use crate::shell::{Kept, cargo, root, step};
+use crate::shell::{Kept, as_from_a_shell, cargo, root, step};
 
 /// What earlier releases have stored, and programs written against them.
 const DATA: &str = "../shared/data";
@@ -62,7 +62,9 @@ pub(crate) fn packages(kept: &Kept) -> anyhow::Result<()> {
 
 /// Has `command` build with this workspace's profile, so that it finds the dependencies already built.
 fn as_here(command: &mut Command) -> &mut Command {
-    command.env("CARGO_PROFILE_DEV_OPT_LEVEL", "1").env("CARGO_PROFILE_DEV_LTO", "off")
+    as_from_a_shell(command)
+        .env("CARGO_PROFILE_DEV_OPT_LEVEL", "1")
+        .env("CARGO_PROFILE_DEV_LTO", "off")
 }
 
 /// Ends with the scope it is in.

@@ -12,8 +12,17 @@ use cluster::command::say;
 pub(crate) fn cargo(args: &[&str]) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(args).current_dir(root());
-    // This process has its own; a nested cargo must find its own.
-    command.env_remove("CARGO_MANIFEST_DIR");
+    as_from_a_shell(&mut command);
+    command
+}
+
+/// Hides from `command` what cargo has told this process of its package. Build scripts watch those variables, so a nested
+/// cargo would build again what a plain one has built.
+pub(crate) fn as_from_a_shell(command: &mut Command) -> &mut Command {
+    let is_own = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_own)) {
+        command.env_remove(name);
+    }
     command
 }
 

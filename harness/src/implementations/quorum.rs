@@ -42,9 +42,11 @@ fn speculative() -> Config {
     config().with_speculative_reads(true)
 }
 
-/// `config`, with speculative reads for every other seed.
+/// `config`, with speculative reads for every other seed, if it claims linearizability: that has most to lose by them.
 fn by_turns(config: &Config, setting: &Setting) -> Config {
-    let is_speculative = config.has_speculative_reads() || setting.sim.seed.is_multiple_of(2);
+    let is_strict = config.guarantee() == ::quorum::Guarantee::Linearizable;
+    let has_turn = is_strict && setting.sim.seed.is_multiple_of(2);
+    let is_speculative = config.has_speculative_reads() || has_turn;
     config.clone().with_speculative_reads(is_speculative)
 }
 
@@ -255,7 +257,7 @@ pub fn across(config: Config) -> Implementation {
             let datacentres = datacentres.map(|(nodes, name)| {
                 Datacentre::new(name, nodes.clone()).with_replication(replicas)
             });
-            let config = by_turns(&config, setting).with_datacentres(datacentres);
+            let config = by_turns(&config.clone().with_datacentres(datacentres), setting);
             let mut cluster = InSim::<Store<REGISTERS, true>>::start(config, setting)?;
             for (one, other, millis) in OCEANS.into_iter().filter(|ocean| ocean.1 < places.len()) {
                 let one_way = Duration::from_millis(millis) / 2;
