@@ -124,8 +124,7 @@ impl<S: StateMachine> Raft<S> {
         let free = self.vote.is_none_or(|vote| vote == from || planted.is(Mutant::VotesTwice));
         let granted = term == self.term && free && self.is_up_to_date(last) && self.may_promise();
         if granted {
-            self.hard_state_unsaved |=
-                self.vote != Some(from) && !planted.skips_vote(self.log.last_index());
+            self.hard_state_unsaved |= self.vote != Some(from);
             self.vote = Some(from);
             self.draw_election_timeout(now);
             // It helps another one now.

@@ -194,8 +194,8 @@ pub enum Mutant {
     RemembersOneAnswer,
     /// Of an even number of voters, half elect a leader.
     HalfIsMajority,
-    /// A voter with an empty log does not write its vote down, as if it had nothing to lose yet.
-    FirstVoteUnsaved,
+    /// A founder greets the other founders once, and waits for ever if that message is lost.
+    GreetsOnce,
     /// From its fourth snapshot on, a node's checkpoints hold no entries after the snapshot.
     LaterCheckpointsForgetTail,
     /// A read at the level `Follower` is answered at the level `Local`.
@@ -300,7 +300,7 @@ impl Mutant {
         Self::TransfersElsewhere,
         Self::RemembersOneAnswer,
         Self::HalfIsMajority,
-        Self::FirstVoteUnsaved,
+        Self::GreetsOnce,
         Self::LaterCheckpointsForgetTail,
         Self::IgnoresReadLevel,
     ];
@@ -437,11 +437,6 @@ impl Planted {
             true => (last.index, last.term) >= (own.index, own.term),
             false => last >= own,
         }
-    }
-
-    /// Whether a voter whose log ends at `last` forgets to write its vote down.
-    pub(crate) fn skips_vote(self, last: LogIndex) -> bool {
-        self.is(Mutant::FirstVoteUnsaved) && last == LogIndex::ZERO
     }
 
     /// Whether the checkpoint of a node's snapshot number `nth` lacks the entries after it.

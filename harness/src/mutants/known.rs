@@ -30,7 +30,7 @@ pub(super) const SCENARIOS: &[(&str, &str, &str)] = &[
     ("quorum", "TimesOutAsUnwritten", "every-request"),
     ("quorum", "LocalCountsAll", "swarm"),
     ("raft", "HalfIsMajority", "first-election"),
-    ("raft", "FirstVoteUnsaved", "first-election"),
+    ("raft", "GreetsOnce", "first-election"),
     ("raft", "LaterCheckpointsForgetTail", "long-faults"),
     ("raft", "IgnoresReadLevel", "every-request"),
     ("raft", "ChangesManyAtOnce", "every-request"),

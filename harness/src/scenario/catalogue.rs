@@ -403,7 +403,9 @@ pub const ALL: &[Scenario] = &[
         1,
         |plan| {
             for turn in 0..3 {
-                let at = plan.millis(1..=300) * (1 + 2 * turn);
+                // Founders meet in the first milliseconds, so half of the first faults fall there.
+                let is_early = turn == 0 && plan.rng.below(2) == 0;
+                let at = plan.millis(if is_early { 0..=1 } else { 1..=300 }) * (1 + 2 * turn);
                 let mates = plan.nodes / 2;
                 let what = match plan.rng.below(5) {
                     0 => Move::Crash(Targets::Leader),

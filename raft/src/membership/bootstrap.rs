@@ -131,7 +131,10 @@ impl<S: StateMachine> Raft<S> {
         if !self.is_unfounded() || self.identities.bootstrap.late {
             return;
         }
-        self.identities.bootstrap.greeted = true;
+        let has_greeted = std::mem::replace(&mut self.identities.bootstrap.greeted, true);
+        if has_greeted && self.config.planted.is(Mutant::GreetsOnce) {
+            return;
+        }
         self.save_metadata();
         for node in self.other_founders() {
             self.send_hello(node, true);
