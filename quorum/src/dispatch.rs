@@ -139,9 +139,9 @@ impl Replica {
             Message::Prepare { op, key, ballot, tries } => {
                 self.on_prepare(now, from, op, key, (ballot, tries), out);
             }
-            Message::Promised { op, ballot, entry } => {
+            Message::Promised { op, ballot, entry, is_copy } => {
                 self.note_answer(from, out);
-                self.on_promised(now, from, (op, ballot), entry, out);
+                self.on_promised(now, from, (op, ballot), (entry, is_copy), out);
             }
             Message::Refused { op, ballot, promised } => {
                 self.note_answer(from, out);

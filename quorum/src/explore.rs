@@ -21,7 +21,7 @@ use crate::coordinator::operation::Operation;
 use crate::node::Replica;
 use crate::repair::tombstones::Collected;
 use crate::storage::record::Record;
-use crate::version::Incarnation;
+use crate::version::{Incarnation, Key, Version};
 
 impl Explorable for Replica {
     const BOOT_SEED_MATTERS: bool = false;
@@ -82,7 +82,7 @@ impl Explorable for Replica {
         let mut incarnation = Incarnation::ZERO;
         let (mut entries, mut hints) = (BTreeMap::new(), BTreeMap::new());
         let mut fetched = None;
-        let mut promises = BTreeMap::new();
+        let mut promises: BTreeMap<&Key, (Version, bool)> = BTreeMap::new();
         let mut collected = Collected::default();
         let mut layouts = None;
         for record in records {
@@ -91,13 +91,17 @@ impl Explorable for Replica {
                     incarnation = *up;
                 }
                 Record::Stored { key, entry } => {
-                    if promises.get(key).is_some_and(|ballot| *ballot <= &entry.version) {
+                    if promises.get(key).is_some_and(|ballot| ballot.0 <= entry.version) {
                         promises.remove(key);
                     }
                     entries.insert(key, entry);
                 }
                 Record::Promised { key, ballot } => {
-                    promises.insert(key, ballot);
+                    let is_inherited = promises.get(key).is_some_and(|promise| promise.1);
+                    promises.insert(key, (*ballot, is_inherited));
+                }
+                Record::Inherited { key, ballot } => {
+                    promises.insert(key, (*ballot, true));
                 }
                 Record::Hinted { to, key, entry } => {
                     hints.insert((to, key), entry);

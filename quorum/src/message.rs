@@ -108,8 +108,9 @@ pub enum Message {
     Page {
         /// For which question.
         op: OpId,
-        /// What. The last one may be of another node's key, with version zero: it says how far the page goes.
-        entries: Vec<(Key, Entry)>,
+        /// Each key with its entry, and with the ballot that the sender has promised for it, or zero. The last one may be
+        /// another node's key, with version zero: it says how far the page goes.
+        entries: Vec<(Key, Entry, Version)>,
         /// Whether there are no more.
         is_last: bool,
         /// What replaces the tombstones that the sender has dropped.
@@ -166,6 +167,8 @@ pub enum Message {
         ballot: Version,
         /// What.
         entry: Entry,
+        /// Whether the sender may have fetched it, instead of accepting it: then it is no sign that the entry is chosen.
+        is_copy: bool,
     },
     /// I have promised more. Answers [`Message::Store`], too, of a cell.
     Refused {

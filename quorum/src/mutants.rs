@@ -80,6 +80,10 @@ pub enum Mutant {
     NeverAsksSpare,
     /// A replica takes a forwarded write for one of the node that passed it on.
     AnswersForwarder,
+    /// A node that takes a replica's place fetches its cells without their promises.
+    FetchesNoPromises,
+    /// A replica that has only fetched a cell counts as one that has accepted it.
+    CountsCopies,
     /// No bug: replicas are asked in the other order.
     AsksBackwards,
 }
@@ -87,7 +91,7 @@ pub enum Mutant {
 #[cfg(feature = "mutants")]
 impl Mutant {
     /// Every known bug.
-    pub const ALL: [Self; 36] = [
+    pub const ALL: [Self; 38] = [
         Self::DuplicateAcks,
         Self::NoWriteBack,
         Self::TiesUnbroken,
@@ -124,11 +128,13 @@ impl Mutant {
         Self::IgnoresClockDrift,
         Self::NeverAsksSpare,
         Self::AnswersForwarder,
+        Self::FetchesNoPromises,
+        Self::CountsCopies,
     ];
 
     /// Those that only tests of this crate find: they need one certain order of many messages, lists of keys, keys that
     /// expire or are deleted, or cells; or they only make the store slow.
-    const OWN: [Self; 16] = [
+    const OWN: [Self; 18] = [
         Self::CountsLostDisks,
         Self::ListsOneReplica,
         Self::IgnoresTimeToLive,
@@ -145,6 +151,8 @@ impl Mutant {
         Self::IgnoresClockDrift,
         Self::NeverAsksSpare,
         Self::AnswersForwarder,
+        Self::FetchesNoPromises,
+        Self::CountsCopies,
     ];
 
     /// All others.

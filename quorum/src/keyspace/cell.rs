@@ -26,6 +26,13 @@
 //! So that they do not outbid each other for ever, a replica leaves the one that it has promised first some time for its change,
 //! unless another has tried more often. And changes that one node proposes of one cell wait for each other there.
 //!
+//! # A replica that takes another one's place
+//! After a lost disk, or a change of the layout, a node fetches its cells. It fetches their promises too: a majority has
+//! promised, and the proposer's value may still be on its way to one replica. A lesser ballot must not be chosen meanwhile.
+//!
+//! The node cannot tell whether a fetched entry below such a promise was chosen. So it reports the entry to proposers, but
+//! does not count as having accepted it, until it accepts a ballot that keeps the promise.
+//!
 //! # A key is a register or a cell, never both
 //! [`Key::cell`] names a cell. To a replica it is a key like any other, whose version is a ballot and whose value holds
 //! a [`Cell`]: so hints, repair, lists, rebuilt disks and short logs work as for registers. Only promises are kept beside.
@@ -36,6 +43,7 @@ mod proposer;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
+use std::ops::Bound;
 use std::time::Duration;
 
 use cluster::explore::{Fingerprint, Frame};
@@ -142,6 +150,8 @@ struct Promise {
     /// Until then the proposer has its turn: no other node is promised anything, unless it has tried more often.
     turn_ends: Timestamp,
     tries: u32,
+    /// Whether the replica has fetched the cell under this promise or an earlier one, and has accepted nothing since.
+    is_inherited: bool,
 }
 
 /// What a node keeps for cells.
@@ -191,7 +201,24 @@ impl Cells {
     /// A boot finds this in the log.
     pub(crate) fn restore(&mut self, key: Key, ballot: Version) {
         let (persisted, turn_ends) = (PersistCount::default(), Timestamp::ZERO);
-        self.promises.insert(key, Promise { ballot, persisted, turn_ends, tries: 0 });
+        let is_inherited = self.is_inherited(&key);
+        self.promises.insert(key, Promise { ballot, persisted, turn_ends, tries: 0, is_inherited });
+    }
+
+    /// The replica keeps a promise that came with a fetched cell.
+    pub(crate) fn inherit(&mut self, key: Key, ballot: Version, persisted: PersistCount) {
+        let turn_ends = Timestamp::ZERO;
+        let promise = Promise { ballot, persisted, turn_ends, tries: 0, is_inherited: true };
+        self.promises.insert(key, promise);
+    }
+
+    fn is_inherited(&self, key: &Key) -> bool {
+        self.promises.get(key).is_some_and(|promise| promise.is_inherited)
+    }
+
+    /// The ballot that is promised for `key`; zero if none is.
+    pub(crate) fn promise(&self, key: &Key) -> Version {
+        self.promises.get(key).map_or(Version::ZERO, |promise| promise.ballot)
     }
 
     /// The replica holds this version of `key` now: lesser promises are kept by that.
@@ -201,9 +228,10 @@ impl Cells {
         }
     }
 
-    /// The cells that something is promised of.
-    pub(crate) fn promised(&self) -> impl Iterator<Item = &Key> {
-        self.promises.keys()
+    /// The cells that something is promised of, from the first one after `after` on.
+    pub(crate) fn promised(&self, after: Option<&Key>) -> impl Iterator<Item = &Key> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.promises.range::<Key, _>((from, Bound::Unbounded)).map(|(key, _)| key)
     }
 
     /// The node is no replica of `key` any more.
@@ -213,9 +241,9 @@ impl Cells {
 
     /// What a disk must say of the promises.
     pub(crate) fn records(&self) -> impl Iterator<Item = Record> {
-        let record = |(key, promise): (&Key, &Promise)| Record::Promised {
-            key: key.clone(),
-            ballot: promise.ballot,
+        let record = |(key, &Promise { ballot, is_inherited, .. }): (&Key, _)| match is_inherited {
+            true => Record::Inherited { key: key.clone(), ballot },
+            false => Record::Promised { key: key.clone(), ballot },
         };
         self.promises.iter().map(record)
     }
@@ -228,8 +256,9 @@ impl Cells {
         into: &mut Fingerprint,
     ) {
         into.write_usize(self.promises.len());
-        for (key, &Promise { ballot, persisted, turn_ends, tries }) in &self.promises {
-            (key, ballot, tries).hash(into);
+        for (key, &Promise { ballot, persisted, turn_ends, tries, is_inherited }) in &self.promises
+        {
+            (key, ballot, tries, is_inherited).hash(into);
             into.write_u64(frame.until(turn_ends));
             into.write_u64(if persisted <= durable { 0 } else { frame.behind(persisted) + 1 });
         }

@@ -21,7 +21,7 @@
 //! one it takes a quorum of old nodes that have not heard of the change, and the other has waited until there is none.
 //!
 //! A write that was complete by layout 1 alone was on the disks of a write quorum before these nodes heard of the change.
-//! A node that is filled has asked one of them after that.
+//! A node that is filled has asked one of them after that. The same holds of what a majority has promised for a cell.
 
 use std::collections::BTreeMap;
 
@@ -310,7 +310,7 @@ impl Replica {
         for (to, key, version) in lost {
             self.forget_hint(to, &key, version, out);
         }
-        let promised = self.cells.promised().filter(|key| !self.keeps(key));
+        let promised = self.cells.promised(None).filter(|key| !self.keeps(key));
         self.drop_lost(promised.cloned().collect(), out);
     }
 

@@ -28,6 +28,7 @@
 //! emptied, the other had the write before it was asked for the first page, and that page or a later one has it. If
 //! not, it has asked anew since, and counted no answer of the lost disk.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use cluster::{Members, NodeId, Now, PersistCount};
@@ -39,6 +40,7 @@ use crate::message::Message;
 use crate::mutants::Mutant;
 use crate::node::{Out, Replica};
 use crate::repair::tombstones::Collected;
+use crate::storage::Slot;
 use crate::storage::record::Record;
 use crate::version::{Entry, Incarnation, Key, OpId, Version};
 
@@ -246,7 +248,7 @@ impl Replica {
         &mut self,
         from: NodeId,
         op: OpId,
-        entries: Vec<(Key, Entry)>,
+        entries: Vec<(Key, Entry, Version)>,
         (is_last, collected): (bool, &Collected),
         out: &mut Out,
     ) {
@@ -258,7 +260,7 @@ impl Replica {
             self.counts.late += 1;
             return;
         }
-        let upto = entries.last().map(|(key, _)| key.clone()).filter(|_| !is_last);
+        let upto = entries.last().map(|(key, ..)| key.clone()).filter(|_| !is_last);
         let is_empty = entries.is_empty();
         if is_empty && !is_last || collected.counter > Version::COUNTER_MAX {
             self.counts.dropped += 1;
@@ -267,14 +269,9 @@ impl Replica {
         if self.tombstones.collected.merge(collected) {
             self.write(self.tombstones.collected.record(Vec::new()), out);
         }
-        for (key, entry) in entries {
-            let is_own = self.keeps(&key);
-            let held = self.storage.version(&key);
-            if is_own
-                && entry.version.is_credible()
-                && let Some(news) = self.news(&key, entry, held)
-            {
-                self.hold(key, news, out);
+        for (key, entry, promised) in entries {
+            if self.keeps(&key) {
+                self.keep_fetched(key, entry, promised, out);
             }
         }
         let next = match &upto {
@@ -294,6 +291,18 @@ impl Replica {
             source.answered(next);
         }
         self.go_on(out);
+    }
+
+    fn keep_fetched(&mut self, key: Key, entry: Entry, promised: Version, out: &mut Out) {
+        let cell = key.is_cell().then(|| key.clone());
+        if entry.version.is_credible()
+            && let Some(news) = self.news(&key, entry, self.storage.version(&key))
+        {
+            self.hold(key, news, out);
+        }
+        if let Some(key) = cell {
+            self.inherit_promise(key, promised, out);
+        }
     }
 
     /// Asks for what is next, unless there is nothing more.
@@ -371,25 +380,45 @@ impl Replica {
         &self,
         after: Option<&Key>,
         is_wanted: impl Fn(&Key) -> bool,
-    ) -> (Vec<(Key, Entry)>, bool) {
+    ) -> (Vec<(Key, Entry, Version)>, bool) {
         let bytes_max = PAGE_BYTES.min(self.config.entry_bytes_max());
         let (mut entries, mut bytes, mut passed) = (Vec::new(), 0, None);
-        for (looked_at, (key, slot)) in self.storage.after(after).enumerate() {
-            let is_wanted = is_wanted(&key);
-            let size = HEAD + if is_wanted { slot.entry.size(&key) } else { key.as_str().len() };
+        for (looked_at, (key, entry)) in self.known_after(after).enumerate() {
+            let (is_wanted, promised) = (is_wanted(&key), self.cells.promise(&key));
+            let entry =
+                entry.filter(|_| is_wanted).map_or(Entry::NEVER, |it| it.into_owned().entry);
+            let size = entry.size(&key) + if promised.is_zero() { HEAD } else { 2 * HEAD };
             if looked_at == LOOKED_AT || (looked_at > 0 && bytes + size > bytes_max) {
-                entries.extend(passed.map(|key| (key, Entry::NEVER)));
+                entries.extend(passed.map(|key| (key, Entry::NEVER, Version::ZERO)));
                 return (entries, false);
             }
             passed = if is_wanted {
                 bytes += size;
-                entries.push((key, slot.into_owned().entry));
+                entries.push((key, entry, promised));
                 None
             } else {
                 Some(key)
             };
         }
         (entries, true)
+    }
+
+    /// The keys after `after` that have an entry or a promise, in their order.
+    fn known_after<'a>(
+        &'a self,
+        after: Option<&'a Key>,
+    ) -> impl Iterator<Item = (Key, Option<Cow<'a, Slot>>)> {
+        let mut stored = self.storage.after(after).peekable();
+        let mut promised = self.cells.promised(after).peekable();
+        std::iter::from_fn(move || {
+            let is_first = |key: &&Key| stored.peek().is_none_or(|(other, _)| *key < other);
+            if let Some(key) = promised.next_if(is_first) {
+                return Some((key.clone(), None));
+            }
+            let (key, slot) = stored.next()?;
+            promised.next_if(|other| **other == key);
+            Some((key, Some(slot)))
+        })
     }
 }
 

@@ -77,4 +77,11 @@ pub enum Record {
     },
     /// Which nodes hold data, from here on.
     Layouts(Box<Layouts>),
+    /// As [`Record::Promised`], for a promise that the node has fetched together with the cell.
+    Inherited {
+        /// Of which cell.
+        key: Key,
+        /// Which.
+        ballot: Version,
+    },
 }

@@ -37,11 +37,12 @@ impl Replica {
                 self.storage.put(key, entry, PersistCount::default());
             }
             Record::Promised { key, ballot } => {
-                if !ballot.is_credible() {
-                    return Err(format!("a promise of {ballot:?}, expected the ballot of a write"));
-                }
-                self.check_place(&key, self.id)?;
+                self.check_promise(&key, ballot)?;
                 self.cells.restore(key, ballot);
+            }
+            Record::Inherited { key, ballot } => {
+                self.check_promise(&key, ballot)?;
+                self.cells.inherit(key, ballot, PersistCount::default());
             }
             Record::Spilled { table } => {
                 if self.storage.spilled().is_none() {
@@ -102,5 +103,12 @@ impl Replica {
             "{key:?} belonged to {node}, and now to {replicas:?}: most likely the store was written with other members \
              than these {members}, another N than {n} or other virtual nodes than {virtual_nodes}"
         ))
+    }
+
+    fn check_promise(&self, key: &Key, ballot: Version) -> Result<(), String> {
+        if !ballot.is_credible() {
+            return Err(format!("a promise of {ballot:?}, expected the ballot of a write"));
+        }
+        self.check_place(key, self.id)
     }
 }

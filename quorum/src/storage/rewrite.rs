@@ -108,7 +108,9 @@ impl Record {
     fn size(&self) -> usize {
         HEAD + match self {
             Self::Stored { key, entry } | Self::Hinted { key, entry, .. } => entry.size(key),
-            Self::HintDone { key, .. } | Self::Promised { key, .. } => key.as_str().len(),
+            Self::HintDone { key, .. }
+            | Self::Promised { key, .. }
+            | Self::Inherited { key, .. } => key.as_str().len(),
             Self::Fetched { upto, .. } => upto.as_ref().map_or(0, |key| key.as_str().len()),
             Self::Collected { keys, .. } => keys.iter().map(|key| HEAD + key.as_str().len()).sum(),
             Self::Booted { .. }

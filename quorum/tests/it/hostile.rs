@@ -71,10 +71,8 @@ fn message() -> impl Strategy<Value = Message> {
         (op(), version()).prop_map(|(op, version)| Message::Kept { op, version }),
         (op(), key(), version(), any::<u32>())
             .prop_map(|(op, key, ballot, tries)| Message::Prepare { op, key, ballot, tries }),
-        (op(), version(), entry()).prop_map(|(op, ballot, entry)| Message::Promised {
-            op,
-            ballot,
-            entry
+        (op(), version(), entry(), any::<bool>()).prop_map(|(op, ballot, entry, is_copy)| {
+            Message::Promised { op, ballot, entry, is_copy }
         }),
         (op(), version(), version()).prop_map(|(op, ballot, promised)| Message::Refused {
             op,

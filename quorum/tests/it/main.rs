@@ -3,6 +3,7 @@
 mod anti_entropy;
 mod batches;
 mod cells;
+mod cells_replaced;
 mod config;
 mod costs;
 mod datacentres;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorum::{Config, Datacentre, Key, Keys, Level, Message, Mutant, Reply, Request};
 
+use crate::cells_replaced::{Replaced, copies_choose_nothing, promises_are_inherited};
 use crate::rig::{Fate, Letter, Rig, Sync, all, among, n};
 
 const SETTLED: Duration = Duration::from_millis(600);
@@ -372,6 +373,20 @@ fn promises_before_durable() {
 #[test]
 fn rewrite_forgets_promises() {
     check(Mutant::RewriteForgetsPromises, crate::cells::promises_are_kept);
+}
+
+#[test]
+fn fetches_no_promises() {
+    for how in [Replaced::Disk, Replaced::Node] {
+        check(Mutant::FetchesNoPromises, |config| promises_are_inherited(config, how));
+    }
+}
+
+#[test]
+fn counts_copies() {
+    for how in [Replaced::Disk, Replaced::Node] {
+        check(Mutant::CountsCopies, |config| copies_choose_nothing(config, how));
+    }
 }
 
 #[test]

@@ -29,6 +29,7 @@ impl Replica {
         }
         let Some((held, mut safe)) = self.held(&key) else { return };
         let promised = self.cells.promises.get(&key).copied();
+        let is_inherited = self.cells.is_inherited(&key);
         if !ballot.is_zero() {
             let greatest = promised.map_or(held, |promise| promise.ballot);
             let is_others_turn = promised.is_some_and(|promise| {
@@ -46,14 +47,27 @@ impl Replica {
                 None => self.write(Record::Promised { key: key.clone(), ballot }, out),
             };
             let turn_ends = now.monotonic + self.turn();
-            let promise = Promise { ballot, persisted, turn_ends, tries };
+            let promise = Promise { ballot, persisted, turn_ends, tries, is_inherited };
             self.cells.promises.insert(key.clone(), promise);
             if persisted > self.durable && !self.config.planted.is(Mutant::PromisesBeforeDurable) {
                 safe = Safe::No;
             }
         }
         let entry = self.raw_entry(&key);
-        self.answer(from, Message::Promised { op, ballot, entry }, safe, out);
+        let is_copy = is_inherited && !held.is_zero();
+        self.answer(from, Message::Promised { op, ballot, entry, is_copy }, safe, out);
+    }
+
+    /// Keeps what the node that `key` was fetched from has `promised`, unless the entry that is held makes that needless.
+    pub(crate) fn inherit_promise(&mut self, key: Key, promised: Version, out: &mut Out) {
+        let is_kept = promised.is_credible() && !self.config.planted.is(Mutant::FetchesNoPromises);
+        let own = self.cells.promise(&key);
+        let ballot = if is_kept { own.max(promised) } else { own };
+        let is_known = ballot == own && self.cells.is_inherited(&key);
+        if !is_known && ballot > self.storage.version(&key) {
+            let persisted = self.write(Record::Inherited { key: key.clone(), ballot }, out);
+            self.cells.inherit(key, ballot, persisted);
+        }
     }
 
     /// How long a proposer has for its change: while it lasts, others would only outbid each other. None where a request
@@ -81,7 +95,7 @@ impl Replica {
         let ballot = entry.version;
         let promised = self.cells.promises.get(&key).map_or(held, |promise| promise.ballot);
         let forgets = self.config.planted.is(Mutant::AcceptsBelowPromise);
-        if ballot == held {
+        if ballot == held && !self.cells.is_inherited(&key) {
             return self.answer(from, ack, safe, out);
         }
         if ballot < held || (ballot < promised && !forgets) {

@@ -53,7 +53,7 @@ impl Replica {
         now: Now,
         from: NodeId,
         (op, to): (OpId, Version),
-        entry: Entry,
+        (entry, is_copy): (Entry, bool),
         out: &mut Out,
     ) {
         if entry != Entry::NEVER && !entry.version.is_credible() {
@@ -70,10 +70,12 @@ impl Replica {
             return self.cells.keep(proposal);
         }
         heard.add(slot);
-        if entry.version > best.version {
+        let version = entry.version;
+        if version > best.version {
             (*best, *carriers) = (entry, Tally::default());
-            carriers.add(slot);
-        } else if entry.version == best.version {
+        }
+        let has_accepted = !is_copy || self.config.planted.is(Mutant::CountsCopies);
+        if version == best.version && has_accepted {
             carriers.add(slot);
         }
         let (ballot, heard) = (*ballot, *heard);
