@@ -385,7 +385,7 @@ impl Replica {
         }
         // The node that was asked may be gone, with what it alone knew to be decided.
         let cell = Key::of_layout(self.layouts.current.number + 1);
-        if self.layouts.next.is_none() && self.storage.slot(&cell).is_some() {
+        if self.layouts.next.is_none() && self.shown(&cell).value.is_some() {
             self.mend_cell(now, cell, out);
         }
         if self.layouts.newest() == 1 {

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use quorum::{Config, LayoutStatus, Message, Reply, Request};
+use cluster::sim::{Options, Sim};
+use cluster::{Cluster, Fault, Members, Node};
+use quorum::{Config, Datacentre, LayoutStatus, Message, Replica, Reply, Request};
 
 use crate::rig::{Fate, Letter, Rig, all, among, n};
 
@@ -331,4 +333,54 @@ fn a_weight_moves_keys_to_one_node_and_stays() {
     rig.run(A_WHILE, all);
     assert_eq!(changed(&mut rig, 1, &[1, 2, 3, 6]).nodes[0].weight, 300);
     check_all(&mut rig, 1, all);
+}
+
+/// The nodes that have accepted a change go on with it. Their rounds take longer than a probe, and must not pile up.
+#[test]
+fn a_change_whose_proposer_is_gone_is_completed_across_oceans() {
+    let nodes = |place: u32| (1..=3).map(move |node| n(3 * place + node));
+    let datacentre = |place: u32| Datacentre::new(place.to_string(), nodes(place));
+    let config = Config::default()
+        .with_datacentres((0..3).map(|place| datacentre(place).with_replication(2)))
+        .with_timeout(A_WHILE);
+    let mut completed = 0;
+    for seed in 0..40 {
+        let members = Members::first(9).expect("a cluster");
+        let mut sim =
+            Sim::<Replica>::new(config.clone(), members, Options::seeded(seed)).expect("valid");
+        let far = Duration::from_millis(100)..=Duration::from_millis(120);
+        for (place, other) in [(0, 1), (0, 2), (1, 2)] {
+            for one in nodes(place) {
+                nodes(other).for_each(|other| sim.set_latency(one, other, far.clone()));
+            }
+        }
+        let pass = |sim: &mut Sim<Replica>, span| {
+            let until = sim.now() + span;
+            while sim.poll(until).is_some() {}
+        };
+        pass(&mut sim, A_WHILE);
+        // The second proposer's ballot keeps some replicas from accepting the first one's change.
+        for (by, wait) in [(1, 200 + 5 * seed), (4, 50)] {
+            sim.submit(n(by), change(&[1, 2, 4, 5, 7, 8]));
+            pass(&mut sim, Duration::from_millis(wait));
+        }
+        for node in [1, 4].map(n) {
+            sim.inject(&Fault::Crash { node }).expect("taken");
+            sim.inject(&Fault::Restart { node }).expect("taken");
+        }
+        for _ in 0..100 {
+            pass(&mut sim, Duration::from_millis(100));
+            for node in (1..=9).map(n) {
+                let gauges = sim.node(node).expect("up").gauges();
+                let operations = gauges.iter().find(|(name, _)| *name == "operations");
+                assert!(operations.expect("a gauge").1 <= 1, "seed {seed}: {operations:?}");
+            }
+        }
+        sim.submit(n(7), Request::layout(None));
+        let answer = sim.poll(sim.now() + A_WHILE).expect("an answer").outcome;
+        let status = status(answer.expect("an answer").expect("success"));
+        assert!(!status.is_changing, "seed {seed}");
+        completed += u64::from(status.number == 2);
+    }
+    assert!(completed >= 30, "{completed} of 40 changes were completed");
 }

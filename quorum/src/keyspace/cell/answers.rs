@@ -225,8 +225,9 @@ impl Replica {
                 others.add(slot);
             }
         }
-        let is_repair = proposal.request.is_none() && proposal.change == Change::Read;
-        if is_repair || (proposal.request.is_some() && !self.are_enough(&proposal, others)) {
+        if proposal.is_repair()
+            || (proposal.request.is_some() && !self.are_enough(&proposal, others))
+        {
             // Where another has its turn, a greater ballot is refused as well.
             return match promised > refusal {
                 true => self.bid_again(now, proposal, out),

@@ -76,6 +76,11 @@ pub(super) enum Fate {
 }
 
 impl Proposal {
+    /// Whether it only brings the replicas into line, for no client.
+    pub(super) fn is_repair(&self) -> bool {
+        self.request.is_none() && self.change == Change::Read
+    }
+
     pub(super) fn fate(&self, cell: &Cell) -> Fate {
         let mut tried = self.tried.iter().map(|&ballot| (ballot, cell.has_been(ballot)));
         match tried.clone().find(|(_, has_been)| *has_been == Some(true)) {
@@ -139,8 +144,17 @@ impl Replica {
 
     /// Reads a cell that its replicas do not hold alike, so that they do; for no client.
     pub(crate) fn mend_cell(&mut self, now: Now, key: Key, out: &mut Out) {
-        let proposal = self.new_proposal(now, key, Change::Read);
-        self.begin_round(now, proposal, out);
+        // A round across an ocean outlasts several probes: a repair for each would outbid the one before it for ever.
+        if !self.cells.proposals.values().any(|proposal| proposal.key == key) {
+            let proposal = self.new_proposal(now, key, Change::Read);
+            self.begin_round(now, proposal, out);
+        }
+    }
+
+    /// Whether this replica waits for the value of another node's proposal.
+    fn is_others_turn(&self, now: Now, key: &Key) -> bool {
+        let promise = self.cells.promises.get(key);
+        promise.is_some_and(|it| it.ballot.writer() != self.id && now.monotonic < it.turn_ends)
     }
 
     fn new_proposal(&self, now: Now, key: Key, change: Change) -> Box<Proposal> {
@@ -177,6 +191,10 @@ impl Replica {
 
     /// Asks all replicas, by a new operation: so that no answer to an earlier one counts.
     pub(super) fn begin_round(&mut self, now: Now, mut proposal: Box<Proposal>, out: &mut Out) {
+        // The other proposal brings the replicas into line as well. If it fails, the next comparison repairs them.
+        if proposal.is_repair() && self.is_others_turn(now, &proposal.key) {
+            return;
+        }
         self.op_count += 1;
         proposal.count = self.op_count;
         let only_looks = proposal.change == Change::Read && proposal.rounds == 0;
