@@ -6,10 +6,10 @@ use std::time::Duration;
 use cluster::sim::{Options, Sim};
 use cluster::{Cluster, Fault, Members};
 use quorum::{
-    Condition, Config, Datacentre, Error, Key, Message, OpId, Replica, Reply, Request, Ring, Value,
-    Version,
+    Condition, Config, Error, Key, Message, OpId, Replica, Reply, Request, Ring, Value, Version,
 };
 
+use crate::oceans;
 use crate::rig::{Fate, Letter, Rig, all, among, n};
 
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -244,20 +244,10 @@ fn no_client_starves_at_a_cell_that_all_change() {
 /// from all of them must leave each other the time for a round all the same.
 #[test]
 fn clients_of_several_datacentres_change_one_cell() {
-    let nodes = |place: u32| (1..=3).map(move |node| n(3 * place + node));
-    let datacentres = (0..3).map(|place| Datacentre::new(place.to_string(), nodes(place)));
     let timeout = Duration::from_secs(2);
-    let config = Config::default().with_datacentres(datacentres).with_timeout(timeout);
+    let config = Config::default().with_datacentres(oceans::datacentres()).with_timeout(timeout);
     for seed in 0..5 {
-        let members = Members::first(9).expect("a cluster");
-        let mut sim =
-            Sim::<Replica>::new(config.clone(), members, Options::seeded(seed)).expect("valid");
-        let far = Duration::from_millis(80)..=Duration::from_millis(90);
-        for (place, other) in [(0, 1), (0, 2), (1, 2)] {
-            for one in nodes(place) {
-                nodes(other).for_each(|other| sim.set_latency(one, other, far.clone()));
-            }
-        }
+        let mut sim = oceans::start(&config, seed, 80..=90);
         assert!(sim.poll(sim.now() + timeout).is_none(), "nothing was asked");
         let end = sim.now() + Duration::from_secs(60);
         let (mut changes, mut failures) = (0, 0);

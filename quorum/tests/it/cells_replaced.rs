@@ -18,8 +18,8 @@ pub(crate) enum Replaced {
     Node,
 }
 
-/// Five nodes, and a cell that holds "old".
-struct Store {
+/// A cell that holds "old", on five nodes.
+struct Cell {
     rig: Rig,
     replicas: [NodeId; 3],
     /// A node that is no replica.
@@ -45,7 +45,7 @@ fn but_repairs(letter: &Letter) -> Fate {
     }
 }
 
-impl Store {
+impl Cell {
     fn new(config: Config) -> Self {
         let mut rig = Rig::new(config.with_hints_max(0), 5);
         let [first, second, third, proposer, _] = rig.preference(key().as_str())[..] else {
@@ -128,27 +128,27 @@ impl Store {
 
 /// Without the promise, the new replica and the third would choose a ballot that the late one overrules.
 pub(crate) fn promises_are_inherited(config: Config, how: Replaced) -> Result<(), String> {
-    let mut store = Store::new(config);
-    let late = store.promise_and_replace(how);
-    let reply = store.ask(Request::put(key(), "new"), false);
+    let mut cell = Cell::new(config);
+    let late = cell.promise_and_replace(how);
+    let reply = cell.ask(Request::put(key(), "new"), false);
     assert!(matches!(reply, Reply::Written { .. }), "{reply:?}");
-    store.check_after(late, Some("new".into()))
+    cell.check_after(late, Some("new".into()))
 }
 
 /// One replica has accepted a value, and the new one copies it: that is no majority.
 pub(crate) fn copies_choose_nothing(config: Config, how: Replaced) -> Result<(), String> {
-    let mut store = Store::new(config);
-    let third = store.replicas[2];
-    store.rig.request(store.proposer, Request::put(key(), "half"));
-    store.rig.deliver(|letter| match letter.message {
+    let mut cell = Cell::new(config);
+    let third = cell.replicas[2];
+    cell.rig.request(cell.proposer, Request::put(key(), "half"));
+    cell.rig.deliver(|letter| match letter.message {
         Message::Store { .. } if letter.to != third => Fate::Drop,
         _ => Fate::Deliver,
     });
-    store.rig.run(A_WHILE, but_repairs);
-    let late = store.promise_and_replace(how);
-    let read = store.read(false);
+    cell.rig.run(A_WHILE, but_repairs);
+    let late = cell.promise_and_replace(how);
+    let read = cell.read(false);
     assert_eq!(read, Some("half".into()));
-    store.check_after(late, read)
+    cell.check_after(late, read)
 }
 
 #[test]

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use cluster::sim::{Options, Sim};
-use cluster::{Cluster, Fault, Members, Node};
-use quorum::{Config, Datacentre, LayoutStatus, Message, Replica, Reply, Request};
+use cluster::sim::Sim;
+use cluster::{Cluster, Fault, Node};
+use quorum::{Config, LayoutStatus, Message, Replica, Reply, Request};
 
+use crate::oceans;
 use crate::rig::{Fate, Letter, Rig, all, among, n};
 
 const KEYS: u32 = 200;
@@ -338,22 +339,12 @@ fn a_weight_moves_keys_to_one_node_and_stays() {
 /// The nodes that have accepted a change go on with it. Their rounds take longer than a probe, and must not pile up.
 #[test]
 fn a_change_whose_proposer_is_gone_is_completed_across_oceans() {
-    let nodes = |place: u32| (1..=3).map(move |node| n(3 * place + node));
-    let datacentre = |place: u32| Datacentre::new(place.to_string(), nodes(place));
     let config = Config::default()
-        .with_datacentres((0..3).map(|place| datacentre(place).with_replication(2)))
+        .with_datacentres(oceans::datacentres().map(|datacentre| datacentre.with_replication(2)))
         .with_timeout(A_WHILE);
     let mut completed = 0;
     for seed in 0..40 {
-        let members = Members::first(9).expect("a cluster");
-        let mut sim =
-            Sim::<Replica>::new(config.clone(), members, Options::seeded(seed)).expect("valid");
-        let far = Duration::from_millis(100)..=Duration::from_millis(120);
-        for (place, other) in [(0, 1), (0, 2), (1, 2)] {
-            for one in nodes(place) {
-                nodes(other).for_each(|other| sim.set_latency(one, other, far.clone()));
-            }
-        }
+        let mut sim = oceans::start(&config, seed, 100..=120);
         let pass = |sim: &mut Sim<Replica>, span| {
             let until = sim.now() + span;
             while sim.poll(until).is_some() {}

@@ -17,6 +17,7 @@ mod liveness;
 mod log;
 #[cfg(feature = "mutants")]
 mod mutants;
+mod oceans;
 mod random;
 mod rebuild;
 mod restart;

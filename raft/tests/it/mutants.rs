@@ -106,7 +106,7 @@ fn sentence(mutant: Mutant) -> Option<fn(Config<Journal>)> {
         | Mutant::TransfersElsewhere
         | Mutant::RemembersOneAnswer
         | Mutant::HalfIsMajority
-        | Mutant::FirstVoteUnsaved
+        | Mutant::GreetsOnce
         | Mutant::LaterCheckpointsForgetTail
         | Mutant::IgnoresReadLevel => None,
         // No bugs.
@@ -123,7 +123,7 @@ const LEFT_TO_THE_SUITE: [Mutant; 9] = [
     Mutant::TransfersElsewhere,
     Mutant::RemembersOneAnswer,
     Mutant::HalfIsMajority,
-    Mutant::FirstVoteUnsaved,
+    Mutant::GreetsOnce,
     Mutant::LaterCheckpointsForgetTail,
     Mutant::IgnoresReadLevel,
 ];
