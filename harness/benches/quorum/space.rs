@@ -28,12 +28,14 @@ const PATIENCE: Duration = Duration::from_secs(1_800);
 pub(crate) fn measure(counts: &[u64], place: &Place) -> anyhow::Result<()> {
     let mut stores = Vec::new();
     for &count in counts {
+        println!("{count} keys are written");
         let directory = place.fresh(&format!("space-{count}"))?;
         let (nodes, rate) = place::telling_why(directory.path(), || fill(directory.path(), count))?;
         stores.push(Filled { nodes, directory, count, rate, puts: Vec::new(), gets: Vec::new() });
     }
     // By turns, so that the machine's moods hit all alike.
     for round in 0..ROUNDS {
+        println!("requests are timed: round {} of {ROUNDS}", round + 1);
         for store in &mut stores {
             store.puts.push(store.cost(Ask::Put, 2 * round)?);
             store.gets.push(store.cost(Ask::Get, 2 * round + 1)?);
@@ -51,6 +53,7 @@ pub(crate) fn measure(counts: &[u64], place: &Place) -> anyhow::Result<()> {
         "lost disk to whole, s",
     ]);
     for Filled { mut nodes, directory, count, rate, puts, gets } in stores {
+        println!("{count} keys: a node restarts, all are listed, and a lost disk is filled again");
         let path = directory.path();
         let ids = nodes.processes.iter().map(process::Process::id);
         let memory = ids.map(process::resident_max).max().unwrap_or_default();
