@@ -189,7 +189,8 @@ impl<N: Node> NodeIo<N> for HostIo<'_, N> {
         self.count_effect()
     }
 
-    #[inline]
+    // A call would copy each effect once more.
+    #[inline(always)]
     fn release(&mut self, effect: EffectOf<N>) -> bool {
         if self.host().crash_after.is_none() {
             self.sim.leave(self.index, effect);
