@@ -189,8 +189,7 @@ impl<N: Node> NodeIo<N> for HostIo<'_, N> {
         self.count_effect()
     }
 
-    // A call would copy each effect once more.
-    #[inline(always)]
+    #[inline]
     fn release(&mut self, effect: EffectOf<N>) -> bool {
         if self.host().crash_after.is_none() {
             self.sim.leave(self.index, effect);
