@@ -12,7 +12,7 @@ use bytes::Bytes;
 use cluster::NodeId;
 use fjall::compaction::Leveled;
 use fjall::config::PinningPolicy;
-use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
+use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 
 use crate::storage::table::{Table, Tables};
 
@@ -78,11 +78,11 @@ impl Fjall {
             // With two, one turns in circles while the other merges files.
             .worker_threads(1)
             .open()?;
+        // One buffer is written to while others go to the disk.
+        let buffer_max = share(4).min(2 * PIECE);
         let options = || {
             let tables = Leveled::default().with_table_target_size(2 * PIECE);
-            // One buffer is written to while another goes to the disk.
-            let options =
-                KeyspaceCreateOptions::default().max_memtable_size(share(4).min(2 * PIECE));
+            let options = KeyspaceCreateOptions::default().max_memtable_size(buffer_max);
             // To find an entry, one block is read, and not three.
             options
                 .compaction_strategy(Arc::new(tables))
@@ -97,6 +97,7 @@ impl Fjall {
             for work in told {
                 unsynced += work.bytes();
                 let mut done = work.carry_out(&database, &written);
+                done = done.and_then(|()| seal_if_full(&written, buffer_max));
                 if unsynced >= PIECE {
                     unsynced = 0;
                     done = done.and_then(|()| database.persist(PersistMode::SyncData));
@@ -154,6 +155,15 @@ impl Work {
     }
 }
 
+/// Starts a new write buffer if this one is full. Otherwise each write asks fjall's worker for that. During a long
+/// compaction these requests fill the worker's queue, and the worker then waits for ever to add a flush to it.
+fn seal_if_full(rows: &Keyspace, buffer_max: u64) -> fjall::Result<()> {
+    if rows.tree.active_memtable().size() > buffer_max {
+        rows.rotate_memtable()?;
+    }
+    Ok(())
+}
+
 impl Tables for InDirectories {
     fn open(&self, node: NodeId) -> io::Result<Arc<dyn Table>> {
         let path = self.path.join(node.to_string());
@@ -202,5 +212,29 @@ impl Table for Fjall {
         while !self.is_safe() {
             std::thread::yield_now();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::*;
+
+    #[test]
+    fn no_write_goes_to_a_full_buffer() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let table = Fjall::open(directory.path(), 4 * MIB).expect("it opens");
+        let deadline = Instant::now() + Duration::from_secs(120);
+        // Each row fills a buffer, faster than the worker flushes them.
+        for key in 0..16 {
+            table.write(vec![(vec![key], Some(vec![key; 2 * MIB]))]);
+            while !table.is_safe() {
+                assert!(Instant::now() < deadline, "row {key} is not written");
+                std::thread::yield_now();
+            }
+            assert_eq!(table.rows.tree.active_memtable().size(), 0, "after row {key}");
+        }
+        assert_eq!(table.from(Bound::Unbounded).count(), 16);
     }
 }
