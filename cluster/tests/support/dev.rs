@@ -35,6 +35,7 @@ pub(crate) struct Dev {
 impl Dev {
     /// On ports from `from` on, see [`first_port`]; once it says how to end it, and its `status` finds nothing
     /// wrong.
+    #[allow(dead_code, reason = "not every program has tests that need it")]
     #[track_caller]
     pub(crate) fn start(program: &'static str, from: u16) -> Self {
         Self::start_with(program, from, &[])

@@ -3,15 +3,15 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::thread;
 
-use super::dev::{Dev, wait::eventually};
-use super::{QUORUM, answers, asked};
+use super::dev::wait::eventually;
+use super::{answers, asked, start};
 
 const ADDED: i64 = 50;
 
 /// Through three nodes at once, none of which is a leader.
 #[test]
 fn counters_count_and_locks_lock() {
-    let dev = Dev::start_with(QUORUM, 11_300, &["--redis-cells"]);
+    let dev = start(11_300, &["--redis-cells"]);
     let said = |place, line: &str| asked(&dev, place, line).expect("an answer");
     let added = AtomicI64::new(0);
     thread::scope(|scope| {
@@ -66,7 +66,7 @@ fn counters_count_and_locks_lock() {
 
 #[test]
 fn clients_in_the_keyspace_latest_are_told_what_it_promises() {
-    let dev = Dev::start_with(QUORUM, 12_500, &["--redis-keyspace", "latest"]);
+    let dev = start(12_500, &["--redis-keyspace", "latest"]);
     answers(&dev, 0, "SET sky blue", "+OK");
     answers(&dev, 1, "CONSISTENCY", "n=3 r=2 regular w=2 regular");
     assert!(dev.said("get", &["--keyspace", "latest", "sky"]).1.starts_with("blue\n"));

@@ -6,19 +6,30 @@ use std::process::{Child, Command, Stdio};
 
 use crate::dev::wait::{LONG, eventually, first_port};
 use crate::program::has;
-use crate::{QUORUM, said};
+use crate::{PATIENT, QUORUM, said};
 
 /// Three nodes that can be killed, and started again where they were.
 struct Nodes {
     directory: tempfile::TempDir,
     port: u16,
+    options: &'static [&'static str],
     running: [Option<Child>; 3],
 }
 
 impl Nodes {
     fn start(from: u16) -> Self {
+        Self::start_with(from, &PATIENT)
+    }
+
+    /// With the default timeout, for tests that wait for a refusal.
+    fn impatient(from: u16) -> Self {
+        Self::start_with(from, &[])
+    }
+
+    fn start_with(from: u16, options: &'static [&'static str]) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        let mut nodes = Self { directory, port: first_port(from), running: [const { None }; 3] };
+        let mut nodes =
+            Self { directory, port: first_port(from), options, running: [const { None }; 3] };
         (0..3).for_each(|place| nodes.boot(place));
         // Each by itself, before it hears of the others.
         (0..3).for_each(|place| nodes.say(place, &["GET sky"], &["$-1"]));
@@ -37,7 +48,7 @@ impl Nodes {
         command.args(["run", "--cluster", "tests", "--nodes", &nodes.join(","), "--id", &id]);
         let data = self.directory.path().join(&id);
         std::fs::create_dir_all(&data).expect("it can be made");
-        command.args(["--redis", &front, "--data"]).arg(data);
+        command.args(["--redis", &front, "--data"]).arg(data).args(self.options);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         self.running[usize::from(place)] = Some(command.spawn().expect("it starts"));
     }
@@ -95,7 +106,7 @@ impl Drop for Nodes {
 /// QUORUM; once there is another, who asks QUORUM is told what was written.
 #[test]
 fn one_is_served_by_a_node_that_is_alone_and_quorum_is_not() {
-    let mut nodes = Nodes::start(10_600);
+    let mut nodes = Nodes::impatient(10_600);
     nodes.say(0, &["CONSISTENCY ALL", "SET sky blue"], &["+OK", "+OK"]);
     nodes.kill(2);
     nodes.say(0, &["SET sky grey"], &["+OK"]);
@@ -113,7 +124,7 @@ fn one_is_served_by_a_node_that_is_alone_and_quorum_is_not() {
 /// What the others had of its keys, it has again, and tells whoever asks it alone.
 #[test]
 fn a_node_whose_directory_was_emptied_has_all_again_before_it_counts() {
-    let mut nodes = Nodes::start(12_700);
+    let mut nodes = Nodes::impatient(12_700);
     nodes.say(0, &["CONSISTENCY ALL", "SET sky blue"], &["+OK", "+OK"]);
     nodes.kill(1);
     std::fs::remove_dir_all(nodes.directory.path().join("2")).expect("it is there");
@@ -197,7 +208,8 @@ fn what_answers_a_pipeline_is_held_in_little_memory() {
     let mut reply = vec![0; format!("${}\r\n\r\n", long.len()).len() + long.len()];
     for _ in 0..COUNT {
         deaf.read_exact(&mut reply).expect("it is answered");
-        assert!(reply.starts_with(b"$1048576\r\nx") && reply.ends_with(b"x\r\n"));
+        let is_whole = reply.starts_with(b"$1048576\r\nx") && reply.ends_with(b"x\r\n");
+        assert!(is_whole, "{}", reply[..100].escape_ascii());
     }
     let more = nodes.most_memory(0) - before;
     assert!(more < 100 << 20, "{more} bytes more, of {} asked for", COUNT * long.len());

@@ -18,6 +18,14 @@ use dev::Dev;
 use dev::wait::{LONG, eventually};
 
 const QUORUM: &str = env!("CARGO_BIN_EXE_quorum");
+/// A busy machine can stall a node for longer than the default timeout, and a test would then see an error.
+const PATIENT: [&str; 2] = ["--timeout", "30s"];
+
+/// Three [patient](PATIENT) nodes with these `options`, on ports from `from` on.
+#[track_caller]
+fn start(from: u16, options: &[&str]) -> Dev {
+    Dev::start_with(QUORUM, from, &[&PATIENT, options].concat())
+}
 
 /// What a Redis client is answered to these lines on one connection: of each the first line, or what a
 /// string holds.
@@ -49,7 +57,7 @@ fn answers(dev: &Dev, place: u16, line: &str, expected: &str) {
 /// Whichever node is asked coordinates: by the Redis protocol, and by its own commands.
 #[test]
 fn any_node_coordinates_reads_and_writes() {
-    let dev = Dev::start(QUORUM, 10_400);
+    let dev = start(10_400, &[]);
     answers(&dev, 0, "SET sky blue", "+OK");
     (0..3).for_each(|place| answers(&dev, place, "GET sky", "blue"));
     assert_eq!(asked(&dev, 1, "EXISTS sky sea").as_deref(), Some(":1"));
@@ -86,7 +94,7 @@ fn any_node_coordinates_reads_and_writes() {
 /// Caches and sessions have an end.
 #[test]
 fn keys_expire() {
-    let dev = Dev::start(QUORUM, 11_200);
+    let dev = start(11_200, &[]);
     answers(&dev, 0, "SETEX session 100 mine", "+OK");
     assert_eq!(asked(&dev, 1, "GET session").as_deref(), Some("mine"));
     assert_eq!(asked(&dev, 2, "TTL session").as_deref(), Some(":100"));
@@ -103,7 +111,7 @@ fn keys_expire() {
 
 #[test]
 fn a_node_may_keep_its_data_in_a_table() {
-    let dev = Dev::start_with(QUORUM, 11_800, &["--table", "16"]);
+    let dev = start(11_800, &["--table", "16"]);
     answers(&dev, 0, "SET sky blue", "+OK");
     assert_eq!(asked(&dev, 1, "GET sky").as_deref(), Some("blue"));
     assert_eq!(asked(&dev, 2, "DBSIZE").as_deref(), Some(":1"));
@@ -111,7 +119,7 @@ fn a_node_may_keep_its_data_in_a_table() {
 
 #[test]
 fn data_moves_to_a_node_that_is_added() {
-    let dev = Dev::start(QUORUM, 12_100);
+    let dev = start(12_100, &[]);
     answers(&dev, 0, "MSET sky blue sea green", "+OK");
     let dev = dev.again_with(4);
     answers(&dev, 3, "GET sky", "blue");
@@ -135,7 +143,7 @@ fn a_backup_goes_into_another_store() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("backup");
     let file = file.to_str().expect("text");
-    let dev = Dev::start(QUORUM, 11_900);
+    let dev = start(11_900, &[]);
     answers(&dev, 0, "MSET sky blue sea green", "+OK");
     assert_eq!(asked(&dev, 0, "SETEX session 1000 mine").as_deref(), Some("+OK"));
     assert_eq!(asked(&dev, 0, "SET short lived PX 1").as_deref(), Some("+OK"));
@@ -150,7 +158,7 @@ fn a_backup_goes_into_another_store() {
     assert_eq!(dev.said("backup", &["--cells", &cells]), (Some(0), "1 keys\n".to_owned()));
     drop(dev);
 
-    let dev = Dev::start(QUORUM, 12_000);
+    let dev = start(12_000, &[]);
     answers(&dev, 0, "SET sky grey", "+OK");
     assert_eq!(dev.said("put", &["--replace", "cart", "stale"]).0, Some(0));
     let (code, said) = dev.said("restore", &[file]);
@@ -187,7 +195,7 @@ fn a_backup_goes_into_another_store() {
 /// Whatever its bytes are; what is said about it goes elsewhere.
 #[test]
 fn get_prints_the_value_alone_and_a_newline() {
-    let dev = Dev::start(QUORUM, 11_700);
+    let dev = start(11_700, &[]);
     let value = b"\xff\x00\r\n\xc3(";
     let mut front = TcpStream::connect((Ipv4Addr::LOCALHOST, dev.port)).expect("it listens");
     front.set_read_timeout(Some(LONG)).expect("a timeout");
@@ -207,7 +215,7 @@ fn get_prints_the_value_alone_and_a_newline() {
 
 #[test]
 fn keys_are_set_together_and_may_be_any_bytes() {
-    let dev = Dev::start(QUORUM, 11_400);
+    let dev = start(11_400, &[]);
     answers(&dev, 0, "MSET sky blue sea green sky grey", "+OK");
     (0..3).for_each(|place| answers(&dev, place, "GET sky", "grey"));
     assert_eq!(asked(&dev, 1, "GET sea").as_deref(), Some("green"));

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
-use crate::dev::Dev;
-use crate::{QUORUM, answers, said};
+use crate::{answers, said, start};
 
 /// Each sees what came before it on its key, though the others are carried out meanwhile.
 #[test]
 fn commands_of_one_key_keep_their_order_and_all_answers_theirs() {
-    let dev = Dev::start(QUORUM, 11_100);
+    let dev = start(11_100, &[]);
     answers(&dev, 0, "SET sky blue", "+OK");
     let (mut asked, mut expected, mut held) = (Vec::new(), Vec::new(), BTreeMap::new());
     for number in 0..1500 {
