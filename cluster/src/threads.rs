@@ -65,7 +65,7 @@ pub struct Options {
     /// Decides the seeds that nodes boot with, and which messages link faults hit. The default is
     /// a different one each time.
     pub seed: u64,
-    /// The most inputs handed to a node before it is flushed; at least 1.
+    /// The most inputs handed to a node before it is flushed; at least 1. A batch also ends after 20 ms.
     pub batch_max: usize,
     /// How often an idle thread, a node's or one that [polls](Cluster::poll), looks for work and yields before it
     /// sleeps. (A thread that [waits](crate::call::Call::wait) for a call has a number of its own.) More of it makes

@@ -27,6 +27,10 @@ use crate::store::StoreError;
 /// For how long a node may put off its messages for work that could wait.
 const PATIENCE: Duration = Duration::from_millis(20);
 
+/// For how long a batch takes in more mail. One message may carry much work, and until the batch ends the node answers
+/// nothing, misses its timer, and holds all its effects in memory.
+const BATCH_TIME_MAX: Duration = Duration::from_millis(20);
+
 /// The list for a node that has just booted.
 fn no_effects<N: Node>() -> EffectsOf<N> {
     let mut effects = EffectsOf::<N>::new();
@@ -197,13 +201,14 @@ impl<N: Node> Host<N> {
     /// One batch: what arrived, what was held back until now, the timer; then one flush.
     fn turn(&mut self, first: Option<Mail<N>>, access: DiskAccess) -> Then {
         let mut next = first;
-        let mut taken = 0;
+        let (mut taken, mut begun) = (0, None);
         while let Some(mail) = next {
             // Read anew each time: while the batch is gathered the process may stand still, and what was sent
             // since the last reading must not be handled as of before (leases).
             let now = self.now();
             let was_control = matches!(mail, Mail::Control(_));
-            if was_control && access == DiskAccess::Forbidden {
+            let is_late = now.monotonic.since(*begun.get_or_insert(now.monotonic)) > BATCH_TIME_MAX;
+            if is_late || (was_control && access == DiskAccess::Forbidden) {
                 self.put_back = Some(mail);
                 break;
             }

@@ -47,6 +47,8 @@ pub(crate) struct Config {
     pub(crate) witness: Arc<()>,
     /// A record that boot refuses.
     pub(crate) poison: Option<u64>,
+    /// For how long it computes on each message.
+    pub(crate) work: Duration,
     /// Not a configuration.
     pub(crate) invalid: bool,
 }
@@ -221,6 +223,8 @@ impl Node for Scribe {
         match input {
             Input::Request { id, body } => self.ask(now, id, body, out),
             Input::Message { from, body } => {
+                let begun = Instant::now();
+                while begun.elapsed() < self.config.work {}
                 self.heard.push((from, body));
                 if let Note::Numbered(number) = body {
                     out.emit(News::Heard(number));

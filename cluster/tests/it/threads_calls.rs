@@ -111,6 +111,19 @@ fn a_batch_is_flushed_once() {
     assert_eq!(refusal.expect("invalid").to_string(), "invalid is true, expected false");
 }
 
+/// Else a node that lags would be silent until it has caught up, and its peers would take it for dead.
+#[test]
+fn slow_inputs_end_a_batch_before_it_is_full() {
+    let cluster = start(1, Config { work: SHORT, ..Config::default() });
+    let before = gauge(&cluster, 1, "flushes");
+    let flood = Ask::Flood { to: n(1), count: 10 };
+    assert_eq!(cluster.caller().call(n(1), flood, LONG).wait(), Ok(Answer::Done));
+    assert_eq!(gauge(&cluster, 1, "heard"), 10);
+    let flushes = gauge(&cluster, 1, "flushes") - before;
+    assert!(flushes >= 10, "{flushes} flushes");
+    cluster.shutdown();
+}
+
 #[test]
 fn ask_follows_redirections() {
     let cluster = start(5, Config { leader: Some(n(4)), ..Config::default() });
