@@ -1,6 +1,8 @@
 //! A rival with a process that may die of itself: a library that panics takes its own node down, not the suite.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::cell::Cell;
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::Once;
 
 use cluster::{
     Boot, CorruptRecords, EffectsOf, Epoch, InputOf, InvalidConfig, Members, Node, Now, Redirect,
@@ -29,15 +31,38 @@ impl<N> Guarded<N> {
     fn let_it<T>(&mut self, f: impl FnOnce(&mut N) -> T) -> Option<T> {
         let node = self.node.as_mut()?;
         // What the panic leaves behind is never looked at again.
-        match catch_unwind(AssertUnwindSafe(|| f(node))) {
+        match caught(|| f(node)) {
             Ok(done) => Some(done),
-            Err(panic) => {
+            Err(said) => {
                 self.node = None;
-                self.panic = Some(said(&*panic));
+                self.panic = Some(said);
                 None
             }
         }
     }
+}
+
+thread_local! {
+    /// Whether this thread runs a rival's code.
+    static IS_GUARDED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `f`, and returns the message of its panic, if any. That is not printed: the suite reports it, and a backtrace in a
+/// run that passes would hide the failures of others.
+fn caught<T>(f: impl FnOnce() -> T) -> Result<T, String> {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let print = panic::take_hook();
+        panic::set_hook(Box::new(move |panic| {
+            if !IS_GUARDED.get() {
+                print(panic);
+            }
+        }));
+    });
+    let before = IS_GUARDED.replace(true);
+    let done = panic::catch_unwind(AssertUnwindSafe(f));
+    IS_GUARDED.set(before);
+    done.map_err(|panic| said(&*panic))
 }
 
 fn said(panic: &(dyn std::any::Any + Send)) -> String {
@@ -70,10 +95,8 @@ impl<N: RivalNode> Node for Guarded<N> {
         out: &mut EffectsOf<Self>,
     ) -> Result<Self, CorruptRecords> {
         let (node, position) = (boot.id, boot.records.len());
-        let booted = catch_unwind(AssertUnwindSafe(|| N::boot(config, boot, out)));
-        let booted = booted.unwrap_or_else(|panic| {
-            Err(CorruptRecords { node, position, problem: said(&*panic) })
-        })?;
+        let booted = caught(|| N::boot(config, boot, out))
+            .unwrap_or_else(|problem| Err(CorruptRecords { node, position, problem }))?;
         Ok(Self { node: Some(booted), panic: None, nothing: Replica::default() })
     }
 
