@@ -72,7 +72,8 @@ impl Fjall {
     fn open(path: &Path, memory: usize) -> fjall::Result<Self> {
         let share = |part: usize| (memory / part).max(MIB) as u64;
         let database = Database::builder(path)
-            .cache_size(share(2))
+            // The rest is for write buffers, filters and indexes. The system caches the files too.
+            .cache_size(share(4))
             .max_journaling_size(JOURNAL_BYTES)
             .manual_journal_persist(true)
             // With two, one turns in circles while the other merges files.

@@ -79,7 +79,16 @@ impl Memtable {
     pub(crate) fn insert(&mut self, key: Key, slot: Slot) {
         self.order.insert(key.clone());
         let own = hash(&self.hasher, &key);
-        self.shards[shard(own)].insert_unique(own, (key, slot), |(key, _)| hash(&self.hasher, key));
+        let (shard, rehash) =
+            (&mut self.shards[shard(own)], |(key, _): &(Key, Slot)| hash(&self.hasher, key));
+        // Removed entries use up a table's room too, and it would double to get that back.
+        if shard.len() == shard.capacity() {
+            let room = shard.len() + shard.len() / 8 + 1;
+            for entry in std::mem::replace(shard, HashTable::with_capacity(room)) {
+                shard.insert_unique(rehash(&entry), entry, rehash);
+            }
+        }
+        shard.insert_unique(own, (key, slot), rehash);
     }
 
     pub(crate) fn remove(&mut self, key: &Key) -> Option<Slot> {
@@ -111,5 +120,34 @@ impl Memtable {
                 return;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::PersistCount;
+
+    use super::*;
+    use crate::storage::Row;
+    use crate::version::Entry;
+
+    /// As when old entries move to the table while new ones come.
+    #[test]
+    fn keys_that_come_and_go_take_no_more_room_than_those_that_stay() {
+        const HELD: usize = 300 * SHARDS;
+        let key = |number: usize| Key::from(number.to_string());
+        let persisted = PersistCount::default();
+        let slot = Slot { entry: Entry::NEVER, revision: 0, persisted, row: Row::NONE };
+        let room = |memtable: &Memtable| -> usize {
+            memtable.shards.iter().map(HashTable::allocation_size).sum()
+        };
+        let mut memtable = Memtable::default();
+        (0..HELD).for_each(|number| memtable.insert(key(number), slot.clone()));
+        let before = room(&memtable);
+        for number in 0..40 * HELD {
+            assert!(memtable.remove(&key(number)).is_some());
+            memtable.insert(key(number + HELD), slot.clone());
+        }
+        assert!(room(&memtable) < before + before / 10, "{before} to {}", room(&memtable));
     }
 }
