@@ -269,7 +269,8 @@ impl Config {
 
     /// The most operations that one node coordinates at a time, those among them that are answered
     /// and listen to stragglers; beyond it, requests are refused. From half of it on, those that are answered do not
-    /// listen to replicas that are believed dead: what these miss they get as hints, or when a read repairs it.
+    /// listen to replicas that are believed dead, or that lag by so many operations: what these miss they get as hints, or
+    /// when a read repairs it.
     #[must_use]
     pub fn with_operations_max(mut self, operations_max: usize) -> Self {
         self.operations_max = operations_max;

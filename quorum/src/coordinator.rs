@@ -15,6 +15,7 @@ mod reads;
 pub(crate) mod speculation;
 mod writes;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::{NodeId, Now, RequestId};
@@ -124,7 +125,8 @@ impl Replica {
 
 // Asking.
 impl Replica {
-    /// Asks all replicas, the suspected ones too: if one is there after all, it stays up to date.
+    /// Asks all replicas, the suspected ones too: if one is there after all, it stays up to date. One that
+    /// [lags](Self::find_laggards) is asked only later, and only if the quorum needs it.
     pub(crate) fn ask_all(&mut self, count: u64, operation: &Operation, out: &mut Out) {
         let replicas = self.placement.at(operation.place).len();
         let forwarded = self.forward(count, operation, out);
@@ -132,7 +134,7 @@ impl Replica {
             let backwards = self.config.planted.is(Mutant::AsksBackwards);
             let slot = if backwards { replicas - 1 - nth } else { nth };
             let to = self.placement.at(operation.place)[slot];
-            if !forwarded.has(slot) {
+            if !forwarded.has(slot) && !self.peers.lags(to) {
                 self.ask(count, operation, slot, out);
             }
             if let Phase::Store { entry, .. } = &operation.phase
@@ -279,22 +281,13 @@ impl Replica {
 // Ending.
 impl Replica {
     /// Goes on with an operation, unless it is answered and has heard from all replicas; or from all that are believed
-    /// live, if there are many operations: silent replicas could keep others from being begun.
+    /// live and do not lag, if there are many operations: the others could keep requests from being begun.
     fn put_back(&mut self, count: u64, mut operation: Box<Operation>, out: &mut Out) {
-        let has_heard = |slot| match &operation.phase {
-            Phase::Query { .. } | Phase::Clocks { .. } | Phase::Gather { .. } => false,
-            Phase::Store { acked, .. } => acked.has(slot),
-            Phase::Read { replies, .. } => replies.replied.has(slot) || operation.spares(slot),
-            Phase::ReadMany { replied, .. } => replied.has(slot) || operation.spares(slot),
-            Phase::WriteBack { acked, replies, .. } => {
-                acked.has(slot) && (replies.replied.has(slot) || operation.spares(slot))
-            }
-        };
         let are_many = self.operations.len() >= self.config.operations_max() / 2;
-        let is_given_up = |node| are_many && !self.peers.is_live(node);
+        let is_given_up = |node| are_many && (!self.peers.is_live(node) || self.peers.lags(node));
         let mut replicas = self.placement.at(operation.place).iter().enumerate();
         let is_over = operation.request.is_none()
-            && replicas.all(|(slot, &node)| has_heard(slot) || is_given_up(node));
+            && replicas.all(|(slot, &node)| operation.has_heard(slot) || is_given_up(node));
         if is_over {
             self.end(count, &mut operation, out);
         } else {
@@ -319,8 +312,13 @@ impl Replica {
         };
         let interval = self.config.resend_interval();
         let waited = operation.patience.saturating_mul(2).saturating_sub(interval);
+        let mut is_backlog = false;
         for slot in 0..self.placement.at(operation.place).len() {
             let node = self.placement.at(operation.place)[slot];
+            if operation.request.is_none() && !operation.has_heard(slot) && self.peers.lags(node) {
+                is_backlog = true;
+                continue;
+            }
             let is_late = waited >= far_patience || !self.peers.is_far(node);
             if is_late && self.peers.is_live(node) && self.ask(count, &operation, slot, out) {
                 self.counts.resends += 1;
@@ -328,7 +326,29 @@ impl Replica {
         }
         // What was sent may still be on its way, behind much else: more copies would only keep it longer.
         operation.wait(now, operation.patience.saturating_mul(2));
-        self.put_back(count, operation, out);
+        match is_backlog {
+            // It stays until the replica has answered: that is how the coordinator sees it catch up.
+            true => self.operations.put(count, operation),
+            false => self.put_back(count, operation, out),
+        }
+    }
+
+    /// With each probe: finds the live replicas that lag. Such a replica has left more than half of the operations that a
+    /// node may have unanswered, though their clients have answers. It gets hints in place of new writes until it has
+    /// caught up: else its inbox would grow, and the coordinator would refuse requests that the others can serve.
+    pub(crate) fn find_laggards(&mut self) {
+        let limit = self.config.operations_max() / 2;
+        let mut backlogs = BTreeMap::<NodeId, usize>::new();
+        if self.operations.len() > limit {
+            for (_, operation) in self.operations.iter().filter(|(_, it)| it.request.is_none()) {
+                for (slot, &node) in self.placement.at(operation.place).iter().enumerate() {
+                    if !operation.has_heard(slot) {
+                        *backlogs.entry(node).or_default() += 1 + operation.sharing();
+                    }
+                }
+            }
+        }
+        self.peers.set_laggards(|node| backlogs.get(&node).is_some_and(|&it| it > limit));
     }
 
     fn expire(&mut self, count: u64, operation: Box<Operation>, out: &mut Out) {

@@ -270,6 +270,7 @@ impl Replica {
         if now.monotonic >= self.next_probe {
             self.next_probe = now.monotonic + self.config.probe_interval();
             self.probe(out);
+            self.find_laggards();
             self.listings_go_on(now, out);
             self.rebuild_goes_on(out);
             self.relayout_goes_on(now, out);

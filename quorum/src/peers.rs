@@ -32,6 +32,8 @@ struct Peer {
     misses_max: u32,
     /// Whether it lacks something that its disk once held.
     is_rebuilding: bool,
+    /// Whether it is far behind with its answers.
+    lags: bool,
     /// As which time it came up when it last said that its disk was emptied.
     emptied: Option<Incarnation>,
     /// How many of the hints that it was sent last it has not answered.
@@ -81,6 +83,7 @@ impl Peers {
             awaited: false,
             misses: 0,
             is_rebuilding: false,
+            lags: false,
             emptied: None,
             hints_awaited: 0,
             hints_in: 0,
@@ -139,6 +142,19 @@ impl Peers {
     pub(crate) fn set_rebuilding(&mut self, node: NodeId, is_rebuilding: bool) {
         if let Some(index) = self.index_of(node) {
             self.peers[index].is_rebuilding = is_rebuilding;
+        }
+    }
+
+    /// Whether `node` is live, and far behind with its answers.
+    #[inline]
+    pub(crate) fn lags(&self, node: NodeId) -> bool {
+        self.index_of(node).is_some_and(|index| self.peers[index].lags)
+    }
+
+    /// Notes which of the live nodes are far behind.
+    pub(crate) fn set_laggards(&mut self, is_behind: impl Fn(NodeId) -> bool) {
+        for peer in &mut self.peers {
+            peer.lags = !peer.is_suspected() && is_behind(peer.id);
         }
     }
 

@@ -305,6 +305,19 @@ impl Operation {
         }
     }
 
+    /// Whether replica number `slot` has said all that the operation wants from it.
+    pub(crate) fn has_heard(&self, slot: usize) -> bool {
+        match &self.phase {
+            Phase::Query { .. } | Phase::Clocks { .. } | Phase::Gather { .. } => false,
+            Phase::Store { acked, .. } => acked.has(slot),
+            Phase::Read { replies, .. } => replies.replied.has(slot) || self.spares(slot),
+            Phase::ReadMany { replied, .. } => replied.has(slot) || self.spares(slot),
+            Phase::WriteBack { acked, replies, .. } => {
+                acked.has(slot) && (replies.replied.has(slot) || self.spares(slot))
+            }
+        }
+    }
+
     /// The reads that share its messages.
     pub(crate) fn reads(&self) -> impl Iterator<Item = &Shared> {
         let shared = match &self.phase {

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use cluster::sim::{Options, Sim};
-use cluster::{ClockFault, Cluster, Fault, Members, NodeId};
+use cluster::{ClockFault, Cluster, DiskFault, Fault, Members, NodeId};
 use quorum::{
     Config, Error, Guarantee, Key, Message, Repair, Replica, Reply, Request, Response, Versioning,
 };
@@ -96,6 +96,54 @@ fn operations_do_not_wait_for_a_suspected_node() {
     rig.run(2 * SETTLED, all);
     for nth in 0..100 {
         assert_eq!(rig.entry(n(3), &format!("key {nth}")).value, Some("value".into()));
+    }
+}
+
+/// The third replica answers probes and queries, but its disk takes no write.
+#[test]
+fn a_replica_that_lags_is_sent_no_more_and_keeps_no_client_out() {
+    const MAX: usize = 20;
+    let config = Config::default().with_operations_max(MAX).with_timeout(Duration::from_secs(60));
+    let mut sim = sim(config, 3, 1);
+    run(&mut sim, SETTLED);
+    let disk =
+        |stalled| Fault::Disk { node: n(3), disk: DiskFault { stalled, ..DiskFault::default() } };
+    sim.inject(&disk(true)).expect("taken");
+    for nth in 0..10 * MAX {
+        let (put, _) = call(&mut sim, n(1), Request::put(format!("key {nth}"), "value"));
+        assert!(put.is_ok(), "key {nth}: {put:?}");
+        run(&mut sim, Duration::from_millis(20));
+    }
+    assert!(sim.node(n(1)).expect("up").believes_live(n(3)));
+    let (put, _) = call(&mut sim, n(1), Request::put("other", "value"));
+    assert!(put.is_ok() && gauge(&sim, n(1), "operations") < MAX as u64, "{put:?}");
+    assert_eq!(sim.node(n(3)).expect("up").entry(&"other".into()).value, None);
+    // It is asked where the quorum needs it.
+    crash(&mut sim, n(2));
+    let put = sim.submit(n(1), Request::put("needed", "value"));
+    run(&mut sim, SETTLED);
+    assert_eq!(sim.node(n(3)).expect("up").entry(&"needed".into()).value, Some("value".into()));
+    sim.inject(&disk(false)).expect("taken");
+    let answer = sim.poll(sim.now() + SETTLED).expect("an answer");
+    assert!(answer.request == put && matches!(answer.outcome, Ok(Ok(_))), "{answer:?}");
+    run(&mut sim, 10 * SETTLED);
+    assert_eq!(gauge(&sim, n(3), "keys"), 10 * MAX as u64 + 2);
+    assert_eq!(gauge(&sim, n(1), "hints"), 0);
+}
+
+#[test]
+fn cells_do_not_wait_for_a_silent_replica_until_clients_are_refused() {
+    let mut rig = Rig::new(Config::default().with_operations_max(4), 3);
+    let between = |letter: &Letter| among(&[n(1), n(2)])(letter);
+    let keys = || (0..100).map(|nth| Key::cell(format!("key {nth}")));
+    for key in keys() {
+        let id = rig.request(n(1), Request::put(key.clone(), "value"));
+        rig.deliver(between);
+        assert!(matches!(rig.answer(id), Some(Ok(_))), "{key}: {:?}", rig.answer(id));
+    }
+    rig.run(3 * SETTLED, all);
+    for key in keys() {
+        assert_eq!(rig.node(n(3)).entry(&key).value, Some("value".into()), "{key}");
     }
 }
 

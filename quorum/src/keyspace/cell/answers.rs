@@ -299,6 +299,10 @@ impl Replica {
                 }
                 return;
             }
+            // Slow or silent replicas could keep requests from being begun.
+            if proposal.request.is_none() && self.cells.len() >= self.config.operations_max() / 2 {
+                return self.hint_stragglers(&proposal, out);
+            }
         }
         self.cells.keep(proposal);
     }

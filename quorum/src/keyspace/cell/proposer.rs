@@ -318,7 +318,7 @@ impl Replica {
     }
 
     /// Keeps what is there to stay for the replicas that have not said that they have it.
-    fn hint_stragglers(&mut self, proposal: &Proposal, out: &mut Out) {
+    pub(super) fn hint_stragglers(&mut self, proposal: &Proposal, out: &mut Out) {
         let Step::Propose { entry, acked, .. } = &proposal.step else { return };
         if !self.are_enough(proposal, *acked) {
             return;
