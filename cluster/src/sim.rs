@@ -26,8 +26,8 @@ use std::time::Duration;
 
 use crate::digest::Digest;
 use crate::{
-    Boot, Cluster, Completion, CorruptRecords, EffectsOf, Fault, InputOf, InvalidConfig, Members,
-    NoAnswer, Node, NodeId, NodeState, Now, RequestId, Rng, Timestamp, Unsupported,
+    Boot, Cluster, Completion, CorruptRecords, EffectsOf, Fault, Input, InputOf, InvalidConfig,
+    Members, NoAnswer, Node, NodeId, NodeState, Now, RequestId, Rng, Timestamp, Unsupported,
 };
 
 pub use crate::Emitted;
@@ -322,18 +322,16 @@ impl<N: Node> Sim<N> {
             return Step::Idle;
         };
         self.now = at;
-        let event = self.queue.pop().expect("peeked");
-        let Some(index) = event.host() else {
-            if let Event::Answer(completion) = event {
+        let Some(index) = self.queue.next_host(at) else {
+            if let Some(Event::Answer(completion)) = self.queue.pop() {
                 self.arrive(completion);
             }
             return Step::Client;
         };
-        let mut handled = self.deliver(index, event);
+        let mut handled = false;
         // What arrives at the same instant is one batch, as a real inbox would hand it over.
-        while self.queue.next_is(at, index) {
-            let event = self.queue.pop().expect("peeked");
-            handled |= self.deliver(index, event);
+        while self.queue.next_host(at) == Some(index) {
+            handled |= self.deliver_next(index);
         }
         if handled {
             self.finish_batch(index);
@@ -382,6 +380,19 @@ impl<N: Node> Sim<N> {
             trace.answered(*at, *request, outcome);
         }
         self.arrived.push_back(completion);
+    }
+
+    /// Lets the next event happen, which is for host `index`. True if a node handled an input.
+    #[inline]
+    fn deliver_next(&mut self, index: usize) -> bool {
+        let host = &self.hosts[index];
+        if host.state == State::Up
+            && let Some((number, from, body)) = self.queue.pop_message()
+        {
+            let now = host.clock.read(self.now);
+            return self.hand(index, now, number, Input::Message { from, body });
+        }
+        self.queue.pop().is_some_and(|event| self.deliver(index, event))
     }
 
     /// Lets `event` happen to host `index`. True if a node handled an input.

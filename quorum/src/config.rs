@@ -338,7 +338,10 @@ impl Config {
 
     /// N: how many nodes hold each key.
     pub fn replication(&self) -> usize {
-        self.spread().replicas()
+        match &self.datacentres[..] {
+            [] => self.replication,
+            datacentres => datacentres.iter().map(Datacentre::replication).sum(),
+        }
     }
 
     /// Where the nodes are; nothing if all are in one place.

@@ -44,7 +44,7 @@ impl Keyspace {
     pub fn key(self, name: impl AsRef<str>) -> Key {
         let name = name.as_ref();
         match self.mark() {
-            Some(mark) => format!("{mark}{}", name.strip_prefix(mark).unwrap_or(name)).into(),
+            Some(mark) => Key::marked(mark, name.strip_prefix(mark).unwrap_or(name)),
             None => name.into(),
         }
     }

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use cluster::{NodeId, Rng, encoding};
 use serde::{Deserialize, Serialize};
-use smol_str::SmolStr;
+use smol_str::{SmolStr, SmolStrBuilder, format_smolstr};
 
 use crate::expiry::{Expiry, stored};
 use crate::keyspace::Keyspace;
@@ -56,9 +56,18 @@ impl Key {
         self.keyspace() == Keyspace::Cell
     }
 
+    /// `name` after the `mark` of a keyspace.
+    pub(crate) fn marked(mark: char, name: &str) -> Self {
+        let mut text = SmolStrBuilder::new();
+        text.push(mark);
+        text.push_str(name);
+        Self(text.finish())
+    }
+
     /// The cell that holds layout number `number` while the store changes to it. It has the mark of cells twice.
     pub(crate) fn of_layout(number: u64) -> Self {
-        format!("{}{}", Self::cell("").0, Self::cell(number.to_string()).0).into()
+        let mark = Keyspace::Cell.mark().expect("cells have a mark");
+        Self(format_smolstr!("{mark}{mark}{number}"))
     }
 
     /// Of which layout it is the [cell](Self::of_layout).

@@ -139,6 +139,20 @@ impl<N: Node> Queue<N> {
         self.slots[key.slot()].take()
     }
 
+    /// Takes the next event out if it is a message, and returns its number, sender and body. Most events are messages,
+    /// and this copies less than [`pop`](Self::pop).
+    #[inline(always)]
+    pub(super) fn pop_message(&mut self) -> Option<(MessageNumber, NodeId, N::Message)> {
+        let slot = self.heap.peek()?.0.slot();
+        let Some(Event::Message { .. }) = self.slots[slot] else { return None };
+        self.heap.pop();
+        self.free.push(slot as u32);
+        match self.slots[slot].take() {
+            Some(Event::Message { number, from, body, .. }) => Some((number, from, body)),
+            _ => None,
+        }
+    }
+
     /// When the next event is due.
     #[inline]
     pub(super) fn next_at(&self) -> Option<Timestamp> {
@@ -151,13 +165,11 @@ impl<N: Node> Queue<N> {
         self.heap.iter().filter_map(move |Reverse(key)| event(key))
     }
 
-    /// Whether the next event is due at `at`, for `host`.
+    /// The host that the next event happens to; none if it happens to a client, or is not due at `at`.
     #[inline]
-    pub(super) fn next_is(&self, at: Timestamp, host: usize) -> bool {
-        self.heap.peek().is_some_and(|Reverse(key)| {
-            let event = self.slots[key.slot()].as_ref();
-            key.at() == at && event.and_then(Event::host) == Some(host)
-        })
+    pub(super) fn next_host(&self, at: Timestamp) -> Option<usize> {
+        let Reverse(key) = self.heap.peek().filter(|Reverse(key)| key.at() == at)?;
+        self.slots[key.slot()].as_ref()?.host()
     }
 }
 
