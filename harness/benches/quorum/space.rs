@@ -170,7 +170,10 @@ fn ask_all(door: SocketAddr, asks: impl Iterator<Item = Ask> + Clone + Send) -> 
             }
             let answer = &said[begin..begin + length];
             if RespWire.read(ask, answer) != Said::Whole {
-                bail!("{ask:?} was answered with {}", said[begin..end].escape_ascii());
+                bail!(
+                    "{ask:?} was answered with {}",
+                    said[begin..end.min(begin + 200)].escape_ascii()
+                );
             }
             begin += length;
         }
