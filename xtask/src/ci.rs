@@ -70,6 +70,8 @@ fn build(kept: &Kept) -> anyhow::Result<()> {
     if can_compile_for_browsers() {
         let mut write = kept.xtask(&["play", "--static"]);
         write.arg(kept.beside(PLAYGROUND));
+        // Optimised as the tests are: they ask what it does, not how fast.
+        write.env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1").env("CARGO_PROFILE_RELEASE_LTO", "off");
         step("the playground without a server", &mut yielding(&write))?;
     } else {
         say!(
