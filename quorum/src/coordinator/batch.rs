@@ -20,6 +20,9 @@ use crate::version::{Entry, Key, OpId, Version};
 
 /// How many bytes the entries in one message may have together: a long one keeps others waiting.
 const BYTES_MAX: usize = 1 << 20;
+/// How many keys one message may have where nodes have tables. A replica may have to read each from its disk, and is
+/// suspected if it is silent for long.
+const TABLE_KEYS_MAX: usize = 64;
 
 /// The requests that begin when the batch of inputs ends.
 #[derive(Clone, Debug, Default)]
@@ -80,8 +83,10 @@ impl Replica {
     pub(crate) fn begin_with_others(&mut self, place: Place, terms: Terms, request: Shared) {
         let bytes = request.entry.size(&request.key) + ENTRY_HEAD;
         let bytes_max = self.shared_bytes_max();
+        let keys_max = self.storage.spilled().map_or(usize::MAX, |_| TABLE_KEYS_MAX);
         let fits = |batch: &&mut Batch| {
             batch.terms == terms
+                && batch.requests.len() < keys_max
                 && batch.bytes + bytes <= bytes_max
                 && self.placement.are_alike(batch.place, place)
         };

@@ -6,6 +6,7 @@ use cluster::RequestId;
 use quorum::{Config, Error, Message, Reply, Request, Version};
 
 use crate::rig::{Fate, Letter, Rig, Sync, all, n};
+use crate::tables::Fragile;
 
 const KEYS: [&str; 4] = ["a", "b", "c", "d"];
 /// Longer than any suspicion, or recovery, takes with the default configuration.
@@ -112,6 +113,23 @@ fn long_ones_are_not_sent_together() {
         assert!(!matches!(letter.message, Message::StoreMany { .. }));
         Fate::Deliver
     });
+    assert!(ids.iter().all(|&id| matches!(rig.answer(id), Some(Ok(_)))));
+}
+
+/// A replica answers nothing while it reads the keys of one message from its disk.
+#[test]
+fn few_are_sent_together_where_nodes_have_tables() {
+    let mut rig = Rig::new(Config::default().with_tables(Fragile::seeded(1)), 3);
+    let reads = (0..200).map(|key| Request::get(key.to_string())).collect();
+    let ids = rig.requests(n(1), reads);
+    let most = std::cell::Cell::new(0);
+    rig.deliver(|letter| {
+        if let Message::ReadMany { keys, .. } = &letter.message {
+            most.set(most.get().max(keys.len()));
+        }
+        all(letter)
+    });
+    assert_eq!(most.get(), 64);
     assert!(ids.iter().all(|&id| matches!(rig.answer(id), Some(Ok(_)))));
 }
 

@@ -39,7 +39,7 @@ pub(crate) struct Run {
     #[arg(long = "datacentre", value_name = "NAME=NODES", value_parser = datacentre)]
     datacentres: Vec<Datacentre>,
     /// How long a request is tried before it has failed, or ends as unknown: values of megabytes take their time on
-    /// slow links [default: 500ms; with datacentres, 1s]
+    /// slow links. A silent node is taken for dead after half of it, or after 300ms if that is longer [default: 500ms; with datacentres, 1s]
     #[arg(long, value_name = "SPAN", value_parser = span)]
     timeout: Option<Duration>,
     /// Have each read ask all replicas at once, and repair them all. Without it, a read asks the fastest that are enough, and
@@ -84,6 +84,10 @@ impl Run {
             .with_hint_window(self.hint_window)
             .with_clock_drift_max(self.clock_drift_max)
             .with_timeout(timeout);
+        if let Some(timeout) = self.timeout {
+            let suspect_after = config.suspect_after().max(timeout / 2);
+            config = config.with_suspect_after(suspect_after);
+        }
         if let Some(mib) = self.table {
             // One half for what is written, the other for what is read.
             let half = (mib as usize) << 19;
