@@ -57,7 +57,7 @@ pub struct Options {
     pub client_latency: RangeInclusive<Duration>,
     /// To make what was written durable. Zero: at once, without an event of its own.
     pub sync: RangeInclusive<Duration>,
-    /// Whether nodes are told of each other's ends ([`Input::Ended`](crate::Input::Ended)): what tells
+    /// Whether nodes are told of each other's ends ([`Input::Ended`]): what tells
     /// them is lost and delayed as messages are. By default not.
     pub tells_ends: bool,
     /// The bug of this world, for tests of judges; by default none.
