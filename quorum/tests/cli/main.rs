@@ -123,11 +123,14 @@ fn data_moves_to_a_node_that_is_added() {
     answers(&dev, 0, "MSET sky blue sea green", "+OK");
     let dev = dev.again_with(4);
     answers(&dev, 3, "GET sky", "blue");
-    let (code, said) = dev.said("layout", &["--preview", "1,3,4"]);
-    assert!(code == Some(0) && said.contains("will hold"), "{said}");
+    // Until the others have heard of the new node.
+    let said = eventually("there is no preview", || {
+        let (code, said) = dev.said("layout", &["--preview", "1,3,4"]);
+        (code == Some(0)).then_some(said)
+    });
+    assert!(said.contains("will hold"), "{said}");
     let (code, said) = dev.said("layout", &["1,3,9"]);
     assert!(code != Some(0) && said.contains("n9 is none of the nodes"), "{said}");
-    // Until the others have heard of the new node.
     let said = eventually("the data does not move", || {
         let (code, said) = dev.said("layout", &["1,3,4"]);
         (code == Some(0)).then_some(said)
