@@ -126,7 +126,7 @@ impl Replica {
 // Asking.
 impl Replica {
     /// Asks all replicas, the suspected ones too: if one is there after all, it stays up to date. One that
-    /// [lags](Self::find_laggards) is asked only later, and only if the quorum needs it.
+    /// [lags](Self::find_laggards) is asked only later, if the client still waits.
     pub(crate) fn ask_all(&mut self, count: u64, operation: &Operation, out: &mut Out) {
         let replicas = self.placement.at(operation.place).len();
         let forwarded = self.forward(count, operation, out);

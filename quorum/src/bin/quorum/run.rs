@@ -39,7 +39,8 @@ pub(crate) struct Run {
     #[arg(long = "datacentre", value_name = "NAME=NODES", value_parser = datacentre)]
     datacentres: Vec<Datacentre>,
     /// How long a request is tried before it has failed, or ends as unknown: values of megabytes take their time on
-    /// slow links. A silent node is taken for dead after half of it, or after 300ms if that is longer [default: 500ms; with datacentres, 1s]
+    /// slow links. With this option a silent node is suspected after half of it, if that is later than without
+    /// [default: 500ms; with datacentres, 1s]
     #[arg(long, value_name = "SPAN", value_parser = span)]
     timeout: Option<Duration>,
     /// Have each read ask all replicas at once, and repair them all. Without it, a read asks the fastest that are enough, and
