@@ -138,6 +138,13 @@ impl<S: Store> Connection<S> {
             && matches!(self.answers.front(), Some(Pending::Info(_) | Pending::Role))
     }
 
+    /// Whether one of the commands for the store is [slow](Store::SLOW).
+    pub(crate) fn asks_slow(&self) -> bool {
+        let is_slow =
+            |it: &Command| matches!(it, Command::Own { name, .. } if S::SLOW.contains(name));
+        self.out.is_empty() && self.pipeline.waiting().any(is_slow)
+    }
+
     /// Writes what is left to be written. If all requests are answered by then, reads more through the buffer `piece`,
     /// and parses the complete requests; or drops what it reads, if the connection lingers.
     pub(crate) fn receive(&mut self, piece: &mut [u8], limits: &Limits) -> Progress {

@@ -83,6 +83,7 @@ mod dispatcher;
 mod info;
 mod pattern;
 mod pipeline;
+mod queue;
 mod reply;
 mod request;
 mod scan;
@@ -125,6 +126,10 @@ pub trait Store: Send + Sync + 'static {
     /// The Redis commands that this store serves beyond those of [`Command`], in capitals: they come as
     /// [`Command::Own`].
     const OWN: &'static [&'static str] = &[];
+
+    /// Those of its [own](Self::OWN) commands that may take seconds, such as `KEYS`. Clients that ask for one are served
+    /// one after the other by a separate thread, so no other client waits for them.
+    const SLOW: &'static [&'static str] = &[];
 
     /// Whether this store carries out transactions: see [`Transaction`]. If not, they are refused as a whole.
     const TRANSACTS: bool = false;

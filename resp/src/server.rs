@@ -1,4 +1,4 @@
-//! The server: its threads, its sockets, and the queue in front of the store.
+//! The server: its threads and its sockets.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
@@ -16,6 +16,7 @@ use socket2::{SockRef, TcpKeepalive};
 
 use crate::connection::{Connection, PIECE, Progress};
 use crate::connections::Connections;
+use crate::queue::{Asking, Lane, Queue};
 use crate::reply::Protocol;
 use crate::{Reply, Store};
 
@@ -30,7 +31,8 @@ pub struct Limits {
     pub words_max: usize,
     /// How many threads serve all connections; fewer than 2 count as 2. One of them always accepts new clients
     /// and answers what needs no store. Each of the others can have the store at work at the same time, for all
-    /// clients that have asked by then. One more answers `INFO`. The default is 4.
+    /// clients that have asked by then. One more answers `INFO`, and one the [slow](Store::SLOW) commands. The
+    /// default is 4.
     pub threads: usize,
     /// How long a store that [gathers](Store::GATHERS) may be at work before clients that ask no longer wait for
     /// others to ask with them. The default is 10 ms.
@@ -46,6 +48,12 @@ impl Default for Limits {
             threads: 4,
             gathering_max: Duration::from_millis(10),
         }
+    }
+}
+
+impl Limits {
+    pub(crate) fn threads(&self) -> usize {
+        self.threads.max(THREADS_MIN)
     }
 }
 
@@ -87,30 +95,14 @@ struct Shared<S: Store> {
     /// Locked by the thread that waits for sockets.
     poller: Mutex<Poller>,
     queue: Mutex<Queue<S>>,
-    /// Wakes the thread that answers `INFO`.
-    info_asked: Condvar,
+    /// Wakes the threads of the lanes.
+    lane_asked: Condvar,
     /// The connections that linger, and until when, the earliest first. Some have ended already.
     lingering: Mutex<VecDeque<(Instant, Token)>>,
     registry: Registry,
     /// Wakes the thread that waits for sockets.
     waker: Waker,
     closed: AtomicBool,
-}
-
-/// A connection that needs the store, and what it needs after that.
-type Asking<S> = (Token, Connection<S>, Progress);
-
-/// The connections that wait for the store, while all threads that may use it do, or while it gathers.
-struct Queue<S: Store> {
-    /// How many threads use the store, or write its replies.
-    at_work: usize,
-    /// How many connections they serve.
-    served: usize,
-    /// When the last of them began.
-    since: Instant,
-    asking: Vec<Asking<S>>,
-    /// The connections that wait for `INFO`; none once the thread for them has ended.
-    asking_info: Option<Vec<Asking<S>>>,
 }
 
 /// What a thread holds while it waits for all sockets.
@@ -139,11 +131,9 @@ impl Server {
         let waker = Waker::new(&registry, WAKER)?;
         let (listener, events) = (Some(listener), Events::with_capacity(EVENTS));
         let poller = Mutex::new(Poller { poll, events, listener, accept_failed: false });
-        let threads = limits.threads.max(THREADS_MIN);
+        let threads = limits.threads();
         let (connections, closed) = (Connections::new(), AtomicBool::new(false));
-        let since = Instant::now();
-        let (asking, asking_info) = (Vec::new(), Some(Vec::new()));
-        let queue = Mutex::new(Queue { at_work: 0, served: 0, since, asking, asking_info });
+        let queue = Mutex::new(Queue::new());
         let lingering = Mutex::default();
         let shared = Arc::new(Shared {
             store,
@@ -152,7 +142,7 @@ impl Server {
             admitted: AtomicU64::new(0),
             poller,
             queue,
-            info_asked: Condvar::new(),
+            lane_asked: Condvar::new(),
             lingering,
             registry,
             waker,
@@ -167,9 +157,10 @@ impl Server {
             let thread = std::thread::Builder::new().name(name).spawn(move || shared.serve())?;
             server.threads.push(thread);
         }
-        let name = "resp info".to_owned();
-        let thread = std::thread::Builder::new().name(name).spawn(move || shared.serve_info())?;
-        server.threads.push(thread);
+        for (lane, name) in Lane::of_store::<S>() {
+            let (shared, thread) = (Arc::clone(&shared), std::thread::Builder::new());
+            server.threads.push(thread.name(name.into()).spawn(move || shared.serve_lane(lane))?);
+        }
         Ok(server)
     }
 
@@ -212,9 +203,9 @@ impl<S: Store> Control for Shared<S> {
         self.connections.close();
         // This makes the waiting thread release the poller. If the system cannot wake it, the next client does.
         let _ = self.waker.wake();
-        // The thread for `INFO` checks `closed` under this lock, so it cannot miss the notification.
+        // The threads of the lanes check `closed` under this lock, so they cannot miss the notification.
         drop(self.queue());
-        self.info_asked.notify_all();
+        self.lane_asked.notify_all();
         self.poller().listener = None;
     }
 }
@@ -229,7 +220,8 @@ impl<S: Store> Shared<S> {
             // store, however long the queue for it is.
             loop {
                 let asking = self.receive(&mut batch, &mut piece);
-                match self.take_queue(asking) {
+                let taken = self.enqueue(asking).take(&self.limits);
+                match taken {
                     Some(all) => self.carry_out(all, &mut batch),
                     None if batch.is_empty() => break,
                     None => {}
@@ -354,32 +346,15 @@ impl<S: Store> Shared<S> {
         asking
     }
 
-    /// Adds `asking` to the queue for the store. Returns the whole queue if this thread is to serve it now; none if it
-    /// is empty, or left to another thread, because enough threads use the store or because it gathers.
-    fn take_queue(&self, asking: Vec<Asking<S>>) -> Option<Vec<Asking<S>>> {
+    /// Adds `asking` to the queue for the store.
+    fn enqueue(&self, asking: impl IntoIterator<Item = Asking<S>>) -> MutexGuard<'_, Queue<S>> {
         let mut queue = self.queue();
         for asking in asking {
-            match &mut queue.asking_info {
-                Some(asking_info) if asking.1.asks_info() => {
-                    asking_info.push(asking);
-                    self.info_asked.notify_one();
-                }
-                _ => queue.asking.push(asking),
+            if queue.push(asking).is_some() {
+                self.lane_asked.notify_all();
             }
         }
-        let at_work_max = self.limits.threads.max(THREADS_MIN) - 1;
-        // So the clients form two halves that take turns. Otherwise the first client that asks again would be served
-        // alone, and the others would wait for it.
-        let gathers = S::GATHERS
-            && queue.asking.len() < queue.served
-            && queue.since.elapsed() < self.limits.gathering_max;
-        if queue.asking.is_empty() || queue.at_work == at_work_max || gathers {
-            return None;
-        }
-        queue.at_work += 1;
-        queue.served += queue.asking.len();
-        queue.since = Instant::now();
-        Some(std::mem::take(&mut queue.asking))
+        queue
     }
 
     /// Has the store carry out the commands of `asking`, and answers. Connections with more to read are added to
@@ -388,20 +363,10 @@ impl<S: Store> Shared<S> {
         let served = asking.len();
         let (asking_info, mut asking): (Vec<_>, Vec<_>) =
             asking.into_iter().partition(|(_, connection, _)| connection.asks_info());
-        let mut pipelines: Vec<_> =
-            asking.iter_mut().filter_map(|(_, connection, _)| connection.pipeline()).collect();
-        let carried =
-            pipelines.is_empty() || caught(|| self.store.carry_out_all(&mut pipelines)).is_some();
-        drop(pipelines);
+        self.ask_store(&mut asking);
         // Before the answers: these clients may ask again at once, and should not count as served then.
         self.queue().served -= served;
-        for asking in asking {
-            if carried {
-                self.answer(asking, None, batch);
-            } else {
-                self.connections.remove(asking.0);
-            }
-        }
+        asking.into_iter().for_each(|asking| self.answer(asking, None, batch));
         if !asking_info.is_empty() {
             self.answer_info(asking_info, batch);
         }
@@ -409,35 +374,47 @@ impl<S: Store> Shared<S> {
         self.queue().at_work -= 1;
     }
 
-    /// The loop of one more thread, which answers `INFO` even while all others are busy: load balancers ask for it, and
-    /// take a node that answers late for dead.
-    fn serve_info(&self) {
+    /// Hands the commands of `asking` to the store. If that panics, these connections end.
+    fn ask_store(&self, asking: &mut Vec<Asking<S>>) {
+        let mut pipelines: Vec<_> =
+            asking.iter_mut().filter_map(|(_, connection, _)| connection.pipeline()).collect();
+        if !pipelines.is_empty() && caught(|| self.store.carry_out_all(&mut pipelines)).is_none() {
+            asking.drain(..).for_each(|(token, ..)| self.connections.remove(token));
+        }
+    }
+
+    /// The loop of the thread of `lane`. It hands connections with more to read back to the other threads.
+    fn serve_lane(&self, lane: Lane) {
         let mut batch = Vec::new();
-        while let Some(asking_info) = self.await_info_requests() {
-            self.answer_info(asking_info, &mut batch);
+        while let Some(mut asking) = self.await_lane(lane) {
+            match lane {
+                Lane::Info => self.answer_info(asking, &mut batch),
+                Lane::Slow => {
+                    self.ask_store(&mut asking);
+                    asking.into_iter().for_each(|asking| self.answer(asking, None, &mut batch));
+                }
+            }
             if !batch.is_empty() {
-                let more =
-                    batch.drain(..).map(|(token, connection)| (token, connection, Progress::Ready));
-                self.queue().asking.extend(more);
+                let ready = |(token, connection)| (token, connection, Progress::Ready);
+                drop(self.enqueue(batch.drain(..).map(ready)));
                 // If no thread can be woken, the queue waits for the next client.
                 let _ = self.waker.wake();
             }
         }
     }
 
-    /// Waits for connections that ask for `INFO`. None once the server is closed.
-    fn await_info_requests(&self) -> Option<Vec<Asking<S>>> {
+    /// Waits for connections in `lane`. None once the server is closed.
+    fn await_lane(&self, lane: Lane) -> Option<Vec<Asking<S>>> {
         let mut queue = self.queue();
         loop {
-            let asking_info = queue.asking_info.as_mut().map(std::mem::take).unwrap_or_default();
-            if !asking_info.is_empty() {
-                return Some(asking_info);
+            if let Some(asking) = queue.take_lane(lane) {
+                return Some(asking);
             }
             if self.closed.load(Ordering::SeqCst) {
-                queue.asking_info = None;
+                queue.close(lane);
                 return None;
             }
-            queue = self.info_asked.wait(queue).unwrap_or_else(PoisonError::into_inner);
+            queue = self.lane_asked.wait(queue).unwrap_or_else(PoisonError::into_inner);
         }
     }
 

@@ -10,7 +10,7 @@ use resp::{Command, Limits, Pipeline, Reply, Server, Store, together};
 
 use crate::{LONG, await_connections, connect, said, said_in, send, until};
 
-/// A store that blocks on the key `hold` until the test lets it go on.
+/// A store that blocks on the key `hold`, and on `KEYS`, until the test lets it go on.
 #[derive(Default)]
 struct Gate {
     /// How many calls have blocked, and how many of the first of them may go on.
@@ -41,12 +41,14 @@ struct Behind<const GATHERS: bool>(Arc<Gate>);
 impl<const GATHERS: bool> Store for Behind<GATHERS> {
     type Session = ();
 
+    const OWN: &'static [&'static str] = &["KEYS"];
+    const SLOW: &'static [&'static str] = &["KEYS"];
     const GATHERS: bool = GATHERS;
 
     fn carry_out(&self, pipeline: &mut Pipeline<()>) {
         self.0.runs.lock().unwrap_or_else(PoisonError::into_inner).push(pipeline.waiting().count());
         let hold = Command::Get(b"hold".to_vec());
-        if pipeline.waiting().any(|command| *command == hold) {
+        if pipeline.waiting().any(|it| *it == hold || matches!(it, Command::Own { .. })) {
             self.0.hold();
         }
         while pipeline.take().is_some() {
@@ -260,6 +262,24 @@ fn info_is_answered_while_all_threads_are_busy() {
     asks_info.read_exact(&mut [0; 11]).expect("it is answered, and what comes after it");
     for stream in [&mut held, &mut queued] {
         stream.read_exact(&mut [0; 5]).expect("it is answered");
+    }
+}
+
+/// Here a single thread serves all other clients, and more clients than that ask for all keys.
+#[test]
+fn slow_commands_hold_up_no_other_client() {
+    let (server, gate) = gated::<true>(2, LONG);
+    let slow: Vec<_> =
+        (0..3).map(|_| send(&server, "get a\r\nkeys *\r\ninfo\r\nget b\r\n")).collect();
+    gate.await_held(1);
+    let mut other = send(&server, "get a\r\n");
+    other.set_read_timeout(Some(LONG / 2)).expect("a timeout");
+    other.read_exact(&mut [0; 5]).expect("it is answered meanwhile");
+    gate.open();
+    for mut stream in slow {
+        let mut answers = [0; 21];
+        stream.read_exact(&mut answers).expect("it is answered, and what comes after it");
+        assert_eq!(&answers, b"+OK\r\n+OK\r\n$0\r\n\r\n+OK\r\n");
     }
 }
 

@@ -222,6 +222,8 @@ impl Store for Front {
 
     const OWN: &'static [&'static str] = OWN;
 
+    const SLOW: &'static [&'static str] = &["KEYS"];
+
     const TRANSACTS: bool = true;
 
     /// An entry is synced by every node, however many writes it holds. Reads are gathered with them, though they
