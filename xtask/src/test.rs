@@ -23,8 +23,8 @@ const FEATURES: &str = "bully/cli,raft/cli,dlock/cli,quorum/cli,bully/mutants,ra
     quorum/mutants,cluster/mutants,harness/mutants,wal/mutants";
 /// What builds the rivals' adapters.
 const ADAPTERS: &str = "harness/rivals,xtask/rivals";
-/// The targets with tests. Of binaries that their own tests run, only `raft` has some inside.
-pub(crate) const TARGETS: [&str; 3] = ["--tests", "--bin", "raft"];
+/// The targets with tests. Of binaries that their own tests run, `raft` and `quorum` have some inside.
+pub(crate) const TARGETS: [&str; 5] = ["--tests", "--bin", "raft", "--bin", "quorum"];
 
 /// `cargo` with `command` for the whole workspace, built as for the tests: so all that is built this way is built once.
 pub(crate) fn cargo_as_tested(command: &str, rivals: bool) -> Command {

@@ -1,6 +1,6 @@
 //! What a store takes that holds much, and how it does then.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -181,19 +181,26 @@ fn ask_all(door: SocketAddr, asks: impl Iterator<Item = Ask> + Clone + Send) -> 
     })
 }
 
-/// How many keys a node finds when it goes through all.
+/// How many keys a client finds by `SCAN`.
 fn count_keys(door: SocketAddr) -> anyhow::Result<u64> {
-    let mut stream = TcpStream::connect(door)?;
+    let stream = TcpStream::connect(door)?;
     stream.set_read_timeout(Some(PATIENCE))?;
-    stream.write_all(b"DBSIZE\r\n")?;
-    let (mut said, mut piece) = (String::new(), [0; 64]);
-    while !said.ends_with('\n') {
-        let read = stream.read(&mut piece)?;
-        anyhow::ensure!(read > 0, "a node closed a connection");
-        said.push_str(std::str::from_utf8(&piece[..read])?);
+    let mut lines = BufReader::new(&stream).lines();
+    let mut line = || anyhow::Ok(lines.next().context("a node closed a connection")??);
+    let (mut cursor, mut count) = ("0".to_owned(), 0);
+    loop {
+        (&stream).write_all(format!("SCAN {cursor}\r\n").as_bytes())?;
+        let first = line()?;
+        anyhow::ensure!(first == "*2", "SCAN was answered with {first:?}");
+        // A string takes two lines: its length, and its text.
+        cursor = line().and_then(|_| line())?;
+        let keys: u64 = line()?.trim_start_matches('*').parse().context("a count of keys")?;
+        (0..2 * keys).try_for_each(|_| line().map(drop))?;
+        count += keys;
+        if cursor == "0" {
+            return Ok(count);
+        }
     }
-    let count = said.trim().strip_prefix(':').and_then(|count| count.parse().ok());
-    count.with_context(|| format!("DBSIZE was answered with {said:?}"))
 }
 
 /// How much the files in a directory take on the disk.

@@ -7,6 +7,7 @@ mod dev;
 mod pipeline;
 #[path = "../../../cluster/tests/support/program.rs"]
 mod program;
+mod scan;
 #[path = "../../../cluster/tests/support/unheard.rs"]
 mod unheard;
 

@@ -1,24 +1,24 @@
 //! What stands between the commands of Redis and the store.
 
 mod cells;
+mod cursors;
+mod keys;
 
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use cluster::NodeId;
-use quorum::{Call, Config, Error, Key, Keys, Keyspace, Request, Store, StoreError, Value};
-use resp::{
-    Command, Condition, Pipeline, REPLY_MAX, Reply, Scan, integer, matches, prefix, side_by_side,
-};
+use quorum::{Call, Config, Error, Key, Keyspace, Request, Store, StoreError, Value};
+use resp::{Command, Condition, Pipeline, REPLY_MAX, Reply, integer, side_by_side};
 
 use crate::consistency::Consistency;
-use crate::names::{BYTES, bytes_of, named};
+use crate::names::named;
 use cells::{Set, lasting};
+use cursors::Cursors;
 
 /// How many keys of one command are asked for at the same time.
 const TOGETHER: usize = 64;
-/// How many keys are listed at a time.
-const PAGE: usize = 1_000;
 /// How many commands of one client are under way at the same time.
 const UNDER_WAY_MAX: usize = 1024;
 
@@ -34,12 +34,13 @@ pub(crate) struct Front {
     here: NodeId,
     store: Store,
     config: Config,
+    cursors: Arc<Cursors>,
 }
 
 impl Front {
     /// In front of the node `here`, of the nodes of `store`, which are configured so.
     pub(crate) fn new(here: NodeId, store: Store, config: Config, keyspace: Keyspace) -> Self {
-        Self { keyspace, here, store, config }
+        Self { keyspace, here, store, config, cursors: Arc::default() }
     }
 
     /// The key of the store that clients call so.
@@ -74,6 +75,7 @@ impl resp::Store for Front {
         "PEXPIRE",
         "PERSIST",
     ];
+    const SLOW: &'static [&'static str] = &["KEYS", "DBSIZE"];
     const TURN_BYTES: usize = 512 << 10;
 
     /// Requests that arrive together share their messages, and a sync.
@@ -246,25 +248,9 @@ impl Front {
                 name: name @ ("SETNX" | "GETDEL" | "EXPIRE" | "PEXPIRE" | "PERSIST"),
                 args,
             } if self.of_cells() => self.carry_out_on_cell(consistency, name, args).await,
-            Command::Own { name: "KEYS", args } => {
-                let keys = self.keys(prefix(&args[0]), |key| matches(&args[0], key)).await?;
-                Ok(Reply::Array(keys.into_iter().map(Reply::Bytes).collect()))
-            }
-            // All at once: cursors are numbers, and keys come in their order.
-            Command::Own { name: "SCAN", args } => {
-                let scan = Scan::parse(&args)?;
-                let keys = self.keys(scan.prefix(), |key| scan.fits(key)).await?;
-                Ok(Scan::reply(0, keys.into_iter()))
-            }
-            Command::Own { name: "DBSIZE", .. } => {
-                let mut count = 0;
-                let add = |keys: Vec<Key>| {
-                    count += keys.len() as i64;
-                    Ok(())
-                };
-                self.pages(b"", add).await?;
-                Ok(Reply::Integer(count))
-            }
+            Command::Own { name: "KEYS", args } => self.keys(&args[0]).await,
+            Command::Own { name: "SCAN", args } => self.scan(&args).await,
+            Command::Own { name: "DBSIZE", .. } => self.size().await,
             Command::Own { name: name @ ("TTL" | "PTTL" | "EXPIRETIME" | "PEXPIRETIME"), args } => {
                 let value = held(self.get(consistency, args.concat())).await?;
                 Ok(Reply::Integer(end(name, value.as_ref())))
@@ -402,54 +388,6 @@ impl Front {
         let was_held = matches!(found, quorum::Reply::Value { value: Some(_), .. });
         self.ask(consistency.delete(key)).await?;
         Ok(was_held)
-    }
-
-    /// The keys that begin with `prefix` and are `wanted`.
-    async fn keys(
-        &self,
-        prefix: &[u8],
-        wanted: impl Fn(&[u8]) -> bool,
-    ) -> Result<Vec<Vec<u8>>, Reply> {
-        let (mut found, mut bytes) = (Vec::new(), 0);
-        let add = |keys: Vec<Key>| {
-            for key in keys.iter().map(bytes_of).filter(|key| wanted(key)) {
-                bytes += key.len() + size_of::<Reply>();
-                found.push(key);
-            }
-            if bytes > REPLY_MAX { Err(Reply::too_long()) } else { Ok(()) }
-        };
-        self.pages(prefix, add).await?;
-        Ok(found)
-    }
-
-    /// Hands the keys that begin with `prefix` to `each`, some at a time.
-    async fn pages(
-        &self,
-        prefix: &[u8],
-        mut each: impl FnMut(Vec<Key>) -> Result<(), Reply>,
-    ) -> Result<(), Reply> {
-        // Keys that are no text have names that begin otherwise.
-        let all = [named(prefix.to_vec()), BYTES.to_string().into()].map(|key| self.of_kind(key));
-        let is_text = |prefix: &Key| !prefix.name().starts_with(BYTES);
-        let prefixes = match all {
-            [text, bytes] if is_text(&text) && !text.name().is_empty() => vec![text, bytes],
-            [first, _] => vec![first],
-        };
-        for prefix in prefixes {
-            let mut after = None;
-            loop {
-                let request = Request::List { prefix: prefix.clone(), after, max: PAGE };
-                let value = held(self.ask(request)).await?;
-                let keys = value.and_then(|value| Keys::try_from(&value).ok());
-                let Keys { keys, next } = keys.ok_or_else(|| failed(StoreError::Mismatch))?;
-                each(keys)?;
-                after = next;
-                if after.is_none() {
-                    break;
-                }
-            }
-        }
-        Ok(())
     }
 
     /// All at the same time.

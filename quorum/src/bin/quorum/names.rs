@@ -3,7 +3,7 @@
 use quorum::{Key, Keyspace};
 
 /// What begins the names of keys that are no text: no text may have it. Their bytes follow, a character each.
-pub(crate) const BYTES: char = '\u{10ffff}';
+const BYTES: char = '\u{10ffff}';
 
 /// The name under which the store has `key`: itself, if it is text.
 pub(crate) fn named(key: Vec<u8>) -> Key {
@@ -14,6 +14,18 @@ pub(crate) fn named(key: Vec<u8>) -> Key {
         // It would be taken for a key of another kind.
         Ok(key) => bytes_named(key.as_str().as_bytes()),
         Err(no_text) => bytes_named(no_text.as_bytes()),
+    }
+}
+
+/// What the names of all keys begin with that begin with `prefix`: of those that are text, and of the others. The ranges
+/// are in their order, and do not overlap.
+pub(crate) fn prefixes_named(prefix: &[u8]) -> Vec<Key> {
+    // A prefix may end in the middle of a character.
+    let text = named(prefix.utf8_chunks().next().map_or("", |chunk| chunk.valid()).into());
+    match text.as_str() {
+        "" => vec![text],
+        name if name.starts_with(BYTES) => vec![bytes_named(prefix)],
+        _ => vec![text, bytes_named(prefix)],
     }
 }
 
