@@ -9,7 +9,7 @@ use cluster::command::say;
 use crate::demos;
 use crate::play::TARGET as BROWSERS;
 use crate::releases;
-use crate::shell::{Kept, again_with, at_once, cargo, step, step_beside, yielding};
+use crate::shell::{Kept, again_with, at_once, cargo, root, step, step_beside, yielding};
 use crate::test::{TARGETS, cargo_as_tested};
 
 /// Every bench, those among them that `cargo bench` leaves out.
@@ -24,15 +24,16 @@ const FRESH: u64 = 5;
 const FRESH_SLICE: u64 = 1_000;
 
 pub(crate) fn run() -> anyhow::Result<ExitCode> {
-    // One build of this program serves every step.
-    if !cfg!(all(feature = "mutants", feature = "rivals", feature = "browser")) {
-        return again_with("mutants,rivals,browser");
+    // One optimised build of this program serves every step but that of the rivals.
+    if !cfg!(all(feature = "mutants", feature = "browser")) {
+        return again_with("mutants,browser");
     }
     let kept = Kept::new()?;
     step("formatting", &mut cargo(&["fmt", "--all", "--check"]))?;
     // What runs in real time waits most of the time, and the rest only computes: so both go on at once. What computes
     // leaves the cores to what has deadlines.
-    at_once([&|| lint().and_then(|()| build(&kept)), &|| in_real_time(&kept)])?;
+    at_once([&|| lint().and_then(|()| build(&TARGETS)), &|| in_real_time(&kept)])?;
+    at_once([&|| build(&BENCHES).and_then(|()| playground(&kept)), &|| rivals(&kept)])?;
     at_once([&|| test(&kept).and_then(|()| use_it(&kept)), &|| simulated(&kept)])?;
     Ok(ExitCode::SUCCESS)
 }
@@ -60,13 +61,15 @@ fn lint() -> anyhow::Result<()> {
     step("docs", docs.env("RUSTDOCFLAGS", "--deny warnings"))
 }
 
-/// Builds the tests and benches, and the playground that tests open.
-fn build(kept: &Kept) -> anyhow::Result<()> {
-    for targets in [TARGETS.as_slice(), &BENCHES] {
-        let mut build = cargo_as_tested("test", true);
-        build.args(targets).arg("--no-run");
-        step(&format!("built: {}", targets.join(" ")), &mut yielding(&build))?;
-    }
+/// Builds tests or benches.
+fn build(targets: &[&str]) -> anyhow::Result<()> {
+    let mut build = cargo_as_tested("test", true);
+    build.args(targets).arg("--no-run");
+    step(&format!("built: {}", targets.join(" ")), &mut yielding(&build))
+}
+
+/// Writes the playground that tests open.
+fn playground(kept: &Kept) -> anyhow::Result<()> {
     if can_compile_for_browsers() {
         let mut write = kept.xtask(&["play", "--static"]);
         write.arg(kept.beside(PLAYGROUND));
@@ -83,7 +86,7 @@ fn build(kept: &Kept) -> anyhow::Result<()> {
 
 /// Runs what was built.
 fn test(kept: &Kept) -> anyhow::Result<()> {
-    let mut tests = kept.xtask(&["test"]);
+    let mut tests = kept.xtask(&["test", "--rivals"]);
     if kept.beside(PLAYGROUND).exists() {
         tests.env("PLAYGROUND_DIR", kept.beside(PLAYGROUND));
     }
@@ -109,10 +112,16 @@ fn in_real_time(kept: &Kept) -> anyhow::Result<()> {
     step_beside("conformance of processes", &mut kept.xtask(&net))?;
     let mut threads = kept.xtask(&["conformance", "--world", "threads"]);
     threads.args(["--report", "target/report-threads"]);
-    step_beside("conformance of threads", &mut threads)?;
+    step_beside("conformance of threads", &mut threads)
+}
+
+/// Judges the rivals, by the build of this program that came with the tests. To optimise them would take longer than
+/// their runs do.
+fn rivals(kept: &Kept) -> anyhow::Result<()> {
     let rivals =
         ["raft-rs", "omnipaxos", "openraft", "etcd"].map(|name| ["--implementation", name]);
-    let mut conformance = kept.xtask(&["conformance", "--rivals", "--seeds", "20"]);
+    let mut conformance = Command::new(kept.beside("debug/xtask"));
+    conformance.args(["conformance", "--rivals", "--seeds", "20"]).current_dir(root());
     step_beside("conformance of the rivals", conformance.args(rivals.as_flattened()))
 }
 

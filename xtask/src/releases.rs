@@ -38,7 +38,7 @@ pub(crate) fn earlier(kept: &Kept) -> anyhow::Result<()> {
     }
     let mut build = Command::new(data.join("programs/build"));
     build.arg(root()).arg(kept.beside(""));
-    step("programs of earlier releases", as_here(&mut build))
+    step("programs of earlier releases", as_from_a_shell(&mut build))
 }
 
 /// Installs `raft` from the packages into an empty folder, and runs the README's first cluster there.
@@ -56,15 +56,8 @@ pub(crate) fn packages(kept: &Kept) -> anyhow::Result<()> {
         .arg(&folder)
         .arg("--target-dir")
         .arg(kept.beside(""));
-    step("a package installs", as_here(&mut install))?;
+    step("a package installs", &mut install)?;
     first_cluster(&folder.join("bin/raft"), &folder)
-}
-
-/// Has `command` build with this workspace's profile, so that it finds the dependencies already built.
-fn as_here(command: &mut Command) -> &mut Command {
-    as_from_a_shell(command)
-        .env("CARGO_PROFILE_DEV_OPT_LEVEL", "1")
-        .env("CARGO_PROFILE_DEV_LTO", "off")
 }
 
 /// Ends with the scope it is in.

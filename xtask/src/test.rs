@@ -12,7 +12,7 @@ pub(crate) struct Args {
     /// Only tests with this in their name.
     filter: Option<String>,
     /// Those of the rivals' adapters too, which take long to build. It goes without saying where this
-    /// command is itself built with the feature `rivals`, as in CI.
+    /// command is itself built with the feature `rivals`.
     #[arg(long, default_value_t = cfg!(feature = "rivals"))]
     rivals: bool,
 }

@@ -5,3 +5,7 @@
 
 mod audit;
 mod runs;
+
+/// The search copies a state at each step.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
