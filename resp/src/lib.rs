@@ -128,7 +128,7 @@ pub trait Store: Send + Sync + 'static {
     const OWN: &'static [&'static str] = &[];
 
     /// Those of its [own](Self::OWN) commands that may take seconds, such as `KEYS`. Clients that ask for one are served
-    /// one after the other by a separate thread, so no other client waits for them.
+    /// one after the other by a separate thread, so that the other clients do not wait.
     const SLOW: &'static [&'static str] = &[];
 
     /// Whether this store carries out transactions: see [`Transaction`]. If not, they are refused as a whole.

@@ -71,7 +71,7 @@ impl<S: Store> Queue<S> {
             && self.asking.len() < self.served
             && self.since.elapsed() < limits.gathering_max;
         // One thread always accepts clients.
-        if self.asking.is_empty() || self.at_work == limits.threads() - 1 || gathers {
+        if self.asking.is_empty() || self.at_work == limits.thread_count() - 1 || gathers {
             return None;
         }
         self.at_work += 1;

@@ -52,7 +52,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    pub(crate) fn threads(&self) -> usize {
+    pub(crate) fn thread_count(&self) -> usize {
         self.threads.max(THREADS_MIN)
     }
 }
@@ -131,7 +131,7 @@ impl Server {
         let waker = Waker::new(&registry, WAKER)?;
         let (listener, events) = (Some(listener), Events::with_capacity(EVENTS));
         let poller = Mutex::new(Poller { poll, events, listener, accept_failed: false });
-        let threads = limits.threads();
+        let threads = limits.thread_count();
         let (connections, closed) = (Connections::new(), AtomicBool::new(false));
         let queue = Mutex::new(Queue::new());
         let lingering = Mutex::default();
