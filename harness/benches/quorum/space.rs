@@ -17,7 +17,7 @@ use crate::served::{Ask, VALUE};
 use crate::table;
 
 /// What a node may use for its data, in MiB.
-const MEMORY: &str = "384";
+const MEMORY: &str = "320";
 /// How many requests a cost is measured by.
 const SAMPLE: u64 = 200_000;
 /// How often it is measured; the median counts.
