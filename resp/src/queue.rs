@@ -15,7 +15,7 @@ pub(crate) type Asking<S> = (Token, Connection<S>, Progress);
 pub(crate) enum Lane {
     /// `INFO` waits for no other command: load balancers ask for it, and take a node that answers late for dead.
     Info,
-    /// No other client waits for a [slow](Store::SLOW) command.
+    /// [Slow](Store::SLOW) commands wait for each other, and hold up no others.
     Slow,
 }
 

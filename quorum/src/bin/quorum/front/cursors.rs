@@ -22,7 +22,7 @@ pub(super) struct Cursors(Mutex<VecDeque<Cursor>>);
 
 struct Cursor {
     number: u64,
-    /// The cursor that the client was answered with this one for.
+    /// The cursor that the client sent when it got this one.
     previous: u64,
     after: Key,
 }

@@ -6,7 +6,7 @@ use resp::{REPLY_MAX, Reply, Scan, matches, prefix};
 use super::{Front, failed, held};
 use crate::names::{bytes_of, prefixes_named};
 
-/// How many keys are listed at a time, at least. Each page costs a round trip to all nodes.
+/// How many keys a page asks for, at least. Each page costs a round trip to all nodes.
 const PAGE: usize = 1_000;
 
 impl Front {
