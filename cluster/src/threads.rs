@@ -32,6 +32,7 @@ mod clock;
 pub(crate) mod host;
 mod links;
 pub(crate) mod mailbox;
+mod spinner;
 pub(crate) mod storage;
 pub(crate) mod workers;
 
@@ -56,6 +57,7 @@ use answers::Answers;
 use host::{FailureNotice, Host};
 use links::Links;
 use mailbox::{ClusterPort, Control, Mail, Mailbox, PeerMailboxes, RequestIds};
+use spinner::Spinner;
 use storage::{Opener, Storage};
 use workers::{Panic, Scheduler, WorkerPool};
 
@@ -70,7 +72,8 @@ pub struct Options {
     /// How often an idle thread, a node's or one that [polls](Cluster::poll), looks for work and yields before it
     /// sleeps. (A thread that [waits](crate::call::Call::wait) for a call has a number of its own.) More of it makes
     /// lone calls faster, as long as there are idle cores, and costs some microseconds after each burst, which a thread
-    /// that waits for a disk then lacks; zero sleeps at once. Default 32.
+    /// that waits for a disk then lacks; zero sleeps at once, as does a thread whose last sleep was long.
+    /// Default 32.
     pub spins: u32,
 }
 
@@ -100,7 +103,6 @@ struct Shared<N: Node> {
     mailboxes: Vec<Mailbox<N>>,
     notices: Vec<FailureNotice>,
     start: Instant,
-    spins: u32,
     /// To the thread that polls. Kept here too, so that waiting for completions takes its time even when no node is
     /// left.
     polled: Sender<Answers<N::Response>>,
@@ -147,6 +149,8 @@ pub struct Threads<N: Node> {
     /// The name of the next request that is polled for.
     next: RequestId,
     completions: Receiver<Answers<N::Response>>,
+    /// Of the thread that polls.
+    spinner: Spinner,
     /// Completions that are here, and not yet polled.
     here: VecDeque<Completion<N::Response>>,
 }
@@ -212,10 +216,9 @@ impl<N: Node> Threads<N> {
             mailboxes.map(|(place, inbox)| Mailbox::new(place, inbox, Arc::clone(&scheduler)));
         let mailboxes = mailboxes.collect();
         let request_ids = RequestIds::default();
-        let spins = options.spins;
         let notices = members.iter().map(|_| FailureNotice::default()).collect();
         let (polled, completions) = unbounded();
-        let shared = Shared { members, mailboxes, notices, start, spins, polled, request_ids };
+        let shared = Shared { members, mailboxes, notices, start, polled, request_ids };
         let shared = Arc::new(shared);
         let on_stores = opener.is_some();
         let host = |((index, id), inbox): ((usize, NodeId), _)| {
@@ -243,10 +246,11 @@ impl<N: Node> Threads<N> {
             })
         };
         let hosts = shared.members.iter().enumerate().zip(outlets).map(host).collect();
-        let workers = Arc::new(WorkerPool::new(scheduler, hosts, spins));
+        let workers = Arc::new(WorkerPool::new(scheduler, hosts, options.spins));
         let threads = workers::start(&workers);
         let (next, here) = (RequestId::new(0, 1), VecDeque::new());
-        Ok(Self { shared, links, on_stores, workers, threads, next, completions, here })
+        let spinner = Spinner::new(options.spins);
+        Ok(Self { shared, links, on_stores, workers, threads, next, completions, spinner, here })
     }
 
     /// Makes a caller of this cluster, for any number of threads and calls. The patterns' own clients are made over
@@ -385,7 +389,7 @@ impl<N: Node> Cluster for Threads<N> {
     fn poll(&mut self, until: Timestamp) -> Option<Completion<N::Response>> {
         if self.here.is_empty() {
             let until = after(self.shared.start, until.since(Timestamp::ZERO));
-            let answers = answers::next(&self.completions, self.shared.spins, until)?;
+            let answers = answers::next(&self.completions, &mut self.spinner, until)?;
             self.here.extend(answers.completions());
         }
         self.here.pop_front()

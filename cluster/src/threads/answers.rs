@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::Receiver;
 
+use super::spinner::Spinner;
 use crate::{Completion, NoAnswer, RequestId, Timestamp};
 
 /// What a node has answered at once.
@@ -19,9 +20,8 @@ impl<P> Answers<P> {
     }
 }
 
-/// Waits for what comes next until then. Before it sleeps it looks again for so many
-/// times, and lets others run in between: to wake a sleeper takes longer than most answers do.
-pub(super) fn next<T>(inbox: &Receiver<T>, spins: u32, until: Instant) -> Option<T> {
+/// Waits for what comes next until then.
+pub(super) fn next<T>(inbox: &Receiver<T>, spinner: &mut Spinner, until: Instant) -> Option<T> {
     if let Ok(found) = inbox.try_recv() {
         return Some(found);
     }
@@ -30,17 +30,14 @@ pub(super) fn next<T>(inbox: &Receiver<T>, spins: u32, until: Instant) -> Option
     if left.is_zero() {
         return None;
     }
-    if left > SPINNING_MAX {
-        for _ in 0..spins {
-            std::thread::yield_now();
-            if let Ok(found) = inbox.try_recv() {
-                return Some(found);
-            }
-        }
+    if left > SPINNING_MAX
+        && let Some(found) = spinner.spin(|| inbox.try_recv().ok())
+    {
+        return Some(found);
     }
-    inbox.recv_deadline(until).ok()
+    spinner.sleep(|| inbox.recv_deadline(until).ok())
 }
 
-/// Longer than spinning takes on a machine that is not overloaded. Who has to wake sooner sleeps at
+/// Longer than spinning takes on a machine that is not overloaded. A thread that has to wake sooner sleeps at
 /// once.
 const SPINNING_MAX: Duration = Duration::from_millis(1);

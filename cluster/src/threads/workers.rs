@@ -27,6 +27,7 @@ use std::thread::{self, JoinHandle};
 use crate::Node;
 
 use super::host::Host;
+use super::spinner::Spinner;
 pub(crate) use scheduler::Scheduler;
 pub(crate) use scheduler::Until;
 
@@ -52,7 +53,8 @@ impl<N: Node> WorkerPool<N> {
     /// What one thread does: boots the node at `home`, and serves all until none is left.
     pub(crate) fn work(&self, home: usize) {
         self.serve(home, Host::begin);
-        while let Some(place) = self.next(home) {
+        let mut spinner = Spinner::new(self.spins);
+        while let Some(place) = self.next(home, &mut spinner) {
             self.serve(place, Host::run_batch);
         }
     }
@@ -69,20 +71,16 @@ impl<N: Node> WorkerPool<N> {
     }
 
     /// Waits until a node is to be served: the one at `home`, if there is a choice. None if all have stopped.
-    fn next(&self, home: usize) -> Option<usize> {
+    fn next(&self, home: usize, spinner: &mut Spinner) -> Option<usize> {
+        let look = || match self.scheduler.are_over() {
+            true => Some(None),
+            false => self.scheduler.take(home).map(Some),
+        };
         loop {
-            for looks in 0..=self.spins {
-                if looks > 0 {
-                    thread::yield_now();
-                }
-                if self.scheduler.are_over() {
-                    return None;
-                }
-                if let Some(place) = self.scheduler.take(home) {
-                    return Some(place);
-                }
+            if let Some(next) = look().or_else(|| spinner.spin(look)) {
+                return next;
             }
-            self.scheduler.sleep();
+            spinner.sleep(|| self.scheduler.sleep());
         }
     }
 
