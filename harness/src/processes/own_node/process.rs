@@ -165,7 +165,8 @@ fn start<P: OwnPattern>(
         }
         Ok((Kept { journal, _life: life }, records))
     };
-    let options = threads::Options { seed, ..threads::Options::default() };
+    // As a server's are by default, but for the seed.
+    let options = threads::Options { seed, spins: 0, ..threads::Options::default() };
     let server = Server::<P::Node>::builder(ClusterId::new(CLUSTER)?, here, config)
         .nodes(nodes)
         .listen(listen)
