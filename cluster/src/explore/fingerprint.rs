@@ -13,7 +13,11 @@ use crate::{Members, NodeId, PersistCount, Timestamp};
 /// With n states, the chance that any two share a fingerprint is about n²/2^129: for ten million
 /// states, 1.5 in 10^25. It is a [`Hasher`], so that whatever is `Hash` can be written to it;
 /// integers are written as on a little-endian machine.
-pub struct Fingerprint(Vec<u8>);
+pub struct Fingerprint {
+    /// What was written is at its beginning. To extend a vector instead takes a fifth of a search in a test build.
+    buffer: Vec<u8>,
+    written: usize,
+}
 
 impl Fingerprint {
     /// The fingerprint of what `write` writes.
@@ -22,23 +26,27 @@ impl Fingerprint {
             // For its memory. Taken out while in use, so that fingerprints may be nested.
             static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
         }
-        let mut gathered = Self(SPARE.take());
-        gathered.0.clear();
+        let mut gathered = Self { buffer: SPARE.take(), written: 0 };
         write(&mut gathered);
-        let print = xxh3_128(&gathered.0);
-        SPARE.set(gathered.0);
+        let print = xxh3_128(&gathered.buffer[..gathered.written]);
+        SPARE.set(gathered.buffer);
         print
     }
 }
 
 impl Hasher for Fingerprint {
     fn finish(&self) -> u64 {
-        xxh3_64(&self.0)
+        xxh3_64(&self.buffer[..self.written])
     }
 
     #[inline]
     fn write(&mut self, bytes: &[u8]) {
-        self.0.extend_from_slice(bytes);
+        let end = self.written + bytes.len();
+        if end > self.buffer.len() {
+            self.buffer.resize(2 * end, 0);
+        }
+        self.buffer[self.written..end].copy_from_slice(bytes);
+        self.written = end;
     }
 
     little_endian_integers!();
