@@ -48,18 +48,24 @@ fn check_key(ops: &[&Op], claim: Guarantee) -> Result<(), String> {
         Guarantee::Regular => false,
         Guarantee::Convergent => return Ok(()),
     };
+    let binding = ops.iter().filter_map(|op| match op.end {
+        End::Done { at, version, .. } if op.write.is_some() || reads_bind => {
+            Some((at, version, op))
+        }
+        End::Done { .. } | End::Without | End::Unknown => None,
+    });
+    // By the time of completion, the operation with the greatest version until then.
+    let mut greatest: Vec<_> = binding.collect();
+    greatest.sort_by_key(|(at, ..)| *at);
+    greatest.dedup_by(|(_, later, _), (_, earlier, _)| later <= earlier);
     for op in ops {
         let End::Done { version, .. } = &op.end else { continue };
-        for before in ops {
-            let End::Done { at, version: seen, .. } = &before.end else { continue };
-            if *at >= op.start || (before.write.is_none() && !reads_bind) {
-                continue;
-            }
-            // A read may see again what was seen; a write comes after all that was complete.
-            let goes_back = if op.write.is_some() { seen >= version } else { seen > version };
-            if goes_back && !(version.is_zero() && is_deleted_since(ops, op, *seen)) {
-                return Err(format!("{before:?}\n  was complete, and then came\n{op:?}"));
-            }
+        let complete = greatest.partition_point(|(at, ..)| *at < op.start);
+        let Some((_, seen, before)) = greatest[..complete].last() else { continue };
+        // A read may see again what was seen; a write comes after all that was complete.
+        let goes_back = if op.write.is_some() { seen >= version } else { seen > version };
+        if goes_back && !(version.is_zero() && is_deleted_since(ops, op, *seen)) {
+            return Err(format!("{before:?}\n  was complete, and then came\n{op:?}"));
         }
     }
     Ok(())
@@ -75,8 +81,14 @@ fn is_deleted_since(ops: &[&Op], read: &Op, seen: Version) -> bool {
     })
 }
 
-/// A version has one value, which somebody had begun to write before anybody read it.
+/// A version has one value, which a client had begun to write before any read it.
 fn check_values(ops: &[&Op]) -> Result<(), String> {
+    let mut first_writes: BTreeMap<&Option<Value>, Timestamp> = BTreeMap::new();
+    for op in ops.iter().filter(|op| !matches!(op.end, End::Without)) {
+        let Some(value) = &op.write else { continue };
+        let first = first_writes.entry(value).or_insert(op.start);
+        *first = op.start.min(*first);
+    }
     let mut values: BTreeMap<Version, &Option<Value>> = BTreeMap::from([(Version::ZERO, &None)]);
     for op in ops {
         let End::Done { at, version, value } = &op.end else { continue };
@@ -85,12 +97,9 @@ fn check_values(ops: &[&Op]) -> Result<(), String> {
         if *first != value {
             return Err(format!("{version:?} is {first:?} and {value:?}: {op:?}"));
         }
-        let wrote = |other: &&&Op| {
-            let may_have = !matches!(other.end, End::Without);
-            other.write.as_ref() == Some(value) && other.start <= *at && may_have
-        };
-        if !version.is_zero() && !ops.iter().any(|other| wrote(&other)) {
-            return Err(format!("nobody can have written what was read: {op:?}"));
+        let is_written = first_writes.get(value).is_some_and(|start| start <= at);
+        if !version.is_zero() && !is_written {
+            return Err(format!("no client can have written what was read: {op:?}"));
         }
     }
     Ok(())
