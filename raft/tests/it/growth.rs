@@ -200,29 +200,29 @@ impl raft::StateMachine for Blob {
 /// and one whose snapshot is made elsewhere says so.
 #[test]
 fn a_snapshot_may_be_read_piece_by_piece_and_late() {
-    let answered = check_late_snapshots::<1>();
+    let answered = check_late_snapshots(1);
     assert!(answered > 5, "{answered}");
 }
 
 /// More than was asked for is taken too.
 #[test]
 fn a_snapshot_may_be_read_in_one_piece() {
-    check_late_snapshots::<1_000>();
+    check_late_snapshots(1_000);
 }
 
 /// How many commands were answered while the leader wrote a snapshot. All nodes come back from theirs.
 #[track_caller]
-fn check_late_snapshots<const AT_ONCE: usize>() -> usize {
+fn check_late_snapshots(at_once: usize) -> usize {
     use cluster::sim::{Options, Sim};
     use cluster::{Cluster, Members};
     use raft::{Raft, Request};
 
-    let config =
-        Config::new(Slow::<AT_ONCE>::default()).with_snapshot_every(50).with_keep_behind(0);
+    let config = Config::new(Slow { values: Vec::new(), at_once })
+        .with_snapshot_every(50)
+        .with_keep_behind(0);
     let config = config.with_chunk_bytes(32);
     let mut sim =
-        Sim::<Raft<Slow<AT_ONCE>>>::new(config, Members::first(3).unwrap(), Options::seeded(3))
-            .unwrap();
+        Sim::<Raft<Slow>>::new(config, Members::first(3).unwrap(), Options::seeded(3)).unwrap();
     let until = sim.now() + Duration::from_secs(1);
     while sim.poll(until).is_some() {}
     let leader = sim.members().iter().copied().find(|&id| sim.peek(id).leads()).unwrap();
@@ -247,23 +247,27 @@ fn check_late_snapshots<const AT_ONCE: usize>() -> usize {
     let until = sim.now() + Duration::from_secs(2);
     while sim.poll(until).is_some() {}
     for &id in sim.members() {
-        assert_eq!(sim.node(id).unwrap().machine().0, (0..120).collect::<Vec<_>>());
+        assert_eq!(sim.node(id).unwrap().machine().values, (0..120).collect::<Vec<_>>());
     }
     answered_while_writing
 }
 
-#[derive(Clone, Debug, Default)]
-struct Slow<const AT_ONCE: usize>(Vec<u64>);
+#[derive(Clone, Debug)]
+struct Slow {
+    values: Vec<u64>,
+    /// How many of them a snapshot gives at a time.
+    at_once: usize,
+}
 
-impl<const AT_ONCE: usize> raft::StateMachine for Slow<AT_ONCE> {
+impl raft::StateMachine for Slow {
     type Command = u64;
     type Output = ();
     type Query = ();
     type Answer = ();
-    type Snapshot = Late<AT_ONCE>;
+    type Snapshot = Late;
 
     fn apply(&mut self, _: LogIndex, command: &u64) {
-        self.0.push(*command);
+        self.values.push(*command);
     }
 
     fn query(&self, (): &()) {}
@@ -271,14 +275,15 @@ impl<const AT_ONCE: usize> raft::StateMachine for Slow<AT_ONCE> {
 
 /// Eight bytes a value, so many at once, of which it is said twice that they are not there yet.
 #[derive(Clone, Debug)]
-struct Late<const AT_ONCE: usize> {
+struct Late {
     values: std::vec::IntoIter<u64>,
+    at_once: usize,
     asked: u32,
 }
 
-impl<const AT_ONCE: usize> raft::Snapshot<Slow<AT_ONCE>> for Late<AT_ONCE> {
-    fn take(machine: &Slow<AT_ONCE>) -> Self {
-        Self { values: machine.0.clone().into_iter(), asked: 0 }
+impl raft::Snapshot<Slow> for Late {
+    fn take(machine: &Slow) -> Self {
+        Self { values: machine.values.clone().into_iter(), at_once: machine.at_once, asked: 0 }
     }
 
     fn read(&mut self, _max: usize) -> raft::Part {
@@ -286,14 +291,14 @@ impl<const AT_ONCE: usize> raft::Snapshot<Slow<AT_ONCE>> for Late<AT_ONCE> {
         if !self.asked.is_multiple_of(3) {
             return raft::Part::Later;
         }
-        let next = self.values.by_ref().take(AT_ONCE).flat_map(u64::to_le_bytes);
+        let next = self.values.by_ref().take(self.at_once).flat_map(u64::to_le_bytes);
         let next: Vec<u8> = next.collect();
         if next.is_empty() { raft::Part::End } else { raft::Part::Bytes(next) }
     }
 
-    fn restore(machine: &mut Slow<AT_ONCE>, bytes: &[u8]) -> Result<(), raft::Unreadable> {
+    fn restore(machine: &mut Slow, bytes: &[u8]) -> Result<(), raft::Unreadable> {
         let (values, rest) = bytes.as_chunks();
-        machine.0 = values.iter().map(|value| u64::from_le_bytes(*value)).collect();
+        machine.values = values.iter().map(|value| u64::from_le_bytes(*value)).collect();
         match rest {
             [] => Ok(()),
             _ => Err(raft::Unreadable("half a value".to_owned())),

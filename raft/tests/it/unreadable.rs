@@ -2,81 +2,52 @@
 //! log, and no query with one costs a connection.
 
 use std::collections::BTreeMap;
-use std::marker::PhantomData;
 use std::net::{Ipv4Addr, TcpListener};
 
 use cluster::net::{ClusterId, Remote, Server};
 use cluster::{Cluster as _, Fault, NodeId, Port as _};
 use raft::{CallError, Config, Group, Handle, Image, LogIndex, Raft, StateMachine};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// Reading it back takes a format that describes itself.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(untagged)]
-enum Vague {
-    Number(u64),
+/// How a number is encoded.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+enum Form {
+    Plain,
+    /// From this number on it is written, and cannot be read.
+    VagueFrom(u64),
+    /// From this number on it cannot even be written.
+    FlatFrom(u64),
 }
 
-impl From<u64> for Vague {
-    fn from(number: u64) -> Self {
-        Self::Number(number)
+impl Form {
+    fn of(self, number: u64) -> Word {
+        let [flat, vague] = Word::unreadable();
+        match self {
+            Self::VagueFrom(first) if number >= first => vague,
+            Self::FlatFrom(first) if number >= first => flat,
+            _ => Word::Plain(number),
+        }
     }
 }
 
-/// It cannot even be written.
+/// Holds every command in one form, and returns it in another. Empty, it could be read back.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Flat {
-    #[serde(flatten)]
-    numbers: BTreeMap<String, u64>,
+struct Seen {
+    values: Vec<Word>,
+    holds: Form,
+    returns: Form,
 }
 
-impl From<u64> for Flat {
-    fn from(number: u64) -> Self {
-        Self { numbers: BTreeMap::from([("number".to_owned(), number)]) }
-    }
-}
-
-/// Some could be read back, those that come first.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-enum Later<V, const FROM: u64> {
-    Plain(u64),
-    Other(V),
-}
-
-impl<V: From<u64>, const FROM: u64> From<u64> for Later<V, FROM> {
-    fn from(number: u64) -> Self {
-        if number < FROM { Self::Plain(number) } else { Self::Other(number.into()) }
-    }
-}
-
-/// Holds every command as a `V`, and returns it as an `O`. Empty, it could be read back.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-struct Seen<V, O> {
-    values: Vec<V>,
-    returns: PhantomData<O>,
-}
-
-/// A value, a command's or its answer.
-trait Value:
-    From<u64> + Clone + std::fmt::Debug + Serialize + DeserializeOwned + Send + 'static
-{
-}
-impl Value for u64 {}
-impl Value for Vague {}
-impl Value for Flat {}
-impl<V: Value, const FROM: u64> Value for Later<V, FROM> {}
-
-impl<V: Value, O: Value> StateMachine for Seen<V, O> {
+impl StateMachine for Seen {
     type Command = u64;
-    type Output = O;
+    type Output = Word;
     type Query = ();
     type Answer = usize;
     type Snapshot = Image<Self>;
 
-    fn apply(&mut self, _: LogIndex, value: &u64) -> O {
-        self.values.push((*value).into());
-        (*value).into()
+    fn apply(&mut self, _: LogIndex, value: &u64) -> Word {
+        self.values.push(self.holds.of(*value));
+        self.returns.of(*value)
     }
 
     fn query(&self, (): &()) -> usize {
@@ -86,8 +57,8 @@ impl<V: Value, O: Value> StateMachine for Seen<V, O> {
 
 /// Some snapshots are due, and the node restarts.
 #[track_caller]
-fn check<V: Value, O: Value>(is_readable: bool) {
-    let machine = Seen::<V, O> { values: Vec::new(), returns: PhantomData };
+fn check(holds: Form, returns: Form, is_readable: bool) {
+    let machine = Seen { values: Vec::new(), holds, returns };
     let builder = Group::builder(machine).nodes(1).config(|config| config.with_snapshot_every(5));
     let mut group = builder.start().expect("the machine is empty");
     let (seen, node) = (group.handle(), NodeId::new(1));
@@ -104,13 +75,13 @@ fn check<V: Value, O: Value>(is_readable: bool) {
 
 #[test]
 fn a_snapshot_that_could_not_be_read_back_lets_no_log_go() {
-    check::<u64, u64>(true);
-    check::<Vague, u64>(false);
-    check::<Later<Vague, 7>, u64>(false);
-    check::<Later<Vague, 9>, u64>(false);
-    check::<u64, Vague>(false);
-    check::<u64, Later<Vague, 7>>(false);
-    check::<u64, Later<Flat, 7>>(false);
+    check(Form::Plain, Form::Plain, true);
+    check(Form::VagueFrom(0), Form::Plain, false);
+    check(Form::VagueFrom(7), Form::Plain, false);
+    check(Form::VagueFrom(9), Form::Plain, false);
+    check(Form::Plain, Form::VagueFrom(0), false);
+    check(Form::Plain, Form::VagueFrom(7), false);
+    check(Form::Plain, Form::FlatFrom(7), false);
 }
 
 /// Each variant is refused for a reason of its own, but for the first.
