@@ -7,3 +7,7 @@ mod judges;
 mod mutants;
 mod replay;
 mod scenarios;
+
+/// As in `cargo xtask conformance`: the simulator allocates all the time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
