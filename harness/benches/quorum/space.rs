@@ -1,11 +1,14 @@
 //! What a store takes that holds much, and how it does then.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use rustix::fs::{Advice, fadvise};
 use tempfile::TempDir;
 
 use crate::clients::{self, RespWire, Said, Wire};
@@ -31,16 +34,9 @@ pub(crate) fn measure(counts: &[u64], place: &Place) -> anyhow::Result<()> {
         println!("{count} keys are written");
         let directory = place.fresh(&format!("space-{count}"))?;
         let (nodes, rate) = place::telling_why(directory.path(), || fill(directory.path(), count))?;
-        stores.push(Filled { nodes, directory, count, rate, puts: Vec::new(), gets: Vec::new() });
+        stores.push(Filled { nodes, directory, count, rate });
     }
-    // By turns, so that the machine's moods hit all alike.
-    for round in 0..ROUNDS {
-        println!("requests are timed: round {} of {ROUNDS}", round + 1);
-        for store in &mut stores {
-            store.puts.push(store.cost(Ask::Put, 2 * round)?);
-            store.gets.push(store.cost(Ask::Get, 2 * round + 1)?);
-        }
-    }
+    let (cached, uncached) = (costs(&stores, Cache::Warm)?, costs(&stores, Cache::Cold)?);
     let mut table = table::new([
         "keys",
         "to write, k/s",
@@ -48,41 +44,71 @@ pub(crate) fn measure(counts: &[u64], place: &Place) -> anyhow::Result<()> {
         "its disk, MB",
         "CPU µs a put",
         "a get",
+        "a put, cold cache",
+        "a get, cold cache",
         "start to first read, s",
         "all keys listed, s",
         "lost disk to whole, s",
     ]);
-    for Filled { mut nodes, directory, count, rate, puts, gets } in stores {
+    for (Filled { mut nodes, directory, count, rate }, costs) in
+        stores.into_iter().zip(cached.into_iter().zip(uncached))
+    {
         println!("{count} keys: a node restarts, all are listed, and a lost disk is filled again");
         let path = directory.path();
         let ids = nodes.processes.iter().map(process::Process::id);
         let memory = ids.map(process::resident_max).max().unwrap_or_default();
         let sizes = [memory, bytes_in(&ours::data(path, 0))?].map(|bytes| bytes / 1_000_000);
-        let [put, get] = [puts, gets].map(|it| table::median(&table::sorted(it.into_iter())));
         let row = [count.to_string(), format!("{rate:.0}")].into_iter();
         let row = row
             .chain(sizes.map(|it| it.to_string()))
-            .chain([put, get].map(|it| format!("{it:.1}")));
+            .chain(costs.0.into_iter().chain(costs.1).map(|it| format!("{it:.1}")));
         table.add_row(row.chain(place::telling_why(path, || recover(&mut nodes, path, count))?));
     }
     println!("{table}");
     Ok(())
 }
 
-/// A store with so many keys, and what was measured of it.
+/// What the system's page cache has of a store's files when a sample begins. A request costs more for each block that it
+/// lacks, so two stores compare only in the same state.
+#[derive(Clone, Copy, Debug)]
+enum Cache {
+    /// All of them, if the machine has the memory.
+    Warm,
+    /// Nothing.
+    Cold,
+}
+
+/// For each store, the median cost of a put and of a get. By turns, so that the machine's moods hit all alike.
+fn costs(stores: &[Filled], cache: Cache) -> anyhow::Result<Vec<[f64; 2]>> {
+    let mut samples = vec![[Vec::new(), Vec::new()]; stores.len()];
+    for round in 0..ROUNDS {
+        println!("requests are timed, cache {cache:?}: round {} of {ROUNDS}", round + 1);
+        let nth = 2 * (cache as u64 * ROUNDS + round);
+        for (store, [puts, gets]) in stores.iter().zip(&mut samples) {
+            puts.push(store.cost(Ask::Put, nth, cache)?);
+            gets.push(store.cost(Ask::Get, nth + 1, cache)?);
+        }
+    }
+    let median = |samples: Vec<f64>| table::median(&table::sorted(samples.into_iter()));
+    Ok(samples.into_iter().map(|both| both.map(median)).collect())
+}
+
+/// A store with so many keys.
 struct Filled {
     nodes: Equals<RespWire>,
     directory: TempDir,
     count: u64,
     /// Thousands of keys a second, while it was filled.
     rate: f64,
-    puts: Vec<f64>,
-    gets: Vec<f64>,
 }
 
 impl Filled {
     /// The processor time of all nodes for a request, in microseconds, by sample number `nth` of random keys.
-    fn cost(&self, ask: fn(u64) -> Ask, nth: u64) -> anyhow::Result<f64> {
+    fn cost(&self, ask: fn(u64) -> Ask, nth: u64, cache: Cache) -> anyhow::Result<f64> {
+        each_file(self.directory.path(), &mut |mut file| match cache {
+            Cache::Warm => io::copy(&mut file, &mut io::sink()).map(drop),
+            Cache::Cold => Ok(fadvise(&file, 0, None, Advice::DontNeed)?),
+        })?;
         let ids: Vec<u32> = self.nodes.processes.iter().map(process::Process::id).collect();
         let (before, count, size) = (process::cpu_of(&ids), self.count, SAMPLE.min(self.count));
         let any = |number: u64| (number.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 20) % count;
@@ -204,16 +230,24 @@ fn count_keys(door: SocketAddr) -> anyhow::Result<u64> {
 }
 
 /// How much the files in a directory take on the disk.
-fn bytes_in(directory: &Path) -> anyhow::Result<u64> {
-    use std::os::unix::fs::MetadataExt;
+fn bytes_in(directory: &Path) -> io::Result<u64> {
     let mut all = 0;
-    for entry in std::fs::read_dir(directory)? {
-        let entry = entry?;
-        let metadata = entry.metadata()?;
-        all += match metadata.is_dir() {
-            true => bytes_in(&entry.path())?,
-            false => metadata.blocks() * 512,
-        };
-    }
+    each_file(directory, &mut |file| file.metadata().map(|it| all += it.blocks() * 512))?;
     Ok(all)
+}
+
+/// Opens each file in a directory and below it, but for those that a node deletes meanwhile.
+fn each_file(directory: &Path, visit: &mut dyn FnMut(File) -> io::Result<()>) -> io::Result<()> {
+    for entry in std::fs::read_dir(directory)? {
+        let path = entry?.path();
+        let visited = match path.is_dir() {
+            true => each_file(&path, visit),
+            false => File::open(&path).and_then(&mut *visit),
+        };
+        visited.or_else(|error| match error.kind() {
+            io::ErrorKind::NotFound => Ok(()),
+            _ => Err(error),
+        })?;
+    }
+    Ok(())
 }
