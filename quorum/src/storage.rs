@@ -6,6 +6,8 @@
 #[cfg(feature = "tables")]
 pub(crate) mod fjall;
 mod memtable;
+#[cfg(feature = "tables")]
+mod prefetch;
 pub(crate) mod record;
 mod restore;
 pub(crate) mod rewrite;
@@ -123,8 +125,11 @@ impl Storage {
     }
 
     /// These keys are looked up next.
-    pub(crate) fn prefetch<'a>(&self, keys: impl ExactSizeIterator<Item = &'a Key>) {
-        self.memtable.prefetch(keys);
+    pub(crate) fn prefetch<'a>(&self, keys: impl ExactSizeIterator<Item = &'a Key> + Clone) {
+        self.memtable.prefetch(keys.clone());
+        if let Some(spilled) = &self.spilled {
+            spilled.prefetch(keys.filter(|key| self.memtable.get(key).is_none()));
+        }
     }
 
     /// Those in memory: all, unless there is a table.
@@ -190,7 +195,9 @@ impl Storage {
     /// Looks what the table has of some keys that it was not asked for when the node started.
     pub(crate) fn settle_rows(&mut self, max: usize) {
         let from = self.unsettled.len().saturating_sub(max);
-        for key in self.unsettled.split_off(from) {
+        let keys = self.unsettled.split_off(from);
+        self.spilled.iter().for_each(|spilled| spilled.prefetch(keys.iter()));
+        for key in keys {
             self.settle_row(&key);
         }
     }

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
+use std::time::Instant;
 
 use bytes::Bytes;
 use cluster::NodeId;
@@ -14,6 +15,7 @@ use fjall::compaction::Leveled;
 use fjall::config::PinningPolicy;
 use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 
+use crate::storage::prefetch::Prefetcher;
 use crate::storage::table::{Table, Tables};
 
 /// What is written to one before it must be on the disk, at most: that is read when a node starts.
@@ -40,6 +42,7 @@ struct InDirectories {
 /// A table by the crate `fjall`. It is written to by a thread of its own, which may have to wait.
 struct Fjall {
     rows: Keyspace,
+    prefetcher: Prefetcher,
     progress: Arc<Progress>,
     /// None once this is dropped.
     work: Option<SyncSender<Work>>,
@@ -72,7 +75,7 @@ impl Fjall {
     fn open(path: &Path, memory: usize) -> fjall::Result<Self> {
         let share = |part: usize| (memory / part).max(MIB) as u64;
         let database = Database::builder(path)
-            // The rest is for write buffers, filters and indexes. The system caches the files too.
+            // The rest is for write buffers. The system caches the files too.
             .cache_size(share(4))
             .max_journaling_size(JOURNAL_BYTES)
             .manual_journal_persist(true)
@@ -84,13 +87,17 @@ impl Fjall {
         let options = || {
             let tables = Leveled::default().with_table_target_size(2 * PIECE);
             let options = KeyspaceCreateOptions::default().max_memtable_size(buffer_max);
-            // To find an entry, one block is read, and not three.
+            // This pins the filters and indexes of the small upper levels. Those of the deeper levels are partitioned and go
+            // through the cache, so memory does not grow with the data.
             options
                 .compaction_strategy(Arc::new(tables))
                 .filter_block_pinning_policy(PinningPolicy::all(true))
                 .index_block_pinning_policy(PinningPolicy::all(true))
         };
         let rows = database.keyspace("rows", options)?;
+        let cached = rows.clone();
+        // The node reads the row again, and meets any error then.
+        let prefetcher = Prefetcher::start(move |key| drop(cached.get(key)))?;
         let ((work, told), progress) = (sync_channel::<Work>(QUEUE), Arc::new(Progress::default()));
         let (written, reached) = (rows.clone(), Arc::clone(&progress));
         let carry_out = move || {
@@ -110,7 +117,7 @@ impl Fjall {
             }
         };
         let thread = std::thread::Builder::new().name("table".into()).spawn(carry_out)?;
-        Ok(Self { rows, progress, work: Some(work), thread: Some(thread) })
+        Ok(Self { rows, prefetcher, progress, work: Some(work), thread: Some(thread) })
     }
 
     fn tell(&self, work: Work) {
@@ -181,7 +188,14 @@ fn sound<T>(done: fjall::Result<T>) -> T {
 
 impl Table for Fjall {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
-        sound(self.rows.get(key)).map(|row| Bytes::copy_from_slice(&row))
+        let begun = Instant::now();
+        let row = sound(self.rows.get(key));
+        self.prefetcher.note_read(key, begun.elapsed());
+        row.map(|row| Bytes::copy_from_slice(&row))
+    }
+
+    fn prefetch(&self, keys: &mut dyn Iterator<Item = Vec<u8>>) {
+        self.prefetcher.announce(keys);
     }
 
     fn from(&self, first: Bound<&[u8]>) -> Box<dyn Iterator<Item = (Bytes, Bytes)> + '_> {
@@ -218,7 +232,7 @@ impl Table for Fjall {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use super::*;
 

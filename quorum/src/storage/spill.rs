@@ -114,6 +114,12 @@ impl Spilled {
         if self.is_removed(key) { None } else { self.entry(key).map(|entry| slot(key, entry)) }
     }
 
+    /// These keys are looked up next.
+    pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a Key>) {
+        let unread = keys.filter(|key| !self.recent.lock().contains_key(key));
+        self.table.prefetch(&mut unread.map(name));
+    }
+
     fn entry(&self, key: &Key) -> Option<Entry> {
         if let Some(found) = self.recent.lock().get(key) {
             return found.clone();

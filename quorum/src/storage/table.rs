@@ -36,6 +36,9 @@ pub trait Table: Send + Sync {
     /// The row of `key`.
     fn get(&self, key: &[u8]) -> Option<Bytes>;
 
+    /// A hint: the node [gets](Self::get) these keys next, in this order. The table may read them concurrently.
+    fn prefetch(&self, _keys: &mut dyn Iterator<Item = Vec<u8>>) {}
+
     /// The rows from there on, each with its key.
     fn from(&self, first: Bound<&[u8]>) -> Box<dyn Iterator<Item = (Bytes, Bytes)> + '_>;
 

@@ -24,7 +24,17 @@ type ByNode = BTreeMap<NodeId, Arc<Fallible>>;
 
 /// One of them: what is safe and can be read, and what is to be.
 #[derive(Default)]
-struct Fallible(Mutex<(Rows, VecDeque<Batch>)>);
+struct Fallible {
+    disk: Mutex<(Rows, VecDeque<Batch>)>,
+    reads: Mutex<Reads>,
+}
+
+/// The keys that a node has announced to its table, and those that it has read.
+#[derive(Default)]
+struct Reads {
+    announced: Vec<Vec<u8>>,
+    done: Vec<Vec<u8>>,
+}
 
 fn apply(batch: Batch, rows: &mut Rows) {
     for (key, row) in batch {
@@ -45,6 +55,12 @@ impl Fragile {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.1.values().map(|table| table.lock().0.len()).sum()
     }
+
+    /// Those of `node` since the last call.
+    fn take_reads(&self, node: NodeId) -> Reads {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::take(&mut all.1[&node].reads())
+    }
 }
 
 impl Tables for Fragile {
@@ -64,13 +80,22 @@ impl Tables for Fragile {
 
 impl Fallible {
     fn lock(&self) -> MutexGuard<'_, (Rows, VecDeque<Batch>)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.disk.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn reads(&self) -> MutexGuard<'_, Reads> {
+        self.reads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Table for Fallible {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
+        self.reads().done.push(key.to_vec());
         self.lock().0.get(key).cloned()
+    }
+
+    fn prefetch(&self, keys: &mut dyn Iterator<Item = Vec<u8>>) {
+        self.reads().announced.extend(keys);
     }
 
     fn from(&self, first: Bound<&[u8]>) -> Box<dyn Iterator<Item = (Bytes, Bytes)> + '_> {
@@ -203,6 +228,28 @@ fn what_is_not_in_memory_is_there_all_the_same() {
     rig.run(Duration::from_secs(5), all);
     assert_eq!([1, 2, 3].map(|node| rig.gauge(n(node), "tombstones")), [0; 3]);
     assert!(tables.rows() <= 3 * 667, "{} rows", tables.rows());
+}
+
+/// So the table can read them concurrently.
+#[test]
+fn a_replica_announces_the_rows_that_it_reads_for_a_message() {
+    let tables = Fragile::seeded(1);
+    let mut rig = Rig::new(small(Config::default(), &tables), 3);
+    let name = |key: usize| format!("key {key:03}");
+    for key in 0..600 {
+        rig.done(n(1), Request::put(name(key), "value".repeat(10)));
+    }
+    // The last key is in memory.
+    let gets = (0..20).chain([599]).map(|key| Request::get(name(key)));
+    let puts = (20..40).map(|key| Request::put(name(key), ""));
+    for requests in [gets.collect::<Vec<_>>(), puts.collect()] {
+        tables.take_reads(n(2));
+        rig.requests(n(1), requests);
+        rig.deliver(all);
+        let Reads { announced, done } = tables.take_reads(n(2));
+        assert_eq!(announced.len(), 20);
+        assert_eq!(announced, done);
+    }
 }
 
 #[test]
