@@ -36,32 +36,25 @@ pub(crate) fn measure(counts: &[u64], place: &Place) -> anyhow::Result<()> {
         let (nodes, rate) = place::telling_why(directory.path(), || fill(directory.path(), count))?;
         stores.push(Filled { nodes, directory, count, rate });
     }
-    let (cached, uncached) = (costs(&stores, Cache::Warm)?, costs(&stores, Cache::Cold)?);
+    print_costs(&stores, Cache::Warm)?;
+    print_costs(&stores, Cache::Cold)?;
     let mut table = table::new([
         "keys",
         "to write, k/s",
         "a node's most memory, MB",
         "its disk, MB",
-        "CPU µs a put",
-        "a get",
-        "a put, cold cache",
-        "a get, cold cache",
         "start to first read, s",
         "all keys listed, s",
         "lost disk to whole, s",
     ]);
-    for (Filled { mut nodes, directory, count, rate }, costs) in
-        stores.into_iter().zip(cached.into_iter().zip(uncached))
-    {
+    for Filled { mut nodes, directory, count, rate } in stores {
         println!("{count} keys: a node restarts, all are listed, and a lost disk is filled again");
         let path = directory.path();
         let ids = nodes.processes.iter().map(process::Process::id);
         let memory = ids.map(process::resident_max).max().unwrap_or_default();
         let sizes = [memory, bytes_in(&ours::data(path, 0))?].map(|bytes| bytes / 1_000_000);
         let row = [count.to_string(), format!("{rate:.0}")].into_iter();
-        let row = row
-            .chain(sizes.map(|it| it.to_string()))
-            .chain(costs.0.into_iter().chain(costs.1).map(|it| format!("{it:.1}")));
+        let row = row.chain(sizes.map(|it| it.to_string()));
         table.add_row(row.chain(place::telling_why(path, || recover(&mut nodes, path, count))?));
     }
     println!("{table}");
@@ -78,8 +71,17 @@ enum Cache {
     Cold,
 }
 
-/// For each store, the median cost of a put and of a get. By turns, so that the machine's moods hit all alike.
-fn costs(stores: &[Filled], cache: Cache) -> anyhow::Result<Vec<[f64; 2]>> {
+/// What the requests of one sample took.
+#[derive(Clone, Copy)]
+struct Cost {
+    /// The processor time of all nodes for a request, in microseconds.
+    cpu: f64,
+    /// Thousands of requests a second.
+    rate: f64,
+}
+
+/// Prints the median cost of a put and of a get in each store. The stores take turns, so that noise hits all alike.
+fn print_costs(stores: &[Filled], cache: Cache) -> anyhow::Result<()> {
     let mut samples = vec![[Vec::new(), Vec::new()]; stores.len()];
     for round in 0..ROUNDS {
         println!("requests are timed, cache {cache:?}: round {} of {ROUNDS}", round + 1);
@@ -89,8 +91,16 @@ fn costs(stores: &[Filled], cache: Cache) -> anyhow::Result<Vec<[f64; 2]>> {
             gets.push(store.cost(Ask::Get, nth + 1, cache)?);
         }
     }
-    let median = |samples: Vec<f64>| table::median(&table::sorted(samples.into_iter()));
-    Ok(samples.into_iter().map(|both| both.map(median)).collect())
+    let title = format!("keys, cache {cache:?}");
+    let mut table = table::new([&*title, "CPU µs a put", "a get", "puts, k/s", "gets, k/s"]);
+    for (store, [puts, gets]) in stores.iter().zip(&samples) {
+        let cpu = [puts, gets].map(|costs| table::sorted(costs.iter().map(|it| it.cpu)));
+        let rates = [puts, gets].map(|costs| table::sorted(costs.iter().map(|it| it.rate)));
+        let medians = cpu.iter().chain(&rates).map(|it| format!("{:.1}", table::median(it)));
+        table.add_row([store.count.to_string()].into_iter().chain(medians));
+    }
+    println!("{table}");
+    Ok(())
 }
 
 /// A store with so many keys.
@@ -103,8 +113,8 @@ struct Filled {
 }
 
 impl Filled {
-    /// The processor time of all nodes for a request, in microseconds, by sample number `nth` of random keys.
-    fn cost(&self, ask: fn(u64) -> Ask, nth: u64, cache: Cache) -> anyhow::Result<f64> {
+    /// What sample number `nth` of random keys takes, pipelined on one connection.
+    fn cost(&self, ask: fn(u64) -> Ask, nth: u64, cache: Cache) -> anyhow::Result<Cost> {
         each_file(self.directory.path(), &mut |mut file| match cache {
             Cache::Warm => io::copy(&mut file, &mut io::sink()).map(drop),
             Cache::Cold => Ok(fadvise(&file, 0, None, Advice::DontNeed)?),
@@ -112,8 +122,11 @@ impl Filled {
         let ids: Vec<u32> = self.nodes.processes.iter().map(process::Process::id).collect();
         let (before, count, size) = (process::cpu_of(&ids), self.count, SAMPLE.min(self.count));
         let any = |number: u64| (number.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 20) % count;
+        let begun = Instant::now();
         ask_all(self.nodes.doors[0], (nth * size..(nth + 1) * size).map(any).map(ask))?;
-        Ok((process::cpu_of(&ids) - before).as_secs_f64() * 1e6 / size as f64)
+        let rate = size as f64 / begun.elapsed().as_secs_f64() / 1e3;
+        let cpu = (process::cpu_of(&ids) - before).as_secs_f64() * 1e6 / size as f64;
+        Ok(Cost { cpu, rate })
     }
 }
 
