@@ -236,11 +236,11 @@ fn a_replica_announces_the_rows_that_it_reads_for_a_message() {
     let tables = Fragile::seeded(1);
     let mut rig = Rig::new(small(Config::default(), &tables), 3);
     let name = |key: usize| format!("key {key:03}");
-    for key in 0..600 {
+    // The last key is written again and again, so it stays in memory, and the table is not asked for it.
+    for key in (0..600).flat_map(|key| [key, 600]) {
         rig.done(n(1), Request::put(name(key), "value".repeat(10)));
     }
-    // The last key is in memory.
-    let gets = (0..20).chain([599]).map(|key| Request::get(name(key)));
+    let gets = (0..20).chain([600]).map(|key| Request::get(name(key)));
     let puts = (20..40).map(|key| Request::put(name(key), ""));
     for requests in [gets.collect::<Vec<_>>(), puts.collect()] {
         tables.take_reads(n(2));
