@@ -190,7 +190,7 @@ impl Table for Fjall {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         let begun = Instant::now();
         let row = sound(self.rows.get(key));
-        self.prefetcher.note_read(key, begun.elapsed());
+        self.prefetcher.note_read(key, row.as_ref().map_or(0, |row| row.len()), begun.elapsed());
         row.map(|row| Bytes::copy_from_slice(&row))
     }
 
