@@ -72,15 +72,18 @@ impl Command {
         }
     }
 
-    /// The keys that it names; none for one of the store's own, which may name any.
+    /// The keys that it names. One that names none, as `SCAN`, may touch any.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        let (one, many, pairs): (_, &[Vec<u8>], &[_]) = match self {
-            Self::Get(key) | Self::Set { key, .. } | Self::Add { key, .. } => (Some(key), &[], &[]),
-            Self::Del(keys) | Self::Exists(keys) | Self::MGet(keys) => (None, keys, &[]),
-            Self::MSet(pairs) => (None, &[], pairs),
-            Self::Own { .. } => (None, &[], &[]),
+        let (one, many, pairs, own): (_, &[Vec<u8>], &[_], _) = match self {
+            Self::Get(key) | Self::Set { key, .. } | Self::Add { key, .. } => {
+                (Some(key), &[], &[], None)
+            }
+            Self::Del(keys) | Self::Exists(keys) | Self::MGet(keys) => (None, keys, &[], None),
+            Self::MSet(pairs) => (None, &[], pairs, None),
+            Self::Own { name, args } => (None, &[], &[], Some(table::keys(name, args))),
         };
-        one.into_iter().chain(many).chain(pairs.iter().map(|(key, _)| key)).map(Vec::as_slice)
+        let common = one.into_iter().chain(many).chain(pairs.iter().map(|(key, _)| key));
+        common.chain(own.into_iter().flatten()).map(Vec::as_slice)
     }
 
     /// How much memory it holds: more than it takes where it is written.

@@ -14,7 +14,8 @@ use crate::{Command, Pipeline, REPLY_MAX, Reply, TURN_MAX};
 const VALUE: usize = 1 << 20;
 
 /// Carries out the commands of `pipeline` concurrently: for a store that asks other machines for each key. Commands
-/// with a key in common run one after the other, in their order. All are replied to in their order.
+/// with a key in common run one after the other, in their order. A command that names no key, as `SCAN`, runs alone.
+/// All are replied to in their order.
 ///
 /// At most `max` commands are in flight. Reads are limited further, so that their values fit into the replies: each is
 /// taken to be as long as the longest so far. `begin` is called for each command in its order; what it returns is
@@ -32,8 +33,10 @@ pub async fn side_by_side<S, W: Future<Output = Reply>>(
     loop {
         let reads_max = (REPLY_MAX / longest.unwrap_or(VALUE)).max(1);
         while in_flight.steps.len() < max.max(1) {
-            let has_room = |next: &Command| !next.reads() || in_flight.reads < reads_max;
-            let Some(command) = pipeline.take_if(has_room) else { break };
+            let may_begin = |next: &Command| {
+                in_flight.admits(next) && (!next.reads() || in_flight.reads < reads_max)
+            };
+            let Some(command) = pipeline.take_if(may_begin) else { break };
             let (keys, reads) = (in_flight.keys(&command), command.reads());
             let work = begin(&mut pipeline.session, command);
             under_way.extend(in_flight.add(keys, reads, work).map(carry_out));
@@ -85,6 +88,12 @@ impl<W> Default for InFlight<W> {
 }
 
 impl<W> InFlight<W> {
+    /// Whether `command` may be in flight with these steps. A command without keys may touch any, so it runs alone.
+    fn admits(&self, command: &Command) -> bool {
+        let has_keys = command.keys().next().is_some();
+        self.steps.front().is_none_or(|first| has_keys && !first.keys.is_empty())
+    }
+
     /// Adds a step behind the others. Returns its number and `work` if it can begin at once.
     fn add(&mut self, keys: Vec<u64>, reads: bool, work: W) -> Option<(usize, W)> {
         let (number, mut awaited) = (self.first + self.steps.len(), 0);
@@ -151,7 +160,7 @@ mod tests {
 
     fn command(line: &str) -> Command {
         let words: Vec<&str> = line.split(' ').collect();
-        Command::parse(&words, &[]).expect("it is one")
+        Command::parse(&words, &["TTL", "EXPIRE", "RENAME", "MSETNX", "DBSIZE"]).expect("it is one")
     }
 
     /// Has commands carried out by hand: each begins when it is polled first, and ends when it is told to.
@@ -232,6 +241,20 @@ mod tests {
         let steps: [(usize, &[usize]); 6] =
             [(1, &[]), (0, &[2]), (5, &[]), (2, &[3, 4]), (4, &[]), (3, &[])];
         check(1, &asked, 99, &[0, 1, 5], &steps);
+    }
+
+    #[test]
+    fn a_command_of_the_store_s_own_waits_for_its_keys_and_not_for_its_other_words() {
+        let asked = ["SET a 1", "SET 9 1", "EXPIRE a 9", "TTL a", "RENAME b a", "MSETNX c 9 b 9"];
+        let steps: [(usize, &[usize]); 6] =
+            [(0, &[2]), (2, &[3]), (3, &[4]), (4, &[5]), (5, &[]), (1, &[])];
+        check(1, &asked, 99, &[0, 1], &steps);
+    }
+
+    #[test]
+    fn a_command_without_keys_runs_alone() {
+        let asked = ["SET a 1", "SET b 1", "DBSIZE", "SET c 1", "SET d 1"];
+        check(1, &asked, 99, &[0, 1], &[(0, &[]), (1, &[2]), (2, &[3, 4]), (3, &[]), (4, &[])]);
     }
 
     /// The first keeps its place until it is replied to, and so do those behind it.

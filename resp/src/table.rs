@@ -135,6 +135,18 @@ pub(crate) fn entry(name: &[u8], own: &[&str]) -> Option<&'static Entry> {
     COMMON.iter().find(named).or_else(some)
 }
 
+/// The keys among the `args` of Redis's command of this name; none if Redis has no such command.
+pub(crate) fn keys<'a>(
+    name: &str,
+    args: &'a [Vec<u8>],
+) -> impl Iterator<Item = &'a Vec<u8>> + use<'a> {
+    let entry = SOME.iter().find(|entry| entry.name == name);
+    let [first, last, step] = entry.map_or(NONE, |entry| entry.keys);
+    // The name has place 0, and a last place of -1 means the end.
+    let count = usize::try_from(last).unwrap_or(args.len());
+    args.iter().take(count).skip(first.max(1) as usize - 1).step_by(step.max(1) as usize)
+}
+
 /// Whether Redis has a command of this name that changes nothing.
 pub(crate) fn reads(name: &str) -> bool {
     SOME.iter().any(|entry| entry.name == name && entry.reads)

@@ -44,3 +44,24 @@ fn commands_of_one_key_keep_their_order_and_all_answers_theirs() {
     }
     assert_eq!(wrong, "");
 }
+
+#[test]
+fn expiry_commands_and_counts_see_the_writes_before_them_and_none_after() {
+    let dev = start(12_700, &["--redis-keyspace", "cell"]);
+    answers(&dev, 0, "SET sky blue", "+OK");
+    let (asked, expected): (Vec<_>, Vec<_>) = [
+        ("SET sea green", "+OK"),
+        ("TTL sea", ":-1"),
+        ("EXPIRE sea 1000", ":1"),
+        ("PERSIST sea", ":1"),
+        ("SETNX sea grey", ":0"),
+        ("DBSIZE", ":2"),
+        ("GETDEL sea", "green"),
+        ("EXISTS sea", ":0"),
+        ("DBSIZE", ":1"),
+    ]
+    .into_iter()
+    .unzip();
+    let told = said((Ipv4Addr::LOCALHOST, dev.port).into(), &asked).expect("all are answered");
+    assert_eq!(told, expected);
+}
