@@ -5,6 +5,8 @@
 
 #[cfg(feature = "tables")]
 pub(crate) mod fjall;
+#[cfg(feature = "tables")]
+mod long_keys;
 mod memtable;
 #[cfg(feature = "tables")]
 mod prefetch;

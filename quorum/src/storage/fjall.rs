@@ -15,6 +15,7 @@ use fjall::compaction::Leveled;
 use fjall::config::PinningPolicy;
 use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 
+use crate::storage::long_keys::{self, stored_key, stored_row};
 use crate::storage::prefetch::Prefetcher;
 use crate::storage::table::{Table, Tables};
 
@@ -97,7 +98,7 @@ impl Fjall {
         let rows = database.keyspace("rows", options)?;
         let cached = rows.clone();
         // The node reads the row again, and meets any error then.
-        let prefetcher = Prefetcher::start(move |key| drop(cached.get(key)))?;
+        let prefetcher = Prefetcher::start(move |key| drop(cached.get(stored_key(key))))?;
         let ((work, told), progress) = (sync_channel::<Work>(QUEUE), Arc::new(Progress::default()));
         let (written, reached) = (rows.clone(), Arc::clone(&progress));
         let carry_out = move || {
@@ -151,8 +152,8 @@ impl Work {
                 let mut batch = database.batch();
                 for (key, row) in written {
                     match row {
-                        Some(row) => batch.insert(rows, key, row),
-                        None => batch.remove(rows, key),
+                        Some(row) => batch.insert(rows, &*stored_key(&key), stored_row(&key, row)),
+                        None => batch.remove(rows, &*stored_key(&key)),
                     }
                 }
                 batch.commit()
@@ -189,9 +190,9 @@ fn sound<T>(done: fjall::Result<T>) -> T {
 impl Table for Fjall {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         let begun = Instant::now();
-        let row = sound(self.rows.get(key));
+        let row = sound(self.rows.get(stored_key(key)));
         self.prefetcher.note_read(key, row.as_ref().map_or(0, |row| row.len()), begun.elapsed());
-        row.map(|row| Bytes::copy_from_slice(&row))
+        row.map(|row| long_keys::row(key, Bytes::copy_from_slice(&row)))
     }
 
     fn prefetch(&self, keys: &mut dyn Iterator<Item = Vec<u8>>) {
@@ -199,10 +200,11 @@ impl Table for Fjall {
     }
 
     fn from(&self, first: Bound<&[u8]>) -> Box<dyn Iterator<Item = (Bytes, Bytes)> + '_> {
-        let rows = self.rows.range::<&[u8], _>((first, Bound::Unbounded));
-        Box::new(rows.map(|row| {
-            let (key, row) = sound(row.into_inner());
-            (Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&row))
+        Box::new(long_keys::scan(first, |first| {
+            self.rows.range::<&[u8], _>((first, Bound::Unbounded)).map(|row| {
+                let (key, row) = sound(row.into_inner());
+                (Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&row))
+            })
         }))
     }
 
@@ -232,22 +234,64 @@ impl Table for Fjall {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
     use std::time::Duration;
 
     use super::*;
+
+    fn wait_until_safe(table: &Fjall) {
+        let deadline = Instant::now() + Duration::from_secs(120);
+        while !table.is_safe() {
+            assert!(Instant::now() < deadline, "rows are not written");
+            std::thread::yield_now();
+        }
+    }
+
+    #[test]
+    fn keys_of_any_length_are_found_and_keep_their_order() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let table = Fjall::open(directory.path(), 4 * MIB).expect("it opens");
+        let mut expected = BTreeMap::new();
+        for length in [0, 65_518, 65_519, 65_534, 65_535, 200_000] {
+            for (fill, last) in [(b'a', b'a'), (b'a', b'b'), (b'a', b'z'), (b'b', b'a')] {
+                let key = [vec![fill; length], vec![last]].concat();
+                expected.insert(key, format!("{length} {fill} {last}").into_bytes());
+            }
+        }
+        let keys: Vec<_> = expected.keys().cloned().collect();
+        table.write(expected.iter().map(|(key, row)| (key.clone(), Some(row.clone()))).collect());
+        let removed = keys.iter().step_by(5).inspect(|key| drop(expected.remove(*key)));
+        table.write(removed.map(|key| (key.clone(), None)).collect());
+        table.persist();
+        wait_until_safe(&table);
+        drop(table);
+
+        let table = Fjall::open(directory.path(), 4 * MIB).expect("it opens again");
+        for (nth, key) in keys.iter().enumerate() {
+            assert_eq!(
+                table.get(key).as_deref(),
+                expected.get(key).map(|row| &row[..]),
+                "key {nth}"
+            );
+            for first in [Bound::Included(&key[..]), Bound::Excluded(&key[..])] {
+                let found = table.from(first).map(|(key, row)| (key.to_vec(), row.to_vec()));
+                let rows = expected.range::<[u8], _>((first, Bound::Unbounded));
+                assert!(
+                    found.eq(rows.map(|(key, row)| (key.clone(), row.clone()))),
+                    "from key {nth}"
+                );
+            }
+        }
+    }
 
     #[test]
     fn no_write_goes_to_a_full_buffer() {
         let directory = tempfile::tempdir().expect("a directory");
         let table = Fjall::open(directory.path(), 4 * MIB).expect("it opens");
-        let deadline = Instant::now() + Duration::from_secs(120);
         // Each row fills a buffer, faster than the worker flushes them.
         for key in 0..16 {
             table.write(vec![(vec![key], Some(vec![key; 2 * MIB]))]);
-            while !table.is_safe() {
-                assert!(Instant::now() < deadline, "row {key} is not written");
-                std::thread::yield_now();
-            }
+            wait_until_safe(&table);
             assert_eq!(table.rows.tree.active_memtable().size(), 0, "after row {key}");
         }
         assert_eq!(table.from(Bound::Unbounded).count(), 16);
