@@ -38,7 +38,7 @@ impl Expiry {
         Self(millis_of(now.wall).saturating_sub(GRACE.as_millis() as u64))
     }
 
-    fn is_over(self, wall: WallTime) -> bool {
+    pub(crate) fn is_over(self, wall: WallTime) -> bool {
         self.0 <= millis_of(wall)
     }
 }

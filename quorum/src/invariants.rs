@@ -224,8 +224,8 @@ impl Seen {
         }
         for (key, history) in &mut self.keys {
             history.settle(self.durable);
-            let held = match replica.storage.slot(key) {
-                Some(slot) => Held::of(&slot.entry),
+            let held = match replica.storage.find(key) {
+                Some(found) => Held::of(&replica.storage.entry(key, found)),
                 None if history.last.is_collected(replica) => history.last,
                 // The crash has undone what was written after the tombstone had gone.
                 None if history.durable.is_collected(replica) => history.durable,
@@ -275,7 +275,7 @@ impl Seen {
             return Ok(());
         }
         let is_gone = |(key, history): &(&Key, &History)| {
-            replica.storage.slot(key).is_none()
+            replica.storage.find(key).is_none()
                 && !history.last.version.is_zero()
                 && !history.last.is_collected(replica)
         };

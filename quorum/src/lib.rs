@@ -172,7 +172,7 @@ pub use storage::fjall::tables_in;
 pub use storage::record::Record;
 pub use storage::table::{Table, Tables};
 pub use store::{Call, Read, Store, StoreError};
-pub use usage::{Size, Usage};
+pub use usage::{LargeEntries, Size, Usage};
 pub use version::{Entry, Incarnation, Key, OpId, Value, Version};
 
 /// Compiles and runs the examples of the README.

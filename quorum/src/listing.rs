@@ -10,7 +10,6 @@
 //! ```
 //! Of each key the greatest version counts, so one that was deleted is not listed because one replica has not heard.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 
@@ -30,7 +29,7 @@ use crate::message::Message;
 use crate::mutants::Mutant;
 use crate::node::{Out, Replica};
 use crate::request::Reply;
-use crate::storage::Slot;
+use crate::storage::found::Found;
 use crate::version::{Key, OpId, Value, Version};
 
 /// The most keys in a page, and about how many bytes they have.
@@ -264,19 +263,29 @@ impl Replica {
         let has_lost = self.layouts.newest() > 1;
         let is_current =
             |(key, _): &(Key, _)| key.layout_number().is_none() && (!has_lost || self.keeps(key));
-        for (key, slot) in self.of_keyspace(prefix, after).take_while(fits).filter(is_current) {
+        for (key, found) in self.of_keyspace(prefix, after).take_while(fits).filter(is_current) {
             bytes += key.as_str().len();
             if keys.len() >= max.min(PAGE_KEYS) || (bytes > PAGE_BYTES && !keys.is_empty()) {
                 is_last = false;
                 break;
             }
+            let header = found.header;
             // What a crash may undo is listed all the same: its write is not over.
             let has_value = match key.keyspace() {
-                Keyspace::Register | Keyspace::Latest => has_value(&slot.entry, now),
-                Keyspace::Siblings => siblings::has_any(&slot.entry, now),
-                Keyspace::Cell => has_value(&shown(&slot.entry), now),
+                Keyspace::Register | Keyspace::Latest => {
+                    !header.is_tombstone() && header.expiry.is_none_or(|it| !it.is_over(now.wall))
+                }
+                // Only the value tells, so a page of large ones ends sooner.
+                keyspace @ (Keyspace::Siblings | Keyspace::Cell) => {
+                    bytes += found.unread_bytes();
+                    let entry = self.storage.entry(&key, found);
+                    match keyspace {
+                        Keyspace::Cell => has_value(&shown(&entry), now),
+                        _ => siblings::has_any(&entry, now),
+                    }
+                }
             };
-            keys.push((key, slot.entry.version, has_value));
+            keys.push((key, header.version, has_value));
         }
         self.post(from, Message::Listed { op, keys, is_last }, out);
     }
@@ -287,13 +296,13 @@ impl Replica {
         &'a self,
         first: &Key,
         after: Option<&Key>,
-    ) -> impl Iterator<Item = (Key, Cow<'a, Slot>)> + use<'a> {
+    ) -> impl Iterator<Item = (Key, Found<'a>)> + use<'a> {
         let (keyspace, mut entries) = (first.keyspace(), self.storage.between(first, after));
         std::iter::from_fn(move || {
             loop {
-                let (key, slot) = entries.next()?;
+                let (key, found) = entries.next()?;
                 if key.keyspace() == keyspace {
-                    return Some((key, slot));
+                    return Some((key, found));
                 }
                 let mark = key.keyspace().mark().filter(|_| keyspace == Keyspace::Register)?;
                 let behind = char::from_u32(u32::from(mark) + 1)?;

@@ -151,7 +151,7 @@ impl Replica {
 
     /// The same, as it is kept: of a cell, with its ballot.
     pub(crate) fn raw_entry(&self, key: &Key) -> Entry {
-        self.storage.slot(key).map_or(Entry::NEVER, |slot| slot.into_owned().entry)
+        self.storage.find(key).map_or(Entry::NEVER, |found| self.storage.entry(key, found))
     }
 
     /// All that it holds in memory, by key, deletions included: unless it has a [table](crate::Table), that is all. The
@@ -175,7 +175,7 @@ impl Replica {
     pub fn usage(&self) -> Usage {
         let size = |&keyspace: &Keyspace| (keyspace, self.storage.size_of(keyspace));
         let keyspaces = Keyspace::ALL.iter().map(size).collect();
-        Usage { share: self.ring().share(self.id), keyspaces }
+        Usage { share: self.ring().share(self.id), keyspaces, large: self.storage.large_entries() }
     }
 
     /// How many hints it keeps for other nodes.

@@ -6,6 +6,8 @@ use crate::keyspace::siblings;
 use crate::message::Message;
 use crate::mutants::Mutant;
 use crate::node::{Out, Replica};
+use crate::storage::Storage;
+use crate::storage::found::Found;
 use crate::storage::record::Record;
 use crate::version::{Entry, Key, OpId, Version};
 
@@ -99,23 +101,28 @@ impl Replica {
     /// Which version is held of `key`, and whether that survives a crash. None, and counted, if this node is no
     /// replica of it.
     pub(crate) fn held(&mut self, key: &Key) -> Option<(Version, Safe)> {
-        self.look_up(key, Version::ZERO, |entry| entry.version)
+        self.look_up(key, Version::ZERO, |_, found| found.header.version)
     }
 
     /// The same, with its value.
     pub(crate) fn held_entry(&mut self, key: &Key) -> Option<(Entry, Safe)> {
-        self.look_up(key, Entry::NEVER, Entry::clone)
+        self.look_up(key, Entry::NEVER, |storage, found| storage.entry(key, found))
     }
 
-    fn look_up<T>(&mut self, key: &Key, never: T, of: fn(&Entry) -> T) -> Option<(T, Safe)> {
+    fn look_up<T>(
+        &mut self,
+        key: &Key,
+        never: T,
+        of: impl FnOnce(&Storage, Found<'_>) -> T,
+    ) -> Option<(T, Safe)> {
         if !self.keeps(key) {
             self.counts.dropped += 1;
             return None;
         }
-        let Some(slot) = self.storage.slot(key) else { return Some((never, Safe::Yes)) };
+        let Some(found) = self.storage.find(key) else { return Some((never, Safe::Yes)) };
         let is_safe =
-            slot.persisted <= self.durable || self.config.planted.is(Mutant::AckBeforeDurable);
-        Some((of(&slot.entry), if is_safe { Safe::Yes } else { Safe::No }))
+            found.persisted <= self.durable || self.config.planted.is(Mutant::AckBeforeDurable);
+        Some((of(&self.storage, found), if is_safe { Safe::Yes } else { Safe::No }))
     }
 
     /// Answers `to`, after the next sync if what the answer promises is not safe yet.

@@ -5,6 +5,7 @@
 
 #[cfg(feature = "tables")]
 pub(crate) mod fjall;
+pub(crate) mod found;
 #[cfg(feature = "tables")]
 mod long_keys;
 mod memtable;
@@ -15,20 +16,21 @@ mod restore;
 pub(crate) mod rewrite;
 pub(crate) mod spill;
 pub(crate) mod table;
+mod totals;
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow};
 
 use cluster::PersistCount;
-use serde::{Deserialize, Serialize};
 
 use crate::expiry::Expiry;
 use crate::keyspace::Keyspace;
 use crate::mutants::{Mutant, Planted};
+use crate::storage::found::Found;
 use crate::storage::memtable::Memtable;
 use crate::storage::spill::Spilled;
-use crate::usage::Size;
+use crate::storage::totals::{Row, Totals};
+use crate::usage::{LargeEntries, Size};
 use crate::version::{Entry, Key, Value, Version};
 
 /// One key's entry, and how safe it is.
@@ -40,58 +42,11 @@ pub(crate) struct Slot {
     /// How much of the log must be durable for a crash to leave the entry here.
     pub(crate) persisted: PersistCount,
     /// What the table has under this key.
-    pub(crate) row: Row,
-}
-
-/// How large an entry is that the table has, and whether it is a tombstone; zero if it has none.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Row(u32);
-
-impl Row {
-    pub(crate) const NONE: Self = Self(0);
-    /// The table was not asked yet.
-    const UNKNOWN: Self = Self(u32::MAX);
-
-    pub(crate) fn of(key: &Key, entry: &Entry) -> Self {
-        Self(1 + 2 * entry.size(key) as u32 + u32::from(entry.is_tombstone()))
-    }
+    row: Row,
 }
 
 /// How many entries are moved to the table at a time, at most.
 const SPILL_STEP: usize = 4096;
-
-/// How many entries each keyspace has, and how large they are.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Totals([Size; Keyspace::ALL.len()]);
-
-impl Totals {
-    pub(crate) fn add(&mut self, key: &Key, entry: &Entry) {
-        let size = &mut self.0[key.keyspace() as usize];
-        *if entry.is_tombstone() { &mut size.tombstones } else { &mut size.keys } += 1;
-        size.bytes += entry.size(key);
-    }
-
-    pub(crate) fn remove(&mut self, key: &Key, entry: &Entry) {
-        self.remove_row(key, Row::of(key, entry));
-    }
-
-    pub(crate) fn remove_row(&mut self, key: &Key, Row(row): Row) {
-        let Some(row) = row.checked_sub(1) else { return };
-        let size = &mut self.0[key.keyspace() as usize];
-        *if row % 2 == 1 { &mut size.tombstones } else { &mut size.keys } -= 1;
-        size.bytes -= row as usize / 2;
-    }
-
-    /// Of all keyspaces.
-    #[inline]
-    fn sum(&self) -> Size {
-        self.0.iter().fold(Size::default(), |sum, size| Size {
-            keys: sum.keys + size.keys,
-            tombstones: sum.tombstones + size.tombstones,
-            bytes: sum.bytes + size.bytes,
-        })
-    }
-}
 
 /// Entries by key.
 ///
@@ -118,11 +73,20 @@ impl Storage {
         Self { planted, ..Self::default() }
     }
 
-    pub(crate) fn slot(&self, key: &Key) -> Option<Cow<'_, Slot>> {
-        match (self.memtable.get(key), &self.spilled) {
-            (Some(slot), _) => Some(Cow::Borrowed(slot)),
-            (None, Some(spilled)) => spilled.slot(key).map(Cow::Owned),
-            (None, None) => None,
+    #[inline]
+    pub(crate) fn find(&self, key: &Key) -> Option<Found<'_>> {
+        match self.memtable.get(key) {
+            Some(slot) => Some(Found::in_memory(key, slot)),
+            None => self.spilled.as_ref()?.find(key),
+        }
+    }
+
+    /// The whole entry that was `found` under `key`.
+    #[inline]
+    pub(crate) fn entry(&self, key: &Key, found: Found<'_>) -> Entry {
+        match found.entry {
+            Some(entry) => entry.into_owned(),
+            None => self.spilled.as_ref().expect("a table has what memory lacks").entry(key),
         }
     }
 
@@ -146,7 +110,7 @@ impl Storage {
 
     /// The version of `key`; zero if it was never written here.
     pub(crate) fn version(&self, key: &Key) -> Version {
-        self.slot(key).map_or(Version::ZERO, |slot| slot.entry.version)
+        self.find(key).map_or(Version::ZERO, |found| found.header.version)
     }
 
     /// Whether `version` is to take the place of the one `held`.
@@ -163,8 +127,9 @@ impl Storage {
             return self.remove(&key, persisted);
         }
         self.revision += 1;
-        self.totals.add(&key, &entry);
-        self.in_memory.add(&key, &entry);
+        let row = Row::of(&key, &entry);
+        self.totals.add(&key, row);
+        self.in_memory.add(&key, row);
         let until = expiry(&entry);
         self.expiries.extend(until.map(|until| (until, key.clone())));
         let mut slot = Slot { entry, revision: self.revision, persisted, row: Row::NONE };
@@ -172,8 +137,9 @@ impl Storage {
             Some(held) => {
                 slot.row = held.row;
                 let Slot { entry: before, .. } = std::mem::replace(held, slot);
-                self.totals.remove(&key, &before);
-                self.in_memory.remove(&key, &before);
+                let row = Row::of(&key, &before);
+                self.totals.remove(&key, row);
+                self.in_memory.remove(&key, row);
                 if let Some(before) = expiry(&before).filter(|_| expiry(&before) != until) {
                     self.expiries.remove(&(before, key));
                 }
@@ -186,7 +152,7 @@ impl Storage {
                 } else if let Some(spilled) = &self.spilled {
                     slot.row = spilled.row(&key);
                     if !spilled.is_removed(&key) {
-                        self.totals.remove_row(&key, slot.row);
+                        self.totals.remove(&key, slot.row);
                     }
                 }
                 self.memtable.insert(key, slot);
@@ -218,18 +184,19 @@ impl Storage {
     /// Holds nothing of `key` any more, as record number `persisted` says.
     pub(crate) fn remove(&mut self, key: &Key, persisted: PersistCount) {
         self.settle_row(key);
-        let Some(before) = self.slot(key).map(Cow::into_owned) else { return };
+        let Some(before) = self.find(key).map(|found| found.header.row) else { return };
+        let in_table = self.memtable.get(key).map_or(before, |slot| slot.row);
         self.revision += 1;
-        self.totals.remove(key, &before.entry);
+        self.totals.remove(key, before);
         self.leave_memory(key);
-        if let Some(spilled) = self.spilled.as_mut().filter(|_| before.row != Row::NONE) {
-            spilled.remove(key.clone(), before.row, persisted);
+        if let Some(spilled) = self.spilled.as_mut().filter(|_| in_table != Row::NONE) {
+            spilled.remove(key.clone(), in_table, persisted);
         }
     }
 
     fn leave_memory(&mut self, key: &Key) {
         let Some(Slot { entry, .. }) = self.memtable.remove(key) else { return };
-        self.in_memory.remove(key, &entry);
+        self.in_memory.remove(key, Row::of(key, &entry));
         if let Some(until) = expiry(&entry) {
             self.expiries.remove(&(until, key.clone()));
         }
@@ -260,7 +227,7 @@ impl Storage {
             if slot.persisted < before {
                 settle(slot, key, spilled, &mut self.totals);
                 bytes += slot.entry.size(key);
-                rows.push(spilled.replace(key, slot.row, Some(&slot.entry)));
+                rows.extend(spilled.replace(key, slot.row, Some(&slot.entry)));
                 slot.row = Row::of(key, &slot.entry);
             }
             if bytes >= bytes_max || rows.len() >= SPILL_STEP {
@@ -324,7 +291,7 @@ impl Storage {
 
     fn from(&self, first: Bound<&Key>) -> Entries<'_> {
         let in_memory = self.memtable.from(first);
-        let in_memory = in_memory.map(|(key, slot)| (key.clone(), Cow::Borrowed(slot)));
+        let in_memory = in_memory.map(|(key, slot)| (key.clone(), Found::in_memory(key, slot)));
         match &self.spilled {
             None => Box::new(in_memory),
             Some(spilled) => Box::new(merged(in_memory, spilled.from(first))),
@@ -363,7 +330,11 @@ impl Storage {
     }
 
     pub(crate) fn size_of(&self, keyspace: Keyspace) -> Size {
-        self.totals.0[keyspace as usize]
+        self.totals.of(keyspace)
+    }
+
+    pub(crate) fn large_entries(&self) -> Vec<LargeEntries> {
+        self.totals.large_entries()
     }
 }
 
@@ -372,19 +343,19 @@ fn settle(slot: &mut Slot, key: &Key, spilled: &Spilled, totals: &mut Totals) {
     if slot.row == Row::UNKNOWN {
         slot.row = spilled.row(key);
         if !spilled.is_removed(key) {
-            totals.remove_row(key, slot.row);
+            totals.remove(key, slot.row);
         }
     }
 }
 
 /// Some of what is held, by key.
-pub(crate) type Entries<'a> = Box<dyn Iterator<Item = (Key, Cow<'a, Slot>)> + 'a>;
+pub(crate) type Entries<'a> = Box<dyn Iterator<Item = (Key, Found<'a>)> + 'a>;
 
 /// Both in the order of their keys. What is in memory is newer.
 fn merged<'a>(
-    in_memory: impl Iterator<Item = (Key, Cow<'a, Slot>)> + 'a,
-    rows: impl Iterator<Item = (Key, Slot)> + 'a,
-) -> impl Iterator<Item = (Key, Cow<'a, Slot>)> + 'a {
+    in_memory: impl Iterator<Item = (Key, Found<'a>)> + 'a,
+    rows: impl Iterator<Item = (Key, Found<'a>)> + 'a,
+) -> impl Iterator<Item = (Key, Found<'a>)> + 'a {
     let (mut in_memory, mut rows) = (in_memory.peekable(), rows.peekable());
     std::iter::from_fn(move || {
         if let Some((key, _)) = in_memory.peek() {
@@ -393,7 +364,7 @@ fn merged<'a>(
                 return in_memory.next();
             }
         }
-        rows.next().map(|(key, slot)| (key, Cow::Owned(slot)))
+        rows.next()
     })
 }
 

@@ -13,6 +13,17 @@ pub struct Usage {
     pub share: f64,
     /// Of each keyspace.
     pub keyspaces: Vec<(Keyspace, Size)>,
+    /// Its entries of more than 16 KiB by size class, the largest first.
+    pub large: Vec<LargeEntries>,
+}
+
+/// The entries of one size class.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LargeEntries {
+    /// How many there are.
+    pub count: usize,
+    /// A power of two. Each has at most so many bytes with its key, and more than half as many.
+    pub bytes_max: usize,
 }
 
 /// How many entries there are, and how large they are.

@@ -12,7 +12,6 @@
 //! It sends what is newer. What the other one has newer, that one sends when it goes through its own keys. And where all
 //! replicas hold the same, their [tombstones](crate::repair::tombstones) may go.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash;
 
@@ -26,8 +25,8 @@ use crate::keyspace::Keyspace;
 use crate::message::Message;
 use crate::mutants::{Mutant, Planted};
 use crate::node::{Out, Replica};
-use crate::storage::Slot;
-use crate::version::{Entry, Key, OpId, Value, Version};
+use crate::storage::found::{Found, Header};
+use crate::version::{Key, OpId, Version};
 
 /// How many keys a node goes through at a time.
 const KEYS: usize = 2048;
@@ -93,17 +92,17 @@ impl AntiEntropy {
 }
 
 /// Of one key with its version, and whether it has a value. Those of several are added up.
-fn digest(key: &Key, entry: &Entry, planted: &Planted) -> u64 {
+fn digest(key: &Key, header: Header, planted: &Planted) -> u64 {
     if planted.is(Mutant::ComparesKeys) {
         return xxh3_64(key.as_str().as_bytes());
     }
-    let (version, op) = (entry.version, entry.version.op());
+    let (version, op) = (header.version, header.version.op());
     let mut bytes = [0; 25];
     bytes[..8].copy_from_slice(&version.counter().to_le_bytes());
     bytes[8..12].copy_from_slice(&version.writer().get().to_le_bytes());
     bytes[12..16].copy_from_slice(&op.incarnation.get().to_le_bytes());
     bytes[16..24].copy_from_slice(&op.count.to_le_bytes());
-    bytes[24] = u8::from(entry.is_tombstone());
+    bytes[24] = u8::from(header.is_tombstone());
     xxh3_64_with_seed(key.as_str().as_bytes(), xxh3_64(&bytes))
 }
 
@@ -132,7 +131,7 @@ impl Replica {
             bytes += key.as_str().len();
             has_room
         });
-        for (count, (key, slot)) in some.enumerate() {
+        for (count, (key, found)) in some.enumerate() {
             if count % PART_KEYS == 0 {
                 parts.push(Part { upto: key.clone(), tombstones: Vec::new(), differs: false });
             }
@@ -141,17 +140,16 @@ impl Replica {
             let may_go = match key.keyspace() {
                 Keyspace::Cell => false,
                 // All later writes of any key would have to exceed its stamp.
-                Keyspace::Latest => !self.is_from_the_future(now, slot.entry.version.counter()),
+                Keyspace::Latest => !self.is_from_the_future(now, found.header.version.counter()),
                 Keyspace::Register | Keyspace::Siblings => true,
             };
-            if slot.entry.is_tombstone() && may_go {
-                parts[nth].tombstones.push((key.clone(), slot.entry.version));
+            if found.header.is_tombstone() && may_go {
+                parts[nth].tombstones.push((key.clone(), found.header.version));
             }
-            let expiry = slot.entry.value.as_ref().and_then(Value::expiry);
-            if expiry.is_some_and(|until| until <= long_over) {
+            if found.header.expiry.is_some_and(|until| until <= long_over) {
                 expired.push(key.clone());
             }
-            let digest = digest(&key, &slot.entry, &self.config.planted);
+            let digest = digest(&key, found.header, &self.config.planted);
             for &node in self.placement.replicas(&key).iter().filter(|&&node| node != self.id) {
                 let of_node = digests.entry(node).or_default();
                 of_node.resize(parts.len(), 0);
@@ -195,12 +193,12 @@ impl Replica {
             part.differs |= held != Some(&None);
             if let Some(Some(held)) = held {
                 let newer = self.newer(from, (after, &part.upto), held);
-                for (key, entry) in newer {
+                for (key, header) in newer {
                     if room == 0 {
                         step.has_more = true;
                         break;
                     }
-                    room = room.saturating_sub(entry.size(&key).max(SENT_BYTES / SENT_KEYS));
+                    room = room.saturating_sub(header.row.bytes().max(SENT_BYTES / SENT_KEYS));
                     if key.is_cell() {
                         if step.cells.insert(key.clone()) {
                             cells.push(key);
@@ -208,6 +206,7 @@ impl Replica {
                         continue;
                     }
                     self.counts.repairs += 1;
+                    let entry = self.raw_entry(&key);
                     out.send_now(from, Message::Store { op, key, entry });
                 }
             }
@@ -227,15 +226,15 @@ impl Replica {
         node: NodeId,
         (after, upto): (Option<&Key>, &Key),
         held: &[(Key, Version)],
-    ) -> Vec<(Key, Entry)> {
+    ) -> Vec<(Key, Header)> {
         let held: BTreeMap<&Key, Version> = held.iter().map(|(key, it)| (key, *it)).collect();
-        let is_newer = |(key, slot): &(Key, Cow<'_, Slot>)| {
-            slot.revision <= self.anti_entropy.settled
-                && held.get(key).is_none_or(|&held| held < slot.entry.version)
+        let is_newer = |(key, found): &(Key, Found<'_>)| {
+            found.revision <= self.anti_entropy.settled
+                && held.get(key).is_none_or(|&held| held < found.header.version)
                 && self.placement.has(key, node)
         };
         let between = self.storage.after(after).take_while(|(key, _)| key <= upto);
-        between.filter(is_newer).map(|(key, slot)| (key, slot.into_owned().entry)).collect()
+        between.filter(is_newer).map(|(key, found)| (key, found.header)).collect()
     }
 
     /// Goes on to the next keys, unless a replica lacks more of these.
@@ -252,11 +251,11 @@ impl Replica {
         }
         let is_everywhere = |(key, version): &(Key, Version)| {
             let mut others = self.placement.replicas(key).iter().filter(|&&node| node != self.id);
-            let is_held = |slot: Cow<'_, Slot>| {
-                slot.entry.version == *version && slot.persisted <= self.durable
+            let is_held = |found: Found<'_>| {
+                found.header.version == *version && found.persisted <= self.durable
             };
             others.all(|node| step.asked.contains(node))
-                && self.storage.slot(key).is_some_and(is_held)
+                && self.storage.find(key).is_some_and(is_held)
         };
         let alike = step.parts.iter().filter(|part| !part.differs);
         let tombstones = alike.flat_map(|part| &part.tombstones).filter(|it| is_everywhere(it));
@@ -288,18 +287,18 @@ impl Replica {
         'parts: for (upto, theirs) in parts {
             let (mut own, mut is_safe, mut held) = (0_u64, true, Vec::new());
             let before = bytes;
-            while let Some((key, slot)) = entries.next_if(|(key, _)| key <= upto) {
+            while let Some((key, found)) = entries.next_if(|(key, _)| key <= upto) {
                 looked_at += 1;
                 if looked_at > LOOKED_AT {
                     break 'parts;
                 }
                 if self.placement.has(&key, from) {
-                    own = own.wrapping_add(digest(&key, &slot.entry, &self.config.planted));
-                    is_safe &= slot.persisted <= self.durable;
+                    own = own.wrapping_add(digest(&key, found.header, &self.config.planted));
+                    is_safe &= found.persisted <= self.durable;
                     // What it does not name it is sent, and knows already.
                     if bytes < KEY_BYTES {
                         bytes += key.as_str().len();
-                        held.push((key, slot.entry.version));
+                        held.push((key, found.header.version));
                     }
                 }
             }

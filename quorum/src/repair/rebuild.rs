@@ -28,7 +28,6 @@
 //! emptied, the other had the write before it was asked for the first page, and that page or a later one has it. If
 //! not, it has asked anew since, and counted no answer of the lost disk.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use cluster::{Members, NodeId, Now, PersistCount};
@@ -40,7 +39,7 @@ use crate::message::Message;
 use crate::mutants::Mutant;
 use crate::node::{Out, Replica};
 use crate::repair::tombstones::Collected;
-use crate::storage::Slot;
+use crate::storage::found::Found;
 use crate::storage::record::Record;
 use crate::version::{Entry, Incarnation, Key, OpId, Version};
 
@@ -383,17 +382,18 @@ impl Replica {
     ) -> (Vec<(Key, Entry, Version)>, bool) {
         let bytes_max = PAGE_BYTES.min(self.config.entry_bytes_max());
         let (mut entries, mut bytes, mut passed) = (Vec::new(), 0, None);
-        for (looked_at, (key, entry)) in self.known_after(after).enumerate() {
+        for (looked_at, (key, found)) in self.known_after(after).enumerate() {
             let (is_wanted, promised) = (is_wanted(&key), self.cells.promise(&key));
-            let entry =
-                entry.filter(|_| is_wanted).map_or(Entry::NEVER, |it| it.into_owned().entry);
-            let size = entry.size(&key) + if promised.is_zero() { HEAD } else { 2 * HEAD };
+            let found = found.filter(|_| is_wanted);
+            let size = found.as_ref().map_or(key.as_str().len(), |it| it.header.row.bytes())
+                + if promised.is_zero() { HEAD } else { 2 * HEAD };
             if looked_at == LOOKED_AT || (looked_at > 0 && bytes + size > bytes_max) {
                 entries.extend(passed.map(|key| (key, Entry::NEVER, Version::ZERO)));
                 return (entries, false);
             }
             passed = if is_wanted {
                 bytes += size;
+                let entry = found.map_or(Entry::NEVER, |found| self.storage.entry(&key, found));
                 entries.push((key, entry, promised));
                 None
             } else {
@@ -407,7 +407,7 @@ impl Replica {
     fn known_after<'a>(
         &'a self,
         after: Option<&'a Key>,
-    ) -> impl Iterator<Item = (Key, Option<Cow<'a, Slot>>)> {
+    ) -> impl Iterator<Item = (Key, Option<Found<'a>>)> {
         let mut stored = self.storage.after(after).peekable();
         let mut promised = self.cells.promised(after).peekable();
         std::iter::from_fn(move || {
@@ -415,9 +415,9 @@ impl Replica {
             if let Some(key) = promised.next_if(is_first) {
                 return Some((key.clone(), None));
             }
-            let (key, slot) = stored.next()?;
+            let (key, found) = stored.next()?;
             promised.next_if(|other| **other == key);
-            Some((key, Some(slot)))
+            Some((key, Some(found)))
         })
     }
 }

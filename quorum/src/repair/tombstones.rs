@@ -218,8 +218,9 @@ impl Replica {
             return;
         }
         let is_held = |(key, version): &(Key, Version)| {
-            let slot = self.storage.slot(key).filter(|slot| slot.entry.version == *version);
-            slot.is_some_and(|slot| slot.entry.is_tombstone() && slot.persisted <= self.durable)
+            let found = self.storage.find(key).filter(|found| found.header.version == *version);
+            found
+                .is_some_and(|found| found.header.is_tombstone() && found.persisted <= self.durable)
         };
         let tombstones: Vec<_> = tombstones.into_iter().filter(is_held).collect();
         let Some(counter) = tombstones.iter().map(|(_, version)| version.counter()).max() else {
@@ -245,7 +246,7 @@ impl Replica {
         let heard = self.tombstones.heard.entry(from).or_default();
         *heard = op.incarnation.max(*heard);
         let Some(&fence) = self.tombstones.collected.fences.get(&from) else { return false };
-        if op >= fence || key.is_cell() || self.storage.slot(key).is_some() {
+        if op >= fence || key.is_cell() || self.storage.find(key).is_some() {
             return false;
         }
         if op.incarnation < fence.incarnation {

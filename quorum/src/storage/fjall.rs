@@ -191,7 +191,7 @@ impl Table for Fjall {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         let begun = Instant::now();
         let row = sound(self.rows.get(stored_key(key)));
-        self.prefetcher.note_read(key, row.as_ref().map_or(0, |row| row.len()), begun.elapsed());
+        self.prefetcher.note_read(key, begun.elapsed());
         row.map(|row| long_keys::row(key, Bytes::copy_from_slice(&row)))
     }
 

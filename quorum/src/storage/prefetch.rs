@@ -14,8 +14,6 @@ use std::time::Duration;
 const THREADS: usize = 16;
 /// A read that takes longer has waited for the disk. A cached one takes a fifth of this.
 const SLOW: Duration = Duration::from_micros(50);
-/// A row with more bytes is slow to read even when it is cached, and each thread would hold one in memory.
-const ROW_MAX: usize = 32 << 10;
 /// So many slow reads in a row wake the threads. In one alone the node may only have been preempted.
 const SLOW_READS: usize = 2;
 
@@ -80,15 +78,15 @@ impl Prefetcher {
         (state.keys, state.slow_reads) = (keys, 0);
     }
 
-    /// The node has read the row of `key`, which has so many `bytes` and `took` so long.
-    pub(super) fn note_read(&self, key: &[u8], bytes: usize, took: Duration) {
+    /// The node has read the row of `key`, which `took` so long.
+    pub(super) fn note_read(&self, key: &[u8], took: Duration) {
         let mut state = self.shared.lock();
         let Some(place) = state.keys.iter().position(|it| it == key) else { return };
         state.keys.drain(..=place);
         if state.slow_reads == SLOW_READS {
             return;
         }
-        state.slow_reads = if took > SLOW && bytes <= ROW_MAX { state.slow_reads + 1 } else { 0 };
+        state.slow_reads = if took > SLOW { state.slow_reads + 1 } else { 0 };
         if state.is_prefetching() {
             let threads = state.keys.len().min(THREADS);
             drop(state);
@@ -130,7 +128,7 @@ mod tests {
         let (prefetcher, reads) = reporting();
         prefetcher.announce((0..10).map(|key| vec![key]));
         for (key, took) in [(0, SLOW / 5), (1, 2 * SLOW), (3, 2 * SLOW)] {
-            prefetcher.note_read(&[key], ROW_MAX, took);
+            prefetcher.note_read(&[key], took);
         }
         let begin = |_| reads.recv_timeout(DEADLINE).expect("a read begins before any has ended");
         let under_way: Vec<_> = (0..6).map(begin).collect();
@@ -139,19 +137,11 @@ mod tests {
     }
 
     #[test]
-    fn large_rows_prefetch_nothing() {
-        let (prefetcher, _) = reporting();
-        prefetcher.announce((0..10).map(|key| vec![key]));
-        (0..5).for_each(|key| prefetcher.note_read(&[key], ROW_MAX + 1, 2 * SLOW));
-        assert_eq!(prefetcher.shared.lock().slow_reads, 0);
-    }
-
-    #[test]
     fn slow_reads_among_fast_ones_prefetch_nothing() {
         let (prefetcher, _) = reporting();
         prefetcher.announce((0..10).map(|key| vec![key]));
         for key in 0..9 {
-            prefetcher.note_read(&[key], 256, if key % 2 == 0 { 2 * SLOW } else { SLOW / 5 });
+            prefetcher.note_read(&[key], if key % 2 == 0 { 2 * SLOW } else { SLOW / 5 });
             let state = prefetcher.shared.lock();
             assert!(!state.is_prefetching(), "after key {key}");
             assert_eq!(state.keys.len(), usize::from(9 - key));

@@ -2,8 +2,12 @@
 //!
 //! | key | row |
 //! |---|---|
+//! | `#` | how many large entries it has, by size |
 //! | `=` | which table it is, and how much is in it |
-//! | `k` and the key's text | the entry |
+//! | `b` and the key's text | the entry, if it is large |
+//! | `k` and the key's text | the entry; if it is large, an entry of version zero whose value is its header |
+//!
+//! So a scan of the keys, or a write that needs the old version, reads no large value.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -11,14 +15,21 @@ use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cluster::{NodeId, PersistCount, encoding};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::storage::found::{Found, Header};
 use crate::storage::table::{Table, Tables};
-use crate::storage::{Row, Slot, Totals};
-use crate::version::{Entry, Key};
+use crate::storage::totals::{Row, Totals};
+use crate::version::{Entry, Key, Value, Version};
 
+const LARGE_COUNTS: &[u8] = b"#";
 const HEAD: &[u8] = b"=";
+const BLOB: u8 = b'b';
 const ENTRY: u8 = b'k';
+
+/// A key of the table, with its new row or none.
+type Write = (Vec<u8>, Option<Vec<u8>>);
 
 /// The table of a node, and what is known of it.
 #[derive(Clone)]
@@ -32,15 +43,15 @@ pub(crate) struct Spilled {
 
 /// How many entries are remembered.
 const RECENT: usize = 4096;
-/// How large they may be, in bytes.
+/// How large they may be, in bytes. Of a larger one only the header is remembered.
 const RECENT_SIZE: usize = 1 << 10;
 
 /// What the table was found to have of some keys: a request asks for its key more than once.
 #[derive(Default)]
-struct Recent(Mutex<HashMap<Key, Option<Entry>>>);
+struct Recent(Mutex<HashMap<Key, Option<Found<'static>>>>);
 
 impl Recent {
-    fn lock(&self) -> MutexGuard<'_, HashMap<Key, Option<Entry>>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<Key, Option<Found<'static>>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -65,8 +76,8 @@ impl fmt::Debug for Spilled {
     }
 }
 
-fn name(key: &Key) -> Vec<u8> {
-    [&[ENTRY], key.as_str().as_bytes()].concat()
+fn name(kind: u8, key: &Key) -> Vec<u8> {
+    [&[kind], key.as_str().as_bytes()].concat()
 }
 
 fn encoded(value: &impl Serialize) -> Vec<u8> {
@@ -90,7 +101,12 @@ impl Spilled {
                 let head = table.get(HEAD).map(|head| encoding::read::<Head>(&head)).transpose()?;
                 let found = head.map_or("none".into(), |head| format!("table {:x}", head.id));
                 let head = head.filter(|head| head.id == id);
-                head.ok_or_else(|| format!("expected table {id:x}, found {found}"))?
+                let mut head =
+                    head.ok_or_else(|| format!("expected table {id:x}, found {found}"))?;
+                if let Some(counts) = table.get(LARGE_COUNTS) {
+                    head.totals.large = encoding::read(&counts)?;
+                }
+                head
             }
             None => {
                 table.clear();
@@ -110,27 +126,38 @@ impl Spilled {
         self.head.totals
     }
 
-    pub(crate) fn slot(&self, key: &Key) -> Option<Slot> {
-        if self.is_removed(key) { None } else { self.entry(key).map(|entry| slot(key, entry)) }
+    pub(crate) fn find(&self, key: &Key) -> Option<Found<'static>> {
+        if self.is_removed(key) { None } else { self.look_up(key) }
+    }
+
+    /// The whole entry of a key that was [found](Self::find).
+    pub(crate) fn entry(&self, key: &Key) -> Entry {
+        let row = |kind| self.table.get(&name(kind, key)).expect("a table keeps its rows");
+        let entry: Entry = decoded(&row(ENTRY));
+        if entry.version.is_zero() { decoded(&row(BLOB)) } else { entry }
     }
 
     /// These keys are looked up next.
     pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a Key>) {
         let unread = keys.filter(|key| !self.recent.lock().contains_key(key));
-        self.table.prefetch(&mut unread.map(name));
+        self.table.prefetch(&mut unread.map(|key| name(ENTRY, key)));
     }
 
-    fn entry(&self, key: &Key) -> Option<Entry> {
+    fn look_up(&self, key: &Key) -> Option<Found<'static>> {
         if let Some(found) = self.recent.lock().get(key) {
             return found.clone();
         }
-        let found = self.table.get(&name(key)).map(|row| entry(&row));
-        if found.as_ref().is_none_or(|entry| entry.size(key) <= RECENT_SIZE) {
+        let found = self.table.get(&name(ENTRY, key)).map(|row| found(key, &row));
+        if key.as_str().len() <= RECENT_SIZE {
+            let remembered = found.as_ref().map(|found| match found.header.row.bytes() {
+                ..=RECENT_SIZE => found.clone(),
+                _ => Found::in_table(found.header, None),
+            });
             let mut recent = self.recent.lock();
             if recent.len() >= RECENT {
                 recent.clear();
             }
-            recent.insert(key.clone(), found.clone());
+            recent.insert(key.clone(), remembered);
         }
         found
     }
@@ -139,7 +166,7 @@ impl Spilled {
     pub(crate) fn row(&self, key: &Key) -> Row {
         match self.removed.get(key) {
             Some((row, _)) => *row,
-            None => self.entry(key).map_or(Row::NONE, |entry| Row::of(key, &entry)),
+            None => self.look_up(key).map_or(Row::NONE, |found| found.header.row),
         }
     }
 
@@ -148,16 +175,16 @@ impl Spilled {
     }
 
     /// The entries from there on, by key.
-    pub(crate) fn from(&self, first: Bound<&Key>) -> impl Iterator<Item = (Key, Slot)> + '_ {
+    pub(crate) fn from(&self, first: Bound<&Key>) -> impl Iterator<Item = (Key, Found<'_>)> + '_ {
         let first = match first {
             Bound::Unbounded => Bound::Included(vec![ENTRY]),
-            bound => bound.map(name),
+            bound => bound.map(|key| name(ENTRY, key)),
         };
         let rows = self.table.from(first.as_ref().map(Vec::as_slice));
         let entries = rows.map(|(name, row)| {
             let key = Key::from(std::str::from_utf8(&name[1..]).expect("keys are text"));
-            let slot = slot(&key, entry(&row));
-            (key, slot)
+            let found = found(&key, &row);
+            (key, found)
         });
         entries.filter(|(key, _)| !self.removed.contains_key(key))
     }
@@ -177,7 +204,7 @@ impl Spilled {
             }
         }
         for (key, row) in gone {
-            rows.push(self.replace(&key, row, None));
+            rows.extend(self.replace(&key, row, None));
         }
         self.write(rows);
     }
@@ -195,15 +222,27 @@ impl Spilled {
         key: &Key,
         row: Row,
         entry: Option<&Entry>,
-    ) -> (Vec<u8>, Option<Vec<u8>>) {
+    ) -> impl Iterator<Item = Write> + use<> {
         self.recent.lock().remove(key);
-        self.head.totals.remove_row(key, row);
-        entry.iter().for_each(|entry| self.head.totals.add(key, entry));
-        (name(key), entry.map(encoded))
+        self.head.totals.remove(key, row);
+        let header = entry.map(|entry| Header::of(key, entry));
+        header.iter().for_each(|header| self.head.totals.add(key, header.row));
+        let (own, blob) = match header.filter(|header| header.row.is_large()) {
+            Some(header) => {
+                let stub = Entry { version: Version::ZERO, value: Some(Value::encoded(&header)) };
+                (Some(encoded(&stub)), entry.map(encoded))
+            }
+            None => (entry.map(encoded), None),
+        };
+        let blob = (blob.is_some() || row.is_large()).then(|| (name(BLOB, key), blob));
+        std::iter::once((name(ENTRY, key), own)).chain(blob)
     }
 
     /// Writes what was [replaced](Self::replace).
-    pub(crate) fn write(&mut self, mut rows: Vec<(Vec<u8>, Option<Vec<u8>>)>) {
+    pub(crate) fn write(&mut self, mut rows: Vec<Write>) {
+        if rows.iter().any(|(name, _)| name[0] == BLOB) {
+            rows.push((LARGE_COUNTS.to_vec(), Some(encoded(&self.head.totals.large))));
+        }
         if !rows.is_empty() {
             rows.push((HEAD.to_vec(), Some(encoded(&self.head))));
             self.table.write(rows);
@@ -223,11 +262,15 @@ impl Spilled {
     }
 }
 
-fn entry(row: &[u8]) -> Entry {
+fn decoded<T: DeserializeOwned>(row: &[u8]) -> T {
     encoding::read(row).expect("a table holds what was written to it")
 }
 
-fn slot(key: &Key, entry: Entry) -> Slot {
-    let row = Row::of(key, &entry);
-    Slot { entry, revision: 0, persisted: PersistCount::default(), row }
+fn found(key: &Key, row: &[u8]) -> Found<'static> {
+    match decoded(row) {
+        Entry { version: Version::ZERO, value: Some(header) } => {
+            Found::in_table(decoded(header.as_bytes()), None)
+        }
+        entry => Found::in_table(Header::of(key, &entry), Some(entry)),
+    }
 }

@@ -9,7 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster::{Boot, EffectsOf, Members, Node, NodeId, Now, Rng, Timestamp, WallTime};
 use quorum::invariants::converged;
-use quorum::{Config, Keys, Record, Replica, Reply, Request, Table, Tables};
+use quorum::{
+    Config, Keys, Keyspace, LargeEntries, Record, Replica, Reply, Request, Table, Tables, Usage,
+};
 
 use crate::rig::{Rig, all, n};
 
@@ -34,6 +36,8 @@ struct Fallible {
 struct Reads {
     announced: Vec<Vec<u8>>,
     done: Vec<Vec<u8>>,
+    /// Of the rows that it has got, by key or in a scan.
+    bytes: usize,
 }
 
 fn apply(batch: Batch, rows: &mut Rows) {
@@ -54,6 +58,12 @@ impl Fragile {
     pub(crate) fn rows(&self) -> usize {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.1.values().map(|table| table.lock().0.len()).sum()
+    }
+
+    /// How many bytes these rows have.
+    fn bytes(&self) -> usize {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.1.values().map(|table| table.lock().0.values().map(Bytes::len).sum::<usize>()).sum()
     }
 
     /// Those of `node` since the last call.
@@ -91,7 +101,9 @@ impl Fallible {
 impl Table for Fallible {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         self.reads().done.push(key.to_vec());
-        self.lock().0.get(key).cloned()
+        let row = self.lock().0.get(key).cloned();
+        self.reads().bytes += row.as_ref().map_or(0, Bytes::len);
+        row
     }
 
     fn prefetch(&self, keys: &mut dyn Iterator<Item = Vec<u8>>) {
@@ -102,7 +114,7 @@ impl Table for Fallible {
         let disk = self.lock();
         let rows = disk.0.range::<[u8], _>((first, Bound::Unbounded));
         let rows: Vec<_> = rows.map(|(key, row)| (key.clone().into(), row.clone())).collect();
-        Box::new(rows.into_iter())
+        Box::new(rows.into_iter().inspect(|(_, row)| self.reads().bytes += row.len()))
     }
 
     fn write(&self, rows: Batch) {
@@ -246,9 +258,110 @@ fn a_replica_announces_the_rows_that_it_reads_for_a_message() {
         tables.take_reads(n(2));
         rig.requests(n(1), requests);
         rig.deliver(all);
-        let Reads { announced, done } = tables.take_reads(n(2));
+        let Reads { announced, done, .. } = tables.take_reads(n(2));
         assert_eq!(announced.len(), 20);
         assert_eq!(announced, done);
+    }
+}
+
+/// A value of so many bytes is large.
+const LARGE: usize = 20_000;
+
+#[test]
+fn only_a_get_reads_a_large_value() {
+    let tables = Fragile::seeded(1);
+    let mut rig = Rig::new(small(Config::default(), &tables), 3);
+    let name = |key: usize| format!("key {key:02}");
+    for key in 0..50 {
+        rig.done(n(1), Request::put(name(key), "v".repeat(LARGE)));
+    }
+    rig.run(Duration::from_secs(5), all);
+    let bytes_read =
+        || [1, 2, 3].map(|node| tables.take_reads(n(node)).bytes).iter().sum::<usize>();
+    bytes_read();
+
+    let list = Request::List { prefix: "".into(), after: None, max: 100 };
+    assert_eq!(keys(rig.done(n(2), list)).len(), 50);
+    assert!((1..LARGE).contains(&bytes_read()), "a listing");
+    rig.run(Duration::from_secs(5), all);
+    assert!((1..LARGE).contains(&bytes_read()), "anti-entropy");
+    rig.done(n(1), Request::put(name(0), "short"));
+    rig.done(n(1), Request::delete(name(1)));
+    assert!((1..LARGE).contains(&bytes_read()), "writes");
+    assert_eq!(rig.read(n(3), &name(2), all).0, Some("v".repeat(LARGE).into()));
+    assert!(bytes_read() > LARGE);
+}
+
+#[test]
+fn values_change_between_large_and_small_through_crashes() {
+    for seed in 0..20 {
+        let (tables, mut rng) = (Fragile::seeded(seed), Rng::from_seed(seed));
+        let mut rig = Rig::new(small(Config::default(), &tables), 3);
+        let mut expected = BTreeMap::new();
+        for step in 0..300 {
+            let (node, key) = (n(1 + rng.index(3) as u32), format!("key {}", rng.index(20)));
+            match rng.index(10) {
+                0 => {
+                    rig.crash(node);
+                    rig.restart(node);
+                    rig.run(Duration::from_millis(500), all);
+                }
+                1 | 2 => {
+                    expected.remove(&key);
+                    rig.done(node, Request::delete(key));
+                }
+                3 | 4 => {
+                    let value = expected.get(&key).cloned().map(Into::into);
+                    assert!(rig.read(node, &key, all).0 == value, "seed {seed}, step {step}");
+                }
+                kind => {
+                    let value = format!("{step:04}").repeat(if kind < 8 { LARGE / 4 } else { 1 });
+                    expected.insert(key.clone(), value.clone());
+                    rig.done(node, Request::put(key, value));
+                }
+            }
+        }
+        rig.run(Duration::from_secs(10), all);
+        let count = expected.values().filter(|value| value.len() == LARGE).count();
+        for node in rig.nodes() {
+            let Usage { large, .. } = node.usage();
+            assert_eq!(large, [LargeEntries { count, bytes_max: 32 << 10 }], "seed {seed}");
+        }
+        assert_eq!((converged(rig.nodes()), &rig.violation), (Ok(()), &None), "seed {seed}");
+
+        // Writes of another key move the deletions to the tables, which then keep no value of a deleted key.
+        expected.keys().for_each(|key| drop(rig.done(n(1), Request::delete(key.as_str()))));
+        (0..100).for_each(|_| drop(rig.done(n(1), Request::put("other", "value"))));
+        rig.run(Duration::from_secs(10), all);
+        assert!(tables.bytes() < LARGE, "seed {seed}: {} bytes", tables.bytes());
+    }
+}
+
+#[test]
+fn large_values_of_each_keyspace_are_listed_and_reach_an_emptied_disk() {
+    let mut rig = Rig::new(small(Config::default(), &Fragile::seeded(1)), 3);
+    let all_keys = |keyspace: Keyspace| (0..70).map(move |key| keyspace.key(&format!("{key:02}")));
+    for key in Keyspace::ALL.iter().copied().flat_map(all_keys) {
+        rig.done(n(1), Request::put(key, "v".repeat(LARGE)));
+    }
+    rig.wipe(n(2));
+    rig.restart(n(2));
+    rig.run(Duration::from_secs(10), all);
+    for &keyspace in Keyspace::ALL {
+        let (mut listed, mut after) = (Vec::new(), None);
+        loop {
+            let list = Request::List { prefix: keyspace.key(""), after, max: 100 };
+            let Reply::Value { value: Some(page), .. } = rig.done(n(2), list) else { panic!() };
+            let Keys { keys, next } = Keys::try_from(&page).expect("keys");
+            listed.extend(keys);
+            let Some(next) = next else { break };
+            after = Some(next);
+        }
+        assert_eq!(listed, all_keys(keyspace).collect::<Vec<_>>());
+        for key in listed {
+            let value = rig.node(n(2)).entry(&key).value.expect("a value");
+            assert!(value.as_bytes().len() >= LARGE, "{key}");
+        }
     }
 }
 
