@@ -12,14 +12,16 @@ use crate::{Command, Pipeline, REPLY_MAX, Reply, TURN_MAX};
 
 /// The length that a value is taken to have before one was read.
 const VALUE: usize = 1 << 20;
+/// How many reads may be in flight of keys that are being read already: one long value would come in that often.
+const REREADS_MAX: usize = REPLY_MAX / VALUE;
 
 /// Carries out the commands of `pipeline` concurrently: for a store that asks other machines for each key. Commands
 /// with a key in common run one after the other, in their order. A command that names no key, as `SCAN`, runs alone.
 /// All are replied to in their order.
 ///
-/// At most `max` commands are in flight. Reads are limited further, so that their values fit into the replies: each is
-/// taken to be as long as the longest so far. `begin` is called for each command in its order; what it returns is
-/// polled once no earlier command has one of its keys. After [`TURN_MAX`] the client gives way.
+/// No command is taken while `max` keys are in flight. Reads are limited further, so that their values fit into the
+/// replies: each is taken to be as long as the longest so far. `begin` is called for each command in its order; what it
+/// returns is polled once no earlier command has one of its keys. After [`TURN_MAX`] the client gives way.
 pub async fn side_by_side<S, W: Future<Output = Reply>>(
     pipeline: &mut Pipeline<S>,
     max: usize,
@@ -32,12 +34,12 @@ pub async fn side_by_side<S, W: Future<Output = Reply>>(
     let mut longest = None;
     loop {
         let reads_max = (REPLY_MAX / longest.unwrap_or(VALUE)).max(1);
-        while in_flight.steps.len() < max.max(1) {
+        while in_flight.keys < max.max(1) && in_flight.rereads < REREADS_MAX {
             let may_begin = |next: &Command| {
                 in_flight.admits(next) && (!next.reads() || in_flight.reads < reads_max)
             };
             let Some(command) = pipeline.take_if(may_begin) else { break };
-            let (keys, reads) = (in_flight.keys(&command), command.reads());
+            let (keys, reads) = (in_flight.hashes(&command), command.reads());
             let work = begin(&mut pipeline.session, command);
             under_way.extend(in_flight.add(keys, reads, work).map(carry_out));
         }
@@ -60,11 +62,15 @@ struct InFlight<W> {
     /// The number of the first step.
     first: usize,
     steps: VecDeque<Step<W>>,
-    /// For each key the last step that names it and is not over.
-    last: HashMap<u64, usize>,
+    /// For each key the last step that names it and is not over, and whether a step up to that one reads it.
+    last: HashMap<u64, (usize, bool)>,
     hasher: RandomState,
     /// How many of the steps read.
     reads: usize,
+    /// How many of those wait for a read of the same key.
+    rereads: usize,
+    /// How many keys the steps name.
+    keys: usize,
 }
 
 struct Step<W> {
@@ -77,13 +83,14 @@ struct Step<W> {
     /// What it does; none once it has begun.
     work: Option<W>,
     reads: bool,
+    rereads: bool,
     reply: Option<Reply>,
 }
 
 impl<W> Default for InFlight<W> {
     fn default() -> Self {
         let (steps, last, hasher) = (VecDeque::new(), HashMap::new(), RandomState::new());
-        Self { first: 0, steps, last, hasher, reads: 0 }
+        Self { first: 0, steps, last, hasher, reads: 0, rereads: 0, keys: 0 }
     }
 }
 
@@ -97,21 +104,27 @@ impl<W> InFlight<W> {
     /// Adds a step behind the others. Returns its number and `work` if it can begin at once.
     fn add(&mut self, keys: Vec<u64>, reads: bool, work: W) -> Option<(usize, W)> {
         let (number, mut awaited) = (self.first + self.steps.len(), 0);
+        let mut rereads = false;
         for &key in &keys {
-            if let Some(before) = self.last.insert(key, number) {
-                self.steps[before - self.first].waiting.push(number);
+            let (last, is_read) = self.last.entry(key).or_insert((number, false));
+            if *last != number {
+                self.steps[*last - self.first].waiting.push(number);
                 awaited += 1;
             }
+            rereads |= reads && *is_read;
+            (*last, *is_read) = (number, reads || *is_read);
         }
         self.reads += usize::from(reads);
+        self.rereads += usize::from(rereads);
+        self.keys += keys.len();
         let (work, ready) = if awaited > 0 { (Some(work), None) } else { (None, Some(work)) };
         let waiting = Vec::new();
-        self.steps.push_back(Step { keys, awaited, waiting, work, reads, reply: None });
+        self.steps.push_back(Step { keys, awaited, waiting, work, reads, rereads, reply: None });
         ready.map(|work| (number, work))
     }
 
     /// The hashes of the keys of `command`, without duplicates.
-    fn keys(&self, command: &Command) -> Vec<u64> {
+    fn hashes(&self, command: &Command) -> Vec<u64> {
         let mut keys: Vec<_> = command.keys().map(|key| self.hasher.hash_one(key)).collect();
         keys.sort_unstable();
         keys.dedup();
@@ -123,7 +136,7 @@ impl<W> InFlight<W> {
         let step = &mut self.steps[number - self.first];
         step.reply = Some(reply);
         for key in &step.keys {
-            if self.last.get(key) == Some(&number) {
+            if self.last.get(key).is_some_and(|(last, _)| *last == number) {
                 self.last.remove(key);
             }
         }
@@ -144,6 +157,8 @@ impl<W> InFlight<W> {
         let step = self.steps.pop_front()?;
         self.first += 1;
         self.reads -= usize::from(step.reads);
+        self.rereads -= usize::from(step.rereads);
+        self.keys -= step.keys.len();
         Some(reply)
     }
 }
@@ -262,6 +277,25 @@ mod tests {
     fn no_more_are_under_way_than_may_be() {
         let asked = ["SET a 1", "SET b 1", "SET c 1", "SET d 1"];
         check(1, &asked, 2, &[0, 1], &[(1, &[]), (0, &[2, 3]), (2, &[]), (3, &[])]);
+    }
+
+    #[test]
+    fn each_key_of_a_command_counts() {
+        let asked = ["MGET a b c", "DEL d e", "GET f"];
+        check(1, &asked, 4, &[0, 1], &[(0, &[2]), (1, &[]), (2, &[])]);
+    }
+
+    /// The first reply is short, and the value of `a` may be long.
+    #[test]
+    fn few_reads_of_one_key_are_in_flight() {
+        let asked = [&["GET short"][..], &["GET a"; 1 + REREADS_MAX], &["GET b"]].concat();
+        let (last, next): (usize, Vec<_>) =
+            (asked.len() - 1, (0..asked.len()).map(|it| [it + 1]).collect());
+        let after_second = [3, last];
+        let mut steps: Vec<(usize, &[usize])> = vec![(0, &[]), (1, &[2]), (2, &after_second)];
+        steps.extend((3..last - 1).map(|ended| (ended, &next[ended][..])));
+        steps.extend([(last - 1, &[][..]), (last, &[])]);
+        check(1, &asked, 99, &[0, 1], &steps);
     }
 
     /// Nothing is known of the first values; the replies of one turn are to fit into memory.

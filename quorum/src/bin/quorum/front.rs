@@ -3,6 +3,7 @@
 mod cells;
 mod cursors;
 mod keys;
+mod window;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -16,11 +17,10 @@ use crate::consistency::Consistency;
 use crate::names::named;
 use cells::{Set, lasting};
 use cursors::Cursors;
+use window::Window;
 
 /// How many keys of one command are asked for at the same time.
 const TOGETHER: usize = 64;
-/// How many commands of one client are under way at the same time.
-const UNDER_WAY_MAX: usize = 1024;
 
 /// Has the node in this process coordinate what its clients ask: commands of different keys side by side, so that none
 /// waits for another, and one client's commands of the same key one after the other.
@@ -35,12 +35,13 @@ pub(crate) struct Front {
     store: Store,
     config: Config,
     cursors: Arc<Cursors>,
+    window: Arc<Window>,
 }
 
 impl Front {
     /// In front of the node `here`, of the nodes of `store`, which are configured so.
     pub(crate) fn new(here: NodeId, store: Store, config: Config, keyspace: Keyspace) -> Self {
-        Self { keyspace, here, store, config, cursors: Arc::default() }
+        Self { keyspace, here, store, config, cursors: Arc::default(), window: Arc::default() }
     }
 
     /// The key of the store that clients call so.
@@ -191,7 +192,8 @@ impl Front {
     /// Has one client's commands carried out, as far as its time allows.
     async fn converse(self, mut pipeline: Pipeline<Consistency>) -> Pipeline<Consistency> {
         let front = &self;
-        side_by_side(&mut pipeline, UNDER_WAY_MAX, |consistency, command| {
+        let window = self.window.keys(&self.store, self.here).await;
+        side_by_side(&mut pipeline, window, |consistency, command| {
             // What it chooses holds for all commands after it, though none has been carried out yet.
             let chosen = match &command {
                 Command::Own { name: Consistency::COMMAND, args } if !args.is_empty() => {
@@ -303,7 +305,7 @@ impl Front {
 
     async fn mget(&self, consistency: Consistency, keys: Vec<Vec<u8>>) -> Result<Reply, Reply> {
         let (mut values, mut bytes) = (Vec::with_capacity(keys.len()), 0);
-        for some in keys.chunks(TOGETHER) {
+        for some in keys.chunks(self.reads_together().await) {
             for call in self.get_all(consistency, some) {
                 let value = held(call).await?;
                 bytes += value.as_ref().map_or(0, |value| value.as_bytes().len());
@@ -318,7 +320,7 @@ impl Front {
 
     async fn count(&self, consistency: Consistency, keys: Vec<Vec<u8>>) -> Result<Reply, Reply> {
         let mut count = 0;
-        for some in keys.chunks(TOGETHER) {
+        for some in keys.chunks(self.reads_together().await) {
             for call in self.get_all(consistency, some) {
                 count += i64::from(held(call).await?.is_some());
             }
@@ -388,6 +390,11 @@ impl Front {
         let was_held = matches!(found, quorum::Reply::Value { value: Some(_), .. });
         self.ask(consistency.delete(key)).await?;
         Ok(was_held)
+    }
+
+    /// How many keys of one command are read at the same time.
+    async fn reads_together(&self) -> usize {
+        self.window.keys(&self.store, self.here).await.min(TOGETHER)
     }
 
     /// All at the same time.
