@@ -49,6 +49,7 @@ fn counters_count_and_locks_lock() {
         (1, "INCR word", "-ERR value is not an integer or out of range"),
         (2, "PEXPIRE word -1", ":1"),
         (0, "EXISTS word", ":0"),
+        (0, "EXPIRE word 9223372036854775807", "-ERR invalid expire time in 'expire' command"),
         (1, "EXPIRE word 1 NX", "-ERR options of this command are not served here"),
         (1, "DBSIZE", ":0"),
     ] {

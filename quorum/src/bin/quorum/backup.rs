@@ -22,9 +22,12 @@ use quorum::{Call, Key, Keyspace, Read, Request, Store, StoreError, Value};
 use crate::ask::{store, values};
 use crate::keyspace::KeyspaceArg;
 use crate::names::{bytes_of, named};
+use crate::window;
 
 /// How many keys are asked for at the same time.
 const TOGETHER: usize = 256;
+/// How many bytes of values a restore has in flight, beside the last value.
+const BYTES_TOGETHER: usize = 8 << 20;
 /// How often the same is tried.
 const TRIES: usize = 5;
 /// What the last command says, before the count.
@@ -57,11 +60,11 @@ impl Backup {
         let file =
             File::create(&draft).with_context(|| format!("cannot make {}", draft.display()))?;
         let mut file = BufWriter::new(file);
-        let mut count = 0;
+        let (mut count, window) = (0, window::of_store(&store).min(TOGETHER));
         for (number, &keyspace) in Keyspace::ALL.iter().enumerate() {
             if self.only.named().is_none_or(|only| only == keyspace) {
                 write_command(&mut file, &[b"SELECT".to_vec(), number.to_string().into_bytes()])?;
-                count += write_keyspace(&store, keyspace, &mut file)?;
+                count += write_keyspace(&store, keyspace, window, &mut file)?;
             }
         }
         write_command(&mut file, &[b"ECHO".to_vec(), format!("{END}{count}").into_bytes()])?;
@@ -71,10 +74,11 @@ impl Backup {
     }
 }
 
-/// Returns how many keys it has written.
+/// Reads `window` keys at a time. Returns how many keys it has written.
 fn write_keyspace(
     store: &Store,
     keyspace: Keyspace,
+    window: usize,
     file: &mut impl Write,
 ) -> anyhow::Result<usize> {
     let prefix = keyspace.key("");
@@ -95,7 +99,7 @@ fn write_keyspace(
             store.keys(prefix.clone(), after.clone())
         })?;
         for key in page.keys {
-            if asked.len() == TOGETHER {
+            if asked.len() == window {
                 asked.pop_front().map_or(Ok(()), &mut take)?;
             }
             asked.push_back((key.clone(), store.get(key)));
@@ -127,7 +131,7 @@ impl Restore {
         let (store, path) = (store(&self.cluster)?, &self.file);
         let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
         let mut commands = Commands { file: BufReader::new(file), at: 0 };
-        let mut asked = VecDeque::new();
+        let (mut asked, mut bytes_asked) = (VecDeque::new(), 0);
         let take = |(request, call): (Request, _)| -> anyhow::Result<()> {
             again(call, || store.ask(request.clone()))?;
             Ok(())
@@ -151,6 +155,7 @@ impl Restore {
                 values.len(),
                 key.keyspace()
             );
+            let bytes: usize = values.iter().map(|(value, _)| value.as_bytes().len()).sum();
             let mut requests = writes(&key, values);
             let Some(last) = requests.pop() else {
                 expired += 1;
@@ -160,12 +165,16 @@ impl Restore {
             for request in requests {
                 take((request.clone(), store.ask(request)))?;
             }
-            if asked.len() == TOGETHER {
-                asked.pop_front().map_or(Ok(()), take)?;
+            while (asked.len() == TOGETHER || bytes_asked > BYTES_TOGETHER)
+                && let Some((oldest, bytes)) = asked.pop_front()
+            {
+                take(oldest)?;
+                bytes_asked -= bytes;
             }
-            asked.push_back((last.clone(), store.ask(last)));
+            asked.push_back(((last.clone(), store.ask(last)), bytes));
+            bytes_asked += bytes;
         };
-        asked.into_iter().try_for_each(take)?;
+        asked.into_iter().try_for_each(|(write, _)| take(write))?;
         let expected = format!("{END}{count}");
         ensure!(told == expected, "{} ends with {told:?}, expected {expected:?}", path.display());
         Ok(say!("{} keys, and {expired} that have expired", count - expired)?)

@@ -3,7 +3,6 @@
 mod cells;
 mod cursors;
 mod keys;
-mod window;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -15,9 +14,9 @@ use resp::{Command, Condition, Pipeline, REPLY_MAX, Reply, integer, side_by_side
 
 use crate::consistency::Consistency;
 use crate::names::named;
+use crate::window::Window;
 use cells::{Set, lasting};
 use cursors::Cursors;
-use window::Window;
 
 /// How many keys of one command are asked for at the same time.
 const TOGETHER: usize = 64;
@@ -284,9 +283,11 @@ impl Front {
             let count =
                 count.ok_or_else(|| Reply::err("value is not an integer or out of range"))?;
             let unit = if name == "EXPIRE" { 1000 } else { 1 };
+            let millis = count.checked_mul(unit);
+            let millis =
+                millis.ok_or_else(|| Reply::err("invalid expire time in 'expire' command"))?;
             // What is over is gone at once.
-            let millis = u64::try_from(count).unwrap_or(0).saturating_mul(unit);
-            Ok(Some(Duration::from_millis(millis)))
+            Ok(Some(Duration::from_millis(u64::try_from(millis).unwrap_or(0))))
         };
         match name {
             _ if more.is_some() => Err(Reply::err("options of this command are not served here")),

@@ -10,6 +10,7 @@ mod layout;
 mod names;
 mod run;
 mod usage;
+mod window;
 
 use std::process::ExitCode;
 

@@ -93,7 +93,12 @@ impl Run {
             // One half for what is written, the other for what is read.
             let half = (mib as usize) << 19;
             let tables = tables_in(self.serving.data().join("table"), half);
-            config = config.with_tables(tables).with_memory_max(half);
+            // Hints are in memory too. Anti-entropy repairs what does not fit.
+            let hint_bytes_max = config.hint_bytes_max().min(half / 4);
+            config = config
+                .with_tables(tables)
+                .with_memory_max(half)
+                .with_hint_bytes_max(hint_bytes_max);
         }
         let running = self.serving.start::<Replica>(config.clone())?;
         let store =

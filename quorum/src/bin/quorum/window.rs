@@ -20,11 +20,11 @@ const FRESH: Duration = Duration::from_millis(100);
 
 /// The last window, and when the node was asked for it.
 #[derive(Default)]
-pub(super) struct Window(Mutex<Option<(usize, Instant)>>);
+pub(crate) struct Window(Mutex<Option<(usize, Instant)>>);
 
 impl Window {
     /// How many keys may be in flight, by what `node` holds.
-    pub(super) async fn keys(&self, store: &Store, node: NodeId) -> usize {
+    pub(crate) async fn keys(&self, store: &Store, node: NodeId) -> usize {
         let fresh = self.lock().filter(|(_, asked)| asked.elapsed() < FRESH);
         if let Some((keys, _)) = fresh {
             return keys;
@@ -37,6 +37,13 @@ impl Window {
     fn lock(&self) -> MutexGuard<'_, Option<(usize, Instant)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// How many keys may be in flight, by what the nodes hold that answer.
+pub(crate) fn of_store(store: &Store) -> usize {
+    let calls: Vec<_> = store.members().iter().map(|&node| store.usage(node)).collect();
+    let usages = calls.into_iter().filter_map(|call| call.wait().ok());
+    usages.map(|usage| keys_that_fit(&usage)).min().unwrap_or(KEYS_MIN)
 }
 
 /// How many of the store's largest entries fit into [`BYTES_MAX`]. The node's entries are a sample of the store's.
