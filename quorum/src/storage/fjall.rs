@@ -127,10 +127,19 @@ impl Fjall {
         let _ = self.work.as_ref().map(|thread| thread.send(work));
     }
 
+    /// A node must not go on without its table: it would answer for what it does not know.
+    fn fail(&self, error: &fjall::Error) -> ! {
+        panic!(
+            "the table in {} failed: {error}; if the disk is full, make room and start the node again; \
+             if the table is damaged, start the node on an empty directory",
+            self.rows.path().display()
+        )
+    }
+
     /// How much is not done yet.
     fn left(&self) -> usize {
         if let Some(error) = self.progress.failure.get() {
-            panic!("the node's table failed: {error}");
+            self.fail(error);
         }
         let done = self.progress.done.load(Ordering::Acquire);
         self.progress.told.load(Ordering::Acquire) - done
@@ -182,15 +191,10 @@ impl Tables for InDirectories {
     }
 }
 
-/// What came of it; a node cannot go on without.
-fn sound<T>(done: fjall::Result<T>) -> T {
-    done.unwrap_or_else(|error| panic!("the node's table failed: {error}"))
-}
-
 impl Table for Fjall {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         let begun = Instant::now();
-        let row = sound(self.rows.get(stored_key(key)));
+        let row = self.rows.get(stored_key(key)).unwrap_or_else(|error| self.fail(&error));
         self.prefetcher.note_read(key, begun.elapsed());
         row.map(|row| long_keys::row(key, Bytes::copy_from_slice(&row)))
     }
@@ -202,7 +206,7 @@ impl Table for Fjall {
     fn from(&self, first: Bound<&[u8]>) -> Box<dyn Iterator<Item = (Bytes, Bytes)> + '_> {
         Box::new(long_keys::scan(first, |first| {
             self.rows.range::<&[u8], _>((first, Bound::Unbounded)).map(|row| {
-                let (key, row) = sound(row.into_inner());
+                let (key, row) = row.into_inner().unwrap_or_else(|error| self.fail(&error));
                 (Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&row))
             })
         }))

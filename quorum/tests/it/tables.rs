@@ -340,7 +340,7 @@ fn values_change_between_large_and_small_through_crashes() {
 #[test]
 fn large_values_of_each_keyspace_are_listed_and_reach_an_emptied_disk() {
     let mut rig = Rig::new(small(Config::default(), &Fragile::seeded(1)), 3);
-    let all_keys = |keyspace: Keyspace| (0..70).map(move |key| keyspace.key(&format!("{key:02}")));
+    let all_keys = |keyspace: Keyspace| (0..70).map(move |key| keyspace.key(format!("{key:02}")));
     for key in Keyspace::ALL.iter().copied().flat_map(all_keys) {
         rig.done(n(1), Request::put(key, "v".repeat(LARGE)));
     }
