@@ -47,7 +47,7 @@ fn commands_of_one_key_keep_their_order_and_all_answers_theirs() {
 
 #[test]
 fn expiry_commands_and_counts_see_the_writes_before_them_and_none_after() {
-    let dev = start(12_900, &["--redis-keyspace", "cell"]);
+    let dev = start(12_300, &["--redis-keyspace", "cell"]);
     answers(&dev, 0, "SET sky blue", "+OK");
     let (asked, expected): (Vec<_>, Vec<_>) = [
         ("SET sea green", "+OK"),
