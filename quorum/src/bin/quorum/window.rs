@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use cluster::NodeId;
+use futures_util::future::select_ok;
 use quorum::{Store, Usage};
 
 /// The window of a store without large values.
@@ -23,13 +24,18 @@ const FRESH: Duration = Duration::from_millis(100);
 pub(crate) struct Window(Mutex<Option<(usize, Instant)>>);
 
 impl Window {
-    /// How many keys may be in flight, by what `node` holds.
+    /// How many keys may be in flight, by what `node` holds. If it holds no sample of the store, the first other node
+    /// that has one stands in.
     pub(crate) async fn keys(&self, store: &Store, node: NodeId) -> usize {
         let fresh = self.lock().filter(|(_, asked)| asked.elapsed() < FRESH);
         if let Some((keys, _)) = fresh {
             return keys;
         }
-        let keys = store.usage(node).await.map_or(KEYS_MIN, |usage| keys_that_fit(&usage));
+        let usage = match sample(store, node).await {
+            Some(usage) => Some(usage),
+            None => first_sample(store).await,
+        };
+        let keys = usage.map_or(KEYS_MIN, |usage| keys_that_fit(&usage));
         *self.lock() = Some((keys, Instant::now()));
         keys
     }
@@ -37,6 +43,19 @@ impl Window {
     fn lock(&self) -> MutexGuard<'_, Option<(usize, Instant)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// What `node` holds, if that is a sample of the store: the layout gives it data, and it is not refilling a lost disk.
+async fn sample(store: &Store, node: NodeId) -> Option<Usage> {
+    let (usage, status) = (store.usage(node), store.status(node));
+    let (usage, status) = (usage.await.ok()?, status.await.ok()?);
+    (usage.share > 0.0 && status.is_whole()).then_some(usage)
+}
+
+/// Asks all nodes at once, so that a silent one delays no client.
+async fn first_sample(store: &Store) -> Option<Usage> {
+    let ask = |&node| Box::pin(async move { sample(store, node).await.ok_or(()) });
+    select_ok(store.members().iter().map(ask)).await.ok().map(|(usage, _)| usage)
 }
 
 /// How many keys may be in flight, by what the nodes hold that answer.
@@ -63,11 +82,14 @@ fn keys_that_fit(usage: &Usage) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use quorum::LargeEntries;
+    use cluster::threads::{Options, Threads};
+    use cluster::{Cluster, Fault, Members};
+    use quorum::{Config, LargeEntries, Level, Replica};
 
     use super::*;
 
     const MIB: usize = 1 << 20;
+    const PATIENCE: Duration = Duration::from_secs(60);
 
     #[track_caller]
     fn check(share: f64, large: &[(usize, usize)], expected: usize) {
@@ -84,5 +106,62 @@ mod tests {
         check(1.0, &[(1_000, 64 * MIB)], KEYS_MIN);
         check(1.0, &[(20, MIB)], KEYS_MAX);
         check(0.5, &[(20, MIB)], 32);
+    }
+
+    fn start(nodes: usize) -> (Threads<Replica>, Store) {
+        let members = Members::first(nodes).expect("a cluster");
+        let config = Config::default().with_timeout(PATIENCE).with_suspect_after(PATIENCE);
+        let threads = Threads::start(config, members, Options::default()).expect("valid");
+        let store = Store::new(threads.caller(), 2 * PATIENCE);
+        (threads, store)
+    }
+
+    /// Returns the window that these values leave.
+    fn write_large_values(store: &Store) -> usize {
+        for key in 0..40 {
+            let put = store.put_at(key.to_string(), vec![0; MIB - 100], Level::All);
+            put.wait().expect("all are up");
+        }
+        BYTES_MAX / MIB
+    }
+
+    fn window_of(store: &Store, node: NodeId) -> usize {
+        pollster::block_on(Window::default().keys(store, node))
+    }
+
+    #[test]
+    fn a_node_without_data_learns_of_large_values_from_one_that_answers() {
+        let (mut threads, store) = start(4);
+        let [first, second, third, gateway] = [1, 2, 3, 4].map(NodeId::new);
+        store.change_layout([first, second, third]).wait().expect("all are up");
+        let deadline = Instant::now() + PATIENCE;
+        for node in [first, second, third, gateway] {
+            let share = if node == gateway { 0.0 } else { 1.0 };
+            while (store.usage(node).wait().expect("it is up").share - share).abs() > 0.01 {
+                assert!(Instant::now() < deadline, "the layout does not change");
+                std::thread::yield_now();
+            }
+        }
+        assert_eq!(window_of(&store, gateway), KEYS_MAX);
+        let narrow = write_large_values(&store);
+        assert_eq!(of_store(&store), narrow, "the window of a backup");
+        threads.inject(&Fault::Pause { node: first }).expect("taken");
+        assert_eq!(window_of(&store, gateway), narrow);
+        threads.shutdown();
+    }
+
+    #[test]
+    fn a_node_that_lost_its_disk_learns_of_large_values_from_another() {
+        let (mut threads, store) = start(3);
+        let [first, second, node] = [1, 2, 3].map(NodeId::new);
+        let narrow = write_large_values(&store);
+        // It fetches nothing until it has reached both others. Clients still reach all nodes.
+        let groups = vec![vec![first, node], vec![second]];
+        for fault in [Fault::Partition { groups }, Fault::Wipe { node }, Fault::Restart { node }] {
+            threads.inject(&fault).expect("taken");
+        }
+        assert_eq!(store.usage(node).wait().expect("it is up").large, []);
+        assert_eq!(window_of(&store, node), narrow);
+        threads.shutdown();
     }
 }
