@@ -9,7 +9,6 @@
 //!
 //! Any Redis takes them too (`redis-cli --pipe`).
 
-use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, BufWriter, Read as _, Write};
 use std::path::{Path, PathBuf};
@@ -20,6 +19,7 @@ use cluster::cli::{ClusterArgs, say};
 use quorum::{Call, Key, Keyspace, Read, Request, Store, StoreError, Value};
 
 use crate::ask::{store, values};
+use crate::in_flight::InFlight;
 use crate::keyspace::KeyspaceArg;
 use crate::names::{bytes_of, named};
 use crate::window;
@@ -83,7 +83,8 @@ fn write_keyspace(
 ) -> anyhow::Result<usize> {
     let prefix = keyspace.key("");
     let (mut after, mut count) = (None, 0);
-    let mut asked: VecDeque<(Key, Call<Read>)> = VecDeque::new();
+    // A value's size is known only once it is read, so the window alone bounds the bytes.
+    let mut asked = InFlight::new(window, usize::MAX);
     let mut take = |(key, call): (Key, Call<Read>)| -> anyhow::Result<()> {
         let read = again(call, || store.get(key.clone()));
         let read = read.with_context(|| format!("cannot read {key}"))?;
@@ -99,14 +100,12 @@ fn write_keyspace(
             store.keys(prefix.clone(), after.clone())
         })?;
         for key in page.keys {
-            if asked.len() == window {
-                asked.pop_front().map_or(Ok(()), &mut take)?;
-            }
-            asked.push_back((key.clone(), store.get(key)));
+            asked.pop_if_full().map_or(Ok(()), &mut take)?;
+            asked.push((key.clone(), store.get(key)), 0);
         }
         after = page.next;
         if after.is_none() {
-            asked.into_iter().try_for_each(&mut take)?;
+            asked.into_requests().try_for_each(&mut take)?;
             return Ok(count);
         }
     }
@@ -131,7 +130,7 @@ impl Restore {
         let (store, path) = (store(&self.cluster)?, &self.file);
         let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
         let mut commands = Commands { file: BufReader::new(file), at: 0 };
-        let (mut asked, mut bytes_asked) = (VecDeque::new(), 0);
+        let mut asked = InFlight::new(TOGETHER, BYTES_TOGETHER);
         let take = |(request, call): (Request, _)| -> anyhow::Result<()> {
             again(call, || store.ask(request.clone()))?;
             Ok(())
@@ -165,16 +164,12 @@ impl Restore {
             for request in requests {
                 take((request.clone(), store.ask(request)))?;
             }
-            while (asked.len() == TOGETHER || bytes_asked > BYTES_TOGETHER)
-                && let Some((oldest, bytes)) = asked.pop_front()
-            {
+            while let Some(oldest) = asked.pop_if_full() {
                 take(oldest)?;
-                bytes_asked -= bytes;
             }
-            asked.push_back(((last.clone(), store.ask(last)), bytes));
-            bytes_asked += bytes;
+            asked.push((last.clone(), store.ask(last)), bytes);
         };
-        asked.into_iter().try_for_each(|(write, _)| take(write))?;
+        asked.into_requests().try_for_each(take)?;
         let expected = format!("{END}{count}");
         ensure!(told == expected, "{} ends with {told:?}, expected {expected:?}", path.display());
         Ok(say!("{} keys, and {expired} that have expired", count - expired)?)

@@ -5,6 +5,7 @@ mod ask;
 mod backup;
 mod consistency;
 mod front;
+mod in_flight;
 mod keyspace;
 mod layout;
 mod names;

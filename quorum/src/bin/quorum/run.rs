@@ -71,6 +71,24 @@ pub(crate) struct Run {
 impl Run {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let door = self.redis.open(&self.serving)?;
+        let config = self.config();
+        let timeout = config.timeout();
+        let running = self.serving.start::<Replica>(config.clone())?;
+        let store =
+            Store::new(Caller::over(running.server().port()?), PATIENCE.saturating_add(timeout));
+        let keyspace = if self.redis_cells { Keyspace::Cell } else { self.redis_keyspace };
+        let front = Front::new(self.serving.id(), store, config, keyspace);
+        let connections_max = self.redis.clients_max();
+        let limits = resp::Limits { connections_max, ..resp::Limits::default() };
+        let serve = |door| resp::Server::start(front, door, limits);
+        let front = door.map(serve).transpose().context("cannot serve Redis clients")?;
+        // No node is more than another: there is nothing to hand over. But it is to answer what its clients
+        // have under way before it stops.
+        let parting = PARTING + timeout.min(Duration::from_secs(60));
+        Ok(running.until_told(|_| front.into_iter().for_each(|front| front.retire(parting)))?)
+    }
+
+    fn config(&self) -> Config {
         let (own, timeout) = match self.datacentres[..] {
             [] => (Level::Replicas(2), Duration::from_millis(500)),
             _ => (Level::Quorum, Duration::from_secs(1)),
@@ -100,19 +118,7 @@ impl Run {
                 .with_memory_max(half)
                 .with_hint_bytes_max(hint_bytes_max);
         }
-        let running = self.serving.start::<Replica>(config.clone())?;
-        let store =
-            Store::new(Caller::over(running.server().port()?), PATIENCE.saturating_add(timeout));
-        let keyspace = if self.redis_cells { Keyspace::Cell } else { self.redis_keyspace };
-        let front = Front::new(self.serving.id(), store, config, keyspace);
-        let connections_max = self.redis.clients_max();
-        let limits = resp::Limits { connections_max, ..resp::Limits::default() };
-        let serve = |door| resp::Server::start(front, door, limits);
-        let front = door.map(serve).transpose().context("cannot serve Redis clients")?;
-        // No node is more than another: there is nothing to hand over. But it is to answer what its clients
-        // have under way before it stops.
-        let parting = PARTING + timeout.min(Duration::from_secs(60));
-        Ok(running.until_told(|_| front.into_iter().for_each(|front| front.retire(parting)))?)
+        config
     }
 }
 
@@ -125,4 +131,27 @@ fn datacentre(text: &str) -> Result<Datacentre, String> {
         |id: &str| id.trim_start_matches('n').parse().map(NodeId::new).map_err(|_| expected());
     let zones = nodes.split(',').map(|zone| zone.split('+').map(node).collect());
     Ok(Datacentre::with_zones(name, zones.collect::<Result<Vec<Vec<_>>, _>>()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    fn config(options: &str) -> Config {
+        #[derive(Parser)]
+        struct Arguments {
+            #[command(flatten)]
+            run: Run,
+        }
+        let line = format!("run --id 1 --cluster test --nodes 1=127.0.0.1:1 --data none {options}");
+        Arguments::try_parse_from(line.split_whitespace()).expect("valid").run.config()
+    }
+
+    #[test]
+    fn hints_take_an_eighth_of_a_tables_memory_at_most() {
+        assert_eq!(config("--table 64").hint_bytes_max(), 8 << 20);
+        assert_eq!(config("--table 65536").hint_bytes_max(), config("").hint_bytes_max());
+    }
 }
