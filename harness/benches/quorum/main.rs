@@ -21,13 +21,15 @@
 //!
 //! `space` fills a store with a million keys, and with ten: what a node takes in memory and on disk, how long it takes to
 //! start again, and how long until a node has all again whose disk was lost. It takes minutes, and runs only when it is
-//! named.
+//! named. If `QUORUM_CGROUP` names a cgroup's directory, the bench makes a cgroup in it for each node, and the kernel holds
+//! the node to 512 MB, its page cache included.
 //!
 //! Arguments: `--test` for one quick round; words filter: `puts`, `gets`, `mixed`, `memory`, `space`, and `ours`, `garage`,
 //! `etcd`. Without the feature `rivals` only ours runs.
 
 #![allow(clippy::print_stdout)]
 
+mod cgroup;
 mod equals;
 #[cfg(feature = "rivals")]
 mod garage;

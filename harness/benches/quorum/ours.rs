@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use crate::cgroup::Cgroup;
 use crate::clients::{self, RespWire};
 use crate::equals::Equals;
 use crate::nodes::NODES;
@@ -17,7 +18,7 @@ pub(crate) fn row() -> Row {
         sync: "a synced write to a journal once a batch, on two of three nodes before it is acknowledged",
         works: true,
         fails_over: false,
-        start: |directory| Ok(Box::new(start(directory, &[])?)),
+        start: |directory| Ok(Box::new(start(directory, &[], &[])?)),
     }
 }
 
@@ -31,8 +32,12 @@ pub(crate) fn data(directory: &Path, place: usize) -> PathBuf {
     directory.join((place + 1).to_string())
 }
 
-/// Three nodes that serve, told `more` besides.
-pub(crate) fn start(directory: &Path, more: &[&str]) -> anyhow::Result<Equals<RespWire>> {
+/// Three nodes that serve, told `more` besides, each in its one of `cgroups` if there are any.
+pub(crate) fn start(
+    directory: &Path,
+    more: &[&str],
+    cgroups: &[Cgroup],
+) -> anyhow::Result<Equals<RespWire>> {
     let [nodes, doors] = addresses::<NODES, 2>()?;
     let list = (1..).zip(nodes).map(|(id, at)| format!("{id}={at}")).collect::<Vec<_>>().join(",");
     let start = |(place, door): (usize, &SocketAddr)| {
@@ -44,7 +49,11 @@ pub(crate) fn start(directory: &Path, more: &[&str]) -> anyhow::Result<Equals<Re
         args.extend(["--redis-clients-max", "4096", "--data"].map(OsString::from));
         args.push(data.into());
         args.extend(more.iter().map(OsString::from));
-        Process::start(program()?, &args, &directory.join(format!("{id}.log")))
+        let log = directory.join(format!("{id}.log"));
+        match cgroups.get(place) {
+            Some(cgroup) => cgroup.start(program()?, &args, &log),
+            None => Process::start(program()?, &args, &log),
+        }
     };
     let processes = (0..).zip(&doors).map(start).collect::<anyhow::Result<_>>()?;
     for door in doors {

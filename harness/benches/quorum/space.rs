@@ -4,15 +4,17 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use rustix::fs::{Advice, fadvise};
 use tempfile::TempDir;
 
+use crate::cgroup::Cgroup;
 use crate::clients::{self, RespWire, Said, Wire};
 use crate::equals::Equals;
+use crate::nodes::NODES;
 use crate::ours;
 use crate::place::{self, Place};
 use crate::process;
@@ -21,6 +23,8 @@ use crate::table;
 
 /// What a node may use for its data, in MiB.
 const MEMORY: &str = "320";
+/// What a node in a cgroup may use in all, in bytes.
+const MEMORY_LIMIT: u64 = 512_000_000;
 /// How many requests a cost is measured by.
 const SAMPLE: u64 = 200_000;
 /// How often it is measured; the median counts.
@@ -29,15 +33,19 @@ const ROUNDS: u64 = 5;
 const PATIENCE: Duration = Duration::from_secs(1_800);
 
 pub(crate) fn measure(counts: &[u64], place: &Place) -> anyhow::Result<()> {
+    let parent = std::env::var_os("QUORUM_CGROUP").map(PathBuf::from);
     let mut stores = Vec::new();
     for &count in counts {
         println!("{count} keys are written");
         let directory = place.fresh(&format!("space-{count}"))?;
-        let (nodes, rate) = place::telling_why(directory.path(), || fill(directory.path(), count))?;
-        stores.push(Filled { nodes, directory, count, rate });
+        let cgroups = parent.as_deref().map_or(Ok(Vec::new()), |parent| cgroups(parent, count))?;
+        let path = directory.path();
+        let (nodes, rate) = place::telling_why(path, || fill(path, count, &cgroups))?;
+        stores.push(Filled { nodes, _cgroups: cgroups, directory, count, rate });
     }
-    print_costs(&stores, Cache::Warm)?;
-    print_costs(&stores, Cache::Cold)?;
+    let caches: &[Cache] =
+        if parent.is_some() { &[Cache::Limited] } else { &[Cache::Warm, Cache::Cold] };
+    caches.iter().try_for_each(|&cache| print_costs(&stores, cache))?;
     let mut table = table::new([
         "keys",
         "to write, k/s",
@@ -47,7 +55,8 @@ pub(crate) fn measure(counts: &[u64], place: &Place) -> anyhow::Result<()> {
         "all keys listed, s",
         "lost disk to whole, s",
     ]);
-    for Filled { mut nodes, directory, count, rate } in stores {
+    for mut store in stores {
+        let Filled { ref mut nodes, ref directory, count, rate, .. } = store;
         println!("{count} keys: a node restarts, all are listed, and a lost disk is filled again");
         let path = directory.path();
         let ids = nodes.processes.iter().map(process::Process::id);
@@ -55,10 +64,16 @@ pub(crate) fn measure(counts: &[u64], place: &Place) -> anyhow::Result<()> {
         let sizes = [memory, bytes_in(&ours::data(path, 0))?].map(|bytes| bytes / 1_000_000);
         let row = [count.to_string(), format!("{rate:.0}")].into_iter();
         let row = row.chain(sizes.map(|it| it.to_string()));
-        table.add_row(row.chain(place::telling_why(path, || recover(&mut nodes, path, count))?));
+        table.add_row(row.chain(place::telling_why(path, || recover(nodes, path, count))?));
     }
     println!("{table}");
     Ok(())
+}
+
+/// One for each node of the store with `count` keys.
+fn cgroups(parent: &Path, count: u64) -> anyhow::Result<Vec<Cgroup>> {
+    let cgroup = |id| Cgroup::new(parent, &format!("quorum-{count}-n{id}"), MEMORY_LIMIT);
+    (1..=NODES).map(cgroup).collect::<anyhow::Result<_>>().context("QUORUM_CGROUP")
 }
 
 /// What the system's page cache has of a store's files when a sample begins. A request costs more for each block that it
@@ -69,6 +84,8 @@ enum Cache {
     Warm,
     /// Nothing.
     Cold,
+    /// What fits into each node's [`MEMORY_LIMIT`].
+    Limited,
 }
 
 /// What the requests of one sample took.
@@ -106,6 +123,8 @@ fn print_costs(stores: &[Filled], cache: Cache) -> anyhow::Result<()> {
 /// A store with so many keys.
 struct Filled {
     nodes: Equals<RespWire>,
+    /// After `nodes`, so that they are empty when they are dropped.
+    _cgroups: Vec<Cgroup>,
     directory: TempDir,
     count: u64,
     /// Thousands of keys a second, while it was filled.
@@ -118,6 +137,7 @@ impl Filled {
         each_file(self.directory.path(), &mut |mut file| match cache {
             Cache::Warm => io::copy(&mut file, &mut io::sink()).map(drop),
             Cache::Cold => Ok(fadvise(&file, 0, None, Advice::DontNeed)?),
+            Cache::Limited => Ok(()),
         })?;
         let ids: Vec<u32> = self.nodes.processes.iter().map(process::Process::id).collect();
         let (before, count, size) = (process::cpu_of(&ids), self.count, SAMPLE.min(self.count));
@@ -131,9 +151,13 @@ impl Filled {
 }
 
 /// Nodes that hold `count` keys, and how many thousands of them were written a second.
-fn fill(directory: &Path, count: u64) -> anyhow::Result<(Equals<RespWire>, f64)> {
+fn fill(
+    directory: &Path,
+    count: u64,
+    cgroups: &[Cgroup],
+) -> anyhow::Result<(Equals<RespWire>, f64)> {
     // All three share a disk, and are sent more than it takes: a write may have to wait.
-    let nodes = ours::start(directory, &["--table", MEMORY, "--timeout", "10s"])?;
+    let nodes = ours::start(directory, &["--table", MEMORY, "--timeout", "10s"], cgroups)?;
     let begun = Instant::now();
     ask_all(nodes.doors[0], (0..count).map(Ask::Put))?;
     Ok((nodes, count as f64 / begun.elapsed().as_secs_f64() / 1e3))
