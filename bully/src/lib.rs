@@ -72,9 +72,8 @@
 //! it decided in time may reach the world late. The first line needs no clock, so where two actors
 //! must never both succeed, check the epoch at the resource.
 //!
-//! Not claimed: anything about a disk that loses what it had synced; nodes that lie; and, but for what
-//! *Another machine* below allows, a node that is wiped and comes back under its old id, or members
-//! that change.
+//! Not claimed: anything about a disk that loses part of what it had synced; nodes that lie; and members that change, except
+//! as *Another machine* below allows.
 //!
 //! # Why the guard holds
 //! *One leader an epoch.* A leader of epoch e has grants for e from a majority. So have two. Some
@@ -102,10 +101,10 @@
 //! Hearing a later leader ends a bond early, and may: that leader was elected, so by the above the
 //! earlier one does not act any more.
 //!
-//! *Another machine.* Say a node loses its disk, and then the others elect B without it. Every other majority, earlier
-//! or later, shares a voter with B's, and that voter has forgotten nothing. So B's epoch is later than all before it,
-//! all to come are later still, and the forgotten promise binds no leader any more: the node may come back on an empty
-//! disk. The list of members may change while no node runs, by one node at a time: each majority of the old list shares
+//! *Another machine.* A node that comes back on an empty disk is [told so](cluster::Node::on_disk_replaced) by its world.
+//! Every epoch that it had granted was on its candidate's disk first. So the node asks all others for their highest epoch,
+//! promises that one to itself, and stays bound for a timeout, as after any boot. It takes no part until all have answered.
+//! The list of members may change while no node runs, by one node at a time: each majority of the old list shares
 //! a voter with each of the new one. Once the new list has elected a leader, the old one does not matter any more.
 //!
 //! *Progress.* The highest live node answers the others, so they stand back; if it cannot win (it

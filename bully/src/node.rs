@@ -1,19 +1,20 @@
 //! The state machine: one node of an election.
 //!
 //! Methods lie by the part that a node plays in them: `follower` hears leaders, `candidate` stands,
-//! `voter` answers those who stand, `leader` leads.
+//! `voter` answers those who stand, `leader` leads, `recovery` makes up for a lost disk.
 
 mod candidate;
 mod explore;
 mod follower;
 mod leader;
+mod recovery;
 mod voter;
 
 use std::time::Duration;
 
 use cluster::{
-    Boot, CorruptRecords, EffectsOf, Epoch, Input, InputOf, InvalidConfig, Members, Node, NodeId,
-    Now, PersistCount, Redirect, RequestId, Rng, Role, Standing, Timestamp,
+    Boot, CorruptRecords, DISK_REPLACED, EffectsOf, Epoch, Input, InputOf, InvalidConfig, Members,
+    Node, NodeId, Now, PersistCount, Redirect, RequestId, Rng, Role, Settings, Standing, Timestamp,
 };
 
 use crate::campaign::{Campaign, Purpose, Stage};
@@ -23,6 +24,7 @@ use crate::lease::Lease;
 use crate::message::{Answer, Event, Message, Record, Request, Response, Round};
 use crate::mutants::Mutant;
 use crate::promise::Voter;
+use recovery::Memory;
 
 /// After how many promises the disk may drop all but the last, which says what the others did.
 const FORGETS_EVERY: u64 = 1000;
@@ -50,6 +52,7 @@ pub struct Bully {
     /// Tells one life of a node from the next.
     incarnation: u64,
     voter: Voter,
+    memory: Memory,
     /// The highest epoch heard of. Not durable: it only saves failed ballots.
     seen: Epoch,
     /// The leader that it follows.
@@ -197,6 +200,15 @@ impl Node for Bully {
         config.validate(members)
     }
 
+    fn settings(config: &Config, members: &Members) -> Settings {
+        Settings::new()
+            .with("mode", format_args!("{:?}", config.mode()))
+            .with("timeout", format_args!("{:?}", config.timeout()))
+            .with("drift-ppm-max", config.drift_ppm_max())
+            // Majorities of different lists need not intersect.
+            .with("nodes", format_args!("{:?}", members.as_slice()))
+    }
+
     fn boot(
         config: &Config,
         boot: Boot<Record>,
@@ -224,6 +236,7 @@ impl Node for Bully {
             rng,
             incarnation: seed,
             voter,
+            memory: if records.is_empty() { Memory::Blank } else { Memory::Complete },
             leader: None,
             campaign: None,
             leadership: None,
@@ -261,10 +274,16 @@ impl Node for Bully {
         }
     }
 
+    fn on_disk_replaced(&mut self, now: Now, out: &mut EffectsOf<Self>) {
+        self.begin_recovery(now.monotonic, out);
+    }
+
     fn flush(&mut self, now: Now, out: &mut EffectsOf<Self>) {
         let now = now.monotonic;
         self.expire(now, out);
-        if self.leadership.is_some() {
+        if self.awaited().is_some() {
+            self.keep_recovering(now, out);
+        } else if self.leadership.is_some() {
             self.keep_leading(now, out);
         } else if self.campaign.is_some() {
             self.keep_standing(now, out);
@@ -274,6 +293,9 @@ impl Node for Bully {
     }
 
     fn deadline(&self) -> Option<Timestamp> {
+        if let Memory::Recovering { ask_at, .. } = self.memory {
+            return Some(ask_at);
+        }
         if let Some(leadership) = &self.leadership {
             return Some(leadership.ends_at().min(leadership.heartbeat_at));
         }
@@ -325,7 +347,13 @@ impl Node for Bully {
             ("requests for votes refused", refused),
             ("messages out of date", stale),
             ("messages dropped", dropped),
+            (DISK_REPLACED, u64::from(self.awaited().is_some())),
         ]
+    }
+
+    fn problem(&self) -> Option<String> {
+        let awaited = self.awaited()?;
+        Some(format!("its disk was replaced, and it does not vote until {awaited:?} have answered"))
     }
 
     fn redirect(response: &Response) -> Option<Redirect> {
@@ -389,6 +417,9 @@ impl Bully {
             return;
         }
         self.seen = self.seen.max(message.epoch());
+        if self.awaited().is_some() {
+            return self.hear_recovering(from, message, out);
+        }
         match message {
             Message::Election { round, .. } => self.on_election(from, round, now, out),
             Message::Answer { round, .. } => self.on_answer(from, round, now),

@@ -85,6 +85,7 @@ mod node;
 mod planted;
 mod port;
 mod rng;
+mod settings;
 pub mod sim;
 pub mod store;
 pub mod testing;
@@ -97,11 +98,12 @@ pub use effects::{Effect, Effects, Gate, PersistCount};
 pub use fault::{ClockFault, Cuts, Damage, DiskFault, Fault, LinkFault, Unsupported};
 pub use id::{InvalidConfig, Members, NodeId, RequestId};
 pub use node::{
-    Boot, CorruptRecords, DISK_REPLACED, EffectOf, EffectsOf, Input, InputOf, Node, Redirect,
-    Standing,
+    AVAILABLE_PERCENT, Boot, CorruptRecords, DISK_REPLACED, EffectOf, EffectsOf, Input, InputOf,
+    Node, Redirect, Standing,
 };
 pub use port::{Port, ReplyTo, Sink};
 pub use rng::Rng;
+pub use settings::Settings;
 pub use time::{Clock, Now, Timestamp, WallTime};
 
 /// Compiles and runs the example of the README.

@@ -248,6 +248,7 @@ impl<N: Node> Many<N> {
 
 impl<N: Node> Node for Many<N> {
     const PATTERN: &'static str = "many";
+    const TRACKS_DISKS: bool = N::TRACKS_DISKS;
 
     type Config = Config<N::Config>;
     type Request = Tagged<N::Request>;
@@ -265,6 +266,12 @@ impl<N: Node> Node for Many<N> {
             })?;
         }
         Ok(())
+    }
+
+    /// Returns the settings of the groups if all groups have the same, and none otherwise.
+    fn settings(config: &Self::Config, members: &Members) -> crate::Settings {
+        let mut each = config.groups.values().map(|its| N::settings(its, members));
+        each.next().filter(|first| each.all(|other| other == *first)).unwrap_or_default()
     }
 
     fn message_max(config: &Self::Config) -> usize {

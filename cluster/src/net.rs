@@ -33,11 +33,24 @@
 //! has several IP addresses, each attempt tries the next. A name that is not found is a connection that fails.
 //!
 //! The connecting side begins: it says what it is and which node it calls. The node refuses it, by a frame that says
-//! why, if it is of another cluster or [pattern](Node::PATTERN), calls another node, is no member, or is a member in an
-//! *earlier incarnation*. It also refuses a second process with the same incarnation, which the nonce tells apart: a
-//! node that was started in a copy of another's directory, say, or one that was thought to be dead and is not. Each
-//! refusal is counted by its [`Reason`], and logged, as a warning once a minute; a client finds it in the error of its
-//! call.
+//! why, if it is of another cluster or [pattern](Node::PATTERN), calls another node, is no member, or has different
+//! [settings](Node::settings). Each refusal is counted by its [`Reason`], and logged, as a warning once a minute; a client
+//! finds it in the error of its call.
+//!
+//! # Disk identity
+//! A server with a [directory](Builder::directory) keeps a file `identity` there. It holds a random disk id, the history
+//! of the node's starts, and the latest *mark* of each peer: its disk id, its start, and a counter that advances every
+//! second while the peer writes. Two nodes that connect send each other the marks that they have stored.
+//!
+//! | the node's disk | result |
+//! |---|---|
+//! | has reached those marks | the node takes part |
+//! | was empty, and the peer knew another | the node takes part after [`Node::on_disk_replaced`] |
+//! | is an old copy | the node stops, and does not start in that directory again |
+//! | was replaced by another in the meantime | the same, unless the pattern [tracks disks](Node::TRACKS_DISKS) |
+//!
+//! A node without a directory has no marks. Its peers refuse only an incarnation that is earlier than one they have met
+//! since their own start.
 //!
 //! # Frames
 //! Version 4 of the protocol. Numbers are little-endian. Every frame begins with 16 bytes:
@@ -63,6 +76,11 @@
 //! | 7 farewell | to a client, last, by a node that [retires](Server::retire) | none: of what is not answered, nothing was or will be done |
 //! | 8 gauges request | a client, after the welcome | tag (u64) |
 //! | 9 gauges | to a client | tag (u64), and the node's [gauges](Node::gauges): name (string) and value (u64) of each |
+//! | 10 mark | a node that connected, after a welcome with a declaration | its disk id, incarnation, nonce and counter (u64 each) |
+//!
+//! A node appends a *declaration* to its hello, and gets one after the welcome: its settings (pairs of strings), its own
+//! mark (optional), and the marks that it has stored for the other side. An earlier release refuses such a hello as
+//! garbled. The node then connects without a declaration, and nothing is compared.
 //!
 //! A frame of another version is refused by name, with both versions. What a connection is sent that makes
 //! no sense is the end of that connection, and of nothing else.
@@ -89,26 +107,28 @@
 //! ready, and what it counts.
 //!
 //! # What is not promised
-//! - That a node which lost its disk is noticed: it begins again, in a life that is later than those
-//!   before, and says so only if its directory is left. Whether its promises still count is the pattern's to
-//!   know, as Raft's disks have names. If the machine's clock went back since, it is refused by peers that
-//!   remember it, until they are started anew.
+//! - That an old copy of a directory is noticed if it is less than about a second old, or if the node meets only peers that
+//!   have not seen it since the copy was made.
 //! - That a node is found as soon as it has moved: its name must say so first, and the system's resolver may
 //!   remember for a while what it said before.
 
 mod acceptor;
 mod address;
+mod admission;
 mod budget;
 mod client;
 mod connection;
 mod connector;
 mod data_dir;
 mod destination;
+mod disk;
 mod frame;
 mod handshake;
 mod id;
+mod identity;
 mod intake;
 mod limits;
+mod mutants;
 mod peer_link;
 #[cfg(feature = "process")]
 pub mod process;
@@ -120,6 +140,7 @@ mod server;
 mod server_builder;
 mod server_handler;
 mod server_state;
+mod ticker;
 mod unsent;
 
 #[cfg(feature = "tls")]
@@ -145,11 +166,14 @@ use crate::{InvalidConfig, Members, Node, NodeId, Rng};
 
 pub use address::Address;
 pub use data_dir::{DataDirError, owner_of};
+pub use disk::accept_old_copy;
 pub use frame::PROTOCOL;
 pub use id::{ClusterId, Incarnation};
 pub use limits::Limits;
 #[cfg(feature = "cli")]
 pub(crate) use limits::front_max;
+#[cfg(feature = "mutants")]
+pub use mutants::Bug;
 pub use refusal::{Reason, Refused};
 pub use remote::{Remote, RemoteBuilder};
 pub use server::Server;

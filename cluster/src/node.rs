@@ -7,12 +7,16 @@ use serde::Serialize;
 
 use crate::{
     Effect, Effects, Epoch, InvalidConfig, Members, NodeId, Now, PersistCount, RequestId, Role,
-    Timestamp,
+    Settings, Timestamp,
 };
 
 /// The gauge of a node that came back on another disk than its cluster knows: while it is not 0, the node does not
 /// count towards a majority, and is not ready.
 pub const DISK_REPLACED: &str = "disk replaced";
+
+/// The gauge of a pattern without a leader that says what share of its requests a node can serve, from 0 to 100. The node
+/// is ready while it is at least 50.
+pub const AVAILABLE_PERCENT: &str = "available percent";
 
 /// One node of a protocol, as a pure state machine.
 ///
@@ -27,6 +31,12 @@ pub trait Node: Sized + Send + 'static {
     /// pattern, and the directory of one that has a name. Only [`Many`](crate::many::Many) is called alike over
     /// whatever pattern.
     const PATTERN: &'static str = "";
+
+    /// Whether the protocol itself records which disk each vote came from.
+    ///
+    /// If it does, a node may return to its own disk after it has run on another one. Otherwise a server refuses the
+    /// earlier disk, because it lacks the promises that the node made in between.
+    const TRACKS_DISKS: bool = false;
 
     /// What all nodes of one cluster are configured with alike.
     type Config: Clone + Debug + Send + 'static;
@@ -47,6 +57,11 @@ pub trait Node: Sized + Send + 'static {
     /// Names the field, what it held and what was expected.
     fn validate(config: &Self::Config, members: &Members) -> Result<(), InvalidConfig>;
 
+    /// Returns the settings that must be equal on all nodes. By default there are none.
+    fn settings(_config: &Self::Config, _members: &Members) -> Settings {
+        Settings::new()
+    }
+
     /// The node as it comes up, for the first time or after a crash, from what its disk held.
     ///
     /// # Errors
@@ -60,6 +75,12 @@ pub trait Node: Sized + Send + 'static {
     /// Takes one input. Effects are appended to `out`. `now` is no earlier than its arrival: leases may count from
     /// there.
     fn handle(&mut self, now: Now, input: InputOf<Self>, out: &mut EffectsOf<Self>);
+
+    /// Tells the node that it once ran on a disk that is now lost, so it may have made promises that it does not remember.
+    ///
+    /// It is called like [`handle`](Node::handle), before any message from a peer that knew the lost disk. It may be called
+    /// repeatedly, and again after each later boot. By default it does nothing.
+    fn on_disk_replaced(&mut self, _now: Now, _out: &mut EffectsOf<Self>) {}
 
     /// Ends a batch of inputs: emits what was held back to be sent together. `now` is no earlier than
     /// the arrival of any of them. Also called once after
@@ -80,6 +101,11 @@ pub trait Node: Sized + Send + 'static {
     /// whether a node is ready.
     fn gauges(&self) -> Vec<(&'static str, u64)> {
         Vec::new()
+    }
+
+    /// Describes a condition that keeps the node from taking part and that may need an operator. Programs log it.
+    fn problem(&self) -> Option<String> {
+        None
     }
 
     /// About how many bytes `message` takes on a wire, for worlds that put several into one frame and limit its size.

@@ -111,6 +111,7 @@ impl LockNode {
 
 impl Node for LockNode {
     const PATTERN: &'static str = "dlock";
+    const TRACKS_DISKS: bool = true;
 
     type Config = Config;
     type Request = Request;
@@ -122,6 +123,10 @@ impl Node for LockNode {
     fn validate(config: &Config, members: &Members) -> Result<(), InvalidConfig> {
         config.check()?;
         config.raft().validate(members)
+    }
+
+    fn settings(config: &Config, members: &Members) -> cluster::Settings {
+        Raft::settings(&config.raft(), members)
     }
 
     fn message_max(config: &Config) -> usize {

@@ -1,5 +1,7 @@
 //! What all nodes of a cluster are configured with alike.
 
+mod settings;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::RangeInclusive;

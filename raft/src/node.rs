@@ -90,6 +90,7 @@ pub struct Raft<S: StateMachine> {
 
 impl<S: StateMachine> Node for Raft<S> {
     const PATTERN: &'static str = "raft";
+    const TRACKS_DISKS: bool = true;
 
     type Config = Config<S>;
     type Request = Request<S>;
@@ -100,6 +101,10 @@ impl<S: StateMachine> Node for Raft<S> {
 
     fn validate(config: &Config<S>, members: &Members) -> Result<(), InvalidConfig> {
         config.validate(members)
+    }
+
+    fn settings(config: &Config<S>, members: &Members) -> cluster::Settings {
+        config.settings(members)
     }
 
     fn boot(

@@ -102,15 +102,15 @@ fn broken_by_an_empty_disk(nodes: usize, seed: u64, others_go_on: bool) -> Optio
     run.first_broken().map(ToString::to_string).or(again)
 }
 
-/// What the README asks for before a machine is replaced is enough, and it is needed.
 #[test]
-fn a_node_may_come_back_on_an_empty_disk_once_the_others_have_gone_on() {
+fn a_node_may_come_back_on_an_empty_disk_at_any_time() {
     for (nodes, seeds) in [(3, 0..1_000), (5, 1_000..1_500)] {
         for seed in seeds {
+            let broken = broken_by_an_empty_disk(nodes, seed, false);
+            assert_eq!(broken, None, "seed {seed}");
             assert_eq!(broken_by_an_empty_disk(nodes, seed, true), None, "seed {seed}");
         }
     }
-    assert!((0..1_000).any(|seed| broken_by_an_empty_disk(3, seed, false).is_some()));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mio::event::Event;
@@ -12,11 +12,12 @@ use mio::{Interest, Token};
 use rustc_hash::FxHashMap;
 
 use super::NetNode;
+use super::admission::Admission;
 use super::client::{Client, ClientBudgets};
-use super::connection::{self, Connection, ConnectionError, PushOutcome};
+use super::connection::{self, Connection, ConnectionError};
 use super::connector::NetContext;
 use super::frame::{self, Frame, Kind};
-use super::handshake::{self, BootId, Hello, KnownBoots, Welcome};
+use super::handshake::{self, BootId, Hello, Welcome};
 use super::intake::RequestIntake;
 use super::logging;
 use super::reactor::LoopContext;
@@ -39,7 +40,7 @@ pub(super) struct AcceptorContext<N: NetNode> {
     pub(super) here: NodeId,
     pub(super) boot_id: BootId,
     pub(super) members: Members,
-    pub(super) known_boots: Arc<Mutex<KnownBoots>>,
+    pub(super) admission: Arc<Admission>,
     pub(super) intake: RequestIntake<N>,
     pub(super) answers: Arc<Unsent>,
     pub(super) net: Arc<NetContext>,
@@ -448,9 +449,10 @@ impl<N: NetNode> AcceptorContext<N> {
         frame: &Frame<'_>,
         clients: usize,
     ) -> Result<InboundState<N>, Refused> {
-        let hello: Hello = match frame.kind {
-            Kind::Hello => frame::read(frame.body)?,
+        let (hello, theirs): (Hello, _) = match frame.kind {
+            Kind::Hello => handshake::read(frame.body)?,
             Kind::Welcome
+            | Kind::Mark
             | Kind::Refusal
             | Kind::Message
             | Kind::Request
@@ -464,12 +466,12 @@ impl<N: NetNode> AcceptorContext<N> {
         let NetContext { cluster, pattern, limits, .. } = &*self.net;
         hello.check((cluster, pattern), &self.members, self.here)?;
         connection.limit(hello.frame_max);
+        let mut declaration = None;
         let state = match hello.initiator {
             handshake::Initiator::Node { id, boot_id } => {
                 connection.is_for(&cluster.host_of(id))?;
-                let mut known_boots =
-                    self.known_boots.lock().unwrap_or_else(PoisonError::into_inner);
-                known_boots.observe(id, boot_id)?;
+                self.admission.admit(id, boot_id, theirs.as_ref())?;
+                declaration = theirs.and_then(|_| self.admission.declare(id));
                 InboundState::Peer(id)
             }
             handshake::Initiator::Client if clients >= limits.clients_max => {
@@ -481,12 +483,7 @@ impl<N: NetNode> AcceptorContext<N> {
             }
         };
         let (boot_id, frame_max) = (self.boot_id, limits.frame_max);
-        if let PushOutcome::Full(_) =
-            connection.push(Kind::Welcome, &Welcome { boot_id, frame_max })
-        {
-            return Err(Refused::new(Reason::Overloaded, "too much waits here"));
-        }
-        connection.flush();
+        handshake::send(connection, Kind::Welcome, &Welcome { boot_id, frame_max }, declaration)?;
         Ok(state)
     }
 
@@ -494,6 +491,10 @@ impl<N: NetNode> AcceptorContext<N> {
     fn receive(&self, from: NodeId, frame: &Frame<'_>) -> Result<(), Refused> {
         match frame.kind {
             Kind::Message => {}
+            Kind::Mark => {
+                self.admission.observe(from, frame::read(frame.body)?);
+                return Ok(());
+            }
             Kind::Hello
             | Kind::Welcome
             | Kind::Refusal

@@ -153,6 +153,7 @@ impl<N: NetNode> Client<N> {
             | Kind::Message
             | Kind::Response
             | Kind::Farewell
+            | Kind::Mark
             | Kind::Gauges => Err(Refused::new(Reason::Garbled, "a client that sends no request")),
         }
     }

@@ -21,11 +21,12 @@ use mio::net::TcpStream;
 use mio::{Interest, Token};
 
 use super::address::{Address, Resolve};
+use super::admission::Declaration;
 use super::budget::Budget;
-use super::connection::{self, Connection, ConnectionError, PushOutcome};
+use super::connection::{self, Connection, ConnectionError};
 use super::destination::Destination;
 use super::frame::{self, Frame, Kind};
-use super::handshake::{Hello, Initiator, Welcome};
+use super::handshake::{self, Hello, Initiator, Welcome};
 use super::id::ClusterId;
 use super::limits::Limits;
 use super::logging;
@@ -43,8 +44,15 @@ const LASTED: Duration = Duration::from_secs(10);
 
 /// What a connection is for.
 pub(super) trait ConnectorEvents: Send + Sync + 'static {
-    /// Whether the node that answers is the one that was called, in an acceptable incarnation.
-    fn on_welcome(&self, welcome: Welcome) -> Result<(), Refused>;
+    /// Returns the declaration to send with the hello. Clients have none.
+    fn declare(&self) -> Option<Declaration> {
+        None
+    }
+
+    /// Checks the welcome of the node that answered. Clients accept any.
+    fn on_welcome(&self, _: Welcome, _: Option<Declaration>) -> Result<(), Refused> {
+        Ok(())
+    }
 
     /// It is open.
     fn on_open(&self, connection: &Arc<Connection>);
@@ -88,6 +96,8 @@ pub(super) struct Connector<L> {
     opened_at: Option<Instant>,
     /// Whether its name was not found last.
     unknown: bool,
+    /// Whether the next hello omits the declaration, because the node could not read the last one.
+    omits_declaration: bool,
     rng: Rng,
     net: Arc<NetContext>,
 }
@@ -119,7 +129,22 @@ impl<L: ConnectorEvents> Connector<L> {
         let rest = net.limits.rest_min;
         let at = Destination::new(address, net.resolve);
         let (met, refused, opened_at, unknown) = (false, None, None, false);
-        Self { line, to, at, token, state, rest, met, refused, opened_at, unknown, rng, net }
+        let omits_declaration = false;
+        Self {
+            line,
+            to,
+            at,
+            token,
+            state,
+            rest,
+            met,
+            refused,
+            opened_at,
+            unknown,
+            omits_declaration,
+            rng,
+            net,
+        }
     }
 
     pub(super) fn token(&self) -> Token {
@@ -271,13 +296,8 @@ impl<L: ConnectorEvents> Connector<L> {
             initiator: *initiator,
             frame_max: limits.frame_max,
         };
-        match connection.push(Kind::Hello, &hello) {
-            PushOutcome::NeedsFlush | PushOutcome::Queued => {}
-            PushOutcome::Full(_) | PushOutcome::Closed | PushOutcome::Unsendable(_) => {
-                return Err(Refused::new(Reason::Overloaded, "too much waits here"));
-            }
-        }
-        connection.flush();
+        let declaration = self.line.declare().filter(|_| !self.omits_declaration);
+        handshake::send(&connection, Kind::Hello, &hello, declaration)?;
         let reader = Reader::new(budget.share(), body_max);
         Ok(Open { connection: Arc::new(connection), reader, unread: false })
     }
@@ -289,9 +309,9 @@ impl<L: ConnectorEvents> Connector<L> {
         let connection = Arc::clone(&open.connection);
         let read = open.reader.read(&connection, cx.room, |frame| match frame.kind {
             Kind::Welcome if !is_welcome => {
-                let welcome: Welcome = frame::read(frame.body)?;
+                let (welcome, declaration): (Welcome, _) = handshake::read(frame.body)?;
                 connection.limit(welcome.frame_max);
-                line.on_welcome(welcome)?;
+                line.on_welcome(welcome, declaration)?;
                 line.on_open(&connection);
                 is_welcome = true;
                 Ok(())
@@ -304,6 +324,7 @@ impl<L: ConnectorEvents> Connector<L> {
             | Kind::Request
             | Kind::Response
             | Kind::Farewell
+            | Kind::Mark
             | Kind::GaugesRequest
             | Kind::Gauges => line.on_frame(frame),
         });
@@ -340,6 +361,10 @@ impl<L: ConnectorEvents> Connector<L> {
             open.connection.close();
         }
         let was_open = matches!(self.state, State::Open(_));
+        // An earlier release refuses a hello with a declaration as garbled.
+        self.omits_declaration = !was_open
+            && !self.omits_declaration
+            && matches!(broken, ConnectionError::Refused(Refused { reason: Reason::Garbled, .. }));
         let lasted = |since| cx.now.saturating_duration_since(since) >= LASTED;
         // One that is refused soon after each welcome is tried ever less often, as one that gets none: its node may not
         // know a message that this one sends again each time.

@@ -10,7 +10,6 @@ use super::id::{ClusterId, Incarnation};
 use crate::NodeId;
 
 const FILE: &str = "passport";
-const DRAFT: &str = "passport.new";
 /// The process that holds this lock owns the directory.
 const LOCK: &str = "passport.lock";
 /// No node writes a longer file.
@@ -161,15 +160,7 @@ impl NodeMetadata {
         if let Some(pattern) = pattern {
             text += &format!("pattern {pattern}\n");
         }
-        let draft = directory.join(DRAFT);
-        let written = File::create(&draft).and_then(|mut file| {
-            file.write_all(text.as_bytes())?;
-            file.sync_all()
-        });
-        written.map_err(failed("write", &draft))?;
-        fs::rename(&draft, directory.join(FILE)).map_err(failed("rename", &draft))?;
-        let synced = File::open(directory).and_then(|directory| directory.sync_all());
-        synced.map_err(failed("sync", directory))
+        replace(directory, FILE, &text)
     }
 
     /// Whether this is a later life of the same node.
@@ -182,6 +173,19 @@ impl NodeMetadata {
         let pattern = self.pattern.as_ref().map(|it| format!(", pattern {it}"));
         format!("cluster {}, node {}{}", self.cluster, self.node, pattern.unwrap_or_default())
     }
+}
+
+/// Replaces the file `name` in `directory` atomically and durably.
+pub(super) fn replace(directory: &Path, name: &str, text: &str) -> Result<(), DataDirError> {
+    let draft = directory.join(format!("{name}.new"));
+    let written = File::create(&draft).and_then(|mut file| {
+        file.write_all(text.as_bytes())?;
+        file.sync_all()
+    });
+    written.map_err(failed("write", &draft))?;
+    fs::rename(&draft, directory.join(name)).map_err(failed("rename", &draft))?;
+    let synced = File::open(directory).and_then(|directory| directory.sync_all());
+    synced.map_err(failed("sync", directory))
 }
 
 fn failed(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
@@ -222,7 +226,7 @@ mod tests {
         let first = next();
         assert_eq!([next(), next()], [first.next(), first.next().next()]);
         // A crash in the middle leaves a draft, whatever is in it.
-        fs::write(path.join(DRAFT), "cluster").expect("it is written");
+        fs::write(path.join("passport.new"), "cluster").expect("it is written");
         assert_eq!(next(), Incarnation::new(first.get() + 3));
     }
 

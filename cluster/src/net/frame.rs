@@ -37,10 +37,12 @@ pub(super) enum Kind {
     GaugesRequest = 8,
     /// The answer to that.
     Gauges = 9,
+    /// From node to node: the latest mark of the sender's disk.
+    Mark = 10,
 }
 
 impl Kind {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Hello,
         Self::Welcome,
         Self::Refusal,
@@ -50,6 +52,7 @@ impl Kind {
         Self::Farewell,
         Self::GaugesRequest,
         Self::Gauges,
+        Self::Mark,
     ];
 
     fn of(byte: u8) -> Option<Self> {

@@ -1,8 +1,11 @@
 //! How a connection begins.
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::frame::GREETING_MAX;
+use super::admission::Declaration;
+use super::connection::{Connection, PushOutcome};
+use super::frame::{self, GREETING_MAX, Kind};
 use super::id::{ClusterId, Incarnation};
 use super::refusal::{Reason, Refused};
 use crate::{Members, NodeId};
@@ -41,6 +44,47 @@ pub(super) struct Welcome {
     pub(super) boot_id: BootId,
     /// The longest body that it takes, in bytes.
     pub(super) frame_max: usize,
+}
+
+/// Sends a hello or a welcome, followed in the same frame by a `declaration` if there is one.
+pub(super) fn send(
+    connection: &Connection,
+    kind: Kind,
+    greeting: &impl Serialize,
+    declaration: Option<Declaration>,
+) -> Result<(), Refused> {
+    let pushed = match declaration {
+        Some(declaration) => connection.push(kind, &(greeting, declaration)),
+        None => connection.push(kind, greeting),
+    };
+    if let PushOutcome::Full(_) | PushOutcome::Unsendable(_) = pushed {
+        return Err(Refused::new(Reason::Overloaded, "too much waits here"));
+    }
+    connection.flush();
+    Ok(())
+}
+
+/// Decodes the body of a frame that [`send`] has written.
+pub(super) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<(T, Option<Declaration>), Refused> {
+    match frame::read(body) {
+        Ok((greeting, declaration)) => Ok((greeting, Some(declaration))),
+        Err(_) => Ok((frame::read(body)?, None)),
+    }
+}
+
+impl BootId {
+    /// Refuses this boot of `id` if `known` is a different boot with the same incarnation.
+    pub(super) fn check_not_twin(self, id: NodeId, known: Self) -> Result<(), Refused> {
+        let incarnation = self.incarnation;
+        if incarnation == known.incarnation && self.nonce != known.nonce {
+            let detail = format!(
+                "another {id} was met in the same life {incarnation} before: one of the two runs in a copy of the \
+                 other's directory"
+            );
+            return Err(Refused::new(Reason::Incarnation, detail));
+        }
+        Ok(())
+    }
 }
 
 impl Hello {
@@ -97,13 +141,7 @@ impl KnownBoots {
             );
             return Err(Refused::new(Reason::Incarnation, detail));
         }
-        if incarnation == latest && boot_id.nonce != known.nonce {
-            let detail = format!(
-                "another {id} was met in the same life {incarnation} before: one of the two runs in a copy of the \
-                 other's directory"
-            );
-            return Err(Refused::new(Reason::Incarnation, detail));
-        }
+        boot_id.check_not_twin(id, *known)?;
         *known = boot_id;
         Ok(())
     }

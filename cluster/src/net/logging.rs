@@ -64,6 +64,11 @@ pub(super) fn forgot(node: NodeId, directory: &Path) {
     warn!(target: "cluster::net", %node, %directory, "was started here before, but there is no journal: it begins with nothing");
 }
 
+/// The identity file cannot be written. The node retries every second.
+pub(super) fn identity_unsaved(node: NodeId, error: &super::DataDirError) {
+    warn!(target: "cluster::net", %node, %error, "cannot save the identity file: an old copy of a directory may go unnoticed");
+}
+
 /// A node was to end, and does not.
 pub(super) fn left(node: NodeId) {
     warn!(target: "cluster::net", %node, "does not stop, as if its disk hung: left as it is, until the process ends");

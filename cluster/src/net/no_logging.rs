@@ -29,6 +29,8 @@ pub(super) fn refused(_peer: SocketAddr, _refused: &Refused, _is_news: bool) {}
 
 pub(super) fn unsendable(_peer: SocketAddr, _problem: &Unsendable) {}
 
+pub(super) fn identity_unsaved(_node: NodeId, _error: &super::DataDirError) {}
+
 pub(super) fn left(_node: NodeId) {}
 
 pub(super) fn cannot_accept(_error: &std::io::Error) {}

@@ -1,14 +1,18 @@
 //! The way to the peers: what a host's messages leave by.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::Serialize;
 
+use super::admission::{Admission, Declaration};
 use super::connection::{Connection, ConnectionError, PushOutcome};
 use super::connector::ConnectorEvents;
 use super::destination::Destination;
+use super::disk::Disk;
 use super::frame::{Frame, Kind};
-use super::handshake::{KnownBoots, Welcome};
+use super::handshake::Welcome;
+use super::identity::Mark;
 use super::logging;
 use super::refusal::{NetCounters, Reason, Refused};
 use super::unsent::Unsent;
@@ -20,7 +24,9 @@ use crate::{Members, Node, NodeId};
 pub(super) struct PeerLink {
     to: NodeId,
     connection: Mutex<Option<Arc<Connection>>>,
-    known_boots: Arc<Mutex<KnownBoots>>,
+    admission: Arc<Admission>,
+    /// Whether the peer of the current connection stores marks.
+    takes_marks: AtomicBool,
     counters: Arc<NetCounters>,
     /// How many bytes may wait.
     waiting_max: usize,
@@ -31,7 +37,7 @@ pub(super) struct PeerLink {
 impl PeerLink {
     pub(super) fn new(
         to: NodeId,
-        known_boots: Arc<Mutex<KnownBoots>>,
+        admission: Arc<Admission>,
         counters: Arc<NetCounters>,
         waiting_max: usize,
         ended: impl Fn(NodeId) + Send + Sync + 'static,
@@ -39,7 +45,8 @@ impl PeerLink {
         Self {
             to,
             connection: Mutex::default(),
-            known_boots,
+            admission,
+            takes_marks: AtomicBool::new(false),
             counters,
             waiting_max,
             ended: Box::new(ended),
@@ -77,6 +84,16 @@ impl PeerLink {
         self.counters.dropped_outbound();
     }
 
+    /// Sends a mark of this node's disk. If it is lost, the next mark or the next handshake replaces it.
+    pub(super) fn announce(&self, mark: Mark) {
+        if let Some(connection) = &*self.connection()
+            && self.takes_marks.load(Ordering::Relaxed)
+        {
+            let _ = connection.push(Kind::Mark, &mark);
+        }
+        self.flush();
+    }
+
     fn flush(&self) {
         let connection = self.connection().clone();
         if let Some(connection) = connection {
@@ -86,13 +103,22 @@ impl PeerLink {
 }
 
 impl ConnectorEvents for PeerLink {
-    fn on_welcome(&self, welcome: Welcome) -> Result<(), Refused> {
-        let mut known_boots = self.known_boots.lock().unwrap_or_else(PoisonError::into_inner);
-        known_boots.observe(self.to, welcome.boot_id)
+    fn declare(&self) -> Option<Declaration> {
+        self.admission.declare(self.to)
+    }
+
+    fn on_welcome(&self, welcome: Welcome, theirs: Option<Declaration>) -> Result<(), Refused> {
+        self.admission.admit(self.to, welcome.boot_id, theirs.as_ref())?;
+        // The peer has checked its own disk, or it would not have sent a welcome.
+        let mark = theirs.and_then(|theirs| theirs.own);
+        self.takes_marks.store(mark.is_some(), Ordering::Relaxed);
+        mark.into_iter().for_each(|mark| self.admission.observe(self.to, mark));
+        Ok(())
     }
 
     fn on_open(&self, connection: &Arc<Connection>) {
         *self.connection() = Some(Arc::clone(connection));
+        self.admission.disk().into_iter().for_each(|disk| self.announce(disk.mark()));
     }
 
     fn on_frame(&self, _: Frame<'_>) -> Result<(), Refused> {
@@ -118,6 +144,7 @@ pub(super) struct PeerTransport<N: Node> {
     pub(super) dirty: Vec<usize>,
     pub(super) mailbox: Mailbox<N>,
     pub(super) answers: Arc<Unsent>,
+    pub(super) disk: Option<Arc<Disk>>,
 }
 
 impl<N: Node<Message: Serialize>> Transport<N> for PeerTransport<N> {
@@ -144,5 +171,9 @@ impl<N: Node<Message: Serialize>> Transport<N> for PeerTransport<N> {
             }
         }
         self.answers.flush_few();
+    }
+
+    fn note_write(&mut self) {
+        self.disk.iter().for_each(|disk| disk.note_write());
     }
 }

@@ -39,7 +39,7 @@ pub enum Reason {
     Foreign = 1,
     /// It speaks another version of the protocol.
     Version = 2,
-    /// It belongs to another cluster.
+    /// It belongs to another cluster, or has other [settings](crate::Node::settings) than this one.
     Cluster = 3,
     /// It called for another node than the one that is here.
     Address = 4,

@@ -18,7 +18,7 @@ use super::connection::{Connection, ConnectionError, PushOutcome};
 use super::connector::{Connector, ConnectorEvents, NetContext, UNGREETED};
 use super::destination::Destination;
 use super::frame::{self, Frame, Kind};
-use super::handshake::{Initiator, Welcome};
+use super::handshake::Initiator;
 use super::id::ClusterId;
 use super::intake::RequestIntake;
 use super::limits::Limits;
@@ -369,10 +369,6 @@ fn send<Q: serde::Serialize, P>(
 }
 
 impl<N: NetNode> ConnectorEvents for Channel<N> {
-    fn on_welcome(&self, _: Welcome) -> Result<(), Refused> {
-        Ok(())
-    }
-
     fn on_open(&self, connection: &Arc<Connection>) {
         let mut count_refusal = Vec::new();
         {
@@ -416,6 +412,7 @@ impl<N: NetNode> ConnectorEvents for Channel<N> {
             | Kind::Refusal
             | Kind::Message
             | Kind::Request
+            | Kind::Mark
             | Kind::GaugesRequest => {
                 return Err(Refused::new(Reason::Garbled, "a node that sends no response"));
             }

@@ -17,12 +17,13 @@ use super::refusal::Reason;
 use super::remote::{Local, Remote};
 use super::server_builder::Builder;
 use super::server_state::ServerState;
+use super::ticker::Ticker;
 use super::{NetNode, StartError};
 use crate::call::{CallError, ConnectionErrors};
 use crate::threads::Refusal;
 use crate::threads::mailbox::{Control, Mail};
 use crate::threads::workers::WorkerPool;
-use crate::{Emitted, Fault, NoAnswer, NodeId, NodeState, ReplyTo, Unsupported};
+use crate::{Emitted, Fault, InvalidConfig, NoAnswer, NodeId, NodeState, ReplyTo, Unsupported};
 
 /// The node's place in its worker pool, which has no other.
 pub(super) const PLACE: usize = 0;
@@ -44,6 +45,7 @@ pub struct Server<N: NetNode> {
     pub(super) workers: Arc<WorkerPool<N>>,
     pub(super) host: Option<JoinHandle<()>>,
     pub(super) reactor: Reactor,
+    pub(super) ticker: Option<Ticker>,
     /// Its directory, if it has one, stays locked until all of the above has ended.
     pub(super) data_dir: Option<DataDir>,
 }
@@ -133,6 +135,17 @@ impl<N: NetNode> Server<N> {
     /// disk failed.
     pub fn refusal(&self) -> Option<Refusal> {
         self.server_state.question(Control::Refusal).flatten()
+    }
+
+    /// Returns the node's [problem](crate::Node::problem), if it is up and has one.
+    pub fn problem(&self) -> Option<String> {
+        self.server_state.question(Control::Problem).flatten()
+    }
+
+    /// Returns a setting in which this node differs from a majority of the members, if no peer has matched its settings
+    /// since it started. Such a node cannot take part, and its process should exit.
+    pub fn mismatch(&self) -> Option<InvalidConfig> {
+        self.server_state.admission.outvoted(self.server_state.members.majority())
     }
 
     /// Whether its node's thread has ended, as it does by itself only when it panics.
@@ -229,21 +242,23 @@ impl<N: NetNode> Server<N> {
         // The node ends first; the connection thread writes its last answers.
         let _ = self.server_state.intake.mailbox.send(Mail::Control(Control::Stop));
         let until = patience.map(|patience| Instant::now() + patience);
-        while !self.is_over() && until.is_some_and(|until| Instant::now() < until) {
+        let host = self.host.take().map_or(Ok(()), |host| self.join(host, until));
+        let ticker = self.ticker.take().map_or(Ok(()), |ticker| self.join(ticker.stop(), until));
+        let panic = self.workers.take_panics().into_iter().next();
+        host.and(ticker).and(panic.map_or(Ok(()), Err)).and(self.reactor.stop(drain))
+    }
+
+    /// Waits for a thread that writes to the directory. If it is still running at `until`, the directory stays locked.
+    fn join(&mut self, thread: JoinHandle<()>, until: Option<Instant>) -> std::thread::Result<()> {
+        while !thread.is_finished() && until.is_some_and(|until| Instant::now() < until) {
             std::thread::sleep(Duration::from_millis(1));
         }
-        let host = match self.host.take() {
-            Some(host) if until.is_none() || host.is_finished() => host.join(),
-            Some(_) => {
-                logging::left(self.id());
-                // It may write there yet.
-                std::mem::forget(self.data_dir.take());
-                Ok(())
-            }
-            None => Ok(()),
-        };
-        let panic = self.workers.take_panics().into_iter().next();
-        host.and(panic.map_or(Ok(()), Err)).and(self.reactor.stop(drain))
+        if until.is_none() || thread.is_finished() {
+            return thread.join();
+        }
+        logging::left(self.id());
+        std::mem::forget(self.data_dir.take());
+        Ok(())
     }
 }
 

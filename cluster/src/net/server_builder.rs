@@ -16,30 +16,34 @@ use wal::Wal;
 
 use super::acceptor::{Acceptor, AcceptorContext};
 use super::address::{self, Address, Resolve};
+use super::admission::{self, Admission, Finding};
 use super::budget::Budget;
 use super::client::ClientBudgets;
 use super::connector::{Connector, NetContext};
 use super::data_dir::DataDir;
+use super::disk::Disk;
 use super::handshake::{BootId, Initiator};
 use super::id::{ClusterId, Incarnation};
 use super::intake::RequestIntake;
 use super::limits::Limits;
 use super::logging;
+use super::mutants::Planted;
 use super::peer_link::{PeerLink, PeerTransport};
 use super::reactor::PreparedLoop;
 use super::server::{PLACE, Server};
 use super::server_handler::ServerHandler;
 use super::server_state::ServerState;
+use super::ticker::Ticker;
 use super::tls::Tls;
 use super::unsent::Unsent;
 use super::{NetNode, StartError, jitter, node_map};
 use crate::store::{Journal, Opened, Store};
-use crate::threads::Options;
 use crate::threads::host::{self, Host};
-use crate::threads::mailbox::{Mail, Mailbox};
+use crate::threads::mailbox::{Control, Mail, Mailbox};
 use crate::threads::storage::{Opener, Storage};
 use crate::threads::workers::{Scheduler, WorkerPool};
-use crate::{InvalidConfig, Members, NodeId, Rng};
+use crate::threads::{Options, Refusal};
+use crate::{InvalidConfig, Members, NodeId, Rng, Settings};
 
 /// How many connections may wait to be taken.
 pub(crate) const BACKLOG: i32 = 4096;
@@ -53,6 +57,7 @@ pub(crate) const BACKLOG: i32 = 4096;
 /// | [`directory`](Builder::directory) | none: its disk is memory |
 /// | [`limits`](Builder::limits) | those of [`Limits::default`] |
 /// | [`options`](Builder::options) | those of [`Options::default`], but for `spins`: 0 |
+/// | [`settings`](Builder::settings) | those of the [pattern](crate::Node::settings) |
 /// | `tls` | none: it listens on loopback only |
 /// | [`insecurely`](Builder::insecurely) | not |
 #[must_use = "a server runs once it is started"]
@@ -70,6 +75,16 @@ pub struct Builder<N: NetNode> {
     tls: Option<Tls>,
     resolve: Resolve,
     insecurely: bool,
+    settings: Settings,
+    planted: Planted,
+}
+
+/// The result of claiming a node's directory for one start.
+struct Claim {
+    boot_id: BootId,
+    /// Whether the node starts without records.
+    is_empty: bool,
+    directory: Option<(DataDir, Arc<Disk>)>,
 }
 
 /// Where to listen.
@@ -95,6 +110,8 @@ impl<N: NetNode> Builder<N> {
             tls: None,
             resolve: address::resolve,
             insecurely: false,
+            settings: Settings::new(),
+            planted: Planted::default(),
         }
     }
 
@@ -166,6 +183,19 @@ impl<N: NetNode> Builder<N> {
         self
     }
 
+    /// Adds settings of the application that must be equal on all nodes, beside those of the [pattern](crate::Node::settings).
+    pub fn settings(mut self, settings: Settings) -> Self {
+        self.settings = self.settings.and(settings);
+        self
+    }
+
+    /// Plants `bug`, for tests of the failure suite.
+    #[cfg(feature = "mutants")]
+    pub fn plant_bug(mut self, bug: super::Bug) -> Self {
+        self.planted = Planted::of(bug);
+        self
+    }
+
     /// Speaks TLS, shows this certificate, and asks for others of the same authority.
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: Tls) -> Self {
@@ -198,20 +228,10 @@ impl<N: NetNode> Builder<N> {
         let own = members.index_of(self.here).map(|place| &nodes[place].1).expect("validated");
         let mailbox = self.bind(own.clone())?;
         // Before its peers hear of a new life: they would refuse one that runs there already.
-        let data_dir = self.directory.as_ref().map(|(path, _)| DataDir::enter(path)).transpose()?;
-        let boot_id = match self.directory.as_ref().zip(data_dir.as_ref()) {
-            Some(((path, _), data_dir)) => {
-                let (incarnation, has_lived) =
-                    data_dir.next_incarnation(&self.cluster, self.here, N::PATTERN)?;
-                if has_lived && self.journal.as_ref().is_some_and(|it| !Wal::is_begun(it)) {
-                    logging::forgot(self.here, path);
-                }
-                BootId { incarnation, nonce: jitter().next() }
-            }
-            // It keeps nothing, so it has promised nothing that outlives it; and there is nothing to copy.
-            None => BootId { incarnation: Incarnation::first(), nonce: 0 },
-        };
-        let initiator = Initiator::Node { id: self.here, boot_id };
+        let claim = self.claim()?;
+        let settings = N::settings(&self.config, &members).and(self.settings.clone());
+        let settings = admission::declared(&settings, claim.is_empty)?;
+        let initiator = Initiator::Node { id: self.here, boot_id: claim.boot_id };
         let net = Arc::new(NetContext {
             cluster: self.cluster.clone(),
             pattern: N::PATTERN,
@@ -222,8 +242,27 @@ impl<N: NetNode> Builder<N> {
             resolve: self.resolve,
             limits: self.limits.clone().within_files(),
         });
-        let launched = self.launch(members, nodes, mailbox, boot_id, net, data_dir);
+        let launched = self.launch(members, nodes, mailbox, claim, net, settings);
         launched.map_err(StartError::system("cannot start it"))
+    }
+
+    /// Locks the directory, if there is one, and records this start in it.
+    fn claim(&self) -> Result<Claim, StartError> {
+        let Some((path, _)) = &self.directory else {
+            // It keeps nothing, so it has promised nothing that outlives it; and there is nothing to copy.
+            let boot_id = BootId { incarnation: Incarnation::first(), nonce: 0 };
+            return Ok(Claim { boot_id, is_empty: true, directory: None });
+        };
+        let data_dir = DataDir::enter(path)?;
+        let (incarnation, has_lived) =
+            data_dir.next_incarnation(&self.cluster, self.here, N::PATTERN)?;
+        let is_empty = self.journal.as_ref().map_or(!has_lived, |journal| !Wal::is_begun(journal));
+        if has_lived && is_empty {
+            logging::forgot(self.here, path);
+        }
+        let boot_id = BootId { incarnation, nonce: jitter().next() };
+        let disk = Arc::new(Disk::boot(path, boot_id, is_empty)?);
+        Ok(Claim { boot_id, is_empty, directory: Some((data_dir, disk)) })
     }
 
     fn validate(&self, members: &Members) -> Result<(), InvalidConfig> {
@@ -280,22 +319,31 @@ impl<N: NetNode> Builder<N> {
         members: Members,
         nodes: Vec<(NodeId, Address)>,
         (listener, addr): (mio::net::TcpListener, SocketAddr),
-        boot_id: BootId,
+        Claim { boot_id, directory, .. }: Claim,
         net: Arc<NetContext>,
-        data_dir: Option<DataDir>,
+        settings: Vec<(&'static str, String)>,
     ) -> io::Result<Server<N>> {
+        let (data_dir, disk) = directory.unzip();
         let prepared = PreparedLoop::new()?;
         let (sender, inbox) = unbounded();
         let start = Instant::now();
         let scheduler = Arc::new(Scheduler::new(1, start));
         let intake = RequestIntake::new(Mailbox::new(PLACE, sender, Arc::clone(&scheduler)));
         let answers = Arc::new(Unsent::new(prepared.waker()));
-        let known_boots = Arc::default();
+        let mailbox = intake.mailbox.quiet();
+        let report = move |finding| {
+            let _ = mailbox.send(match finding {
+                Finding::Replaced => Mail::DiskReplaced,
+                Finding::Stale(error) => Mail::Control(Control::Refuse(Refusal::Closed(error))),
+            });
+        };
+        let disks = (disk.clone(), N::TRACKS_DISKS);
+        let admission = Arc::new(Admission::new(self.here, settings, disks, self.planted, report));
         let peer_link = |id| {
-            let (known_boots, counters) = (Arc::clone(&known_boots), Arc::clone(&net.counters));
+            let (admission, counters) = (Arc::clone(&admission), Arc::clone(&net.counters));
             let mailbox = intake.mailbox.quiet();
             let ended = move |node| drop(mailbox.send(Mail::Ended { node }));
-            Arc::new(PeerLink::new(id, known_boots, counters, self.limits.link_max, ended))
+            Arc::new(PeerLink::new(id, admission, counters, self.limits.link_max, ended))
         };
         let links: Vec<_> =
             members.iter().map(|id| (id != self.here).then(|| peer_link(id))).collect();
@@ -318,7 +366,7 @@ impl<N: NetNode> Builder<N> {
             here: self.here,
             boot_id,
             members: members.clone(),
-            known_boots,
+            admission: Arc::clone(&admission),
             intake: intake.quiet(),
             answers: Arc::clone(&answers),
             net: Arc::clone(&net),
@@ -332,6 +380,7 @@ impl<N: NetNode> Builder<N> {
             dirty: Vec::new(),
             mailbox: intake.mailbox.quiet(),
             answers,
+            disk: disk.clone(),
         };
         let host = host::Start {
             id: self.here,
@@ -352,14 +401,26 @@ impl<N: NetNode> Builder<N> {
         let mailbox = intake.mailbox.quiet();
         let server_handler =
             ServerHandler { acceptor, connectors, mailbox, workers: Arc::clone(&workers) };
+        let peers = links.iter().flatten().cloned().collect();
+        let ticker = disk.map(|disk| Ticker::start(self.here, disk, peers)).transpose()?;
         let reactor = prepared.start(&format!("net {}", self.here), server_handler)?;
         let thread = std::thread::Builder::new().name(format!("node {}", self.here));
         let own = Arc::clone(&workers);
         let host = thread.spawn(move || own.work(PLACE))?;
         let has_answered = AtomicBool::new(false);
         let here = self.here;
-        let server_state = ServerState { here, members, nodes, net, intake, links, has_answered };
+        let server_state =
+            ServerState { here, members, nodes, net, intake, links, admission, has_answered };
         let (server_state, incarnation) = (Arc::new(server_state), boot_id.incarnation);
-        Ok(Server { server_state, addr, incarnation, workers, host: Some(host), reactor, data_dir })
+        Ok(Server {
+            server_state,
+            addr,
+            incarnation,
+            workers,
+            host: Some(host),
+            reactor,
+            ticker,
+            data_dir,
+        })
     }
 }

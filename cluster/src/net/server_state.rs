@@ -8,6 +8,7 @@ use crossbeam_channel::{RecvTimeoutError, Sender};
 
 use super::NetNode;
 use super::address::Address;
+use super::admission::Admission;
 use super::connector::NetContext;
 use super::intake::RequestIntake;
 use super::peer_link::PeerLink;
@@ -27,6 +28,7 @@ pub(super) struct ServerState<N: NetNode> {
     pub(super) intake: RequestIntake<N>,
     /// By the member's place; none for the node itself.
     pub(super) links: Vec<Option<Arc<PeerLink>>>,
+    pub(super) admission: Arc<Admission>,
     /// Whether the node, or its host, has ever said anything. To read a long log takes a while.
     pub(super) has_answered: AtomicBool,
 }

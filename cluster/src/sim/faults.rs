@@ -113,6 +113,7 @@ impl<N: Node> Sim<N> {
                 let index = self.index(*node);
                 self.crash(index, false);
                 self.hosts[index].disk.wipe();
+                self.hosts[index].was_wiped = true;
             }
         }
     }

@@ -64,6 +64,8 @@ pub(super) struct Host<N: Node> {
     pub(super) crash_after: Option<u32>,
     /// How far a sync got that cannot end because the disk is stalled.
     pub(super) stuck: Option<usize>,
+    /// Whether its disk has ever been wiped.
+    pub(super) was_wiped: bool,
     planted: Planted,
 }
 
@@ -86,6 +88,7 @@ impl<N: Node> Host<N> {
             refusal: None,
             crash_after: None,
             stuck: None,
+            was_wiped: false,
             planted,
         }
     }
@@ -113,7 +116,10 @@ impl<N: Node> Host<N> {
             records,
         };
         match N::boot(config, boot, &mut self.effects) {
-            Ok(node) => {
+            Ok(mut node) => {
+                if self.was_wiped {
+                    node.on_disk_replaced(self.clock.read(at), &mut self.effects);
+                }
                 self.node = Some(node);
                 self.state = State::Up;
                 self.refusal = None;

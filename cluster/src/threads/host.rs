@@ -61,6 +61,9 @@ pub(crate) trait Transport<N: Node>: Send {
     /// A batch was carried out, or a part of it after which the host will be busy for long: what was
     /// sent, and what was answered, is to leave now.
     fn flush(&mut self);
+
+    /// Notes that the node has written a record.
+    fn note_write(&mut self) {}
 }
 
 /// What a host is made of.
@@ -104,6 +107,8 @@ pub(crate) struct Host<N: Node> {
     held: Vec<InputOf<N>>,
     /// What was taken out of the inbox, and not done.
     put_back: Option<Mail<N>>,
+    /// Whether the node once ran on a disk that is now lost.
+    is_disk_replaced: bool,
     /// Whether it ends because it was told to.
     stopped: bool,
 }
@@ -152,6 +157,7 @@ impl<N: Node> Host<N> {
             delayed_count: 0,
             held: Vec::new(),
             put_back: None,
+            is_disk_replaced: false,
             stopped: false,
         }
     }
@@ -253,6 +259,13 @@ impl<N: Node> Host<N> {
             }
             #[cfg(feature = "net")]
             Mail::Ended { node } => self.handle(now, Input::Ended { node }),
+            #[cfg(feature = "net")]
+            Mail::DiskReplaced => {
+                self.is_disk_replaced = true;
+                if let Some(node) = &mut self.node {
+                    node.on_disk_replaced(now, &mut self.effects);
+                }
+            }
             Mail::Request { id, body, reply } => self.take_request(now, id, body, reply),
             Mail::Requests { first, bodies } => {
                 for (id, body) in first.following().zip(bodies) {
@@ -410,6 +423,7 @@ impl<N: Node> NodeIo<N> for Host<N> {
         if self.crash_after == Some(0) {
             return self.die();
         }
+        self.setup.transport.note_write();
         match self.setup.storage.write(record) {
             Ok(()) => self.count_effect(),
             Err(error) => self.die_of(error),

@@ -38,6 +38,9 @@ pub(crate) enum Mail<N: Node> {
     /// The process of this node has ended. Only where nodes are processes.
     #[cfg(feature = "net")]
     Ended { node: NodeId },
+    /// A peer knew this node by a disk that it no longer has.
+    #[cfg(feature = "net")]
+    DiskReplaced,
     /// From the cluster's owner.
     Control(Control<N>),
 }
@@ -50,7 +53,7 @@ impl<N: Node> Mail<N> {
             Self::Several { requests, .. } => requests.len(),
             Self::Request { .. } | Self::Message { .. } | Self::Control(_) => 1,
             #[cfg(feature = "net")]
-            Self::Ended { .. } => 1,
+            Self::Ended { .. } | Self::DiskReplaced => 1,
         }
     }
 }
@@ -65,6 +68,11 @@ pub(crate) enum Control<N: Node> {
     /// Calls this with the node's gauges.
     Gauges(TakeGauges),
     Refusal(Sender<Option<Refusal>>),
+    #[cfg(feature = "net")]
+    Problem(Sender<Option<String>>),
+    /// Stops the node, because its disk must not be used.
+    #[cfg(feature = "net")]
+    Refuse(Refusal),
     Crash {
         power_loss: bool,
     },

@@ -321,6 +321,7 @@ pub const ALL: &[Scenario] = &[
     })
     .beyond("a node that forgets what it promised can promise it again to someone else")
     .but_not_of(&[
+        "bully",
         "raft",
         "dlock",
         "quorum",

@@ -22,6 +22,15 @@ impl<N: Node> Host<N> {
             Control::Refusal(reply) => {
                 let _ = reply.send(self.setup.notice.read());
             }
+            #[cfg(feature = "net")]
+            Control::Problem(reply) => {
+                let _ = reply.send(self.node.as_ref().and_then(N::problem));
+            }
+            #[cfg(feature = "net")]
+            Control::Refuse(refusal) => {
+                self.setup.notice.write(Some(refusal));
+                self.crash(false);
+            }
             // What the node wanted before it died in this batch may be lost: so it is.
             Control::Crash { power_loss } => self.crash(power_loss),
             Control::CrashAfter(effects) => {
@@ -56,6 +65,7 @@ impl<N: Node> Host<N> {
             Control::Wipe => {
                 self.crash(false);
                 self.setup.storage.wipe();
+                self.is_disk_replaced = true;
             }
             Control::Stop => {
                 self.stopped = true;
@@ -96,7 +106,10 @@ impl<N: Node> Host<N> {
             records,
         };
         match N::boot(&self.setup.config, boot, &mut self.effects) {
-            Ok(node) => {
+            Ok(mut node) => {
+                if self.is_disk_replaced {
+                    node.on_disk_replaced(self.now(), &mut self.effects);
+                }
                 self.node = Some(node);
                 self.setup.notice.write(None);
             }
@@ -162,7 +175,7 @@ impl<N: Node> Drop for Host<N> {
                 }
                 Mail::Control(_) | Mail::Message { .. } => {}
                 #[cfg(feature = "net")]
-                Mail::Ended { .. } => {}
+                Mail::Ended { .. } | Mail::DiskReplaced => {}
             }
         }
         self.flush_outputs();

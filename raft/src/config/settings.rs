@@ -1,0 +1,27 @@
+//! The settings that nodes compare when they connect.
+
+use std::collections::BTreeSet;
+
+use cluster::{Members, NodeId, Settings};
+
+use super::Config;
+
+impl<S> Config<S> {
+    /// Returns the settings on which safety depends.
+    ///
+    /// Limits that affect the replicated state are not among them, because the leader writes them into the log.
+    pub(crate) fn settings(&self, members: &Members) -> Settings {
+        // A leader's lease lasts as long as it assumes that its followers withhold their votes.
+        let lease = match self.lease_drift_ppm {
+            Some(_) => format!("{:?}", self.election_timeout.start()),
+            None => "off".to_owned(),
+        };
+        let all: BTreeSet<NodeId> = members.iter().collect();
+        Settings::new()
+            .with("lease", lease)
+            .with("trusting-disks", self.trusts_disks)
+            // Founders with different voters could elect a leader each.
+            .with_founding("voters", format_args!("{:?}", self.voters.as_ref().unwrap_or(&all)))
+            .with_founding("witnesses", format_args!("{:?}", self.witnesses))
+    }
+}
