@@ -83,6 +83,11 @@ impl Replica {
     }
 
     pub(crate) fn receive(&mut self, now: Now, from: NodeId, message: Message, out: &mut Out) {
+        let is_introduction = matches!(message, Message::Layouts { .. } | Message::Emptied { .. });
+        if self.conflicts_with(from) && !is_introduction {
+            self.counts.dropped += 1;
+            return;
+        }
         match message {
             Message::Read { .. }
             | Message::ReadMany { .. }
@@ -254,6 +259,9 @@ impl Replica {
             }
             Message::ReadClock { op } => {
                 self.answer_now(from, Message::Time { op, nanos: now.wall.as_nanos() }, out);
+            }
+            Message::Time { op, nanos } if self.horizon.is_poll(op) => {
+                self.horizon.on_time(from, WallTime::from_nanos(nanos));
             }
             Message::Time { op, nanos } => {
                 self.note_answer(from, out);

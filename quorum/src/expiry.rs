@@ -5,7 +5,10 @@
 //! nodes' clocks differ, and while it lasts one reader may still see what another one misses. That is what
 //! [`Guarantee::Regular`] says, which reads of such keys are promised at most.
 //!
-//! A replica drops the value [a little later](GRACE), and keeps its version: older ones must not come back.
+//! A replica drops the value later, when [the clocks agree](horizon) that it has expired. It keeps the version, so that
+//! older values do not come back. If a replica has dropped a value too early, repair restores it.
+
+pub(crate) mod horizon;
 
 use std::time::Duration;
 
@@ -16,8 +19,6 @@ use crate::config::Guarantee;
 use crate::node::{Out, Replica};
 use crate::version::{Entry, Key, Value};
 
-/// For how long a replica keeps what has expired by its clock: others' may be behind.
-const GRACE: Duration = Duration::from_secs(60);
 /// How many values are dropped at once at most: each is a record.
 const DROPPED: usize = 1_000;
 
@@ -33,9 +34,9 @@ impl Expiry {
         Self(millis_of(now.wall).saturating_add(millis))
     }
 
-    /// What has expired by then may be dropped at `now`.
-    pub(crate) fn long_over(now: Now) -> Self {
-        Self(millis_of(now.wall).saturating_sub(GRACE.as_millis() as u64))
+    /// Returns the time that `wall` shows.
+    pub(crate) fn at(wall: WallTime) -> Self {
+        Self(millis_of(wall))
     }
 
     pub(crate) fn is_over(self, wall: WallTime) -> bool {
@@ -72,8 +73,10 @@ impl Replica {
     /// Drops values that have expired for some time, of those in memory. A table is
     /// [gone through](crate::repair::anti_entropy) anyway.
     pub(crate) fn drop_expired(&mut self, now: Now, out: &mut Out) {
-        let expired = self.storage.expired(Expiry::long_over(now), DROPPED);
-        self.drop_values(expired, out);
+        self.advance_horizon(now, out);
+        if let Some(horizon) = self.horizon.at(now) {
+            self.drop_values(self.storage.expired(horizon, DROPPED), out);
+        }
     }
 
     pub(crate) fn drop_values(&mut self, keys: Vec<Key>, out: &mut Out) {

@@ -63,6 +63,7 @@ impl Explorable for Replica {
         self.clock.fingerprint(frame, into);
         self.anti_entropy.fingerprint(into);
         self.tombstones.hash(into);
+        self.horizon.fingerprint(frame, into);
         self.has_old_names.hash(into);
         self.early.hash(into);
         self.rebuild.hash(into);

@@ -5,9 +5,14 @@
 //! when an operator [changes the layout](crate::Store::change_layout): [`change`] tells how.
 
 mod change;
+mod conflict;
 pub(crate) mod datacentre;
+mod fill;
+mod operator;
+mod outcome;
 mod placement;
 pub(crate) mod ring;
+mod unlisted;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -90,9 +95,24 @@ impl Layout {
         Ok(Self { weights, ..Self::new(self.number + 1, nodes, config) })
     }
 
+    /// Returns the same placement under the next number. It ends a change that is aborted.
+    fn renumbered(&self) -> Self {
+        Self { number: self.number + 1, ..self.clone() }
+    }
+
     /// Whether both have the same nodes in the same places, with the same weights.
     fn is_like(&self, other: &Self) -> bool {
         self.datacentres == other.datacentres && self.weights == other.weights
+    }
+
+    /// Returns whether both layouts put every key on the same nodes, whatever order their nodes were listed in.
+    pub(crate) fn places_like(&self, other: &Self) -> bool {
+        let is_alike = |(one, other): (&Datacentre, &Datacentre)| {
+            one.describe_zones() == other.describe_zones()
+        };
+        self.is_shaped_as(other)
+            && (self.virtual_nodes, &self.weights) == (other.virtual_nodes, &other.weights)
+            && self.datacentres.iter().zip(&other.datacentres).all(is_alike)
     }
 
     /// How many points of the ring `node` owns, in percent of the [usual number](Config::with_virtual_nodes). A node with
@@ -149,6 +169,11 @@ impl Layout {
         self.datacentres.len() == other.datacentres.len()
             && self.datacentres.iter().zip(&other.datacentres).all(is_alike)
     }
+}
+
+/// Formats nodes for an error message, as `n1, n2`.
+fn list(nodes: &[NodeId]) -> String {
+    nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
 /// The layout of a store, and the next one while it changes.

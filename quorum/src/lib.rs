@@ -163,7 +163,7 @@ pub use level::{Level, NoLevel};
 pub use listing::Keys;
 pub use message::Message;
 #[cfg(feature = "mutants")]
-pub use mutants::Mutant;
+pub use mutants::{Bug, Mutant};
 pub use node::Replica;
 pub use repair::tombstones::Collected;
 pub use request::{Event, Reply, Request, Response, Status};

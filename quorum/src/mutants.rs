@@ -164,4 +164,19 @@ impl Mutant {
     pub const HARMLESS: [Self; 1] = [Self::AsksBackwards];
 }
 
-cluster::planted!(pub(crate) Mutant);
+/// A known bug that is not listed in [`Mutant`], which is exhaustive and cannot grow.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
+#[cfg_attr(not(feature = "mutants"), expect(unreachable_pub, reason = "public with the feature"))]
+#[non_exhaustive]
+pub enum Bug {
+    /// A replica that is missing from the member list counts as having sent all its data.
+    CountsUnlistedReplicas,
+}
+
+#[cfg(feature = "mutants")]
+impl Bug {
+    /// Every bug in this enum.
+    pub const ALL: &[Self] = &[Self::CountsUnlistedReplicas];
+}
+
+cluster::planted!(pub(crate) Mutant, Bug);

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use cluster::{
-    Boot, CorruptRecords, DISK_REPLACED, EffectsOf, Epoch, Input, InputOf, InvalidConfig, Members,
-    Node, NodeId, Now, PersistCount, RequestId, Rng, Role, Standing, Timestamp,
+    AVAILABLE_PERCENT, Boot, CorruptRecords, DISK_REPLACED, EffectsOf, Epoch, Input, InputOf,
+    InvalidConfig, Members, Node, NodeId, Now, PersistCount, RequestId, Rng, Role, Settings,
+    Standing, Timestamp,
 };
 
 use crate::config::Config;
@@ -12,6 +13,7 @@ use crate::coordinator::batch::Batches;
 use crate::coordinator::operation::Operations;
 use crate::coordinator::quorums::Quorums;
 use crate::error::Error;
+use crate::expiry::horizon::Horizon;
 use crate::keyspace::Keyspace;
 use crate::keyspace::cell::Cells;
 use crate::keyspace::latest::HybridClock;
@@ -63,6 +65,7 @@ pub struct Replica {
     pub(crate) siblings: OwnWrites,
     pub(crate) anti_entropy: AntiEntropy,
     pub(crate) tombstones: Tombstones,
+    pub(crate) horizon: Horizon,
     /// How many operations it has begun in this life.
     pub(crate) op_count: u64,
     /// How much of what it persisted is durable.
@@ -244,6 +247,10 @@ impl Node for Replica {
         config.entry_bytes_max().saturating_add(ENTRY_HEAD)
     }
 
+    fn settings(config: &Config, _members: &Members) -> Settings {
+        config.settings()
+    }
+
     fn boot(config: &Config, boot: Boot<Record>, out: &mut Out) -> Result<Self, CorruptRecords> {
         let Boot { id, members, now, seed, records } = boot;
         let corrupt = |position, problem: String| CorruptRecords { node: id, position, problem };
@@ -278,6 +285,7 @@ impl Node for Replica {
             siblings: OwnWrites::default(),
             anti_entropy: AntiEntropy::default(),
             tombstones: Tombstones::default(),
+            horizon: Horizon::default(),
             op_count: 0,
             durable: PersistCount::default(),
             early: Vec::new(),
@@ -406,6 +414,10 @@ impl Node for Replica {
         Standing { role: Role::Replica, epoch: Epoch::ZERO, leader: None }
     }
 
+    fn problem(&self) -> Option<String> {
+        self.layout_conflict().or_else(|| self.rebuild_obstacle())
+    }
+
     fn gauges(&self) -> Vec<(&'static str, u64)> {
         let counts = &self.counts;
         let suspected = self.members.iter().filter(|&node| !self.peers.is_live(node)).count();
@@ -428,6 +440,7 @@ impl Node for Replica {
             ("layout", self.layouts.current.number()),
             ("layout-changes", u64::from(self.is_layout_changing())),
             (DISK_REPLACED, u64::from(!self.is_whole() && !self.may_be_new())),
+            (AVAILABLE_PERCENT, self.available_percent()),
             ("unavailable", counts.unavailable),
             ("timeouts", counts.timeouts),
             ("resends", counts.resends),

@@ -86,7 +86,12 @@ impl Replica {
             let merged = siblings::merge(&self.raw_entry(key), &entry);
             return (merged.version != held).then_some(merged);
         }
-        self.storage.is_news(entry.version, held).then_some(entry)
+        let restores_value = || {
+            entry.version == held
+                && entry.value.as_ref().is_some_and(|value| value.expiry().is_some())
+                && self.storage.find(key).is_some_and(|found| found.header.is_tombstone())
+        };
+        (self.storage.is_news(entry.version, held) || restores_value()).then_some(entry)
     }
 
     /// Holds `entry`, which is news, from now on.
@@ -117,6 +122,7 @@ impl Replica {
     ) -> Option<(T, Safe)> {
         if !self.keeps(key) {
             self.counts.dropped += 1;
+            self.suspect_conflict();
             return None;
         }
         let Some(found) = self.storage.find(key) else { return Some((never, Safe::Yes)) };

@@ -70,7 +70,19 @@ impl Key {
         Self(format_smolstr!("{mark}{mark}{number}"))
     }
 
-    /// Of which layout it is the [cell](Self::of_layout).
+    /// The cell that holds the outcome of the change to layout number `number`. The plus sign keeps it among the keys
+    /// that every release reserves for layouts.
+    pub(crate) fn of_outcome(number: u64) -> Self {
+        let mark = Keyspace::Cell.mark().expect("cells have a mark");
+        Self(format_smolstr!("{mark}{mark}+{number}"))
+    }
+
+    /// Returns whether this is the cell of an [outcome](Self::of_outcome).
+    pub(crate) fn is_of_outcome(&self) -> bool {
+        self.layout_number().is_some_and(|number| *self == Self::of_outcome(number))
+    }
+
+    /// Returns the number of the layout that this cell [proposes](Self::of_layout) or [concludes](Self::of_outcome).
     pub(crate) fn layout_number(&self) -> Option<u64> {
         let mark = Keyspace::Cell.mark()?;
         self.0.strip_prefix(mark)?.strip_prefix(mark)?.parse().ok()

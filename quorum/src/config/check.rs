@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use cluster::{InvalidConfig, Members};
+use cluster::{InvalidConfig, Members, Settings};
 
 use super::Config;
 use crate::layout::datacentre;
+use crate::level::Needed;
 
 impl Config {
     /// Whether this makes sense for a cluster of `members`.
@@ -36,6 +37,32 @@ impl Config {
             return Err(InvalidConfig::new("suspect_after", value, expected));
         }
         Ok(())
+    }
+
+    /// Returns the settings that must be equal on all nodes for their quorums to intersect.
+    ///
+    /// The member list and the zones are not among them. They change one node at a time, and keys follow the layout.
+    pub(crate) fn settings(&self) -> Settings {
+        let replication = match &self.datacentres[..] {
+            [] => self.replication.to_string(),
+            datacentres => {
+                let each =
+                    datacentres.iter().map(|it| format!("{} in {}", it.replication(), it.name()));
+                each.collect::<Vec<_>>().join(", ")
+            }
+        };
+        // `2` and `quorum` are the same level if there are three replicas.
+        let spread = self.spread();
+        let level = |level| match spread.needed(level, 0) {
+            Needed::Any(count) => count.to_string(),
+            Needed::Local { .. } | Needed::Each => level.to_string(),
+        };
+        Settings::new()
+            .with("replication", replication)
+            .with("read-quorum", level(self.read_level))
+            .with("write-quorum", level(self.write_level))
+            .with("virtual-nodes", self.virtual_nodes)
+            .with("versioning", format_args!("{:?}", self.versioning))
     }
 }
 

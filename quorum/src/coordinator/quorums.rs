@@ -5,6 +5,7 @@ use cluster::NodeId;
 use crate::config::{Config, Guarantee};
 use crate::coordinator::operation::Tally;
 use crate::keyspace::Keyspace;
+use crate::layout::Layout;
 use crate::layout::ring::Place;
 use crate::level::{Level, Needed, Spread};
 use crate::mutants::Mutant;
@@ -93,6 +94,28 @@ impl Replica {
     pub(crate) fn is_met(&self, place: Place, tally: Tally, needed: Needed) -> bool {
         let (counted, needed) = self.progress(place, tally, needed);
         counted >= needed
+    }
+
+    /// Returns the share of the ring, rounded down, for which this node has both a read and a write quorum.
+    pub(crate) fn available_percent(&self) -> u64 {
+        if self.may_be_new() {
+            return 0;
+        }
+        let mut holders = self.layouts.current.nodes();
+        holders.extend(self.layouts.next.iter().flat_map(Layout::nodes));
+        if holders.iter().all(|&node| self.counts_on(node)) {
+            return 100;
+        }
+        let (mut available, mut all) = (0, 0);
+        for (place, replicas) in self.placement.places() {
+            let mut tally = Tally::default();
+            let counted = replicas.iter().enumerate().filter(|&(_, &node)| self.counts_on(node));
+            counted.for_each(|(slot, _)| tally.add(slot));
+            let is_met = |needed| self.is_met(place, tally, needed);
+            available += u64::from(is_met(self.quorums.read) && is_met(self.quorums.write));
+            all += 1;
+        }
+        100 * available / all
     }
 
     /// No answer yet from the replicas at `place`, but for those that are not asked where that is needed.

@@ -187,6 +187,15 @@ impl Cells {
         Some(proposal)
     }
 
+    /// Drops the proposals for `key` without answering them. No client may be waiting for one.
+    pub(crate) fn cancel(&mut self, key: &Key) {
+        let of_key = self.proposals.iter().filter(|(_, proposal)| proposal.key == *key);
+        for count in of_key.map(|(&count, _)| count).collect::<Vec<_>>() {
+            self.take(count);
+        }
+        self.waiting.remove(key);
+    }
+
     /// The next one that is due at `now`.
     fn take_due(&mut self, now: Timestamp) -> Option<Box<Proposal>> {
         let &(_, count) = self.alarms.first().filter(|&&(at, _)| at <= now)?;

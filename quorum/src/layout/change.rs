@@ -4,7 +4,7 @@
 //!       layout 1              both layouts               layout 2
 //!  ────────────────────┬─────────────────────────┬──────────────────────▶
 //!   quorums of 1       │  quorums of 1 and of 2  │  quorums of 2
-//!                   decided              all of 2 are filled
+//!                   decided               outcome agreed
 //! ```
 //! 1. *It is decided.* The next layout is the value of a [cell](crate::Key::cell), which is written once. So two operators
 //!    cannot begin two changes, and what one has begun goes on without the node that was asked.
@@ -12,8 +12,8 @@
 //!    layouts, also those that are under way. It answers no node that goes by the old one alone, but tells it of the new one.
 //! 3. *The new nodes are filled.* Each fetches the keys that it gains, from so many of the old nodes that the others are no
 //!    quorum.
-//! 4. *Only the new one counts,* as soon as all its nodes have told that they are filled. Nodes drop the keys that they have
-//!    lost, and only then take part in the next change.
+//! 4. *Only the new one counts,* once all its nodes are filled and the [outcome](super::outcome) is agreed. Nodes drop the
+//!    keys that they have lost, and only then take part in the next change.
 //!
 //! # Why that is enough
 //! Nodes at neighbouring stages have quorums that meet: with those of layout 1, those of both do; and so they do with those
@@ -25,20 +25,16 @@
 
 use std::collections::BTreeMap;
 
-use cluster::{Members, NodeId, Now, PersistCount, RequestId, encoding};
+use cluster::{NodeId, Now, PersistCount, RequestId};
 
-use super::{Layout, LayoutStatus, Layouts, Placement, Stage};
-use crate::coordinator::operation::Tally;
-use crate::error::Error;
-use crate::keyspace::cell::{Change, Condition, Proposal};
-use crate::level::Level;
+use super::conflict::Conflicts;
+use super::fill::Filling;
+use super::{Layout, Layouts, Placement, Stage};
 use crate::message::Message;
-use crate::mutants::Mutant;
 use crate::node::{Out, Replica};
 use crate::repair::rebuild::Source;
-use crate::request::Reply;
 use crate::storage::record::Record;
-use crate::version::{Incarnation, Key, OpId, Value, Version};
+use crate::version::{Incarnation, Key, OpId};
 
 /// How many keys a node looks at with each probe, to drop those that it has lost.
 const TIDIED: usize = 8192;
@@ -52,12 +48,16 @@ pub(crate) struct Relayout {
     recorded: PersistCount,
     /// How far the others are, as they have told.
     told: BTreeMap<NodeId, Told>,
-    filling: Filling,
+    pub(super) filling: Filling,
     tidying: Tidying,
     /// The next layout, once that is known.
-    decided: Option<Layout>,
-    /// The client that is answered when the change is complete.
-    asked: Option<RequestId>,
+    pub(super) decided: Option<Layout>,
+    /// The layout that ends the current change, once it is agreed.
+    pub(super) outcome: Option<Layout>,
+    /// Requests that are answered when the change ends, each with the layout that it asks for.
+    pub(super) waiting: Vec<(RequestId, Layout)>,
+    /// The peers that have a different layout under this node's layout number.
+    pub(super) conflicts: Conflicts,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
@@ -66,17 +66,6 @@ struct Told {
     incarnation: Incarnation,
     stage: Stage,
     is_filled: bool,
-}
-
-/// How much a node has of the keys that it gains.
-#[derive(Clone, Debug, Default, Hash)]
-pub(crate) enum Filling {
-    #[default]
-    None,
-    /// What it has asked the old nodes for.
-    Some(BTreeMap<NodeId, Source>),
-    /// All, once this record is durable.
-    All(PersistCount),
 }
 
 /// Dropping the keys that the node has lost.
@@ -111,128 +100,8 @@ impl Relayout {
     }
 
     /// Whether it still drops what it has lost.
-    fn is_tidying(&self) -> bool {
+    pub(super) fn is_tidying(&self) -> bool {
         matches!(self.tidying, Tidying::After(_))
-    }
-
-    /// Which of the old nodes it asks for what.
-    pub(crate) fn sources(&mut self) -> Option<&mut BTreeMap<NodeId, Source>> {
-        match &mut self.filling {
-            Filling::Some(sources) => Some(sources),
-            Filling::None | Filling::All(_) => None,
-        }
-    }
-}
-
-// What an operator asks.
-impl Replica {
-    pub(crate) fn on_layout_request(
-        &mut self,
-        now: Now,
-        request: RequestId,
-        (nodes, weights): (Option<Vec<NodeId>>, &BTreeMap<NodeId, u32>),
-        only_looks: bool,
-        out: &mut Out,
-    ) {
-        let status = match nodes.map(|nodes| self.next_layout(nodes, weights)) {
-            None => self.layout_status(),
-            Some(Err(refused)) => LayoutStatus { refused: Some(refused), ..self.layout_status() },
-            Some(Ok(next)) if only_looks => self.status_with(Some(&next)),
-            Some(Ok(next)) if next.is_like(&self.layouts.current) => self.layout_status(),
-            Some(Ok(next)) => {
-                let (key, value) = (Key::of_layout(next.number), Some(Value::encoded(&next)));
-                let condition = Some(Condition::Absent);
-                let change = Change::Write { value, condition, time_to_live: None };
-                return self.begin_change(now, request, key, change, None, out);
-            }
-        };
-        self.tell_status(request, &status, out);
-    }
-
-    /// The one after the current, in which `nodes` hold the data; or why there is to be none.
-    fn next_layout(
-        &self,
-        nodes: Vec<NodeId>,
-        weights: &BTreeMap<NodeId, u32>,
-    ) -> Result<Layout, String> {
-        if let Some(next) = &self.layouts.next {
-            let waits_for = self.unfilled(next);
-            return Err(format!("the last change is under way, and waits for {waits_for:?}"));
-        }
-        let nodes = Members::new(nodes).map_err(|invalid| invalid.to_string())?;
-        if let Some(stranger) = nodes.iter().find(|&node| !self.members.contains(node)) {
-            return Err(format!("{stranger} is none of the nodes that {} was told of", self.id));
-        }
-        let next = self.layouts.current.next(&nodes, weights, &self.config)?;
-        next.ring().map_err(|invalid| invalid.to_string())?;
-        if next.is_like(&self.layouts.current) {
-            return Ok(next);
-        }
-        if self.relayout.is_tidying() {
-            let drops = "still drops what it had before the last change: try again in a moment";
-            return Err(format!("{} {drops}", self.id));
-        }
-        if let Some(silent) = nodes.iter().find(|&node| !self.counts_on(node)) {
-            let expected = "is not up, or still fetches what its disk has lost";
-            return Err(format!(
-                "{silent} {expected}: a change is complete when all have their data"
-            ));
-        }
-        Ok(next)
-    }
-
-    pub(crate) fn layout_status(&self) -> LayoutStatus {
-        let next = self.layouts.next.as_ref();
-        let waits_for = next.map(|next| self.unfilled(next)).unwrap_or_default();
-        LayoutStatus { is_changing: next.is_some(), waits_for, ..self.status_with(next) }
-    }
-
-    fn status_with(&self, next: Option<&Layout>) -> LayoutStatus {
-        LayoutStatus::new(&self.layouts.current, next).expect("both have rings")
-    }
-
-    fn tell_status(&self, request: RequestId, status: &LayoutStatus, out: &mut Out) {
-        let (value, version) = (Some(Value::encoded(status)), Version::ZERO);
-        let guarantee = self.config.guarantee();
-        out.respond(request, Ok(Reply::Value { value, version, guarantee }));
-    }
-}
-
-// Deciding.
-impl Replica {
-    /// What became of a change of the cell that holds the next layout, or of a look at it.
-    pub(crate) fn on_decided(
-        &mut self,
-        proposal: &mut Proposal,
-        answer: Result<Reply, Error>,
-        out: &mut Out,
-    ) {
-        let request = proposal.request.take();
-        let (value, is_own) = match (&answer, &proposal.change) {
-            (Ok(Reply::Written { .. }), Change::Write { value, .. }) => (value.clone(), true),
-            (Ok(Reply::Value { value, .. }), _) => (value.clone(), false),
-            _ => (None, false),
-        };
-        self.relayout.decided = value.and_then(|value| encoding::read(value.as_bytes()).ok());
-        match (request, answer) {
-            (None, _) => {}
-            (Some(request), Ok(_)) if is_own => self.relayout.asked = Some(request),
-            (Some(request), Ok(_)) => {
-                let refused = Some("another change was begun at the same time".into());
-                self.tell_status(request, &LayoutStatus { refused, ..self.layout_status() }, out);
-            }
-            (Some(request), Err(error)) => out.respond_now(request, Err(error)),
-        }
-    }
-
-    /// Begins the change that was decided, unless this node has heard of it already.
-    pub(crate) fn begin_decided(&mut self, now: Now, out: &mut Out) {
-        let Some(next) = self.relayout.decided.take() else { return };
-        let current = self.layouts.current.clone();
-        let is_next = self.layouts.next.is_none() && next.number == current.number + 1;
-        if is_next && !self.relayout.is_tidying() {
-            self.go_by(now, Layouts { current, next: Some(next) }, out);
-        }
     }
 }
 
@@ -269,11 +138,14 @@ impl Replica {
         };
         // Their stragglers get hints, as long as it is known who they are.
         self.end_answered(out);
+        self.cells.cancel(&Key::of_outcome(self.layouts.newest()));
         let over = self.layouts.current.number + 1..=layouts.current.number;
         (self.layouts, self.placement) = (layouts, placement);
         let persisted = self.record_layouts(out);
         self.relayout.recorded = persisted;
-        over.for_each(|number| self.storage.remove(&Key::of_layout(number), persisted));
+        for key in over.flat_map(|number| [Key::of_layout(number), Key::of_outcome(number)]) {
+            self.storage.remove(&key, persisted);
+        }
         self.forget_lost(out);
         self.anti_entropy.stop();
         self.tombstones.stop();
@@ -283,11 +155,7 @@ impl Replica {
         self.tell_all_layouts(out);
         self.begin_anew(now, None, out);
         self.batch_anew();
-        if self.layouts.next.is_none()
-            && let Some(request) = self.relayout.asked.take()
-        {
-            self.tell_status(request, &self.layout_status(), out);
-        }
+        self.answer_waiting(out);
         self.fill(out);
     }
 
@@ -340,6 +208,13 @@ impl Replica {
         }
     }
 
+    /// Returns whether `node` has reported this node's stage, or a later one, in the incarnation that began `op`.
+    pub(crate) fn has_caught_up(&self, node: NodeId, op: OpId) -> bool {
+        let is_current =
+            |told: &Told| told.stage >= self.layouts.stage() && told.incarnation == op.incarnation;
+        self.layouts.newest() == 1 || self.relayout.told.get(&node).is_some_and(is_current)
+    }
+
     /// Tells `node` how far this one is, once that is on the disk.
     pub(crate) fn tell_layouts(&self, node: NodeId, asks: bool, out: &mut Out) {
         let (incarnation, is_filled) = (self.incarnation, self.is_filled());
@@ -356,6 +231,12 @@ impl Replica {
         out: &mut Out,
     ) {
         if !self.relayout.is_recorded {
+            return;
+        }
+        if self.note_conflict(from, &layouts) {
+            if asks {
+                self.tell_layouts(from, false, out);
+            }
             return;
         }
         let (theirs, own) = (layouts.stage(), self.layouts.stage());
@@ -388,6 +269,7 @@ impl Replica {
         if self.layouts.next.is_none() && self.shown(&cell).value.is_some() {
             self.mend_cell(now, cell, out);
         }
+        self.compare_layouts(out);
         if self.layouts.newest() == 1 {
             return;
         }
@@ -409,7 +291,7 @@ impl Replica {
     }
 
     /// The nodes of `next` that are not known to have all that they are to hold.
-    fn unfilled(&self, next: &Layout) -> Vec<NodeId> {
+    pub(super) fn unfilled(&self, next: &Layout) -> Vec<NodeId> {
         let stage = self.layouts.stage();
         let is_filled = |node: &NodeId| match *node == self.id {
             true => self.is_filled(),
@@ -420,68 +302,10 @@ impl Replica {
         };
         next.nodes().into_iter().filter(|node| !is_filled(node)).collect()
     }
-
-    /// Once all nodes of the next layout are filled, goes by that one alone.
-    fn settle(&mut self, now: Now, out: &mut Out) {
-        let Some(next) = &self.layouts.next else { return };
-        if self.unfilled(next).is_empty() || self.config.planted.is(Mutant::SettlesUnfilled) {
-            let current = next.clone();
-            self.go_by(now, Layouts { current, next: None }, out);
-        }
-    }
 }
 
-// A node that gains keys.
+// Dropping keys that moved to other nodes.
 impl Replica {
-    fn is_filled(&self) -> bool {
-        matches!(self.relayout.filling, Filling::All(last) if last <= self.durable)
-    }
-
-    /// Asks the old nodes for what is next.
-    pub(crate) fn fill(&mut self, out: &mut Out) {
-        let Some(next) = self.layouts.next.as_ref().filter(|next| next.contains(self.id)) else {
-            return;
-        };
-        if !self.is_whole() {
-            return;
-        }
-        let layout = Some(next.number);
-        if matches!(self.relayout.filling, Filling::None) {
-            let old = self.layouts.current.nodes().into_iter();
-            let old = old.filter(|&node| node != self.id && self.members.contains(node));
-            self.relayout.filling = Filling::Some(old.map(|it| (it, Source::new())).collect());
-            self.end_filling(out);
-        }
-        let (incarnation, op_count) = (self.incarnation, &mut self.op_count);
-        for (&node, source) in self.relayout.sources().into_iter().flatten() {
-            let new_op = || {
-                *op_count += 1;
-                OpId { incarnation, count: *op_count }
-            };
-            if let Some((op, after)) = source.next_page(new_op) {
-                out.send(node, Message::Fetch { op, after, layout });
-            }
-        }
-    }
-
-    /// The node has all that it gains, once the old nodes that it has not heard out are no quorum of any key.
-    pub(crate) fn end_filling(&mut self, out: &mut Out) {
-        let Filling::Some(sources) = &self.relayout.filling else { return };
-        let is_unheard = |node: &NodeId| sources.get(node).is_some_and(|source| !source.is_done());
-        let spread = &self.quorums.spread;
-        let levels = [self.config.read_level(), self.config.write_level(), Level::Quorum];
-        let is_quorum = |replicas: &[NodeId]| {
-            let mut unheard = Tally::default();
-            let slots = replicas.iter().enumerate().filter(|(_, node)| is_unheard(node));
-            slots.for_each(|(slot, _)| unheard.add(slot));
-            let mut needed = levels.iter().flat_map(|&level| spread.everywhere(level));
-            needed.any(|needed| spread.is_met(unheard, needed))
-        };
-        if !self.placement.current().lists().any(is_quorum) {
-            self.relayout.filling = Filling::All(out.persisted());
-        }
-    }
-
     /// With each probe: drops some of the keys that this node has lost. They are out of date soon, and must not be there
     /// when it gets them again.
     fn tidy(&mut self, out: &mut Out) {

@@ -73,6 +73,16 @@ impl Datacentre {
         Self { name: self.name.clone(), zones, replication: self.replication }
     }
 
+    /// Formats its zones in ascending order, as `n1+n2, n3`.
+    pub(crate) fn describe_zones(&self) -> String {
+        let mut zones = self.zones.clone();
+        zones.iter_mut().for_each(|zone| zone.sort_unstable());
+        zones.sort_unstable();
+        let zone =
+            |zone: &Vec<NodeId>| zone.iter().map(ToString::to_string).collect::<Vec<_>>().join("+");
+        zones.iter().map(zone).collect::<Vec<_>>().join(", ")
+    }
+
     /// How many zones have nodes.
     pub(crate) fn zones(&self) -> usize {
         self.zones.iter().filter(|zone| !zone.is_empty()).count()

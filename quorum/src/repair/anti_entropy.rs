@@ -20,7 +20,6 @@ use cluster::{NodeId, Now};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::config::Repair;
-use crate::expiry::Expiry;
 use crate::keyspace::Keyspace;
 use crate::message::Message;
 use crate::mutants::{Mutant, Planted};
@@ -122,7 +121,7 @@ impl Replica {
     }
 
     fn begin_step(&mut self, now: Now, out: &mut Out) {
-        let (long_over, mut expired) = (Expiry::long_over(now), Vec::new());
+        let (horizon, mut expired, mut has_expired) = (self.horizon.at(now), Vec::new(), false);
         let after = self.anti_entropy.after.clone();
         let (mut parts, mut digests) = (Vec::<Part>::new(), BTreeMap::<NodeId, Vec<u64>>::new());
         let mut bytes = 0;
@@ -146,8 +145,11 @@ impl Replica {
             if found.header.is_tombstone() && may_go {
                 parts[nth].tombstones.push((key.clone(), found.header.version));
             }
-            if found.header.expiry.is_some_and(|until| until <= long_over) {
-                expired.push(key.clone());
+            if let Some(until) = found.header.expiry.filter(|until| until.is_over(now.wall)) {
+                has_expired = true;
+                if Some(until) <= horizon {
+                    expired.push(key.clone());
+                }
             }
             let digest = digest(&key, found.header, &self.config.planted);
             for &node in self.placement.replicas(&key).iter().filter(|&&node| node != self.id) {
@@ -155,6 +157,9 @@ impl Replica {
                 of_node.resize(parts.len(), 0);
                 of_node[nth] = of_node[nth].wrapping_add(digest);
             }
+        }
+        if has_expired && self.storage.spilled().is_some() {
+            self.horizon.found_on_disk();
         }
         self.drop_values(expired, out);
         // To those that are away nothing is to be said, and others are told by hints what they missed.
@@ -192,7 +197,7 @@ impl Replica {
             let held = held.get(nth);
             part.differs |= held != Some(&None);
             if let Some(Some(held)) = held {
-                let newer = self.newer(from, (after, &part.upto), held);
+                let newer = self.newer(now, from, (after, &part.upto), held);
                 for (key, header) in newer {
                     if room == 0 {
                         step.has_more = true;
@@ -220,21 +225,29 @@ impl Replica {
         }
     }
 
-    /// What this node holds between two keys that is newer than what `node` has `held`.
+    /// Returns the entries between two keys that `node` lacks, given the versions that it has `held`.
     fn newer(
         &self,
+        now: Now,
         node: NodeId,
         (after, upto): (Option<&Key>, &Key),
         held: &[(Key, Version)],
     ) -> Vec<(Key, Header)> {
         let held: BTreeMap<&Key, Version> = held.iter().map(|(key, it)| (key, *it)).collect();
-        let is_newer = |(key, found): &(Key, Found<'_>)| {
-            found.revision <= self.anti_entropy.settled
-                && held.get(key).is_none_or(|&held| held < found.header.version)
-                && self.placement.has(key, node)
-        };
         let between = self.storage.after(after).take_while(|(key, _)| key <= upto);
-        between.filter(is_newer).map(|(key, found)| (key, found.header)).collect()
+        let shared = between.filter(|(key, _)| self.placement.has(key, node));
+        let is_settled = |found: &Found<'_>| found.revision <= self.anti_entropy.settled;
+        let shared: Vec<_> = shared.map(|(key, it)| (key, it.header, is_settled(&it))).collect();
+        // If the digests differ although all versions are equal, one of the replicas has dropped a value as expired.
+        let may_lack_values = shared.len() == held.len()
+            && shared.iter().all(|(key, header, is_settled)| {
+                *is_settled && held.get(key) == Some(&header.version)
+            });
+        let is_lacking = |(key, header, is_settled): &(Key, Header, bool)| match may_lack_values {
+            true => header.expiry.is_some_and(|until| !until.is_over(now.wall)),
+            false => *is_settled && held.get(key).is_none_or(|&held| held < header.version),
+        };
+        shared.into_iter().filter(is_lacking).map(|(key, header, _)| (key, header)).collect()
     }
 
     /// Goes on to the next keys, unless a replica lacks more of these.

@@ -22,6 +22,9 @@
 //! fewer than W replicas of a key lack what they had at any time, because they have lost their disks or have not been
 //! up yet. So where W are empty, there never was anything.
 //!
+//! Each empty node derives the first layout from its own member list, and sends it with `Noted`. A node ignores the answer
+//! of an empty node with a different layout, so nodes with different lists do not found a store together.
+//!
 //! # Why that is enough
 //! Say that a write was complete with the help of the lost disk. Then one of the others, which is whole, has
 //! acknowledged it too, and its coordinator has counted both answers. If it had done so when it noted that the disk was
@@ -61,6 +64,8 @@ pub(crate) struct Rebuild {
     pub(crate) may_be_new: bool,
     /// The record that ends it, once it is written.
     last: Option<PersistCount>,
+    /// An empty node that would found the store with a different layout.
+    dissenter: Option<(NodeId, Layout)>,
 }
 
 /// Another node, and what it is asked for.
@@ -90,7 +95,7 @@ impl Rebuild {
     pub(crate) fn new(own: NodeId, members: &Members) -> Self {
         let source = || Source { next: Next::Note, ..Source::new() };
         let sources = members.others(own).map(|node| (node, source())).collect();
-        Self { sources, may_be_new: true, last: None }
+        Self { sources, may_be_new: true, last: None, dissenter: None }
     }
 
     /// The disk has all that `from` held, up to the key `upto`; all, if that is none.
@@ -183,11 +188,23 @@ impl Replica {
                 self.write_last(out);
             }
         }
-        self.ask_sources(out);
+        self.go_on(out);
+    }
+
+    /// Says why the rebuild cannot finish without an operator, if it cannot.
+    pub(crate) fn rebuild_obstacle(&self) -> Option<String> {
+        let dissenter = self.rebuild.as_ref()?.dissenter.as_ref();
+        match dissenter.filter(|_| !self.relayout.is_recorded) {
+            Some((node, theirs)) => Some(self.describe_conflict(*node, theirs)),
+            None => self.check_unlisted(Some(self.id)).err(),
+        }
     }
 
     /// Writes down that the disk has all that it had.
     fn write_last(&mut self, out: &mut Out) {
+        if self.check_unlisted(Some(self.id)).is_err() {
+            return;
+        }
         if !self.relayout.is_recorded {
             self.record_layouts(out);
         }
@@ -225,8 +242,20 @@ impl Replica {
         layouts: Option<Box<Layouts>>,
         out: &mut Out,
     ) {
-        let is_news =
-            |it: &Layouts| !self.relayout.is_recorded || it.stage() > self.layouts.stage();
+        // Such a node may only have guessed its layout from its member list.
+        let is_guess = |it: &Layouts| !is_whole && it.newest() == 1;
+        if let Some(rebuild) = self.rebuild.as_mut().filter(|_| !self.relayout.is_recorded) {
+            rebuild.dissenter.take_if(|(node, _)| *node == from);
+            let differs = |it: &&Layouts| !it.current.places_like(&self.layouts.current);
+            if let Some(theirs) = layouts.as_deref().filter(|it| is_guess(it)).filter(differs) {
+                rebuild.dissenter = Some((from, theirs.current.clone()));
+                return;
+            }
+        }
+        let is_news = |it: &Layouts| match self.relayout.is_recorded {
+            true => it.stage() > self.layouts.stage(),
+            false => !is_guess(it),
+        };
         if let Some(layouts) = layouts.filter(|it| is_news(it)).filter(|_| !self.is_whole()) {
             self.go_by(now, *layouts, out);
         }
@@ -333,12 +362,13 @@ impl Replica {
         incarnation: Incarnation,
         out: &mut Out,
     ) {
+        self.forget_conflict(from);
         let is_news = self.peers.emptied(from, incarnation);
         if is_news && !self.config.planted.is(Mutant::CountsLostDisks) {
             self.begin_anew(now, Some(from), out);
         }
         let (is_whole, heard) = (self.is_whole(), self.tombstones.heard(from));
-        let layouts = self.relayout.is_recorded.then(|| Box::new(self.layouts.clone()));
+        let layouts = Some(Box::new(self.layouts.clone()));
         out.send_now(from, Message::Noted { incarnation, is_whole, heard, layouts });
         // It has just come up, and may have missed the same question.
         let source = self.rebuild.as_mut().and_then(|rebuild| rebuild.sources.get_mut(&from));
@@ -356,6 +386,10 @@ impl Replica {
         (after, layout): (Option<&Key>, Option<u64>),
         out: &mut Out,
     ) {
+        if layout.is_none() && !self.has_caught_up(from, op) {
+            // This node may have dropped keys that the sender still expects from it.
+            return self.tell_layouts(from, true, out);
+        }
         let is_next = layout.is_some() && layout == self.layouts.next.as_ref().map(Layout::number);
         let (entries, is_last) = match layout {
             None if self.is_whole() => {

@@ -76,6 +76,10 @@ pub(super) enum Fate {
 }
 
 impl Proposal {
+    pub(crate) fn key(&self) -> &Key {
+        &self.key
+    }
+
     /// Whether it only brings the replicas into line, for no client.
     pub(super) fn is_repair(&self) -> bool {
         self.request.is_none() && self.change == Change::Read
@@ -142,6 +146,23 @@ impl Replica {
         self.begin_round(now, proposal, out);
     }
 
+    /// Begins a change that the node makes on its own behalf, unless it is changing `key` already.
+    pub(crate) fn begin_own_change(
+        &mut self,
+        now: Now,
+        request: RequestId,
+        key: Key,
+        change: Change,
+        out: &mut Out,
+    ) {
+        if !self.cells.waiting.contains_key(&key) {
+            let mut proposal = self.new_proposal(now, key.clone(), change);
+            proposal.request = Some(request);
+            self.cells.waiting.insert(key, Default::default());
+            self.begin_round(now, proposal, out);
+        }
+    }
+
     /// Reads a cell that its replicas do not hold alike, so that they do; for no client.
     pub(crate) fn mend_cell(&mut self, now: Now, key: Key, out: &mut Out) {
         // A round across an ocean outlasts several probes: a repair for each would outbid the one before it for ever.
@@ -185,6 +206,11 @@ impl Replica {
 
     /// Whether these replicas are enough.
     pub(super) fn are_enough(&self, proposal: &Proposal, tally: Tally) -> bool {
+        if proposal.key.layout_number().is_some() {
+            // Only the replicas of the current layout decide on the next one. They have the first slots.
+            let spread = &self.quorums.spread;
+            return spread.is_met(tally.of(0..spread.replicas()), self.majority());
+        }
         let is_met = |needed| self.is_met(proposal.place, tally, needed);
         is_met(self.majority()) && proposal.asked.is_none_or(is_met)
     }
