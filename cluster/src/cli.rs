@@ -8,31 +8,38 @@
 //! | `completions`, `man` | [`Manual`]: what a shell and `man` know of the program |
 //! | what asks a cluster | [`ClusterArgs`]: which cluster, where its nodes are, by which certificates, and how long to try |
 //!
-//! [`Logging`], [`end`] and [`Exit`] go with all of them; [`say!`](crate::say) and [`print()`] tell what was learnt,
+//! [`arguments()`] parses the command line. [`Logging`], [`end`] and [`Exit`] go with all commands;
+//! [`say!`](crate::say) and [`print()`] tell what was learnt,
 //! often as a [`table()`]. A pattern with a front for Redis clients opens it by [`Redis`].
 
+mod arguments;
 mod dev;
 mod exit;
 mod failure;
 mod logging;
 mod manager;
 mod manual;
+mod output;
 mod peers;
 mod recover;
 mod redis;
 mod serving;
 mod table;
+mod values;
 
+pub use arguments::arguments;
 pub use dev::{Dev, Trial};
 pub use exit::{EXIT_CODES, Exit, Unhealthy};
 pub use failure::Failure;
 pub use logging::Logging;
 pub use manual::Manual;
-pub use peers::{ClusterArgs, Named, Peers, node, span, span_or_zero};
+pub(crate) use output::detached_stderr;
+pub use peers::{ClusterArgs, Named, Peers};
 pub use recover::RecoverArgs;
 pub use redis::Redis;
 pub use serving::{Running, Serving};
 pub use table::table;
+pub use values::{mebibytes, node, span, span_or_zero};
 
 pub use crate::command::{complain, end, fail, print, say};
 

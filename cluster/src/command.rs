@@ -45,6 +45,12 @@ pub fn print(bytes: impl AsRef<[u8]>) -> Result<(), OutputError> {
 
 #[doc(hidden)]
 pub fn print_error(text: String) {
+    // A server must be able to exit while standard error is blocked.
+    #[cfg(feature = "cli")]
+    if let Some(stderr) = crate::cli::detached_stderr() {
+        stderr.push(text);
+        return stderr.flush();
+    }
     let _ = io::stderr().write_all(text.as_bytes());
 }
 

@@ -97,7 +97,7 @@ impl FromStr for Keyspace {
     type Err = NoKeyspace;
 
     fn from_str(text: &str) -> Result<Self, NoKeyspace> {
-        let is_named = |keyspace: &Self| keyspace.name().eq_ignore_ascii_case(text);
+        let is_named = |keyspace: &Self| keyspace.name().eq_ignore_ascii_case(text.trim());
         Self::ALL.iter().copied().find(is_named).ok_or_else(|| NoKeyspace(text.to_owned()))
     }
 }

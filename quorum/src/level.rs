@@ -66,9 +66,9 @@ impl FromStr for Level {
     type Err = NoLevel;
 
     fn from_str(text: &str) -> Result<Self, NoLevel> {
-        let name = text.to_ascii_lowercase().replace('_', "-");
+        let name = text.trim().to_ascii_lowercase().replace(['_', ' '], "-");
         let named = Self::NAMED.iter().find(|(known, _)| *known == name).map(|&(_, level)| level);
-        let count = || text.parse().ok().map(Self::Replicas);
+        let count = || text.trim().parse().ok().map(Self::Replicas);
         named.or_else(count).ok_or_else(|| NoLevel(text.to_owned()))
     }
 }

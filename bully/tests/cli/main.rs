@@ -3,6 +3,9 @@
 #[path = "../../../cluster/tests/support/dev.rs"]
 mod dev;
 mod machine;
+#[path = "../../../cluster/tests/support/metrics.rs"]
+mod metrics;
+mod monitoring;
 #[path = "../../../cluster/tests/support/unheard.rs"]
 mod unheard;
 

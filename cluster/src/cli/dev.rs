@@ -15,6 +15,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, unbounded};
 
 use self::supervisor::{Console, News, Supervisor, Task};
 use super::logging::colours;
+use super::output::{FlushOnDrop, Output, detach_stderr};
 use super::serving::spawn;
 use super::{Failure, table};
 use crate::net::process::Stop;
@@ -96,7 +97,10 @@ impl Dev {
         let places = self.places()?;
         let (data, _goes_away) = self.directory()?;
         let program = std::env::current_exe().map_err(Failure::system("find this program"))?;
-        let console = Console { in_colours: colours(&io::stdout()) };
+        // Blocked output must keep this process neither from restarting its nodes nor from exiting.
+        detach_stderr()?;
+        let stdout = FlushOnDrop(Output::start("stdout", io::stdout())?);
+        let console = Console { stdout: stdout.0.clone(), in_colours: colours(&io::stdout()) };
         let (sender, news) = unbounded();
         let told = sender.clone();
         spawn("stop", move || {
@@ -111,7 +115,7 @@ impl Dev {
             let words = self.words(&places, place, front, &data);
             let task =
                 Task { id: place.id, program: program.clone(), words, restart: self.restart };
-            nodes.push(Supervisor::start(task, console, sender.clone())?);
+            nodes.push(Supervisor::start(task, console.clone(), sender.clone())?);
         }
         let begun = await_all(&places, &news);
         let left = match begun {

@@ -1,21 +1,33 @@
-//! What a process tells on standard error.
+//! The log on standard error.
 
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal, Write};
+use std::sync::OnceLock;
 
 use tracing_subscriber::Layer as _;
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use super::Failure;
+use super::output::{Output, detach_stderr};
+use super::values::clean;
 use crate::InvalidConfig;
+
+/// The crates whose names are targets. Any other word without `::` or `=` is probably a mistyped level.
+const CRATES: [&str; 7] = ["bully", "cluster", "dlock", "quorum", "raft", "resp", "wal"];
+/// What errors say about valid values.
+const EXPECTED: &str =
+    "off, error, warn, info, debug or trace, or levels by target such as `info,raft=debug`";
+
+/// The value of `--log`, once logging has begun.
+static OPTION: OnceLock<String> = OnceLock::new();
 
 /// What to log.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Logging {
-    /// What to log on standard error: a level, or levels by target (`info,cluster::net=debug`); if it is
-    /// not given, what RUST_LOG says
-    #[arg(long, global = true, value_name = "LEVELS")]
+    /// What to log on standard error: a level (off, error, warn, info, debug, trace), or levels by target
+    /// (`info,cluster::net=debug`); if it is not given, what RUST_LOG says
+    #[arg(long, global = true, value_name = "LEVELS", value_parser = option)]
     log: Option<Targets>,
 }
 
@@ -24,32 +36,151 @@ impl Logging {
     /// from the command line or `RUST_LOG`, a process that `serves` logs what it does. One that only asks a cluster
     /// logs errors, since its user reads the answer.
     ///
+    /// A separate thread writes the log, and lines are dropped if standard error stays blocked. In a process that
+    /// `serves`, the same holds for [`complain!`](crate::complain) and for panic messages: this replaces the panic hook.
+    ///
     /// # Errors
-    /// [`Failure::Invalid`], naming `RUST_LOG`, if that says nothing that can be understood.
+    /// [`Failure::Invalid`], naming `RUST_LOG`, if that is malformed; [`Failure::System`] if no thread can be started.
     pub fn begin(self, serves: bool) -> Result<(), Failure> {
-        let default = if serves { "info" } else { "error" };
-        let told = std::env::var("RUST_LOG").ok().filter(|levels| !levels.is_empty());
-        let levels = match (self.log, told) {
-            (Some(levels), _) => levels,
-            (None, told) => {
-                let levels = told.as_deref().unwrap_or(default);
-                let unknown =
-                    |_| InvalidConfig::new("RUST_LOG", levels, "such as `info,raft=debug`");
-                levels.parse().map_err(unknown)?
+        let output = match serves {
+            true => detach_stderr()?.clone(),
+            false => Output::start("stderr", io::stderr())?,
+        };
+        let (mut levels, unknown) = match self.log {
+            Some(levels) => {
+                OPTION.get_or_init(|| levels.to_string());
+                (levels, Vec::new())
+            }
+            None => {
+                let text = std::env::var_os("RUST_LOG").unwrap_or_default();
+                let text = text.to_string_lossy();
+                let invalid = || InvalidConfig::new("RUST_LOG", format_args!("{text:?}"), EXPECTED);
+                parse(&text).ok_or_else(invalid)?
             }
         };
+        if levels.default_level().is_none() {
+            levels =
+                levels.with_default(if serves { LevelFilter::INFO } else { LevelFilter::ERROR });
+        }
         let layer = tracing_subscriber::fmt::layer()
-            .with_writer(std::io::stderr)
-            .with_ansi(colours(&std::io::stderr()))
-            // When standard error is gone, telling so there would panic.
+            .with_writer(move || LogWriter { output: output.clone(), flushes: !serves })
+            .with_ansi(colours(&io::stderr()))
+            // Internal errors would be written to standard error directly.
             .log_internal_errors(false);
         // A second one is not begun.
         let _ = tracing_subscriber::registry().with(layer.with_filter(levels)).try_init();
+        // Not an error, because the variable may be meant for another program.
+        for word in unknown {
+            tracing::warn!("RUST_LOG has {word:?}, expected {EXPECTED}");
+        }
         Ok(())
     }
+}
+
+/// Returns the value of `--log`, which `dev` passes on to its nodes.
+pub(super) fn levels_option() -> Option<&'static str> {
+    OPTION.get().map(String::as_str)
+}
+
+/// Queues each write as one line. The formatter writes an event in one call.
+struct LogWriter {
+    output: Output,
+    /// Whether to wait for each line. A client may exit at any time, and also writes to standard error directly.
+    flushes: bool,
+}
+
+impl Write for LogWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.output.push(line);
+        if self.flushes {
+            self.output.flush();
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Parses the value of `--log`.
+fn option(text: &str) -> Result<Targets, String> {
+    match parse(text) {
+        Some((levels, unknown)) if unknown.is_empty() => Ok(levels),
+        _ => Err(format!("expected {EXPECTED}")),
+    }
+}
+
+/// Parses a list of `LEVEL`, `TARGET=LEVEL` and `TARGET`. Also returns the targets without a level that are unknown.
+fn parse(text: &str) -> Option<(Targets, Vec<String>)> {
+    let (mut directives, mut unknown) = (Vec::new(), Vec::new());
+    for item in clean(text).split(',').map(str::trim).filter(|item| !item.is_empty()) {
+        directives.push(match (item.split_once('='), level(item)) {
+            (Some((target, name)), _) => format!("{}={}", target.trim(), level(name)?),
+            (None, Some(level)) => level.to_string(),
+            (None, None) => {
+                if !is_target(item) {
+                    unknown.push(item.to_owned());
+                }
+                item.to_owned()
+            }
+        });
+    }
+    let levels = match directives.is_empty() {
+        true => Targets::new(),
+        false => directives.join(",").parse().ok()?,
+    };
+    Some((levels, unknown))
+}
+
+/// Parses a level, also by its name in syslog or Python.
+fn level(name: &str) -> Option<LevelFilter> {
+    match name.trim().to_ascii_lowercase().as_str() {
+        "" => None,
+        "none" => Some(LevelFilter::OFF),
+        "err" | "crit" | "critical" | "fatal" => Some(LevelFilter::ERROR),
+        "warning" => Some(LevelFilter::WARN),
+        "notice" => Some(LevelFilter::INFO),
+        name => name.parse().ok(),
+    }
+}
+
+fn is_target(word: &str) -> bool {
+    let is_program = || {
+        let program = std::env::current_exe().unwrap_or_default();
+        program.file_stem().is_some_and(|name| name.to_string_lossy().replace('-', "_") == word)
+    };
+    word.contains("::") || CRATES.contains(&word) || is_program()
 }
 
 /// Whether to write in colours there (<https://no-color.org>).
 pub(super) fn colours(out: &impl IsTerminal) -> bool {
     out.is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|no| no.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn levels_are_accepted_in_common_spellings() {
+        for (typed, meant) in [
+            ("warning", "warn"),
+            ("WARNING", "warn"),
+            ("info\r", "info"),
+            ("\"Critical\"", "error"),
+            ("warn, raft = Debug,", "warn,raft=debug"),
+            ("cluster::net=warning", "cluster::net=warn"),
+            ("raft,cluster::net", "raft=trace,cluster::net=trace"),
+        ] {
+            assert_eq!(option(typed), Ok(meant.parse().expect("levels")), "{typed:?}");
+        }
+    }
+
+    #[test]
+    fn mistyped_levels_are_refused() {
+        for typed in ["wran", "info,verbose", "raft=loud", "raft=", "info debug", "a=b=info"] {
+            assert_eq!(option(typed), Err(format!("expected {EXPECTED}")), "{typed:?}");
+        }
+    }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Failure;
+use super::{Failure, node, span};
 use crate::call::Caller;
 use crate::net::{Address, ClusterId, NetNode, Remote, Tls};
 use crate::{InvalidConfig, NodeId};
@@ -122,50 +122,9 @@ impl std::str::FromStr for Named {
     }
 }
 
-/// The node with this number: `1`, or `n1` as logs call it.
-///
-/// # Errors
-/// Says what was expected.
-pub fn node(text: &str) -> Result<NodeId, String> {
-    let number = text.strip_prefix('n').unwrap_or(text);
-    let number = number.parse().map_err(|_| "expected a node's number, such as 1")?;
-    Ok(NodeId::new(number))
-}
-
-/// A span of time above zero: `150ms`, `10s`, `1m 30s`.
-///
-/// # Errors
-/// Says what is wrong with it.
-pub fn span(text: &str) -> Result<Duration, String> {
-    match span_or_zero(text)? {
-        Duration::ZERO => Err("expected more than no time, such as 150ms or 10s".to_owned()),
-        span => Ok(span),
-    }
-}
-
-/// A span of time, where `0s` makes sense too.
-///
-/// # Errors
-/// As [`span`].
-pub fn span_or_zero(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text).map_err(|error| format!("{error}, such as 150ms or 10s"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn no_time_is_a_span_where_that_makes_sense() {
-        assert_eq!(span("1m 30s"), Ok(Duration::from_secs(90)));
-        assert_eq!(span_or_zero("0s"), Ok(Duration::ZERO));
-        for text in ["0s", "soon", ""] {
-            assert!(
-                span(text).is_err_and(|error| error.ends_with("such as 150ms or 10s")),
-                "{text:?}"
-            );
-        }
-    }
 
     #[test]
     fn a_node_is_named_with_its_place() {

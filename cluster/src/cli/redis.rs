@@ -4,6 +4,7 @@ use std::net::{SocketAddr, TcpListener};
 
 use socket2::SockRef;
 
+use super::values::listen_address;
 use super::{Failure, Serving};
 use crate::net::{BACKLOG, front_max};
 
@@ -11,7 +12,7 @@ use crate::net::{BACKLOG, front_max};
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct Redis {
     /// Where it listens for Redis clients
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", value_parser = listen_address)]
     redis: Option<SocketAddr>,
     /// How many Redis clients may be connected; no more than an eighth of the files that the process may have open
     #[arg(long, value_name = "COUNT", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..))]

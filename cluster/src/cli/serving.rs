@@ -7,15 +7,17 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
-use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use metrics_exporter_prometheus::PrometheusHandle;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use signal_hook::consts::SIGTERM;
 use tracing::{error, info, warn};
 
 use super::manager::Manager;
-use super::{Failure, Peers, node};
-use crate::net::process::{HealthServer, NodeDown, Stop};
+use super::output::{FlushOnDrop, Output, detached_stderr};
+use super::values::listen_address;
+use super::{Failure, Peers, mebibytes, node};
+use crate::net::process::{HealthServer, NodeDown, Stop, exposition};
 use crate::net::{Limits, NetNode, Server};
 use crate::{DISK_REPLACED, Epoch, InvalidConfig, NodeId, NodeState, Standing};
 
@@ -39,17 +41,17 @@ pub struct Serving {
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
     /// Where it listens, if that is not the address that the others know
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", value_parser = listen_address)]
     listen: Option<SocketAddr>,
     /// Where it answers HTTP: /live, /ready and /metrics (Prometheus)
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", value_parser = listen_address)]
     watch: Option<SocketAddr>,
     /// Let other machines connect without TLS: any machine that connects may do everything. Nodes that have
     /// certificates still speak TLS to each other
     #[arg(long)]
     insecurely: bool,
-    /// How many MiB may wait in the buffers of its connections
-    #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u32).range(128..=65_536))]
+    /// How much may wait in the buffers of its connections, in MiB or with a unit (`1GiB`)
+    #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = mebibytes(128..=65_536))]
     memory_max: u32,
     /// How many clients may be connected
     #[arg(long, value_name = "COUNT", default_value_t = 8192, value_parser = clap::value_parser!(u32).range(1..))]
@@ -63,8 +65,10 @@ pub struct Serving {
 pub struct Running<N: NetNode> {
     server: Server<N>,
     told: Receiver<()>,
-    _health: Option<HealthServer>,
+    health: Option<HealthServer>,
     _upkeep: Upkeep,
+    /// The last field, so that it flushes what the others log when they are dropped.
+    _log: Option<FlushOnDrop>,
 }
 
 impl Serving {
@@ -127,14 +131,15 @@ impl Serving {
             builder = builder.insecurely();
         }
         let server = builder.start()?;
+        let (node, at, life) = (self.id, server.addr(), server.incarnation());
         let watched = |address| {
-            let health = HealthServer::start(address, &server, move || metrics.render());
+            let health = HealthServer::start(address, &server, move || render(node, &metrics));
             health.map_err(Failure::system(format!("listen on {address} (--watch)")))
         };
         let health = self.watch.map(watched).transpose()?;
-        let (node, at, life) = (self.id, server.addr(), server.incarnation());
         info!(cluster = %self.peers.cluster, %node, %at, %life, "started");
-        Ok(Running { server, told, _health: health, _upkeep: upkeep })
+        let log = detached_stderr().cloned().map(FlushOnDrop);
+        Ok(Running { server, told, health, _upkeep: upkeep, _log: log })
     }
 
     /// A node that begins on an empty disk, since its own was not mounted yet, has forgotten what it promised.
@@ -205,6 +210,7 @@ impl<N: NetNode> Running<N> {
             }
         }
         info!(%node, "told to stop: handing over");
+        self.health.iter().for_each(HealthServer::set_stopping);
         manager.stops();
         self.server.retire(PATIENCE, hand_over);
         info!(%node, "stopped");
@@ -242,8 +248,11 @@ struct Upkeep {
 }
 
 fn collect_metrics() -> Result<(PrometheusHandle, Upkeep), Failure> {
-    let installed = PrometheusBuilder::new().install_recorder().map_err(io::Error::other);
-    let handle = installed.map_err(Failure::system("collect metrics"))?;
+    let recorder = exposition::recorder();
+    let handle = recorder.handle();
+    let installed = metrics::set_global_recorder(recorder);
+    let installed = installed.map_err(|error| io::Error::other(error.to_string()));
+    installed.map_err(Failure::system("collect metrics"))?;
     let (end, ended) = crossbeam_channel::bounded::<()>(0);
     let kept = handle.clone();
     spawn("metrics", move || {
@@ -252,6 +261,13 @@ fn collect_metrics() -> Result<(PrometheusHandle, Upkeep), Failure> {
         }
     })?;
     Ok((handle, Upkeep { _end: end }))
+}
+
+/// Returns the metrics of the process around `node`.
+fn render(node: NodeId, recorded: &PrometheusHandle) -> String {
+    let dropped = detached_stderr().map_or(0, Output::dropped);
+    let samples = [("log_lines_dropped_total".to_owned(), dropped)];
+    exposition::render_samples(node, samples.into_iter()) + &exposition::render(recorded)
 }
 
 pub(super) fn spawn(

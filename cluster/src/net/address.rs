@@ -49,6 +49,12 @@ pub(super) fn look_up(name: &str, resolve: Resolve) -> io::Result<Vec<SocketAddr
 }
 
 impl Address {
+    /// As [`look_up`](Self::look_up), with the system's resolver.
+    #[cfg(feature = "cli")]
+    pub(crate) fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
+        self.look_up(resolve)
+    }
+
     /// Its IP addresses now, at least one. For a name this may take seconds.
     pub(super) fn look_up(&self, resolve: Resolve) -> io::Result<Vec<SocketAddr>> {
         match &self.0 {
@@ -69,6 +75,7 @@ impl FromStr for Address {
 
     /// Looks nothing up: whether a host has that name is seen when it is connected to.
     fn from_str(text: &str) -> Result<Self, InvalidConfig> {
+        let text = text.trim();
         if let Ok(address) = text.parse::<SocketAddr>() {
             return Ok(address.into());
         }

@@ -94,9 +94,16 @@ pub(super) fn cannot_accept(error: &std::io::Error) {
     warn!(target: "cluster::net", %error, "cannot take connections");
 }
 
-/// Certificates have changed, and cannot be used.
+/// New certificates are in use.
 #[cfg(feature = "tls")]
-pub(super) fn stale(error: &super::TlsError) {
+pub(super) fn reloaded(certificate: &Path) {
+    let certificate = certificate.display();
+    info!(target: "cluster::net", %certificate, "certificates reloaded");
+}
+
+/// The files of the certificates cannot be used.
+#[cfg(feature = "tls")]
+pub(super) fn stale(error: &str) {
     warn!(target: "cluster::net", %error, "the earlier certificates are used on");
 }
 

@@ -36,7 +36,10 @@ pub(super) fn left(_node: NodeId) {}
 pub(super) fn cannot_accept(_error: &std::io::Error) {}
 
 #[cfg(feature = "tls")]
-pub(super) fn stale(_error: &super::TlsError) {}
+pub(super) fn reloaded(_certificate: &Path) {}
+
+#[cfg(feature = "tls")]
+pub(super) fn stale(_error: &str) {}
 
 #[cfg(feature = "tls")]
 pub(super) fn expiring(_certificate: &Path, _days: u64) {}

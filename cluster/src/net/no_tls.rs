@@ -22,6 +22,11 @@ impl Tls {
         match *self {}
     }
 
+    #[cfg(feature = "process")]
+    pub(super) fn samples(&self) -> Vec<(&'static str, u64)> {
+        match *self {}
+    }
+
     pub(super) fn check(&self, _: &ClusterId) -> Result<(), InvalidConfig> {
         match *self {}
     }

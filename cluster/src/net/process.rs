@@ -15,27 +15,29 @@
 //! # }
 //! ```
 
-use std::fmt::Write as _;
-use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
+mod catalog;
+pub(crate) mod exposition;
+mod http;
+
+use std::io;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use crossbeam_channel::RecvTimeoutError;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag;
 use signal_hook::iterator::Signals;
 
+use self::http::HttpServer;
 use super::server_state::{self, ServerState};
+use super::tls::Tls;
 use super::{NetNode, Server};
 use crate::threads::Refusal;
-use crate::threads::mailbox::Control;
+use crate::threads::mailbox::{Control, Mail};
 use crate::{DISK_REPLACED, NodeId, NodeState, Role, Standing};
 
-/// How long a client may take to ask, and to read the answer.
-const PATIENCE: Duration = Duration::from_secs(1);
 /// How often to look how a node is.
 const GLANCE: Duration = Duration::from_millis(100);
 /// How long a node that has never answered may take to say how it is. It boots, as a rule, which takes longer than
@@ -43,8 +45,6 @@ const GLANCE: Duration = Duration::from_millis(100);
 const BOOT_PATIENCE: Duration = Duration::from_millis(200);
 /// What may be asked, as a header names it.
 const METHODS: &str = "GET, HEAD, OPTIONS";
-/// The longest question, in bytes.
-const QUESTION_MAX: usize = 8192;
 
 /// That the process is told to stop: by SIGTERM, by SIGINT, or by SIGHUP, as when its terminal closes. What `nohup` has
 /// it ignore it ignores.
@@ -135,24 +135,23 @@ impl NodeDown {
 /// |---|---|
 /// | `/live` | 200 while the node boots, is up, or is paused; otherwise 503: to start it again may help. A node that does not answer within two seconds counts as down. A slow disk or a large snapshot can do that for a while, so let several checks fail before you restart it |
 /// | `/ready` | 200 while the node is up and takes part; otherwise 503 |
-/// | `/metrics` | what it counts, in Prometheus's text format, version 0.0.4 |
+/// | `/metrics` | what it counts, and when its certificate expires, in Prometheus's text format, version 0.0.4 |
 ///
 /// `HEAD` is answered as `GET` is, but for the body, and so is `OPTIONS`, by which HAProxy checks health; that of `/`
 /// or `*`, which HAProxy asks for unless told otherwise, as `/ready`.
 ///
-/// A node takes part while it knows a leader or, in patterns without one, reaches a majority of the nodes, itself
+/// A node takes part while it leads, is connected to its leader or, in patterns without one, reaches a majority of the nodes, itself
 /// among them; and while its gauge [`DISK_REPLACED`], if it has one, is 0. (A server of many groups counts as a pattern
 /// without a leader: whether its groups have one, this does not say.) So a rollout that waits for each node to be
 /// ready takes none down before the last one counts again. A node that waits to be added is not ready either: to add
 /// some, roll out the longer list of nodes first, then start the new ones.
 ///
-/// It answers one question after the other, and gives each a second: it is meant for the operator's own
-/// network.
+/// Requests are served concurrently, and a client has one second to send its request. There is no authentication: the
+/// port is meant for the operator's own network.
 #[derive(Debug)]
 pub struct HealthServer {
-    address: SocketAddr,
-    stopped: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
+    http: HttpServer,
+    is_stopping: Arc<AtomicBool>,
 }
 
 impl HealthServer {
@@ -166,45 +165,29 @@ impl HealthServer {
         server: &Server<N>,
         further: impl Fn() -> String + Send + 'static,
     ) -> io::Result<Self> {
-        let listener = TcpListener::bind(address)?;
-        let address = listener.local_addr()?;
-        let stopped = Arc::new(AtomicBool::new(false));
-        let watch = Watch {
-            server_state: Arc::clone(&server.server_state),
-            further,
-            stopped: Arc::clone(&stopped),
+        let server_state = Arc::clone(&server.server_state);
+        // Notes the end of the boot, so that a node that hangs before the first probe is not taken to be booting.
+        let weak = Arc::downgrade(&server_state);
+        let booted = move |_| {
+            weak.upgrade().inspect(|it| it.has_answered.store(true, Ordering::Relaxed));
         };
-        let thread = std::thread::Builder::new().name(format!("health {}", server.id()));
-        let thread = Some(thread.spawn(move || watch.run(&listener))?);
-        Ok(Self { address, stopped, thread })
+        let _ = server_state.intake.mailbox.send(Mail::Control(Control::Gauges(Box::new(booted))));
+        let is_stopping = Arc::new(AtomicBool::new(false));
+        let further = Mutex::new(further);
+        let watch = Watch { server_state, further, is_stopping: Arc::clone(&is_stopping) };
+        let name = format!("health {}", server.id());
+        let http = HttpServer::start(address, name, move |request| watch.answer(request))?;
+        Ok(Self { http, is_stopping })
     }
 
     /// Where it listens.
     pub fn addr(&self) -> SocketAddr {
-        self.address
+        self.http.addr()
     }
-}
 
-impl Drop for HealthServer {
-    fn drop(&mut self) {
-        self.stopped.store(true, Ordering::Release);
-        // It sleeps until a client comes.
-        let own = match self.address {
-            address if address.ip().is_unspecified() => {
-                let local: std::net::IpAddr = match address {
-                    SocketAddr::V4(_) => std::net::Ipv4Addr::LOCALHOST.into(),
-                    SocketAddr::V6(_) => std::net::Ipv6Addr::LOCALHOST.into(),
-                };
-                SocketAddr::new(local, address.port())
-            }
-            address => address,
-        };
-        if TcpStream::connect_timeout(&own, PATIENCE).is_ok()
-            && let Some(thread) = self.thread.take()
-        {
-            // If `further` panicked, it has been told on that thread.
-            let _ = thread.join();
-        }
+    /// Makes `/ready` fail from now on. Call it before the node hands over and stops taking requests.
+    pub fn set_stopping(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
     }
 }
 
@@ -216,29 +199,11 @@ struct NodeReport {
 
 struct Watch<N: NetNode, F> {
     server_state: Arc<ServerState<N>>,
-    further: F,
-    stopped: Arc<AtomicBool>,
+    further: Mutex<F>,
+    is_stopping: Arc<AtomicBool>,
 }
 
 impl<N: NetNode, F: Fn() -> String> Watch<N, F> {
-    fn run(&self, listener: &TcpListener) {
-        while !self.stopped.load(Ordering::Acquire) {
-            match listener.accept() {
-                // A client that does not ask, or does not listen, is not answered.
-                Ok((stream, _)) => drop(self.serve(stream)),
-                // There are as many open files as there may be, as a rule.
-                Err(_) => std::thread::sleep(PATIENCE),
-            }
-        }
-    }
-
-    fn serve(&self, mut stream: TcpStream) -> io::Result<()> {
-        let question = read_question(&mut stream)?;
-        let answer = self.answer(&question);
-        stream.set_write_timeout(Some(PATIENCE))?;
-        stream.write_all(answer.as_bytes())
-    }
-
     /// The whole HTTP response to a request that begins with `question`, its first line.
     fn answer(&self, question: &str) -> String {
         let mut words = question.split_ascii_whitespace();
@@ -270,7 +235,7 @@ impl<N: NetNode, F: Fn() -> String> Watch<N, F> {
         match path {
             "/live" => verdict(self.state() != Some(NodeState::Down)),
             "/ready" => verdict(self.report().is_some_and(|it| self.is_ready(&it))),
-            "/metrics" => ("200 OK", self.metrics() + &(self.further)()),
+            "/metrics" => ("200 OK", self.metrics()),
             _ => ("404 Not Found", "/live, /ready or /metrics\n".to_owned()),
         }
     }
@@ -300,6 +265,13 @@ impl<N: NetNode, F: Fn() -> String> Watch<N, F> {
             let reached = self.server_state.peers().count() + 1;
             standing.role == Role::Replica && reached >= self.server_state.members.majority()
         };
+        // A follower forwards requests to its leader, or sends clients there.
+        let reaches_leader = standing.leader.is_none_or(|leader| {
+            leader == self.server_state.here || self.server_state.peers().any(|it| it == leader)
+        });
+        if !reaches_leader || self.is_stopping.load(Ordering::Relaxed) {
+            return false;
+        }
         takes_part && gauges.iter().all(|&(name, count)| name != DISK_REPLACED || count == 0)
     }
 
@@ -314,37 +286,12 @@ impl<N: NetNode, F: Fn() -> String> Watch<N, F> {
         ];
         let named = |(name, count): (&str, u64)| (name.to_owned(), count);
         let gauges = report.map(|it| it.gauges).unwrap_or_default();
-        let figures =
-            standing.into_iter().chain(gauges).map(named).chain(self.server_state.traffic());
-        let mut text = String::new();
-        for (name, count) in figures {
-            let name = name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
-            // Writing to a string does not fail.
-            let _ = writeln!(text, "cluster_{name}{{node=\"{}\"}} {count}", self.server_state.here);
-        }
-        text
+        let certificate = self.server_state.net.tls.iter().flat_map(Tls::samples);
+        let samples = standing.into_iter().chain(gauges).chain(certificate).map(named);
+        let samples = samples.chain(self.server_state.traffic());
+        let own = exposition::render_samples(self.server_state.here, samples);
+        own + &self.further.lock().unwrap_or_else(PoisonError::into_inner)()
     }
-}
-
-/// The first line of what is asked, once all of it is here.
-fn read_question(stream: &mut TcpStream) -> io::Result<String> {
-    let deadline = Instant::now() + PATIENCE;
-    let mut question = Vec::new();
-    // What is no text is no HTTP: a client that takes this for the port of a node is told so at once.
-    while question.is_ascii() && !question.windows(4).any(|end| end == b"\r\n\r\n") {
-        let left = deadline.saturating_duration_since(Instant::now());
-        if left.is_zero() || question.len() >= QUESTION_MAX {
-            return Err(io::ErrorKind::InvalidData.into());
-        }
-        stream.set_read_timeout(Some(left))?;
-        let mut room = [0; 1024];
-        match stream.read(&mut room)? {
-            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-            count => question.extend_from_slice(&room[..count]),
-        }
-    }
-    let line = question.split(|&byte| byte == b'\r').next().unwrap_or_default();
-    Ok(String::from_utf8_lossy(line).into_owned())
 }
 
 // Names of earlier releases.

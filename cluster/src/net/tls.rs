@@ -1,35 +1,24 @@
 //! Mutual TLS, by `rustls`.
 
+mod credentials;
+mod pem;
+
 use std::fmt;
-use std::fs;
 use std::io::{self, Read, Write};
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use mio::net::TcpStream;
-use rustls::client::{Resumption, verify_server_name};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{
-    AlertDescription, CertificateError, ClientConfig, ClientConnection, Connection, Error,
-    RootCertStore, ServerConfig, ServerConnection,
-};
+use rustls::client::verify_server_name;
+use rustls::pki_types::ServerName;
+use rustls::server::ParsedCertificate;
+use rustls::{AlertDescription, ClientConnection, Connection, Error, ServerConnection};
 
+use self::credentials::{Credentials, Loaded};
 use super::connection::ConnectionError;
 use super::id::ClusterId;
-use super::logging;
 use super::refusal::{Reason, Refused};
 use crate::{InvalidConfig, NodeId};
-
-/// Files are no longer than this, in bytes.
-const FILE_MAX: u64 = 1 << 20;
-/// How long before a certificate expires that is news.
-const NOTICE: Duration = Duration::from_secs(14 * DAY);
-/// In seconds.
-const DAY: u64 = 24 * 60 * 60;
 
 /// Certificates for encrypted connections between nodes and clients that know each other.
 ///
@@ -37,41 +26,13 @@ const DAY: u64 = 24 * 60 * 60;
 /// not expired. A node's must hold the DNS name `n1.orders`, for node `n1` of the cluster `orders`: so it
 /// is good for calls, and for being called, as that node and no other. A client's may hold any name.
 ///
-/// The files are looked at whenever a connection begins, and read again if one of them has changed: new
-/// certificates need no restart. While what is there makes no sense, the earlier ones are used, and a
-/// warning is logged. Connections that are open stay so.
+/// The files are read whenever a connection begins, so new certificates need no restart. While the files cannot be
+/// read or used, the earlier certificates stay in use, and a warning is logged. Open connections are not affected.
 ///
-/// From 14 days before the own certificate expires, or one between it and the authority, a warning is logged
-/// (feature `tracing`) whenever the files are read, as a server does once a day. That of the authority is not
-/// looked at.
+/// From 14 days before the certificate in use or an intermediate expires, a warning is logged (feature `tracing`)
+/// when it is loaded, and by a server once a day. The expiry of the authority's certificate is not checked.
 #[derive(Clone)]
-pub struct Tls(Arc<Kept>);
-
-struct Kept {
-    files: Files,
-    current: Mutex<Current>,
-}
-
-#[derive(Clone)]
-struct Files {
-    authority: PathBuf,
-    certificate: PathBuf,
-    key: PathBuf,
-}
-
-struct Current {
-    changed: Changed,
-    on_ready: Ready,
-}
-
-/// When each file was changed last, and how long it is.
-type Changed = [Option<(SystemTime, u64)>; 3];
-
-#[derive(Clone)]
-struct Ready {
-    accepting: Arc<ServerConfig>,
-    connecting: Arc<ClientConfig>,
-}
+pub struct Tls(Arc<Credentials>);
 
 /// Why certificates cannot be used. Nothing has changed.
 #[derive(Debug, thiserror::Error)]
@@ -85,7 +46,8 @@ pub struct TlsError {
 
 impl Tls {
     /// By three PEM files: the certificates of the authority that signs for this cluster; the own
-    /// certificate, with those between it and the authority; and its key.
+    /// certificate, with those between it and the authority; and its key. The files may be in UTF-8 or UTF-16, with a
+    /// byte order mark, any line endings and indentation.
     ///
     /// # Errors
     /// Says which file is no such thing, and why.
@@ -94,33 +56,27 @@ impl Tls {
         certificate: impl Into<PathBuf>,
         key: impl Into<PathBuf>,
     ) -> Result<Self, TlsError> {
-        let (authority, certificate) = (authority.into(), certificate.into());
-        let files = Files { authority, certificate, key: key.into() };
-        let changed = files.changed();
-        let current = Mutex::new(Current { changed, on_ready: files.read()? });
-        Ok(Self(Arc::new(Kept { files, current })))
+        Ok(Self(Arc::new(Credentials::open([authority.into(), certificate.into(), key.into()])?)))
     }
 
-    fn on_ready(&self) -> Ready {
-        let Kept { files, current } = &*self.0;
-        let mut current = current.lock().unwrap_or_else(PoisonError::into_inner);
-        let changed = files.changed();
-        if changed != current.changed {
-            // Not again before the next change, whatever comes of it.
-            current.changed = changed;
-            match files.read() {
-                Ok(on_ready) => current.on_ready = on_ready,
-                Err(error) => logging::stale(&error),
-            }
-        }
-        current.on_ready.clone()
+    fn loaded(&self) -> Loaded {
+        self.0.refresh().0
     }
 
-    /// Reads the files, only to warn of what is wrong with them, or will be soon.
+    /// Warns if the certificate in use expires soon, or if the files cannot be used.
     pub(super) fn check_certificate(&self) {
-        if let Err(error) = self.0.files.read() {
-            logging::stale(&error);
-        }
+        self.0.check();
+    }
+
+    /// Returns the metrics of the certificate in use, by name.
+    #[cfg(feature = "process")]
+    pub(super) fn samples(&self) -> Vec<(&'static str, u64)> {
+        let (loaded, failure) = self.0.refresh();
+        let expiry = loaded.expiry.map(|at| ("certificate_expiry_timestamp_seconds", at));
+        expiry
+            .into_iter()
+            .chain([("certificate_reload_failed", failure.is_some().into())])
+            .collect()
     }
 
     /// That the nodes of `cluster` can have certificates.
@@ -133,105 +89,27 @@ impl Tls {
 
     /// For a connection that a peer or a client made.
     pub(super) fn accept(&self) -> Result<Session, Refused> {
-        let session = ServerConnection::new(self.on_ready().accepting).map_err(refusal)?;
+        let session = ServerConnection::new(self.loaded().accepting).map_err(refusal)?;
         Ok(Session(Box::new(session.into())))
     }
 
     /// For a connection to `node` of `cluster`.
     pub(super) fn connect(&self, cluster: &ClusterId, node: NodeId) -> Result<Session, Refused> {
         let name = server_name(&cluster.host_of(node))?;
-        let session = ClientConnection::new(self.on_ready().connecting, name).map_err(refusal)?;
+        let session = ClientConnection::new(self.loaded().connecting, name).map_err(refusal)?;
         Ok(Session(Box::new(session.into())))
     }
 }
 
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Files { authority, certificate, key } = &self.0.files;
+        let [authority, certificate, key] = &self.0.paths();
         f.debug_struct("Tls")
             .field("authority", authority)
             .field("certificate", certificate)
             .field("key", key)
             .finish_non_exhaustive()
     }
-}
-
-impl Files {
-    fn changed(&self) -> Changed {
-        [&self.authority, &self.certificate, &self.key].map(|path| {
-            let metadata = fs::metadata(path).ok()?;
-            Some((metadata.modified().ok()?, metadata.len()))
-        })
-    }
-
-    fn read(&self) -> Result<Ready, TlsError> {
-        let authority = certificates(&self.authority)?;
-        let chain = certificates(&self.certificate)?;
-        let key = PrivateKeyDer::from_pem_slice(&bytes(&self.key)?)
-            .map_err(|error| problem(&self.key, error))?;
-        let mut roots = RootCertStore::empty();
-        for certificate in authority {
-            roots.add(certificate).map_err(|error| problem(&self.authority, error))?;
-        }
-        let roots = Arc::new(roots);
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier =
-            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
-                .build()
-                .map_err(|error| problem(&self.authority, error))?;
-        self.check_certificate(&*verifier, &chain);
-        let of_own = |error| problem(&self.certificate, error);
-        let mut accepting = ServerConfig::builder_with_provider(Arc::clone(&provider))
-            .with_safe_default_protocol_versions()
-            .map_err(of_own)?
-            .with_client_cert_verifier(verifier)
-            .with_single_cert(chain.clone(), key.clone_key())
-            .map_err(of_own)?;
-        let mut connecting = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(of_own)?
-            .with_root_certificates(roots)
-            .with_client_auth_cert(chain, key)
-            .map_err(of_own)?;
-        // No session is resumed: that would skip the check of a certificate that has expired since.
-        accepting.send_tls13_tickets = 0;
-        accepting.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
-        connecting.resumption = Resumption::disabled();
-        Ok(Ready { accepting: Arc::new(accepting), connecting: Arc::new(connecting) })
-    }
-
-    /// Warns if others will refuse the own certificate soon because it, or one behind it, has expired.
-    fn check_certificate(&self, verifier: &dyn ClientCertVerifier, chain: &[CertificateDer<'_>]) {
-        let Some((own, behind)) = chain.split_first() else { return };
-        let now = Duration::from_secs(UnixTime::now().as_secs());
-        let then = UnixTime::since_unix_epoch(now + NOTICE);
-        let verified = verifier.verify_client_cert(own, behind, then);
-        let Err(Error::InvalidCertificate(error)) = verified else { return };
-        if let CertificateError::ExpiredContext { not_after, .. } = error {
-            let days = not_after.as_secs().saturating_sub(now.as_secs()) / DAY;
-            logging::expiring(&self.certificate, days);
-        }
-    }
-}
-
-fn problem(path: &Path, problem: impl ToString) -> TlsError {
-    TlsError { path: path.to_owned(), problem: problem.to_string() }
-}
-
-fn bytes(path: &Path) -> Result<Vec<u8>, TlsError> {
-    let mut bytes = Vec::new();
-    let read = fs::File::open(path).and_then(|file| file.take(FILE_MAX).read_to_end(&mut bytes));
-    read.map(|_| bytes).map_err(|error| problem(path, error))
-}
-
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let bytes = bytes(path)?;
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
-    let certificates = certificates.map_err(|error| problem(path, error))?;
-    if certificates.is_empty() {
-        return Err(problem(path, "no certificate is in it"));
-    }
-    Ok(certificates)
 }
 
 fn server_name(host: &str) -> Result<ServerName<'static>, Refused> {

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use cluster::net::Server;
 use cluster::net::process::{HealthServer, Stop};
-use cluster::{NodeState, Role};
+use cluster::{NodeState, Port, ReplyTo, Role};
 
-use crate::net::{LONG, doors, orders, servers, servers_of};
-use crate::scribe::{Config, Scribe, eventually, n};
+use crate::net::{Basket, LONG, doors, orders, servers, servers_of};
+use crate::scribe::{Ask, Config, Scribe, eventually, n};
 use crate::threads_stores::Disk;
 
-fn lookout_of(server: &Server<Scribe>) -> HealthServer {
+pub(crate) fn lookout_of(server: &Server<Scribe>) -> HealthServer {
     let anywhere = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     HealthServer::start(anywhere, server, || "further 1\n".to_owned()).expect("it starts")
 }
@@ -28,7 +28,7 @@ fn asked(lookout: &HealthServer, question: &[u8]) -> String {
     String::from_utf8(answer).expect("text")
 }
 
-fn get(lookout: &HealthServer, path: &str) -> String {
+pub(crate) fn get(lookout: &HealthServer, path: &str) -> String {
     asked(lookout, format!("GET {path} HTTP/1.1\r\nHost: here\r\n\r\n").as_bytes())
 }
 
@@ -43,6 +43,9 @@ fn who_watches_is_told_how_the_node_is() {
         "cluster_up{node=\"n1\"} 1\n",
         "cluster_written{node=\"n1\"} 0\n",
         "cluster_net_refused_foreign{node=\"n1\"} 0\n",
+        "# TYPE cluster_up gauge\n",
+        "# HELP cluster_written ",
+        "# TYPE cluster_net_refused_foreign counter\n",
         "further 1\n",
     ] {
         assert!(metrics.contains(line), "{line:?} in {metrics}");
@@ -149,6 +152,74 @@ fn whatever_is_asked_it_answers_on() {
     assert_eq!(asked(&lookout, b"GET /live"), "", "half a question is waited for, for a while");
     assert_eq!(asked(&lookout, &[b'x'; 9000]), "", "a question has an end");
     assert!(get(&lookout, "/live").starts_with("HTTP/1.1 200 "));
+}
+
+#[test]
+fn a_follower_that_cannot_reach_its_leader_is_not_ready() {
+    let config = Config { role: Some(Role::Follower), leader: Some(n(2)), ..Config::default() };
+    let (mut servers, _) = servers_of([config.clone(), config].into_iter());
+    let health = lookout_of(&servers[0]);
+    eventually("it is ready", || get(&health, "/ready").starts_with("HTTP/1.1 200 "));
+    servers.truncate(1);
+    eventually("it is not ready", || get(&health, "/ready").starts_with("HTTP/1.1 503 "));
+}
+
+#[test]
+fn a_node_that_is_stopping_is_live_but_not_ready() {
+    let (servers, _) = servers(1);
+    let health = lookout_of(&servers[0]);
+    eventually("it is ready", || get(&health, "/ready").starts_with("HTTP/1.1 200 "));
+    health.set_stopping();
+    assert!(get(&health, "/ready").starts_with("HTTP/1.1 503 "));
+    assert!(get(&health, "/live").starts_with("HTTP/1.1 200 "));
+}
+
+/// The disk hangs before the first probe, which must not mistake that for a slow boot.
+#[test]
+fn probes_fail_while_the_disk_hangs() {
+    let (mut doors, nodes) = doors(1);
+    let (directory, disk) = (tempfile::tempdir().expect("a directory"), Disk::default());
+    let own = disk.clone();
+    let builder = Server::<Scribe>::builder(orders(), n(1), Config::default());
+    let builder = builder.nodes(nodes).listener(doors.remove(0));
+    let builder = builder.directory_on(directory.path(), move || Ok((own.clone(), Vec::new())));
+    let server = builder.start().expect("it starts");
+    let health = lookout_of(&server);
+    assert!(server.ask(Ask::Count, LONG).is_ok());
+    disk.hold(true);
+    let port = server.port().expect("a port");
+    port.submit(n(1), Ask::Append(1), ReplyTo::new(Basket::new().0, 0));
+    eventually("the sync hangs", || disk.is_held_up());
+    let [live, ready, metrics] = ["/live", "/ready", "/metrics"].map(|path| get(&health, path));
+    disk.hold(false);
+    assert!(
+        live.starts_with("HTTP/1.1 503 ") && ready.starts_with("HTTP/1.1 503 "),
+        "{live}{ready}"
+    );
+    assert!(metrics.contains("cluster_up{node=\"n1\"} 0\n"), "{metrics}");
+    eventually("it recovers", || get(&health, "/ready").starts_with("HTTP/1.1 200 "));
+}
+
+#[test]
+fn idle_clients_and_a_hung_scrape_do_not_block_probes() {
+    let (servers, _) = servers(1);
+    let (entered, has_entered) = crossbeam_channel::unbounded();
+    let (release, released) = crossbeam_channel::bounded::<()>(0);
+    let further = move || {
+        let _ = entered.send(());
+        let _ = released.recv();
+        String::new()
+    };
+    let anywhere = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    let health = HealthServer::start(anywhere, &servers[0], further).expect("it starts");
+    // If the test fails, this is dropped before the server, which waits for the scrape.
+    let _release = release;
+    let connect = || TcpStream::connect(health.addr()).expect("it listens");
+    let mut scrape = connect();
+    scrape.write_all(b"GET /metrics HTTP/1.0\n\n").expect("it is sent");
+    has_entered.recv_timeout(LONG).expect("the scrape begins");
+    let _idle: Vec<_> = (0..100).map(|_| connect()).collect();
+    assert!(get(&health, "/live").starts_with("HTTP/1.1 200 "));
 }
 
 #[test]

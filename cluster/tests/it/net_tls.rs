@@ -1,5 +1,6 @@
 //! Certificates: who may speak at all, and as whom.
 
+use std::fs;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
@@ -15,6 +16,7 @@ use rcgen::{CertificateParams, date_time_ymd};
 
 use crate::net::{LONG, Outcome, ask, doors, orders};
 use crate::net_news::NET;
+use crate::net_process::{get, lookout_of};
 use crate::news;
 use crate::scribe::{Answer, Ask, Config, Scribe, eventually, n};
 
@@ -254,6 +256,69 @@ fn new_certificates_need_no_restart() {
     eventually("the client is refused", || server.refused(Reason::Certificate) > 0);
     authority.sign("ann", "ann", 4001);
     eventually("it is served", || ask(&*port, 1, Ask::Count) == Ok(Answer::Count(0)));
+}
+
+/// The metrics describe the certificate in use, whatever the files hold.
+#[test]
+fn a_renewal_is_loaded_as_soon_as_its_files_are_usable() {
+    let authority = Authority::new();
+    authority.sign("n1", "n1.orders", 2020);
+    authority.sign("ann", "ann", 4000);
+    let (mut doors, nodes) = doors(1);
+    let server = server(doors.remove(0), 1, &nodes, authority.tls("n1"));
+    let health = lookout_of(&server);
+    let check = |year, failed: u8| {
+        let (metrics, expiry) =
+            (get(&health, "/metrics"), date_time_ymd(year, 12, 31).unix_timestamp());
+        for line in [
+            format!("cluster_certificate_expiry_timestamp_seconds{{node=\"n1\"}} {expiry}\n"),
+            format!("cluster_certificate_reload_failed{{node=\"n1\"}} {failed}\n"),
+        ] {
+            assert!(metrics.contains(&line), "{line:?} in {metrics}");
+        }
+    };
+    check(2020, 0);
+    // The key becomes usable without a change of its length or modification time, as by `chmod`.
+    authority.sign("n1", "n1.orders", 4000);
+    let path = authority.path("n1.key");
+    let key = fs::read(&path).expect("a key");
+    let write = |bytes: &[u8]| {
+        let mut file = fs::File::create(&path).expect("a file");
+        file.write_all(bytes)
+            .and_then(|()| file.set_modified(SystemTime::UNIX_EPOCH))
+            .expect("a disk");
+    };
+    write(&vec![b' '; key.len()]);
+    let port = remote(&nodes, authority.tls("ann"));
+    eventually("it shows the expired certificate", || port.refused(Reason::Certificate) > 0);
+    check(2020, 1);
+    write(&key);
+    eventually("it is served", || ask(&*port, 1, Ask::Count) == Ok(Answer::Count(0)));
+    check(4000, 0);
+}
+
+#[test]
+fn an_intermediate_that_expires_first_sets_the_expiry() {
+    let authority = Authority::new();
+    authority.sign_through_intermediate("n1", "n1.orders", 3000);
+    let (mut doors, nodes) = doors(1);
+    let server = server(doors.remove(0), 1, &nodes, authority.tls("n1"));
+    let metrics = get(&lookout_of(&server), "/metrics");
+    let expiry = date_time_ymd(3000, 12, 31).unix_timestamp();
+    assert!(metrics.contains(&format!("timestamp_seconds{{node=\"n1\"}} {expiry}\n")), "{metrics}");
+}
+
+#[test]
+fn files_that_were_saved_on_windows_work() {
+    let authority = Authority::new();
+    authority.sign("n1", "n1.orders", 4000);
+    for path in ["ca.pem", "n1.pem", "n1.key"].map(|file| authority.path(file)) {
+        let text = fs::read_to_string(&path).expect("text");
+        fs::write(path, format!("\u{feff}{}", text.replace('\n', "\r\n"))).expect("it is written");
+    }
+    let (mut doors, nodes) = doors(1);
+    let _server = server(doors.remove(0), 1, &nodes, authority.tls("n1"));
+    assert_eq!(ask(&*remote(&nodes, authority.tls("n1")), 1, Ask::Count), Ok(Answer::Count(0)));
 }
 
 /// Else all connections would fail at once one day, and nobody would have been told.

@@ -33,6 +33,23 @@ impl Authority {
         self.issue(name, params);
     }
 
+    /// Like [`sign`](Self::sign), with an intermediate that expires at the end of `year`, before the certificate.
+    #[allow(dead_code, reason = "not every program has tests that need it")]
+    pub(crate) fn sign_through_intermediate(&self, name: &str, host: &str, year: i32) {
+        let mut params = CertificateParams::new(Vec::new()).expect("parameters");
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(rcgen::DnType::CommonName, "intermediate");
+        params.not_after = date_time_ymd(year, 12, 31);
+        let [own_key, key] = [(); 2].map(|()| KeyPair::generate().expect("a key"));
+        let intermediate =
+            CertifiedIssuer::signed_by(params, own_key, &self.issuer).expect("an issuer");
+        let params = CertificateParams::new(vec![host.to_owned()]).expect("parameters");
+        let chain = params.signed_by(&key, &intermediate).expect("a certificate").pem()
+            + &intermediate.pem();
+        fs::write(self.path(&format!("{name}.key")), key.serialize_pem()).expect("it is written");
+        fs::write(self.path(&format!("{name}.pem")), chain).expect("it is written");
+    }
+
     /// Signs such a certificate, in files named `name`.
     pub(crate) fn issue(&self, name: &str, params: CertificateParams) {
         let key = KeyPair::generate().expect("a key");

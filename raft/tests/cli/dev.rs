@@ -4,6 +4,9 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
+#[path = "../../../cluster/tests/support/metrics.rs"]
+mod metrics;
+
 use crate::listen::listen;
 use crate::processes::{Process, answers, in_directory, output, raft};
 use crate::wait::{eventually, first_port};
@@ -79,6 +82,15 @@ fn a_node_that_is_killed_is_told_of_and_comes_back_if_wanted() {
     answers(dev.fronts[0], &["SET", "sky", "grey"], "+OK");
     answers(dev.fronts[1], &["GET", "sky"], "grey");
     dev.says("connection lost node=n2 ", 2);
+}
+
+#[test]
+fn the_latency_of_calls_is_a_histogram() {
+    let dev = start(8_700, &[]);
+    let page = metrics::scrape(dev.fronts[0].port() + 20_000);
+    assert!(page.contains("# TYPE raft_call_seconds histogram\n"), "{page}");
+    let writes = r#"raft_call_seconds_bucket{group="dev",call="write",le="+Inf"}"#;
+    assert!(metrics::value(&page, writes) >= 1.0, "{page}");
 }
 
 /// By its number.

@@ -76,7 +76,7 @@ struct Resign {
 }
 
 fn main() -> ExitCode {
-    let Arguments { command, logging } = Arguments::parse();
+    let Arguments { command, logging } = cluster::cli::arguments();
     let begun = logging.begin(matches!(command, Command::Run(_))).map_err(anyhow::Error::from);
     let done = begun.and_then(|()| command.carry_out());
     done.map_or_else(|error| fail("bully", &error, exit(&error).into()), |()| ExitCode::SUCCESS)

@@ -1,7 +1,7 @@
 //! Runs one node's process, and starts it again when it dies.
 
 use std::ffi::OsString;
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, ChildStderr, Command, ExitStatus, Stdio};
@@ -12,6 +12,8 @@ use crossbeam_channel::Sender;
 
 use crate::NodeId;
 use crate::cli::Failure;
+use crate::cli::logging::levels_option;
+use crate::cli::output::Output;
 use crate::cli::peers::VARIABLES;
 use crate::cli::serving::spawn;
 
@@ -147,6 +149,7 @@ impl Task {
         for variable in VARIABLES {
             command.env_remove(variable);
         }
+        command.envs(levels_option().map(|levels| ("RUST_LOG", levels)));
         // Not in this terminal's group: Ctrl-C is for this process, which lets the others end.
         let mut child = command.process_group(0).spawn()?;
         let says = child.stderr.take().expect("it is piped");
@@ -168,18 +171,19 @@ fn told(status: &ExitStatus) -> String {
 }
 
 /// Standard output, shared by all nodes: each line is written at once.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(super) struct Console {
+    pub(super) stdout: Output,
     pub(super) in_colours: bool,
 }
 
 impl Console {
-    /// Says `text`. The reader may be gone.
-    pub(super) fn say(self, text: &str) {
-        let _ = io::stdout().lock().write_all(text.as_bytes());
+    /// Prints `text` without waiting for the reader.
+    pub(super) fn say(&self, text: &str) {
+        self.stdout.push(text);
     }
 
-    fn tell(self, id: NodeId, line: &str) {
+    fn tell(&self, id: NodeId, line: &str) {
         let colour = COLOURS[id.get() as usize % COLOURS.len()];
         self.say(&match self.in_colours {
             true => format!("\x1b[{colour}m{id} │\x1b[0m {line}\n"),

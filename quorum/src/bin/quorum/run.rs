@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use cluster::NodeId;
 use cluster::call::Caller;
-use cluster::cli::{Redis, Serving, span};
+use cluster::cli::{Redis, Serving, mebibytes, node, span};
 use quorum::{Config, Datacentre, Keyspace, Level, Replica, Store, tables_in};
 
 use crate::front::Front;
@@ -53,9 +52,9 @@ pub(crate) struct Run {
     /// How far the node's clock may be from the replicas' before it refuses writes in the keyspace `latest`
     #[arg(long, value_name = "SPAN", default_value = "500ms", value_parser = span)]
     clock_drift_max: Duration,
-    /// Keep the data in a table on the disk, and use about so many MiB of memory for it: for more than fits in memory, and
+    /// Keep the data in a table on the disk, and use about so much memory for it, in MiB or with a unit (`2GiB`): for more than fits in memory, and
     /// so that the node starts in a moment. A node that has once had its table needs this option
-    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(16..))]
+    #[arg(long, value_name = "MIB", value_parser = mebibytes(16..=u32::MAX))]
     table: Option<u32>,
     #[command(flatten)]
     redis: Redis,
@@ -127,10 +126,11 @@ fn datacentre(text: &str) -> Result<Datacentre, String> {
     let expected =
         || format!("{text:?} is no datacentre, expected its name and nodes, as tokyo=1,2,3");
     let (name, nodes) = text.split_once('=').ok_or_else(expected)?;
-    let node =
-        |id: &str| id.trim_start_matches('n').parse().map(NodeId::new).map_err(|_| expected());
-    let zones = nodes.split(',').map(|zone| zone.split('+').map(node).collect());
-    Ok(Datacentre::with_zones(name, zones.collect::<Result<Vec<Vec<_>>, _>>()?))
+    let node = |id: &str| node(id).map_err(|_| expected());
+    let zones = nodes.split(',').filter(|zone| !zone.trim().is_empty());
+    let zones: Result<Vec<Vec<_>>, _> = zones.map(|it| it.split('+').map(node).collect()).collect();
+    let zones = Some(zones?).filter(|zones| !zones.is_empty()).ok_or_else(expected)?;
+    Ok(Datacentre::with_zones(name.trim(), zones))
 }
 
 #[cfg(test)]
@@ -147,6 +147,12 @@ mod tests {
         }
         let line = format!("run --id 1 --cluster test --nodes 1=127.0.0.1:1 --data none {options}");
         Arguments::try_parse_from(line.split_whitespace()).expect("valid").run.config()
+    }
+
+    #[test]
+    fn a_datacentre_may_have_spaces_and_a_trailing_comma() {
+        assert_eq!(datacentre("a = n1 + 2, 3,"), Ok(datacentre("a=1+2,3").expect("valid")));
+        assert!(["a=", "a=,", "a=1+", "a"].iter().all(|text| datacentre(text).is_err()));
     }
 
     #[test]

@@ -1,0 +1,182 @@
+//! Logging, metrics and the spelling of values, which all programs share.
+
+use std::fs;
+use std::io::Write;
+use std::net::{Ipv4Addr, TcpStream};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::{Command, ExitStatus, Stdio};
+
+use crate::dev::Process;
+use crate::dev::listen::listen;
+use crate::dev::wait::{eventually, first_port};
+use crate::metrics::{get, scrape, value};
+use crate::{BULLY, run, tempdir};
+
+/// Returns the reading end of a stream whose buffer is full, and its writing end.
+fn blocked() -> (UnixStream, Stdio) {
+    let (reader, mut writer) = UnixStream::pair().expect("a socket pair");
+    writer.set_nonblocking(true).expect("a socket");
+    while writer.write(b"\n").is_ok() {}
+    writer.set_nonblocking(false).expect("a socket");
+    (reader, OwnedFd::from(writer).into())
+}
+
+/// A cluster of one node.
+struct Single {
+    port: u16,
+    directory: tempfile::TempDir,
+}
+
+impl Single {
+    fn new(from: u16) -> Self {
+        Self { port: first_port(from), directory: tempdir() }
+    }
+
+    fn command(&self) -> Command {
+        let mut command = Command::new(BULLY);
+        command.args(["run", "--id", "1", "--watch", &format!("localhost:{}", self.port + 1)]);
+        command.arg("--data").arg(self.directory.path()).env_remove("RUST_LOG");
+        command.env("COORD_CLUSTER", "tests").env("COORD_NODES", self.nodes());
+        command.stdin(Stdio::null());
+        command
+    }
+
+    fn nodes(&self) -> String {
+        format!("1=127.0.0.1:{}", self.port)
+    }
+
+    #[track_caller]
+    fn start(&self, command: &mut Command) -> Process {
+        let process = Process(command.spawn().expect("it starts"));
+        eventually("it is not ready", || get(self.port + 1, "/ready"));
+        process
+    }
+
+    /// Makes the thread of the node's connections log a warning.
+    fn provoke_warning(&self) {
+        let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).expect("it listens");
+        stream.write_all(b"GET / HTTP/1.1\r\n\r\n").expect("it is sent");
+        let refused = r#"cluster_net_refused_foreign{node="n1"}"#;
+        eventually("it does not refuse", || {
+            (value(&scrape(self.port + 1), refused) > 0.0).then_some(())
+        });
+    }
+
+    #[track_caller]
+    fn assert_serves(&self) {
+        let nodes = self.nodes();
+        let (code, said, _) =
+            run(&["leader", "--cluster", "tests", "--nodes", &nodes, "--timeout", "1m"]);
+        assert!(code == Some(0) && said.starts_with("n1 leads"), "{said}");
+    }
+}
+
+#[track_caller]
+fn wait(process: &mut Process) -> ExitStatus {
+    eventually("it does not exit", || process.0.try_wait().expect("a child"))
+}
+
+#[track_caller]
+fn terminate(process: &mut Process) {
+    let sent = Command::new("kill").arg(process.0.id().to_string()).status();
+    assert!(sent.expect("kill starts").success());
+    assert!(wait(process).success());
+}
+
+#[test]
+fn a_node_serves_and_stops_while_standard_error_is_blocked() {
+    let (single, (_reader, stderr)) = (Single::new(8_100), blocked());
+    let mut node = single.start(single.command().stderr(stderr));
+    single.provoke_warning();
+    single.assert_serves();
+    terminate(&mut node);
+}
+
+#[test]
+fn a_node_that_fails_exits_while_standard_error_is_blocked() {
+    let (single, (_reader, stderr)) = (Single::new(8_200), blocked());
+    fs::remove_dir(single.directory.path()).expect("it is empty");
+    let mut node = Process(single.command().stderr(stderr).spawn().expect("it starts"));
+    assert_eq!(wait(&mut node).code(), Some(2));
+}
+
+#[test]
+fn lines_that_cannot_be_written_are_counted() {
+    let (single, (reader, stderr)) = (Single::new(8_300), blocked());
+    drop(reader);
+    let _node = single.start(single.command().stderr(stderr));
+    let dropped = r#"cluster_log_lines_dropped_total{node="n1"}"#;
+    eventually("none is counted", || {
+        (value(&scrape(single.port + 1), dropped) > 0.0).then_some(())
+    });
+}
+
+#[test]
+fn dev_runs_and_stops_while_standard_output_is_blocked() {
+    let (port, (_reader, stdout)) = (first_port(8_400), blocked());
+    let mut command = Command::new(BULLY);
+    command.args(["dev", "--port", &port.to_string()]).stdin(Stdio::null()).stdout(stdout);
+    let mut dev = Process(command.spawn().expect("it starts"));
+    eventually("it is not ready", || get(port + 20_000, "/ready"));
+    terminate(&mut dev);
+}
+
+#[test]
+fn dev_passes_its_log_level_on() {
+    let mut command = Command::new(BULLY);
+    command.args(["dev", "--port", "0", "--nodes", "2", "--log", "debug"]).env_remove("RUST_LOG");
+    let mut dev =
+        Process(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("it starts"));
+    let said = listen(dev.0.stdout.take().expect("it is piped"));
+    let said = || said.lock().expect("no panic").clone();
+    let address = eventually("it prints no address", || {
+        said()
+            .lines()
+            .find(|line| line.starts_with("n1  "))?
+            .split_whitespace()
+            .nth(1)
+            .map(String::from)
+    });
+    // Only the first refusal is a warning.
+    eventually("no details are logged", || {
+        let _ =
+            TcpStream::connect(&address).and_then(|mut it| it.write_all(b"GET / HTTP/1.1\r\n\r\n"));
+        said().contains(" DEBUG ").then_some(())
+    });
+    terminate(&mut dev);
+}
+
+/// The last line is written before the process exits.
+#[test]
+fn no_spelling_of_a_level_silences_the_log() {
+    let single = Single::new(8_500);
+    let log = single.directory.path().join("log");
+    for (levels, has_info) in
+        [("warning", false), ("info\r", true), ("wran", true), ("other=debug", true)]
+    {
+        let stderr = fs::File::create(&log).expect("a file");
+        let mut node = single.start(single.command().env("RUST_LOG", levels).stderr(stderr));
+        single.provoke_warning();
+        terminate(&mut node);
+        let said = fs::read_to_string(&log).expect("text");
+        assert!(said.contains(" WARN cluster::net: refused"), "{levels:?}: {said}");
+        assert_eq!(said.contains(" stopped node=n1\n"), has_info, "{levels:?}: {said}");
+        assert_eq!(said.contains("RUST_LOG has"), levels == "wran", "{said}");
+    }
+    let (code, _, said) = run(&["dev", "--log", "wran"]);
+    assert!(code == Some(2) && said.contains("'wran'") && said.contains("warn, info"), "{said}");
+}
+
+#[test]
+fn values_are_accepted_as_people_type_them() {
+    let single = Single::new(8_600);
+    let mut command = single.command();
+    command.env("COORD_CLUSTER", "tests\r").env("COORD_TLS_CERT", "");
+    command.env("COORD_NODES", format!("\"n1 = 127.0.0.1:{}, \"\r", single.port));
+    command.args(["--memory-max", "1GB", "--timeout", "1S", "--clients-max", "1,000\r"]);
+    let _node = single.start(command.stderr(Stdio::null()));
+    single.assert_serves();
+    let (code, _, said) = run(&["leader", "--timeout", "1M"]);
+    assert!(code == Some(2) && said.contains("minutes or months"), "{said}");
+}
