@@ -36,7 +36,10 @@ pub(super) fn detach_stderr() -> Result<&'static Output, Failure> {
             text += &format!("stack backtrace:\n{backtrace}");
         }
         stderr.push(text);
-        stderr.flush();
+        // Waits only if the process is about to exit. Another thread may catch the panic and go on serving.
+        if cfg!(panic = "abort") || thread.name() == Some("main") {
+            stderr.flush();
+        }
     }));
     Ok(stderr)
 }
@@ -213,6 +216,33 @@ mod tests {
             assert_eq!((reported, numbers.len() as u64), (output.dropped(), total - reported));
             assert_eq!(numbers.last(), Some(&(total - 1)));
         }
+    }
+
+    /// Runs itself as a child process, because the panic hook is global.
+    #[test]
+    fn a_panic_is_reported_without_waiting_for_standard_error() {
+        const CHILD: &str = "OUTPUT_TEST_CHILD";
+        if std::env::var_os(CHILD).is_some() {
+            let _flush = FlushOnDrop(detach_stderr().expect("a thread").clone());
+            // The message is longer than a pipe holds.
+            let panics = std::thread::spawn(|| panic!("{}end", " ".repeat(QUEUED_MAX / 2)));
+            assert!(panics.join().is_err());
+            return crate::say!("unwound").expect("a reader");
+        }
+        let mut command = std::process::Command::new(std::env::current_exe().expect("a program"));
+        command.args(["--nocapture", "a_panic_is_reported_without"]).env(CHILD, "1");
+        let (mut reader, writer) = UnixStream::pair().expect("a socket pair");
+        let (stderr_reader, stderr) = io::pipe().expect("a pipe");
+        command.stdout(std::os::fd::OwnedFd::from(writer)).stderr(stderr);
+        let mut child = command.spawn().expect("it starts");
+        drop(command);
+        reader.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
+        let mut lines = BufReader::new(&mut reader).lines().map_while(Result::ok);
+        let has_unwound = lines.any(|line| line.contains("unwound"));
+        let said = io::read_to_string(stderr_reader).expect("text");
+        let status = child.wait().expect("it exits");
+        assert!(has_unwound && status.success());
+        assert!(said.contains(" panicked at "), "{}", said.trim());
     }
 
     #[test]
