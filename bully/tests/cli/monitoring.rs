@@ -35,7 +35,7 @@ impl Single {
 
     fn command(&self) -> Command {
         let mut command = Command::new(BULLY);
-        command.args(["run", "--id", "1", "--watch", &format!("localhost:{}", self.port + 1)]);
+        command.args(["run", "--id", "1", "--watch", &format!("127.0.0.1:{}", self.port + 1)]);
         command.arg("--data").arg(self.directory.path()).env_remove("RUST_LOG");
         command.env("COORD_CLUSTER", "tests").env("COORD_NODES", self.nodes());
         command.stdin(Stdio::null());
@@ -174,6 +174,7 @@ fn values_are_accepted_as_people_type_them() {
     let mut command = single.command();
     command.env("COORD_CLUSTER", "tests\r").env("COORD_TLS_CERT", "");
     command.env("COORD_NODES", format!("\"n1 = 127.0.0.1:{}, \"\r", single.port));
+    command.args(["--listen", &format!("localhost:{}", single.port)]);
     command.args(["--memory-max", "1GB", "--timeout", "1S", "--clients-max", "1,000\r"]);
     let _node = single.start(command.stderr(Stdio::null()));
     single.assert_serves();

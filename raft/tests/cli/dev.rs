@@ -89,7 +89,7 @@ fn the_latency_of_calls_is_a_histogram() {
     let dev = start(8_700, &[]);
     let page = metrics::scrape(dev.fronts[0].port() + 20_000);
     assert!(page.contains("# TYPE raft_call_seconds histogram\n"), "{page}");
-    let writes = r#"raft_call_seconds_bucket{group="dev",call="write",le="+Inf"}"#;
+    let writes = r#"raft_call_seconds_bucket{group="raft",call="write",le="+Inf"}"#;
     assert!(metrics::value(&page, writes) >= 1.0, "{page}");
 }
 
