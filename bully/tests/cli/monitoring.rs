@@ -113,6 +113,20 @@ fn lines_that_cannot_be_written_are_counted() {
 }
 
 #[test]
+fn requests_are_counted_and_timed() {
+    let single = Single::new(8_800);
+    let _node = single.start(single.command().stderr(Stdio::null()));
+    let answered = r#"cluster_requests_total{node="n1",outcome="answered"}"#;
+    assert_eq!(value(&scrape(single.port + 1), answered), 0.0);
+    single.assert_serves();
+    let page = scrape(single.port + 1);
+    assert!(value(&page, answered) >= 1.0, "{page}");
+    let timed = r#"cluster_request_seconds_bucket{node="n1",le="+Inf"}"#;
+    assert_eq!(value(&page, timed), value(&page, answered));
+    assert_eq!(value(&page, r#"cluster_requests_in_flight{node="n1"}"#), 0.0);
+}
+
+#[test]
 fn dev_runs_and_stops_while_standard_output_is_blocked() {
     let (port, (_reader, stdout)) = (first_port(8_400), blocked());
     let mut command = Command::new(BULLY);

@@ -17,7 +17,7 @@ use super::manager::Manager;
 use super::output::{FlushOnDrop, Output, detached_stderr};
 use super::values::listen_address;
 use super::{Failure, Peers, mebibytes, node};
-use crate::net::process::{HealthServer, NodeDown, Stop, exposition};
+use crate::net::process::{HealthServer, NodeDown, Stop, connections_hang, exposition};
 use crate::net::{Limits, NetNode, Server};
 use crate::{DISK_REPLACED, Epoch, InvalidConfig, NodeId, NodeState, Standing};
 
@@ -190,6 +190,7 @@ impl<N: NetNode> Running<N> {
             match state {
                 NodeState::Down if !was_up => manager.boots(),
                 NodeState::Down => {}
+                _ if was_up && connections_hang(&self.server) => {}
                 _ if was_up => manager.is_alive(),
                 _ => {
                     info!(%node, "up");

@@ -134,7 +134,10 @@ impl<N: NetNode> Client<N> {
                 };
                 match self.admit(intake, frame) {
                     Some(asked) => intake.submit(request, ReplyTo::new(Arc::new(asked), tag)),
-                    None => self.answer(tag, Err(NoAnswer::Unreachable)),
+                    None => {
+                        intake.count_refused();
+                        self.answer(tag, Err(NoAnswer::Unreachable));
+                    }
                 }
                 Ok(())
             }

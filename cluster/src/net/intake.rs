@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+#[cfg(feature = "process")]
+use super::process::RequestMetrics;
 use crate::threads::mailbox::{Mailbox, RequestIds};
 use crate::{NoAnswer, Node, ReplyTo};
 
@@ -17,6 +19,8 @@ struct Common {
     ids: RequestIds,
     shut: AtomicBool,
     open: AtomicUsize,
+    #[cfg(feature = "process")]
+    metrics: std::sync::OnceLock<Arc<RequestMetrics>>,
 }
 
 /// A request from another process that is not answered yet.
@@ -34,7 +38,8 @@ impl<N: Node> RequestIntake<N> {
 
     /// Passes `request` on to the node, unless the intake is shut.
     pub(super) fn submit(&self, request: N::Request, reply: ReplyTo<N::Response>) {
-        if self.common.shut.load(Ordering::SeqCst) {
+        let reply = self.measured(reply);
+        if self.is_shut() {
             return reply.complete(Err(NoAnswer::Unreachable));
         }
         self.mailbox.submit(&self.common.ids, request, reply);
@@ -42,7 +47,9 @@ impl<N: Node> RequestIntake<N> {
 
     /// Passes several requests on, unless the intake is shut.
     pub(super) fn submit_all(&self, requests: Vec<(N::Request, ReplyTo<N::Response>)>) {
-        if self.common.shut.load(Ordering::SeqCst) {
+        let measured = |(request, reply)| (request, self.measured(reply));
+        let requests: Vec<_> = requests.into_iter().map(measured).collect();
+        if self.is_shut() {
             let refuse = |(_, reply): (_, ReplyTo<_>)| reply.complete(Err(NoAnswer::Unreachable));
             return requests.into_iter().for_each(refuse);
         }
@@ -60,6 +67,31 @@ impl<N: Node> RequestIntake<N> {
     /// Refuses all requests from now on.
     pub(super) fn shut(&self) {
         self.common.shut.store(true, Ordering::SeqCst);
+    }
+
+    /// Whether it refuses all requests.
+    pub(super) fn is_shut(&self) -> bool {
+        self.common.shut.load(Ordering::SeqCst)
+    }
+
+    /// Records all requests in `metrics` from now on, unless they are recorded already.
+    #[cfg(feature = "process")]
+    pub(super) fn measure(&self, metrics: RequestMetrics) {
+        self.common.metrics.get_or_init(|| Arc::new(metrics));
+    }
+
+    fn measured(&self, reply: ReplyTo<N::Response>) -> ReplyTo<N::Response> {
+        #[cfg(feature = "process")]
+        if let Some(metrics) = self.common.metrics.get() {
+            return metrics.time::<N>(reply);
+        }
+        reply
+    }
+
+    /// Records a request that was refused without being submitted.
+    pub(super) fn count_refused(&self) {
+        #[cfg(feature = "process")]
+        self.common.metrics.get().inspect(|metrics| metrics.count_refused());
     }
 
     /// Whether another process waits for an answer.

@@ -18,6 +18,7 @@
 mod catalog;
 pub(crate) mod exposition;
 mod http;
+mod requests;
 
 use std::io;
 use std::net::SocketAddr;
@@ -31,6 +32,8 @@ use signal_hook::flag;
 use signal_hook::iterator::Signals;
 
 use self::http::HttpServer;
+pub(super) use self::requests::RequestMetrics;
+use super::reactor::Activity;
 use super::server_state::{self, ServerState};
 use super::tls::Tls;
 use super::{NetNode, Server};
@@ -129,11 +132,17 @@ impl NodeDown {
     }
 }
 
+/// Whether the thread that serves the connections of `server` hangs.
+#[cfg(feature = "cli")]
+pub(crate) fn connections_hang<N: NetNode>(server: &Server<N>) -> bool {
+    server.reactor.activity().is_stalled_for(server_state::PATIENCE)
+}
+
 /// Answers those who watch a server, by HTTP, on a thread of its own. Dropping it ends that.
 ///
 /// | page | answer |
 /// |---|---|
-/// | `/live` | 200 while the node boots, is up, or is paused; otherwise 503: to start it again may help. A node that does not answer within two seconds counts as down. A slow disk or a large snapshot can do that for a while, so let several checks fail before you restart it |
+/// | `/live` | 200 while the node boots, is up, or is paused; otherwise 503: to start it again may help. A node counts as down if it, or the thread of its connections, hangs for two seconds. A slow disk or a large snapshot can do that for a while, so let several checks fail before you restart it |
 /// | `/ready` | 200 while the node is up and takes part; otherwise 503 |
 /// | `/metrics` | what it counts, and when its certificate expires, in Prometheus's text format, version 0.0.4 |
 ///
@@ -158,6 +167,9 @@ impl HealthServer {
     /// Watches `server`, which may be stopped before this is, and listens at `address`. What `further`
     /// returns is put behind the metrics: what a recorder has collected, in the same format.
     ///
+    /// From now on, the node's requests are counted and timed in the global recorder of the `metrics` crate, if one is
+    /// installed.
+    ///
     /// # Errors
     /// When it cannot listen there, or start a thread.
     pub fn start<N: NetNode>(
@@ -172,9 +184,12 @@ impl HealthServer {
             weak.upgrade().inspect(|it| it.has_answered.store(true, Ordering::Relaxed));
         };
         let _ = server_state.intake.mailbox.send(Mail::Control(Control::Gauges(Box::new(booted))));
+        server_state.intake.measure(RequestMetrics::register(server.id()));
+        let connections = server.reactor.activity().clone();
         let is_stopping = Arc::new(AtomicBool::new(false));
         let further = Mutex::new(further);
-        let watch = Watch { server_state, further, is_stopping: Arc::clone(&is_stopping) };
+        let watch =
+            Watch { server_state, connections, further, is_stopping: Arc::clone(&is_stopping) };
         let name = format!("health {}", server.id());
         let http = HttpServer::start(address, name, move |request| watch.answer(request))?;
         Ok(Self { http, is_stopping })
@@ -199,6 +214,8 @@ struct NodeReport {
 
 struct Watch<N: NetNode, F> {
     server_state: Arc<ServerState<N>>,
+    /// The thread that serves the connections of peers and clients.
+    connections: Activity,
     further: Mutex<F>,
     is_stopping: Arc<AtomicBool>,
 }
@@ -242,6 +259,9 @@ impl<N: NetNode, F: Fn() -> String> Watch<N, F> {
 
     /// How the node is; none while it boots.
     fn state(&self) -> Option<NodeState> {
+        if self.connections.is_stalled_for(server_state::PATIENCE) {
+            return Some(NodeState::Down);
+        }
         let has_answered = self.server_state.has_answered.load(Ordering::Relaxed);
         let patience = if has_answered { server_state::PATIENCE } else { BOOT_PATIENCE };
         match self.server_state.ask(Control::State, patience) {
@@ -269,7 +289,8 @@ impl<N: NetNode, F: Fn() -> String> Watch<N, F> {
         let reaches_leader = standing.leader.is_none_or(|leader| {
             leader == self.server_state.here || self.server_state.peers().any(|it| it == leader)
         });
-        if !reaches_leader || self.is_stopping.load(Ordering::Relaxed) {
+        let is_stopping = self.is_stopping.load(Ordering::Relaxed);
+        if !reaches_leader || is_stopping || self.server_state.intake.is_shut() {
             return false;
         }
         takes_part && gauges.iter().all(|&(name, count)| name != DISK_REPLACED || count == 0)

@@ -1,7 +1,7 @@
 //! The thread that waits for sockets.
 
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -56,6 +56,24 @@ pub(super) struct LoopWaker {
     waker: Arc<Waker>,
     /// By when the thread ends, once that is known.
     end: Arc<OnceLock<Instant>>,
+    activity: Activity,
+}
+
+/// When the thread last stopped waiting for events; none while it waits.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Activity(Arc<Mutex<Option<Instant>>>);
+
+impl Activity {
+    fn set(&self, busy_since: Option<Instant>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = busy_since;
+    }
+
+    /// Whether the thread has not looked for events for `span`, because it hangs or has ended.
+    #[cfg(feature = "process")]
+    pub(super) fn is_stalled_for(&self, span: Duration) -> bool {
+        let busy_since = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        busy_since.is_some_and(|since| since.elapsed() >= span)
+    }
 }
 
 impl LoopWaker {
@@ -76,7 +94,10 @@ impl PreparedLoop {
     pub(super) fn new() -> io::Result<Self> {
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKE)?);
-        Ok(Self { poll, waker: LoopWaker { waker, end: Arc::default() } })
+        Ok(Self {
+            poll,
+            waker: LoopWaker { waker, end: Arc::default(), activity: Activity::default() },
+        })
     }
 
     pub(super) fn waker(&self) -> LoopWaker {
@@ -103,6 +124,7 @@ fn run(mut poll: Poll, mut handler: impl Handler, waker: &LoopWaker) {
     let is_over = |end: &Instant| *end <= Instant::now();
     while !waker.end.get().is_some_and(is_over) {
         let now = Instant::now();
+        waker.activity.set(Some(now));
         let mut cx = LoopContext { registry: poll.registry(), room: &mut room, now, waker };
         for event in events.iter().filter(|event| event.token() != WAKE) {
             handler.on_ready(&mut cx, event);
@@ -117,6 +139,7 @@ fn run(mut poll: Poll, mut handler: impl Handler, waker: &LoopWaker) {
             .chain(end)
             .min()
             .map(|next| next.saturating_duration_since(Instant::now()));
+        waker.activity.set(None);
         match poll.poll(&mut events, left) {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::Interrupted => events.clear(),
@@ -128,6 +151,11 @@ fn run(mut poll: Poll, mut handler: impl Handler, waker: &LoopWaker) {
 }
 
 impl Reactor {
+    #[cfg(feature = "process")]
+    pub(super) fn activity(&self) -> &Activity {
+        &self.waker.activity
+    }
+
     /// Ends it, and waits for that, unless it is the waker. For at most so long it takes leave. What it
     /// panicked with, if it did.
     pub(super) fn stop(&mut self, drain: Duration) -> std::thread::Result<()> {

@@ -9,6 +9,8 @@ use cluster::net::process::{HealthServer, Stop};
 use cluster::{NodeState, Port, ReplyTo, Role};
 
 use crate::net::{Basket, LONG, doors, orders, servers, servers_of};
+use crate::net_news::NET;
+use crate::news;
 use crate::scribe::{Ask, Config, Scribe, eventually, n};
 use crate::threads_stores::Disk;
 
@@ -197,6 +199,29 @@ fn probes_fail_while_the_disk_hangs() {
         "{live}{ready}"
     );
     assert!(metrics.contains("cluster_up{node=\"n1\"} 0\n"), "{metrics}");
+    eventually("it recovers", || get(&health, "/ready").starts_with("HTTP/1.1 200 "));
+}
+
+/// The node's own thread still responds, but no peer or client is served.
+#[test]
+fn probes_fail_while_the_connection_thread_hangs() {
+    struct Unblock;
+    impl Drop for Unblock {
+        fn drop(&mut self) {
+            news::block(None);
+        }
+    }
+    news::listen(NET);
+    let (servers, _) = servers(1);
+    let health = lookout_of(&servers[0]);
+    let mut stranger = TcpStream::connect(servers[0].addr()).expect("it listens");
+    news::block(Some(format!(" peer={} ", stranger.local_addr().expect("it is connected"))));
+    let unblock = Unblock;
+    stranger.write_all(b"GET / HTTP/1.1\r\n\r\n").expect("it is sent");
+    for path in ["/live", "/ready"] {
+        eventually(format!("{path} fails"), || get(&health, path).starts_with("HTTP/1.1 503 "));
+    }
+    drop(unblock);
     eventually("it recovers", || get(&health, "/ready").starts_with("HTTP/1.1 200 "));
 }
 

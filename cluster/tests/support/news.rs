@@ -1,7 +1,7 @@
 //! A subscriber to the events of one target, for the whole process.
 
 use std::fmt;
-use std::sync::{Mutex, Once, PoisonError};
+use std::sync::{Condvar, Mutex, Once, PoisonError};
 
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
@@ -12,10 +12,24 @@ struct News(&'static str);
 
 static LINES: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
+/// A thread that logs a line with this text waits until it is cleared.
+static BLOCKING: (Mutex<Option<String>>, Condvar) = (Mutex::new(None), Condvar::new());
+
+/// Blocks the threads that log a line with `part`, as a full pipe would. `None` releases them.
+#[allow(dead_code, reason = "not every crate has tests that need it")]
+pub(crate) fn block(part: Option<String>) {
+    *BLOCKING.0.lock().unwrap_or_else(PoisonError::into_inner) = part;
+    BLOCKING.1.notify_all();
+}
+
 struct Line(String);
 
 impl Line {
     fn keep(self) {
+        let part = BLOCKING.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_blocked =
+            |part: &mut Option<String>| part.as_ref().is_some_and(|it| self.0.contains(it));
+        drop(BLOCKING.1.wait_while(part, is_blocked));
         LINES.lock().unwrap_or_else(PoisonError::into_inner).push(self.0);
     }
 }

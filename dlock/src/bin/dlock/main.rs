@@ -85,7 +85,7 @@ impl Run {
 }
 
 fn main() -> ExitCode {
-    let Arguments { command, logging } = Arguments::parse();
+    let Arguments { command, logging } = cluster::cli::arguments();
     let begun = logging.begin(matches!(command, Command::Run(_))).map_err(anyhow::Error::from);
     let done = begun.and_then(|()| command.carry_out());
     done.unwrap_or_else(|error| {

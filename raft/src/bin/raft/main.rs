@@ -41,7 +41,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let Arguments { command, logging } = Arguments::parse();
+    let Arguments { command, logging } = cluster::cli::arguments();
     let begun = logging.begin(matches!(command, Command::Run(_))).map_err(anyhow::Error::from);
     let done = begun.and_then(|()| command.carry_out());
     let failed = |error| fail("raft", &error, ask::exit(&error).into());
