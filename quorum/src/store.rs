@@ -253,6 +253,8 @@ impl Store {
 
     /// Has `nodes` hold the data, and no others, while the store goes on serving. Returns when they have it; if this ends
     /// earlier, the change goes on, and [`layout`](Self::layout) tells how far it is.
+    ///
+    /// While a change is in progress, naming the nodes of the current layout aborts it.
     pub fn change_layout(&self, nodes: impl IntoIterator<Item = NodeId>) -> Call<LayoutStatus> {
         self.through_any(Request::layout(Some(nodes.into_iter().collect())), layout_of)
     }

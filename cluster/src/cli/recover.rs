@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{Failure, node};
-use crate::net::owner_of;
+use crate::net::{accept_old_copy, owner_of};
 use crate::{InvalidConfig, Members, NodeId};
 
 /// A surviving node, which does not run, and the nodes that are to go on with its data.
@@ -24,7 +24,8 @@ pub struct RecoverArgs {
 }
 
 impl RecoverArgs {
-    /// Its directory, which node it is, and all members.
+    /// Its directory, which node it is, and all members. With `--go-on-with`, this also
+    /// [accepts the directory](accept_old_copy) if it is an old copy.
     ///
     /// # Errors
     /// [`Failure::Invalid`], when the directory is another node's, or the members are none;
@@ -35,7 +36,12 @@ impl RecoverArgs {
             let (found, expected) = (format!("that of {owner}"), format!("that of {id}"));
             return Err(InvalidConfig::new("data", found, expected).into());
         }
-        Ok((data, *id, Members::new(nodes.iter().copied())?))
+        let members = Members::new(nodes.iter().copied())?;
+        if !self.go_on_with.is_empty() {
+            // The operator has chosen this directory's data, even if it is a backup.
+            accept_old_copy(data)?;
+        }
+        Ok((data, *id, members))
     }
 
     /// The nodes that are to go on; none, if the command only shows what is there.

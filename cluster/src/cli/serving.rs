@@ -19,7 +19,7 @@ use super::values::listen_address;
 use super::{Failure, Peers, mebibytes, node};
 use crate::net::process::{HealthServer, NodeDown, Stop, connections_hang, exposition};
 use crate::net::{Limits, NetNode, Server};
-use crate::{DISK_REPLACED, Epoch, InvalidConfig, NodeId, NodeState, Standing};
+use crate::{DISK_REPLACED, Epoch, InvalidConfig, NodeId, NodeState, Settings, Standing};
 
 /// How often to look how the node is.
 const GLANCE: Duration = Duration::from_millis(100);
@@ -105,6 +105,21 @@ impl Serving {
     where
         N: NetNode<Record: Serialize + DeserializeOwned>,
     {
+        self.start_with(config, Settings::new())
+    }
+
+    /// Starts the node as [`start`](Self::start) does, with `settings` of the program that must be equal on all nodes.
+    ///
+    /// # Errors
+    /// The same as for [`start`](Self::start).
+    pub fn start_with<N>(
+        &self,
+        config: N::Config,
+        settings: Settings,
+    ) -> Result<Running<N>, Failure>
+    where
+        N: NetNode<Record: Serialize + DeserializeOwned>,
+    {
         // Each connection is an open file, and where few may be open the server takes few clients, as does the front
         // for those of Redis. If the limit cannot be raised, it is as it is.
         let _ = rlimit::increase_nofile_limit(u64::MAX);
@@ -120,6 +135,7 @@ impl Serving {
         let mut builder = Server::builder(self.peers.cluster.clone(), self.id, config)
             .nodes(self.peers.nodes())
             .directory(&self.data)
+            .settings(settings)
             .limits(limits);
         if let Some(address) = self.listen {
             builder = builder.listen(address);
@@ -179,13 +195,18 @@ impl<N: NetNode> Running<N> {
     /// Serves until the process is told to end, and then [retires](Server::retire) the node.
     ///
     /// # Errors
-    /// [`Failure::Fallen`], as soon as the node is.
+    /// Returns [`Failure::Fallen`] if the node goes down, and [`Failure::Invalid`] if its settings
+    /// [differ from the majority's](Server::mismatch).
     pub fn until_told(self, hand_over: impl FnOnce(&Server<N>)) -> Result<(), Failure> {
         let node = self.server.id();
         let (mut was_up, mut led, mut counts) = (false, None, true);
-        let mut manager = Manager::new();
+        let (mut manager, mut problem) = (Manager::new(), None);
         while self.told.recv_timeout(GLANCE) == Err(RecvTimeoutError::Timeout) {
             NodeDown::look(&self.server).inspect_err(|down| error!("{down}"))?;
+            if let Some(mismatch) = self.server.mismatch() {
+                error!(%node, "has another setting than a majority of the nodes: {mismatch}");
+                return Err(mismatch.into());
+            }
             let state = self.server.state();
             match state {
                 NodeState::Down if !was_up => manager.boots(),
@@ -200,6 +221,11 @@ impl<N: NetNode> Running<N> {
             }
             if let NodeState::Up(standing) = state {
                 tell_leader(node, standing, &mut led, &manager);
+                let latest = self.server.problem();
+                if let Some(latest) = latest.as_ref().filter(|_| latest != problem) {
+                    warn!(%node, "{latest}");
+                }
+                problem = latest;
                 let replaced = |&(name, count): &_| name == DISK_REPLACED && count > 0;
                 if self.server.gauges().is_some_and(|it| it.iter().any(replaced) == counts) {
                     counts = !counts;

@@ -39,7 +39,7 @@ use super::tls::Tls;
 use super::{NetNode, Server};
 use crate::threads::Refusal;
 use crate::threads::mailbox::{Control, Mail};
-use crate::{DISK_REPLACED, NodeId, NodeState, Role, Standing};
+use crate::{AVAILABLE_PERCENT, DISK_REPLACED, NodeId, NodeState, Role, Standing};
 
 /// How often to look how a node is.
 const GLANCE: Duration = Duration::from_millis(100);
@@ -283,7 +283,13 @@ impl<N: NetNode, F: Fn() -> String> Watch<N, F> {
         // leader yet. Nor is it needed, since some of them may be spare, and switched off.
         let takes_part = standing.leader.is_some() || {
             let reached = self.server_state.peers().count() + 1;
-            standing.role == Role::Replica && reached >= self.server_state.members.majority()
+            match gauges.iter().find(|&&(name, _)| name == AVAILABLE_PERCENT) {
+                Some(&(_, percent)) => percent >= 50,
+                None => {
+                    standing.role == Role::Replica
+                        && reached >= self.server_state.members.majority()
+                }
+            }
         };
         // A follower forwards requests to its leader, or sends clients there.
         let reaches_leader = standing.leader.is_none_or(|leader| {

@@ -21,6 +21,8 @@ mod mutants;
 #[cfg(feature = "tls")]
 mod net;
 #[cfg(feature = "tls")]
+mod net_admission;
+#[cfg(feature = "tls")]
 mod net_files;
 #[cfg(feature = "tls")]
 mod net_hostile;

@@ -109,3 +109,44 @@ fn a_value_that_lasts_is_written_as_ever() {
         assert_eq!(encoding::read(&ever), Ok(entry));
     }
 }
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// Returns three nodes that hold one key for half an hour.
+fn with_long_lease() -> Rig {
+    let mut rig = Rig::new(Config::default(), 3);
+    rig.done(n(1), Request::put("key", "mine").expiring(HOUR / 2));
+    rig
+}
+
+#[test]
+fn one_wrong_clock_drops_no_value() {
+    let mut rig = with_long_lease();
+    rig.set_ahead(n(3), HOUR);
+    for _ in 0..150 {
+        rig.run(SECOND, all);
+        assert_eq!(rig.gauge(n(3), "keys"), 1);
+    }
+}
+
+#[test]
+fn clocks_that_are_all_briefly_wrong_drop_no_value() {
+    let mut rig = with_long_lease();
+    for ahead in [HOUR, Duration::ZERO, HOUR, Duration::ZERO] {
+        [1, 2, 3].into_iter().for_each(|node| rig.set_ahead(n(node), ahead));
+        rig.run(45 * SECOND, all);
+    }
+    assert_eq!(read(&mut rig).0, Some("mine".into()));
+}
+
+#[test]
+fn a_value_that_was_dropped_too_early_is_repaired() {
+    let mut rig = with_long_lease();
+    rig.set_ahead(n(3), HOUR);
+    rig.run(70 * SECOND, among(&[n(1), n(2)]));
+    assert_eq!(rig.entry(n(3), "key").value, None);
+    rig.set_ahead(n(3), Duration::ZERO);
+    rig.run(5 * SECOND, all);
+    assert_eq!(rig.entry(n(3), "key"), rig.entry(n(1), "key"));
+    assert_eq!(rig.violation, None);
+}

@@ -375,3 +375,64 @@ fn a_change_whose_proposer_is_gone_is_completed_across_oceans() {
     }
     assert!(completed >= 30, "{completed} of 40 changes were completed");
 }
+
+#[test]
+fn a_change_is_aborted_by_naming_the_current_layout() {
+    let mut rig = filled(3);
+    rig.grow(5);
+    rig.run(A_WHILE, all);
+    let old = [n(1), n(2), n(3)];
+    let begun = rig.request(n(1), change(&[1, 2, 3, 4, 5]));
+    rig.run(A_WHILE, among(&old));
+    assert!(rig.node(n(2)).layouts().next.is_some());
+
+    let other = rig.request(n(2), change(&[1, 2, 3, 4]));
+    let abort = rig.request(n(2), change(&[1, 2, 3]));
+    rig.run(A_WHILE, among(&old));
+    let [begun, other, abort] = [begun, other, abort]
+        .map(|it| status(rig.answer(it).expect("an answer").clone().expect("a status")));
+    assert_eq!(begun.refused.as_deref(), Some("the change ended with the data on n1, n2, n3"));
+    assert!(other.refused.expect("refused").ends_with("ask for the current layout (n1, n2, n3)"));
+    assert_eq!((abort.number, abort.is_changing, abort.refused), (2, false, None));
+    check_all(&mut rig, 1, among(&old[..2]));
+
+    rig.run(A_WHILE, all);
+    assert_eq!(changed(&mut rig, 4, &[1, 2, 4]).refused, None);
+    check_all(&mut rig, 4, all);
+}
+
+#[test]
+fn nodes_with_different_first_layouts_ignore_each_other_until_one_is_emptied() {
+    let mut rig = filled(5);
+    let disk = Rig::new(Config::default(), 3).disk(n(1)).to_vec();
+    rig.replace_disk(n(1), disk);
+    rig.restart(n(1));
+    for number in 0..KEYS {
+        rig.request(n(1), Request::get(key(number)));
+    }
+    rig.run(A_WHILE, all);
+    let problem = rig.node(n(1)).problem().expect("a conflict");
+    assert!(
+        problem.contains("n1 has n1, n2, n3 in all; n2 has n1, n2, n3, n4, n5 in all"),
+        "{problem}"
+    );
+    assert_eq!(rig.gauge(n(1), cluster::AVAILABLE_PERCENT), 0);
+    assert!(!rig.node(n(2)).believes_live(n(1)));
+
+    rig.wipe(n(1));
+    rig.restart(n(1));
+    rig.run(A_WHILE, all);
+    assert!(rig.nodes().all(|node| node.problem().is_none() && node.is_whole()));
+    assert_eq!(rig.read(n(1), &key(0), all), key(0).as_str());
+}
+
+#[test]
+fn a_node_reports_the_share_of_keys_that_have_a_quorum() {
+    let mut rig = filled(5);
+    let percents = [5, 4, 3, 2].map(|down| {
+        rig.crash(n(down));
+        rig.run(A_WHILE, all);
+        rig.gauge(n(1), cluster::AVAILABLE_PERCENT)
+    });
+    assert!(matches!(percents, [100, 60..=80, 20..=40, 0]), "{percents:?}");
+}

@@ -253,6 +253,11 @@ impl Rig {
         self.machines.insert(id, Machine::default());
     }
 
+    /// The node dies, and gets a disk with these records.
+    pub(crate) fn replace_disk(&mut self, id: NodeId, records: Vec<Record>) {
+        self.machines.insert(id, Machine::with_disk(records));
+    }
+
     pub(crate) fn restart(&mut self, id: NodeId) {
         self.boots += 1;
         // What the node has let go is not there any more.

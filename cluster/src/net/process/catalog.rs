@@ -80,6 +80,7 @@ const METRICS: &[(&str, Kind, &str)] = &[
     ("operations", Gauge, "Operations that the node is coordinating"),
     ("suspected", Gauge, "Nodes suspected to be down"),
     ("layout", Gauge, "The number of the current layout"),
+    ("available_percent", Gauge, "The percentage of keys for which the node has a read and a write quorum"),
     ("layout_changes", Gauge, "1 while the layout is changing"),
     ("unavailable", Counter, "Requests refused because too few replicas were available"),
     ("timeouts", Counter, "Requests that timed out"),

@@ -80,7 +80,10 @@ impl Run {
             .with_election_timeout(timeout..=timeout.saturating_mul(2))
             .with_heartbeat(timeout / 5)
             .with_ttl_default(self.ttl_default);
-        Ok(self.serving.start::<LockNode>(config)?.until_told(hand_over)?)
+        let settings = cluster::Settings::new()
+            .with("election-timeout", format_args!("{timeout:?}"))
+            .with("ttl-default", format_args!("{:?}", self.ttl_default));
+        Ok(self.serving.start_with::<LockNode>(config, settings)?.until_told(hand_over)?)
     }
 }
 

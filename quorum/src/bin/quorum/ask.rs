@@ -2,17 +2,23 @@
 
 use std::time::Duration;
 
+use cluster::AVAILABLE_PERCENT;
+use cluster::call::Caller;
 use cluster::cli::{ClusterArgs, Exit, Unhealthy, complain, print, say, span, table};
 use quorum::{
-    Condition, Context, Error, Key, Keyspace, Level, Reply, Request, Siblings, Store, StoreError,
-    Value,
+    Condition, Context, Error, Key, Keyspace, Level, Replica, Reply, Request, Siblings, Store,
+    StoreError, Value,
 };
 
 use crate::consistency::at;
 use crate::keyspace::KeyspaceArg;
+use crate::layout::Undecided;
 
 /// What the program ends with for that.
 pub(crate) fn exit(error: &anyhow::Error) -> Exit {
+    if error.is::<Undecided>() {
+        return Exit::Unknown;
+    }
     match error.downcast_ref() {
         Some(StoreError::Refused(error)) => match error {
             Error::Unavailable { .. } | Error::TimedOut { .. } | Error::Overloaded { .. } => {
@@ -73,11 +79,12 @@ pub(crate) struct Status {
 
 impl Status {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let store = store(&self.cluster)?;
+        let remote = self.cluster.peers.connect::<Replica>()?;
+        let store = Store::new(Caller::over(remote.clone()), self.cluster.timeout);
         // All at once: a node that is silent holds up no other's answer.
         let ask = |(id, at)| (id, at, store.status(id));
         let asked: Vec<_> = self.cluster.peers.nodes().map(ask).collect();
-        let (mut health, mut rows) = (Vec::new(), Vec::new());
+        let (mut health, mut rows, mut best) = (Vec::new(), Vec::new(), 0);
         for (id, at, call) in asked {
             let status = call.wait().map_err(anyhow::Error::from);
             health.push(status.as_ref().map(|_| true).map_err(exit));
@@ -85,11 +92,20 @@ impl Status {
                 Ok(status) => {
                     let live = status.live.iter().filter(|(_, live)| *live);
                     let live: Vec<_> = live.map(|(node, _)| node.to_string()).collect();
-                    let guarantee = match status.is_whole() {
-                        true => format!("{:?}", status.guarantee).to_lowercase(),
-                        false => "nothing yet: its disk was empty".to_owned(),
+                    // A node of an earlier release has no such gauge.
+                    let percent = remote.gauges(id, self.cluster.timeout).map_or(0, |gauges| {
+                        let gauge = gauges.into_iter().find(|(name, _)| name == AVAILABLE_PERCENT);
+                        gauge.map_or(100, |(_, percent)| percent)
+                    });
+                    best = best.max(percent);
+                    let guarantee = format!("{:?}", status.guarantee).to_lowercase();
+                    let says = match percent {
+                        _ if !status.is_whole() => "nothing yet: its disk was empty".to_owned(),
+                        0 => "nothing: no quorum".to_owned(),
+                        100 => guarantee,
+                        _ => format!("no quorum for {} % of the keys", 100 - percent),
                     };
-                    [guarantee, status.keys.to_string(), status.hints.to_string(), live.join(" ")]
+                    [says, status.keys.to_string(), status.hints.to_string(), live.join(" ")]
                 }
                 Err(error) => [error.to_string(), String::new(), String::new(), String::new()],
             };
@@ -97,7 +113,9 @@ impl Status {
         }
         let head = ["node", "address", "promises", "keys", "hints", "believes live"];
         print(table(head, &rows))?;
-        Ok(Unhealthy::check(&health)?)
+        Unhealthy::check(&health)?;
+        anyhow::ensure!(best == 100, "no node has a quorum for all keys");
+        Ok(())
     }
 }
 

@@ -3,6 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
+use anyhow::Context;
 use cluster::NodeId;
 use cluster::cli::{ClusterArgs, complain, node, print, table};
 use quorum::{LayoutStatus, Reply, Request, Store, StoreError};
@@ -12,10 +13,19 @@ use crate::ask;
 /// How often it is told how far a change is.
 const TOLD_EVERY: Duration = Duration::from_secs(1);
 
+/// Nodes, each with its weight if one is given.
+type Holders = [(NodeId, Option<u32>)];
+
+/// The command does not know how the change ends.
+#[derive(Debug, thiserror::Error)]
+#[error("the change may still take effect: run the command again, or check with `quorum layout`")]
+pub(crate) struct Undecided;
+
 /// Show which nodes hold the data, or have others hold it while the store serves.
 ///
 /// All nodes must have been started with each other in their `--nodes`, the new ones with empty directories. The command
-/// ends when the data has moved. If it is stopped, the change goes on.
+/// ends when the data has moved. If it is stopped, the change goes on. To abort a change, use `--abort`, or name the nodes
+/// that held the data before it.
 #[derive(clap::Args)]
 pub(crate) struct Layout {
     #[command(flatten)]
@@ -23,6 +33,9 @@ pub(crate) struct Layout {
     /// Change nothing, and show how much each node would hold
     #[arg(long, requires = "holders")]
     preview: bool,
+    /// Abort the change in progress, and keep the data where it was. The joining nodes may be down
+    #[arg(long, conflicts_with = "holders")]
+    abort: bool,
     /// The nodes that are to hold the data, and no others: `1,2,4`. A weight gives a node more or less of it: `1,2,4=150`. That is
     /// 100 at first, and stays until it is given again
     #[arg(value_name = "ID[=WEIGHT],…", value_delimiter = ',', value_parser = holder)]
@@ -39,44 +52,66 @@ fn holder(text: &str) -> Result<(NodeId, Option<u32>), String> {
 }
 
 impl Layout {
-    fn ask(&self, store: &Store) -> Result<LayoutStatus, StoreError> {
-        let change = Some(self.holders.iter().map(|&(node, _)| node).collect());
-        let weights = self.holders.iter().filter_map(|&(node, it)| Some((node, it?))).collect();
-        match store.ask(Request::Layout { change, weights, is_preview: self.preview }).wait()? {
-            Reply::Value { value: Some(value), .. } => LayoutStatus::try_from(&value).ok(),
-            _ => None,
-        }
-        .ok_or(StoreError::Mismatch)
-    }
-
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let store = ask::store(&self.cluster)?;
-        if self.holders.is_empty() {
-            return show(&store.layout().wait()?);
+        if self.abort {
+            let status = store.layout().wait()?;
+            anyhow::ensure!(status.is_changing, "no change is in progress");
+            let holders = status.nodes.iter().filter(|holder| holder.holds > 0.0);
+            return change(&store, &holders.map(|holder| (holder.node, None)).collect::<Vec<_>>());
         }
-        if self.preview {
-            return show(&accepted(self.ask(&store)?)?);
+        match self.holders[..] {
+            [] => show(&store.layout().wait()?),
+            _ if self.preview => show(&accepted(request(&store, &self.holders, true)?)?),
+            _ => change(&store, &self.holders),
         }
-        let mut status = match self.ask(&store) {
-            Ok(status) => accepted(status)?,
-            // It goes on, however long it takes.
-            Err(error) if !error.is_without_effect() => store.layout().wait()?,
-            Err(error) => return Err(error.into()),
-        };
-        while status.is_changing {
-            let waits_for: Vec<_> = status.waits_for.iter().map(ToString::to_string).collect();
-            complain!("data is moving to {}", waits_for.join(", "));
-            thread::sleep(TOLD_EVERY);
-            status = store.layout().wait()?;
-        }
-        show(&status)?;
-        let is_there = |&(node, weight): &(NodeId, Option<u32>)| {
-            let holder = status.nodes.iter().find(|holder| holder.node == node);
-            holder.is_some_and(|holder| weight.is_none_or(|weight| weight == holder.weight))
-        };
-        let is_done = status.nodes.len() == self.holders.len() && self.holders.iter().all(is_there);
-        anyhow::ensure!(is_done, "nothing was changed in time: try again");
-        Ok(())
+    }
+}
+
+fn request(store: &Store, holders: &Holders, is_preview: bool) -> Result<LayoutStatus, StoreError> {
+    let change = Some(holders.iter().map(|&(node, _)| node).collect());
+    let weights = holders.iter().filter_map(|&(node, it)| Some((node, it?))).collect();
+    match store.ask(Request::Layout { change, weights, is_preview }).wait()? {
+        Reply::Value { value: Some(value), .. } => LayoutStatus::try_from(&value).ok(),
+        _ => None,
+    }
+    .ok_or(StoreError::Mismatch)
+}
+
+/// Returns whether `holders` hold the data, or will when the change in progress completes.
+fn leads_to(status: &LayoutStatus, holders: &Holders) -> bool {
+    let future = || status.nodes.iter().filter(|it| it.will_hold.is_none_or(|share| share > 0.0));
+    let is_among = |&(node, weight): &(NodeId, Option<u32>)| {
+        future().any(|it| it.node == node && weight.is_none_or(|weight| weight == it.weight))
+    };
+    future().count() == holders.len() && holders.iter().all(is_among)
+}
+
+/// Makes `holders` hold the data, and waits until they do.
+fn change(store: &Store, holders: &Holders) -> anyhow::Result<()> {
+    let (mut status, unknown) = match request(store, holders, false) {
+        // An earlier command has begun the same change.
+        Ok(status) if status.is_changing && leads_to(&status, holders) => (status, None),
+        Ok(status) => (accepted(status)?, None),
+        // The request may have begun a change that takes longer than the timeout.
+        Err(error) if !error.is_without_effect() => match store.layout().wait() {
+            Ok(status) => (status, Some(error)),
+            Err(_) => return Err(error).context(Undecided),
+        },
+        Err(error) => return Err(error.into()),
+    };
+    let has_begun = status.is_changing && leads_to(&status, holders);
+    while status.is_changing && leads_to(&status, holders) {
+        let waits_for: Vec<_> = status.waits_for.iter().map(ToString::to_string).collect();
+        complain!("data is moving to {}", waits_for.join(", "));
+        thread::sleep(TOLD_EVERY);
+        status = store.layout().wait().context(Undecided)?;
+    }
+    show(&status)?;
+    match unknown {
+        _ if !status.is_changing && leads_to(&status, holders) => Ok(()),
+        Some(error) if !has_begun => Err(error).context(Undecided),
+        Some(_) | None => anyhow::bail!("the change was aborted"),
     }
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use cluster::Settings;
 use cluster::call::Caller;
 use cluster::cli::{Redis, Serving, mebibytes, node, span};
 use quorum::{Config, Datacentre, Keyspace, Level, Replica, Store, tables_in};
@@ -72,10 +73,13 @@ impl Run {
         let door = self.redis.open(&self.serving)?;
         let config = self.config();
         let timeout = config.timeout();
-        let running = self.serving.start::<Replica>(config.clone())?;
+        let keyspace = if self.redis_cells { Keyspace::Cell } else { self.redis_keyspace };
+        // The option means nothing to a node without a Redis port.
+        let settings =
+            door.iter().fold(Settings::new(), |it, _| it.with("redis-keyspace", keyspace));
+        let running = self.serving.start_with::<Replica>(config.clone(), settings)?;
         let store =
             Store::new(Caller::over(running.server().port()?), PATIENCE.saturating_add(timeout));
-        let keyspace = if self.redis_cells { Keyspace::Cell } else { self.redis_keyspace };
         let front = Front::new(self.serving.id(), store, config, keyspace);
         let connections_max = self.redis.clients_max();
         let limits = resp::Limits { connections_max, ..resp::Limits::default() };

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use cluster::NodeId;
 use cluster::cli::{Redis, Serving, node, span};
+use cluster::{NodeId, Settings};
 use raft::{Config, Handle, hand_over, observe};
 
 use crate::front::{Front, Masters};
@@ -67,7 +67,9 @@ impl Machine {
 impl Run {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let door = self.redis.open(&self.serving)?;
-        let running = self.serving.start(self.machine.config())?;
+        let timeout = format!("{:?}", self.machine.election_timeout);
+        let settings = Settings::new().with("election-timeout", timeout);
+        let running = self.serving.start_with(self.machine.config(), settings)?;
         observe(running.server())?;
         // By few threads, which lock nothing and gather what clients ask.
         let handle = Handle::over(running.server().helping_port()?);
