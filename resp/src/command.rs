@@ -1,6 +1,6 @@
 //! From words to commands.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use crate::{Reply, table};
 
@@ -58,7 +58,7 @@ impl Command {
     pub fn parse<W: AsRef<[u8]>>(words: &[W], own: &[&'static str]) -> Result<Self, Reply> {
         let words: Vec<&[u8]> = words.iter().map(AsRef::as_ref).collect();
         match words.is_empty() {
-            true => Err(Reply::err("unknown command ''")),
+            true => Err(unknown(&[b""])),
             false => read(&words, own),
         }
     }
@@ -115,14 +115,14 @@ pub enum Condition {
 }
 
 /// The longest word that an error repeats.
-const SHOWN: usize = 64;
+const SHOWN: usize = 128;
 
 /// What `words`, of which there is one at least, ask of a store with these commands of its `own`; or the error that
 /// they are answered with.
 pub(crate) fn read(words: &[&[u8]], own: &[&'static str]) -> Result<Command, Reply> {
     let (name, args) = words.split_first().expect("there is a word");
     let upper = name.to_ascii_uppercase();
-    check(name, &upper, words.len(), own)?;
+    check(words, &upper, own)?;
     let copied = |words: &[&[u8]]| words.iter().map(|word| word.to_vec()).collect::<Vec<_>>();
     let add = |key: &[u8], by| Ok(Command::Add { key: key.to_vec(), by });
     match (&upper[..], args) {
@@ -142,7 +142,8 @@ pub(crate) fn read(words: &[&[u8]], own: &[&'static str]) -> Result<Command, Rep
         (b"DECR", [key]) => return add(key, -1),
         (b"INCRBY", [key, by]) => return add(key, number(by)?),
         (b"DECRBY", [key, by]) => {
-            return add(key, number(by)?.checked_neg().ok_or_else(no_number)?);
+            let by = number(by)?.checked_neg();
+            return add(key, by.ok_or_else(|| Reply::err("decrement would overflow"))?);
         }
         _ => {}
     }
@@ -167,7 +168,7 @@ pub(crate) fn read(words: &[&[u8]], own: &[&'static str]) -> Result<Command, Rep
         (b"GETSET", [key, value]) => Ok(set(key, value, None, true)),
         (b"UNLINK", _) => Ok(Command::Del(copied(args))),
         (b"TOUCH", _) => Ok(Command::Exists(copied(args))),
-        _ => Err(unknown(name)),
+        _ => Err(unknown(words)),
     }
 }
 
@@ -175,17 +176,12 @@ pub(crate) fn read(words: &[&[u8]], own: &[&'static str]) -> Result<Command, Rep
 ///
 /// # Errors
 /// The error that it is answered with if not.
-pub(crate) fn check(
-    name: &[u8],
-    upper: &[u8],
-    words: usize,
-    own: &[&'static str],
-) -> Result<(), Reply> {
+pub(crate) fn check(words: &[&[u8]], upper: &[u8], own: &[&'static str]) -> Result<(), Reply> {
     match table::entry(upper, own) {
-        Some(entry) if entry.takes(words) => Ok(()),
-        Some(_) => Err(wrong(name)),
+        Some(entry) if entry.takes(words.len()) => Ok(()),
+        Some(_) => Err(wrong(upper)),
         None if own.iter().any(|own| own.as_bytes() == upper) => Ok(()),
-        None => Err(unknown(name)),
+        None => Err(unknown(words)),
     }
 }
 
@@ -197,29 +193,46 @@ fn is_plain(options: &[&[u8]]) -> bool {
 
 fn set(key: &[u8], value: &[u8], options: &[&[u8]]) -> Result<Command, Reply> {
     let syntax = || Reply::err("syntax error");
-    let (mut condition, mut expires_in, mut returns_old) = (Condition::Always, None, false);
+    let (mut condition, mut expiry, mut returns_old) = (Condition::Always, None, false);
     let mut rest = options.iter();
     while let Some(option) = rest.next() {
         match &option.to_ascii_uppercase()[..] {
             b"NX" if condition != Condition::IfPresent => condition = Condition::IfAbsent,
             b"XX" if condition != Condition::IfAbsent => condition = Condition::IfPresent,
             b"GET" => returns_old = true,
-            unit @ (b"EX" | b"PX") if expires_in.is_none() => {
-                let count = rest.next().ok_or_else(syntax)?;
-                expires_in = Some(span(count, if unit == b"EX" { 1000 } else { 1 }, "set")?);
+            // An option may be repeated, and the last one counts.
+            b"EX" if !matches!(expiry, Some((_, 1))) => {
+                expiry = Some((rest.next().ok_or_else(syntax)?, 1000));
+            }
+            b"PX" if !matches!(expiry, Some((_, 1000))) => {
+                expiry = Some((rest.next().ok_or_else(syntax)?, 1));
             }
             _ => return Err(syntax()),
         }
     }
+    let expires_in = expiry.map(|(count, unit)| span(count, unit, "set")).transpose()?;
     let (key, value) = (key.to_vec(), value.to_vec());
     Ok(Command::Set { key, value, condition, expires_in, returns_old })
 }
 
 /// So many times `millis`, in which what `command` sets is to expire.
 fn span(count: &[u8], millis: i64, command: &str) -> Result<Duration, Reply> {
-    let span = number(count)?.checked_mul(millis).and_then(|span| u64::try_from(span).ok());
-    let span = span.filter(|&span| span > 0).map(Duration::from_millis);
-    span.ok_or_else(|| Reply::err(format_args!("invalid expire time in '{command}' command")))
+    let span = u64::try_from(time_to_live(count, millis, command)?).ok();
+    span.filter(|&span| span > 0).map(Duration::from_millis).ok_or_else(|| invalid_time(command))
+}
+
+/// Parses the time to live `count`, in units of `unit` milliseconds, and returns it in milliseconds. It may be negative.
+///
+/// # Errors
+/// Redis's error for `command` if `count` is not an integer, or if the expiry time does not fit into an `i64`.
+pub fn time_to_live(count: &[u8], unit: i64, command: &str) -> Result<i64, Reply> {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
+    let millis = number(count)?.checked_mul(unit);
+    millis.filter(|millis| millis.checked_add(now).is_some()).ok_or_else(|| invalid_time(command))
+}
+
+fn invalid_time(command: &str) -> Reply {
+    Reply::err(format_args!("invalid expire time in '{}' command", command.to_ascii_lowercase()))
 }
 
 /// The number that `word` is, if it is written as Redis writes it: no sign but `-`, no zeros in front, no blanks.
@@ -229,7 +242,7 @@ pub fn integer(word: &[u8]) -> Option<i64> {
     std::str::from_utf8(word).ok().filter(|_| is_plain)?.parse().ok()
 }
 
-fn number(word: &[u8]) -> Result<i64, Reply> {
+pub(crate) fn number(word: &[u8]) -> Result<i64, Reply> {
     integer(word).ok_or_else(no_number)
 }
 
@@ -238,16 +251,22 @@ fn no_number() -> Reply {
 }
 
 pub(crate) fn wrong(name: &[u8]) -> Reply {
-    Reply::err(format_args!("wrong number of arguments for '{}' command", shown(name)))
+    let name = shown(name).to_ascii_lowercase();
+    Reply::err(format_args!("wrong number of arguments for '{name}' command"))
 }
 
-pub(crate) fn unknown(name: &[u8]) -> Reply {
-    Reply::err(format_args!("unknown command '{}'", shown(name)))
+pub(crate) fn unknown(words: &[&[u8]]) -> Reply {
+    let mut args = String::new();
+    for arg in &words[1..] {
+        let Some(room @ 1..) = SHOWN.checked_sub(args.len()) else { break };
+        args += &format!("'{}' ", shown(arg.get(..room).unwrap_or(arg)));
+    }
+    let name = shown(words[0]);
+    Reply::err(format_args!("unknown command '{name}', with args beginning with: {args}"))
 }
 
 pub(crate) fn shown(word: &[u8]) -> String {
-    let word = word.get(..SHOWN).unwrap_or(word);
-    word.escape_ascii().to_string()
+    String::from_utf8_lossy(word.get(..SHOWN).unwrap_or(word)).into_owned()
 }
 
 #[cfg(test)]
@@ -302,17 +321,18 @@ mod tests {
 
     #[test]
     fn mistakes_are_answered_in_the_words_of_redis() {
-        refused("GET", "ERR wrong number of arguments for 'GET' command");
-        refused("MSET k", "ERR wrong number of arguments for 'MSET' command");
+        refused("GET", "ERR wrong number of arguments for 'get' command");
+        refused("MSET k", "ERR wrong number of arguments for 'mset' command");
         refused("SET k v NX XX", "ERR syntax error");
         refused("SET k v EX", "ERR syntax error");
         refused("SET k v EX 1 PX 1", "ERR syntax error");
         refused("SET k v EX 0", "ERR invalid expire time in 'set' command");
         refused("SET k v EX 9223372036854775807", "ERR invalid expire time in 'set' command");
+        refused("SET k v PX 9223372036854775807", "ERR invalid expire time in 'set' command");
         refused("INCRBY k x", "ERR value is not an integer or out of range");
-        refused("DECRBY k -9223372036854775808", "ERR value is not an integer or out of range");
-        refused("FROB k", "ERR unknown command 'FROB'");
-        refused("SETNX k v", "ERR unknown command 'SETNX'");
+        refused("DECRBY k -9223372036854775808", "ERR decrement would overflow");
+        refused("FROB k", "ERR unknown command 'FROB', with args beginning with: 'k' ");
+        refused("SETNX k v", "ERR unknown command 'SETNX', with args beginning with: 'k' 'v' ");
     }
 
     #[test]

@@ -1,10 +1,11 @@
 //! Decides how each request is answered: by the server itself, or by the store.
 
+use std::collections::BTreeMap;
 use std::mem::take;
 
-use crate::command::{check, integer, read, shown, unknown, wrong};
+use crate::command::{check, integer, number, read, shown, unknown, wrong};
 use crate::reply::{Answer, Protocol};
-use crate::{Command, Reply, Transaction, VERSION, table};
+use crate::{Command, Reply, TRANSACTION_MAX, Transaction, VERSION, table};
 
 /// How a request is answered.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -46,7 +47,10 @@ pub(crate) struct Dispatcher {
     protocol: Protocol,
     /// The commands since `MULTI`, in a transaction.
     queue: Option<Queue>,
-    watched: Vec<(Vec<u8>, i64)>,
+    /// The watched keys, each with the version at its first `WATCH`.
+    watched: BTreeMap<Vec<u8>, i64>,
+    /// How much memory the watched keys and the queued commands hold.
+    held: usize,
     /// A `WATCH` was refused, so the next transaction is too.
     watch_failed: bool,
     /// A `SELECT` was refused: the commands after it are meant for another database.
@@ -74,13 +78,13 @@ impl Dispatcher {
         let (name, args) = words.split_first().expect("there is a word");
         let upper = name.to_ascii_uppercase();
         let heard = match &upper[..] {
-            b"QUIT" if args.is_empty() => return Response::Quit,
+            b"QUIT" => return Response::Quit,
             b"RESET" if args.is_empty() => {
                 *self = Self::new(self.id);
                 return Response::Speaks(Protocol::Two, Reply::Word("RESET").into());
             }
             b"MULTI" | b"EXEC" | b"DISCARD" | b"WATCH" | b"UNWATCH" => {
-                self.transact(name, &upper, args, served)
+                self.transact(words, &upper, served)
             }
             _ if self.queue.is_some() => self.enqueue(&upper, words, served),
             _ => self.answer(&upper, words, served),
@@ -91,11 +95,31 @@ impl Dispatcher {
     /// Notes the store's reply to a `WATCH` of `keys`. Returns the reply for the client.
     pub(crate) fn watched(&mut self, keys: Vec<Vec<u8>>, reply: Reply) -> Reply {
         if let Reply::Integer(moment) = reply {
-            self.watched.extend(keys.into_iter().map(|key| (key, moment)));
+            for key in keys {
+                if self.watched.contains_key(&key) {
+                    continue;
+                }
+                if let Err(refused) = self.hold(2 * size_of_val(&key) + key.len()) {
+                    self.watch_failed = true;
+                    return refused;
+                }
+                self.watched.insert(key, moment);
+            }
             return Reply::Ok;
         }
         self.watch_failed = true;
         reply
+    }
+
+    /// Counts `bytes` more for the next transaction, unless that exceeds the limit.
+    fn hold(&mut self, bytes: usize) -> Result<(), Reply> {
+        if self.held + bytes > TRANSACTION_MAX {
+            return Err(Reply::err(format_args!(
+                "transaction too large, expected at most {TRANSACTION_MAX} bytes of commands and watched keys"
+            )));
+        }
+        self.held += bytes;
+        Ok(())
     }
 
     /// Answers a request outside of a transaction.
@@ -113,23 +137,24 @@ impl Dispatcher {
             (b"PING" | b"ECHO", [text]) => said(Reply::Bytes(text.to_vec())),
             (b"SELECT", [index]) => {
                 self.select_failed = integer(index) != Some(0);
-                if self.select_failed { Err(out_of_range()) } else { said(Reply::Ok) }
+                select(index).and_then(said)
             }
-            (b"AUTH", args @ ([_] | [_, _])) => authenticate(args).and_then(said),
+            (b"AUTH", args @ [_, ..]) => authenticate(args).and_then(said),
             (b"CLIENT", [sub, rest @ ..]) => self.client(sub, rest),
             (b"COMMAND", args) => match (table::command(args, served.own), args) {
                 (Some(reply), _) => said(reply),
                 (None, [docs, names @ ..]) if docs.eq_ignore_ascii_case(b"DOCS") => {
                     Ok(Response::Said(table::docs(names, served.own)))
                 }
-                (None, _) => Err(no_subcommand(args[0])),
+                (None, _) => Err(no_subcommand("COMMAND", args[0])),
             },
             (b"CONFIG", [get, _, ..]) if get.eq_ignore_ascii_case(b"GET") => {
                 Ok(Response::Said(Answer::Map(Vec::new())))
             }
-            (b"CONFIG", [sub, ..]) => Err(no_subcommand(sub)),
+            (b"CONFIG", [get]) if get.eq_ignore_ascii_case(b"GET") => Err(wrong(b"config|get")),
+            (b"CONFIG", [sub, ..]) => Err(no_subcommand("CONFIG", sub)),
             (
-                b"ROLE" | b"PING" | b"ECHO" | b"SELECT" | b"AUTH" | b"CLIENT" | b"CONFIG" | b"QUIT"
+                b"ROLE" | b"PING" | b"ECHO" | b"SELECT" | b"AUTH" | b"CLIENT" | b"CONFIG"
                 | b"RESET",
                 _,
             ) => Err(wrong(name)),
@@ -189,7 +214,8 @@ impl Dispatcher {
             ("role", text("master")),
             ("modules", Reply::Array(Vec::new())),
         ];
-        let told = told.into_iter().map(|(name, value)| (text(name), value.into())).collect();
+        let told =
+            told.into_iter().map(|(name, value)| (text(name).into(), value.into())).collect();
         Ok(Response::Speaks(protocol, Answer::Map(told)))
     }
 
@@ -210,11 +236,16 @@ impl Dispatcher {
                     format!("id={} name={name} db=0 resp={version}\n", self.id).into_bytes(),
                 )
             }
-            (b"SETINFO" | b"NO-EVICT" | b"NO-TOUCH", [_, ..]) => Reply::Ok,
-            (b"REPLY", [on]) if on.eq_ignore_ascii_case(b"ON") => Reply::Ok,
+            (b"SETINFO", [_, ..]) => Reply::Ok,
+            (b"NO-EVICT" | b"NO-TOUCH", [mode]) if is_one_of(mode, &["ON", "OFF"]) => Reply::Ok,
+            (b"REPLY", [mode]) if is_one_of(mode, &["ON"]) => Reply::Ok,
             // The client expects no replies any more, and would take each for the reply to a later request.
-            (b"REPLY", [_]) => return Ok(Response::Quit),
-            _ => return Err(no_subcommand(sub)),
+            (b"REPLY", [mode]) if is_one_of(mode, &["OFF", "SKIP"]) => return Ok(Response::Quit),
+            (b"NO-EVICT" | b"NO-TOUCH" | b"REPLY", [_]) => return Err(Reply::err("syntax error")),
+            (b"SETNAME" | b"GETNAME" | b"ID" | b"INFO" | b"NO-EVICT" | b"REPLY", _) => {
+                return Err(wrong(&[b"client|", sub].concat()));
+            }
+            _ => return Err(no_subcommand("CLIENT", sub)),
         };
         Ok(Response::Said(reply.into()))
     }
@@ -222,13 +253,12 @@ impl Dispatcher {
     /// Handles the commands that begin, end and guard transactions.
     fn transact(
         &mut self,
-        name: &[u8],
+        words: &[&[u8]],
         upper: &[u8],
-        args: &[&[u8]],
         served: Served,
     ) -> Result<Response, Reply> {
         let ok = || Ok(Response::Said(Reply::Ok.into()));
-        match (upper, args, &mut self.queue) {
+        match (upper, &words[1..], &mut self.queue) {
             (b"MULTI", [], Some(_)) => Err(Reply::err("MULTI calls can not be nested")),
             (b"MULTI", [], None) => {
                 let is_refused = !served.transacts || self.select_failed;
@@ -236,7 +266,7 @@ impl Dispatcher {
                 match served.transacts {
                     _ if self.select_failed => Err(Reply::err(WRONG_DATABASE)),
                     true => ok(),
-                    false => Err(unknown(name)),
+                    false => Err(unknown(words)),
                 }
             }
             (b"DISCARD", [], Some(_)) => {
@@ -251,8 +281,14 @@ impl Dispatcher {
                     let what = "EXECABORT Transaction discarded because of previous errors.";
                     return Err(Reply::Error(what.to_owned()));
                 }
+                let watched = watched.into_iter().collect();
                 let command = Transaction { watched, commands }.into_command();
                 Ok(Response::Executed(command, replies))
+            }
+            (b"EXEC", [_, ..], _) => {
+                self.forget();
+                let why = "wrong number of arguments for 'exec' command";
+                Err(Reply::Error(format!("EXECABORT Transaction discarded because of: {why}")))
             }
             (b"EXEC" | b"DISCARD", [], None) => {
                 Err(Reply::err(format_args!("{} without MULTI", shown(upper))))
@@ -266,22 +302,22 @@ impl Dispatcher {
                 self.forget();
                 ok()
             }
-            (b"UNWATCH", [], Some(_)) => self.enqueue(upper, &[name], served),
+            (b"UNWATCH", [], Some(_)) => self.enqueue(upper, words, served),
             (_, _, queue) => {
                 // Without its `WATCH`, the transaction would not be guarded as its client expects.
                 self.watch_failed |= upper == b"WATCH";
                 if let Some(queue) = queue {
                     queue.is_refused = true;
                 }
-                check(name, upper, args.len() + 1, served.own)?;
-                Err(if self.select_failed { Reply::err(WRONG_DATABASE) } else { unknown(name) })
+                check(words, upper, served.own)?;
+                Err(if self.select_failed { Reply::err(WRONG_DATABASE) } else { unknown(words) })
             }
         }
     }
 
     /// Ends a transaction, and its watches.
     fn forget(&mut self) {
-        (self.queue, self.watch_failed) = (None, false);
+        (self.queue, self.watch_failed, self.held) = (None, false, 0);
         self.watched.clear();
     }
 
@@ -292,21 +328,30 @@ impl Dispatcher {
         words: &[&[u8]],
         served: Served,
     ) -> Result<Response, Reply> {
-        let queued = self.queued(upper, words, served);
+        let was_refused = self.queue.as_ref().is_some_and(|queue| queue.is_refused);
+        let queued = self.queued(upper, words, served).and_then(|reply| {
+            let size = || words.iter().map(|word| size_of::<Vec<u8>>() + word.len()).sum();
+            if !was_refused {
+                self.hold(size_of::<Reply>() + reply.as_ref().map_or_else(size, Reply::bytes))?;
+            }
+            Ok(reply)
+        });
         let queue = self.queue.as_mut().expect("there was a MULTI");
         match queued {
+            // `EXEC` will fail, so the command need not be kept.
+            Ok(_) if was_refused => {}
             Ok(reply) => {
                 if reply.is_none() {
                     queue.commands.push(words.iter().map(|word| word.to_vec()).collect());
                 }
                 queue.replies.push(reply);
-                Ok(Response::Said(Reply::Word("QUEUED").into()))
             }
             Err(refused) => {
-                queue.is_refused = true;
-                Err(refused)
+                *queue = Queue { is_refused: true, ..Queue::default() };
+                return Err(refused);
             }
         }
+        Ok(Response::Said(Reply::Word("QUEUED").into()))
     }
 
     /// The reply that a command will have in its transaction; none if the store is to give it.
@@ -319,12 +364,12 @@ impl Dispatcher {
         if !served.transacts {
             return Err(Reply::err("MULTI was refused: this is not carried out before DISCARD"));
         }
-        check(words[0], upper, words.len(), served.own)?;
+        check(words, upper, served.own)?;
         match upper {
             b"UNWATCH" => Ok(Some(Reply::Ok)),
-            b"SELECT" if integer(words[1]) == Some(0) => Ok(Some(Reply::Ok)),
-            // What comes after it is meant for another database.
-            b"SELECT" => Err(out_of_range()),
+            // After an error, the next commands would be meant for another database.
+            b"SELECT" => select(words[1]).map(Some),
+            b"PING" if words.len() > 2 => Ok(Some(wrong(upper))),
             b"PING" | b"ECHO" | b"COMMAND" => match self.answer(upper, words, served)? {
                 Response::Said(Answer::Reply(reply)) => Ok(Some(reply)),
                 _ => Err(no_transaction(words[0])),
@@ -346,19 +391,36 @@ fn no_transaction(name: &[u8]) -> Reply {
     Reply::err(format_args!("'{}' is not for transactions here", shown(name)))
 }
 
-fn no_subcommand(sub: &[u8]) -> Reply {
-    Reply::err(format_args!("unknown subcommand '{}'", shown(sub)))
+fn no_subcommand(command: &str, sub: &[u8]) -> Reply {
+    Reply::err(format_args!("unknown subcommand '{}'. Try {command} HELP.", shown(sub)))
 }
 
-fn out_of_range() -> Reply {
-    Reply::err("DB index is out of range")
+fn is_one_of(word: &[u8], options: &[&str]) -> bool {
+    options.iter().any(|option| word.eq_ignore_ascii_case(option.as_bytes()))
+}
+
+/// Returns the reply to `SELECT index`.
+fn select(index: &[u8]) -> Result<Reply, Reply> {
+    match i32::try_from(number(index)?) {
+        Ok(0) => Ok(Reply::Ok),
+        Ok(_) => Err(Reply::err("DB index is out of range")),
+        Err(_) => Err(Reply::err(format_args!(
+            "value is out of range, value must between {} and {}",
+            i32::MIN,
+            i32::MAX
+        ))),
+    }
 }
 
 /// `[user] password`, as of a Redis without passwords.
 fn authenticate(args: &[&[u8]]) -> Result<Reply, Reply> {
     match args {
         [b"default", _] => Ok(Reply::Ok),
-        [_] => Err(Reply::err("AUTH <password> called without any password configured")),
+        [_] => Err(Reply::err(
+            "AUTH <password> called without any password configured for the default user. \
+             Are you sure your configuration is correct?",
+        )),
+        [_, _, _, ..] => Err(Reply::err("syntax error")),
         _ => {
             let what = "WRONGPASS invalid username-password pair or user is disabled.";
             Err(Reply::Error(what.to_owned()))
@@ -414,6 +476,29 @@ mod tests {
         assert_eq!(transaction.commands, [[b"ttl".to_vec(), b"a".to_vec()]]);
         let queued = said(Reply::Word("QUEUED"));
         assert_eq!(answers, [said(Reply::Ok), queued.clone(), queued.clone(), queued]);
+    }
+
+    #[test]
+    fn a_transaction_is_refused_and_freed_when_it_exceeds_the_limit() {
+        let mut dispatcher = Dispatcher::new(1);
+        let set = format!("SET a {}", "x".repeat(TRANSACTION_MAX / 3));
+        let answers = heard(&mut dispatcher, &["MULTI", &set, &set, &set, &set]);
+        assert_eq!(answers[2], said(Reply::Word("QUEUED")));
+        assert!(format!("{:?}", answers[3]).contains("transaction too large"));
+        assert!(dispatcher.queue.as_ref().is_some_and(|queue| queue.commands.is_empty()));
+        assert!(format!("{:?}", heard(&mut dispatcher, &["EXEC"])).contains("EXECABORT"));
+        let again = heard(&mut dispatcher, &["MULTI", &set, &set, "EXEC"]).pop();
+        assert!(matches!(again, Some(Response::Executed(..))));
+    }
+
+    #[test]
+    fn watched_keys_count_once_towards_the_limit() {
+        let mut dispatcher = Dispatcher::new(1);
+        let mut watch =
+            |byte| dispatcher.watched(vec![vec![byte; TRANSACTION_MAX / 3]], Reply::Integer(1));
+        assert_eq!([0, 0, 0, 1].map(&mut watch), [const { Reply::Ok }; 4]);
+        assert!(matches!(watch(2), Reply::Error(why) if why.contains("transaction too large")));
+        assert!(format!("{:?}", heard(&mut dispatcher, &["MULTI", "EXEC"])).contains("EXECABORT"));
     }
 
     /// Else a client would take for guarded what is not.

@@ -66,7 +66,9 @@
 //!   arrives, not by its announced length. Nested arrays, which no command has, are refused unread.
 //! - A reply of several values holds no more than [`REPLY_MAX`]. Once the replies to one client hold as much, its next
 //!   commands wait until these are written.
-//! - Nothing more is read from a client that does not read its replies. No other client waits for it.
+//! - Meanwhile its requests are buffered, up to [`BACKLOG_MAX`], so that it can send a long pipeline before it reads.
+//!   No other client waits for it.
+//! - A transaction is refused at the command that exceeds [`TRANSACTION_MAX`].
 //! - After `QUIT`, or an error that ends the connection, a client has 2 s to read the last replies. What it still sends
 //!   is dropped, up to 256 MiB.
 //! - While [as many threads](Limits::threads) as may use the store do, only clients that need it wait.
@@ -75,6 +77,7 @@
 //! Subscriptions, blocking commands, types other than strings, passwords and TLS:
 //! any client that can connect may do everything, so a listener belongs on loopback or in a network of its own.
 
+mod buffer;
 mod command;
 mod concurrent;
 mod connection;
@@ -93,14 +96,14 @@ mod transaction;
 
 use std::time::Duration;
 
-pub use command::{Command, Condition, integer};
+pub use command::{Command, Condition, integer, time_to_live};
 pub use concurrent::side_by_side;
 pub use info::about_server;
 pub use pattern::matches;
 #[doc(hidden)]
 pub use pipeline::Pipeline as Turn;
 pub use pipeline::{Pipeline, together};
-pub use reply::Reply;
+pub use reply::{Answer, Reply};
 pub use scan::{Scan, prefix};
 pub use server::{Limits, Server};
 pub use transaction::Transaction;
@@ -109,6 +112,13 @@ pub use transaction::Transaction;
 /// request could name a long value many times. Also, how much the replies to one client hold before they are
 /// [full](Pipeline::is_full).
 pub const REPLY_MAX: usize = 8 << 20;
+
+/// The most bytes of requests that are buffered for a client whose unread replies have reached [`REPLY_MAX`]. If it
+/// then reads nothing for 2 s, its connection ends with an error.
+pub const BACKLOG_MAX: usize = 64 << 20;
+
+/// The most memory, in bytes, that the watched keys and the queued commands of one connection may hold.
+pub const TRANSACTION_MAX: usize = 16 << 20;
 
 /// The version of Redis that clients are told: commands and replies are as there, as far as a store serves them. Client
 /// libraries then ask for nothing that came later.

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use crate::{Command, REPLY_MAX, Reply, TURN_MAX};
+use crate::{Answer, Command, REPLY_MAX, Reply, TURN_MAX};
 
 /// The unanswered commands of one client, in their order. A store [takes](Self::take) one after the other, and
 /// [replies](Self::reply) to each.
@@ -18,6 +18,8 @@ pub struct Pipeline<S> {
     /// How many were taken.
     taken: usize,
     replies: Vec<Reply>,
+    /// The answers that no [`Reply`] can hold, each with the index of its placeholder in `replies`.
+    extended: Vec<(usize, Answer)>,
     /// How many bytes the replies hold.
     held: usize,
     since: Option<Instant>,
@@ -27,7 +29,8 @@ impl<S> Pipeline<S> {
     /// `commands` of one client, in this order, with what the store keeps for its connection.
     pub fn new(session: S, commands: impl IntoIterator<Item = Command>) -> Self {
         let commands = commands.into_iter().collect();
-        Self { session, commands, taken: 0, replies: Vec::new(), held: 0, since: None }
+        let (replies, extended) = (Vec::new(), Vec::new());
+        Self { session, commands, taken: 0, replies, extended, held: 0, since: None }
     }
 
     /// Since when the client has waited for the next reply; none if that is not known. A store can use it to drop what
@@ -67,6 +70,19 @@ impl<S> Pipeline<S> {
         self.replies.push(reply);
     }
 
+    /// As [`reply`](Self::reply), for every type of the protocol. An answer that is not a [`Reply`] appears in
+    /// [`replies`](Self::replies) as [`Reply::Nil`].
+    pub fn answer(&mut self, answer: Answer) {
+        match answer {
+            Answer::Reply(reply) => self.reply(reply),
+            answer => {
+                self.held = self.held.saturating_add(answer.bytes());
+                self.extended.push((self.replies.len(), answer));
+                self.replies.push(Reply::Nil);
+            }
+        }
+    }
+
     /// Whether the replies hold [`REPLY_MAX`] bytes or more: until then there is room for one, whatever its
     /// length.
     pub fn is_full(&self) -> bool {
@@ -92,6 +108,11 @@ impl<S> Pipeline<S> {
         self.commands.push_back(command);
     }
 
+    /// Counts the wait for the next reply from now.
+    pub(crate) fn restart_wait(&mut self) {
+        self.since = (!self.commands.is_empty()).then(Instant::now);
+    }
+
     /// Whether there is something to take.
     pub(crate) fn is_asking(&self) -> bool {
         self.first().is_some()
@@ -99,17 +120,21 @@ impl<S> Pipeline<S> {
 
     /// Ends a turn. Returns a reply to each command that was taken, in their order; and an error to each that the store
     /// left though there was room. After this, no command counts as taken.
-    pub(crate) fn end(&mut self) -> Vec<Reply> {
+    pub(crate) fn end(&mut self) -> Vec<Answer> {
         if !self.is_full() {
             self.taken += std::mem::take(&mut self.commands).len();
         }
         let mut replies = std::mem::take(&mut self.replies);
         replies.resize_with(self.taken, missing);
+        let mut answers: Vec<_> = replies.into_iter().map(Answer::Reply).collect();
+        for (index, answer) in self.extended.drain(..).filter(|(index, _)| *index < self.taken) {
+            answers[index] = answer;
+        }
         (self.taken, self.held) = (0, 0);
-        self.since = (!self.commands.is_empty()).then(Instant::now);
+        self.restart_wait();
         // What was long once need not stay so.
         self.commands.shrink_to_fit();
-        replies
+        answers
     }
 }
 
@@ -208,7 +233,7 @@ impl Run {
         let replies = self.pipeline.end();
         let untaken = self.askers.split_off(replies.len());
         for (place, reply) in self.askers.into_iter().zip(replies) {
-            pipelines[place].reply(reply);
+            pipelines[place].answer(reply);
         }
         // The last one first, so that each client's commands are in their order again.
         for (place, command) in untaken.into_iter().zip(self.pipeline.commands).rev() {
@@ -243,7 +268,7 @@ mod tests {
 
     /// The runs that are made of `asked`, each command as its first key. Its answer is the number of its run and its
     /// key.
-    fn runs(bytes_max: usize, asked: Vec<Vec<Command>>) -> (Vec<String>, Vec<Vec<Reply>>) {
+    fn runs(bytes_max: usize, asked: Vec<Vec<Command>>) -> (Vec<String>, Vec<Vec<Answer>>) {
         let mut pipelines: Vec<_> =
             asked.into_iter().map(|asked| Pipeline::new((), asked)).collect();
         let mut runs = Vec::new();
@@ -274,9 +299,9 @@ mod tests {
         assert_eq!(replies.into_iter().map(told).collect::<Vec<_>>(), answers);
     }
 
-    fn told(replies: Vec<Reply>) -> String {
+    fn told(replies: Vec<Answer>) -> String {
         let texts = replies.into_iter().map(|reply| match reply {
-            Reply::Bytes(bytes) => {
+            Answer::Reply(Reply::Bytes(bytes)) => {
                 String::from_utf8_lossy(&bytes[..bytes.len().min(2)]).into_owned()
             }
             other => panic!("{other:?}"),
@@ -314,7 +339,7 @@ mod tests {
             runs.push((first_key(&command), run.waiting().count()));
         });
         assert_eq!(runs, [('a', 0), ('d', 0)]);
-        assert_eq!((one.end(), two.end()), (vec![Reply::Nil], vec![Reply::Nil]));
+        assert_eq!((one.end(), two.end()), (vec![Reply::Nil.into()], vec![Reply::Nil.into()]));
         assert!(one.is_asking() && two.is_asking(), "the rest is for the next turn");
     }
 
@@ -325,7 +350,7 @@ mod tests {
             while run.take().is_some() {}
             run.reply(Reply::Nil);
         });
-        assert_eq!((one.end(), two.end()), (vec![Reply::Nil], vec![missing()]));
+        assert_eq!((one.end(), two.end()), (vec![Reply::Nil.into()], vec![missing().into()]));
     }
 
     /// Else it would be handed over for ever.
@@ -333,7 +358,7 @@ mod tests {
     fn what_a_store_leaves_though_there_is_room_is_told_that_a_reply_is_missing() {
         let mut pipeline = Pipeline::new((), [get(b'a'), get(b'b')]);
         together(&mut [&mut pipeline], 999, |_| {});
-        assert_eq!((pipeline.end(), pipeline.is_asking()), (vec![missing(), missing()], false));
+        assert_eq!((pipeline.end(), pipeline.is_asking()), (vec![missing().into(); 2], false));
     }
 
     #[test]

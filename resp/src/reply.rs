@@ -31,15 +31,31 @@ pub(crate) enum Protocol {
     Three,
 }
 
-/// What a server answers for itself: some of it has a form of its own in version 3.
+/// A reply of any type of the protocol. It extends [`Reply`], which cannot gain variants.
+///
+/// Clients that speak version 2 get the closest type of that version.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Answer {
+#[non_exhaustive]
+pub enum Answer {
+    /// One of the basic types.
     Reply(Reply),
-    /// Names and what they stand for. In version 2 an array of both in turn.
-    Map(Vec<(Reply, Answer)>),
-    /// Text for people. In version 2 a string.
+    /// A status such as `OK`. Line breaks become spaces.
+    Status(String),
+    /// An array.
+    Array(Vec<Answer>),
+    /// A set. In version 2, an array.
+    Set(Vec<Answer>),
+    /// Keys and their values. In version 2, an array of both in turn.
+    Map(Vec<(Answer, Answer)>),
+    /// Text for people. In version 2, a string.
     Text(String),
-    /// There is no array. In version 3 what there is of nothing else either.
+    /// A floating-point number, as text. In version 2, a string.
+    Double(String),
+    /// An integer of any size, as text. In version 2, a string.
+    BigNumber(String),
+    /// In version 2, the integer 1 or 0.
+    Boolean(bool),
+    /// The null array. In version 3, null.
     NoArray,
 }
 
@@ -50,10 +66,34 @@ impl From<Reply> for Answer {
 }
 
 impl Answer {
+    /// Returns about how much memory it holds.
+    pub(crate) fn bytes(&self) -> usize {
+        let beyond = match self {
+            Self::Reply(reply) => return reply.bytes(),
+            Self::Status(text) | Self::Text(text) | Self::Double(text) | Self::BigNumber(text) => {
+                text.len()
+            }
+            Self::Array(items) | Self::Set(items) => items.iter().map(Self::bytes).sum(),
+            Self::Map(pairs) => pairs.iter().map(|(key, value)| key.bytes() + value.bytes()).sum(),
+            Self::Boolean(_) | Self::NoArray => 0,
+        };
+        size_of::<Self>() + beyond
+    }
+
     /// Adds its bytes to `to`.
     pub(crate) fn write(&self, protocol: Protocol, to: &mut Vec<u8>) {
         match (self, protocol) {
             (Self::Reply(reply), _) => reply.write(protocol, to),
+            (Self::Status(text), _) => line('+', text, to),
+            (Self::Array(items) | Self::Set(items), _) => {
+                let is_set = matches!((self, protocol), (Self::Set(_), Protocol::Three));
+                line(if is_set { '~' } else { '*' }, &items.len().to_string(), to);
+                items.iter().for_each(|item| item.write(protocol, to));
+            }
+            (Self::Double(text), Protocol::Three) => line(',', text, to),
+            (Self::BigNumber(text), Protocol::Three) => line('(', text, to),
+            (Self::Boolean(is), Protocol::Three) => line('#', if *is { "t" } else { "f" }, to),
+            (Self::Boolean(is), Protocol::Two) => Reply::Integer((*is).into()).write(protocol, to),
             (Self::Map(pairs), _) => {
                 let head = match protocol {
                     Protocol::Two => format!("*{}\r\n", 2 * pairs.len()),
@@ -65,7 +105,7 @@ impl Answer {
                     value.write(protocol, to);
                 }
             }
-            (Self::Text(text), Protocol::Two) => {
+            (Self::Text(text) | Self::Double(text) | Self::BigNumber(text), Protocol::Two) => {
                 put(&BorrowedFrame::BulkString(text.as_bytes()), to);
             }
             (Self::Text(text), Protocol::Three) => {
@@ -117,6 +157,11 @@ impl Reply {
     }
 }
 
+/// Appends a frame that consists of one line.
+fn line(kind: char, text: &str, to: &mut Vec<u8>) {
+    to.extend_from_slice(format!("{kind}{}\r\n", text.replace(['\r', '\n'], " ")).as_bytes());
+}
+
 fn put(frame: &BorrowedFrame<'_>, to: &mut Vec<u8>) {
     let start = to.len();
     to.resize(start + frame.encode_len(false), 0);
@@ -157,8 +202,10 @@ mod tests {
 
     #[test]
     fn what_version_3_has_a_form_for_is_told_in_it() {
-        let pairs =
-            vec![(Reply::Integer(1), Reply::Nil.into()), (Reply::Integer(2), Reply::Ok.into())];
+        let pairs = vec![
+            (Reply::Integer(1).into(), Reply::Nil.into()),
+            (Reply::Integer(2).into(), Reply::Ok.into()),
+        ];
         check(
             Answer::Map(pairs),
             "*4\r\n:1\r\n$-1\r\n:2\r\n+OK\r\n",

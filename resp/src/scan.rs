@@ -21,8 +21,11 @@ impl Scan {
     /// # Errors
     /// What to reply if they are no such arguments.
     pub fn parse(args: &[Vec<u8>]) -> Result<Self, Reply> {
-        let cursor = args.first().and_then(|cursor| integer(cursor));
-        let cursor = cursor.and_then(|cursor| u64::try_from(cursor).ok());
+        // Redis accepts a sign and leading zeros here, and a negative cursor wraps around.
+        let cursor = args.first().and_then(|cursor| match std::str::from_utf8(cursor).ok()? {
+            "" => Some(0),
+            text => text.parse().or_else(|_| text.parse().map(i64::cast_unsigned)).ok(),
+        });
         let cursor = cursor.ok_or_else(|| Reply::err("invalid cursor"))?;
         let mut scan = Self { cursor, count: 10, pattern: None, is_string: true };
         for option in args[1..].chunks(2) {

@@ -59,8 +59,8 @@ impl Limits {
 
 /// How long a client may be silent before TCP keepalive probes it.
 const QUIET_MAX: Duration = Duration::from_secs(60);
-/// How long a connection lingers, for its client to read the last replies.
-const LINGERING: Duration = Duration::from_secs(2);
+/// How long a client has to read replies when its connection is ending or its backlog is full.
+const GRACE: Duration = Duration::from_secs(2);
 /// After how long to try again when the system has no more sockets.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 /// How many events are polled at once.
@@ -97,8 +97,8 @@ struct Shared<S: Store> {
     queue: Mutex<Queue<S>>,
     /// Wakes the threads of the lanes.
     lane_asked: Condvar,
-    /// The connections that linger, and until when, the earliest first. Some have ended already.
-    lingering: Mutex<VecDeque<(Instant, Token)>>,
+    /// The connections to serve again at a deadline, the earliest first. Some have ended already.
+    alarms: Mutex<VecDeque<(Instant, Token)>>,
     registry: Registry,
     /// Wakes the thread that waits for sockets.
     waker: Waker,
@@ -134,7 +134,7 @@ impl Server {
         let threads = limits.thread_count();
         let (connections, closed) = (Connections::new(), AtomicBool::new(false));
         let queue = Mutex::new(Queue::new());
-        let lingering = Mutex::default();
+        let alarms = Mutex::default();
         let shared = Arc::new(Shared {
             store,
             limits,
@@ -143,7 +143,7 @@ impl Server {
             poller,
             queue,
             lane_asked: Condvar::new(),
-            lingering,
+            alarms,
             registry,
             waker,
             closed,
@@ -247,7 +247,7 @@ impl<S: Store> Shared<S> {
         // timeout costs more than one without.)
         let max = self.limits.gathering_max;
         let gathers = S::GATHERS && !max.is_zero() && self.connections.busy() > 2;
-        let parts = self.lingering().front().map(|(until, _)| *until);
+        let parts = self.alarms().front().map(|(until, _)| *until);
         let parts = parts.map(|until| until.saturating_duration_since(Instant::now()));
         let rests = [poller.accept_failed.then_some(ACCEPT_RETRY), gathers.then_some(max), parts];
         let rest = rests.into_iter().flatten().min();
@@ -271,22 +271,22 @@ impl<S: Store> Shared<S> {
         // Twice if the client has also closed its side: the end is to be read too.
         let calls =
             |event: &Event| repeat_n(event.token(), 1 + usize::from(event.is_read_closed()));
-        self.connections.wake(events.iter().flat_map(calls).chain(self.lingered_out()), batch);
+        self.connections.wake(events.iter().flat_map(calls).chain(self.overdue()), batch);
         if has_clients || poller.accept_failed {
             poller.accept_failed = !self.accept(poller);
         }
     }
 
-    /// The connections that have lingered long enough. If one ended before, its token may belong to another connection
+    /// The connections whose deadline has passed. If one ended before, its token may belong to another connection
     /// by now. That one is then served without need, which does no harm.
-    fn lingered_out(&self) -> Vec<Token> {
-        let mut lingering = self.lingering();
-        if lingering.is_empty() {
+    fn overdue(&self) -> Vec<Token> {
+        let mut alarms = self.alarms();
+        if alarms.is_empty() {
             return Vec::new();
         }
         let now = Instant::now();
-        let count = lingering.partition_point(|(until, _)| *until <= now);
-        lingering.drain(..count).map(|(_, token)| token).collect()
+        let count = alarms.partition_point(|(until, _)| *until <= now);
+        alarms.drain(..count).map(|(_, token)| token).collect()
     }
 
     /// Accepts all clients that wait. Returns false if the system has no more sockets.
@@ -436,13 +436,17 @@ impl<S: Store> Shared<S> {
         info: Option<&str>,
         batch: &mut Vec<(Token, Connection<S>)>,
     ) {
-        let left = match (connection.answer(info), received) {
+        let answered = connection.answer(info);
+        if connection.has_stalled() {
+            connection.stall_until(self.set_alarm(token));
+        }
+        let left = match (answered, received) {
             (Progress::Closed, _) => {
                 self.connections.remove(token);
                 None
             }
             (Progress::Linger, _) | (_, Progress::Linger) => {
-                self.linger(token, &mut connection);
+                connection.linger(self.set_alarm(token));
                 Some(connection)
             }
             (Progress::Ready, _) | (_, Progress::Ready) => Some(connection),
@@ -453,20 +457,20 @@ impl<S: Store> Shared<S> {
         batch.extend(left.map(|connection| (token, connection)));
     }
 
-    /// Gives a client time to read its last replies.
-    fn linger(&self, token: Token, connection: &mut Connection<S>) {
-        let mut lingering = self.lingering();
-        let until = Instant::now() + LINGERING;
-        connection.linger(until);
-        lingering.push_back((until, token));
-        if lingering.len() == 1 {
+    /// Gives a client time to read its replies. Returns the deadline, at which its connection is served again.
+    fn set_alarm(&self, token: Token) -> Instant {
+        let mut alarms = self.alarms();
+        let until = Instant::now() + GRACE;
+        alarms.push_back((until, token));
+        if alarms.len() == 1 {
             // The poller may wait for longer than that. If it cannot be woken, the client has more time.
             let _ = self.waker.wake();
         }
+        until
     }
 
-    fn lingering(&self) -> MutexGuard<'_, VecDeque<(Instant, Token)>> {
-        self.lingering.lock().unwrap_or_else(PoisonError::into_inner)
+    fn alarms(&self) -> MutexGuard<'_, VecDeque<(Instant, Token)>> {
+        self.alarms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue<S>> {

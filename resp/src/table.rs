@@ -1,5 +1,6 @@
 //! Which commands there are, as Redis describes them.
 
+use crate::command::{integer, wrong};
 use crate::reply::Answer;
 use crate::{Reply, VERSION};
 
@@ -49,7 +50,7 @@ const COMMON: &[Entry] = &[
     write("DECRBY", 3, ONE, "Takes from a number"),
     read("INFO", -1, NONE, "What the server says of itself, by sections"),
     read("ROLE", 1, NONE, "Whether the server is a master"),
-    read("QUIT", 1, NONE, "Ends the connection"),
+    read("QUIT", -1, NONE, "Ends the connection"),
     read("RESET", 1, NONE, "Makes the connection as new"),
     read("PING", -1, NONE, "Answers"),
     read("ECHO", 2, NONE, "Answers with a text"),
@@ -147,6 +148,29 @@ pub(crate) fn keys<'a>(
     args.iter().take(count).skip(first.max(1) as usize - 1).step_by(step.max(1) as usize)
 }
 
+/// Returns the keys of the command `words`, as `COMMAND GETKEYS` does.
+fn keys_of(words: &[&[u8]], own: &[&str]) -> Reply {
+    let Some(entry) = entry(&words[0].to_ascii_uppercase(), own) else {
+        return Reply::err("Invalid command specified");
+    };
+    let is_script = matches!(entry.name, "EVAL" | "EVALSHA");
+    if entry.keys == NONE && !is_script {
+        return Reply::err("The command has no key arguments");
+    }
+    if !entry.takes(words.len()) {
+        return Reply::err("Invalid number of arguments specified for command");
+    }
+    let [first, last, step] = entry.keys;
+    let (keys, step) = if is_script {
+        let count = integer(words[2]).and_then(|count| usize::try_from(count).ok());
+        (count.and_then(|count| words[3..].get(..count)).unwrap_or_default(), 1)
+    } else {
+        let last = usize::try_from(last).unwrap_or(words.len() - 1);
+        (&words[first as usize..=last], step as usize)
+    };
+    Reply::Array(keys.iter().step_by(step).map(|key| Reply::Bytes(key.to_vec())).collect())
+}
+
 /// Whether Redis has a command of this name that changes nothing.
 pub(crate) fn reads(name: &str) -> bool {
     SOME.iter().any(|entry| entry.name == name && entry.reads)
@@ -158,12 +182,12 @@ pub(crate) fn docs(names: &[&[u8]], own: &[&str]) -> Answer {
         names.is_empty()
             || names.iter().any(|name| name.eq_ignore_ascii_case(entry.name.as_bytes()))
     };
-    let text = |text: &str| Reply::Bytes(text.as_bytes().to_vec());
+    let text = |text: &str| Answer::from(Reply::Bytes(text.as_bytes().to_vec()));
     let told = |entry: &Entry| {
         let about = vec![
-            (text("summary"), text(entry.summary).into()),
-            (text("since"), text(VERSION).into()),
-            (text("group"), text("generic").into()),
+            (text("summary"), text(entry.summary)),
+            (text("since"), text(VERSION)),
+            (text("group"), text("generic")),
         ];
         (text(&entry.name.to_ascii_lowercase()), Answer::Map(about))
     };
@@ -189,6 +213,8 @@ pub(crate) fn command(args: &[&[u8]], own: &[&str]) -> Option<Reply> {
             });
             Some(Reply::Array(told.collect()))
         }
+        (b"GETKEYS", words @ [_, _, ..]) => Some(keys_of(words, own)),
+        (b"COUNT" | b"GETKEYS", _) => Some(wrong(&[b"command|", &sub[..]].concat())),
         (b"LIST", []) => {
             let name = |entry: &Entry| Reply::Bytes(entry.name.to_ascii_lowercase().into_bytes());
             Some(Reply::Array(served(own).map(name).collect()))

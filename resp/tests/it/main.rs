@@ -1,5 +1,6 @@
 //! Conversations, byte by byte.
 
+mod backlog;
 mod busy;
 mod full;
 
@@ -138,7 +139,7 @@ fn people_type_lines() {
 fn a_store_has_commands_of_its_own() {
     check(
         "temper a b\r\nTemper\r\ntempest\r\n",
-        "$8\r\nTEMPER 2\r\n$8\r\nTEMPER 0\r\n-ERR unknown command 'tempest'\r\n",
+        "$8\r\nTEMPER 2\r\n$8\r\nTEMPER 0\r\n-ERR unknown command 'tempest', with args beginning with: \r\n",
     );
 }
 
@@ -146,7 +147,7 @@ fn a_store_has_commands_of_its_own() {
 fn mistakes_do_not_end_a_connection() {
     check(
         "frob\r\nget\r\nping\r\n",
-        "-ERR unknown command 'frob'\r\n-ERR wrong number of arguments for 'get' command\r\n+PONG\r\n",
+        "-ERR unknown command 'frob', with args beginning with: \r\n-ERR wrong number of arguments for 'get' command\r\n+PONG\r\n",
     );
 }
 
@@ -167,7 +168,7 @@ fn a_web_page_cannot_write() {
 fn a_client_that_wants_no_answers_is_let_go() {
     check("client setname a\r\nclient reply on\r\n", "+OK\r\n+OK\r\n");
     check("client reply skip\r\nset a 1\r\nget b\r\n", "+OK\r\n");
-    check("client tracking on\r\n", "-ERR unknown subcommand 'tracking'\r\n");
+    check("client tracking on\r\n", "-ERR unknown subcommand 'tracking'. Try CLIENT HELP.\r\n");
 }
 
 /// Clients of today begin with it, and some know no way back.
@@ -192,7 +193,7 @@ fn hello_3_is_answered_by_a_map_and_what_comes_next_in_version_3() {
 #[test]
 fn what_depends_on_a_refused_command_is_refused_too() {
     let server = start(Limits::default());
-    let unknown = "-ERR unknown command 'multi'\r\n";
+    let unknown = "-ERR unknown command 'multi', with args beginning with: \r\n";
     let refused = "-ERR MULTI was refused: this is not carried out before DISCARD\r\n";
     let over = "-EXECABORT Transaction discarded because of previous errors.\r\n";
     let said = |lines: &str| said(&server, lines.as_bytes());

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use cluster::NodeId;
 use quorum::{Call, Config, Error, Key, Keyspace, Request, Store, StoreError, Value};
-use resp::{Command, Condition, Pipeline, REPLY_MAX, Reply, integer, side_by_side};
+use resp::{Command, Condition, Pipeline, REPLY_MAX, Reply, side_by_side};
 
 use crate::consistency::Consistency;
 use crate::names::named;
@@ -279,15 +279,10 @@ impl Front {
         let key = self.key(args.next().unwrap_or_default());
         let (next, more) = (args.next(), args.next());
         let time_to_live = || {
-            let count = next.as_deref().and_then(integer);
-            let count =
-                count.ok_or_else(|| Reply::err("value is not an integer or out of range"))?;
             let unit = if name == "EXPIRE" { 1000 } else { 1 };
-            let millis = count.checked_mul(unit);
-            let millis =
-                millis.ok_or_else(|| Reply::err("invalid expire time in 'expire' command"))?;
+            let millis = resp::time_to_live(next.as_deref().unwrap_or_default(), unit, name)?;
             // What is over is gone at once.
-            Ok(Some(Duration::from_millis(u64::try_from(millis).unwrap_or(0))))
+            Ok::<_, Reply>(Some(Duration::from_millis(u64::try_from(millis).unwrap_or(0))))
         };
         match name {
             _ if more.is_some() => Err(Reply::err("options of this command are not served here")),
