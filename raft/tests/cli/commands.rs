@@ -99,7 +99,7 @@ fn a_transaction_is_carried_out_whole_or_not_at_all() {
     check(
         &nodes,
         "multi | set a 9 | frob | exec | get a",
-        &format!("+OK +QUEUED -ERR unknown command 'frob' {abort} 2"),
+        &format!("+OK +QUEUED -ERR unknown command 'frob', with args beginning with:  {abort} 2"),
     );
     check(
         &nodes,
@@ -129,7 +129,9 @@ fn a_transaction_is_not_carried_out_once_what_it_watches_was_touched() {
         replies[2].clone()
     };
     assert_eq!(exec("set c 1"), "*1");
-    for touched in ["set a 1", "set a 1", "expire a 100", "del a", "set b 1 px 1", "flushall"] {
+    for touched in
+        ["set a 1", "set a 1", "expire a 100", "del a", "set b 1 px 1", "set b 1", "flushall"]
+    {
         assert_eq!(exec(touched), "*-1", "{touched}");
     }
     // It was set to last for a moment before, and is gone without anybody's doing.
@@ -137,6 +139,16 @@ fn a_transaction_is_not_carried_out_once_what_it_watches_was_touched() {
     assert_eq!(watcher.ask(&["WATCH", "a"]).as_deref(), Some("+OK"));
     answers(nodes.fronts[0], &["GET", "a"], "nil");
     assert_eq!(watcher.ask_all(&[&["MULTI"], &["EXEC"]]).expect("an answer")[1], "*-1");
+}
+
+#[test]
+fn a_key_that_expired_before_watch_does_not_stop_the_transaction() {
+    let nodes = alone();
+    check(&nodes, "set a 1 px 1", "+OK");
+    // Asking the node whether the key is gone would remove it.
+    let set = std::time::Instant::now();
+    crate::wait::eventually("time stands still", || (set.elapsed().as_millis() > 5).then_some(()));
+    check(&nodes, "watch a | multi | ping | exec", "+OK +OK +QUEUED *1 +PONG");
 }
 
 /// Whatever else comes and goes.

@@ -201,3 +201,55 @@ fn writes_are_stored_as_they_were() {
     let add = Write::Add { key: "k".into(), by: 1 };
     assert_eq!(batch(add).as_deref(), Ok(&b"\x01\x01\x03\x01k\x02"[..]));
 }
+
+#[test]
+fn a_rewind_keeps_lifetimes_and_is_undone_by_a_step_of_its_size() {
+    let apply = |map: &mut Map, now, writes| map.apply(LogIndex::new(1), &Batch { now, writes });
+    let set = |key: &str, span| {
+        let pair = Pair::new(key.as_bytes(), b"1");
+        Write::SetFor { pair, when: When::Always, span, returns_old: false }
+    };
+    let check = |map: &Map, ends: [Millis; 2]| {
+        let keys = vec![Wanted::Until("near".into()), Wanted::Until("far".into())];
+        let ends = ends.map(|end| Some(end.to_string().into())).to_vec();
+        assert_eq!(map.query(&Look { now: 0, keys }), Answer::Values(ends));
+    };
+    let mut map = Map::default();
+    apply(&mut map, 3 * HOUR, vec![set("near", 500), set("far", 9 * HOUR)]);
+    apply(&mut map, HOUR, vec![Write::Rewind { from: 3 * HOUR, to: HOUR }]);
+    check(&map, [HOUR + 500, 12 * HOUR]);
+    apply(&mut map, 7, vec![Write::Rewind { from: 3 * HOUR, to: 7 }]);
+    check(&map, [HOUR + 500, 12 * HOUR]);
+    let (snapshot, mut back) = (written(&mut map, |_| {}), Map::default());
+    <Map as StateMachine>::Snapshot::restore(&mut back, &snapshot).expect("it can be read");
+    for map in [&mut map, &mut back] {
+        apply(map, 3 * HOUR, Vec::new());
+        check(map, [3 * HOUR + 500, 12 * HOUR]);
+    }
+}
+
+/// Logs of releases must replay to the state that they had.
+#[test]
+fn old_entries_append_and_clear_as_they_did() {
+    let (key, value) = (|| bytes::Bytes::from("k"), bytes::Bytes::new);
+    let mut map = Map::default();
+    let mut apply = |index, writes| map.apply(LogIndex::new(index), &Batch { now: 1, writes });
+    let watching = |place| Write::Atomic { watched: vec![(key(), place)], writes: Vec::new() };
+    assert_eq!(apply(1, vec![Write::Flush, watching(0)])[1], Outcome::Each(Vec::new()));
+    assert_eq!(apply(2, vec![Write::Clear, watching(1)])[1], Outcome::Touched);
+    let old = Write::Overwrite { key: key(), from: None, value: value() };
+    assert_eq!(apply(3, vec![old, Write::Remove(vec![key()])])[1], Outcome::Count(0));
+    let new = Write::Splice { key: key(), from: None, value: value(), max: 1 };
+    assert_eq!(apply(4, vec![new, Write::Remove(vec![key()])])[1], Outcome::Count(1));
+}
+
+/// The outcomes of a batch must fit into one message.
+#[test]
+fn a_batch_stops_where_its_outcomes_are_large() {
+    let get = |key: &'static str| Write::Look(vec![Wanted::Value(key.into())]);
+    let set =
+        Write::SetAll(vec![Pair::new(b"small", b"1"), Pair::new(b"large", &vec![0; 2 << 20])]);
+    let writes =
+        vec![set, get("small"), Write::StopIfFull, get("large"), Write::StopIfFull, get("small")];
+    assert_eq!(Map::default().apply(LogIndex::new(1), &Batch { now: 1, writes }).len(), 3);
+}

@@ -5,14 +5,18 @@
 #[path = "../../../cluster/tests/support/authority.rs"]
 mod authority;
 mod clients;
+#[cfg(target_os = "linux")]
+mod clocks;
 mod commands;
 mod dev;
 mod expiry;
 mod kills;
+mod limits;
 #[path = "../../../cluster/tests/support/listen.rs"]
 mod listen;
 mod membership;
 mod nodes;
+mod oracle;
 mod processes;
 #[path = "../../../cluster/tests/support/program.rs"]
 mod program;

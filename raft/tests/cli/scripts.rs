@@ -52,7 +52,7 @@ fn scripts_are_answered_as_by_redis() {
     check(
         &nodes,
         "eval 'return redis.pcall(\"incr\").err' 0",
-        "ERR wrong number of arguments for 'incr' command",
+        "ERR Wrong number of args calling Redis command from script",
     );
     check(
         &nodes,

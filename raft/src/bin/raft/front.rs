@@ -1,18 +1,21 @@
 //! What stands between the commands of Redis and the machine.
 
+pub(crate) mod clock;
 mod scan;
-mod script;
+pub(crate) mod script;
 mod step;
 
 use std::hash::{BuildHasher, RandomState};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cluster::{NodeId, Role};
 use raft::{CallError, Follower, Handle, Status};
-use resp::{Command, Pipeline, REPLY_MAX, Reply, Store, TURN_MAX, Transaction, integer, together};
+use resp::{Command, Pipeline, Reply, Store, TURN_MAX, Transaction, integer, together};
 
-use crate::map::{Answer, Batch, Look, Map, Millis, Wanted};
+use crate::map::{Answer, Batch, Look, Map, Millis, Outcome, Wanted, Write};
+use clock::Clock;
 use script::Scripts;
 use step::{Step, Task};
 
@@ -25,13 +28,14 @@ const PATIENCE: Duration = Duration::from_millis(1250);
 /// So long is tried what was asked before that: it was kept waiting by others.
 const PATIENCE_MIN: Duration = Duration::from_millis(150);
 
-/// How many bytes of keys and values go into one entry, unless one command has more: half of what a
-/// raft takes by default.
+/// How many bytes of commands are gathered into one entry, unless one command has more.
 const ENTRY: usize = 512 << 10;
 
-/// So many writes of one entry are told what was there before, of which each value was in an entry once: as
-/// much as a reply holds.
-const OLD_MAX: usize = REPLY_MAX / (2 * ENTRY);
+/// The largest entry of the log, in bytes: it must fit into a frame of 16 MiB between nodes.
+pub(crate) const ENTRY_MAX: usize = 15 << 20;
+
+/// How many values the writes that are taken at once may return, unless one command returns more.
+const OLD_MAX: usize = 8;
 
 /// What the map serves beyond what every store does.
 const OWN: &[&str] = &[
@@ -73,14 +77,22 @@ const OWN: &[&str] = &[
 pub(crate) struct Front {
     here: NodeId,
     map: Handle<Map>,
+    clock: Arc<Clock>,
     masters: Masters,
+    value_max: u32,
     scripts: Scripts,
 }
 
 impl Front {
     /// In front of the node `here`, of the nodes behind `map`.
-    pub(crate) fn new(here: NodeId, map: Handle<Map>, masters: Masters) -> Self {
-        Self { here, map, masters, scripts: Scripts::default() }
+    pub(crate) fn new(
+        here: NodeId,
+        map: Handle<Map>,
+        clock: Arc<Clock>,
+        masters: Masters,
+        value_max: u32,
+    ) -> Self {
+        Self { here, map, clock, masters, value_max, scripts: Scripts::default() }
     }
 }
 
@@ -88,6 +100,7 @@ impl Front {
 struct Access<'a> {
     map: &'a Handle<Map>,
     scripts: &'a Scripts,
+    value_max: u32,
     since: Instant,
     now: Millis,
 }
@@ -113,11 +126,15 @@ fn kind(command: &Command) -> Kind {
     }
 }
 
+/// Returns `map` with the timeout that is left for clients that have waited `since` then.
+fn patient(map: &Handle<Map>, since: Instant) -> Handle<Map> {
+    map.with_timeout(PATIENCE.saturating_sub(since.elapsed()).max(PATIENCE_MIN))
+}
+
 impl Access<'_> {
     /// The map, for as long as the clients still wait.
     fn map(&self) -> Handle<Map> {
-        let left = PATIENCE.saturating_sub(self.since.elapsed());
-        self.map.with_timeout(left.max(PATIENCE_MIN))
+        patient(self.map, self.since)
     }
 
     /// Carries out the writes that `pipeline` asks first: as one entry, if they are no more than that holds.
@@ -126,42 +143,67 @@ impl Access<'_> {
         while let Some(command) =
             pipeline.take_if(|next| kind(next) == Kind::Write && old < OLD_MAX)
         {
-            shapes.push(Step::of(command).map(|step| {
+            shapes.push(Step::of(command, self.value_max).map(|step| {
                 let (write, shape) = step.into_write();
-                old += write.values_told();
+                let told = write.values_told();
+                if told > 0 && old > 0 {
+                    writes.push(Write::StopIfFull);
+                }
+                old += told;
                 writes.push(write);
                 shape
             }));
         }
-        if writes.is_empty() {
-            return shapes.into_iter().filter_map(Result::err).for_each(|it| pipeline.reply(it));
-        }
-        let outcomes = self.map().write(Batch { now: self.now, writes }).wait();
-        let error = outcomes.as_ref().err().map(failed);
-        let mut outcomes = outcomes.unwrap_or_default().into_iter();
+        let (outcomes, error) = self.propose(writes);
+        let mut outcomes = outcomes.into_iter();
         for shape in shapes {
-            pipeline.reply(match (shape, &error) {
-                (Err(refused), _) => refused,
-                (Ok(_), Some(error)) => error.clone(),
-                (Ok(shape), None) => {
-                    outcomes.next().map_or(Reply::Nil, |outcome| shape.told(outcome))
-                }
-            });
+            pipeline.reply(shape.map_or_else(
+                |refused| refused,
+                |shape| match outcomes.next() {
+                    Some(outcome) => shape.told(outcome),
+                    None => error.as_ref().map_or(Reply::Nil, failed),
+                },
+            ));
         }
+    }
+
+    /// Carries out `writes` in order: as one entry, or as several if their outcomes are large. Returns the outcomes, and
+    /// the error of the remaining writes if there is one.
+    fn propose(&self, mut writes: Vec<Write>) -> (Vec<Outcome>, Option<CallError>) {
+        let mut outcomes = Vec::new();
+        while !writes.is_empty() {
+            let stop = writes.iter().position(|write| matches!(write, Write::StopIfFull));
+            let (certain, optional) =
+                stop.map_or((0, Vec::new()), |stop| (stop, writes[stop..].to_vec()));
+            let done = match self.map().write(Batch { now: self.now, writes }).wait() {
+                Ok(done) => done,
+                Err(error) => return (outcomes, Some(error)),
+            };
+            let mut skipped = done.len().saturating_sub(certain);
+            let is_done = |write: &Write| {
+                matches!(write, Write::StopIfFull)
+                    || skipped.checked_sub(1).map(|left| skipped = left).is_some()
+            };
+            writes = optional.into_iter().skip_while(is_done).collect();
+            outcomes.extend(done);
+        }
+        (outcomes, None)
     }
 
     /// Answers the reads that `pipeline` asks first: by one query, as far as that goes.
     fn read(&self, pipeline: &mut Pipeline<()>) {
         let (mut wanted, mut asked) = (Vec::new(), Vec::new());
         for next in pipeline.waiting().take_while(|next| kind(next) == Kind::Read) {
-            asked.push(Step::of(next.clone()).map(|Step { task, shape }| match task {
-                Task::Look(mut keys) => {
-                    let count = keys.len();
-                    wanted.append(&mut keys);
-                    (count, shape)
-                }
-                Task::Write(_) => (0, shape),
-            }));
+            asked.push(Step::of(next.clone(), self.value_max).map(
+                |Step { task, shape }| match task {
+                    Task::Look(mut keys) => {
+                        let count = keys.len();
+                        wanted.append(&mut keys);
+                        (count, shape)
+                    }
+                    Task::Write(_) => (0, shape),
+                },
+            ));
         }
         let values = if wanted.is_empty() { Ok(Vec::new()) } else { self.look(wanted) };
         let error = values.as_ref().err().map(failed);
@@ -191,6 +233,7 @@ impl Access<'_> {
         loop {
             match self.map().read(Look { now: self.now, keys: keys.clone() }).wait()? {
                 Answer::Values(values) => return Ok(values),
+                Answer::Clocks(_) => return Ok(Vec::new()),
                 Answer::Late => {
                     drop(self.map().write(Batch { now: self.now, writes: Vec::new() }).wait()?);
                 }
@@ -199,21 +242,25 @@ impl Access<'_> {
     }
 
     /// What is carried out by itself.
-    fn alone(&self, command: Command) -> Result<Reply, Reply> {
-        match command {
+    fn alone(&self, command: Command) -> Result<resp::Answer, Reply> {
+        let reply = match command {
             Command::Own { name: "KEYS", args } => scan::keys(self, &args[0]),
             Command::Own { name: "SCAN", args } => scan::scan(self, &args),
-            Command::Own { name: "SCRIPT", args } => self.scripts.manage(&args),
+            Command::Own { name: "SCRIPT", args } => self.scripts.manage(self, args),
             Command::Own { name: name @ ("EVAL" | "EVALSHA"), args } => {
-                self.scripts.eval(self, name == "EVALSHA", &args)
+                return self.scripts.eval(self, name == "EVALSHA", args);
             }
-            Command::Own { name: Transaction::WATCH, .. } => {
-                let values = self.look(vec![Wanted::Moment]).map_err(|error| failed(&error))?;
+            Command::Own { name: Transaction::WATCH, args } => {
+                // Reading the keys removes those that have expired, which would otherwise count as a change later.
+                let keys = args.into_iter().map(|key| Wanted::Presence(key.into()));
+                let wanted = std::iter::once(Wanted::Moment).chain(keys).collect();
+                let values = self.look(wanted).map_err(|error| failed(&error))?;
                 let moment = values.into_iter().flatten().next().and_then(|text| integer(&text));
                 moment.map(Reply::Integer).ok_or_else(|| Reply::err("the map knows no moment"))
             }
             _ => Err(Reply::err("no such command here")),
-        }
+        };
+        reply.map(Into::into)
     }
 }
 
@@ -233,14 +280,23 @@ impl Store for Front {
     fn carry_out(&self, pipeline: &mut Pipeline<()>) {
         let begun = Instant::now();
         let (map, scripts, since) = (&self.map, &self.scripts, pipeline.since().unwrap_or(begun));
-        let access = Access { map, scripts, since, now: now() };
+        let now = match self.clock.now(|| patient(map, since)) {
+            Ok(now) => now,
+            Err(error) => {
+                while pipeline.take().is_some() {
+                    pipeline.reply(failed(&error));
+                }
+                return;
+            }
+        };
+        let access = Access { map, scripts, value_max: self.value_max, since, now };
         while let Some(next) = pipeline.first() {
             match kind(next) {
                 Kind::Read => access.read(pipeline),
                 Kind::Write => access.write(pipeline),
                 Kind::Alone => {
                     if let Some(command) = pipeline.take() {
-                        pipeline.reply(access.alone(command).unwrap_or_else(|refused| refused));
+                        pipeline.answer(access.alone(command).unwrap_or_else(Into::into));
                     }
                 }
             }
@@ -299,11 +355,6 @@ fn nodes(status: &Status) -> String {
     let follower =
         |it: &Follower| format!("{}:role=Follower,matched={}\r\n", it.node, it.matched.get());
     std::iter::once(own).chain(leader).chain(followers.iter().map(follower)).collect()
-}
-
-fn now() -> Millis {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// A random number.

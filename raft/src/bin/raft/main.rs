@@ -36,6 +36,9 @@ enum Command {
     Members(ask::Members),
     /// When a majority is lost for good: go on with the nodes that are left. None of them may run
     Recover(recover::Recover),
+    /// Run Lua scripts for the node that started this process
+    #[command(name = front::script::SUBCOMMAND, hide = true)]
+    ScriptWorker,
     #[command(flatten)]
     Manual(Manual),
 }
@@ -57,6 +60,7 @@ impl Command {
             Self::Transfer(transfer) => transfer.run(),
             Self::Members(members) => members.run(),
             Self::Recover(recover) => recover::run(&recover),
+            Self::ScriptWorker => front::script::serve(),
             Self::Manual(manual) => Ok(print(manual.text(Arguments::command())?)?),
         }
     }

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use cluster::call::Caller;
 use cluster::cli::{Redis, Serving, node, span};
 use cluster::{NodeId, Settings};
 use raft::{Config, Handle, hand_over, observe};
 
-use crate::front::{Front, Masters};
+use crate::front::clock::Clock;
+use crate::front::{ENTRY_MAX, Front, Masters};
 use crate::map::Map;
 
 /// How long Redis clients that are being served may keep a node that is told to stop: what can be answered at all
@@ -25,6 +27,10 @@ pub(crate) struct Run {
     /// Which nodes tell Redis clients that they are masters. All take writes
     #[arg(long, value_name = "WHICH", default_value = "all")]
     redis_masters: Masters,
+    /// The largest value that Redis clients may store through this node, in MiB; at most 14, so that a value and its key
+    /// fit into one entry of the log
+    #[arg(long, value_name = "MIB", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=14))]
+    value_max: u32,
 }
 
 /// What all nodes of a cluster must be told alike.
@@ -55,6 +61,7 @@ impl Machine {
             .with_election_timeout(timeout..=timeout.saturating_mul(2))
             .with_heartbeat(timeout / 5)
             .with_witnesses(self.witnesses.iter().copied())
+            .with_entry_bytes_max(ENTRY_MAX)
             .with_snapshot_every(self.snapshot_every)
             .with_lag_max(self.lag_max);
         match self.voters.is_empty() {
@@ -72,11 +79,13 @@ impl Run {
         let running = self.serving.start_with(self.machine.config(), settings)?;
         observe(running.server())?;
         // By few threads, which lock nothing and gather what clients ask.
-        let handle = Handle::over(running.server().helping_port()?);
+        let port = running.server().helping_port()?;
+        let (here, handle) = (self.serving.id(), Handle::over(port.clone()));
         let connections_max = self.redis.clients_max();
         let limits = resp::Limits { connections_max, ..resp::Limits::default() };
         let serve = |door| {
-            let front = Front::new(self.serving.id(), handle, self.redis_masters);
+            let clock = Clock::start(here, Caller::over(port), handle.clone())?;
+            let front = Front::new(here, handle, clock, self.redis_masters, self.value_max << 20);
             resp::Server::start(front, door, limits)
         };
         let front = door.map(serve).transpose().context("cannot serve Redis clients")?;

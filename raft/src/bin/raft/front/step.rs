@@ -1,7 +1,7 @@
 //! What the map does for a command, and how the client is told what came of it.
 
 use bytes::Bytes;
-use resp::{Command, Condition, Reply, Transaction, integer};
+use resp::{Command, Condition, Reply, Transaction, integer, time_to_live};
 
 use super::OWN;
 use crate::map::edit::float;
@@ -36,6 +36,8 @@ pub(super) enum Shape {
     /// These bytes of a value, both ends included; from its end if they are negative.
     Range(i64, i64),
     Type,
+    /// This error if the key exists, and nil otherwise.
+    IfPresent(Reply),
     /// Of several outcomes the first.
     First,
     /// One for each command.
@@ -59,8 +61,22 @@ fn write(write: Write, shape: Shape) -> Result<Step, Reply> {
 }
 
 impl Step {
-    /// What the map does for `command`; or the error that it is answered with.
-    pub(super) fn of(command: Command) -> Result<Self, Reply> {
+    /// What the map does for `command`, where values hold at most `value_max` bytes; or the error that it is answered
+    /// with.
+    pub(super) fn of(command: Command, value_max: u32) -> Result<Self, Reply> {
+        let step = Self::translate(command, value_max)?;
+        match &step.task {
+            Task::Write(write) if write.longest_value() > value_max as usize => {
+                let length = write.longest_value();
+                Err(Reply::err(format_args!(
+                    "string exceeds maximum allowed size (--value-max): {length} bytes, expected at most {value_max}"
+                )))
+            }
+            _ => Ok(step),
+        }
+    }
+
+    fn translate(command: Command, value_max: u32) -> Result<Self, Reply> {
         let all = |keys: Vec<Vec<u8>>, wanted: fn(Bytes) -> Wanted, shape| {
             let wanted = keys.into_iter().map(|key| wanted(key.into()));
             Ok(Self { task: Task::Look(wanted.collect()), shape })
@@ -92,11 +108,11 @@ impl Step {
             }
             Command::Own { name: Transaction::EXEC, args } => {
                 let transaction = Transaction::read(args);
-                transaction.map_or_else(|| Err(syntax()), |it| Self::transaction(&it))
+                transaction.map_or_else(|| Err(syntax()), |it| Self::transaction(&it, value_max))
             }
             Command::Own { name, args } => {
                 let args: Vec<Bytes> = args.into_iter().map(Bytes::from).collect();
-                own(name, &args)
+                own(name, &args, value_max)
             }
         }
     }
@@ -109,11 +125,11 @@ impl Step {
         }
     }
 
-    fn transaction(transaction: &Transaction) -> Result<Self, Reply> {
+    fn transaction(transaction: &Transaction, value_max: u32) -> Result<Self, Reply> {
         let (mut writes, mut shapes) = (Vec::new(), Vec::new());
         for words in &transaction.commands {
             // What is wrong with one keeps no other from its effect.
-            let step = Command::parse(words, OWN).and_then(Self::of);
+            let step = Command::parse(words, OWN).and_then(|it| Self::of(it, value_max));
             shapes.push(step.map(|step| {
                 let (write, shape) = step.into_write();
                 writes.push(write);
@@ -132,7 +148,7 @@ fn pairs(pairs: Vec<(Vec<u8>, Vec<u8>)>) -> Vec<Pair> {
 }
 
 /// Of the commands that [`Command`] has no variant for.
-fn own(name: &'static str, args: &[Bytes]) -> Result<Step, Reply> {
+fn own(name: &'static str, args: &[Bytes], max: u32) -> Result<Step, Reply> {
     let atomic = |writes| Write::Atomic { watched: Vec::new(), writes };
     match (name, args) {
         ("SET", [key, value, options @ ..]) => set(key, value, options),
@@ -150,14 +166,18 @@ fn own(name: &'static str, args: &[Bytes]) -> Result<Step, Reply> {
         }
         ("GETEX", [key]) => look(Wanted::Value(key.clone()), Shape::Plain),
         ("GETEX", [key, options @ ..]) => {
-            let lifetime = match options {
-                [persist] if persist.eq_ignore_ascii_case(b"PERSIST") => Lifetime::Forever,
-                [unit, count] => lifetime(unit, count, "getex")?.ok_or_else(syntax)?,
-                _ => return Err(syntax()),
+            let (mut expiry, mut rest) = (Expiry::default(), options);
+            while !rest.is_empty() {
+                rest = expiry.take(rest, ("PERSIST", Lifetime::Forever))?;
+            }
+            let lifetime = match expiry.lifetime("getex") {
+                Ok(lifetime) => lifetime,
+                // Redis looks the key up before it checks the time.
+                Err(error) => return look(Wanted::Presence(key.clone()), Shape::IfPresent(error)),
             };
-            let look = Write::Look(vec![Wanted::Value(key.clone())]);
+            let read = Write::Look(vec![Wanted::Value(key.clone())]);
             let expire = Write::Expire { key: key.clone(), lifetime, when: ExpireIf::Always };
-            write(atomic(vec![look, expire]), Shape::First)
+            write(atomic(vec![read, expire]), Shape::First)
         }
         ("STRLEN", [key]) => look(Wanted::Length(key.clone()), Shape::Number(0)),
         ("GETRANGE" | "SUBSTR", [key, start, end]) => {
@@ -165,12 +185,13 @@ fn own(name: &'static str, args: &[Bytes]) -> Result<Step, Reply> {
         }
         ("APPEND", [key, value]) => {
             let (key, value) = (key.clone(), value.clone());
-            write(Write::Overwrite { key, from: None, value }, Shape::Plain)
+            write(Write::Splice { key, from: None, value, max }, Shape::Plain)
         }
         ("SETRANGE", [key, from, value]) => {
             let from = u64::try_from(number(from)?);
-            let from = Some(from.map_err(|_| Reply::err("offset is out of range"))?);
-            write(Write::Overwrite { key: key.clone(), from, value: value.clone() }, Shape::Plain)
+            let from = from.map_err(|_| Reply::err("offset is out of range"))?;
+            let from = Some(u32::try_from(from).unwrap_or(u32::MAX));
+            write(Write::Splice { key: key.clone(), from, value: value.clone(), max }, Shape::Plain)
         }
         ("INCRBYFLOAT", [key, by]) => {
             float(by).ok_or_else(|| told(Outcome::NoFloat))?;
@@ -197,11 +218,11 @@ fn own(name: &'static str, args: &[Bytes]) -> Result<Step, Reply> {
         }
         ("DBSIZE", []) => look(Wanted::Count, Shape::Number(0)),
         ("RANDOMKEY", []) => look(Wanted::Any(super::chance()), Shape::Plain),
-        ("FLUSHDB" | "FLUSHALL", []) => write(Write::Clear, Shape::Plain),
+        ("FLUSHDB" | "FLUSHALL", []) => write(Write::Flush, Shape::Plain),
         ("FLUSHDB" | "FLUSHALL", [how])
             if [&b"SYNC"[..], b"ASYNC"].iter().any(|it| how.eq_ignore_ascii_case(it)) =>
         {
-            write(Write::Clear, Shape::Plain)
+            write(Write::Flush, Shape::Plain)
         }
         _ => Err(syntax()),
     }
@@ -209,43 +230,74 @@ fn own(name: &'static str, args: &[Bytes]) -> Result<Step, Reply> {
 
 /// `SET` with what [`Command::Set`] does not hold.
 fn set(key: &Bytes, value: &Bytes, options: &[Bytes]) -> Result<Step, Reply> {
-    let (mut when, mut returns_old, mut lasts) = (When::Always, false, None);
+    let (mut when, mut returns_old, mut expiry) = (When::Always, false, Expiry::default());
     let mut rest = options;
     while let [option, more @ ..] = rest {
-        rest = more;
         match &option.to_ascii_uppercase()[..] {
-            b"NX" if when != When::IfPresent => when = When::IfAbsent,
-            b"XX" if when != When::IfAbsent => when = When::IfPresent,
-            b"GET" => returns_old = true,
-            b"KEEPTTL" if lasts.is_none() => lasts = Some(Lifetime::Keep),
-            _ if lasts.is_none() => {
-                let (count, more) = rest.split_first().ok_or_else(syntax)?;
-                lasts = Some(lifetime(option, count, "set")?.ok_or_else(syntax)?);
-                rest = more;
-            }
-            _ => return Err(syntax()),
+            b"NX" if when != When::IfPresent => (when, rest) = (When::IfAbsent, more),
+            b"XX" if when != When::IfAbsent => (when, rest) = (When::IfPresent, more),
+            b"GET" => (returns_old, rest) = (true, more),
+            _ => rest = expiry.take(rest, ("KEEPTTL", Lifetime::Keep))?,
         }
     }
-    let (pair, lifetime) = (Pair::new(key, value), lasts.unwrap_or(Lifetime::Forever));
+    let (pair, lifetime) = (Pair::new(key, value), expiry.lifetime("set")?);
     write(Write::Store { pair, when, lifetime, returns_old }, Shape::Plain)
 }
 
-/// `EX`, `PX`, `EXAT` or `PXAT` and its number; none if `unit` is none of them.
-fn lifetime(unit: &[u8], count: &[u8], command: &str) -> Result<Option<Lifetime>, Reply> {
-    let (scale, lifetime): (i64, fn(Millis) -> Lifetime) = match &unit.to_ascii_uppercase()[..] {
-        b"EX" => (1000, Lifetime::For),
-        b"PX" => (1, Lifetime::For),
-        b"EXAT" => (1000, Lifetime::Until),
-        b"PXAT" => (1, Lifetime::Until),
-        _ => return Ok(None),
+/// The expiry option of `SET` or `GETEX`. It may be repeated, and the last one counts.
+#[derive(Default)]
+enum Expiry<'a> {
+    #[default]
+    Absent,
+    Flag(Lifetime),
+    /// `EX`, `PX`, `EXAT` or `PXAT`, and its number.
+    Time(&'static str, &'a [u8]),
+}
+
+impl<'a> Expiry<'a> {
+    /// Takes the option that `words` start with, and returns the rest. `flag` is the command's option without a number.
+    fn take(&mut self, words: &'a [Bytes], flag: (&str, Lifetime)) -> Result<&'a [Bytes], Reply> {
+        let is = |name: &str| words[0].eq_ignore_ascii_case(name.as_bytes());
+        let unit = ["EX", "PX", "EXAT", "PXAT"].into_iter().find(|unit| is(unit));
+        let (next, rest) = match (&*self, unit, &words[1..]) {
+            (Self::Absent | Self::Flag(_), None, rest) if is(flag.0) => (Self::Flag(flag.1), rest),
+            (Self::Time(before, _), Some(unit), _) if *before != unit => return Err(syntax()),
+            (Self::Absent | Self::Time(..), Some(unit), [count, rest @ ..]) => {
+                (Self::Time(unit, count), rest)
+            }
+            _ => return Err(syntax()),
+        };
+        *self = next;
+        Ok(rest)
+    }
+
+    fn lifetime(self, command: &str) -> Result<Lifetime, Reply> {
+        match self {
+            Self::Absent => Ok(Lifetime::Forever),
+            Self::Flag(lifetime) => Ok(lifetime),
+            Self::Time(unit, count) => match lifetime(unit, count, command)? {
+                Lifetime::For(0) | Lifetime::Until(0) => Err(invalid_time(command)),
+                lifetime => Ok(lifetime),
+            },
+        }
+    }
+}
+
+/// Parses `count` for an option or a command of this `name`: it is in milliseconds if the name starts with `P`, and a
+/// date if the name ends with `AT`. A negative time is over.
+fn lifetime(name: &str, count: &[u8], command: &str) -> Result<Lifetime, Reply> {
+    let unit = if name.starts_with('P') { 1 } else { 1000 };
+    let lifetime = if name.ends_with("AT") {
+        let date = number(count)?.checked_mul(unit).ok_or_else(|| invalid_time(command))?;
+        Millis::try_from(date).map(Lifetime::Until)
+    } else {
+        Millis::try_from(time_to_live(count, unit, command)?).map(Lifetime::For)
     };
-    let millis = number(count)?.checked_mul(scale).and_then(|it| Millis::try_from(it).ok());
-    let millis = millis.filter(|&millis| millis > 0).ok_or_else(|| invalid_time(command))?;
-    Ok(Some(lifetime(millis)))
+    Ok(lifetime.unwrap_or(Lifetime::Until(0)))
 }
 
 fn invalid_time(command: &str) -> Reply {
-    Reply::err(format_args!("invalid expire time in '{command}' command"))
+    Reply::err(format_args!("invalid expire time in '{}' command", command.to_ascii_lowercase()))
 }
 
 fn expire(name: &str, key: &Bytes, count: &[u8], options: &[Bytes]) -> Result<Step, Reply> {
@@ -257,7 +309,7 @@ fn expire(name: &str, key: &Bytes, count: &[u8], options: &[Bytes]) -> Result<St
             b"GT" => gt = true,
             b"LT" => lt = true,
             _ => {
-                let option = option.escape_ascii();
+                let option = String::from_utf8_lossy(option);
                 return Err(Reply::err(format_args!("Unsupported option {option}")));
             }
         }
@@ -277,15 +329,7 @@ fn expire(name: &str, key: &Bytes, count: &[u8], options: &[Bytes]) -> Result<St
         (_, true, ..) => ExpireIf::HasOne,
         _ => ExpireIf::Always,
     };
-    let scale = if name.starts_with('P') { 1 } else { 1000 };
-    let millis = number(count)?.checked_mul(scale);
-    let millis = millis.ok_or_else(|| invalid_time(&name.to_ascii_lowercase()))?;
-    let lifetime = match Millis::try_from(millis) {
-        // It is over: the key is gone.
-        Err(_) => Lifetime::Until(0),
-        Ok(millis) if name.ends_with("AT") => Lifetime::Until(millis),
-        Ok(millis) => Lifetime::For(millis),
-    };
+    let lifetime = lifetime(name, count, name)?;
     write(Write::Expire { key: key.clone(), lifetime, when }, Shape::Plain)
 }
 
@@ -310,6 +354,7 @@ impl Shape {
             Self::Type => {
                 Reply::Word(if values.next().flatten().is_some() { "string" } else { "none" })
             }
+            Self::IfPresent(error) => values.next().flatten().map_or(Reply::Nil, |_| error.clone()),
             Self::Plain | Self::Flag | Self::First | Self::Each(_) => {
                 found(values.next().flatten())
             }
@@ -360,6 +405,8 @@ fn told(outcome: Outcome) -> Reply {
         Outcome::Overflow => Reply::err("increment or decrement would overflow"),
         Outcome::NoFloat => Reply::err("value is not a valid float"),
         Outcome::TooLong => Reply::too_long(),
+        Outcome::ValueTooLong => Reply::err("string exceeds maximum allowed size (--value-max)"),
+        Outcome::NotFinite => Reply::err("increment would produce NaN or Infinity"),
         Outcome::NoKey => Reply::err("no such key"),
         Outcome::Found(values) => found(values.into_iter().next().flatten()),
         Outcome::Each(outcomes) => Reply::Array(outcomes.into_iter().map(told).collect()),

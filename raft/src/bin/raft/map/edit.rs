@@ -1,18 +1,32 @@
 //! How a key is written, and what is made of what it holds.
 
 use bytes::Bytes;
-use resp::{REPLY_MAX, integer};
+use resp::integer;
 
 use super::keys::{Held, Keys};
 use super::pair::Pair;
-use super::{ExpireIf, Lifetime, Map, Millis, Outcome, When, Write};
+use super::touched::STRIPES;
+use super::{ExpireIf, Lifetime, Map, Millis, Outcome, ReplySize, When, Write};
 
 /// So many digits of a decimal fraction come back from a binary one as they were.
 const DIGITS: usize = 15;
+/// The limit of [`Write::Overwrite`]. Old logs depend on it.
+const OVERWRITE_MAX: usize = 8 << 20;
 
 impl Map {
     /// Carries out `write`, at the place in the log that [`Touched`](super::touched::Touched) was told.
-    pub(super) fn write(&mut self, write: &Write) -> Outcome {
+    /// Values that do not fit into the reply are left out of the outcome.
+    pub(super) fn write(&mut self, write: &Write, size: &mut ReplySize) -> Outcome {
+        let outcome = self.carry_out(write, size);
+        let fits = match &outcome {
+            Outcome::Old(value) => size.admits(value),
+            Outcome::Found(values) => values.iter().all(|value| size.admits(value)),
+            _ => true,
+        };
+        if fits { outcome } else { Outcome::TooLong }
+    }
+
+    fn carry_out(&mut self, write: &Write, size: &mut ReplySize) -> Outcome {
         match write {
             Write::Set { pair, when, until, returns_old } => {
                 self.set(pair, *when, *until, *returns_old)
@@ -49,13 +63,34 @@ impl Map {
                 }
                 Outcome::Done
             }
-            Write::Overwrite { key, from, value } => self.overwrite(key, *from, value),
+            Write::Overwrite { key, from, value } => {
+                self.overwrite(key, *from, value, OVERWRITE_MAX)
+            }
+            Write::Splice { key, from: None, value, .. }
+                if value.is_empty() && self.get(key).is_none() =>
+            {
+                self.put(Pair::new(key, value));
+                Outcome::Count(0)
+            }
+            Write::Splice { key, from, value, max } => {
+                self.overwrite(key, from.map(u64::from), value, *max as usize)
+            }
+            Write::Rewind { from, to } => {
+                self.rewind(*from, *to);
+                Outcome::Done
+            }
+            Write::StopIfFull => Outcome::Done,
             Write::Expire { key, lifetime, when } => self.expire_at(key, *lifetime, *when),
             Write::Rename { from, to, when } => self.rename(from, to, *when),
-            Write::Clear => {
+            Write::Clear | Write::Flush => {
                 let keys = std::mem::take(&mut self.held);
+                // Going through more keys would take long, and would touch most stripes anyway.
+                if *write == Write::Flush && keys.len() <= STRIPES {
+                    keys.names().for_each(|key| self.touched.touch(key));
+                } else {
+                    self.touched.touch_all();
+                }
                 self.cleared.push((keys, std::mem::take(&mut self.deadlines)));
-                self.touched.touch_all();
                 Outcome::Done
             }
             Write::Look(wanted) => {
@@ -70,15 +105,7 @@ impl Map {
                 if watched.iter().any(is_touched) {
                     return Outcome::Touched;
                 }
-                let mut bytes = 0;
-                let outcomes = writes.iter().map(|write| match self.write(write) {
-                    Outcome::Found(values) => {
-                        bytes += values.iter().flatten().map(Bytes::len).sum::<usize>();
-                        if bytes > REPLY_MAX { Outcome::TooLong } else { Outcome::Found(values) }
-                    }
-                    outcome => outcome,
-                });
-                Outcome::Each(outcomes.collect())
+                Outcome::Each(writes.iter().map(|write| self.write(write, size)).collect())
             }
         }
     }
@@ -86,6 +113,11 @@ impl Map {
     /// What `key` holds, if its time is not over.
     pub(super) fn get(&self, key: &[u8]) -> Option<Held> {
         self.held.get(key).filter(|held| held.lasts_after(self.now))
+    }
+
+    /// Returns the length of the value of `key`, or 0 if there is none.
+    pub(crate) fn length(&self, key: &[u8]) -> usize {
+        self.get(key).map_or(0, |held| held.value.len())
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<Bytes> {
@@ -194,7 +226,7 @@ impl Map {
     }
 
     /// Puts `value` over what `key` holds, from there on; none is the end of it. What is between is zeros.
-    fn overwrite(&mut self, key: &Bytes, from: Option<u64>, value: &Bytes) -> Outcome {
+    fn overwrite(&mut self, key: &Bytes, from: Option<u64>, value: &Bytes, max: usize) -> Outcome {
         let held = self.get(key);
         let until = held.as_ref().and_then(|held| held.until);
         let before = held.as_ref().map_or(&[][..], |held| &held.value[..]);
@@ -203,8 +235,8 @@ impl Map {
         if value.is_empty() {
             return Outcome::Count(before.len() as i64);
         }
-        if end > REPLY_MAX {
-            return Outcome::TooLong;
+        if end > max {
+            return Outcome::ValueTooLong;
         }
         let mut bytes = Vec::with_capacity(end.max(before.len()));
         bytes.extend_from_slice(before);
@@ -234,7 +266,7 @@ impl Map {
         let Some((number, by)) = number.zip(float(by)) else { return Outcome::NoFloat };
         let sum = number + by;
         if !sum.is_finite() {
-            return Outcome::NoFloat;
+            return Outcome::NotFinite;
         }
         let rounded: f64 = format!("{sum:.*e}", DIGITS - 1).parse().unwrap_or(sum);
         // There is no `-0` in Redis.
@@ -247,8 +279,8 @@ impl Map {
 /// What was cleared, and is let go of little by little.
 pub(super) type Cleared = (Keys, std::collections::BTreeSet<(Millis, Bytes)>);
 
-/// The number that `word` is, as Redis reads it: no blanks, and neither infinite nor none.
+/// The number that `word` is, as Redis reads it: without blanks, and not NaN.
 pub(crate) fn float(word: &[u8]) -> Option<f64> {
     let number: f64 = std::str::from_utf8(word).ok()?.parse().ok()?;
-    number.is_finite().then_some(number)
+    (!number.is_nan()).then_some(number)
 }

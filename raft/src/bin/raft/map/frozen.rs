@@ -9,10 +9,12 @@ use super::pair::Pair;
 use super::touched::Touched;
 use super::{Map, Millis};
 
-/// A map as it was. It reads as postcard writes a [`Stored`], and then what is known of when keys were touched.
+/// A map as it was. It reads as postcard writes a [`Stored`], then what is known of when keys were touched,
+/// and then the size of the last rewind, if there is one.
 #[derive(Clone)]
 pub(crate) struct Frozen {
     now: Millis,
+    rewound: Millis,
     keys: Keys,
     /// When the keys expire that have been written, if they do.
     deadlines: Vec<(Millis, Bytes)>,
@@ -71,6 +73,9 @@ impl Frozen {
             }
             Next::Touched => {
                 bytes.extend(self.touched.written());
+                if self.rewound > 0 {
+                    put(bytes, &self.rewound);
+                }
                 self.next = Next::End;
             }
             Next::End => return false,
@@ -87,7 +92,8 @@ fn put(bytes: &mut Vec<u8>, value: &impl Serialize) {
 impl Snapshot<Map> for Frozen {
     fn take(map: &Map) -> Self {
         let (keys, touched) = (map.held.clone(), map.touched.clone());
-        Self { now: map.now, keys, deadlines: Vec::new(), touched, next: Next::Head }
+        let (now, rewound) = (map.now, map.rewound);
+        Self { now, rewound, keys, deadlines: Vec::new(), touched, next: Next::Head }
     }
 
     fn read(&mut self, max: usize) -> Part {
@@ -97,16 +103,23 @@ impl Snapshot<Map> for Frozen {
     }
 
     fn restore(map: &mut Map, bytes: &[u8]) -> Result<(), Unreadable> {
-        let stored = postcard::take_from_bytes(bytes);
+        let unreadable = |error: postcard::Error| Unreadable(error.to_string());
         let (Stored { now, held, deadlines }, rest) =
-            stored.map_err(|error| Unreadable(error.to_string()))?;
-        let touched = Touched::read(rest)?;
+            postcard::take_from_bytes(bytes).map_err(unreadable)?;
+        let (touched, rest) = Touched::read(rest)?;
+        let (rewound, rest) = match rest {
+            [] => (0, rest),
+            rest => postcard::take_from_bytes(rest).map_err(unreadable)?,
+        };
+        if !rest.is_empty() {
+            return Err(Unreadable(format!("{} bytes too many", rest.len())));
+        }
         let mut keys = Keys::default();
         for (key, Held { value, until }) in held {
             keys.insert(Pair::lasting(&key, &value, until));
         }
         let deadlines = deadlines.into_iter().collect();
-        *map = Map { now, held: keys, deadlines, touched, cleared: Vec::new() };
+        *map = Map { now, rewound, held: keys, deadlines, touched, cleared: Vec::new() };
         Ok(())
     }
 }

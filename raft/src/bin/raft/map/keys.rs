@@ -104,6 +104,11 @@ impl Keys {
         Arc::make_mut(part).take(key).map(|item| item.held())
     }
 
+    /// Returns all keys, in any order.
+    pub(super) fn names(&self) -> impl Iterator<Item = &[u8]> {
+        self.parts.iter().flat_map(|part| part.iter()).map(|item| item.0.key())
+    }
+
     /// The keys of this part, in any order, and what they hold. No key changes its part.
     pub(super) fn part(&self, number: usize) -> impl Iterator<Item = (Bytes, Held)> {
         self.parts.get(number).into_iter().flat_map(|part| part.iter()).map(Item::key_and_held)

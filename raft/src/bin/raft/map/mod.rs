@@ -2,8 +2,7 @@
 //!
 //! Time is in the commands. Each carries the time of day at which it was proposed, and the map's clock is
 //! the latest of these: so every node forgets a key at the same place in the log, whatever its own clock
-//! says. A key lives for its span from there. So one clock that is ahead has keys expire early that were set
-//! before, and late that are set after; none that is behind makes a key expire at once.
+//! says. A key lives for its span from there. Only [`Write::Rewind`] sets the clock back.
 //!
 //! A read that finds a key past its time by the reader's clock, and not yet by the map's, says so
 //! ([`Answer::Late`]), and the reader moves the map's clock first: no key comes back once it was seen
@@ -13,9 +12,11 @@ pub(crate) mod edit;
 mod frozen;
 mod keys;
 pub(crate) mod pair;
+mod time;
 mod touched;
 
 use std::collections::BTreeSet;
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use raft::{LogIndex, StateMachine};
@@ -81,7 +82,7 @@ pub(crate) enum Write {
         returns_old: bool,
     },
     SetAllIfAbsent(Vec<Pair>),
-    /// Writes over what the key holds, from this byte on, or behind its last.
+    /// In old logs only: as `Splice`, with a limit of 8 MiB. It does not create a key for an empty value.
     Overwrite {
         key: Bytes,
         from: Option<u64>,
@@ -97,7 +98,7 @@ pub(crate) enum Write {
         to: Bytes,
         when: When,
     },
-    /// Removes all keys.
+    /// In old logs only: as `Flush`, but it also touches the keys that do not exist.
     Clear,
     /// Changes nothing: a read among writes.
     Look(Vec<Wanted>),
@@ -106,7 +107,28 @@ pub(crate) enum Write {
         watched: Vec<(Bytes, u64)>,
         writes: Vec<Write>,
     },
+    /// Overwrites the value from this offset, or appends to it, unless it would grow beyond `max` bytes.
+    Splice {
+        key: Bytes,
+        from: Option<u32>,
+        value: Bytes,
+        max: u32,
+    },
+    /// Removes all keys.
+    Flush,
+    /// Sets the map's clock back to `to` if it still shows `from`.
+    Rewind {
+        from: Millis,
+        to: Millis,
+    },
+    /// Ends the batch here if the outcomes so far hold more than [`OUTCOMES_MAX`] bytes. It has no outcome of its own.
+    StopIfFull,
 }
+
+/// See [`Write::StopIfFull`]. The outcomes of a batch must fit into one message, together with one more large value.
+const OUTCOMES_MAX: usize = 1 << 20;
+/// A page of keys ends after the part in which it reaches this many bytes.
+const PAGE_BYTES: usize = 1 << 20;
 
 /// How long a key lasts.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
@@ -148,13 +170,16 @@ pub(crate) enum Outcome {
     NoNumber,
     Overflow,
     NoFloat,
-    /// The value would be longer than a reply may be.
+    /// The values are more than a reply may hold.
     TooLong,
     NoKey,
     Found(Vec<Option<Bytes>>),
     Each(Vec<Outcome>),
     /// A key that is watched was touched.
     Touched,
+    /// The value would grow beyond its limit.
+    ValueTooLong,
+    NotFinite,
 }
 
 /// What these keys hold, at this time.
@@ -188,6 +213,18 @@ pub(crate) enum Wanted {
         part: u64,
         count: u64,
     },
+    /// Asked alone, and answered by [`Answer::Clocks`].
+    Clocks,
+}
+
+/// The clocks at the node that answers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Clocks {
+    /// The node's wall clock. Only queries read it, so it never affects the map.
+    pub(crate) wall: Millis,
+    /// The map's clock, as of the log index `applied`.
+    pub(crate) map: Millis,
+    pub(crate) applied: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -196,11 +233,14 @@ pub(crate) enum Answer {
     Values(Vec<Option<Bytes>>),
     /// One of them is past its time, and the map does not know yet.
     Late,
+    Clocks(Clocks),
 }
 
 #[derive(Clone, Default)]
 pub(crate) struct Map {
     now: Millis,
+    /// By how much the clock was last set back, as long as that may be undone; otherwise 0.
+    rewound: Millis,
     held: Keys,
     /// Invariant: the `until` of each key that has one, and nothing else.
     deadlines: BTreeSet<(Millis, Bytes)>,
@@ -243,12 +283,12 @@ impl Map {
                 Some((self.held.len() - over.count()).to_string().into())
             }
             Wanted::Any(chance) => {
-                let parts = (0..PARTS as u64).map(|part| (chance + part) % PARTS as u64);
+                let parts = (0..PARTS as u64).map(|part| chance.wrapping_add(part) % PARTS as u64);
                 let lasting = |part| self.lasting(part).next();
                 parts.into_iter().find_map(lasting)
             }
             Wanted::Moment => Some(self.touched.latest().to_string().into()),
-            Wanted::Page { .. } => None,
+            Wanted::Page { .. } | Wanted::Clocks => None,
         }
     }
 
@@ -259,9 +299,9 @@ impl Map {
     }
 
     fn page(&self, part: u64, count: u64) -> Vec<Option<Bytes>> {
-        let (mut keys, mut next) = (vec![None], part);
-        while next < PARTS as u64 && (keys.len() as u64) <= count {
-            keys.extend(self.lasting(next).map(Some));
+        let (mut keys, mut next, mut bytes) = (vec![None], part, 0);
+        while next < PARTS as u64 && (keys.len() as u64) <= count && bytes < PAGE_BYTES {
+            keys.extend(self.lasting(next).inspect(|key| bytes += key.len()).map(Some));
             next += 1;
         }
         let next = if next < PARTS as u64 { next } else { 0 };
@@ -283,7 +323,21 @@ impl Map {
                 after.next().is_some_and(|(until, _)| *until <= now)
             }
             Wanted::Moment => self.touched.latest() == 0,
+            Wanted::Clocks => false,
         }
+    }
+}
+
+/// How many bytes of values one reply holds so far.
+#[derive(Default)]
+struct ReplySize(usize);
+
+impl ReplySize {
+    /// Counts `value` and returns whether it fits. The first value always fits.
+    fn admits(&mut self, value: &Option<Bytes>) -> bool {
+        let length = value.as_ref().map_or(0, Bytes::len);
+        self.0 += length;
+        length == 0 || self.0 == length || self.0 <= REPLY_MAX
     }
 }
 
@@ -295,11 +349,23 @@ impl StateMachine for Map {
     type Snapshot = Frozen;
 
     fn apply(&mut self, index: LogIndex, batch: &Batch) -> Vec<Outcome> {
-        self.now = self.now.max(batch.now);
         self.touched.advance(index.get());
+        self.advance(batch.now);
         self.let_go();
         self.expire(batch.writes.len() + DROPPED_MORE);
-        batch.writes.iter().map(|write| self.write(write)).collect()
+        let (mut outcomes, mut bytes) = (Vec::with_capacity(batch.writes.len()), 0);
+        for write in &batch.writes {
+            match write {
+                Write::StopIfFull if bytes > OUTCOMES_MAX => break,
+                Write::StopIfFull => {}
+                write => {
+                    let mut size = ReplySize::default();
+                    outcomes.push(self.write(write, &mut size));
+                    bytes += size.0;
+                }
+            }
+        }
+        outcomes
     }
 
     fn query(&self, look: &Look) -> Answer {
@@ -307,15 +373,18 @@ impl StateMachine for Map {
             let is_late = self.is_late(&look.keys[0], look.now);
             return if is_late { Answer::Late } else { Answer::Values(self.page(part, count)) };
         }
-        let (mut found, mut bytes) = (Vec::with_capacity(look.keys.len()), 0);
+        if let [Wanted::Clocks] = look.keys[..] {
+            let wall = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as Millis;
+            return Answer::Clocks(Clocks { wall, map: self.now, applied: self.touched.latest() });
+        }
+        let (mut found, mut size) = (Vec::with_capacity(look.keys.len()), ReplySize::default());
         for wanted in &look.keys {
             if self.is_late(wanted, look.now) {
                 return Answer::Late;
             }
             let value = self.found(wanted, look.now);
-            bytes += value.as_ref().map_or(0, Bytes::len);
             // One key may be named so often that no memory holds all the copies that a reply is made of.
-            if !found.is_empty() && bytes > REPLY_MAX {
+            if matches!(wanted, Wanted::Value(_)) && !size.admits(&value) {
                 break;
             }
             found.push(value);
@@ -324,40 +393,55 @@ impl StateMachine for Map {
     }
 
     fn size_of(batch: &Batch) -> usize {
-        // Each word is written with its length, and each write with what is to become of it.
-        let word = |word: &Bytes| size_of::<u64>() + word.len();
-        fn size(word: &impl Fn(&Bytes) -> usize, write: &Write) -> usize {
-            let pair = |pair: &Pair| {
-                pair.lengths().map(|length| size_of::<u64>() + length).iter().sum::<usize>()
-            };
-            let inside = match write {
-                Write::Set { pair: it, .. }
-                | Write::SetFor { pair: it, .. }
-                | Write::Store { pair: it, .. } => pair(it),
-                Write::Overwrite { key, value, .. }
-                | Write::IncreaseFloat { key, by: value }
-                | Write::Rename { from: key, to: value, .. } => word(key) + word(value),
-                Write::SetAll(all) | Write::SetAllIfAbsent(all) => all.iter().map(pair).sum(),
-                Write::Remove(keys) => keys.iter().map(word).sum(),
-                Write::Add { key, .. }
-                | Write::Increase { key, .. }
-                | Write::Expire { key, .. } => word(key),
-                Write::Clear => 0,
-                Write::Look(wanted) => {
-                    wanted.iter().map(|it| size_of_val(it) + it.key().map_or(0, word)).sum()
-                }
-                Write::Atomic { watched, writes } => {
-                    let watched = watched.iter().map(|(key, _)| 10 + word(key));
-                    watched.sum::<usize>() + writes.iter().map(|it| size(word, it)).sum::<usize>()
-                }
-            };
-            size_of::<Write>() + inside
-        }
-        batch.writes.iter().map(|write| size(&word, write)).sum()
+        batch.writes.iter().map(Write::size).sum()
     }
 }
 
 impl Write {
+    /// Returns about how many bytes it takes in the log, and no fewer.
+    pub(crate) fn size(&self) -> usize {
+        // Each word is written with its length, and each write with what is to become of it.
+        let word = |word: &Bytes| size_of::<u64>() + word.len();
+        let pair = |pair: &Pair| 2 * size_of::<u64>() + pair.lengths().iter().sum::<usize>();
+        let inside = match self {
+            Self::Set { pair: it, .. }
+            | Self::SetFor { pair: it, .. }
+            | Self::Store { pair: it, .. } => pair(it),
+            Self::Overwrite { key, value, .. }
+            | Self::Splice { key, value, .. }
+            | Self::IncreaseFloat { key, by: value }
+            | Self::Rename { from: key, to: value, .. } => word(key) + word(value),
+            Self::SetAll(all) | Self::SetAllIfAbsent(all) => all.iter().map(pair).sum(),
+            Self::Remove(keys) => keys.iter().map(word).sum(),
+            Self::Add { key, .. } | Self::Increase { key, .. } | Self::Expire { key, .. } => {
+                word(key)
+            }
+            Self::Clear | Self::Flush | Self::Rewind { .. } | Self::StopIfFull => 0,
+            Self::Look(wanted) => {
+                wanted.iter().map(|it| size_of_val(it) + it.key().map_or(0, word)).sum()
+            }
+            Self::Atomic { watched, writes } => {
+                let watched = watched.iter().map(|(key, _)| 10 + word(key));
+                watched.sum::<usize>() + writes.iter().map(Self::size).sum::<usize>()
+            }
+        };
+        size_of::<Self>() + inside
+    }
+
+    /// Returns the length of the longest whole value that it stores.
+    pub(crate) fn longest_value(&self) -> usize {
+        let length = |pair: &Pair| pair.lengths()[1];
+        match self {
+            Self::Set { pair, .. } | Self::SetFor { pair, .. } | Self::Store { pair, .. } => {
+                length(pair)
+            }
+            Self::SetAll(pairs) | Self::SetAllIfAbsent(pairs) => {
+                pairs.iter().map(length).max().unwrap_or(0)
+            }
+            _ => 0,
+        }
+    }
+
     /// The keys that it reads or writes; none if that is any.
     pub(crate) fn keys(&self) -> Vec<Bytes> {
         match self {
@@ -368,13 +452,14 @@ impl Write {
             | Self::Increase { key, .. }
             | Self::IncreaseFloat { key, .. }
             | Self::Overwrite { key, .. }
+            | Self::Splice { key, .. }
             | Self::Expire { key, .. } => vec![key.clone()],
             Self::SetAll(pairs) | Self::SetAllIfAbsent(pairs) => {
                 pairs.iter().map(|pair| Bytes::copy_from_slice(pair.key())).collect()
             }
             Self::Remove(keys) => keys.clone(),
             Self::Rename { from, to, .. } => vec![from.clone(), to.clone()],
-            Self::Clear => Vec::new(),
+            Self::Clear | Self::Flush | Self::Rewind { .. } | Self::StopIfFull => Vec::new(),
             Self::Look(wanted) => wanted.iter().filter_map(Wanted::key).cloned().collect(),
             Self::Atomic { writes, .. } => writes.iter().flat_map(Self::keys).collect(),
         }
@@ -402,7 +487,7 @@ impl Wanted {
             | Self::Length(key)
             | Self::Remaining(key)
             | Self::Until(key) => Some(key),
-            Self::Count | Self::Any(_) | Self::Moment | Self::Page { .. } => None,
+            Self::Count | Self::Any(_) | Self::Moment | Self::Page { .. } | Self::Clocks => None,
         }
     }
 }

@@ -6,7 +6,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// Keys that share a stripe are touched together, which has a transaction be tried again for nothing: with a thousand
 /// writes a second, one of 6,500 that take 10 ms.
-const STRIPES: usize = 1 << 16;
+pub(super) const STRIPES: usize = 1 << 16;
 
 /// At which place of the log each key was touched last, or a later one. The same at every node, or some would carry out a
 /// transaction that others refuse.
@@ -53,7 +53,7 @@ impl Touched {
         self.stripes.get(stripe(key)).is_some_and(|&touched| touched > place)
     }
 
-    /// Its bytes in a snapshot, which ends with them: none if nothing is known.
+    /// Its bytes in a snapshot: none if nothing is known.
     pub(super) fn written(&self) -> Vec<u8> {
         if self.latest == 0 {
             return Vec::new();
@@ -64,18 +64,16 @@ impl Touched {
         postcard::to_allocvec(&stored).expect("numbers can be written")
     }
 
-    pub(super) fn read(bytes: &[u8]) -> Result<Self, Unreadable> {
+    /// Reads it from the start of `bytes`, and returns the rest too.
+    pub(super) fn read(bytes: &[u8]) -> Result<(Self, &[u8]), Unreadable> {
         if bytes.is_empty() {
-            return Ok(Self::default());
+            return Ok((Self::default(), bytes));
         }
         let unreadable = |error: postcard::Error| Unreadable(error.to_string());
         let (stored, rest) = postcard::take_from_bytes::<Stored>(bytes).map_err(unreadable)?;
-        if !rest.is_empty() {
-            return Err(Unreadable(format!("{} bytes too many", rest.len())));
-        }
         let mut stripes = vec![0; if stored.stripes.is_empty() { 0 } else { STRIPES }];
         stored.stripes.iter().for_each(|&(stripe, place)| stripes[usize::from(stripe)] = place);
-        Ok(Self { latest: stored.latest, stripes })
+        Ok((Self { latest: stored.latest, stripes }, rest))
     }
 }
 

@@ -1,0 +1,160 @@
+//! The limits on what one Redis client can make a node do.
+
+use crate::commands::alone;
+use crate::processes::{Nodes, Redis, answers};
+
+fn connect(nodes: &Nodes, place: usize) -> Redis {
+    Redis::connect(nodes.fronts[place]).expect("it listens")
+}
+
+#[track_caller]
+fn check_refused(client: &mut Redis, words: &[&str], why: &str) {
+    let reply = client.ask(words).expect("an answer");
+    let start = |text: &str| text.chars().take(200).collect::<String>();
+    assert!(
+        reply.starts_with("-ERR ") && reply.contains(why),
+        "{}: {}",
+        start(words[1]),
+        start(&reply)
+    );
+}
+
+#[test]
+fn every_script_ends_and_the_node_keeps_serving() {
+    let nodes = alone();
+    let mut client = connect(&nodes, 0);
+    for script in [
+        "coroutine.wrap(function() while true do end end)()",
+        "while true do xpcall(error, function() while true do end end) end",
+        "return string.rep('a:', 50000):match('(.-):(.-):(.-);')",
+        "local t, s = {}, string.rep('x', 2^22) for i = 1, 2^17 do t[i] = s end table.sort(t)",
+    ] {
+        check_refused(&mut client, &["EVAL", script, "0"], "took too long");
+    }
+    let deep = "return string.rep('a', 2^20):match(string.rep('a?', 2^20))";
+    check_refused(&mut client, &["EVAL", deep, "0"], "overflowed its stack");
+    answers(nodes.fronts[0], &["EVAL", "return redis.call('incr', 'n')", "0"], ":1");
+}
+
+#[test]
+fn scripts_are_stopped_at_their_memory_limits() {
+    let nodes = alone();
+    let mut client = connect(&nodes, 0);
+    for (script, why) in [
+        ("local s = 'x' while true do s = s .. s end", "not enough memory"),
+        (
+            "local v = ('x'):rep(2^20) while true do redis.call('set', 'k', v) end",
+            "writes too much",
+        ),
+        ("for i = 1, 999 do redis.call('setrange', i, 2^22, 'x') end", "too much data"),
+        (
+            "local t, v = {}, ('x'):rep(2^20) for i = 1, 999 do t[i] = v end return t",
+            "too long a reply",
+        ),
+        (
+            "local t = {} for i = 1, 999 do t[i] = 'k' end redis.call('setrange', 'k', 2^20, 'x') \
+          redis.call('mget', unpack(t))",
+            "too long a reply",
+        ),
+    ] {
+        check_refused(&mut client, &["EVAL", script, "0"], why);
+        assert_eq!(client.ask(&["DBSIZE"]).as_deref(), Some(":0"), "{script}");
+    }
+    for key in ["1", "2", "3", "4", "5"] {
+        answers(nodes.fronts[0], &["SETRANGE", key, "7999999", "x"], ":8000000");
+    }
+    let count = "return redis.call('exists', unpack(ARGV))";
+    answers(nodes.fronts[0], &["EVAL", count, "0", "1", "2"], ":2");
+    check_refused(&mut client, &["EVAL", count, "0", "1", "2", "3", "4", "5"], "too much data");
+}
+
+#[test]
+fn the_script_cache_evicts_the_oldest_script() {
+    let nodes = alone();
+    let mut client = connect(&nodes, 0);
+    let load = |number| {
+        let source = format!("return {number} --{}", "x".repeat(1 << 20));
+        client.ask(&["SCRIPT", "LOAD", &source]).expect("a digest")
+    };
+    let digests: Vec<_> = (0..32).map(load).collect();
+    assert!(
+        client.ask(&["EVALSHA", &digests[0], "0"]).is_some_and(|it| it.starts_with("-NOSCRIPT"))
+    );
+    assert_eq!(client.ask(&["EVALSHA", &digests[1], "0"]).as_deref(), Some(":1"));
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_running_script_does_not_outlive_its_node() {
+    use crate::wait::eventually;
+
+    let mut nodes = alone();
+    let node = nodes.process(0).0.id().to_string();
+    // The state and the parent of a process.
+    let stat = |process: &std::path::Path| {
+        let stat = std::fs::read_to_string(process.join("stat")).ok()?;
+        let mut fields = stat.rsplit_once(") ")?.1.split(' ').map(str::to_owned);
+        fields.next().zip(fields.next())
+    };
+    let mut client = connect(&nodes, 0);
+    assert_eq!(client.ask(&["EVAL", "return 1", "0"]).as_deref(), Some(":1"));
+    let mut processes = std::fs::read_dir("/proc").expect("Linux").flatten().map(|it| it.path());
+    let worker = processes.find(|it| stat(it).is_some_and(|(_, parent)| parent == node));
+    let worker = worker.expect("a child process");
+    client.send_all(&[&["EVAL", "while true do end", "0"]]).expect("it is sent");
+    answers(nodes.fronts[0], &["GET", "k"], "nil");
+    nodes.process(0).kill();
+    eventually("the worker still runs", || {
+        stat(&worker).is_none_or(|(state, _)| state == "Z").then_some(())
+    });
+}
+
+#[test]
+fn a_value_may_have_8_mib() {
+    let (nodes, value) = (alone(), "x".repeat(8 << 20));
+    let mut client = connect(&nodes, 0);
+    // On a busy machine the write may take longer than the node waits for it.
+    let reply = client.ask(&["SET", "k", &value]).expect("an answer");
+    assert!(reply == "+OK" || reply.starts_with("-UNKNOWN "), "{reply}");
+    answers(nodes.fronts[0], &["STRLEN", "k"], ":8388608");
+    check_refused(&mut client, &["SET", "k", &format!("{value}x")], "expected at most 8388608");
+    check_refused(&mut client, &["APPEND", "k", "x"], "exceeds maximum allowed size");
+}
+
+#[test]
+fn writes_that_return_large_values_take_effect_once_and_in_order() {
+    let nodes = alone();
+    answers(nodes.fronts[0], &["SETRANGE", "k", "1999999", "x"], ":2000000");
+    let (old, count) = (&["SET", "k", "", "NX", "GET"][..], &["INCR", "n"][..]);
+    let replies = connect(&nodes, 0).ask_all(&[count, old, old, count, old, count]);
+    let brief = |reply: &String| if reply.len() == 2_000_000 { "k".into() } else { reply.clone() };
+    let replies: Vec<_> = replies.expect("answers").iter().map(brief).collect();
+    assert_eq!(replies, [":1", "k", "k", ":2", "k", ":3"]);
+}
+
+#[test]
+fn the_value_limit_is_configurable() {
+    let nodes = Nodes::start_each(1, |_| vec!["--value-max".into(), "1".into()]);
+    answers(nodes.fronts[0], &["SET", "key", &"x".repeat(1 << 20)], "+OK");
+    let (mut client, long) = (connect(&nodes, 0), "x".repeat((1 << 20) + 1));
+    for words in [
+        &["SET", "key", &long][..],
+        &["MSET", "a", "1", "key", &long],
+        &["APPEND", "key", "x"],
+        &["SETRANGE", "key", "1048576", "x"],
+        &["EVAL", "redis.call('set', 'key', ARGV[1])", "0", &long],
+    ] {
+        check_refused(&mut client, words, "--value-max");
+    }
+    assert_eq!(client.ask(&["STRLEN", "key"]).as_deref(), Some(":1048576"));
+}
+
+#[test]
+fn the_old_values_of_a_transaction_count_towards_its_reply() {
+    let nodes = alone();
+    answers(nodes.fronts[0], &["SETRANGE", "k", "4999999", "x"], ":5000000");
+    let (mut client, old) = (connect(&nodes, 0), &["SET", "k", "", "NX", "GET"][..]);
+    let replies = client.ask_all(&[&["MULTI"], old, old, &["EXEC"]]).expect("answers");
+    assert_eq!((&*replies[3], client.reply().map(|it| it.len())), ("*2", Some(5_000_000)));
+    assert!(client.reply().is_some_and(|it| it.starts_with("-ERR too long a reply")));
+}

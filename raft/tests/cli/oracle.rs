@@ -1,0 +1,50 @@
+//! Compares the replies of `raft` with those of Redis 7.0, byte for byte.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::process::{Command, Stdio};
+
+use crate::commands::alone;
+use crate::processes::{Process, Redis, answers, free_addresses};
+use crate::program::has;
+use crate::wait::LONG;
+
+/// Returns the replies to the commands of `line`, in this version of the protocol.
+fn replies(server: SocketAddr, version: u8, line: &str) -> String {
+    let mut stream = TcpStream::connect(server).expect("it listens");
+    stream.set_read_timeout(Some(LONG)).expect("a timeout");
+    let commands = format!("hello {version} | flushall | echo START | {line} | quit | ");
+    stream.write_all(commands.replace(" | ", "\r\n").as_bytes()).expect("it is sent");
+    let mut replies = String::new();
+    stream.read_to_string(&mut replies).expect("it is answered");
+    replies.split_once("START\r\n").expect("the marker").1.to_owned()
+}
+
+#[test]
+fn replies_are_those_of_redis() {
+    if !has("redis-server") {
+        return;
+    }
+    let (nodes, oracle) = (alone(), free_addresses(1)[0]);
+    let mut command = Command::new("redis-server");
+    command.args(["--bind", "127.0.0.1", "--save", "", "--port", &oracle.port().to_string()]);
+    command.current_dir(nodes.directory.path()).stdout(Stdio::null());
+    let _server = Process::start(command);
+    answers(oracle, &["PING"], "+PONG");
+    let info = Redis::connect(oracle).and_then(|mut it| it.ask(&["INFO", "server"]));
+    if !info.expect("an answer").contains("redis_version:7.0.") {
+        return println!("skipped: the error texts are those of Redis 7.0, which is not installed");
+    }
+    let lines = include_str!("conversations.txt").lines();
+    let mut differences = Vec::new();
+    for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        for version in [2, 3] {
+            let [found, expected] = [nodes.fronts[0], oracle].map(|it| replies(it, version, line));
+            if found != expected {
+                differences.push(format!("{line}\n   raft: {found:?}\n  Redis: {expected:?}"));
+                break;
+            }
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
