@@ -50,6 +50,8 @@ fn counters_count_and_locks_lock() {
         (2, "PEXPIRE word -1", ":1"),
         (0, "EXISTS word", ":0"),
         (0, "EXPIRE word 9223372036854775807", "-ERR invalid expire time in 'expire' command"),
+        (0, "PEXPIRE word 9223372036854775807", "-ERR invalid expire time in 'pexpire' command"),
+        (0, "SET word 1 PX 9223372036854775807", "-ERR invalid expire time in 'set' command"),
         (1, "EXPIRE word 1 NX", "-ERR options of this command are not served here"),
         (1, "DBSIZE", ":0"),
     ] {

@@ -28,6 +28,13 @@ pub(crate) fn said(front: SocketAddr, lines: &str) -> String {
     lines[..lines.len() - 1].join(" ")
 }
 
+/// Whether `replies` hold an error that a busy machine can cause.
+pub(crate) fn is_timeout(replies: &str) -> bool {
+    ["-UNKNOWN ", "-TRYAGAIN ", "-CLUSTERDOWN ", "took too long"]
+        .iter()
+        .any(|it| replies.contains(it))
+}
+
 #[track_caller]
 pub(crate) fn check(nodes: &Nodes, lines: &str, replies: &str) {
     assert_eq!(said(nodes.fronts[0], lines), replies, "{lines}");

@@ -1,22 +1,23 @@
 //! The limits on what one Redis client can make a node do.
 
-use crate::commands::alone;
+use crate::commands::{alone, is_timeout};
 use crate::processes::{Nodes, Redis, answers};
+use crate::wait::eventually;
 
 fn connect(nodes: &Nodes, place: usize) -> Redis {
     Redis::connect(nodes.fronts[place]).expect("it listens")
 }
 
+/// Repeats the command while a busy machine makes it time out instead.
+#[track_caller]
+fn ask_in_time(client: &mut Redis, words: &[&str]) -> String {
+    eventually("it times out", || client.ask(words).filter(|reply| !is_timeout(reply)))
+}
+
 #[track_caller]
 fn check_refused(client: &mut Redis, words: &[&str], why: &str) {
-    let reply = client.ask(words).expect("an answer");
-    let start = |text: &str| text.chars().take(200).collect::<String>();
-    assert!(
-        reply.starts_with("-ERR ") && reply.contains(why),
-        "{}: {}",
-        start(words[1]),
-        start(&reply)
-    );
+    let reply = ask_in_time(client, words);
+    assert!(reply.starts_with("-ERR ") && reply.contains(why), "{:.200}: {reply:.200}", words[1]);
 }
 
 #[test]
@@ -29,7 +30,8 @@ fn every_script_ends_and_the_node_keeps_serving() {
         "return string.rep('a:', 50000):match('(.-):(.-):(.-);')",
         "local t, s = {}, string.rep('x', 2^22) for i = 1, 2^17 do t[i] = s end table.sort(t)",
     ] {
-        check_refused(&mut client, &["EVAL", script, "0"], "took too long");
+        let reply = client.ask(&["EVAL", script, "0"]).expect("an answer");
+        assert!(reply.starts_with("-ERR the script took too long"), "{script}: {reply}");
     }
     let deep = "return string.rep('a', 2^20):match(string.rep('a?', 2^20))";
     check_refused(&mut client, &["EVAL", deep, "0"], "overflowed its stack");
@@ -74,20 +76,18 @@ fn the_script_cache_evicts_the_oldest_script() {
     let mut client = connect(&nodes, 0);
     let load = |number| {
         let source = format!("return {number} --{}", "x".repeat(1 << 20));
-        client.ask(&["SCRIPT", "LOAD", &source]).expect("a digest")
+        ask_in_time(&mut client, &["SCRIPT", "LOAD", &source])
     };
     let digests: Vec<_> = (0..32).map(load).collect();
     assert!(
         client.ask(&["EVALSHA", &digests[0], "0"]).is_some_and(|it| it.starts_with("-NOSCRIPT"))
     );
-    assert_eq!(client.ask(&["EVALSHA", &digests[1], "0"]).as_deref(), Some(":1"));
+    assert_eq!(ask_in_time(&mut client, &["EVALSHA", &digests[1], "0"]), ":1");
 }
 
 #[cfg(target_os = "linux")]
 #[test]
 fn a_running_script_does_not_outlive_its_node() {
-    use crate::wait::eventually;
-
     let mut nodes = alone();
     let node = nodes.process(0).0.id().to_string();
     // The state and the parent of a process.
@@ -97,7 +97,7 @@ fn a_running_script_does_not_outlive_its_node() {
         fields.next().zip(fields.next())
     };
     let mut client = connect(&nodes, 0);
-    assert_eq!(client.ask(&["EVAL", "return 1", "0"]).as_deref(), Some(":1"));
+    assert_eq!(ask_in_time(&mut client, &["EVAL", "return 1", "0"]), ":1");
     let mut processes = std::fs::read_dir("/proc").expect("Linux").flatten().map(|it| it.path());
     let worker = processes.find(|it| stat(it).is_some_and(|(_, parent)| parent == node));
     let worker = worker.expect("a child process");

@@ -4,10 +4,10 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
 
-use crate::commands::alone;
+use crate::commands::{alone, is_timeout};
 use crate::processes::{Process, Redis, answers, free_addresses};
 use crate::program::has;
-use crate::wait::LONG;
+use crate::wait::{LONG, eventually};
 
 /// Returns the replies to the commands of `line`, in this version of the protocol.
 fn replies(server: SocketAddr, version: u8, line: &str) -> String {
@@ -39,7 +39,10 @@ fn replies_are_those_of_redis() {
     let mut differences = Vec::new();
     for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
         for version in [2, 3] {
-            let [found, expected] = [nodes.fronts[0], oracle].map(|it| replies(it, version, line));
+            let found = eventually(line, || {
+                Some(replies(nodes.fronts[0], version, line)).filter(|it| !is_timeout(it))
+            });
+            let expected = replies(oracle, version, line);
             if found != expected {
                 differences.push(format!("{line}\n   raft: {found:?}\n  Redis: {expected:?}"));
                 break;

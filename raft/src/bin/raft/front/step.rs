@@ -195,7 +195,7 @@ fn own(name: &'static str, args: &[Bytes], max: u32) -> Result<Step, Reply> {
         }
         ("INCRBYFLOAT", [key, by]) => {
             float(by).ok_or_else(|| told(Outcome::NoFloat))?;
-            write(Write::IncreaseFloat { key: key.clone(), by: by.clone() }, Shape::Plain)
+            write(Write::AddDecimal { key: key.clone(), by: by.clone() }, Shape::Plain)
         }
         ("EXPIRE" | "PEXPIRE" | "EXPIREAT" | "PEXPIREAT", [key, count, options @ ..]) => {
             expire(name, key, count, options)

@@ -48,6 +48,7 @@ impl Map {
             }
             Write::Increase { key, by } => self.add(key, *by, integer),
             Write::IncreaseFloat { key, by } => self.add_float(key, by),
+            Write::AddDecimal { key, by } => self.add_decimal(key, by),
             Write::Store { pair, when, lifetime, returns_old } => {
                 let until = self.until(pair.key(), *lifetime);
                 let outcome = self.set(pair, *when, until, *returns_old);
@@ -257,6 +258,15 @@ impl Map {
         let Some(sum) = number.checked_add(by) else { return Outcome::Overflow };
         self.put(Pair::lasting(key, sum.to_string().as_bytes(), until));
         Outcome::Count(sum)
+    }
+
+    /// Numbers that are too large for exact arithmetic are added as floats.
+    fn add_decimal(&mut self, key: &Bytes, by: &Bytes) -> Outcome {
+        let (value, until) =
+            self.get(key).map_or(("0".into(), None), |held| (held.value, held.until));
+        let Some(sum) = super::decimal::add(&value, by) else { return self.add_float(key, by) };
+        self.put(Pair::lasting(key, sum.as_bytes(), until));
+        Outcome::Old(Some(sum.into()))
     }
 
     fn add_float(&mut self, key: &Bytes, by: &Bytes) -> Outcome {

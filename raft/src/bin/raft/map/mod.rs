@@ -8,6 +8,7 @@
 //! ([`Answer::Late`]), and the reader moves the map's clock first: no key comes back once it was seen
 //! to be gone.
 
+mod decimal;
 pub(crate) mod edit;
 mod frozen;
 mod keys;
@@ -70,7 +71,7 @@ pub(crate) enum Write {
         key: Bytes,
         by: i64,
     },
-    /// By this number, as text.
+    /// In old logs only: as `AddDecimal`, but the sum is rounded to 15 digits.
     IncreaseFloat {
         key: Bytes,
         by: Bytes,
@@ -123,6 +124,11 @@ pub(crate) enum Write {
     },
     /// Ends the batch here if the outcomes so far hold more than [`OUTCOMES_MAX`] bytes. It has no outcome of its own.
     StopIfFull,
+    /// Adds this number, given as text.
+    AddDecimal {
+        key: Bytes,
+        by: Bytes,
+    },
 }
 
 /// See [`Write::StopIfFull`]. The outcomes of a batch must fit into one message, together with one more large value.
@@ -410,6 +416,7 @@ impl Write {
             Self::Overwrite { key, value, .. }
             | Self::Splice { key, value, .. }
             | Self::IncreaseFloat { key, by: value }
+            | Self::AddDecimal { key, by: value }
             | Self::Rename { from: key, to: value, .. } => word(key) + word(value),
             Self::SetAll(all) | Self::SetAllIfAbsent(all) => all.iter().map(pair).sum(),
             Self::Remove(keys) => keys.iter().map(word).sum(),
@@ -451,6 +458,7 @@ impl Write {
             Self::Add { key, .. }
             | Self::Increase { key, .. }
             | Self::IncreaseFloat { key, .. }
+            | Self::AddDecimal { key, .. }
             | Self::Overwrite { key, .. }
             | Self::Splice { key, .. }
             | Self::Expire { key, .. } => vec![key.clone()],
