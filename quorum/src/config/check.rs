@@ -62,6 +62,7 @@ impl Config {
             .with("read-quorum", level(self.read_level))
             .with("write-quorum", level(self.write_level))
             .with("virtual-nodes", self.virtual_nodes)
+            .with("entry-bytes-max", self.entry_bytes_max)
             .with("versioning", format_args!("{:?}", self.versioning))
     }
 }

@@ -57,6 +57,9 @@ pub(crate) struct Run {
     /// so that the node starts in a moment. A node that has once had its table needs this option
     #[arg(long, value_name = "MIB", value_parser = mebibytes(16..=u32::MAX))]
     table: Option<u32>,
+    /// The largest key and value together, in MiB; at most 14, so that they fit into one message. The same for all nodes
+    #[arg(long, value_name = "MIB", default_value_t = 8, value_parser = cluster::cli::mebibytes(1..=14))]
+    value_max: u32,
     #[command(flatten)]
     redis: Redis,
     /// The keyspace of Redis clients; tell all nodes the same. In `cell`, `INCR`, `SET … NX` and `EXPIRE` work. In `latest`, a
@@ -104,6 +107,7 @@ impl Run {
             .with_levels(self.read_quorum.unwrap_or(own), self.write_quorum.unwrap_or(own))
             .with_speculative_reads(!self.no_speculative_reads)
             .with_hint_window(self.hint_window)
+            .with_entry_bytes_max((self.value_max as usize) << 20)
             .with_clock_drift_max(self.clock_drift_max)
             .with_timeout(timeout);
         if let Some(timeout) = self.timeout {

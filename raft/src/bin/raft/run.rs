@@ -29,7 +29,7 @@ pub(crate) struct Run {
     redis_masters: Masters,
     /// The largest value that Redis clients may store through this node, in MiB; at most 14, so that a value and its key
     /// fit into one entry of the log
-    #[arg(long, value_name = "MIB", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=14))]
+    #[arg(long, value_name = "MIB", default_value_t = 8, value_parser = cluster::cli::mebibytes(1..=14))]
     value_max: u32,
 }
 
