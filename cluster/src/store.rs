@@ -10,13 +10,24 @@
 //! your own, run [`conformance`] against it.
 
 pub mod conformance;
+mod files;
 #[cfg(feature = "journal")]
 mod journal;
+#[cfg(feature = "journal")]
+mod watch;
 
 use crate::PersistCount;
 
+pub use files::{WatchedFile, restrict_to_owner};
 #[cfg(feature = "journal")]
 pub use journal::{Journal, RECORD_MAX, journals_in};
+
+/// The file in a server's data directory that names the node.
+#[cfg(feature = "net")]
+pub(crate) const NODE_FILE: &str = "passport";
+/// The process that holds the lock on this file owns the data directory.
+#[cfg(feature = "net")]
+pub(crate) const NODE_LOCK: &str = "passport.lock";
 
 /// The records of one node, open for appending. One owner; every call may block.
 ///
@@ -58,6 +69,15 @@ pub trait Store<R>: Send {
     /// [`StoreError`], as of a failed sync.
     fn forget(&mut self, before: PersistCount) -> Result<(), StoreError>;
 
+    /// Reports a failure that the store has detected in the background, such as a deleted file. It is called after
+    /// every batch, including batches that append nothing, and must not block. By default it returns `Ok`.
+    ///
+    /// # Errors
+    /// Returns the failure. The node then stops.
+    fn check(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Ends its use in good order: makes durable all that was appended and, if the store can, lets
     /// the next opening notice what the disk has lost meanwhile. A node that dies has no time for
     /// it: its store is dropped. By default this is a [`sync`](Store::sync).
@@ -67,6 +87,15 @@ pub trait Store<R>: Send {
     fn close(mut self: Box<Self>) -> Result<(), StoreError> {
         self.sync()
     }
+}
+
+/// Stops the node that is running on this thread because storage that it accesses directly has failed.
+///
+/// This unwinds the stack without calling the panic hook. On threads and in a server, the node then goes down as if its
+/// [`Store`] had returned [`StoreError::Failed`], and none of its pending effects is carried out. Elsewhere this behaves
+/// like a panic with a [`StoreError`] as its payload.
+pub fn fail_node(because: String) -> ! {
+    std::panic::resume_unwind(Box::new(StoreError::Failed { because }))
 }
 
 /// A store that was just opened, and the records that it holds, oldest first.
@@ -83,6 +112,10 @@ impl<R, S: Store<R> + ?Sized> Store<R> for Box<S> {
 
     fn forget(&mut self, before: PersistCount) -> Result<(), StoreError> {
         (**self).forget(before)
+    }
+
+    fn check(&self) -> Result<(), StoreError> {
+        (**self).check()
     }
 
     fn close(self: Box<Self>) -> Result<(), StoreError> {

@@ -107,4 +107,5 @@ pub use format::Sequence;
 pub use mutants::Mutant;
 pub use options::{OnCorruption, Options};
 pub use recovery::{Recovered, Replay, Torn};
+pub use segment::{LOCK as LOCK_FILE, segment_name};
 pub use wal::Wal;

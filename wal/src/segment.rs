@@ -7,8 +7,8 @@ use crate::error::{Failed, Naming as _, UNREADABLE};
 use crate::files::{EIO, Files, PAGE};
 use crate::format::{self, FRAME_LEN, FrameHeader, HEADER_LEN, Kind, SegmentHeader, Sequence};
 
-/// The file that keeps others out.
-pub(crate) const LOCK: &str = "lock";
+/// The name of the file that is locked while a log is open.
+pub const LOCK: &str = "lock";
 /// A segment that is not finished yet.
 pub(crate) const NEXT: &str = "next.tmp";
 
@@ -42,7 +42,8 @@ impl Name {
     }
 }
 
-pub(crate) fn segment_name(id: u64) -> String {
+/// Returns the file name of the segment with this number.
+pub fn segment_name(id: u64) -> String {
     format!("segment-{id:020}")
 }
 

@@ -324,6 +324,11 @@ impl<F: Files> Wal<F> {
         self.older.len() + 1
     }
 
+    /// Returns the numbers of the segments that the log needs. See [`segment_name`].
+    pub fn needed_segments(&self) -> std::ops::RangeInclusive<u64> {
+        self.floor..=self.active.header.segment
+    }
+
     fn sound(&self) -> Result<(), Poisoned> {
         match &self.poison {
             Some(poison) => Err(poison.clone()),

@@ -8,10 +8,8 @@ use wal::{Files, Os, OsLock};
 
 use super::id::{ClusterId, Incarnation};
 use crate::NodeId;
+use crate::store::{NODE_FILE as FILE, NODE_LOCK as LOCK, restrict_to_owner};
 
-const FILE: &str = "passport";
-/// The process that holds this lock owns the directory.
-const LOCK: &str = "passport.lock";
 /// No node writes a longer file.
 const LENGTH_MAX: u64 = 1024;
 
@@ -76,6 +74,7 @@ impl DataDir {
     pub(super) fn enter(path: &Path) -> Result<Self, DataDirError> {
         let mut files = Os::open(path).map_err(failed("make", path))?;
         let file = path.join(LOCK);
+        restrict_to_owner(&file);
         match files.lock(LOCK).map_err(failed("lock", &file))? {
             Some(lock) => Ok(Self { path: path.to_owned(), _lock: lock }),
             None => Err(DataDirError::Locked { path: file }),
@@ -179,6 +178,7 @@ impl NodeMetadata {
 pub(super) fn replace(directory: &Path, name: &str, text: &str) -> Result<(), DataDirError> {
     let draft = directory.join(format!("{name}.new"));
     let written = File::create(&draft).and_then(|mut file| {
+        restrict_to_owner(&draft);
         file.write_all(text.as_bytes())?;
         file.sync_all()
     });

@@ -9,7 +9,8 @@ use wal::{AppendError, Files, Options, Os, Replay, Sequence, Torn, Wal};
 
 use crate::{NodeId, PersistCount, encoding};
 
-use super::{OpenError, Opened, Store, StoreError};
+use super::watch::Watch;
+use super::{OpenError, Opened, Store, StoreError, restrict_to_owner};
 
 /// The first byte of every record; the rest is in [postcard's format](https://postcard.jamesmunns.com).
 const VERSION: u8 = 1;
@@ -29,6 +30,9 @@ const SERVERS_SEGMENT: u64 = 8 << 20;
 /// off, and told (feature `tracing`). The crate `wal` says what proves it, and documents the files.
 /// Until a journal is [closed](Store::close), or opened again, nothing proves the last batches that
 /// share a page of 4 KiB.
+///
+/// A journal that is opened by path fails within about a second if its directory or one of its files is deleted, moved or
+/// replaced. Opening it also removes all access by group and others from its files.
 pub struct Journal<R, F: Files = Os> {
     wal: Wal<F>,
     /// The last record that was there at the opening: a node counts from there.
@@ -37,6 +41,8 @@ pub struct Journal<R, F: Files = Os> {
     needed: Option<Sequence>,
     /// The first failure.
     failure: Option<String>,
+    /// `None` if the journal was not opened by path.
+    watch: Option<Watch>,
     /// How many records were read back as they were written.
     checked: u32,
     records: PhantomData<fn(R) -> R>,
@@ -64,13 +70,15 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
     /// [`OpenError::Corrupt`] names the file and the byte; [`OpenError::Failed`] also when the
     /// journal is open already, here or in another process.
     pub fn open(path: impl AsRef<Path>) -> Opened<Self, R> {
-        Self::open_at(path.as_ref(), Self::options(), none)
+        Self::open_at(path.as_ref(), Self::options(), &[], none)
     }
 
-    /// Like [`Journal::open`], for a node that is a process: in shorter files.
+    /// Like [`Journal::open`], for a node that is a process. It uses shorter segments, and also watches the node's
+    /// files in the data directory that contains `path`.
     #[cfg(feature = "net")]
     pub(crate) fn open_for_server(path: &Path) -> Opened<Self, R> {
-        Self::open_at(path, Self::options().segment_bytes(SERVERS_SEGMENT), none)
+        let node_files = [super::NODE_FILE, super::NODE_LOCK].map(|name| path.with_file_name(name));
+        Self::open_at(path, Self::options().segment_bytes(SERVERS_SEGMENT), &node_files, none)
     }
 
     /// Like [`Journal::open`], where there must be a journal already.
@@ -94,26 +102,37 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
             let because = format!("{} is no directory, expected a journal's", path.display());
             return Err(OpenError::Failed { because });
         }
-        Self::open_at(path, Self::options().create(false), mend)
+        Self::open_at(path, Self::options().create(false), &[], mend)
     }
 
     fn open_at(
         path: &Path,
         options: Options,
+        also_watched: &[PathBuf],
         mend: impl FnMut(&[u8]) -> Option<R>,
     ) -> Opened<Self, R> {
         let failed = |source| OpenError::Failed {
             because: format!("cannot make {}: {source}", path.display()),
         };
         let files = Os::open(path).map_err(failed)?;
-        Self::recover(files, options, path, mend).map_err(|error| match error {
+        let opened = Self::recover(files, options, path, mend).map_err(|error| match error {
             OpenError::Corrupt { place, problem } => {
                 OpenError::Corrupt { place: path.join(place).display().to_string(), problem }
             }
             OpenError::Failed { because } => {
                 OpenError::Failed { because: format!("{}: {because}", path.display()) }
             }
-        })
+        });
+        let (mut journal, records) = opened?;
+        // An earlier release created files that all users could read.
+        restrict_to_owner(path);
+        let watch = Watch::start(path, also_watched).and_then(|mut watch| {
+            watch.set_segments(journal.wal.needed_segments())?;
+            Ok(watch)
+        });
+        journal.watch =
+            Some(watch.map_err(|error| OpenError::Failed { because: error.to_string() })?);
+        Ok((journal, records))
     }
 
     /// How a journal is kept by default: as a log is, but for longer records.
@@ -166,14 +185,18 @@ impl<R: Serialize + DeserializeOwned, F: Files> Journal<R, F> {
         }
         let base = wal.last();
         let (needed, failure, checked) = (None, None, 0);
-        let journal = Self { wal, base, needed, failure, checked, records: PhantomData };
+        let journal =
+            Self { wal, base, needed, failure, watch: None, checked, records: PhantomData };
         Ok((journal, records))
     }
 
     fn sound(&self) -> Result<(), StoreError> {
         match &self.failure {
             Some(because) => Err(StoreError::Poisoned { because: because.clone() }),
-            None => Ok(()),
+            None => match self.watch.as_ref().and_then(Watch::failure) {
+                Some(because) => Err(StoreError::Failed { because: because.clone() }),
+                None => Ok(()),
+            },
         }
     }
 
@@ -199,10 +222,16 @@ impl<R: Serialize + DeserializeOwned, F: Files> Journal<R, F> {
         Ok(())
     }
 
-    fn sync_and_forget(&mut self) -> Result<(), wal::SyncError> {
-        self.wal.sync()?;
-        if let Some(needed) = self.needed.take() {
-            self.wal.compact(needed)?;
+    fn sync_and_forget(&mut self) -> Result<(), Box<dyn std::error::Error>> {
+        let Self { wal, needed, watch, .. } = self;
+        wal.sync()?;
+        match (needed.take(), watch) {
+            (Some(needed), Some(watch)) => {
+                watch.change_segments(|| (wal.compact(needed), wal.needed_segments()))??;
+            }
+            (Some(needed), None) => drop(wal.compact(needed)?),
+            (None, Some(watch)) => watch.set_segments(wal.needed_segments())?,
+            (None, None) => {}
         }
         Ok(())
     }
@@ -234,6 +263,10 @@ impl<R: Serialize + DeserializeOwned, F: Files> Store<R> for Journal<R, F> {
         let needed = Sequence::new(self.base.get().saturating_add(before.0));
         self.needed = self.needed.max(Some(needed));
         Ok(())
+    }
+
+    fn check(&self) -> Result<(), StoreError> {
+        self.sound()
     }
 
     fn close(self: Box<Self>) -> Result<(), StoreError> {

@@ -119,6 +119,7 @@ impl<R: Clone> Storage<R> {
                 (*synced, *forgets) = (*written, false);
                 Ok(true)
             }
+            Self::Store(Kept { store: Some(store), .. }) => store.check().map(|()| false),
             Self::Store(_) | Self::Memory(_) => Ok(false),
         }
     }

@@ -221,3 +221,88 @@ fn each_bug_is_caught_by_the_promise_that_it_breaks() {
     check(Bug::RefusesLargeRecords, Promise::Service);
     check(Bug::OpensOnce, Promise::Service);
 }
+
+#[cfg(unix)]
+mod files {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt;
+    use std::path::Path;
+    use std::time::Instant;
+
+    use cluster::PersistCount;
+    use cluster::store::{Journal, Store};
+
+    use crate::threads_calls::LONG;
+
+    const SEGMENT: &str = "segment-00000000000000000001";
+
+    fn open(path: &Path) -> Journal<Vec<u8>> {
+        Journal::open(path).expect("it opens").0
+    }
+
+    /// Waits until `journal` has failed, and returns why it refuses to sync.
+    fn failure(mut journal: Journal<Vec<u8>>) -> String {
+        let deadline = Instant::now() + LONG;
+        while journal.check().is_ok() {
+            assert!(Instant::now() < deadline, "it notices nothing");
+            std::thread::sleep(std::time::Duration::from_millis(5));
+        }
+        journal.sync().expect_err("it has failed").to_string()
+    }
+
+    #[test]
+    fn a_journal_fails_when_a_file_is_deleted_moved_replaced_or_truncated() {
+        type Change = fn(&Path) -> std::io::Result<()>;
+        let replace: Change = |path| {
+            fs::copy(path.join(SEGMENT), path.join("copy"))?;
+            fs::rename(path.join("copy"), path.join(SEGMENT))
+        };
+        let changes: [(Change, &str); 5] = [
+            (|path| fs::remove_file(path.join(SEGMENT)), "1 was deleted or moved"),
+            (|path| fs::remove_file(path.join("lock")), "lock was deleted or moved"),
+            (|path| fs::rename(path, path.with_extension("moved")), "was deleted or moved"),
+            (replace, "1 was replaced"),
+            (|path| fs::write(path.join(SEGMENT), ""), "1 was truncated"),
+        ];
+        let changed = changes.map(|(change, expected)| {
+            let directory = tempfile::tempdir().expect("a directory");
+            let journal = open(&directory.path().join("journal"));
+            change(&directory.path().join("journal")).expect("it is changed");
+            (journal, expected, directory)
+        });
+        for (journal, expected, _directory) in changed {
+            let failure = failure(journal);
+            assert!(failure.contains(expected), "{failure}");
+        }
+    }
+
+    #[test]
+    fn a_journal_watches_its_new_segments_and_not_those_that_it_has_dropped() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (mut journal, mut count) = (open(directory.path()), 0);
+        while directory.path().join(SEGMENT).exists() {
+            count += 1;
+            journal.append(vec![1; 256 << 10]).expect("it is taken");
+            journal.sync().expect("it is synced");
+            journal.forget(PersistCount(count)).expect("it is taken");
+        }
+        let second = "segment-00000000000000000002";
+        fs::remove_file(directory.path().join(second)).expect("it is there");
+        let failure = failure(journal);
+        assert!(failure.contains(second), "{failure}");
+    }
+
+    #[test]
+    fn new_and_inherited_journals_are_for_their_owner_alone() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("journal");
+        for _ in 0..2 {
+            drop(open(&path));
+            for path in [path.join(SEGMENT), path.join("lock"), path.clone()] {
+                let mode = path.metadata().expect("it is there").permissions().mode();
+                assert_eq!(mode & 0o077, 0, "{}", path.display());
+                fs::set_permissions(path, fs::Permissions::from_mode(mode | 0o044)).expect("set");
+            }
+        }
+    }
+}

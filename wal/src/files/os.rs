@@ -17,6 +17,8 @@ use crate::BackgroundJob;
 
 /// A directory of the operating system. Missing parents are made.
 ///
+/// On Unix, a new directory has mode 0700 and new files have mode 0600.
+///
 /// Two locks in one directory exclude each other, whether one process wants them or two.
 #[derive(Clone, Debug)]
 pub struct Os {
@@ -32,7 +34,11 @@ impl Os {
     pub fn open(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = path.as_ref().to_owned();
         let missing: Vec<&Path> = path.ancestors().take_while(|it| !it.exists()).collect();
-        fs::create_dir_all(&path)?;
+        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        let mut builder = fs::DirBuilder::new();
+        #[cfg(unix)]
+        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+        builder.recursive(true).create(&path)?;
         for made in missing {
             match made.parent() {
                 Some(parent) if !parent.as_os_str().is_empty() => sync_dir(parent)?,
@@ -98,7 +104,7 @@ impl Files for Os {
 
     fn lock(&mut self, name: &str) -> io::Result<Option<OsLock>> {
         let path = self.path.join(name);
-        let file = OpenOptions::new().create(true).truncate(false).write(true).open(path)?;
+        let file = create_private().truncate(false).open(path)?;
         match fs4::FileExt::try_lock(&file) {
             Ok(()) => Ok(Some(OsLock(file))),
             Err(TryLockError::WouldBlock) => Ok(None),
@@ -108,8 +114,7 @@ impl Files for Os {
 
     fn create(&mut self, name: &str) -> io::Result<OsFile> {
         let path = self.path.join(name);
-        let mut options = OpenOptions::new();
-        options.create(true).truncate(true).read(true).write(true).open(path).map(OsFile::new)
+        create_private().truncate(true).read(true).open(path).map(OsFile::new)
     }
 
     fn open(&mut self, name: &str) -> io::Result<OsFile> {
@@ -178,6 +183,15 @@ impl Files for Os {
         let thread = thread::Builder::new().name("beside a log".to_owned());
         thread.spawn(move || work(&mut files)).map(BackgroundJob::running)
     }
+}
+
+/// Returns options that open a file for writing, and create it with access for its owner only.
+fn create_private() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.create(true).write(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options
 }
 
 #[cfg(unix)]
