@@ -300,15 +300,8 @@ impl Node for Replica {
             own_counter: 0,
         };
         let count = records.len();
-        if let Some(tables) = config.tables() {
-            let named = records.iter().rev().find_map(|record| match record {
-                Record::Spilled { table } => Some(*table),
-                _ => None,
-            });
-            let spilled =
-                Spilled::open(tables, id, named, seed).map_err(|problem| corrupt(0, problem))?;
-            replica.storage.open(spilled);
-        }
+        let opened = config.tables().map(|tables| replica.open_table(tables, &records));
+        let is_table_lost = opened.unwrap_or(Ok(false)).map_err(|problem| corrupt(0, problem))?;
         let trusts_disks = config.trusts_disks || config.planted.is(Mutant::EmptyCounts);
         if count == 0 && replica.members.count() > 1 && !trusts_disks {
             // The first of all: a node that finds any other record without it takes its disk for whole.
@@ -325,6 +318,7 @@ impl Node for Replica {
         for (position, record) in records.into_iter().enumerate() {
             replica.restore(record).map_err(|problem| corrupt(position, problem))?;
         }
+        replica.rebuild_table(is_table_lost, out);
         replica.storage.settle_rows(SETTLED_AT_BOOT);
         // Only now, so that a log that was shortened in between comes to the same.
         let dropped = replica.hints.limit(config.hints_max(), config.hint_bytes_max());
@@ -401,6 +395,7 @@ impl Node for Replica {
     }
 
     fn flush(&mut self, now: Now, out: &mut Out) {
+        self.storage.spilled().into_iter().for_each(Spilled::check);
         self.begin_batches(now, out);
         self.hear_itself(now, out);
     }

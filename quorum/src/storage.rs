@@ -3,6 +3,7 @@
 //! Each change is a [`record`] in the log, and an entry in the [`memtable`]. A [`rewrite`] keeps the log short; with a
 //! [`table`] on the disk it [spills](spill) entries there. A node that boots [restores](restore) itself from its log.
 
+mod checkpoint;
 #[cfg(feature = "tables")]
 pub(crate) mod fjall;
 pub(crate) mod found;
@@ -244,7 +245,7 @@ impl Storage {
     pub(crate) fn finish_spilling(&mut self, before: PersistCount) {
         if let Some(spilled) = &mut self.spilled {
             spilled.drop_removed(before, |key| self.memtable.get(key).is_some());
-            spilled.persist();
+            spilled.write_checkpoint();
         }
     }
 

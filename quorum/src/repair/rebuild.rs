@@ -62,6 +62,8 @@ pub(crate) struct Rebuild {
     sources: BTreeMap<NodeId, Source>,
     /// Whether the store may be new, as far as is known.
     pub(crate) may_be_new: bool,
+    /// Whether the node has lost its table. Then the store is known to have had data.
+    pub(crate) replaces_table: bool,
     /// The record that ends it, once it is written.
     last: Option<PersistCount>,
     /// An empty node that would found the store with a different layout.
@@ -95,7 +97,7 @@ impl Rebuild {
     pub(crate) fn new(own: NodeId, members: &Members) -> Self {
         let source = || Source { next: Next::Note, ..Source::new() };
         let sources = members.others(own).map(|node| (node, source())).collect();
-        Self { sources, may_be_new: true, last: None, dissenter: None }
+        Self { sources, may_be_new: true, replaces_table: false, last: None, dissenter: None }
     }
 
     /// The disk has all that `from` held, up to the key `upto`; all, if that is none.
@@ -143,7 +145,7 @@ impl Rebuild {
     }
 
     /// Whether all others have noted that the disk was emptied.
-    fn is_noted(&self) -> bool {
+    pub(crate) fn is_noted(&self) -> bool {
         self.sources.values().all(|source| source.next != Next::Note)
     }
 
@@ -174,6 +176,9 @@ impl Replica {
                 // One that is whole had something to store.
                 Next::Page { .. } => rebuild.may_be_new = false,
             }
+        }
+        if rebuild.replaces_table {
+            return self.go_on(out);
         }
         if is_met && rebuild.last.is_none() {
             let has_write = |tally| {
@@ -259,6 +264,9 @@ impl Replica {
         if let Some(layouts) = layouts.filter(|it| is_news(it)).filter(|_| !self.is_whole()) {
             self.go_by(now, *layouts, out);
         }
+        if !is_whole && self.must_wait_for(from) {
+            return;
+        }
         let source = self.rebuild.as_mut().and_then(|rebuild| rebuild.sources.get_mut(&from));
         match source {
             Some(source) if source.next == Next::Note && incarnation == self.incarnation => {
@@ -270,6 +278,26 @@ impl Replica {
             }
             Some(_) | None => self.counts.late += 1,
         }
+    }
+
+    /// Returns whether a node that has lost its table must wait for `other`, which lacks data too. It must if a write may
+    /// have been acknowledged only by nodes that lack data: the rebuild would complete without that write.
+    fn must_wait_for(&self, other: NodeId) -> bool {
+        let Some(rebuild) = self.rebuild.as_ref().filter(|it| it.replaces_table) else {
+            return false;
+        };
+        let (both, spread) = ([self.id, other], &self.quorums.spread);
+        let lacks = |node: &NodeId| {
+            both.contains(node)
+                || rebuild.sources.get(node).is_some_and(|it| it.next == Next::Lacks)
+        };
+        let lists = self.placement.current().lists();
+        lists.filter(|replicas| both.iter().all(|node| replicas.contains(node))).any(|replicas| {
+            let mut lacking = Tally::default();
+            let slots = replicas.iter().enumerate().filter(|(_, node)| lacks(node));
+            slots.for_each(|(slot, _)| lacking.add(slot));
+            spread.everywhere(self.config.write_level()).any(|it| spread.is_met(lacking, it))
+        })
     }
 
     pub(crate) fn on_page(
@@ -336,8 +364,11 @@ impl Replica {
     /// Asks for what is next, unless there is nothing more.
     fn go_on(&mut self, out: &mut Out) {
         let is_over = |source: &Source| matches!(source.next, Next::Done | Next::Lacks);
-        let is_done =
-            |rebuild: &Rebuild| rebuild.last.is_none() && rebuild.sources.values().all(is_over);
+        let is_done = |rebuild: &Rebuild| {
+            // Without a checkpoint of the new table, the next boot would take it for lost again.
+            let waits = rebuild.replaces_table && self.needs_checkpoint();
+            !waits && rebuild.last.is_none() && rebuild.sources.values().all(is_over)
+        };
         if self.rebuild.as_ref().is_some_and(is_done) {
             self.write_last(out);
         }
@@ -370,8 +401,11 @@ impl Replica {
         let (is_whole, heard) = (self.is_whole(), self.tombstones.heard(from));
         let layouts = Some(Box::new(self.layouts.clone()));
         out.send_now(from, Message::Noted { incarnation, is_whole, heard, layouts });
-        // It has just come up, and may have missed the same question.
-        let source = self.rebuild.as_mut().and_then(|rebuild| rebuild.sources.get_mut(&from));
+        // It has just come up, and may have missed the same question. Two nodes that wait for each other ask only once
+        // per probe.
+        let waits = |rebuild: &Rebuild| rebuild.replaces_table || rebuild.dissenter.is_some();
+        let rebuild = self.rebuild.as_mut().filter(|rebuild| is_news || !waits(rebuild));
+        let source = rebuild.and_then(|rebuild| rebuild.sources.get_mut(&from));
         if let Some(source) = source.filter(|source| source.next == Next::Note) {
             source.due_in = 0;
             self.ask_sources(out);

@@ -1,21 +1,32 @@
 //! Tables in directories.
 
+mod directory;
+mod error;
+#[cfg(test)]
+mod faults;
+mod journal;
+mod writer;
+
 use std::io;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
 use bytes::Bytes;
 use cluster::NodeId;
+use cluster::store::fail_node;
 use fjall::compaction::Leveled;
 use fjall::config::PinningPolicy;
-use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
+use fjall::{Database, Keyspace, KeyspaceCreateOptions};
 
-use crate::storage::long_keys::{self, stored_key, stored_row};
+pub use self::error::capture_table_errors;
+use self::error::{cause, damaged};
+use self::writer::{BATCH_KEY, Progress, Work, Writer};
+use crate::storage::long_keys::{self, stored_key};
 use crate::storage::prefetch::Prefetcher;
 use crate::storage::table::{Table, Tables};
 
@@ -58,31 +69,20 @@ impl Drop for Fjall {
     }
 }
 
-enum Work {
-    Write(Vec<(Vec<u8>, Option<Vec<u8>>)>),
-    Clear,
-    Sync,
-}
-
-/// How much the thread was told to do, and has done.
-#[derive(Default)]
-struct Progress {
-    told: AtomicUsize,
-    done: AtomicUsize,
-    failure: OnceLock<fjall::Error>,
-}
-
 impl Fjall {
-    fn open(path: &Path, memory: usize) -> fjall::Result<Self> {
+    fn open(path: &Path, memory: usize) -> io::Result<Self> {
+        directory::prepare(path)?;
         let share = |part: usize| (memory / part).max(MIB) as u64;
-        let database = Database::builder(path)
+        let builder = Database::builder(path)
             // The rest is for write buffers. The system caches the files too.
             .cache_size(share(4))
             .max_journaling_size(JOURNAL_BYTES)
             .manual_journal_persist(true)
             // With two, one turns in circles while the other merges files.
-            .worker_threads(1)
-            .open()?;
+            .worker_threads(1);
+        // `fjall` panics at some unexpected files.
+        let opened = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| builder.open()));
+        let database = opened.map_err(|_| damaged("its files are inconsistent"))?.map_err(cause)?;
         // One buffer is written to while others go to the disk.
         let buffer_max = share(4).min(2 * PIECE);
         let options = || {
@@ -95,106 +95,81 @@ impl Fjall {
                 .filter_block_pinning_policy(PinningPolicy::all(true))
                 .index_block_pinning_policy(PinningPolicy::all(true))
         };
-        let rows = database.keyspace("rows", options)?;
+        let rows = database.keyspace("rows", options).map_err(cause)?;
+        directory::sync_trees(path)?;
         let cached = rows.clone();
         // The node reads the row again, and meets any error then.
         let prefetcher = Prefetcher::start(move |key| drop(cached.get(stored_key(key))))?;
-        let ((work, told), progress) = (sync_channel::<Work>(QUEUE), Arc::new(Progress::default()));
-        let (written, reached) = (rows.clone(), Arc::clone(&progress));
-        let carry_out = move || {
-            let mut unsynced = 0;
-            for work in told {
-                unsynced += work.bytes();
-                let mut done = work.carry_out(&database, &written);
-                done = done.and_then(|()| seal_if_full(&written, buffer_max));
-                if unsynced >= PIECE {
-                    unsynced = 0;
-                    done = done.and_then(|()| database.persist(PersistMode::SyncData));
-                }
-                if let Err(error) = done {
-                    return drop(reached.failure.set(error));
-                }
-                reached.done.fetch_add(1, Ordering::Release);
-            }
-        };
-        let thread = std::thread::Builder::new().name("table".into()).spawn(carry_out)?;
+        let progress = Arc::new(Progress::new(path.to_owned()));
+        let writer = Writer::new(database, rows.clone(), buffer_max, Arc::clone(&progress))?;
+        let (work, queue) = sync_channel(QUEUE);
+        let thread = std::thread::Builder::new().name("table".into());
+        let thread = thread.spawn(move || writer.run(&queue))?;
         Ok(Self { rows, prefetcher, progress, work: Some(work), thread: Some(thread) })
     }
 
     fn tell(&self, work: Work) {
-        self.progress.told.fetch_add(1, Ordering::Release);
+        self.progress.submitted.fetch_add(1, Ordering::Release);
         // If the thread has ended, it has left its failure.
         let _ = self.work.as_ref().map(|thread| thread.send(work));
     }
 
     /// A node must not go on without its table: it would answer for what it does not know.
-    fn fail(&self, error: &fjall::Error) -> ! {
-        panic!(
-            "the table in {} failed: {error}; if the disk is full, make room and start the node again; \
-             if the table is damaged, start the node on an empty directory",
-            self.rows.path().display()
-        )
+    fn fail(&self, error: fjall::Error) -> ! {
+        fail_node(self.progress.fail(&cause(error)).clone())
     }
 
     /// How much is not done yet.
     fn left(&self) -> usize {
-        if let Some(error) = self.progress.failure.get() {
-            self.fail(error);
-        }
+        self.check();
         let done = self.progress.done.load(Ordering::Acquire);
-        self.progress.told.load(Ordering::Acquire) - done
+        self.progress.submitted.load(Ordering::Acquire) - done
     }
 }
 
-impl Work {
-    /// How much it writes.
-    fn bytes(&self) -> u64 {
-        let Self::Write(written) = self else { return 0 };
-        let size =
-            |(key, row): &(Vec<u8>, Option<Vec<u8>>)| key.len() + row.as_ref().map_or(0, Vec::len);
-        written.iter().map(size).sum::<usize>() as u64
+impl InDirectories {
+    /// Calls `action` with the directory of `node`, and adds the directory and the `attempt` to its error.
+    fn with_directory<T>(
+        &self,
+        node: NodeId,
+        attempt: &str,
+        action: impl FnOnce(&Path) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let path = self.path.join(node.to_string());
+        action(&path).map_err(|error| {
+            let message = format!("cannot {attempt} the table in {}: {error}", path.display());
+            io::Error::new(error.kind(), message)
+        })
     }
-
-    fn carry_out(self, database: &Database, rows: &Keyspace) -> fjall::Result<()> {
-        match self {
-            Self::Write(written) => {
-                let mut batch = database.batch();
-                for (key, row) in written {
-                    match row {
-                        Some(row) => batch.insert(rows, &*stored_key(&key), stored_row(&key, row)),
-                        None => batch.remove(rows, &*stored_key(&key)),
-                    }
-                }
-                batch.commit()
-            }
-            Self::Clear => rows.clear(),
-            Self::Sync => database.persist(PersistMode::SyncAll),
-        }
-    }
-}
-
-/// Starts a new write buffer if this one is full. Otherwise each write asks fjall's worker for that. During a long
-/// compaction these requests fill the worker's queue, and the worker then waits for ever to add a flush to it.
-fn seal_if_full(rows: &Keyspace, buffer_max: u64) -> fjall::Result<()> {
-    if rows.tree.active_memtable().size() > buffer_max {
-        rows.rotate_memtable()?;
-    }
-    Ok(())
 }
 
 impl Tables for InDirectories {
     fn open(&self, node: NodeId) -> io::Result<Arc<dyn Table>> {
-        let path = self.path.join(node.to_string());
-        let table = Fjall::open(&path, self.memory);
-        let failed = |error| io::Error::other(format!("cannot open {}: {error}", path.display()));
-        Ok(Arc::new(table.map_err(failed)?))
+        Ok(Arc::new(self.with_directory(node, "open", |path| Fjall::open(path, self.memory))?))
+    }
+
+    fn create(&self, node: NodeId) -> io::Result<Arc<dyn Table>> {
+        self.with_directory(node, "remove", directory::empty)?;
+        self.open(node)
+    }
+
+    #[cfg_attr(not(feature = "tracing"), expect(unused_variables))]
+    fn set_aside(&self, node: NodeId, problem: &str) -> io::Result<()> {
+        let aside = self.with_directory(node, "rename", directory::set_aside)?;
+        #[cfg(feature = "tracing")]
+        tracing::warn!(
+            %node, problem, old = %aside.display(),
+            "the table is unusable, so the node fetches its data from the other replicas; it waits while too many of \
+             them have lost data too; delete the old table when the node counts again"
+        );
+        Ok(())
     }
 }
 
 impl Table for Fjall {
     fn get(&self, key: &[u8]) -> Option<Bytes> {
         let begun = Instant::now();
-        let row = self.rows.get(stored_key(key)).unwrap_or_else(|error| self.fail(&error));
+        let row = self.rows.get(stored_key(key)).unwrap_or_else(|error| self.fail(error));
         self.prefetcher.note_read(key, begun.elapsed());
         row.map(|row| long_keys::row(key, Bytes::copy_from_slice(&row)))
     }
@@ -205,10 +180,11 @@ impl Table for Fjall {
 
     fn from(&self, first: Bound<&[u8]>) -> Box<dyn Iterator<Item = (Bytes, Bytes)> + '_> {
         Box::new(long_keys::scan(first, |first| {
-            self.rows.range::<&[u8], _>((first, Bound::Unbounded)).map(|row| {
-                let (key, row) = row.into_inner().unwrap_or_else(|error| self.fail(&error));
+            let rows = self.rows.range::<&[u8], _>((first, Bound::Unbounded)).map(|row| {
+                let (key, row) = row.into_inner().unwrap_or_else(|error| self.fail(error));
                 (Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&row))
-            })
+            });
+            rows.filter(|(key, _)| !key.starts_with(BATCH_KEY))
         }))
     }
 
@@ -228,6 +204,12 @@ impl Table for Fjall {
         self.left() == 0
     }
 
+    fn check(&self) {
+        if let Some(failure) = self.progress.failure.get() {
+            fail_node(failure.clone());
+        }
+    }
+
     fn clear(&self) {
         self.tell(Work::Clear);
         while !self.is_safe() {
@@ -241,9 +223,11 @@ mod tests {
     use std::collections::BTreeMap;
     use std::time::Duration;
 
+    use fjall::AbstractTree;
+
     use super::*;
 
-    fn wait_until_safe(table: &Fjall) {
+    pub(super) fn wait_until_safe(table: &Fjall) {
         let deadline = Instant::now() + Duration::from_secs(120);
         while !table.is_safe() {
             assert!(Instant::now() < deadline, "rows are not written");

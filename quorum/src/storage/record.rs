@@ -65,7 +65,7 @@ pub enum Record {
     },
     /// What older records say of entries is in the node's table.
     Spilled {
-        /// Which it is.
+        /// The id of the table plus the number of its checkpoint, with wrapping.
         table: u64,
     },
     /// The node has dropped tombstones, or keys that other nodes hold now.

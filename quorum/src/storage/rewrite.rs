@@ -159,7 +159,10 @@ impl Replica {
         let new = std::mem::take(&mut self.log.new);
         let Some(mut rewrite) = self.log.rewrite.take() else {
             let max = self.needed().saturating_mul(2).saturating_add(self.config.stale_bytes_max());
-            if self.log.bytes > max || self.is_half_full() {
+            // Until the rebuild can fetch, the log keeps naming the lost table, so that an operator can put it back.
+            let is_due =
+                self.needs_checkpoint() && self.rebuild.as_ref().is_none_or(Rebuild::is_noted);
+            if self.log.bytes > max || self.is_half_full() || is_due {
                 let older = self.log.bytes;
                 let first = self.write(Record::Again { incarnation: self.incarnation }, out);
                 let rebuild = self.rebuild.iter().flat_map(Rebuild::records);
@@ -208,7 +211,7 @@ impl Replica {
             }
             Next::Table if writes => {
                 if let Some(table) =
-                    self.storage.spilled().filter(|it| it.is_safe()).map(Spilled::id)
+                    self.storage.spilled.as_mut().and_then(Spilled::take_durable_mark)
                 {
                     rewrite.next = Next::Sync(self.write(Record::Spilled { table }, out));
                 }

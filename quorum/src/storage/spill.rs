@@ -3,7 +3,7 @@
 //! | key | row |
 //! |---|---|
 //! | `#` | how many large entries it has, by size |
-//! | `=` | which table it is, and how much is in it |
+//! | `=` | which table it is, how much is in it, and its [checkpoint](super::checkpoint) |
 //! | `b` and the key's text | the entry, if it is large |
 //! | `k` and the key's text | the entry; if it is large, an entry of version zero whose value is its header |
 //!
@@ -11,9 +11,11 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
+use std::io;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use cluster::store::fail_node;
 use cluster::{NodeId, PersistCount, encoding};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -36,6 +38,8 @@ type Write = (Vec<u8>, Option<Vec<u8>>);
 pub(crate) struct Spilled {
     table: Arc<dyn Table>,
     head: Head,
+    /// Whether the log has dropped records and has no checkpoint of this table.
+    pub(super) needs_checkpoint: bool,
     /// Rows that do not count any more, each with the record that says so.
     removed: BTreeMap<Key, (Row, PersistCount)>,
     recent: Recent,
@@ -64,10 +68,27 @@ impl Clone for Recent {
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Head {
-    /// Drawn when it was begun: a node's log says to which table it belongs.
-    id: u64,
+pub(crate) struct Head {
+    /// A random number, drawn when the table was created.
+    pub(super) id: u64,
     totals: Totals,
+    /// How many spills have completed.
+    pub(super) checkpoint: u64,
+    /// Whether the table was created in place of a lost one.
+    pub(super) is_replacement: bool,
+}
+
+impl Head {
+    /// Returns the number that identifies this table and its checkpoint in the log.
+    pub(super) fn mark(&self) -> u64 {
+        self.id.wrapping_add(self.checkpoint)
+    }
+
+    fn read(row: &[u8]) -> Result<Self, String> {
+        // An earlier release wrote only the first two fields.
+        let earlier = |(id, totals)| Self { id, totals, checkpoint: 0, is_replacement: false };
+        encoding::read(row).or_else(|_| encoding::read(row).map(earlier))
+    }
 }
 
 impl fmt::Debug for Spilled {
@@ -87,39 +108,39 @@ fn encoded(value: &impl Serialize) -> Vec<u8> {
 }
 
 impl Spilled {
-    /// The table of `node`, which its log says is the one named `id`. If it names none, the log has all that is needed, and
-    /// the table begins empty.
-    pub(crate) fn open(
-        tables: &dyn Tables,
-        node: NodeId,
-        id: Option<u64>,
-        seed: u64,
-    ) -> Result<Self, String> {
-        let table = tables.open(node).map_err(|error| error.to_string())?;
-        let head = match id {
-            Some(id) => {
-                let head = table.get(HEAD).map(|head| encoding::read::<Head>(&head)).transpose()?;
-                let found = head.map_or("none".into(), |head| format!("table {:x}", head.id));
-                let head = head.filter(|head| head.id == id);
-                let mut head =
-                    head.ok_or_else(|| format!("expected table {id:x}, found {found}"))?;
-                if let Some(counts) = table.get(LARGE_COUNTS) {
-                    head.totals.large = encoding::read(&counts)?;
-                }
-                head
-            }
-            None => {
-                table.clear();
-                let head = Head { id: seed, totals: Totals::default() };
-                table.write(vec![(HEAD.to_vec(), Some(encoded(&head)))]);
-                head
-            }
+    /// Opens the table of `node`. Returns `None` if it has no head.
+    pub(super) fn open(tables: &dyn Tables, node: NodeId) -> io::Result<Option<Self>> {
+        let damaged = |problem| {
+            io::Error::new(io::ErrorKind::InvalidData, format!("the table's head: {problem}"))
         };
-        Ok(Self { table, head, removed: BTreeMap::new(), recent: Recent::default() })
+        let table = tables.open(node)?;
+        let Some(row) = table.get(HEAD) else { return Ok(None) };
+        let mut head = Head::read(&row).map_err(damaged)?;
+        if let Some(counts) = table.get(LARGE_COUNTS) {
+            head.totals.large = encoding::read(&counts).map_err(damaged)?;
+        }
+        Ok(Some(Self::new(table, head, false)))
     }
 
-    pub(crate) fn id(&self) -> u64 {
-        self.head.id
+    /// Replaces the table of `node` with an empty one.
+    pub(super) fn create(
+        tables: &dyn Tables,
+        node: NodeId,
+        id: u64,
+        is_replacement: bool,
+    ) -> io::Result<Self> {
+        let table = tables.create(node)?;
+        let head = Head { id, totals: Totals::default(), checkpoint: 0, is_replacement };
+        table.write(vec![(HEAD.to_vec(), Some(encoded(&head)))]);
+        Ok(Self::new(table, head, is_replacement))
+    }
+
+    fn new(table: Arc<dyn Table>, head: Head, needs_checkpoint: bool) -> Self {
+        Self { table, head, needs_checkpoint, removed: BTreeMap::new(), recent: Recent::default() }
+    }
+
+    pub(super) fn head(&self) -> &Head {
+        &self.head
     }
 
     pub(crate) fn totals(&self) -> Totals {
@@ -132,7 +153,8 @@ impl Spilled {
 
     /// The whole entry of a key that was [found](Self::find).
     pub(crate) fn entry(&self, key: &Key) -> Entry {
-        let row = |kind| self.table.get(&name(kind, key)).expect("a table keeps its rows");
+        let lost = || fail_node(format!("the table has lost the row of {key:?}"));
+        let row = |kind| self.table.get(&name(kind, key)).unwrap_or_else(lost);
         let entry: Entry = decoded(&row(ENTRY));
         if entry.version.is_zero() { decoded(&row(BLOB)) } else { entry }
     }
@@ -253,17 +275,30 @@ impl Spilled {
         self.table.is_busy()
     }
 
-    pub(crate) fn is_safe(&self) -> bool {
-        self.table.is_safe()
+    /// Ends a spill: writes the next checkpoint, and begins to make the table durable.
+    pub(crate) fn write_checkpoint(&mut self) {
+        self.head.checkpoint += 1;
+        self.table.write(vec![(HEAD.to_vec(), Some(encoded(&self.head)))]);
+        self.table.persist();
     }
 
-    pub(crate) fn persist(&self) {
-        self.table.persist();
+    /// Returns the [mark](Head::mark) of the last checkpoint once it is durable. The caller appends it to the log.
+    pub(crate) fn take_durable_mark(&mut self) -> Option<u64> {
+        self.table.is_safe().then(|| {
+            self.needs_checkpoint = false;
+            self.head.mark()
+        })
+    }
+
+    /// Stops the node if the table has failed.
+    pub(crate) fn check(&self) {
+        self.table.check();
     }
 }
 
 fn decoded<T: DeserializeOwned>(row: &[u8]) -> T {
-    encoding::read(row).expect("a table holds what was written to it")
+    let damaged = |problem| fail_node(format!("the table has a damaged row: {problem}"));
+    encoding::read(row).unwrap_or_else(damaged)
 }
 
 fn found(key: &Key, row: &[u8]) -> Found<'static> {

@@ -23,15 +23,36 @@ pub trait Tables: Send + Sync + 'static {
     /// That of `node`, as it was left; an empty one, if there is none. It is opened once at a time.
     ///
     /// # Errors
-    /// When it cannot be opened, or is damaged.
+    /// Returns an error of the kind [`io::ErrorKind::InvalidData`] if the table is damaged. The node then replaces the table
+    /// if other nodes have copies of its keys. After any other error the node stays down.
     fn open(&self, node: NodeId) -> io::Result<Arc<dyn Table>>;
+
+    /// Opens an empty table for `node` in place of the existing one, which may be damaged. By default this opens the table
+    /// and [clears](Table::clear) it.
+    ///
+    /// # Errors
+    /// Returns an error if the table cannot be replaced. The node then stays down.
+    fn create(&self, node: NodeId) -> io::Result<Arc<dyn Table>> {
+        self.open(node).inspect(|table| table.clear())
+    }
+
+    /// Called before [`create`](Self::create) when the node gives up its table because of `problem`. An implementation may
+    /// report the problem and keep the old table for the operator. By default this does nothing.
+    ///
+    /// # Errors
+    /// Returns an error if the table cannot be kept. The node then stays down.
+    fn set_aside(&self, _node: NodeId, _problem: &str) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Rows by key, on a disk, in the order of their keys' bytes.
 ///
 /// After a crash there are all rows that were [safe](Self::is_safe), and of later [writes](Self::write) some first
-/// ones, each whole. No call waits for the disk, but for reads. A table that cannot read or write panics: the node must not go on, since it would answer for what it
-/// does not know.
+/// ones, each whole. No call waits for the disk, but for reads.
+///
+/// A table that cannot read or write calls [`fail_node`](cluster::store::fail_node) or panics, because the node must not
+/// answer without its data.
 pub trait Table: Send + Sync {
     /// The row of `key`.
     fn get(&self, key: &[u8]) -> Option<Bytes>;
@@ -54,6 +75,10 @@ pub trait Table: Send + Sync {
 
     /// Whether that is done, and all can be read that was written before.
     fn is_safe(&self) -> bool;
+
+    /// Stops the node if the table has failed in the background. The node calls this after every batch of inputs, so it must
+    /// not block. By default this does nothing.
+    fn check(&self) {}
 
     /// Removes all rows.
     fn clear(&self);

@@ -27,6 +27,7 @@ mod schedules;
 mod siblings;
 mod speculation;
 mod store;
+mod table_loss;
 mod tables;
 mod tombstones;
 mod usage;

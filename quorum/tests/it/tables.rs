@@ -60,6 +60,18 @@ impl Fragile {
         all.1.values().map(|table| table.lock().0.len()).sum()
     }
 
+    /// Returns the durable rows of `node`.
+    pub(crate) fn copy(&self, node: NodeId) -> Rows {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.1[&node].lock().0.clone()
+    }
+
+    /// Replaces the table of `node`, which is down, with `rows`.
+    pub(crate) fn put_back(&self, node: NodeId, rows: Rows) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *all.1.entry(node).or_default().lock() = (rows, VecDeque::new());
+    }
+
     /// How many bytes these rows have.
     fn bytes(&self) -> usize {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -394,7 +406,10 @@ fn a_node_with_an_emptied_disk_fills_its_table_anew() {
     assert_eq!(converged(rig.nodes()), Ok(()));
 }
 
-fn boot(config: &Config, records: Vec<Record>) -> Result<Replica, cluster::CorruptRecords> {
+pub(crate) fn boot(
+    config: &Config,
+    records: Vec<Record>,
+) -> Result<Replica, cluster::CorruptRecords> {
     let now = Now { monotonic: Timestamp::from_millis(1), wall: WallTime::from_nanos(1) };
     let members = Members::first(3).expect("a cluster");
     let boot = Boot { id: n(1), members, now, seed: 77, records };
@@ -409,12 +424,12 @@ fn a_log_goes_with_its_table() {
         rig.done(n(1), Request::put(format!("key {key}"), "value"));
     }
     let records = rig.disk(n(1)).to_vec();
-    assert!(boot(&config, records.clone()).is_ok());
+    assert!(boot(&config, records.clone()).expect("it starts").is_whole());
     let other = small(Config::default(), &Fragile::seeded(4));
-    for config in [Config::default(), other] {
-        let refused = boot(&config, records.clone()).expect_err("it lacks its table").to_string();
-        assert!(refused.contains("expected table"), "{refused}");
-    }
+    let rebuilding = boot(&other, records.clone()).expect("the others have copies");
+    assert!(!rebuilding.is_whole());
+    let refused = boot(&Config::default(), records).expect_err("it lacks its table").to_string();
+    assert!(refused.contains("expected table"), "{refused}");
 }
 
 /// It was started without one before.

@@ -1,0 +1,203 @@
+//! A table that has lost synced rows is detected at boot, and rebuilt from the other replicas.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cluster::sim::{Options, Sim};
+use cluster::{Cluster, Fault, Members, NodeId, Rng};
+use quorum::invariants::converged;
+use quorum::{Config, Record, Replica, Reply, Request, Value};
+
+use crate::rig::{Rig, all, among, n};
+use crate::tables::{Fragile, boot, small};
+
+const KEYS: usize = 100;
+const SETTLED: Duration = Duration::from_secs(3);
+
+/// Writes `value` to all keys through n1, and delivers messages only among `nodes`.
+fn write_all(rig: &mut Rig, value: &str, nodes: &[NodeId]) {
+    for key in 0..KEYS {
+        let request = rig.request(n(1), Request::put(format!("key {key}"), value));
+        rig.deliver(among(nodes));
+        assert!(matches!(rig.answer(request), Some(Ok(_))), "key {key}");
+    }
+}
+
+#[track_caller]
+fn assert_holds_all(rig: &Rig, node: NodeId, value: &str) {
+    assert!(rig.node(node).is_whole(), "{node} does not count");
+    for key in 0..KEYS {
+        assert_eq!(rig.entry(node, &format!("key {key}")).value, Some(value.into()), "key {key}");
+    }
+}
+
+#[test]
+fn a_node_whose_table_went_back_does_not_count_until_it_is_rebuilt() {
+    let tables = Fragile::seeded(1);
+    let mut rig = Rig::new(small(Config::default(), &tables), 3);
+    write_all(&mut rig, "old", &[n(1), n(2), n(3)]);
+    let old = tables.copy(n(2));
+    write_all(&mut rig, "new", &[n(1), n(2)]);
+    rig.crash(n(2));
+    tables.put_back(n(2), old);
+    // n1 is now the only node with the new values. A restart must not make n2 forget that it lacks them.
+    for _ in 0..2 {
+        rig.restart(n(2));
+        let read = rig.request(n(3), Request::get("key 0"));
+        rig.run(SETTLED, among(&[n(2), n(3)]));
+        assert!(matches!(rig.answer(read), Some(Err(_))), "{:?}", rig.answer(read));
+        assert!(!rig.node(n(2)).is_whole());
+    }
+    while !rig.node(n(2)).is_whole() {
+        rig.run(Duration::from_millis(10), all);
+    }
+    // The rebuild is not repeated, however soon the node restarts.
+    rig.crash(n(2));
+    rig.restart(n(2));
+    assert_holds_all(&rig, n(2), "new");
+    assert_eq!(rig.violation, None);
+}
+
+#[test]
+fn nodes_that_have_all_lost_their_tables_wait_until_these_are_put_back() {
+    let (tables, nodes) = (Fragile::seeded(2), [n(1), n(2), n(3)]);
+    let mut rig = Rig::new(small(Config::default(), &tables), 3);
+    write_all(&mut rig, "value", &nodes);
+    rig.run(SETTLED, all);
+    let copies = nodes.map(|node| tables.copy(node));
+    nodes.iter().for_each(|&node| rig.crash(node));
+    for node in nodes {
+        tables.put_back(node, BTreeMap::new());
+        rig.restart(node);
+    }
+    let read = rig.request(n(1), Request::get("key 0"));
+    rig.run(SETTLED, all);
+    assert!(matches!(rig.answer(read), Some(Err(_))), "{:?}", rig.answer(read));
+    assert!(rig.nodes().all(|node| !node.is_whole()));
+
+    nodes.iter().for_each(|&node| rig.crash(node));
+    for (node, copy) in nodes.into_iter().zip(copies) {
+        tables.put_back(node, copy);
+        rig.restart(node);
+    }
+    rig.run(SETTLED, all);
+    nodes.iter().for_each(|&node| assert_holds_all(&rig, node, "value"));
+}
+
+#[test]
+fn the_only_replica_of_a_key_stays_down_and_keeps_its_table() {
+    let tables = Fragile::seeded(3);
+    let config = Config::default().with_quorums(1, 1, 1);
+    let config = small(config, &tables);
+    let mut rig = Rig::new(config.clone(), 3);
+    write_all(&mut rig, "old", &[n(1), n(2), n(3)]);
+    let old = tables.copy(n(1));
+    write_all(&mut rig, "new", &[n(1), n(2), n(3)]);
+    tables.put_back(n(1), old.clone());
+    let refusal = boot(&config, rig.disk(n(1)).to_vec()).expect_err("it is behind").to_string();
+    assert!(refusal.contains("has lost writes; no other node has a copy"), "{refusal}");
+    assert_eq!(tables.copy(n(1)), old);
+}
+
+#[test]
+fn a_log_that_is_older_than_its_table_is_refused() {
+    let config = small(Config::default(), &Fragile::seeded(4));
+    let mut rig = Rig::new(config.clone(), 3);
+    write_all(&mut rig, "old", &[n(1), n(2), n(3)]);
+    let old = rig.disk(n(1)).to_vec();
+    write_all(&mut rig, "new", &[n(1), n(2), n(3)]);
+    let refusal = boot(&config, old).expect_err("it is old").to_string();
+    assert!(refusal.contains("the log is missing or an old copy"), "{refusal}");
+}
+
+#[test]
+fn a_table_of_an_earlier_release_opens_and_gets_a_checkpoint() {
+    use cluster::testing::Machine;
+    use cluster::{Input, Node, Now, Timestamp, WallTime};
+
+    // The head of table 7 without rows: its id, and three counts for each of four keyspaces.
+    let head = [&[7][..], &[0; 12]].concat();
+    let tables = Fragile::seeded(5);
+    tables.put_back(n(1), BTreeMap::from([(b"=".to_vec(), head.into())]));
+    let config = small(Config::default(), &tables);
+    let incarnation = quorum::Incarnation::new(1);
+    let records = vec![Record::Again { incarnation }, Record::Spilled { table: 7 }];
+    let mut machine = Machine::<Replica>::with_disk(records);
+    let mut now = Now { monotonic: Timestamp::from_millis(1), wall: WallTime::from_nanos(1) };
+    let members = Members::first(3).expect("a cluster");
+    machine.boot(&config, (n(1), &members), now, 1).expect("it starts");
+    for _ in 0..10 {
+        machine.flush(now, &mut Vec::new());
+        machine.sync(now, machine.written());
+        now.monotonic = machine.node().and_then(Node::deadline).expect("it probes");
+        machine.handle(now, Input::Timer);
+    }
+    assert!(machine.node().expect("up").is_whole());
+    assert!(machine.records().contains(&Record::Spilled { table: 8 }), "{:?}", machine.records());
+}
+
+fn run(sim: &mut Sim<Replica>, span: Duration) {
+    assert!(sim.poll(sim.now() + span).is_none(), "no request is pending");
+}
+
+/// Retries `request` at `node` until it succeeds.
+fn call(sim: &mut Sim<Replica>, node: NodeId, request: &Request) -> Reply {
+    for _ in 0..100 {
+        sim.submit(node, request.clone());
+        match sim.poll(sim.now() + Duration::from_secs(5)).expect("an answer").outcome {
+            Ok(Ok(reply)) => return reply,
+            _ => run(sim, Duration::from_millis(100)),
+        }
+    }
+    panic!("{request:?} does not succeed");
+}
+
+#[test]
+fn no_acknowledged_write_is_lost_when_simulated_tables_lose_their_newest_rows() {
+    for seed in 0..10 {
+        let (tables, mut rng) = (Fragile::seeded(seed), Rng::from_seed(seed));
+        let members = Members::first(3).expect("a cluster");
+        let config = small(Config::default(), &tables);
+        let mut sim = Sim::new(config, members, Options::seeded(seed)).expect("valid");
+        let inject = |sim: &mut Sim<Replica>, fault| sim.inject(&fault).expect("supported");
+        let mut expected = BTreeMap::new();
+        run(&mut sim, SETTLED);
+        for round in 0..3 {
+            let first = rng.index(3) as u32;
+            let [damaged, lagging, intact] = [0, 1, 2].map(|step| n(1 + (first + step) % 3));
+            let old = tables.copy(damaged);
+            inject(&mut sim, Fault::Crash { node: lagging });
+            for step in 0..60 {
+                let (key, value) = (format!("key {}", rng.index(40)), format!("{round} {step}"));
+                call(&mut sim, intact, &Request::put(key.as_str(), value.as_str()));
+                expected.insert(key, Value::from(value));
+            }
+            inject(&mut sim, Fault::Crash { node: intact });
+            inject(&mut sim, Fault::Crash { node: damaged });
+            tables.put_back(damaged, old);
+            inject(&mut sim, Fault::Restart { node: damaged });
+            inject(&mut sim, Fault::Restart { node: lagging });
+            run(&mut sim, Duration::from_secs(1));
+            for (key, value) in &expected {
+                sim.submit(lagging, Request::get(key.as_str()));
+                let outcome = sim.poll(sim.now() + SETTLED).expect("an answer").outcome;
+                if let Ok(Ok(Reply::Value { value: read, .. })) = outcome {
+                    assert_eq!(read.as_ref(), Some(value), "seed {seed}: a stale read of {key}");
+                }
+            }
+            inject(&mut sim, Fault::Restart { node: intact });
+            // The rebuild is interrupted at some point.
+            run(&mut sim, rng.span(Duration::ZERO..=Duration::from_millis(500)));
+            inject(&mut sim, Fault::Crash { node: damaged });
+            inject(&mut sim, Fault::Restart { node: damaged });
+            run(&mut sim, 10 * SETTLED);
+            let node = sim.node(damaged).expect("up");
+            assert!(node.is_whole(), "seed {seed}");
+            for (key, value) in &expected {
+                let held = node.entry(&key.as_str().into()).value;
+                assert_eq!(held.as_ref(), Some(value), "seed {seed}: {key}");
+            }
+            assert_eq!(converged((1..=3).filter_map(|node| sim.node(n(node)))), Ok(()));
+        }
+    }
+}
