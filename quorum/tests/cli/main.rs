@@ -1,5 +1,6 @@
 //! The binary `quorum`, as its users meet it: real processes.
 
+mod backups;
 mod cells;
 mod consistency;
 #[path = "../../../cluster/tests/support/dev.rs"]
@@ -8,6 +9,8 @@ mod pipeline;
 #[path = "../../../cluster/tests/support/program.rs"]
 mod program;
 mod scan;
+#[cfg(unix)]
+mod storage;
 #[path = "../../../cluster/tests/support/unheard.rs"]
 mod unheard;
 

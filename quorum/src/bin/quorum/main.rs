@@ -55,6 +55,8 @@ enum Command {
     Backup(backup::Backup),
     /// Write what a backup has to the store
     Restore(backup::Restore),
+    /// Check that a backup is complete and undamaged; needs no cluster
+    Verify(backup::Verify),
     #[command(flatten)]
     Manual(Manual),
 }
@@ -62,6 +64,7 @@ enum Command {
 fn main() -> ExitCode {
     let Arguments { command, logging } = cluster::cli::arguments();
     let begun = logging.begin(matches!(command, Command::Run(_))).map_err(anyhow::Error::from);
+    quorum::capture_table_errors();
     let done = begun.and_then(|()| command.carry_out());
     let failed = |error| fail("quorum", &error, ask::exit(&error).into());
     done.map_or_else(failed, |()| ExitCode::SUCCESS)
@@ -81,6 +84,7 @@ impl Command {
             Self::Layout(layout) => layout.run(),
             Self::Backup(backup) => backup.run(),
             Self::Restore(restore) => restore.run(),
+            Self::Verify(verify) => verify.run(),
             Self::Manual(manual) => Ok(print(manual.text(Arguments::command())?)?),
         }
     }

@@ -1,0 +1,105 @@
+//! Backups are verified before they are restored.
+
+use std::fs;
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use crate::{QUORUM, answers, asked, start};
+
+/// Runs `command` with `input` in a pipe, and returns its exit code and its output.
+fn piped(mut command: Command, input: &[u8]) -> (Option<i32>, String) {
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().expect("it starts");
+    child.stdin.take().expect("a pipe").write_all(input).expect("it reads its input");
+    let output = child.wait_with_output().expect("it ends");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    (output.status.code(), text)
+}
+
+fn verify(input: &[u8]) -> (Option<i32>, String) {
+    let mut command = Command::new(QUORUM);
+    command.args(["verify", "-"]);
+    piped(command, input)
+}
+
+/// Returns a backup of these keys and values as an earlier release wrote it.
+fn without_checksum(keys: &[(String, String)]) -> Vec<u8> {
+    let word = |word: &str| format!("${}\r\n{word}\r\n", word.len());
+    let set = |(key, value): &(String, String)| {
+        format!("*3\r\n{}{}{}", word("SET"), word(key), word(value))
+    };
+    let end = word(&format!("keys in this backup: {}", keys.len()));
+    format!("{}*2\r\n{}{end}", keys.iter().map(set).collect::<String>(), word("ECHO")).into_bytes()
+}
+
+#[test]
+fn a_damaged_backup_is_refused_before_anything_is_written() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("backup");
+    let file = path.to_str().expect("text");
+    let dev = start(9_600, &[]);
+    answers(&dev, 0, "MSET a old balance 100.00", "+OK");
+    assert_eq!(dev.said("backup", &[file]).0, Some(0));
+    assert_eq!(fs::read_dir(directory.path()).expect("a directory").count(), 1, "no draft is left");
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::PermissionsExt;
+        assert_eq!(path.metadata().expect("it is there").permissions().mode() & 0o777, 0o600);
+    }
+    let whole = fs::read_to_string(&path).expect("it is there");
+    assert_eq!(verify(whole.as_bytes()), (Some(0), "2 keys\n".to_owned()));
+
+    answers(&dev, 0, "SET a new", "+OK");
+    let flipped = whole.replace("100.00", "900.00");
+    for (damaged, expected) in [(&*flipped, "checksum"), (&whole[..whole.len() - 80], "at byte")] {
+        fs::write(&path, damaged).expect("it is written");
+        let from_pipe = piped(dev.command("restore", &["-"]), damaged.as_bytes());
+        for (code, said) in [dev.said("restore", &[file]), from_pipe, verify(damaged.as_bytes())] {
+            assert!(code == Some(1) && said.contains(expected), "{said}");
+        }
+        assert_eq!(asked(&dev, 0, "GET a").as_deref(), Some("new"));
+    }
+    let stdin = if cfg!(unix) { "/dev/stdin" } else { "-" };
+    assert_eq!(piped(dev.command("restore", &[stdin]), whole.as_bytes()).0, Some(0));
+    assert_eq!(asked(&dev, 0, "GET a").as_deref(), Some("old"));
+}
+
+#[test]
+fn a_restore_reports_its_progress_and_resumes_there() {
+    let dev = start(9_700, &[]);
+    let mut keys: Vec<_> = (0..1500).map(|key| (format!("key{key}"), "value".into())).collect();
+    // The store refuses this value.
+    keys[1200].1 = "v".repeat(9 << 20);
+    let restore = |options: &[&str], keys: &[_]| {
+        piped(dev.command("restore", &[options, &["-"]].concat()), &without_checksum(keys))
+    };
+    let (code, said) = restore(&[], &keys);
+    assert!(code != Some(0) && said.contains("has no checksum"), "{said}");
+    assert!(said.contains("1000 of 1500 keys are restored"), "{said}");
+    assert!(said.contains("(resume with --skip 1200): cannot write key1200"), "{said}");
+
+    keys[1200].1 = "small".into();
+    answers(&dev, 0, "SET key1199 newer", "+OK");
+    let (code, said) = restore(&["--skip", "1501"], &keys);
+    assert!(code == Some(2) && said.contains("at most 1500"), "{said}");
+    let (code, said) = restore(&["--skip", "1200"], &keys);
+    assert!(code == Some(0) && said.starts_with("300 keys"), "{said}");
+    for (line, reply) in [("DBSIZE", ":1500"), ("GET key1199", "newer"), ("GET key1200", "small")] {
+        assert_eq!(asked(&dev, 1, line).as_deref(), Some(reply));
+    }
+}
+
+#[test]
+fn a_backup_that_fails_leaves_no_file_and_touches_no_other() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let other = directory.path().join("backup.part");
+    fs::write(&other, "another backup").expect("it is written");
+    let nodes = format!("1=127.0.0.1:{}", crate::dev::wait::first_port(9_800));
+    let mut command = Command::new(QUORUM);
+    command.args(["backup", "--cluster", "none", "--timeout", "100ms", "--nodes", &nodes]);
+    command.arg(directory.path().join("backup"));
+    let (code, said) = piped(command, b"");
+    assert!(code == Some(69) && said.contains("backup was not written"), "{said}");
+    assert_eq!(fs::read_dir(directory.path()).expect("a directory").count(), 1);
+    assert_eq!(fs::read_to_string(other).expect("it is there"), "another backup");
+}

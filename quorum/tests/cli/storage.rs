@@ -1,0 +1,266 @@
+//! Real nodes whose files are damaged, deleted or cannot be written.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use crate::dev::Process;
+use crate::dev::wait::{LONG, eventually, first_port};
+use crate::{PATIENT, QUORUM, said};
+
+/// Enough keys of [`VALUE_BYTES`] for a node to move some to its table, and to drop them from its log.
+const KEYS: usize = 200;
+const VALUE_BYTES: usize = 64 << 10;
+
+/// A store whose nodes all have a table and hold all keys.
+struct Nodes {
+    running: Vec<Option<Process>>,
+    port: u16,
+    directory: tempfile::TempDir,
+}
+
+impl Nodes {
+    fn new(count: usize, ports_from: u16) -> Self {
+        let running = (0..count).map(|_| None).collect();
+        let directory = tempfile::tempdir().expect("a directory");
+        Self { running, port: first_port(ports_from), directory }
+    }
+
+    fn data(&self, node: usize) -> PathBuf {
+        self.directory.path().join(format!("n{node}"))
+    }
+
+    fn table(&self, node: usize) -> PathBuf {
+        self.data(node).join(format!("table/n{node}"))
+    }
+
+    fn front(&self, node: usize) -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, self.port + node as u16 - 1).into()
+    }
+
+    fn log(&self, node: usize) -> String {
+        fs::read_to_string(self.data(node).with_extension("log")).expect("a log")
+    }
+
+    fn start(&mut self, node: usize) {
+        let count = self.running.len();
+        let address = |id| format!("{id}=127.0.0.1:{}", self.front(id).port() + 10_000);
+        let nodes = (1..=count).map(address).collect::<Vec<_>>().join(",");
+        let majority = count / 2 + 1;
+        let line = format!(
+            "run --id {node} --cluster test --nodes {nodes} --redis {} --table 16 --replication {count} \
+             --read-quorum {majority} --write-quorum {majority}",
+            self.front(node)
+        );
+        fs::create_dir_all(self.data(node)).expect("it is created");
+        let log = fs::File::create(self.data(node).with_extension("log")).expect("it is created");
+        let mut command = Command::new(QUORUM);
+        command.args(line.split(' ')).args(PATIENT).arg("--data").arg(self.data(node));
+        command.env_remove("RUST_LOG").stdin(Stdio::null()).stderr(log);
+        self.running[node - 1] = Some(Process(command.spawn().expect("it starts")));
+    }
+
+    fn kill(&mut self, node: usize) {
+        self.running[node - 1] = None;
+    }
+
+    #[track_caller]
+    fn answers(&self, node: usize, line: &str, expected: &str) {
+        eventually(&format!("n{node} does not answer {line}"), || {
+            (said(self.front(node), &[line])?[0] == expected).then_some(())
+        });
+    }
+
+    /// Waits until the node has ended by itself with an error, and returns its log.
+    #[track_caller]
+    fn failure(&mut self, node: usize) -> String {
+        let mut process = self.running[node - 1].take().expect("it was started");
+        let status = eventually("it does not end", || process.0.try_wait().expect("its status"));
+        let log = self.log(node);
+        assert_eq!(status.code(), Some(1), "{log}");
+        assert!(!log.contains("panicked") && !log.contains("Poisoned"), "{log}");
+        log
+    }
+
+    /// Sets keys to `fill` until one fails, and returns how many were acknowledged.
+    fn write(&self, fill: &str) -> usize {
+        let stream = TcpStream::connect(self.front(1)).expect("it listens");
+        stream.set_read_timeout(Some(LONG)).expect("a timeout");
+        let (mut replies, value) = (BufReader::new(&stream).lines(), fill.repeat(VALUE_BYTES));
+        let set = |key: &usize| {
+            let command =
+                format!("*3\r\n$3\r\nSET\r\n$3\r\n{key:03}\r\n${VALUE_BYTES}\r\n{value}\r\n");
+            (&stream).write_all(command.as_bytes()).is_ok()
+                && replies.next().is_some_and(|reply| reply.is_ok_and(|it| it == "+OK"))
+        };
+        (0..KEYS).take_while(set).count()
+    }
+
+    #[track_caller]
+    fn assert_reads(&self, node: usize, keys: usize, fill: &str) {
+        let value = fill.repeat(VALUE_BYTES);
+        for key in 0..keys {
+            let read = eventually("it does not serve", || {
+                said(self.front(node), &[&format!("GET {key:03}")])?
+                    .pop()
+                    .filter(|it| !it.starts_with('-'))
+            });
+            assert!(read == value, "key {key} is {read:.20}");
+        }
+    }
+
+    /// Kills the node once its log has dropped its first segment, so that it depends on its table.
+    fn kill_after_spill(&mut self, node: usize) {
+        let first = self.data(node).join("journal/segment-00000000000000000001");
+        eventually("the log is not compacted", || {
+            (!first.exists()).then_some(()).or_else(|| {
+                assert_eq!(self.write("a"), KEYS);
+                None
+            })
+        });
+        self.kill(node);
+    }
+}
+
+/// Returns all files in `directory`, at any depth.
+fn files(directory: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(directory).expect("a directory").map(|it| it.expect("a file").path());
+    paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
+}
+
+fn copy(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-R").args([from, to]).status().expect("it runs").success());
+}
+
+#[test]
+fn a_single_node_with_an_old_or_missing_table_or_log_stays_down() {
+    let mut nodes = Nodes::new(1, 9_000);
+    nodes.start(1);
+    nodes.answers(1, "SET up yes", "+OK");
+    nodes.kill_after_spill(1);
+    let (table, old, current) = (nodes.table(1), nodes.data(8), nodes.data(9));
+    copy(&table, &old);
+    nodes.start(1);
+    nodes.answers(1, "GET up", "yes");
+    assert_eq!(nodes.write("b"), KEYS);
+    nodes.kill(1);
+
+    fs::rename(&table, &current).expect("it is moved");
+    for expected in ["found none", "the table has lost writes"] {
+        nodes.start(1);
+        let log = nodes.failure(1);
+        assert!(log.contains(expected) && log.contains("no other node has a copy"), "{log}");
+        fs::remove_dir_all(&table).expect("it is removed");
+        fs::rename(if old.exists() { &old } else { &current }, &table).expect("it is moved");
+    }
+    nodes.start(1);
+    nodes.assert_reads(1, KEYS, "b");
+    nodes.kill(1);
+
+    fs::remove_dir_all(nodes.data(1).join("journal")).expect("it is removed");
+    nodes.start(1);
+    nodes.failure(1);
+    assert!(table.join("0.jnl").exists());
+}
+
+#[test]
+fn a_node_with_a_damaged_table_rebuilds_from_its_peers() {
+    let mut nodes = Nodes::new(3, 9_100);
+    (1..=3).for_each(|node| nodes.start(node));
+    nodes.answers(1, "SET up yes", "+OK");
+    nodes.kill_after_spill(2);
+    fs::remove_file(nodes.table(2).join("keyspaces/1/current")).expect("it is removed");
+    nodes.start(2);
+    eventually("it does not rebuild", || nodes.log(2).contains("table is unusable").then_some(()));
+    eventually("it does not count again", || {
+        let reply = said(nodes.front(2), &["CONSISTENCY all", "GET up"])?;
+        (reply[1] == "yes").then_some(())
+    });
+    assert!(nodes.table(2).with_extension("old-1").join("0.jnl").exists());
+    nodes.kill(1);
+    nodes.assert_reads(2, KEYS, "a");
+}
+
+#[test]
+fn a_table_that_was_not_completely_created_is_created_again() {
+    let mut nodes = Nodes::new(1, 9_200);
+    let created = ["lock", "0.jnl", "version", "keyspaces/0/v0"];
+    for count in 1..=created.len() {
+        fs::create_dir_all(nodes.table(1).join("keyspaces/0")).expect("it is created");
+        for name in &created[..count] {
+            fs::write(nodes.table(1).join(name), "").expect("it is written");
+        }
+        nodes.start(1);
+        nodes.answers(1, "SET up yes", "+OK");
+        nodes.kill(1);
+        fs::remove_dir_all(nodes.data(1)).expect("it is removed");
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_full_disk_under_the_table_ends_the_node_with_its_cause_and_loses_nothing() {
+    let mut nodes = Nodes::new(1, 9_300);
+    nodes.start(1);
+    nodes.answers(1, "SET up yes", "+OK");
+    // The background worker writes this manifest after its first flush.
+    let manifest = nodes.table(1).join("keyspaces/1/v1");
+    std::os::unix::fs::symlink("/dev/full", &manifest).expect("it is created");
+    let acknowledged = nodes.write("a");
+    let log = nodes.failure(1);
+    assert!(log.contains("No space left on device") && log.contains("table/n1"), "{log}");
+    fs::remove_file(manifest).expect("it is removed");
+    nodes.start(1);
+    assert!(acknowledged > 0);
+    nodes.assert_reads(1, acknowledged, "a");
+}
+
+#[test]
+fn an_idle_node_ends_when_a_file_is_deleted_moved_or_replaced() {
+    let mut nodes = Nodes::new(1, 9_400);
+    let (data, moved) = (nodes.data(1), nodes.data(9));
+    for (name, is_replaced) in [
+        ("passport", false),
+        ("passport.lock", false),
+        ("journal/segment-00000000000000000001", true),
+        ("table/n1", false),
+        ("table/n1/0.jnl", true),
+        ("", false),
+    ] {
+        nodes.start(1);
+        nodes.answers(1, "SET up yes", "+OK");
+        let path = data.join(name);
+        if is_replaced {
+            copy(&path, &moved);
+            fs::rename(&moved, &path).expect("it is replaced");
+        } else {
+            fs::rename(&path, &moved).expect("it is moved");
+        }
+        let (log, change) =
+            (nodes.failure(1), if is_replaced { "replaced" } else { "deleted or moved" });
+        assert!(log.contains(&format!("was {change}")) && log.contains(name), "{log}");
+        let _ = fs::remove_dir_all(&data);
+        let _ = fs::remove_dir_all(&moved).or_else(|_| fs::remove_file(&moved));
+    }
+}
+
+#[test]
+fn new_and_inherited_files_are_for_their_owner_alone() {
+    let mut nodes = Nodes::new(1, 9_500);
+    for _ in 0..2 {
+        nodes.start(1);
+        nodes.answers(1, "SET up yes", "+OK");
+        nodes.kill(1);
+        let files = files(&nodes.data(1));
+        assert!(files.len() > 8, "{files:?}");
+        for path in files.iter().chain(&[nodes.table(1), nodes.data(1).join("journal")]) {
+            let mode = path.metadata().expect("it is there").permissions().mode();
+            assert_eq!(mode & 0o077, 0, "{}", path.display());
+            // As an earlier release left it.
+            fs::set_permissions(path, fs::Permissions::from_mode(mode | 0o044)).expect("it is set");
+        }
+    }
+}
