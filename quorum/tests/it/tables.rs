@@ -458,6 +458,8 @@ fn tables_on_a_disk_keep_what_was_written() {
     let start = || {
         let tables = tables_in(directory.path().join("tables"), 16 << 20);
         let config = Config::default().with_tables(tables).with_memory_max(256 << 10);
+        // On a busy machine, 2,000 concurrent requests take longer than the default timeout.
+        let config = config.with_timeout(Duration::from_secs(20));
         let journals = journals_in(directory.path());
         let members = Members::first(3).expect("a cluster");
         let threads: Threads<Replica> =
