@@ -168,7 +168,7 @@ pub use node::Replica;
 pub use repair::tombstones::Collected;
 pub use request::{Event, Reply, Request, Response, Status};
 #[cfg(feature = "tables")]
-pub use storage::fjall::tables_in;
+pub use storage::fjall::{capture_table_errors, tables_in};
 pub use storage::record::Record;
 pub use storage::table::{Table, Tables};
 pub use store::{Call, Read, Store, StoreError};

@@ -88,8 +88,10 @@ impl<N: Node> WorkerPool<N> {
     fn serve(&self, place: usize, what: impl FnOnce(&mut Host<N>) -> Option<Until>) {
         let mut slot = lock(&self.hosts[place]);
         let Some(host) = slot.as_mut() else { return };
+        let outcome = catch_unwind(AssertUnwindSafe(|| what(host)));
+        let outcome = outcome.or_else(|panic| Ok(host.fail(*panic.downcast()?)));
         // A host that has panicked is not looked at again, but for its end.
-        let until = catch_unwind(AssertUnwindSafe(|| what(host))).unwrap_or_else(|panic| {
+        let until = outcome.unwrap_or_else(|panic| {
             lock(&self.panics).push(panic);
             None
         });

@@ -2,11 +2,12 @@
 
 use std::time::Instant;
 
-use crate::store::Store;
+use crate::store::{Store, StoreError};
 use crate::{Boot, ClockFault, DiskFault, NoAnswer, Node, NodeState, Now, Timestamp};
 
 use super::{DiskAccess, Host, Sync, Then, no_effects};
 use crate::threads::mailbox::{Control, Mail};
+use crate::threads::workers::Until;
 
 impl<N: Node> Host<N> {
     pub(super) fn obey(&mut self, now: Now, control: Control<N>) -> Then {
@@ -122,6 +123,17 @@ impl<N: Node> Host<N> {
             }
         }
         self.finish_batch(self.now(), DiskAccess::Allowed);
+    }
+
+    /// Takes the node down after it has called [`fail_node`](crate::store::fail_node). Returns `None` if the host was
+    /// told to stop.
+    pub(in crate::threads) fn fail(&mut self, error: StoreError) -> Option<Until> {
+        self.die_of(error);
+        // `crash` does neither if the node failed while booting.
+        self.effects = no_effects::<N>();
+        self.setup.storage.crash(false, &mut self.setup.rng);
+        self.flush_outputs();
+        (!self.stopped).then(|| self.until())
     }
 
     /// The node is gone, and so is what it had not answered.
