@@ -21,6 +21,10 @@ fn a_lock_is_kept_while_the_command_runs_and_ends_it_when_lost() {
     drop(dev);
     let ended = eventually("it does not end", || holder.try_wait().expect("a child"));
     assert_eq!(ended.code(), Some(76));
+    // Other systems kill only the command itself.
+    if !cfg!(target_os = "linux") {
+        return;
+    }
     let mut input = holder.stdin.take().expect("it is piped");
     eventually("somebody still reads", || {
         let written = input.write_all(b"\n");

@@ -2,17 +2,20 @@
 
 #[path = "../../../cluster/tests/support/dev.rs"]
 mod dev;
+#[cfg(target_os = "linux")]
 #[path = "../../../cluster/tests/support/program.rs"]
 mod program;
 #[path = "../../../cluster/tests/support/unheard.rs"]
 mod unheard;
 
 mod codes;
+#[cfg(target_os = "linux")]
 mod ended;
+#[cfg(target_os = "linux")]
+mod jobs;
 mod lost;
 mod members;
 
-use std::io::Write;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -35,7 +38,9 @@ fn run(id: u16, nodes: &str, data: &Path) -> Process {
 /// everything started from there ignore signals.
 fn heeding_signals(command: &Command) -> Command {
     let mut plain = Command::new("env");
-    plain.arg("--default-signal=HUP,INT,QUIT").arg(command.get_program()).args(command.get_args());
+    // Only GNU's `env` has this option.
+    plain.args(cfg!(target_os = "linux").then_some("--default-signal=HUP,INT,QUIT"));
+    plain.arg(command.get_program()).args(command.get_args());
     plain.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     plain
 }
@@ -125,7 +130,7 @@ impl Tidy {
 
     fn start(dev: &Dev, ttl: &str) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        let words = ["--ttl", ttl, "sky", "--", "sh", "-c", Self::SCRIPT];
+        let words = ["--ttl", ttl, "--grace", "10m", "sky", "--", "sh", "-c", Self::SCRIPT];
         let locker = heeding_signals(&dev.command("lock", &words)).current_dir(&directory).spawn();
         let mut tidy = Self { locker: locker.expect("it starts"), directory };
         tidy.writes("begun\n");
@@ -204,7 +209,7 @@ fn a_signal_is_for_the_command_and_the_lock_is_given_back_when_it_has_ended() {
     }
 }
 
-/// However long that takes.
+/// For as long as the grace period lasts.
 #[test]
 fn a_lock_is_kept_while_a_command_that_was_told_to_end_cleans_up() {
     let dev = Dev::start(DLOCK, 11_500);
@@ -216,8 +221,11 @@ fn a_lock_is_kept_while_a_command_that_was_told_to_end_cleans_up() {
 
 /// Ctrl-C reaches the command from the terminal, and not once more from `dlock`, which passes on what comes
 /// after it.
+#[cfg(target_os = "linux")]
 #[test]
 fn a_command_gets_ctrl_c_once() {
+    use std::io::Write;
+
     if !program::has("script") {
         return;
     }

@@ -125,3 +125,17 @@ fn a_node_goes_on_when_the_others_are_lost_for_good() {
     service.says("readmit", &["2"]);
     assert_eq!(service.sky(), sky);
 }
+
+/// Each command begins at a random node, so twelve of them begin at the hung one at least once in 99 runs of 100.
+#[test]
+fn a_hung_member_does_not_hold_up_its_removal() {
+    let service = Service::new(7_900, 3);
+    let nodes = [1, 2, 3].map(|id| service.start(id));
+    service.token();
+    crate::tell(&nodes[2].0, "STOP");
+    service.token();
+    for _ in 0..12 {
+        let output = service.command("remove", &["3"]).output().expect("it starts");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+}

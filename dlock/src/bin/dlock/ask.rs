@@ -1,12 +1,15 @@
 //! What is asked of a cluster that runs.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use anyhow::Context;
 use cluster::call::Caller;
 use cluster::cli::{ClusterArgs, Exit, Unhealthy, node, print, say, table};
 use cluster::{NodeId, Port};
 use dlock::{Error, LockNode, Request};
+
+use crate::leader;
 
 /// The locks as a new owner with that name sees them.
 pub(crate) fn locks(cluster: &ClusterArgs, name: &str) -> anyhow::Result<dlock::Locks> {
@@ -93,7 +96,10 @@ impl Member {
     }
 
     fn change(&self, request: Request, done: &str) -> anyhow::Result<()> {
-        self.cluster.caller::<LockNode>()?.ask(request, self.cluster.timeout).wait()??;
+        let (caller, begun) = (self.cluster.caller::<LockNode>()?, Instant::now());
+        let leader = leader::find(&caller, self.cluster.timeout)?;
+        let left = self.cluster.timeout.saturating_sub(begun.elapsed());
+        caller.starting_at(leader).ask(request, left).wait()??;
         say!("{} {done}", self.node)?;
         Ok(())
     }

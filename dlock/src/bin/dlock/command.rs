@@ -11,12 +11,13 @@ use std::fs::File;
 use std::io::{self, ErrorKind, PipeWriter, Read, Write};
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, ExitCode};
+use std::process::{Command, ExitCode};
 
 use cluster::cli::complain;
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
+use nix::unistd::Pid;
 
-use crate::watchdog::this_program;
+use crate::watchdog::{id_of, this_program};
 
 /// What `dlock lock` ends with when there is no such command, as a shell does.
 const NOT_FOUND: u8 = 127;
@@ -41,18 +42,19 @@ impl StartSignal {
     }
 }
 
-/// Starts a process that becomes `command` once the signal is given, with these variables in its environment.
+/// Starts a process that becomes `command` once the signal is given, with these variables in its environment. The
+/// caller must reap it.
 pub(crate) fn start(
     command: &[OsString],
-    variables: [(&str, &str); 2],
-) -> io::Result<(Child, StartSignal)> {
+    variables: &[(&str, &str)],
+) -> io::Result<(Pid, StartSignal)> {
     let (gate, opener) = io::pipe()?;
     // The process that waits inherits it.
     fcntl(&gate, FcntlArg::F_SETFD(FdFlag::empty()))?;
     let mut waits = Command::new(this_program()?);
     waits.arg0("lock-command").arg("start").arg(gate.as_raw_fd().to_string());
-    waits.arg("--").args(command).envs(variables);
-    Ok((waits.spawn()?, StartSignal(opener)))
+    waits.arg("--").args(command).envs(variables.iter().copied());
+    Ok((id_of(&waits.spawn()?), StartSignal(opener)))
 }
 
 impl Start {

@@ -7,13 +7,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use cluster::cli::{ClusterArgs, complain, span, span_or_zero};
-use dlock::{Guard, Lease, Lost};
+use dlock::{Guard, Lost};
 
 use crate::FAILED;
 use crate::ask::locks;
-use crate::command;
-use crate::signals::{self, Signals};
-use crate::watchdog::Watchdog;
+use crate::job::Job;
+use crate::signals::Signals;
 
 /// What it ends with when the lock was lost while the command ran.
 const LOST: u8 = 76;
@@ -29,9 +28,11 @@ pub(crate) const GLANCE: Duration = Duration::from_millis(20);
 /// a shell does, with 127 if there is no such command, with 126 if it cannot be started, and with 128 and its number if
 /// a signal ended it.
 ///
-/// Signals that end a process (SIGTERM, SIGINT, SIGHUP, SIGUSR1 and the like) are passed on to the command, and the
-/// lock is kept until it has ended. Before there is a command, they end the wait for the lock. If `dlock` itself is
-/// ended by force, the command is too (SIGKILL), on Linux with all that it has started.
+/// The lock is kept until the job has ended: the command and, on Linux, every process that descends from it. SIGTERM,
+/// SIGINT and SIGQUIT from another process, and a terminal's hangup, go to the whole job and start the grace period. So
+/// does the exit of a command that leaves processes behind. Ctrl-C, SIGHUP, SIGUSR1 and the like go to the command,
+/// which decides whether to exit. Before the command starts, any of these signals ends the wait for the lock. If
+/// `dlock` itself is killed, so is the job.
 #[derive(clap::Args)]
 pub(crate) struct Lock {
     #[command(flatten)]
@@ -45,8 +46,12 @@ pub(crate) struct Lock {
     /// The owner, as `locks` shows it: this name, followed by a number of its own
     #[arg(long, value_name = "NAME", default_value = "dlock")]
     owner: String,
-    /// End the command (SIGKILL), on Linux with all that it has started, when the lock is lost, instead of only
-    /// telling; also while `dlock` is stopped (SIGSTOP, Ctrl-Z)
+    /// How long a job that must stop may keep running. It gets SIGTERM halfway through, unless it has had it, and
+    /// SIGKILL at the end
+    #[arg(long, value_name = "SPAN", default_value = "10s", value_parser = span_or_zero)]
+    grace: Duration,
+    /// Kill the job (SIGKILL, without a grace period) when the lock is lost, instead of only reporting the
+    /// loss; also while `dlock` is stopped (SIGSTOP, Ctrl-Z)
     #[arg(long)]
     end_when_lost: bool,
     /// What to lock
@@ -101,47 +106,31 @@ impl Lock {
         }
     }
 
-    /// Runs the command. Returns what it ended with, or [`LOST`] if it was ended for that.
+    /// Runs the job until all its processes have exited. Returns the exit code of the command, or [`LOST`] if the job was
+    /// killed because the lock was lost.
     fn run_while(&self, guard: &Guard, signals: &mut Signals) -> anyhow::Result<u8> {
-        let mut watchdog = Watchdog::start().context("cannot start a watchdog for the command")?;
         // What came when the lock did was not for a command that was not there.
         if let Some(signal) = signals.next() {
             return Ok(killed_by(signal));
         }
         let token = guard.token().get().to_string();
         let variables = [("DLOCK_RESOURCE", self.resource.as_str()), ("DLOCK_TOKEN", &token)];
-        let (mut child, start_signal) =
-            command::start(&self.command, variables).context("cannot start the command")?;
-        if let Err(error) = watchdog.watch(&child, None) {
-            complain!("dlock: nothing ends the command if this process dies: {error}");
-        }
-        start_signal.give().context("cannot start the command")?;
-        let (mut loss, mut watched_until) = (None, None);
+        let mut job = Job::start(&self.command, &variables, self.grace)?;
+        let (mut loss, mut is_killed) = (None, false);
         loop {
             let lease = guard.lease();
-            if let Ok(Lease { valid_until, .. }) = &lease
-                && watched_until != Some(*valid_until)
-            {
-                let left = valid_until.saturating_duration_since(Instant::now());
-                if let Err(error) = watchdog.watch(&child, self.end_when_lost.then_some(left)) {
-                    complain!("dlock: nothing ends the command if this process dies: {error}");
-                }
-                watched_until = Some(*valid_until);
+            let valid_until = lease.as_ref().ok().map(|lease| lease.valid_until);
+            // Before the loss is reported: writing to standard error may block.
+            if lease.is_err() && self.end_when_lost {
+                job.kill();
+                is_killed = true;
             }
             self.tell_loss(&mut loss, lease.err());
-            if loss.is_some() && self.end_when_lost {
-                signals::end(signals::id_of(&child)?);
-                child.wait()?;
-                watchdog.dismiss();
-                return Ok(LOST);
+            let kill_at = valid_until.filter(|_| self.end_when_lost);
+            if let Some(status) = job.poll(kill_at).context("cannot wait for the command")? {
+                return Ok(if is_killed { LOST } else { code_of(status) });
             }
-            if let Some(status) = child.try_wait()? {
-                watchdog.dismiss();
-                return Ok(code_of(status));
-            }
-            if let Err(error) = signals.pass_on(&child) {
-                complain!("dlock: the command is not told of a signal: {error}");
-            }
+            signals.pending().for_each(|caught| job.pass_on(caught));
             std::thread::sleep(GLANCE);
         }
     }

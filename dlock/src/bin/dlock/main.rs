@@ -3,9 +3,12 @@
 
 mod ask;
 mod command;
+mod job;
+mod leader;
 mod lock;
 mod recover;
 mod signals;
+mod tree;
 mod watchdog;
 
 use std::process::ExitCode;
@@ -52,7 +55,7 @@ enum Command {
     Lock(lock::Lock),
     /// End the command of a `dlock lock` that cannot do so itself
     #[command(hide = true)]
-    Watchdog,
+    Watchdog { job: Option<String> },
     /// Wait for a `dlock lock`, and then become its command
     #[command(hide = true)]
     Start(command::Start),
@@ -135,7 +138,7 @@ impl Command {
             Self::Recover(left) => recover::run(&left)?,
             Self::Lock(lock) => return lock.run(),
             Self::Manual(manual) => print(manual.text(Arguments::command())?)?,
-            Self::Watchdog => watchdog::run()?,
+            Self::Watchdog { job } => watchdog::run(job.as_deref())?,
             Self::Start(start) => return start.run(),
         }
         Ok(ExitCode::SUCCESS)

@@ -1,19 +1,17 @@
 //! Signals that are meant for the command, or for the wait before it.
 
 use std::io;
-use std::process::Child;
+use std::sync::Arc;
 
 use cluster::call::Call;
 use cluster::net::process::is_ignored;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, getpgid, getpgrp};
+use nix::sys::signal::{SigSet, Signal};
 use signal_hook::consts::{
-    SIGALRM, SIGHUP, SIGINT, SIGIO, SIGPROF, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGVTALRM,
-    SIGXCPU, SIGXFSZ,
+    SIGALRM, SIGCHLD, SIGHUP, SIGINT, SIGIO, SIGPROF, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2,
+    SIGVTALRM, SIGXCPU, SIGXFSZ,
 };
 use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::exfiltrator::WithOrigin;
-use signal_hook::low_level::siginfo::Origin;
 
 use crate::lock::GLANCE;
 
@@ -32,7 +30,12 @@ impl Signals {
     /// ends this process and leaves the command, or a place in line, behind. What `nohup`, or a shell that starts
     /// something in the background, has this process ignore stays ignored, and so the command ignores it too.
     pub(crate) fn catch() -> io::Result<Self> {
-        SignalsInfo::new(ENDING.into_iter().filter(|&signal| !is_ignored(signal))).map(Self)
+        let signals = SignalsInfo::new(ENDING.into_iter().filter(|&signal| !is_ignored(signal)))?;
+        // While SIGCHLD is ignored, the system discards the exit status of children. Any handler undoes that.
+        signal_hook::flag::register(SIGCHLD, Arc::default())?;
+        // The signal mask is inherited too, by this process and by the command.
+        SigSet::empty().thread_set_mask()?;
+        Ok(Self(signals))
     }
 
     /// What `call` brings; or a signal, if one comes before that. Then the call is dropped.
@@ -52,49 +55,37 @@ impl Signals {
         self.0.pending().next().map(|origin| origin.signal)
     }
 
-    /// Passes on to the command what has come since the last time. It must not have been waited for.
-    pub(crate) fn pass_on(&mut self, command: &Child) -> io::Result<()> {
-        for origin in self.0.pending() {
-            let id = id_of(command)?;
-            if !(is_from_keyboard(&origin) && getpgid(Some(id)) == Ok(getpgrp())) {
-                kill(id, Signal::try_from(origin.signal)?)?;
-            }
+    /// Returns the signals that have arrived since the last call.
+    pub(crate) fn pending(&mut self) -> impl Iterator<Item = Caught> {
+        self.0.pending().filter_map(|origin| {
+            let signal = Signal::try_from(origin.signal).ok()?;
+            Some(Caught { signal, is_from_kernel: origin.process.is_none() })
+        })
+    }
+}
+
+/// A signal that `dlock` has received.
+#[derive(Clone, Copy)]
+pub(crate) struct Caught {
+    pub(crate) signal: Signal,
+    is_from_kernel: bool,
+}
+
+impl Caught {
+    /// Returns whether it was typed at the terminal, which sends it to the whole foreground process group. A terminal
+    /// that hangs up may signal only the session leader.
+    pub(crate) fn is_typed(self) -> bool {
+        matches!(self.signal, Signal::SIGINT | Signal::SIGQUIT) && self.is_from_kernel
+    }
+
+    /// Returns whether the job must end. Interactive programs survive Ctrl-C, and daemons reload on a SIGHUP that a
+    /// process sends, so the command decides what those mean.
+    pub(crate) fn asks_to_stop(self) -> bool {
+        match self.signal {
+            Signal::SIGTERM => true,
+            Signal::SIGINT | Signal::SIGQUIT => !self.is_from_kernel,
+            Signal::SIGHUP => self.is_from_kernel,
+            _ => false,
         }
-        Ok(())
     }
-}
-
-/// Ends `command` and, on Linux, all that it has started, but for what has left it by then, as daemons do.
-pub(crate) fn end(command: Pid) {
-    let mut family = vec![command];
-    let mut known = 0;
-    while let Some(&id) = family.get(known) {
-        // A process that is stopped starts no others while its children are looked up. One that has ended has none.
-        let _ = kill(id, Signal::SIGSTOP);
-        family.extend(children(id));
-        known += 1;
-    }
-    // Each after what it has started: `dlock` and its watchdog may be at this together, and what one of them finds dead
-    // has left nothing behind.
-    for id in family.into_iter().rev() {
-        let _ = kill(id, Signal::SIGKILL);
-    }
-}
-
-pub(crate) fn id_of(command: &Child) -> io::Result<Pid> {
-    i32::try_from(command.id()).map(Pid::from_raw).map_err(io::Error::other)
-}
-
-/// What that process has started and not let go.
-fn children(id: Pid) -> Vec<Pid> {
-    let threads = std::fs::read_dir(format!("/proc/{id}/task")).into_iter().flatten().flatten();
-    let lists = threads.filter_map(|it| std::fs::read_to_string(it.path().join("children")).ok());
-    let ids = lists.collect::<Vec<_>>().join(" ");
-    ids.split_whitespace().filter_map(|id| id.parse().ok()).map(Pid::from_raw).collect()
-}
-
-/// Whether it was typed. Then the terminal has sent it to all processes of this group: the command, if it is still one
-/// of them, may take a second one for impatience. A terminal that hangs up may tell only the first process in it.
-fn is_from_keyboard(origin: &Origin) -> bool {
-    matches!(origin.signal, SIGINT | SIGQUIT) && origin.process.is_none()
 }

@@ -1,13 +1,15 @@
-//! A process of its own that ends the command when `dlock` cannot: when SIGKILL has ended it, as the OOM killer does,
-//! when it crashed, or when it is stopped for longer than its lease lasts.
+//! A separate process that kills the job when `dlock` cannot: after `dlock` was killed, as by the OOM killer, after it
+//! crashed, or while it is stopped for longer than its lease lasts.
 //!
 //! ```text
-//!  dlock ──── starts ────▶ the command
-//!    │ pipe: which process that is, and how long the lease lasts
+//!  dlock ──── starts ────▶ the job
+//!    │ pipe: the job's topmost processes, and how long the lease lasts
 //!    ▼
-//!  watchdog ── ends it, and what it has started, when the pipe closes or the lease runs out
+//!  watchdog ── kills the job when the pipe closes or the lease runs out
 //! ```
+//! A process that was orphaned after the last message is found by [`JOB_VARIABLE`] in its environment.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufRead, Write};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -18,51 +20,113 @@ use std::time::{Duration, Instant};
 use cluster::cli::complain;
 use nix::unistd::Pid;
 
-use crate::signals::{self, Signals};
+use crate::signals::Signals;
+use crate::tree;
 
-/// `dlock`'s end of the pipe. Dropping it has the watchdog end the command, and waits for that.
-pub(crate) struct Watchdog(Child);
+/// The environment variable that holds the id of a job.
+pub(crate) const JOB_VARIABLE: &str = "DLOCK_JOB";
+
+/// Which process trees to kill, and when at the latest.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Orders {
+    pub(crate) roots: Vec<Pid>,
+    /// `None` means only when `dlock` dies.
+    pub(crate) until: Option<Instant>,
+}
+
+impl Orders {
+    /// Returns a line with the milliseconds that are left, or `-`, and the process ids.
+    fn line(&self) -> String {
+        let left = self.until.map(|until| until.saturating_duration_since(Instant::now()));
+        let left = left.map_or_else(|| "-".to_owned(), |left| left.as_millis().to_string());
+        self.roots.iter().fold(left, |line, id| format!("{line} {id}")) + "\n"
+    }
+
+    fn parse(line: &str) -> Option<Self> {
+        let mut words = line.split(' ');
+        let left = words.next()?.parse().ok().map(Duration::from_millis);
+        let roots = words.map(tree::parse).collect::<Option<_>>()?;
+        Some(Self { roots, until: left.map(|left| Instant::now() + left) })
+    }
+}
+
+/// `dlock`'s end of the pipe. Dropping it makes the watchdog kill the job, and waits for that.
+pub(crate) struct Watchdog {
+    job: String,
+    /// `None` once it has been reaped.
+    process: Option<Child>,
+    orders: Option<Orders>,
+}
 
 impl Watchdog {
-    /// Starts it. This is for before there is a command: none is ever without one.
-    pub(crate) fn start() -> io::Result<Self> {
-        // Neither its name nor its command line has `dlock` in it: `pkill -9 dlock` is to end only the process that this
-        // one watches.
-        let mut command = Command::new(this_program()?);
-        command.arg0("lock-watchdog").arg("watchdog").stdin(Stdio::piped()).stdout(Stdio::null());
-        // What a terminal sends to its processes is for `dlock` and the command.
-        command.process_group(0).spawn().map(Self)
+    /// Starts the watchdog of the job with this id. The job must not have begun.
+    pub(crate) fn start(job: &str) -> io::Result<Self> {
+        Ok(Self { job: job.to_owned(), process: Some(spawn(job)?), orders: None })
     }
 
-    /// Tells it which process to end, and when at the latest; none is only when `dlock` ends. If it is gone, another
-    /// one takes its place.
-    pub(crate) fn watch(&mut self, command: &Child, lease: Option<Duration>) -> io::Result<()> {
-        let lease = lease.map(|left| left.as_millis().to_string()).unwrap_or_default();
-        let watched = format!("{} {lease}\n", command.id());
-        if self.tell(&watched).is_err() {
-            *self = Self::start()?;
-            self.tell(&watched)?;
+    pub(crate) fn id(&self) -> Option<Pid> {
+        self.process.as_ref().map(id_of)
+    }
+
+    /// Sends `orders` if they have changed. A watchdog that has died is replaced.
+    pub(crate) fn order(&mut self, orders: Orders) {
+        if self.orders.as_ref() == Some(&orders) {
+            return;
         }
-        Ok(())
+        if let Err(error) = self.send(&orders).or_else(|_| self.replace(&orders)) {
+            complain!("dlock: nothing ends the command if this process dies: {error}");
+        }
+        self.orders = Some(orders);
     }
 
-    fn tell(&mut self, watched: &str) -> io::Result<()> {
-        let pipe = self.0.stdin.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
-        pipe.write_all(watched.as_bytes())
+    fn send(&mut self, orders: &Orders) -> io::Result<()> {
+        let pipe = self.process.as_mut().and_then(|process| process.stdin.as_mut());
+        pipe.ok_or(io::ErrorKind::BrokenPipe)?.write_all(orders.line().as_bytes())
     }
 
-    /// The command is over, or was not started.
-    pub(crate) fn dismiss(mut self) {
-        // If it cannot be killed, it is gone already.
-        let _ = self.0.kill();
+    fn replace(&mut self, orders: &Orders) -> io::Result<()> {
+        self.dismiss();
+        self.process = Some(spawn(&self.job)?);
+        self.send(orders)
+    }
+
+    /// Notes that the child `id` has been reaped. If that was the watchdog, the next orders start another.
+    pub(crate) fn reaped(&mut self, id: Pid) {
+        if self.id() == Some(id) {
+            (self.process, self.orders) = (None, None);
+        }
+    }
+
+    /// Ends the watchdog without ending the job.
+    pub(crate) fn dismiss(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            // These fail only if it is gone already.
+            let _ = process.kill();
+            let _ = process.wait();
+        }
     }
 }
 
 impl Drop for Watchdog {
     fn drop(&mut self) {
-        drop(self.0.stdin.take());
-        let _ = self.0.wait();
+        if let Some(mut process) = self.process.take() {
+            // This closes the pipe first.
+            let _ = process.wait();
+        }
     }
+}
+
+fn spawn(job: &str) -> io::Result<Child> {
+    // Neither its name nor its command line has `dlock` in it: `pkill -9 dlock` is to end only the process that this
+    // one watches.
+    let mut command = Command::new(this_program()?);
+    command.arg0("lock-watchdog").args(["watchdog", job]);
+    // What a terminal sends to its processes is for `dlock` and the command.
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).process_group(0).spawn()
+}
+
+pub(crate) fn id_of(child: &Child) -> Pid {
+    Pid::from_raw(child.id().cast_signed())
 }
 
 /// The program that runs, though another may have been installed in its place.
@@ -73,56 +137,46 @@ pub(crate) fn this_program() -> io::Result<PathBuf> {
     }
 }
 
-/// What the watchdog does: `dlock watchdog`, which only `dlock lock` starts.
-pub(crate) fn run() -> anyhow::Result<()> {
+/// Runs `dlock watchdog`, which only `dlock lock` starts.
+pub(crate) fn run(job: Option<&str>) -> anyhow::Result<()> {
     // A service manager signals all processes of a service, and `dlock` needs this one until it ends itself.
     let _deaf = Signals::catch()?;
-    let (sender, told) = channel();
+    let (sender, orders) = channel();
     std::thread::spawn(move || {
         let lines = io::stdin().lock().lines().map_while(Result::ok);
-        lines
-            .map_while(|line| WatchedCommand::parse(&line))
-            .try_for_each(|watched| sender.send(watched))
+        lines.map_while(|line| Orders::parse(&line)).try_for_each(|orders| sender.send(orders))
     });
-    if let Some((command, why)) = wait(&told) {
-        signals::end(command);
-        if let Some(why) = why {
-            complain!("dlock: {why}: its command is ended too");
+    let Some((roots, why)) = wait(&orders) else { return Ok(()) };
+    let mut killed = BTreeSet::from_iter(tree::kill_all(&roots));
+    if let Some(variable) = job.map(|job| format!("{JOB_VARIABLE}={job}")) {
+        loop {
+            let mut left = tree::with_variable(&variable);
+            left.retain(|id| !killed.contains(id));
+            if left.is_empty() {
+                break;
+            }
+            killed.extend(tree::kill_all(&left));
         }
+    }
+    if why == RecvTimeoutError::Disconnected {
+        // A `dlock` that was only stopped reports the lost lock itself.
+        complain!("dlock: it was ended by force: its command is ended too");
     }
     Ok(())
 }
 
-/// Which process to end, and when at the latest.
-struct WatchedCommand {
-    command: Pid,
-    until: Option<Instant>,
-}
-
-impl WatchedCommand {
-    fn parse(line: &str) -> Option<Self> {
-        let (command, lease) = line.split_once(' ')?;
-        let until = lease.parse().ok().map(|left| Instant::now() + Duration::from_millis(left));
-        Some(Self { command: Pid::from_raw(command.parse().ok()?), until })
-    }
-}
-
-/// Waits until a command must be ended. Returns which, and what to say of it, if `dlock` cannot; none if `dlock` ended
-/// before there was one.
-fn wait(told: &Receiver<WatchedCommand>) -> Option<(Pid, Option<&'static str>)> {
-    let mut watched = told.recv().ok()?;
+/// Waits until the job must be killed, and returns its topmost processes and the reason. Returns `None` if `dlock` ended
+/// before there was a job.
+fn wait(orders: &Receiver<Orders>) -> Option<(Vec<Pid>, RecvTimeoutError)> {
+    let mut last = orders.recv().ok()?;
     loop {
-        let next = match watched.until {
-            Some(until) => told.recv_timeout(until.saturating_duration_since(Instant::now())),
-            None => told.recv().map_err(RecvTimeoutError::from),
+        let next = match last.until {
+            Some(until) => orders.recv_timeout(until.saturating_duration_since(Instant::now())),
+            None => orders.recv().map_err(RecvTimeoutError::from),
         };
         match next {
-            Ok(next) => watched = next,
-            Err(RecvTimeoutError::Disconnected) => {
-                return Some((watched.command, Some("it was ended by force")));
-            }
-            // `dlock` says so itself, once it runs.
-            Err(RecvTimeoutError::Timeout) => return Some((watched.command, None)),
+            Ok(next) => last = next,
+            Err(why) => return Some((last.roots, why)),
         }
     }
 }

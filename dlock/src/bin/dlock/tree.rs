@@ -1,0 +1,102 @@
+//! Finding and killing process trees.
+//!
+//! Processes are looked up in Linux's `/proc`. Where there is none, every process appears to have no children.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+/// Makes this process the parent of every descendant whose own parent exits, so that none can leave its tree.
+#[cfg(target_os = "linux")]
+pub(crate) fn adopt_orphans() -> std::io::Result<()> {
+    Ok(rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?)
+}
+
+/// Does nothing: this system gives orphans to its first process.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn adopt_orphans() -> std::io::Result<()> {
+    Ok(())
+}
+
+/// Returns the children of `parent`, including those that have exited and were not reaped.
+pub(crate) fn children(parent: Pid) -> Vec<Pid> {
+    if !has_proc() {
+        return Vec::new();
+    }
+    // The kernel may be built without these lists.
+    if !Path::new("/proc/thread-self/children").exists() {
+        return processes().filter(|&id| parent_of(id) == Some(parent)).collect();
+    }
+    let threads = fs::read_dir(format!("/proc/{parent}/task")).into_iter().flatten().flatten();
+    let lists = threads.filter_map(|it| fs::read_to_string(it.path().join("children")).ok());
+    lists.flat_map(|list| list.split_whitespace().filter_map(parse).collect::<Vec<_>>()).collect()
+}
+
+/// Returns the processes that were started with `variable`, given as `NAME=value`, in their environment.
+pub(crate) fn with_variable(variable: &str) -> Vec<Pid> {
+    if !has_proc() {
+        return Vec::new();
+    }
+    let has_it = |id: &Pid| {
+        let environment = fs::read(format!("/proc/{id}/environ")).unwrap_or_default();
+        environment.split(|&byte| byte == 0).any(|entry| entry == variable.as_bytes())
+    };
+    processes().filter(has_it).collect()
+}
+
+/// Returns `roots` and all their descendants, parents first.
+pub(crate) fn descendants(roots: &[Pid]) -> Vec<Pid> {
+    walk(roots, |_| {})
+}
+
+/// Sends SIGKILL to `roots` and all their descendants, and returns them.
+pub(crate) fn kill_all(roots: &[Pid]) -> Vec<Pid> {
+    // A stopped process starts no children while they are looked up.
+    let tree = walk(roots, |id| send(id, Signal::SIGSTOP));
+    // Children first: `dlock` and its watchdog may do this at the same time, and a process that one of them finds dead
+    // must have left no children behind.
+    tree.iter().rev().for_each(|&id| send(id, Signal::SIGKILL));
+    tree
+}
+
+/// Sends a signal, unless the process has exited or belongs to another user.
+pub(crate) fn send(id: Pid, signal: Signal) {
+    let _ = kill(id, signal);
+}
+
+/// Parses a process id. Zero and negative numbers, which name process groups, are refused.
+pub(crate) fn parse(id: &str) -> Option<Pid> {
+    id.parse().ok().filter(|&id| id > 0).map(Pid::from_raw)
+}
+
+/// Calls `visit` for each process of the trees before its children are looked up.
+fn walk(roots: &[Pid], visit: impl Fn(Pid)) -> Vec<Pid> {
+    let mut seen = BTreeSet::new();
+    let mut tree: Vec<Pid> = roots.iter().copied().filter(|&id| seen.insert(id)).collect();
+    let mut visited = 0;
+    while let Some(&id) = tree.get(visited) {
+        visit(id);
+        tree.extend(children(id).into_iter().filter(|&id| seen.insert(id)));
+        visited += 1;
+    }
+    tree
+}
+
+/// Returns whether `/proc` shows this PID namespace. The ids of another namespace name other processes here.
+fn has_proc() -> bool {
+    fs::read_link("/proc/self").is_ok_and(|link| link.to_str().and_then(parse) == Some(Pid::this()))
+}
+
+fn processes() -> impl Iterator<Item = Pid> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| parse(entry.file_name().to_str()?))
+}
+
+fn parent_of(id: Pid) -> Option<Pid> {
+    let status = fs::read(format!("/proc/{id}/status")).ok()?;
+    let status = String::from_utf8_lossy(&status);
+    parse(status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim())
+}
