@@ -100,7 +100,9 @@ impl TooLong {
 
 fn untransmitted(what: &str, bytes: usize, limit: usize) -> String {
     match bytes {
-        usize::MAX => format!("{what} that could not be read back once written"),
+        usize::MAX => {
+            format!("{what} that cannot be decoded (the other side may run another build)")
+        }
         _ => format!("{what} of {bytes} bytes, where {limit} is the limit"),
     }
 }

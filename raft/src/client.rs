@@ -11,6 +11,7 @@
 
 mod call;
 mod handle;
+mod leader_search;
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};

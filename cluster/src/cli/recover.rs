@@ -18,7 +18,8 @@ pub struct RecoverArgs {
     /// All nodes that the cluster was started with
     #[arg(long, required = true, value_delimiter = ',', value_name = "ID,…", value_parser = node)]
     nodes: Vec<NodeId>,
-    /// The nodes that go on with this node's log. Without this, the log is only described, and nothing is changed
+    /// The nodes that go on with this node's log. Writes that only the other nodes hold are lost. Without this, the
+    /// members are only shown
     #[arg(long, value_delimiter = ',', value_name = "ID,…", value_parser = node)]
     go_on_with: Vec<NodeId>,
 }

@@ -78,7 +78,8 @@ pub fn round_trip<T: Serialize + DeserializeOwned>(value: &T) -> Result<(), Stri
 pub fn unreadable<T>() -> String {
     let name = type_name::<T>();
     format!(
-        "a value of type `{name}` could not be read back once written: the programs differ, or its reader expects names \
+        "a value of type `{name}` could not be decoded by its receiver: the two programs define the type differently \
+         (an unknown variant, or other fields), or its reader expects names \
          (`untagged`, `tag`, `flatten`, `skip_serializing_if`, `serde_json::Value`)"
     )
 }

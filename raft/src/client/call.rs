@@ -13,7 +13,8 @@ pub enum CallError {
     /// will. So ends every read and status that is not answered in time, since it cannot have one.
     ///
     /// So ends at once, too, a write with a command that could not be read back once written
-    /// ([`StateMachine::Command`](crate::StateMachine::Command)), and over the network a read with such a query or answer.
+    /// ([`StateMachine::Command`](crate::StateMachine::Command)), and over the network a read with such a query or answer,
+    /// and a command or query that the node cannot decode, such as a variant that its build does not have.
     /// [`ConnectionErrors::request`] names its type and the likely cause, and to ask again is in vain.
     #[error("{}", unserved(*waited, obstacles))]
     Unavailable {
@@ -30,7 +31,7 @@ pub enum CallError {
     /// than a connection does (`cluster::net::Limits::frame_max`). It had no effect and never will.
     ///
     /// [`Config::with_entry_bytes_max`]: crate::Config::with_entry_bytes_max
-    #[error("{bytes} bytes were to be sent, where {limit} is the limit; nothing was done")]
+    #[error("{}; nothing was done", unsent_request(*bytes, *limit))]
     TooLarge {
         /// Its size.
         bytes: usize,
@@ -99,9 +100,18 @@ impl CallError {
     }
 }
 
+fn unsent_request(bytes: usize, limit: usize) -> String {
+    match bytes {
+        usize::MAX => "the leader cannot encode the command, or decode it again".to_owned(),
+        _ => format!("{bytes} bytes were to be sent, where {limit} is the limit"),
+    }
+}
+
 fn unsent_answer(bytes: usize, limit: usize) -> String {
     match bytes {
-        usize::MAX => "an answer that could not be read back once written".to_owned(),
+        usize::MAX => {
+            "an answer that this client cannot decode (the node may run another build)".to_owned()
+        }
         _ => format!("an answer of {bytes} bytes, where {limit} is the limit"),
     }
 }

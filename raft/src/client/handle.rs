@@ -13,6 +13,7 @@ use cluster::many::{GroupId, GroupPort, Many};
 use cluster::{NodeId, Port, TooLong};
 
 use crate::client::call::{Call, CallError};
+use crate::client::leader_search::LeaderSearch;
 use crate::client::{ClientState, Slot, Take};
 use crate::observe::{Kind, Meter, Span};
 use crate::{
@@ -237,6 +238,8 @@ pub(crate) struct ClientRequest<S: StateMachine, T> {
     read: fn(Reply<S>) -> Option<T>,
     /// Its place in the session, if it has one.
     slot: Option<Slot>,
+    /// For the requests that are sent only to a node which has just said that it leads.
+    search: Option<LeaderSearch>,
     has_waited: bool,
     was_sent: bool,
     span: Span,
@@ -265,6 +268,8 @@ impl<S: StateMachine, T> ClientRequest<S, T> {
         request: Request<S>,
         read: fn(Reply<S>) -> Option<T>,
     ) -> Self {
+        let searches =
+            target == Target::Leader && matches!(request.kind(), Kind::Change | Kind::Transfer);
         Self {
             client: Arc::clone(client),
             target,
@@ -272,9 +277,15 @@ impl<S: StateMachine, T> ClientRequest<S, T> {
             request,
             read,
             slot: None,
+            search: searches.then(LeaderSearch::default),
             has_waited: false,
             was_sent: false,
         }
+    }
+
+    /// Returns whether the latest attempt only asked whether its node leads.
+    fn is_probing(&self) -> bool {
+        self.search.as_ref().is_some_and(LeaderSearch::is_probing)
     }
 
     /// The error if the request itself keeps every node from taking it.
@@ -290,19 +301,26 @@ impl<S: StateMachine, T> ClientRequest<S, T> {
     /// The error if a node could not read the request, or this client the answer.
     fn untransmitted(&self, what: TooLong, attempt: Attempt) -> CallError {
         let waited = attempt.begun.elapsed();
-        let unreadable = match (what, self.request.kind()) {
-            (TooLong::UNREADABLE_REQUEST, Kind::Read) => Some(encoding::unreadable::<S::Query>()),
-            (TooLong::UNREADABLE_ANSWER, Kind::Read) => Some(encoding::unreadable::<S::Answer>()),
-            _ => None,
-        };
-        if let Some(why) = unreadable {
-            let obstacles = ConnectionErrors::in_request(why);
-            return CallError::Unavailable { waited, obstacles };
-        }
         if what == TooLong::UNREADABLE_REQUEST
             && let Some(error) = self.unreadable(waited, attempt.doubtful)
         {
             return error;
+        }
+        let undecodable = match (what, self.request.kind()) {
+            (TooLong::UNREADABLE_REQUEST, Kind::Write) => {
+                Some(encoding::unreadable::<S::Command>())
+            }
+            (TooLong::UNREADABLE_REQUEST, Kind::Read) => Some(encoding::unreadable::<S::Query>()),
+            (TooLong::UNREADABLE_REQUEST, _) => Some(encoding::unreadable::<Request<S>>()),
+            (TooLong::UNREADABLE_ANSWER, Kind::Read) => Some(encoding::unreadable::<S::Answer>()),
+            (TooLong::UNREADABLE_ANSWER, _) if self.is_probing() => {
+                Some(encoding::unreadable::<Reply<S>>())
+            }
+            _ => None,
+        };
+        if let Some(why) = undecodable {
+            let obstacles = ConnectionErrors::in_request(why);
+            return CallError::Unavailable { waited, obstacles };
         }
         match what {
             TooLong::Request { bytes, limit } => CallError::TooLarge { bytes, limit },
@@ -340,6 +358,9 @@ impl<S: StateMachine, T: Send + 'static> Operation<Raft<S>> for ClientRequest<S,
                 Take::Failed(error) => return Prepared::Done(Err(error)),
             }
         }
+        if self.search.as_mut().is_some_and(|search| search.probes(attempt.node)) {
+            return Prepared::Send(Request::Status);
+        }
         if std::mem::replace(&mut self.was_sent, true) {
             self.client.meter.retried(self.request.kind());
         }
@@ -357,6 +378,9 @@ impl<S: StateMachine, T: Send + 'static> Operation<Raft<S>> for ClientRequest<S,
         response: Response<S>,
         attempt: Attempt,
     ) -> RetryDecision<Self::Output> {
+        if let (Some(search), Ok(Reply::Status(status))) = (&mut self.search, &response) {
+            return search.on_status(status, attempt);
+        }
         let error = match response {
             Ok(reply) => {
                 return match (self.read)(reply) {
@@ -415,7 +439,10 @@ impl<S: StateMachine, T: Send + 'static> Operation<Raft<S>> for ClientRequest<S,
 
     fn on_error(&mut self, error: call::CallError, attempt: Attempt) -> Self::Output {
         Err(match error {
-            call::CallError::Unavailable { waited, obstacles } => {
+            call::CallError::Unavailable { waited, mut obstacles } => {
+                if self.search.as_ref().is_some_and(LeaderSearch::lacks_leader) {
+                    obstacles = obstacles.without_leader();
+                }
                 CallError::Unavailable { waited, obstacles }
             }
             call::CallError::Unknown { waited, obstacles } => {
@@ -440,6 +467,9 @@ impl<S: StateMachine, T: Send + 'static> Operation<Raft<S>> for ClientRequest<S,
     }
 
     fn silence_max(&self, silent: u32) -> Option<Duration> {
+        if self.is_probing() {
+            return Some(LeaderSearch::silence_max(silent));
+        }
         let may_repeat = match self.target {
             Target::Session | Target::Any => true,
             Target::Leader => matches!(self.request.kind(), Kind::Read | Kind::Session),
@@ -450,7 +480,8 @@ impl<S: StateMachine, T: Send + 'static> Operation<Raft<S>> for ClientRequest<S,
 
     fn has_effect(&self) -> bool {
         match self.request.kind() {
-            Kind::Write | Kind::Transfer | Kind::Change => true,
+            Kind::Write => true,
+            Kind::Transfer | Kind::Change => !self.is_probing(),
             // A session matters only once something is written in it.
             Kind::Read | Kind::Status | Kind::Session => false,
         }

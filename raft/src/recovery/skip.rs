@@ -13,7 +13,7 @@ use crate::{
     Checkpoint, Entry, LogIndex, NodeMetadata, Payload, Position, Record, StateMachine, Term,
 };
 
-/// Why no entry was left out. The journal is as it was.
+/// Why no entry was left out.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SkipError {
@@ -49,8 +49,11 @@ pub struct Skipped {
     pub is_in_snapshot: bool,
 }
 
-/// Writes the journal in `path` anew, with a no-op in the place of the entry at `index`: the way out where a node does
-/// not start since it cannot read a command.
+/// Deletes the entry at `index` from the journal in `path`, and puts a no-op in its place.
+///
+/// **This destroys a write, even one that was acknowledged to a client**, and later commands apply without it. It is the
+/// last resort for a command that no build can read. If the type of the commands has changed, start the build that wrote
+/// the command instead, which loses nothing.
 ///
 /// `path` is what [`Survivor::open`](super::Survivor::open) takes. The node must not run.
 ///
@@ -59,7 +62,7 @@ pub struct Skipped {
 /// alone ([`go_on_with`](super::Survivor::go_on_with)), and add the others in empty directories.
 ///
 /// # Errors
-/// [`SkipError`]. Nothing was changed.
+/// [`SkipError`]. The journal is unchanged, or else kept beside `path` in the directory that the error names.
 pub fn skip<S: StateMachine>(
     path: impl AsRef<Path>,
     index: LogIndex,

@@ -93,3 +93,20 @@ fn a_node_goes_on_when_the_others_are_lost_for_good() {
     granted(&nodes, &["add", "2"], "voters=(1 2)");
     answers(nodes.fronts[1], &["GET", "sky"], "grey");
 }
+
+/// Each command begins at a random node, so twelve of them begin at the hung one at least once in 99 runs of 100.
+#[test]
+fn a_hung_member_holds_up_neither_a_transfer_nor_its_removal() {
+    let mut nodes = Nodes::start_with(&["--election-timeout", "1s"]);
+    answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
+    let leader = nodes.leader();
+    let hung = (leader + 1) % 3;
+    nodes.process(hung).signal("STOP");
+    let [leader, hung] = [leader, hung].map(|place| (place + 1).to_string());
+    for _ in 0..6 {
+        for words in [["transfer", "--to", &leader], ["members", "remove", &hung]] {
+            let (done, said) = nodes.ask(&words);
+            assert!(done, "{words:?}: {said}");
+        }
+    }
+}

@@ -7,13 +7,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
-use cluster::{NoAnswer, NodeId, Port, ReplyTo, TooLong};
+use cluster::{NoAnswer, NodeId, Port, ReplyTo, Role, TooLong};
 use raft::{
-    CallError, Error, Handle, Raft, ReadLevel, Reply, Request, Response, Sequence, SessionId,
+    CallError, Change, Configuration, DiskId, Error, Handle, Kind, LogIndex, MemberStatus, Raft,
+    ReadLevel, Reply, Request, Response, Sequence, SessionId, Status, Term,
 };
 
 use crate::journal::Journal;
-use crate::stage::{LONG, Stage};
+use crate::stage::{Asked, LONG, Stage};
 use crate::table::n;
 
 const SHORT: Duration = Duration::from_millis(60);
@@ -36,6 +37,29 @@ fn unavailable<T: std::fmt::Debug>(result: Result<T, CallError>) {
         Err(error @ CallError::Unavailable { .. }) => assert!(error.nothing_done()),
         other => panic!("expected unavailable, got {other:?}"),
     }
+}
+
+/// Answers a request for the node's status. The node leads if `leader` names it.
+#[track_caller]
+fn answer_status(asked: Asked, leader: Option<NodeId>) {
+    assert!(matches!(asked.request, Request::Status), "{:?}", asked.request);
+    let status = Status {
+        node: asked.node,
+        disk: DiskId::UNNAMED,
+        recognition: MemberStatus::Voter,
+        kind: Kind::Full,
+        role: if leader == Some(asked.node) { Role::Leader } else { Role::Follower },
+        term: Term::ZERO,
+        leader,
+        commit: LogIndex::ZERO,
+        applied: LogIndex::ZERO,
+        last: LogIndex::ZERO,
+        snapshot: LogIndex::ZERO,
+        configuration: Configuration::default(),
+        followers: Vec::new(),
+        gauges: Vec::new(),
+    };
+    asked.answer(Ok(Reply::Status(Box::new(status))));
 }
 
 /// A redirection is followed; whoever served is asked first from then on.
@@ -235,9 +259,32 @@ fn what_may_have_happened_outside_a_session_is_unknown() {
         unknown(call.wait());
     }
     let call = stage.handle.transfer(None);
+    answer_status(stage.next(), Some(n(1)));
     stage.next().refuse(Error::NotTransferred);
     unknown(call.wait());
     stage.nothing_asked();
+}
+
+/// The hung node could carry it out later, so the call could neither move on nor say that nothing was done.
+#[test]
+fn a_change_is_not_sent_to_a_node_that_hangs() {
+    let stage = Stage::new();
+    std::thread::scope(|scope| {
+        let call = stage.handle.change(Change::Remove(n(1)));
+        let waiting = scope.spawn(|| call.wait());
+        let mut unanswered = Vec::new();
+        let change = loop {
+            match stage.next() {
+                asked if !matches!(asked.request, Request::Status) => break asked,
+                asked if asked.node == n(1) => unanswered.push(asked),
+                asked => answer_status(asked, Some(n(3))),
+            }
+        };
+        assert_eq!((unanswered[0].node, change.node), (n(1), n(3)));
+        change.refuse(Error::LastVoter);
+        assert_eq!(waiting.join().expect("no panic"), Err(CallError::LastVoter));
+    });
+    unavailable(stage.handle.with_timeout(SHORT).change(Change::Remove(n(1))).wait());
 }
 
 /// A node that is silent: the write goes on to the next one after a while, and after a longer one to

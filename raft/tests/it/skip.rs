@@ -91,7 +91,7 @@ fn a_group_starts_again_without_the_command_that_kept_it_from_that() {
     group.shutdown();
 
     let refusal = start::<Old>(path).map(drop).expect_err("no node can read it").to_string();
-    let named = refusal.split("--skip ").nth(1).expect("it names the way out");
+    let named = refusal.split("command at i").nth(1).expect("it names the command");
     let digits: String = named.chars().take_while(char::is_ascii_digit).collect();
     let index = LogIndex::new(digits.parse().expect("it names the index"));
     assert!(refusal.contains("skip::Old`"), "{refusal}");

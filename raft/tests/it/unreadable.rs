@@ -250,3 +250,56 @@ fn an_unreadable_query_or_answer_is_refused_by_name_and_costs_no_connection() {
     }
     assert_eq!(handle.write(7).wait(), Ok(Word::Plain(7)));
 }
+
+/// A machine whose commands and queries are of the type `C`.
+#[derive(Clone, Serialize, Deserialize)]
+struct Sink<C>(std::marker::PhantomData<C>);
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
+enum Earlier {
+    Known,
+}
+
+#[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
+enum Later {
+    Known,
+    Added,
+}
+
+macro_rules! sinks {
+    ($($command:ty),*) => {$(
+        impl StateMachine for Sink<$command> {
+            type Command = $command;
+            type Output = ();
+            type Query = $command;
+            type Answer = ();
+            type Snapshot = Image<Self>;
+
+            fn apply(&mut self, _: LogIndex, _: &$command) {}
+
+            fn query(&self, _: &$command) {}
+        }
+    )*};
+}
+sinks!(Earlier, Later);
+
+#[test]
+fn a_variant_that_the_node_does_not_know_is_refused_as_such() {
+    let door = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+    let nodes = [(NodeId::new(1), door.local_addr().expect("it is bound"))];
+    let cluster = || ClusterId::new("sink").expect("a name");
+    let config = Config::new(Sink(std::marker::PhantomData));
+    let builder = Server::<Raft<Sink<Earlier>>>::builder(cluster(), NodeId::new(1), config);
+    let _server = builder.nodes(nodes).listener(door).start().expect("it starts");
+    let port = Remote::<Raft<Sink<Later>>>::builder(cluster(), nodes).connect();
+    let handle = Handle::over(port.expect("it starts"));
+    assert_eq!(handle.write(Later::Known).wait(), Ok(()));
+    let added = || Later::Added;
+    for call in [handle.write(added()), handle.write_sessionless(added()), handle.read(added())] {
+        let error = call.wait().expect_err("the node cannot decode it");
+        let text = error.to_string();
+        assert!(error.nothing_done(), "{text}");
+        assert!(text.contains("unreadable::Later`") && text.contains("unknown variant"), "{text}");
+    }
+    assert_eq!(handle.write(Later::Known).wait(), Ok(()));
+}

@@ -11,7 +11,8 @@ use crate::map::Map;
 pub(crate) struct Recover {
     #[command(flatten)]
     left: RecoverArgs,
-    /// Leave out of the log the entry at this index, which keeps nodes from starting. Do the same at every node
+    /// Delete the write at this index from the log, even if it was acknowledged to a client. This is a last resort for a
+    /// command that no build can read: first start the build that wrote it. Do the same at every node
     #[arg(long, value_name = "INDEX")]
     skip: Option<u64>,
 }
@@ -20,7 +21,14 @@ pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<(
     let (data, id, members) = left.node()?;
     if let Some(index) = skipped.map(LogIndex::new) {
         let skipped = skip::<Map>(data, index).with_context(|| data.display().to_string())?;
-        say!("left out {index}; the journal as it was is in {}", skipped.backup.display())?;
+        say!(
+            "deleted the entry at {index}: if it was an acknowledged write, that write is lost, and later commands \
+             apply without it"
+        )?;
+        say!(
+            "the journal as it was is in {}: to undo this, put it back before any node starts",
+            skipped.backup.display()
+        )?;
         if skipped.is_in_snapshot {
             say!(
                 "but a snapshot here has its effect: where none has, start anew in an empty directory"
