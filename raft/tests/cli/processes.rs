@@ -46,6 +46,7 @@ impl Process {
     }
 
     /// The most memory that it has held, in bytes.
+    #[cfg(target_os = "linux")]
     pub(crate) fn most_memory(&self) -> usize {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.0.id()));
         let status = status.expect("a system that has it");
@@ -229,11 +230,18 @@ pub(crate) fn answers(address: SocketAddr, words: &[&str], expected: &str) {
     });
 }
 
-/// The processes whose command lines name this directory.
-pub(crate) fn in_directory(directory: &Path) -> usize {
+/// Returns the ids of the processes whose command lines name this directory.
+pub(crate) fn processes_in(directory: &Path) -> Vec<String> {
     let directory = directory.to_str().expect("a path of text");
-    let entries = std::fs::read_dir("/proc").expect("a system that has it");
-    let lines =
-        entries.flatten().filter_map(|entry| std::fs::read(entry.path().join("cmdline")).ok());
-    lines.filter(|line| String::from_utf8_lossy(line).contains(directory)).count()
+    let listed = Command::new("ps").args(["-A", "-ww", "-o", "pid=", "-o", "args="]).output();
+    let listed = listed.expect("ps starts");
+    assert!(listed.status.success(), "{listed:?}");
+    let listed = String::from_utf8_lossy(&listed.stdout);
+    let lines = listed.lines().filter(|line| line.contains(directory));
+    lines.filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect()
+}
+
+/// Returns how many processes name this directory in their command lines.
+pub(crate) fn in_directory(directory: &Path) -> usize {
+    processes_in(directory).len()
 }
