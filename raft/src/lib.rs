@@ -221,18 +221,17 @@ mod renamed {
     pub type Life = crate::BootId;
     #[deprecated(note = "renamed to `Completed`")]
     pub type Settled<S> = crate::Completed<S>;
-    #[deprecated(note = "renamed to `ConfigurationError`")]
-    pub type Misstep = crate::ConfigurationError;
     #[deprecated(note = "renamed to `DiskId`")]
     pub type Disk = crate::DiskId;
-    #[deprecated(note = "renamed to `MemberStatus`")]
-    pub type Recognition = crate::MemberStatus;
     #[deprecated(note = "renamed to `NodeMetadata`")]
     pub type Papers = crate::NodeMetadata;
 }
 #[doc(hidden)]
 #[allow(deprecated, reason = "programs written against them go on")]
-pub use renamed::{Disk, Life, Misstep, Papers, Recognition, Settled};
+pub use renamed::{Disk, Life, Papers, Settled};
+// Earlier names of enums are re-exports, because variants cannot be imported through a type alias.
+#[doc(hidden)]
+pub use {ConfigurationError as Misstep, MemberStatus as Recognition};
 
 /// Compiles and runs the examples of the README.
 #[cfg(doctest)]

@@ -25,8 +25,10 @@ struct Shared<N: Node> {
 }
 
 /// A request to whichever node serves it.
+///
+/// `D` is what [`heard`](Self::heard) returns: a [`RetryDecision`], or anything that converts into one.
 #[derive(Clone, Debug)]
-pub struct RoutedRequest<N: Node> {
+pub struct RoutedRequest<N: Node, D = RetryDecision> {
     /// What to send.
     pub request: N::Request,
     /// How long it is tried in all.
@@ -35,7 +37,7 @@ pub struct RoutedRequest<N: Node> {
     /// where nothing was done, because to do it twice would be another thing.
     pub silence_max: Option<Duration>,
     /// What an answer means.
-    pub heard: fn(&N::Response) -> RetryDecision,
+    pub heard: fn(&N::Response) -> D,
 }
 
 /// What came of a [`RoutedRequest`].
@@ -139,7 +141,10 @@ impl<N: Node> Caller<N> {
 
     /// Asks one node after the other until one answers, there is no time left, or all refuse whatever is asked: what is
     /// neither served nor done is asked of the next, after a rest if no node knows who serves.
-    pub fn send(&self, request: RoutedRequest<N>) -> Call<RoutedReply<N::Response>> {
+    pub fn send(
+        &self,
+        request: RoutedRequest<N, impl Into<RetryDecision> + 'static>,
+    ) -> Call<RoutedReply<N::Response>> {
         self.start(None, request.timeout, request)
     }
 
@@ -159,7 +164,7 @@ impl<N: Node> Caller<N> {
     }
 }
 
-impl<N: Node> Operation<N> for RoutedRequest<N> {
+impl<N: Node, D: Into<RetryDecision> + 'static> Operation<N> for RoutedRequest<N, D> {
     type Output = RoutedReply<N::Response>;
 
     fn prepare(&mut self, _: Attempt, _: &dyn Fn() -> Waker) -> Prepared<N::Request, Self::Output> {
@@ -174,7 +179,7 @@ impl<N: Node> Operation<N> for RoutedRequest<N> {
         if attempt.is_late {
             return RetryDecision::Unknown;
         }
-        (self.heard)(&response).map(|()| RoutedReply::new(Ok(response), attempt))
+        (self.heard)(&response).into().map(|()| RoutedReply::new(Ok(response), attempt))
     }
 
     fn on_error(&mut self, error: CallError, last: Attempt) -> Self::Output {

@@ -18,14 +18,39 @@ pub type Courier = TimerThread;
 pub type Favourite = PreferredNode;
 #[deprecated(note = "renamed to `RoutedReply`")]
 pub type Found<P> = RoutedReply<P>;
-#[deprecated(note = "renamed to `RetryDecision`")]
-pub type Heard = RetryDecision;
 #[deprecated(note = "renamed to `ConnectionErrors`")]
 pub type Obstacles = ConnectionErrors;
 #[deprecated(note = "renamed to `RoutedRequest`")]
-pub type Question<N> = RoutedRequest<N>;
+pub type Question<N, D = Heard> = RoutedRequest<N, D>;
 #[deprecated(note = "renamed to `RetryState`")]
 pub type Search = RetryState;
+
+/// An enum of its own, because an alias cannot give a variant another name in patterns.
+#[deprecated(note = "use `RetryDecision`")]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Heard {
+    Answer,
+    Elsewhere(Option<NodeId>),
+    Unable,
+    Doubt,
+}
+
+impl Heard {
+    pub fn by_redirection<N: Node>(response: &N::Response) -> Self {
+        N::redirect(response).map_or(Self::Answer, |redirect| Self::Elsewhere(redirect.to))
+    }
+}
+
+impl From<Heard> for RetryDecision {
+    fn from(heard: Heard) -> Self {
+        match heard {
+            Heard::Answer => Self::Done(()),
+            Heard::Elsewhere(to) => Self::Redirect(to),
+            Heard::Unable => Self::Fallback(()),
+            Heard::Doubt => Self::Unknown,
+        }
+    }
+}
 
 #[deprecated(note = "implement `std::task::Wake`")]
 pub trait Alarmed: Send + Sync {
@@ -69,7 +94,10 @@ impl RetryDecision {
 
 impl<N: Node> Caller<N> {
     #[deprecated(note = "renamed to `send`")]
-    pub async fn find(&self, question: RoutedRequest<N>) -> RoutedReply<N::Response> {
+    pub async fn find(
+        &self,
+        question: RoutedRequest<N, impl Into<RetryDecision> + 'static>,
+    ) -> RoutedReply<N::Response> {
         self.send(question).await
     }
 }

@@ -1,0 +1,61 @@
+//! Names of earlier releases work in patterns and imports, and together with their successors.
+
+#![allow(deprecated, reason = "the deprecated names are what is tested")]
+
+use std::time::Duration;
+
+use raft::cluster::Members;
+use raft::cluster::call::{Heard, Question, RetryDecision, RoutedRequest};
+use raft::cluster::threads::{Options, Threads};
+use raft::{Config, Image, LogIndex, MemberStatus, Raft, Reply, Request, StateMachine};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Idle;
+
+impl StateMachine for Idle {
+    type Command = ();
+    type Output = ();
+    type Query = ();
+    type Answer = ();
+    type Snapshot = Image<Self>;
+
+    fn apply(&mut self, _: LogIndex, (): &()) {}
+
+    fn query(&self, (): &()) {}
+}
+
+#[test]
+fn variants_are_imported_through_the_earlier_name_of_an_enum() {
+    use raft::Recognition::Guest;
+    assert_eq!(Guest, MemberStatus::Guest);
+}
+
+#[test]
+fn a_question_is_routed_by_either_kind_of_decision() {
+    let members = Members::first(3).expect("members");
+    let cluster = Threads::<Raft<Idle>>::start(Config::new(Idle), members, Options::default());
+    let cluster = cluster.expect("it starts");
+    let (timeout, silence_max) = (Duration::from_secs(60), Some(Duration::from_secs(1)));
+    let earlier: Question<Raft<Idle>> = Question {
+        request: Request::Read(()),
+        timeout,
+        silence_max,
+        heard: |response| match Heard::by_redirection::<Raft<Idle>>(response) {
+            Heard::Elsewhere(to) => Heard::Elsewhere(to),
+            Heard::Answer if response.is_ok() => Heard::Answer,
+            Heard::Answer | Heard::Unable | Heard::Doubt => Heard::Doubt,
+        },
+    };
+    let heard = |response: &raft::Response<Idle>| match response {
+        Ok(_) => RetryDecision::Done(()),
+        Err(_) => RetryDecision::Redirect(None),
+    };
+    let later = RoutedRequest { request: Request::Read(()), timeout, silence_max, heard };
+    let mixed = Question { request: Request::Read(()), timeout, silence_max, heard };
+    let caller = cluster.caller();
+    for call in [caller.send(earlier), caller.send(later), caller.send(mixed)] {
+        assert!(matches!(call.wait().outcome, Ok(Ok(Reply::Answer(())))));
+    }
+    cluster.shutdown();
+}
