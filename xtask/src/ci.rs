@@ -9,6 +9,7 @@ use cluster::command::say;
 use crate::demos;
 use crate::play::TARGET as BROWSERS;
 use crate::releases;
+use crate::rust_versions;
 use crate::shell::{Kept, again_with, at_once, cargo, root, step, step_beside, yielding};
 use crate::test::{TARGETS, cargo_as_tested};
 
@@ -30,16 +31,17 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
     }
     let kept = Kept::new()?;
     step("formatting", &mut cargo(&["fmt", "--all", "--check"]))?;
+    rust_versions::check()?;
     // What runs in real time waits most of the time, and the rest only computes: so both go on at once. What computes
     // leaves the cores to what has deadlines.
-    at_once([&|| lint().and_then(|()| build(&TARGETS)), &|| in_real_time(&kept)])?;
+    at_once([&|| lint(&kept).and_then(|()| build(&TARGETS)), &|| in_real_time(&kept)])?;
     at_once([&|| build(&BENCHES).and_then(|()| playground(&kept)), &|| rivals(&kept)])?;
     at_once([&|| test(&kept).and_then(|()| use_it(&kept)), &|| simulated(&kept)])?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// What compilers find.
-fn lint() -> anyhow::Result<()> {
+fn lint(kept: &Kept) -> anyhow::Result<()> {
     let step = |what: &str, command: &mut Command| step(what, &mut yielding(command));
     // What users build, without planted bugs; the tests are looked at once, with every feature.
     let lints = ["clippy", "--workspace", "--lib", "--bins", "--", "--deny", "warnings"];
@@ -58,7 +60,8 @@ fn lint() -> anyhow::Result<()> {
     }
     let mut docs =
         cargo(&["doc", "--workspace", "--no-deps", "--features", "harness/rivals,cluster/cli"]);
-    step("docs", docs.env("RUSTDOCFLAGS", "--deny warnings"))
+    step("docs", docs.env("RUSTDOCFLAGS", "--deny warnings"))?;
+    step("the public API", &mut kept.xtask(&["api"]))
 }
 
 /// Builds tests or benches.

@@ -1,5 +1,6 @@
 //! The workspace's commands: `cargo xtask <command>`.
 
+mod api;
 mod bench;
 mod check;
 mod ci;
@@ -14,6 +15,7 @@ mod play;
 mod practice;
 mod quorum;
 mod releases;
+mod rust_versions;
 mod shell;
 mod test;
 
@@ -59,6 +61,8 @@ enum Command {
     Demos,
     /// Write the crates to a folder from which they install without this repository.
     Package(package::Args),
+    /// Compare the public API of the libraries with that of the last release.
+    Api(api::Args),
     /// Do everything that a change must pass: formatting, lints, docs, tests, demos, conformance.
     Ci,
 }
@@ -85,6 +89,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Quorum(args) => quorum::run(&args),
         Command::Demos => demos::run(),
         Command::Package(args) => package::run(&args),
+        Command::Api(args) => api::run(&args),
         Command::Ci => ci::run(),
     }
 }
