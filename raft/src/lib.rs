@@ -219,8 +219,6 @@ pub use status::{Follower, MemberStatus, Status};
 mod renamed {
     #[deprecated(note = "renamed to `BootId`")]
     pub type Life = crate::BootId;
-    #[deprecated(note = "renamed to `Completed`")]
-    pub type Settled<S> = crate::Completed<S>;
     #[deprecated(note = "renamed to `DiskId`")]
     pub type Disk = crate::DiskId;
     #[deprecated(note = "renamed to `NodeMetadata`")]
@@ -228,10 +226,10 @@ mod renamed {
 }
 #[doc(hidden)]
 #[allow(deprecated, reason = "programs written against them go on")]
-pub use renamed::{Disk, Life, Papers, Settled};
+pub use renamed::{Disk, Life, Papers};
 // Earlier names of enums are re-exports, because variants cannot be imported through a type alias.
 #[doc(hidden)]
-pub use {ConfigurationError as Misstep, MemberStatus as Recognition};
+pub use {Completed as Settled, ConfigurationError as Misstep, MemberStatus as Recognition};
 
 /// Compiles and runs the examples of the README.
 #[cfg(doctest)]
