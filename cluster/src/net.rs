@@ -208,8 +208,7 @@ pub use NetNode as Spoken;
 
 /// The name of [`DataDirError`] in earlier releases.
 #[doc(hidden)]
-#[deprecated(note = "renamed to `DataDirError`")]
-pub type PassportError = DataDirError;
+pub use DataDirError as PassportError;
 
 /// Why nothing was started, or connected.
 #[derive(Debug, thiserror::Error)]

@@ -179,6 +179,13 @@ impl<I: ProcessDriver> Cluster<I> {
         self.network.specs()
     }
 
+    /// The name of [`specs`](Self::specs) in earlier releases.
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `specs`")]
+    pub fn seats(&self) -> &[NodeSpec] {
+        self.specs()
+    }
+
     /// Does `f` on a thread from which every node can be reached.
     ///
     /// # Errors

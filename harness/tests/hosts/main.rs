@@ -6,6 +6,7 @@
 
 #![allow(clippy::print_stderr, clippy::print_stdout)]
 
+#[cfg(target_os = "linux")] // it reads /proc
 mod left;
 mod links;
 mod probe;

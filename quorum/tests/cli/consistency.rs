@@ -54,6 +54,7 @@ impl Nodes {
     }
 
     /// The most memory that the node at `place` has held, in bytes.
+    #[cfg(target_os = "linux")]
     fn most_memory(&self, place: u16) -> usize {
         let id = self.running[usize::from(place)].as_ref().expect("it runs").id();
         let status = std::fs::read_to_string(format!("/proc/{id}/status"));
@@ -194,6 +195,7 @@ fn a_reply_has_an_end() {
 }
 
 /// What is asked at once in few bytes, and is read late, is not all in memory before it is.
+#[cfg(target_os = "linux")] // it reads /proc
 #[test]
 fn what_answers_a_pipeline_is_held_in_little_memory() {
     const COUNT: usize = 300;

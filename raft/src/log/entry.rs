@@ -38,9 +38,10 @@ fn read_payload<'de, D: Deserializer<'de>, C: Deserialize<'de>>(
     Payload::deserialize(from).inspect_err(|_| {
         let (index, kind) = (READING.get(), std::any::type_name::<C>());
         encoding::explain(format!(
-            "this program cannot read the command at {index}, a `{kind}`. If a newer release wrote it, start that one; \
-             else leave it out, by `raft::recovery::skip` or `raft recover --skip {}`",
-            index.get()
+            "this program cannot decode the command at {index}, a `{kind}`. Another build, earlier or later, probably \
+             defines that type differently: start the build that wrote the command, which loses nothing. The command \
+             may be an acknowledged write, so do not delete it or the node's data; see \"A command that no node can \
+             read\" in docs/operations.md"
         ));
     })
 }

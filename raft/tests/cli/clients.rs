@@ -87,6 +87,7 @@ fn a_reply_has_an_end() {
 
 /// What is asked at once in few bytes, and is read late, is not all in memory before it is: neither what is
 /// read, nor what a write finds.
+#[cfg(target_os = "linux")] // it reads /proc
 #[test]
 fn what_answers_a_pipeline_is_held_in_little_memory() {
     const COUNT: usize = 500;

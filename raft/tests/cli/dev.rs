@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 mod metrics;
 
 use crate::listen::listen;
-use crate::processes::{Process, answers, in_directory, output, raft};
+use crate::processes::{Process, answers, in_directory, output, processes_in, raft};
 use crate::wait::{eventually, first_port};
 
 struct Dev {
@@ -70,12 +70,7 @@ fn it_leaves_no_process_behind() {
 fn a_node_that_is_killed_is_told_of_and_comes_back_if_wanted() {
     let dev = start(11_300, &["--restart"]);
     let killed = dev.directory.path().join("n2");
-    let victim =
-        std::fs::read_dir("/proc").expect("a system that has it").flatten().find(|entry| {
-            let line = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
-            String::from_utf8_lossy(&line).contains(killed.to_str().expect("text"))
-        });
-    let id = victim.expect("it runs").file_name();
+    let id = processes_in(&killed).pop().expect("it runs");
     let sent = std::process::Command::new("kill").arg("-9").arg(&id).status();
     assert!(sent.expect("kill starts").success());
     dev.says("n2 │ died, signal: 9 (SIGKILL); starting it again\n", 1);

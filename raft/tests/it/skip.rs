@@ -24,6 +24,19 @@ enum New {
     Name(String),
 }
 
+/// `Old` after a field was added.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
+enum Widened {
+    Add(u64, String),
+}
+
+impl Command for Widened {
+    fn number(&self) -> u64 {
+        let Self::Add(number, _) = self;
+        *number
+    }
+}
+
 trait Command:
     Clone
     + std::fmt::Debug
@@ -104,6 +117,21 @@ fn a_group_starts_again_without_the_command_that_kept_it_from_that() {
     }
     let group = start::<Old>(path).expect("all can be read");
     assert_eq!(group.handle().read(()).wait(), Ok(2 * 210));
+}
+
+#[test]
+fn after_a_field_is_added_the_advice_keeps_the_acknowledged_write() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let group = start::<Old>(directory.path()).expect("it is new");
+    group.handle().write_sessionless(Old::Add(7)).wait().expect("it serves");
+    group.shutdown();
+
+    let refusal = start::<Widened>(directory.path()).map(drop).expect_err("it cannot be read");
+    let refusal = refusal.to_string();
+    assert!(refusal.contains("start the build that wrote the command"), "{refusal}");
+    assert!(!refusal.contains("--skip") && !refusal.contains("recovery::skip"), "{refusal}");
+    let group = start::<Old>(directory.path()).expect("the earlier build starts");
+    assert_eq!(group.handle().read(()).wait(), Ok(7));
 }
 
 fn entries<C>(commands: Vec<Payload<C>>) -> raft::Entries<C> {
