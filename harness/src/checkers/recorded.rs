@@ -9,17 +9,19 @@
 //! ```
 //!
 //! The first is Jepsen's `history.edn`. The last is its `history.txt`, or its `jepsen.log`: lines of the log that are
-//! no events are skipped.
+//! no events are skipped. The maps may also be JSON objects, with strings in place of keywords.
 //!
-//! The order of events is the order in the file; times in it are not looked at. `:fail` says that
-//! the operation did not happen. An operation that ends in `:info`, or not at all, may take effect at
+//! The order of events is the order in the file; a file whose `:time` fields contradict it is refused.
+//! A read of nil found its register unset. `:fail` says that the
+//! operation did not happen. An operation that ends in `:info`, or not at all, may take effect at
 //! any time from its call on, or never; after `:info` its process may call again.
 //! What the nemesis does is passed over.
 //!
 //! Several objects are told apart by a `:key`, or by values `[KEY VALUE]`, as `jepsen.independent` has them.
+//! A compare-and-set may also be written `[KEY FROM TO]`.
 //!
-//! Logs that Jepsen wrote until 2015 (`INFO  jepsen.util - 3 :invoke …`) have two conventions of their own: a read
-//! of nil found the register unset, and a compare-and-set that failed with its two values found another one there.
+//! Logs that Jepsen wrote until 2015 (`INFO  jepsen.util - 3 :invoke …`) have a convention of their own:
+//! a compare-and-set that failed with its two values found another one there.
 //!
 //! ```
 //! use harness::linear::{Limits, Verdict};
@@ -40,6 +42,7 @@ mod calls;
 mod edn;
 mod events;
 mod initial;
+mod json;
 mod log;
 mod operations;
 mod text;
@@ -62,7 +65,7 @@ pub enum Format {
     JepsenLog,
     /// Maps with a `:key`. Every operation is completed, by `:info` if its outcome is unknown.
     KvMap,
-    /// EDN maps, in one vector or list or one after the other: Jepsen's `history.edn`.
+    /// EDN maps, in one vector or list or one after the other: Jepsen's `history.edn`. Also the same in JSON.
     Edn,
 }
 
@@ -231,17 +234,55 @@ pub struct Judgement {
 
 impl fmt::Display for Judgement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write(self.format.name(), f)
+    }
+}
+
+impl Judgement {
+    fn write(&self, format: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.verdict)?;
         write!(
             f,
             "{}, {}: judged {} operations ({} never answered), left out {}, in {:.1} ms",
             self.model.name(),
-            self.format.name(),
+            format,
             self.operations,
             self.unanswered,
             self.left_out,
             self.elapsed.as_secs_f64() * 1e3,
         )
+    }
+}
+
+/// How [`judge_with`] reads a history.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// The format. By default it is detected from the beginning of the file.
+    pub format: Option<Format>,
+    /// What registers held before the first call. By default each was unset or held 0.
+    pub initial: Option<Initial>,
+    /// Whether a read of nil matches any value, as in Knossos. This can hide lost writes.
+    pub ignore_nil_reads: bool,
+}
+
+/// The result of [`judge_with`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Analysis {
+    /// The verdict, and what it is based on.
+    pub judgement: Judgement,
+    /// An initial value that explains the history; see [`judge_from`].
+    pub explained_by: Option<Initial>,
+    /// Whether reads of nil from a register were judged.
+    pub has_nil_reads: bool,
+    /// Whether the history is written in JSON.
+    pub is_json: bool,
+}
+
+impl fmt::Display for Analysis {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.judgement.write(if self.is_json { "json" } else { self.judgement.format.name() }, f)
     }
 }
 
@@ -267,9 +308,6 @@ pub fn judge(
 /// assumed: whether to believe the verdict is then a question of what the registers held. There is none if no
 /// beginning explains it, or the model has no registers.
 ///
-/// A read that was answered nil found its register unset if `initial` says that they begin so. Otherwise it says
-/// nothing, since completions may leave out what was read.
-///
 /// # Errors
 /// As [`judge`].
 pub fn judge_from(
@@ -279,6 +317,21 @@ pub fn judge_from(
     initial: Option<Initial>,
     limits: Limits,
 ) -> Result<(Judgement, Option<Initial>), RecordedError> {
+    let options = Options { format, initial, ignore_nil_reads: false };
+    judge_with(bytes, model, options, limits).map(|it| (it.judgement, it.explained_by))
+}
+
+/// Judges a recorded history as `options` say.
+///
+/// # Errors
+/// As [`judge`].
+pub fn judge_with(
+    bytes: &[u8],
+    model: ModelName,
+    options: Options,
+    limits: Limits,
+) -> Result<Analysis, RecordedError> {
+    let Options { format, initial, ignore_nil_reads } = options;
     let start = Instant::now();
     let text = text::decode(bytes)?;
     let format = match format {
@@ -290,13 +343,13 @@ pub fn judge_from(
         return Err(RecordedError::Empty);
     }
     let calls = calls::pair(events, conventions)?;
-    let mut explains = None;
+    let (mut explained_by, mut has_nil_reads) = (None, false);
     let (verdict, operations, unanswered) = match model {
         ModelName::Register | ModelName::CasRegister => {
-            let nil_is_unset = conventions == Format::JepsenLog || initial == Some(Initial::Unset);
-            let operations = operations::of_register(&calls, conventions, model, nil_is_unset)?;
+            let operations = operations::of_register(&calls, conventions, model, ignore_nil_reads)?;
+            has_nil_reads = initial::reads_nil(&operations);
             let verdict;
-            (verdict, explains) = initial::judge(&operations, initial, limits);
+            (verdict, explained_by) = initial::judge(&operations, initial, limits);
             counted(verdict, &operations)
         }
         ModelName::Kv => {
@@ -311,7 +364,7 @@ pub fn judge_from(
     let left_out = calls.len() - operations;
     let elapsed = start.elapsed();
     let judgement = Judgement { verdict, model, format, operations, unanswered, left_out, elapsed };
-    Ok((judgement, explains))
+    Ok(Analysis { judgement, explained_by, has_nil_reads, is_json: json::is_json(&text) })
 }
 
 /// The verdict on objects like `each`, one for each key. Where there are no keys it is on a single one, which an

@@ -10,4 +10,5 @@ mod manifest;
 mod ordered;
 mod readers;
 mod refusals;
+mod spellings;
 mod support;

@@ -6,12 +6,12 @@ use harness::checkers::recorded::{
 };
 
 #[track_caller]
-fn judged(text: &str, model: ModelName) -> Judgement {
+pub(crate) fn judged(text: &str, model: ModelName) -> Judgement {
     judge(text.as_bytes(), None, model, Limits::default()).unwrap_or_else(|error| panic!("{error}"))
 }
 
 #[track_caller]
-fn holds(text: &str, model: ModelName, format: Format) -> Judgement {
+pub(crate) fn holds(text: &str, model: ModelName, format: Format) -> Judgement {
     let judgement = judged(text, model);
     assert_eq!(judgement.verdict, Verdict::Holds, "{judgement}");
     assert_eq!(judgement.format, format);
@@ -19,7 +19,7 @@ fn holds(text: &str, model: ModelName, format: Format) -> Judgement {
 }
 
 #[track_caller]
-fn broken(text: &str, model: ModelName) {
+pub(crate) fn broken(text: &str, model: ModelName) {
     let judgement = judged(text, model);
     assert!(matches!(judgement.verdict, Verdict::Broken(_)), "{judgement}");
 }
@@ -131,7 +131,7 @@ fn an_operation_of_unknown_outcome_stays_open() {
 
 /// The verdict on registers that begin so, and a beginning that explains the history.
 #[track_caller]
-fn judged_from(text: &str, initial: Option<Initial>) -> (Verdict, Option<Initial>) {
+pub(crate) fn judged_from(text: &str, initial: Option<Initial>) -> (Verdict, Option<Initial>) {
     let judged = judge_from(text.as_bytes(), None, CAS, initial, Limits::default());
     let (judgement, explains) = judged.unwrap_or_else(|error| panic!("{error}"));
     (judgement.verdict, explains)
@@ -165,9 +165,6 @@ fn a_register_may_begin_unset_or_with_zero_and_with_anything_else_if_that_is_sai
         let (verdict, explains) = judged_from(&edn("7", "4"), initial);
         assert!(matches!(verdict, Verdict::Broken(_)) && explains.is_none(), "{explains:?}");
     }
-    // Nil may say that it was left out what was read, unless registers are known to begin unset.
-    assert_eq!(judged_from(&edn("nil", "nil"), None).0, Verdict::Holds);
-    assert!(matches!(judged_from(&edn("nil", "nil"), Some(unset)).0, Verdict::Broken(_)));
 }
 
 #[test]
@@ -198,7 +195,7 @@ fn keys_are_read_as_jepsen_independent_writes_them() {
              {{:process 2 :type :ok :f :read :value {read}}}"
         )
     };
-    for read in ["[\"a\" 1]", "[\"a\" 5]", "nil"] {
+    for read in ["[\"a\" 1]", "[\"a\" 5]"] {
         holds(&text(read), CAS, Format::Edn);
     }
     let told = judged(&text("[\"a\" 2]"), CAS).to_string();
@@ -285,15 +282,6 @@ fn a_token_is_read_out_of_a_map_that_names_its_holder() {
 
 #[test]
 fn a_file_of_another_kind_is_called_by_its_name() {
-    for json in [
-        "\n[{\"process\": 0, \"type\": \"invoke\"}]",
-        "\n{\"process\":0}\n{\"process\":1}",
-        "\n[\n {\n \"process\" : 0}]",
-    ] {
-        refused(json.as_bytes(), CAS, Some(2), "found JSON, expected EDN");
-        let log = judge(json.as_bytes(), Some(Format::JepsenLog), CAS, Limits::default());
-        assert!(log.unwrap_err().to_string().contains("found JSON"));
-    }
     refused(b"\x1f\x8b\x08", CAS, Some(1), "gzip");
 }
 

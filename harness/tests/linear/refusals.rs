@@ -87,7 +87,7 @@ fn what_makes_no_sense_is_refused() {
         Some(1),
         "found nil, expected a number",
     );
-    refused(log(&["0 :invoke :cas [1 2 3]"]).as_bytes(), CAS, Some(1), "expected [FROM TO]");
+    refused(log(&["0 :invoke :cas [1 2 3 4]"]).as_bytes(), CAS, Some(1), "expected [FROM TO]");
     refused(log(&["0 :invoke :read nil 5"]).as_bytes(), CAS, Some(1), "found 5");
     refused("[".repeat(100_000).as_bytes(), CAS, Some(1), "at most 64");
     refused("#_".repeat(100_000).as_bytes(), CAS, Some(1), "at most 64");
@@ -159,6 +159,7 @@ fn nonsense() -> impl Strategy<Value = String> {
         "é",
         "INFO jepsen.util - ",
         "INFO",
+        "{\"process\": 0, \"type\": \"invoke\", \"f\": \"read\"}",
         "0 :invoke :read nil\n",
         "{:process 0 :type :invoke :f :write :value 1}",
         "{:process 0 :type :ok :f :write :value 1}",

@@ -27,3 +27,26 @@ fn a_verdict_says_what_registers_are_taken_to_have_held() {
     check("7", &["--initial", "any"], 0, "linearizable");
     check("7", &["--initial", "nil"], 1, "not linearizable");
 }
+
+#[test]
+fn a_lost_write_fails_unless_nil_reads_are_ignored() {
+    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("lost-write.json");
+    let call = |f: &str, value: &str| {
+        let event = |kind| format!(r#"{{"process":0,"type":"{kind}","f":"{f}","value":{value}}}"#);
+        ["invoke", "ok"].map(event).join("\n")
+    };
+    let calls = [call("write", "\"a\""), call("read", "\"a\""), call("read", "null")];
+    fs::write(&file, calls.join("\n")).expect("it can be written");
+    for (args, code, told) in [
+        (&[][..], 1, "add --ignore-nil-reads"),
+        (&["--format", "json"], 1, "register, json: judged 3 operations"),
+        (&["--ignore-nil-reads"], 0, "left out 1"),
+    ] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_xtask"));
+        command.args(["check", "--model", "register"]).arg(&file).args(args);
+        let output = command.output().expect("it can be started");
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(output.status.code(), Some(code), "{said}");
+        assert!(said.contains(told), "{said}");
+    }
+}

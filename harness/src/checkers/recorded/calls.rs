@@ -37,7 +37,12 @@ pub(super) struct Answer<'a> {
 }
 
 /// Puts each completion to its invocation. In the format kv-map every call must have one.
-pub(super) fn pair(events: Vec<Event<'_>>, format: Format) -> Result<Vec<Call<'_>>, RecordedError> {
+pub(super) fn pair(
+    mut events: Vec<Event<'_>>,
+    format: Format,
+) -> Result<Vec<Call<'_>>, RecordedError> {
+    check_order(&events)?;
+    events.iter_mut().for_each(nest_flat_cas);
     // Lines tell a reader more than a count, wherever they tell the order as well.
     let lines_are_times = events.windows(2).all(|pair| pair[0].line < pair[1].line);
     let keyed = events.iter().find(|event| has_key_in_value(event)).map(|event| event.line);
@@ -47,7 +52,7 @@ pub(super) fn pair(events: Vec<Event<'_>>, format: Format) -> Result<Vec<Call<'_
         if let Some(first) = keyed {
             take_key(&mut event, first)?;
         }
-        let Event { line, process, kind, function, key, value } = event;
+        let Event { line, process, kind, function, key, value, time: _ } = event;
         let at = if lines_are_times { line as u64 } else { number };
         if kind == Kind::Invoke {
             let call = Call { process, line, at, function, key, value, end: End::Open };
@@ -89,6 +94,52 @@ pub(super) fn pair(events: Vec<Event<'_>>, format: Format) -> Result<Vec<Call<'_
             Err(RecordedError::Unfinished { line: calls[index].line, process })
         }
         _ => Ok(calls),
+    }
+}
+
+/// Returns an error if the file puts one call wholly before another while their times say the opposite.
+///
+/// The verdict follows the order of the file, so logs of several clients that were merely concatenated could hide a
+/// lost write. Smaller deviations are accepted: recorders read the clock before they append an event.
+fn check_order(events: &[Event<'_>]) -> Result<(), RecordedError> {
+    /// The time and the line of an invocation.
+    type Start = Option<(i64, usize)>;
+    // The latest start among the calls that have completed.
+    let mut latest: Start = None;
+    // For each open call, its start and the value of `latest` at its invocation.
+    let mut open: BTreeMap<u64, (Start, Start)> = BTreeMap::new();
+    for event in events {
+        if event.kind == Kind::Invoke {
+            open.insert(event.process, (event.time.map(|time| (time, event.line)), latest));
+        } else if let Some((start, before)) = open.remove(&event.process)
+            && event.kind == Kind::Ok
+        {
+            if let (Some(end), Some((time, line))) = (event.time, before)
+                && end < time
+            {
+                let found = format!("time {end} after a whole call of time {time} in line {line}");
+                return Err(malformed(event.line, &found, "events sorted by time"));
+            }
+            latest = latest.max(start);
+        }
+    }
+    Ok(())
+}
+
+/// Rewrites a compare-and-set of `[KEY FROM TO]` as `[KEY [FROM TO]]`, or as `[FROM TO]` if `:key` names the same key.
+fn nest_flat_cas(event: &mut Event<'_>) {
+    let line = event.value.line;
+    let Form::Sequence(items) = &mut event.value.form else { return };
+    if event.function != "cas" || items.len() != 3 {
+        return;
+    }
+    match &event.key {
+        None => {
+            let pair = Form::Sequence(items.split_off(1));
+            items.push(Item { line, form: pair });
+        }
+        Some(key) if *key == items[0].form.clone().into_name() => drop(items.remove(0)),
+        Some(_) => {}
     }
 }
 

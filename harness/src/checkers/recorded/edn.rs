@@ -20,8 +20,8 @@ pub(super) enum Form<'a> {
     Text(Cow<'a, str>),
     /// Without its colon.
     Keyword(&'a str),
-    /// A symbol, boolean, character or other number, as written. Histories need none of them.
-    Other(&'a str),
+    /// A symbol, boolean, character or other number, as written.
+    Other(Cow<'a, str>),
     /// A list, vector or set.
     Sequence(Vec<Item<'a>>),
     Map(Vec<(Item<'a>, Item<'a>)>),
@@ -31,8 +31,7 @@ impl<'a> Form<'a> {
     /// What it is called as a key: a string by its characters, anything else as EDN writes it.
     pub(super) fn into_name(self) -> Cow<'a, str> {
         match self {
-            Self::Text(text) => text,
-            Self::Other(text) => Cow::Borrowed(text),
+            Self::Text(text) | Self::Other(text) => text,
             Self::Nil => Cow::Borrowed("nil"),
             Self::Int(number) => Cow::Owned(number.to_string()),
             Self::Keyword(name) => Cow::Owned(format!(":{name}")),
@@ -258,7 +257,7 @@ impl<'a> Reader<'a> {
             let found = format!("`{}`", start_of(token));
             return Err(self.malformed(&found, "a number".to_owned()));
         }
-        Ok(Form::Other(token))
+        Ok(Form::Other(Cow::Borrowed(token)))
     }
 
     /// Passes everything up to the next blank or bracket.

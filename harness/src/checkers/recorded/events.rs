@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::edn::{Form, Item, Reader, start_of};
-use super::{Format, RecordedError, log};
+use super::{Format, RecordedError, json, log};
 
 /// One event of a client: it called, or its call ended.
 pub(super) struct Event<'a> {
@@ -16,6 +16,8 @@ pub(super) struct Event<'a> {
     pub(super) key: Option<Cow<'a, str>>,
     /// The argument, or what was seen.
     pub(super) value: Item<'a>,
+    /// The `:time`, in histories that have one.
+    pub(super) time: Option<i64>,
 }
 
 /// What an event says of its operation.
@@ -29,10 +31,8 @@ pub(super) enum Kind {
 
 /// Returns all client events in `text`, and the format that says how to read them.
 pub(super) fn read(text: &str, format: Format) -> Result<(Vec<Event<'_>>, Format), RecordedError> {
-    if is_json(text) {
-        let blank = &text[..text.len() - text.trim_start().len()];
-        let expected = "EDN, as in Jepsen's history.edn: {:process 0, :type :invoke, :f :read}";
-        return Err(malformed(1 + blank.matches('\n').count(), "JSON", expected));
+    if json::is_json(text) {
+        return Ok((json::read(text)?, Format::Edn));
     }
     if format == Format::JepsenLog {
         return log::read(text);
@@ -44,15 +44,6 @@ pub(super) fn read(text: &str, format: Format) -> Result<(Vec<Event<'_>>, Format
         }
         _ => Ok((events, format)),
     }
-}
-
-/// Whether `text` begins with a JSON object, or an array of them.
-fn is_json(text: &str) -> bool {
-    let first = text.trim_start_matches(|char: char| char.is_whitespace() || char == '[');
-    let name = first.strip_prefix('{').and_then(|rest| rest.trim_start().strip_prefix('"'));
-    // In EDN a colon begins a keyword, so it stands apart from what is before it, not from what comes after.
-    name.and_then(|name| name.split_once('"'))
-        .is_some_and(|(_, rest)| rest.starts_with(':') || rest.trim_start().starts_with(": "))
 }
 
 /// The format that `text` seems to be in, by what it begins with.
@@ -112,7 +103,7 @@ fn event_of(item: Item<'_>) -> Result<Option<Event<'_>>, RecordedError> {
     let Form::Map(entries) = item.form else {
         return Err(malformed(line, &item.form.to_string(), "a map"));
     };
-    let [mut process, mut kind, mut function, mut key, mut value] = [const { None }; 5];
+    let [mut process, mut kind, mut function, mut key, mut value, mut time] = [const { None }; 6];
     for (name, item) in entries {
         let field = match name.form {
             Form::Keyword("process") => &mut process,
@@ -120,6 +111,7 @@ fn event_of(item: Item<'_>) -> Result<Option<Event<'_>>, RecordedError> {
             Form::Keyword("f") => &mut function,
             Form::Keyword("key") => &mut key,
             Form::Keyword("value") => &mut value,
+            Form::Keyword("time") => &mut time,
             _ => continue,
         };
         if field.replace(item).is_some() {
@@ -135,7 +127,11 @@ fn event_of(item: Item<'_>) -> Result<Option<Event<'_>>, RecordedError> {
     let function = function_of(&needed(function, ":f")?)?;
     let key = key.map(|key| key.form.into_name());
     let value = value.unwrap_or(Item { line, form: Form::Nil });
-    Ok(Some(Event { line, process, kind, function, key, value }))
+    let time = match time {
+        Some(Item { form: Form::Int(time), .. }) => Some(time),
+        _ => None,
+    };
+    Ok(Some(Event { line, process, kind, function, key, value, time }))
 }
 
 /// The client's number; none for the nemesis.

@@ -8,7 +8,7 @@ use std::time::Instant;
 use crate::checkers::linear::{Explanation, Limits, Register, RegisterOp, Verdict};
 
 use super::decide_each;
-use super::operations::{Key, Keyed};
+use super::operations::{Key, Keyed, Scalar};
 
 /// What registers hold before the first call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,27 +47,37 @@ impl FromStr for Initial {
     }
 }
 
-type Registers = [Keyed<RegisterOp<i64>>];
+type Registers<'a> = [Keyed<RegisterOp<Scalar<'a>>>];
+
+const ZERO: Scalar<'_> = Scalar::Int(0);
 
 /// Judges operations on registers that began as `initial` says, or else each unset or with 0. Returns the beginning
 /// that explains them too, if one does. Where the verdict is that they are broken, that is another one than assumed.
-pub(super) fn judge(
-    operations: &Registers,
+pub(super) fn judge<'a>(
+    operations: &Registers<'a>,
     initial: Option<Initial>,
     limits: Limits,
 ) -> (Verdict, Option<Initial>) {
     let start = Instant::now();
-    let decide = |init, operations: &Registers| {
+    let decide = |init, operations: &Registers<'a>| {
         let time = limits.time.map(|time| time.saturating_sub(start.elapsed()));
         decide_each(Register { init }, operations, Limits { time, ..limits })
     };
     // All keys at once: the check turns from a key that is hard to one that is quickly seen to be broken.
     let (assumed, init) = match initial {
-        Some(Initial::Value(value)) => (Initial::Value(value), Some(value)),
+        Some(Initial::Value(value)) => (Initial::Value(value), Some(Scalar::Int(value))),
         Some(Initial::Unset | Initial::Any) | None => (Initial::Unset, None),
     };
     let broken = match decide(init, operations) {
         Verdict::Broken(why) if matches!(initial, None | Some(Initial::Any)) => why,
+        // Histories that are said to start at 0 often read nil until the first write. After a write, nil is still wrong.
+        broken @ Verdict::Broken(_) if init == Some(ZERO) && reads_nil(operations) => {
+            return match decide(None, operations) {
+                Verdict::Holds => (Verdict::Holds, Some(Initial::Unset)),
+                Verdict::Broken(_) => (broken, None),
+                unknown @ Verdict::Unknown(_) => (unknown, None),
+            };
+        }
         broken @ Verdict::Broken(_) => return (broken, None),
         verdict => return (verdict, Some(assumed)),
     };
@@ -82,35 +92,41 @@ pub(super) fn judge(
             Err(verdict) => return (*verdict, None),
         };
     }
-    let is_assumed = |&init: &Option<i64>| matches!(init, None | Some(0));
+    let is_assumed = |&init: &Option<Scalar<'_>>| matches!(init, None | Some(ZERO));
     let holds = initial.is_some() || found.iter().all(is_assumed);
     let explains = match found.pop_first() {
-        Some(init) if found.is_empty() => init.map_or(Initial::Unset, Initial::Value),
+        Some(None) if found.is_empty() => Initial::Unset,
+        Some(Some(Scalar::Int(value))) if found.is_empty() => Initial::Value(value),
         _ => Initial::Any,
     };
     (if holds { Verdict::Holds } else { Verdict::Broken(broken) }, Some(explains))
 }
 
+/// Returns whether any of `operations` is a read of nil.
+pub(super) fn reads_nil(operations: &Registers<'_>) -> bool {
+    operations.iter().any(|operation| operation.op.op == RegisterOp::Read(None))
+}
+
 /// What the register of `operations` may have held at first, or the verdict if no beginning explains them.
-fn beginning(
-    operations: &Registers,
-    decide: impl Fn(Option<i64>, &Registers) -> Verdict,
-) -> Result<Option<i64>, Box<Verdict>> {
+fn beginning<'a>(
+    operations: &Registers<'a>,
+    decide: impl Fn(Option<Scalar<'a>>, &Registers<'a>) -> Verdict,
+) -> Result<Option<Scalar<'a>>, Box<Verdict>> {
     let changes = |operation: &&Keyed<_>| {
         matches!(operation.op.op, RegisterOp::Write(_) | RegisterOp::Cas { done: true, .. })
     };
     // A call sees what was there at first only if no change was answered before it.
     let changed = operations.iter().filter(changes).filter_map(|operation| operation.ret).min();
     let first = operations.iter().filter(|it| changed.is_none_or(|changed| it.call <= changed));
-    let mut seen: BTreeSet<i64> = first
+    let mut seen: BTreeSet<Scalar<'a>> = first
         .filter_map(|operation| match operation.op.op {
             RegisterOp::Read(seen) | RegisterOp::Cas { from: seen, done: true, .. } => seen,
             RegisterOp::Write(_) | RegisterOp::Cas { done: false, .. } => None,
         })
         .collect();
-    seen.remove(&0);
+    seen.remove(&ZERO);
     let mut broken: Option<Explanation> = None;
-    for init in [None, Some(0)].into_iter().chain(seen.into_iter().map(Some)) {
+    for init in [None, Some(ZERO)].into_iter().chain(seen.into_iter().map(Some)) {
         match decide(init, operations) {
             Verdict::Holds => return Ok(init),
             verdict @ Verdict::Unknown(_) => return Err(Box::new(verdict)),

@@ -107,7 +107,7 @@ fn event_of<'a>(reader: &mut Reader<'a>, line: usize) -> Result<Option<Event<'a>
     {
         return Err(malformed(line, &form.to_string(), "the end of the line"));
     }
-    Ok(Some(Event { line, process, kind, function, key: None, value }))
+    Ok(Some(Event { line, process, kind, function, key: None, value, time: None }))
 }
 
 fn no_event(line: usize, content: &str, expected: &str) -> RecordedError {

@@ -31,18 +31,38 @@ impl fmt::Debug for Key {
 /// An operation on the object of its key.
 pub(super) type Keyed<Op> = Operation<At<Key, Op>>;
 
-/// The operations on registers. Whether a read that was answered nil found its register unset is what
-/// `nil_is_unset` says; if not, it says nothing.
-pub(super) fn of_register(
-    calls: &[Call<'_>],
+/// A value of a register. Values of different types differ: `1` is not `"1"`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Scalar<'a> {
+    Int(i64),
+    Text(&'a str),
+    Keyword(&'a str),
+    /// A boolean, a symbol or another number, compared as written.
+    Other(&'a str),
+}
+
+impl fmt::Debug for Scalar<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Int(number) => write!(f, "{number}"),
+            Self::Text(text) => write!(f, "{text:?}"),
+            Self::Keyword(name) => write!(f, ":{name}"),
+            Self::Other(text) => f.write_str(text),
+        }
+    }
+}
+
+/// The operations on registers. A read of nil found its register unset, unless `ignores_nil_reads`.
+pub(super) fn of_register<'a>(
+    calls: &'a [Call<'a>],
     format: Format,
     model: ModelName,
-    nil_is_unset: bool,
-) -> Result<Vec<Keyed<RegisterOp<i64>>>, RecordedError> {
+    ignores_nil_reads: bool,
+) -> Result<Vec<Keyed<RegisterOp<Scalar<'a>>>>, RecordedError> {
     collect_keyed(calls, |call| match call.function {
-        "read" => read(call, nil_is_unset),
+        "read" => read(call, ignores_nil_reads),
         "write" => {
-            let op = RegisterOp::Write(number(&call.value)?);
+            let op = RegisterOp::Write(scalar(&call.value)?);
             change(call, op, format)
         }
         "cas" if model == ModelName::CasRegister => cas(call, format),
@@ -55,6 +75,10 @@ pub(super) fn of_kv(
     calls: &[Call<'_>],
     format: Format,
 ) -> Result<Vec<Operation<KvOp>>, RecordedError> {
+    // The model cannot tell a missing key from an empty string. If one is written, nil could be a lost write.
+    let writes_empty = calls.iter().any(|call| {
+        call.function != "get" && matches!(&call.value.form, Form::Text(text) if text.is_empty())
+    });
     collect(calls, |call| {
         let Some(key) = &call.key else {
             return Err(match call.function {
@@ -66,7 +90,9 @@ pub(super) fn of_kv(
         match call.function {
             "get" => Ok(match &call.end {
                 End::Ok(answer) => {
-                    Some((op(KvAction::Get(Text::new(text(&answer.value)?))), Some(answer.at)))
+                    let is_missing = answer.value.form == Form::Nil && !writes_empty;
+                    let seen = if is_missing { "" } else { text(&answer.value)? };
+                    Some((op(KvAction::Get(Text::new(seen))), Some(answer.at)))
                 }
                 End::Fail(_) | End::Open => None,
             }),
@@ -102,6 +128,9 @@ pub(super) fn of_mutex(calls: &[Call<'_>]) -> Result<Vec<Keyed<FencedOp>>, Recor
     })
 }
 
+/// The fields of a map that may hold a fencing token.
+const TOKEN_FIELDS: [&str; 3] = ["fence", "fencing-token", "token"];
+
 /// The fencing token that a lock came with: the number that answered, unless that is what was asked, or the
 /// `:fence` or `:token` of a map.
 fn token(call: &Call<'_>) -> Result<Option<i64>, RecordedError> {
@@ -110,8 +139,10 @@ fn token(call: &Call<'_>) -> Result<Option<i64>, RecordedError> {
         other if *other == Form::Nil || is_same(other, &call.value.form) => Ok(None),
         Form::Int(token) => Ok(Some(*token)),
         Form::Map(entries) => {
-            let is_token = |name: &Form<'_>| {
-                matches!(name, Form::Keyword("fence" | "fencing-token" | "token"))
+            let is_token = |name: &Form<'_>| match name {
+                Form::Keyword(name) => TOKEN_FIELDS.contains(name),
+                Form::Text(name) => TOKEN_FIELDS.contains(&&**name),
+                _ => false,
             };
             let Some((_, token)) = entries.iter().find(|(name, _)| is_token(&name.form)) else {
                 return Ok(None);
@@ -125,8 +156,8 @@ fn token(call: &Call<'_>) -> Result<Option<i64>, RecordedError> {
 
 /// The same as [`collect`], of objects that have keys.
 fn collect_keyed<'a, Op>(
-    calls: &[Call<'a>],
-    said: impl Fn(&Call<'a>) -> Result<Said<Op>, RecordedError>,
+    calls: &'a [Call<'a>],
+    said: impl Fn(&'a Call<'a>) -> Result<Said<Op>, RecordedError>,
 ) -> Result<Vec<Keyed<Op>>, RecordedError> {
     // With several objects, a call without a key could be of any of them.
     let keyed = calls.iter().find(|call| call.key.is_some());
@@ -142,8 +173,8 @@ fn collect_keyed<'a, Op>(
 }
 
 fn collect<'a, Op>(
-    calls: &[Call<'a>],
-    mut said: impl FnMut(&Call<'a>) -> Result<Said<Op>, RecordedError>,
+    calls: &'a [Call<'a>],
+    mut said: impl FnMut(&'a Call<'a>) -> Result<Said<Op>, RecordedError>,
 ) -> Result<Vec<Operation<Op>>, RecordedError> {
     let mut operations = Vec::with_capacity(calls.len());
     for call in calls {
@@ -154,22 +185,28 @@ fn collect<'a, Op>(
     Ok(operations)
 }
 
-fn read(call: &Call<'_>, nil_is_unset: bool) -> Result<Said<RegisterOp<i64>>, RecordedError> {
+fn read<'a>(
+    call: &'a Call<'a>,
+    ignores_nil: bool,
+) -> Result<Said<RegisterOp<Scalar<'a>>>, RecordedError> {
     let End::Ok(Answer { at, value }) = &call.end else { return Ok(None) };
-    let seen = number_or_nil(value)?;
-    Ok((seen.is_some() || nil_is_unset).then_some((RegisterOp::Read(seen), Some(*at))))
+    let seen = scalar_or_nil(value)?;
+    Ok((seen.is_some() || !ignores_nil).then_some((RegisterOp::Read(seen), Some(*at))))
 }
 
 /// In a log, a cas that failed with its two values saw that the comparison was false. One that failed
 /// with anything else, or in an EDN history, did not happen, for whatever reason.
-fn cas(call: &Call<'_>, format: Format) -> Result<Said<RegisterOp<i64>>, RecordedError> {
+fn cas<'a>(
+    call: &'a Call<'a>,
+    format: Format,
+) -> Result<Said<RegisterOp<Scalar<'a>>>, RecordedError> {
     let Form::Sequence(pair) = &call.value.form else {
         return Err(unexpected(&call.value, "[FROM TO]"));
     };
     let [from, to] = pair.as_slice() else {
         return Err(unexpected(&call.value, "[FROM TO]"));
     };
-    let (from, to) = (number_or_nil(from)?, number(to)?);
+    let (from, to) = (scalar_or_nil(from)?, scalar(to)?);
     let op = |done| RegisterOp::Cas { from, to, done };
     match (&call.end, format) {
         (End::Fail(answer), Format::JepsenLog)
@@ -217,11 +254,20 @@ fn is_same(one: &Form<'_>, other: &Form<'_>) -> bool {
     }
 }
 
-fn number(item: &Item<'_>) -> Result<i64, RecordedError> {
-    match item.form {
-        Form::Int(number) => Ok(number),
-        _ => Err(unexpected(item, "a number")),
+fn scalar<'a>(item: &'a Item<'a>) -> Result<Scalar<'a>, RecordedError> {
+    match &item.form {
+        Form::Int(number) => Ok(Scalar::Int(*number)),
+        Form::Text(text) => Ok(Scalar::Text(text)),
+        Form::Keyword(name) => Ok(Scalar::Keyword(name)),
+        Form::Other(text) => Ok(Scalar::Other(text)),
+        Form::Nil | Form::Sequence(_) | Form::Map(_) => {
+            Err(unexpected(item, "a number or a string"))
+        }
     }
+}
+
+fn scalar_or_nil<'a>(item: &'a Item<'a>) -> Result<Option<Scalar<'a>>, RecordedError> {
+    if item.form == Form::Nil { Ok(None) } else { scalar(item).map(Some) }
 }
 
 fn number_or_nil(item: &Item<'_>) -> Result<Option<i64>, RecordedError> {
