@@ -1,5 +1,7 @@
 //! Many runs, gathered into verdicts.
 
+mod retry;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
@@ -219,6 +221,18 @@ pub fn coverage(cells: &[Cell]) -> Vec<(&'static str, Coverage)> {
 /// # Errors
 /// [`NoStart::Config`], when an implementation cannot be configured as selected.
 pub fn judge(selection: &Selection, progress: &(dyn Fn() + Sync)) -> Result<Vec<Cell>, NoRun> {
+    judge_noting(selection, progress, &|_| {})
+}
+
+/// Like [`judge`], and tells `note` why it repeats a real-time run: one that proved nothing is tried up to three times.
+///
+/// # Errors
+/// As [`judge`].
+pub fn judge_noting(
+    selection: &Selection,
+    progress: &(dyn Fn() + Sync),
+    note: &(dyn Fn(&str) + Sync),
+) -> Result<Vec<Cell>, NoRun> {
     let mut cells = Vec::new();
     for &world in &selection.worlds {
         let wanted: Vec<(&Implementation, &Scenario)> = selection
@@ -237,7 +251,7 @@ pub fn judge(selection: &Selection, progress: &(dyn Fn() + Sync)) -> Result<Vec<
                 cells.extend(judged.collect::<Result<Vec<_>, _>>()?);
             }
             World::Threads | World::Net => {
-                cells.extend(real(selection, world, &wanted, progress)?);
+                cells.extend(real(selection, world, &wanted, progress, note)?);
             }
         }
     }
@@ -284,23 +298,35 @@ fn real(
     world: World,
     wanted: &[(&Implementation, &Scenario)],
     progress: &(dyn Fn() + Sync),
+    note: &(dyn Fn(&str) + Sync),
 ) -> Result<Vec<Cell>, NoRun> {
     let pool = rayon::ThreadPoolBuilder::new()
         .num_threads(REAL_AT_ONCE)
         .build()
         .expect("threads can be started");
     let seed = selection.seeds.start;
-    let judge = |&(implementation, scenario): &(&Implementation, &Scenario)| {
-        let options = options(selection, world, seed);
+    let judge = |&(implementation, scenario): &(&Implementation, &Scenario), span| {
+        let options = Options { span, ..options(selection, world, seed) };
         let report = run(implementation, scenario, &options);
-        progress();
         let shown = report.as_ref().ok().filter(|report| !report.violations.is_empty());
         let shown = shown.cloned().map(Arc::new);
         let cell = gather(selection, implementation, scenario, world, vec![report])?;
-        Ok(Cell { shown, ..cell })
+        Ok(Cell { shown, span, ..cell })
+    };
+    let first = |wanted| {
+        let (cell, delay) = retry::with_delay(|| judge(wanted, selection.span_in(world)));
+        progress();
+        Ok((cell?, delay))
     };
     // Some wait much longer than others, and those are neighbours: no thread gets them all.
-    pool.install(|| wanted.par_iter().with_max_len(1).map(judge).collect())
+    let cells: Result<Vec<_>, NoRun> =
+        pool.install(|| wanted.par_iter().with_max_len(1).map(first).collect());
+    // Retries come last, when the other clusters no longer compete for the machine.
+    let again = |((cell, delay), wanted)| {
+        retry::until_judged(cell, delay, |span| judge(wanted, span), note)
+    };
+    let cells = cells?.into_par_iter().zip(wanted).with_max_len(1);
+    pool.install(|| cells.map(again).collect())
 }
 
 /// How long faults last in the simulated world, unless told otherwise.

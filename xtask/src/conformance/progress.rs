@@ -42,6 +42,14 @@ impl Progress {
         }
     }
 
+    /// Prints a line without disturbing the bar.
+    pub(crate) fn note(&self, line: &str) {
+        match &self.bar {
+            Some(bar) => bar.println(line),
+            None => complain!("{line}"),
+        }
+    }
+
     pub(crate) fn finish(&self) {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();

@@ -26,7 +26,8 @@ pub(super) fn all(selection: &Selection, has_own_seeds: bool) -> Result<Vec<Cell
     let [threads, processes] = [World::Threads, World::Net].map(only);
     let progress =
         Progress::new(simulations.iter().chain([&threads, &processes]).map(suite::runs).sum());
-    let judge = |part: &Selection| suite::judge(part, &|| progress.step());
+    let judge =
+        |part: &Selection| suite::judge_noting(part, &|| progress.step(), &|it| progress.note(it));
     let (simulated, of_threads) = thread::scope(|scope| {
         let of_threads = scope.spawn(|| judge(&threads));
         let simulated: Result<Vec<_>, _> = simulations.iter().map(judge).collect();

@@ -1,0 +1,82 @@
+//! Repeats real-time runs that proved nothing.
+//!
+//! On a busy machine a cluster may serve too few calls, or not come up in time, through no fault of its own.
+
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::{Cell, Verdict};
+use crate::run::NoRun;
+
+/// How often a run is repeated. Each repetition lasts twice as long as the run before it.
+const RETRIES: u32 = 2;
+/// How often the scheduling delay is sampled.
+const SAMPLE: Duration = Duration::from_millis(10);
+/// The scheduling delay from which the machine counts as busy: the default heartbeat interval.
+const BUSY: Duration = Duration::from_millis(50);
+
+/// Runs `work`, and returns the longest time by which a sleeping thread woke late meanwhile.
+pub(super) fn with_delay<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+    let (running, ended) = mpsc::channel::<()>();
+    thread::scope(|scope| {
+        let sampler = scope.spawn(move || {
+            let mut longest = Duration::ZERO;
+            loop {
+                let start = Instant::now();
+                let woken = ended.recv_timeout(SAMPLE);
+                longest = longest.max(start.elapsed().saturating_sub(SAMPLE));
+                if woken != Err(RecvTimeoutError::Timeout) {
+                    return longest;
+                }
+            }
+        });
+        let result = work();
+        drop(running);
+        (result, sampler.join().expect("the sampler does not panic"))
+    })
+}
+
+fn cause(delay: Duration) -> String {
+    let millis = delay.as_millis();
+    match delay >= BUSY {
+        true => format!("the machine was busy (threads woke up to {millis} ms late)"),
+        false => format!("the machine may have been busy (threads woke at most {millis} ms late)"),
+    }
+}
+
+/// Repeats the run of `cell` while it is vacuous, and tells `note` why. A run that broke a claim is never repeated.
+///
+/// `delay` is the scheduling delay during the first run, and `run` makes another one with the given span.
+pub(super) fn until_judged(
+    mut cell: Cell,
+    mut delay: Duration,
+    run: impl Fn(Duration) -> Result<Cell, NoRun>,
+    note: &dyn Fn(&str),
+) -> Result<Cell, NoRun> {
+    for _ in 0..RETRIES {
+        let Verdict::Vacuous { why, .. } = &cell.verdict else { return Ok(cell) };
+        let Cell { implementation, scenario, world, span, .. } = cell;
+        let (why, cause) = (why.lines().next().unwrap_or_default(), cause(delay));
+        note(&format!("retrying {implementation} × {scenario} × {world}: {why}; {cause}"));
+        let again;
+        (again, delay) = with_delay(|| run(2 * span));
+        cell = again?;
+    }
+    if let Verdict::Vacuous { why, .. } = &mut cell.verdict {
+        *why = format!("in {} attempts, {}: {why}", RETRIES + 1, cause(delay));
+    }
+    Ok(cell)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_scheduling_delay_is_named_as_the_cause() {
+        let named = cause(Duration::from_millis(800));
+        assert_eq!(named, "the machine was busy (threads woke up to 800 ms late)");
+        assert!(!cause(Duration::from_millis(2)).contains("was busy"));
+    }
+}
