@@ -102,6 +102,14 @@ impl Config {
     pub fn plant(self, mutant: crate::Mutant) -> Self {
         Self { planted: Planted::of(mutant), ..self }
     }
+
+    /// Plants `bug`, replacing any bug planted before.
+    #[cfg(feature = "mutants")]
+    #[must_use]
+    pub fn plant_bug(mut self, bug: crate::Bug) -> Self {
+        self.planted = Planted::of_bug(bug);
+        self
+    }
 }
 
 // Readings.

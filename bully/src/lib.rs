@@ -191,10 +191,10 @@ pub use election::{Belief, Call, Election, ElectionError, Lead, Leader};
 pub use error::Error;
 pub use invariants::{Monitor, Violation};
 pub use message::{Answer, Event, Message, Record, Request, Response, Round, View};
-#[cfg(feature = "mutants")]
-pub use mutants::Mutant;
 #[cfg(not(feature = "mutants"))]
 pub(crate) use mutants::Mutant;
+#[cfg(feature = "mutants")]
+pub use mutants::{Bug, Mutant};
 pub use node::{Bully, REST_TIMEOUTS};
 #[cfg(feature = "net")]
 pub use remote::hand_over;

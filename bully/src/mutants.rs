@@ -79,4 +79,19 @@ impl Mutant {
     pub const HARMLESS: [Self; 1] = [Self::AnswersTwice];
 }
 
-cluster::planted!(pub(crate) Mutant);
+/// A known bug that is not listed in [`Mutant`], which is exhaustive and cannot grow.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
+#[cfg_attr(not(feature = "mutants"), expect(unreachable_pub, reason = "public with the feature"))]
+#[non_exhaustive]
+pub enum Bug {
+    /// Guarded: the wait between failed challenges doubles without limit.
+    BacksOffWithoutLimit,
+}
+
+#[cfg(feature = "mutants")]
+impl Bug {
+    /// Every bug in this enum.
+    pub const ALL: &[Self] = &[Self::BacksOffWithoutLimit];
+}
+
+cluster::planted!(pub(crate) Mutant, Bug);

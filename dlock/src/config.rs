@@ -173,6 +173,14 @@ impl Config {
         self.planted = Planted::of(mutant);
         self
     }
+
+    /// Plants `bug`, replacing any bug planted before.
+    #[cfg(feature = "mutants")]
+    #[must_use]
+    pub fn plant_bug(mut self, bug: crate::Bug) -> Self {
+        self.planted = Planted::of_bug(bug);
+        self
+    }
 }
 
 // Reading.

@@ -159,7 +159,7 @@ pub use id::{Arrival, AttemptId, FencingToken, LogTime, Owner, Resource};
 pub use locks::{Call, Guard, Lease, LockError, Locks, Lost};
 pub use message::{Action, Command, Event, Grant, LockInfo, Reply, Request, Response};
 #[cfg(feature = "mutants")]
-pub use mutants::Mutant;
+pub use mutants::{Bug, Mutant};
 pub use node::LockNode;
 #[cfg(feature = "net")]
 pub use remote::hand_over;

@@ -72,4 +72,19 @@ impl Mutant {
     pub const HARMLESS: [Self; 1] = [Self::TicksTwice];
 }
 
-cluster::planted!(pub(crate) Mutant);
+/// A known bug that is not listed in [`Mutant`], which is exhaustive and cannot grow.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
+#[cfg_attr(not(feature = "mutants"), expect(unreachable_pub, reason = "public with the feature"))]
+#[non_exhaustive]
+pub enum Bug {
+    /// A repeated acquire reports the whole TTL as valid, although the lease is not extended.
+    RetryReportsFullLease,
+}
+
+#[cfg(feature = "mutants")]
+impl Bug {
+    /// Every bug in this enum.
+    pub const ALL: &[Self] = &[Self::RetryReportsFullLease];
+}
+
+cluster::planted!(pub(crate) Mutant, Bug);

@@ -19,7 +19,7 @@ use raft::{LogIndex, StateMachine};
 
 use crate::clock::OwnClock;
 use crate::config::Limits;
-use crate::mutants::{Mutant, Planted};
+use crate::mutants::{Bug, Mutant, Planted};
 use crate::{
     Action, Arrival, AttemptId, Command, Error, FencingToken, Grant, LockInfo, LogTime, Owner,
     Reply, Resource, Response,
@@ -401,7 +401,11 @@ impl LockTable {
             return None;
         }
         let place = lock.attempts.iter().position(|&held| held == wish.attempt)?;
-        Some(Grant { holds: place as u32 + 1, ..lock.grant(at) })
+        let mut grant = Grant { holds: place as u32 + 1, ..lock.grant(at) };
+        if self.planted.has(Bug::RetryReportsFullLease) {
+            grant.valid_for = lock.ttl;
+        }
+        Some(grant)
     }
 
     fn release(

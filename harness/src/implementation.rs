@@ -179,6 +179,11 @@ impl Implementation {
         [DATACENTRES, WITH_SIBLINGS].contains(&self.name)
     }
 
+    /// Whether a node with an emptied disk counts again by itself, once it has reached all other nodes.
+    pub(crate) fn rebuilds_by_itself(&self) -> bool {
+        self.name.starts_with("quorum")
+    }
+
     /// The longest round trip between two of its nodes, where they are far apart.
     pub(crate) fn farthest(&self) -> Duration {
         if self.name == DATACENTRES { FARTHEST } else { Duration::ZERO }

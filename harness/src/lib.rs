@@ -25,6 +25,7 @@ pub mod implementations;
 pub mod system;
 
 pub mod scenario;
+pub mod settings;
 
 mod clients;
 pub mod native;

@@ -50,11 +50,41 @@ impl fmt::Display for Planted {
 /// Every bug that can be planted.
 pub fn all() -> Vec<Planted> {
     let bullies = bully::Mutant::ALL.map(bully);
-    let rafts = raft::Mutant::judged().map(raft);
+    let rafts = raft::Mutant::judged().chain([raft::Mutant::KeepsLeaseAfterTransfer]).map(raft);
     let locks = dlock::Mutant::ALL.map(dlock);
     let stores = quorum::Mutant::judged().map(quorum);
     let worlds = sim::Mutant::ALL.map(world);
-    bullies.into_iter().chain(rafts).chain(locks).chain(stores).chain(worlds).collect()
+    let mutants = bullies.into_iter().chain(rafts).chain(locks).chain(stores).chain(worlds);
+    mutants.chain(bugs()).collect()
+}
+
+/// The variants of the `Bug` enums, each in the configuration that the ordinary suite runs.
+fn bugs() -> impl Iterator<Item = Planted> {
+    use implementations::{bully as elections, dlock as locks, quorum as stores, raft as logs};
+    let bullies = bully::Bug::ALL.iter().map(|&bug| {
+        planted("bully", bug, elections::with(bully::Config::default().plant_bug(bug)))
+    });
+    let rafts = raft::Bug::ALL.iter().map(|&bug| {
+        planted("raft", bug, logs::with(logs::config().with_lease(logs::DRIFT_PPM).plant_bug(bug)))
+    });
+    let dlocks = dlock::Bug::ALL
+        .iter()
+        .map(|&bug| planted("dlock", bug, locks::with(locks::config().plant_bug(bug))));
+    let quorums = quorum::Bug::ALL.iter().map(|&bug| {
+        use quorum::Bug::{
+            ForwardsFirstOfBatch, MergesSiblingsOnlyToRepair, SiblingReadsClaimLinearizable,
+        };
+        let config = stores::config().plant_bug(bug);
+        let implementation = match bug {
+            ForwardsFirstOfBatch => stores::across(config),
+            MergesSiblingsOnlyToRepair | SiblingReadsClaimLinearizable => {
+                stores::siblings_with(config.with_speculative_reads(true))
+            }
+            _ => stores::with(config),
+        };
+        planted("quorum", bug, implementation)
+    });
+    bullies.chain(rafts).chain(dlocks).chain(quorums)
 }
 
 /// Changes that break nothing.
@@ -91,8 +121,8 @@ fn raft(mutant: raft::Mutant) -> Planted {
     use raft::Mutant::{
         BacksOffForEver, ChangesBeforeNoop, ChangesTwiceAtOnce, CheckpointForgetsTail,
         CheckpointForgetsVote, ForgetsConfiguration, HeartbeatsTwiceAsOften,
-        KeepsTruncatedConfiguration, LaterCheckpointsForgetTail, LeaseNeverEnds, NoopTwice,
-        StaysJoint,
+        KeepsLeaseAfterTransfer, KeepsTruncatedConfiguration, LaterCheckpointsForgetTail,
+        LeaseNeverEnds, NoopTwice, StaysJoint,
     };
     let config = match mutant {
         BacksOffForEver
@@ -101,6 +131,7 @@ fn raft(mutant: raft::Mutant) -> Planted {
         | CheckpointForgetsTail
         | CheckpointForgetsVote
         | ForgetsConfiguration
+        | KeepsLeaseAfterTransfer
         | KeepsTruncatedConfiguration
         | LaterCheckpointsForgetTail
         | LeaseNeverEnds

@@ -7,6 +7,7 @@
 
 pub(crate) mod bully;
 pub(crate) mod dlock;
+pub(crate) mod handover;
 pub(crate) mod quorum;
 pub(crate) mod raft;
 

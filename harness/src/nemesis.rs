@@ -27,6 +27,12 @@ impl Nemesis {
         Self { state: FaultState::new(members, needs, grace), rng }
     }
 
+    /// Sets whether a node with an emptied disk counts again once it has reached all other nodes.
+    pub(crate) fn rebuilding(mut self, by_itself: bool) -> Self {
+        self.state.rebuilds_by_itself = by_itself;
+        self
+    }
+
     /// How many faults were injected so far.
     pub(crate) fn fired(&self) -> u32 {
         self.state.fired
@@ -49,7 +55,9 @@ impl Nemesis {
 
     /// Whether so few nodes are left that no service is due, whatever is repaired.
     pub(crate) fn beyond_repair(&self) -> bool {
-        self.state.members.len() - self.state.lost.len() < self.state.needs
+        let FaultState { members, lost, emptied, needs, .. } = &self.state;
+        // A rebuild cannot end while another node is lost.
+        !lost.is_empty() && members.len() - lost.union(emptied).count() < *needs
     }
 
     /// When service was due, up to `now`.

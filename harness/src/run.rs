@@ -1,6 +1,7 @@
 //! One run: one implementation, one case.
 
 mod recovery;
+mod start;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,10 +20,14 @@ use crate::operations::Answer;
 use crate::scenario::case::Case;
 use crate::scenario::moves::{Move, Targets};
 use crate::scenario::{Needs, Scenario};
+use crate::settings::Settings;
 use crate::sometimes::{self, Marks};
 use crate::system::SystemUnderTest;
 
+use start::{check_applies, start};
+
 pub use crate::scenario::case::Options;
+pub use start::settings;
 
 /// What came of a run.
 #[derive(Clone, Default, Debug, Serialize)]
@@ -109,6 +114,7 @@ pub fn run(
     if scenario.needs == Needs::Locks && implementation.workload != Workload::Locks {
         return Err(NoRun::NoLocks { implementation: implementation.name });
     }
+    check_applies(scenario, implementation, options.world)?;
     let case = Case::draw(implementation, scenario, options);
     if case.faults_min == 0 && scenario.faults_min > 0 {
         return Err(NoRun::TooFewNodes { scenario: scenario.name, nodes: case.nodes });
@@ -147,8 +153,9 @@ pub(crate) struct Run {
     members: Vec<cluster::NodeId>,
     /// How many records each member had on its disk, if those are to die that have shortened their logs.
     lengths: Option<Vec<usize>>,
-    /// Whether a native client asks, too: it may depose leaders and take voters out.
-    asks_natively: bool,
+    /// Whether one more client may depose leaders and take voters out.
+    disturbs_leaders: bool,
+    settings: Settings,
     rng: Rng,
     /// When faults began.
     start: Timestamp,
@@ -178,11 +185,14 @@ impl Run {
         if case.operator && !implementation.reconfigures {
             return Err(NoRun::FixedVoters { implementation: implementation.name });
         }
-        let mut subject = (implementation.start)(&case.setting())?;
+        if let Some(scenario) = Scenario::named(&case.scenario) {
+            check_applies(&scenario, implementation, case.world)?;
+        }
+        let (mut subject, settings) = start(implementation, case)?;
         if trace {
             subject.start_trace();
         }
-        let mut run = Self::new(implementation, subject, case, trace);
+        let mut run = Self { settings, ..Self::new(implementation, subject, case, trace) };
         run.advance(Timestamp::ZERO + case.warm_up);
         run.start = run.subject.now();
         Ok(run)
@@ -279,10 +289,15 @@ impl Run {
         // One may be out, and another be put in its place: this many hold a majority of both.
         let spared = usize::from(case.operator);
         let needs = ((implementation.service_needs)(case.nodes) + spared).min(case.nodes);
-        let nemesis = Nemesis::new(&members, needs, implementation.grace, rng.fork(1));
+        let nemesis = Nemesis::new(&members, needs, implementation.grace, rng.fork(1))
+            .rebuilding(implementation.rebuilds_by_itself());
         let mut clients = clients(implementation, case.clients, &mut rng);
-        if case.operator {
-            let operator = Operator::new(implementation.removable(&members));
+        let scenario = Scenario::named(&case.scenario);
+        if case.operator || scenario.is_some_and(|it| it.renews_disks) {
+            let operator = match case.operator {
+                true => Operator::new(implementation.removable(&members)),
+                false => Operator::renewing(),
+            };
             let operator = Worker::of_nodes_apart(
                 implementation.farthest(),
                 case.clients,
@@ -291,14 +306,18 @@ impl Run {
             );
             clients.push(Box::new(operator));
         }
-        let scenario = Scenario::named(&case.scenario);
         let restarts_shortened = scenario.is_some_and(|it| it.restarts_shortened);
         let asks_natively = scenario.is_some_and(|it| it.asks_natively);
         if asks_natively || (scenario.is_some() && implementation.needs_native_client()) {
             subject.start_native(case.seed);
         }
+        let hands_over = scenario.is_some_and(|it| it.hands_over);
+        if hands_over {
+            subject.start_handovers(case.seed);
+        }
         Self {
-            asks_natively,
+            disturbs_leaders: asks_natively || hands_over,
+            settings: Settings::default(),
             lengths: restarts_shortened.then(|| vec![0; members.len()]),
             implementation: implementation.clone(),
             subject,
@@ -450,8 +469,8 @@ impl Run {
         let faults = self.nemesis.fired();
         let now = self.subject.now();
         history.windows = match case.world {
-            // No service is due of a leader that was asked to resign.
-            World::Sim if self.asks_natively => Vec::new(),
+            // No service is due of a leader that was asked to resign, nor under settings that refuse calls.
+            World::Sim if self.disturbs_leaders || self.settings.limits_service => Vec::new(),
             World::Sim => self.nemesis.windows(history.healed.unwrap_or(now)),
             // In real time a late answer is the machine's doing as often as the cluster's.
             World::Threads | World::Net => Vec::new(),

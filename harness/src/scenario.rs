@@ -4,6 +4,8 @@ pub mod case;
 pub mod moves;
 
 mod catalogue;
+mod procedures;
+mod rare;
 mod swarm;
 
 use std::fmt;
@@ -12,6 +14,7 @@ use std::time::Duration;
 use cluster::{LinkFault, NodeId, Rng};
 
 use crate::implementation::World;
+use crate::implementations::RIVALS;
 use crate::scenario::moves::{Move, Split, Step};
 
 pub use catalogue::ALL;
@@ -56,6 +59,14 @@ pub struct Scenario {
     pub(crate) begins_at_once: bool,
     /// Whether every twentieth seed lasts ten times as long.
     pub(crate) may_last: bool,
+    /// Whether the seed also draws the implementation's [settings](crate::settings).
+    pub(crate) draws_settings: bool,
+    /// Whether leaders are asked to hand over all the time.
+    pub(crate) hands_over: bool,
+    /// Whether an operator renews disks all the time, and changes nothing else.
+    pub(crate) renews_disks: bool,
+    /// If not empty, it runs only in the simulated world, and only for these patterns.
+    patterns: &'static [&'static str],
     draw: fn(&mut Plan<'_>),
 }
 
@@ -155,6 +166,33 @@ impl Scenario {
     /// Why the implementation of that name does not claim to come through it, if it does not.
     pub fn beyond_of(&self, implementation: &str) -> Option<&'static str> {
         self.beyond.filter(|_| !self.survivors.contains(&implementation))
+    }
+
+    /// Returns whether it is meant for the implementation of that name in `world`.
+    pub fn applies_to(&self, implementation: &str, world: World) -> bool {
+        let is_named = self.patterns.iter().any(|pattern| implementation.starts_with(pattern));
+        self.patterns.is_empty()
+            || world == World::Sim && is_named && !RIVALS.contains(&implementation)
+    }
+
+    /// The same, in the simulated world alone and for these patterns alone.
+    const fn simulated_for(self, patterns: &'static [&'static str]) -> Self {
+        Self { patterns, ..self }
+    }
+
+    /// The same, with settings that the seed draws.
+    const fn drawing_settings(self) -> Self {
+        Self { draws_settings: true, ..self }
+    }
+
+    /// The same, in which an operator renews disks.
+    const fn renewing_disks(self) -> Self {
+        Self { renews_disks: true, ..self }
+    }
+
+    /// The same, in which leaders hand over all the time.
+    const fn handing_over(self) -> Self {
+        Self { hands_over: true, ..self }
     }
 
     /// The same, of which no implementation claims to come through.

@@ -1,7 +1,10 @@
 //! The system under test: a [`Cluster`] that takes the suite's operations, and lets its nodes be inspected as far as
 //! its world allows.
 
-use cluster::sim::{Sim, Stepped, TraceEvent};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use cluster::sim::{self, Sim, Stepped, TraceEvent};
 use cluster::threads::Threads;
 use cluster::{
     Cluster, Completion, Fault, InvalidConfig, Members, Node, NodeId, NodeState, Now, RequestId,
@@ -12,8 +15,10 @@ use serde::Serialize;
 
 use crate::checkers::guarantee::{Guarantee, Violation};
 use crate::implementation::Setting;
+use crate::native::handover::HandoverClient;
 use crate::native::{Native, NativeClient};
 use crate::operations::{Answer, Op};
+use crate::settings::{Draws, Settings};
 use crate::sometimes::Marks;
 
 /// A running cluster under test. Object-safe: one table holds unlike implementations.
@@ -84,6 +89,19 @@ pub trait SystemUnderTest: Cluster<Request = Op, Response = Answer> {
     /// can look inside. `seed` decides what it leaves to chance.
     fn start_native(&mut self, _seed: u64) {}
 
+    /// From now on leaders are asked to hand over again and again, in the simulated world. This takes the place of
+    /// the native client.
+    fn start_handovers(&mut self, _seed: u64) {}
+
+    /// Replaces a cluster that has not run yet by one with settings drawn from `seed`, and returns them. Only the
+    /// simulated world draws any.
+    ///
+    /// # Errors
+    /// What the node says of the drawn configuration.
+    fn draw_settings(&mut self, _seed: u64) -> Result<Settings, InvalidConfig> {
+        Ok(Settings::default())
+    }
+
     /// Faults are over: the native client, if there is one, asks only what is left to be asked.
     fn finish_native(&mut self) {}
 
@@ -150,6 +168,11 @@ pub trait Pattern: Send + Sync + 'static {
         all: &mut dyn Iterator<Item = Seen<'_, Self::Node>>,
     ) -> Result<(), Violation>;
 
+    /// Draws [settings](crate::settings) under which the implementation keeps its claims.
+    fn vary(draws: Draws<<Self::Node as Node>::Config>) -> Draws<<Self::Node as Node>::Config> {
+        draws
+    }
+
     /// A client that asks what only this pattern can be asked, if there is one.
     fn native() -> Option<Box<dyn NativeClient<Self::Node>>> {
         None
@@ -202,6 +225,9 @@ pub struct InSim<P: Pattern> {
     sim: Sim<P::Node>,
     watch: Watch<P>,
     native: Option<Native<P::Node>>,
+    /// What `sim` was built from.
+    origin: (<P::Node as Node>::Config, Members, sim::Options),
+    latencies: Vec<(NodeId, NodeId, RangeInclusive<Duration>)>,
 }
 
 /// What watches a simulation from outside while it steps.
@@ -231,13 +257,20 @@ impl<P: Pattern> InSim<P> {
             marks: Marks::default(),
             violations: Vec::new(),
         };
+        let origin = (config.clone(), members.clone(), setting.sim.clone());
         let sim = Sim::new(config, members, setting.sim.clone())?;
-        Ok(Self { sim, watch, native: None })
+        Ok(Self { sim, watch, native: None, origin, latencies: Vec::new() })
     }
 
-    /// The simulation, to change it before it begins.
-    pub(crate) fn sim(&mut self) -> &mut Sim<P::Node> {
-        &mut self.sim
+    /// Sets the latency between two nodes that are far apart.
+    pub(crate) fn set_latency(
+        &mut self,
+        one: NodeId,
+        other: NodeId,
+        latency: RangeInclusive<Duration>,
+    ) {
+        self.sim.set_latency(one, other, latency.clone());
+        self.latencies.push((one, other, latency));
     }
 }
 
@@ -425,6 +458,23 @@ impl<P: Pattern> SystemUnderTest for InSim<P> {
 
     fn start_native(&mut self, seed: u64) {
         self.native = P::native().map(|client| Native::new(client, seed));
+    }
+
+    fn start_handovers(&mut self, seed: u64) {
+        let client = P::farewell().map(|request| Box::new(HandoverClient::new(request)));
+        self.native = client.map(|client| Native::new(client, seed));
+    }
+
+    fn draw_settings(&mut self, seed: u64) -> Result<Settings, InvalidConfig> {
+        let (config, members, options) = self.origin.clone();
+        let (config, settings) = P::vary(Draws::new(config, members.count(), seed)).finish();
+        if !settings.drawn.is_empty() {
+            self.sim = Sim::new(config, members, options)?;
+            for (one, other, latency) in self.latencies.clone() {
+                self.sim.set_latency(one, other, latency);
+            }
+        }
+        Ok(settings)
     }
 
     fn finish_native(&mut self) {

@@ -218,7 +218,8 @@ impl Config {
 
     /// How often a node compares two thousand of its keys with the other replicas, and sends them what they lack; rounded up
     /// to whole [probe intervals](Config::with_probe_interval). Where there was something to do, it goes on at once. Deleted
-    /// keys leave the disk after that. With [`Repair::Off`] it compares nothing.
+    /// keys leave the disk after that. With [`Repair::Off`] it compares nothing. With several datacentres the interval is
+    /// at least the [timeout](Config::with_timeout).
     #[must_use]
     pub fn with_anti_entropy_interval(mut self, anti_entropy_interval: Duration) -> Self {
         self.anti_entropy_interval = anti_entropy_interval;
@@ -455,7 +456,9 @@ impl Config {
     /// With each how manieth probe that is.
     pub(crate) fn anti_entropy_probes(&self) -> u32 {
         let interval = self.probe_interval.as_nanos().max(1);
-        let probes = self.anti_entropy_interval.as_nanos().div_ceil(interval);
+        // A new comparison abandons the last one, so each must leave time for the answers of other datacentres.
+        let least = if self.datacentres.len() > 1 { self.timeout } else { Duration::ZERO };
+        let probes = self.anti_entropy_interval.max(least).as_nanos().div_ceil(interval);
         u32::try_from(probes).unwrap_or(u32::MAX).max(1)
     }
 

@@ -26,7 +26,7 @@ use crate::error::Error;
 use crate::layout::ring::Place;
 use crate::level::{Level, Needed};
 use crate::message::Message;
-use crate::mutants::Mutant;
+use crate::mutants::{Bug, Mutant};
 use crate::node::{Out, Replica};
 use crate::version::{Key, OpId, Version};
 
@@ -193,8 +193,10 @@ impl Replica {
     /// Takes out the operation that an answer belongs to, with the number of the replica that
     /// answered. None, and counted, if it is over or `from` is no replica of its key.
     pub(crate) fn answered(&mut self, from: NodeId, op: OpId) -> Option<(Box<Operation>, usize)> {
+        let is_own = op.incarnation == self.incarnation
+            || self.config.planted.has(Bug::CountsRepliesToEarlierLives);
         // Nothing goes on under a name that is not on the disk yet.
-        if op.incarnation != self.incarnation || self.has_old_names {
+        if !is_own || self.has_old_names {
             self.counts.late += 1;
             return None;
         }

@@ -122,7 +122,7 @@ pub fn recovers(replica: &Replica, recovered: &Replica) -> Result<(), Violation>
     if lives != comes_up {
         return broken(format!("{id} lacks {lives:?}, and would come up lacking {comes_up:?}"));
     }
-    if let Some((lives, comes_up)) = difference(replica.entries(), recovered.entries()) {
+    if let Some((lives, comes_up)) = difference(all_entries(replica), all_entries(recovered)) {
         return broken(format!("{id} holds {lives:?}, and would come up with {comes_up:?}"));
     }
     let (lives, comes_up) = (&replica.layouts, &recovered.layouts);
@@ -141,6 +141,13 @@ pub fn recovers(replica: &Replica, recovered: &Replica) -> Result<(), Violation>
         return broken(format!("{id} keeps hint {lives:?}, and would come up with {comes_up:?}"));
     }
     Ok(())
+}
+
+/// Returns the entries of `replica` that count, in memory and in its table.
+fn all_entries(replica: &Replica) -> impl Iterator<Item = (Entry, Key)> {
+    let counts = |key: &Key| key.layout_number().is_none() && replica.keeps(key);
+    let found = replica.storage.after(None).filter(move |(key, _)| counts(key));
+    found.map(|(key, found)| (replica.storage.entry(&key, found), key))
 }
 
 /// The first pair that is none.

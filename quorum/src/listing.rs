@@ -26,7 +26,7 @@ use crate::keyspace::cell::shown;
 use crate::keyspace::siblings;
 use crate::level::Needed;
 use crate::message::Message;
-use crate::mutants::Mutant;
+use crate::mutants::{Bug, Mutant, Planted};
 use crate::node::{Out, Replica};
 use crate::request::Reply;
 use crate::storage::found::Found;
@@ -167,7 +167,7 @@ impl Replica {
             self.listings.insert(op.count, listing);
             return;
         }
-        let keys = merge(listing.pages.into_values(), listing.wanted.max);
+        let keys = merge(listing.pages.into_values(), listing.wanted.max, self.config.planted);
         let best = self.quorums.best_of(listing.wanted.prefix.keyspace());
         let guarantee = self.config.guarantee().min(best).min(Guarantee::Regular);
         let reply = Reply::Value { value: Some(keys.into()), version: Version::ZERO, guarantee };
@@ -214,7 +214,7 @@ impl Listing {
 }
 
 /// Up to where every page goes: the keys that have a value, and the last of all if there may be more.
-fn merge(pages: impl Iterator<Item = Page>, max: usize) -> Keys {
+fn merge(pages: impl Iterator<Item = Page>, max: usize, planted: Planted) -> Keys {
     let mut newest: BTreeMap<Key, (Version, bool)> = BTreeMap::new();
     let mut upto: Option<Key> = None;
     for Page { keys, is_last } in pages {
@@ -238,7 +238,7 @@ fn merge(pages: impl Iterator<Item = Page>, max: usize) -> Keys {
         newest.retain(|key, _| key <= upto);
     }
     // Several pages together may have more than were wanted.
-    if newest.len() > max {
+    if newest.len() > max && !planted.has(Bug::ListingSkipsOverflow) {
         upto = newest.keys().nth(max - 1).cloned();
     }
     let keys = newest.into_iter().take(max).filter(|(_, (_, has_value))| *has_value);
@@ -264,6 +264,12 @@ impl Replica {
         let is_current =
             |(key, _): &(Key, _)| key.layout_number().is_none() && (!has_lost || self.keeps(key));
         for (key, found) in self.of_keyspace(prefix, after).take_while(fits).filter(is_current) {
+            if self.config.planted.has(Bug::ListsOnlyMemory)
+                && self.storage.spilled().is_some()
+                && found.revision == 0
+            {
+                continue;
+            }
             bytes += key.as_str().len();
             if keys.len() >= max.min(PAGE_KEYS) || (bytes > PAGE_BYTES && !keys.is_empty()) {
                 is_last = false;

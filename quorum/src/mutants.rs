@@ -132,12 +132,10 @@ impl Mutant {
         Self::CountsCopies,
     ];
 
-    /// Those that only tests of this crate find: they need one certain order of many messages, lists of keys, keys that
-    /// expire or are deleted, or cells; or they only make the store slow.
-    const OWN: [Self; 18] = [
+    /// Those that only tests of this crate find: they need one certain order of many messages, keys that are
+    /// deleted, or cells; or they only make the store slow.
+    const OWN: [Self; 16] = [
         Self::CountsLostDisks,
-        Self::ListsOneReplica,
-        Self::IgnoresTimeToLive,
         Self::AcceptsBelowPromise,
         Self::PromisesBeforeDurable,
         Self::RepeatsChanges,
@@ -171,12 +169,35 @@ impl Mutant {
 pub enum Bug {
     /// A replica that is missing from the member list counts as having sent all its data.
     CountsUnlistedReplicas,
+    /// A read of siblings is reported as linearizable.
+    SiblingReadsClaimLinearizable,
+    /// With repair off, a read of siblings returns the newest state instead of merging all states.
+    MergesSiblingsOnlyToRepair,
+    /// A listing drops the keys that do not fit its page, and continues behind them.
+    ListingSkipsOverflow,
+    /// A node with a table lists only the keys that it has in memory.
+    ListsOnlyMemory,
+    /// A refused compare-and-set reports the version of the cell without its value.
+    RefusalHidesValue,
+    /// A replica passes on only the first write of a forwarded batch.
+    ForwardsFirstOfBatch,
+    /// A coordinator counts replies to operations from before its restart.
+    CountsRepliesToEarlierLives,
 }
 
 #[cfg(feature = "mutants")]
 impl Bug {
     /// Every bug in this enum.
-    pub const ALL: &[Self] = &[Self::CountsUnlistedReplicas];
+    pub const ALL: &[Self] = &[
+        Self::CountsUnlistedReplicas,
+        Self::SiblingReadsClaimLinearizable,
+        Self::MergesSiblingsOnlyToRepair,
+        Self::ListingSkipsOverflow,
+        Self::ListsOnlyMemory,
+        Self::RefusalHidesValue,
+        Self::ForwardsFirstOfBatch,
+        Self::CountsRepliesToEarlierLives,
+    ];
 }
 
 cluster::planted!(pub(crate) Mutant, Bug);

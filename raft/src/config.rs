@@ -247,6 +247,13 @@ impl<S: StateMachine> Config<S> {
         self
     }
 
+    /// Turns [leases](Config::with_lease) off, which is the default.
+    #[must_use]
+    pub fn without_lease(mut self) -> Self {
+        self.lease_drift_ppm = None;
+        self
+    }
+
     /// How long a disk may take to sync anything at all, in longest election timeouts, before its
     /// node steps down and does not stand for election until the disk has moved again; zero for
     /// ever. That is for disks beside which a node goes on, as simulated ones: on a real one its thread waits, so

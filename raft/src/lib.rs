@@ -205,7 +205,7 @@ pub use membership::kind::Kind;
 pub use membership::witness;
 pub use message::{Append, Appended, Install, Installed, Message, ReadTag};
 #[cfg(feature = "mutants")]
-pub use mutants::Mutant;
+pub use mutants::{Bug, Mutant};
 pub use node::Raft;
 pub use record::{Checkpoint, Record};
 #[cfg(feature = "net")]

@@ -374,7 +374,34 @@ impl Mutant {
     pub const HARMLESS: [Self; 2] = [Self::HeartbeatsTwiceAsOften, Self::NoopTwice];
 }
 
-cluster::planted!(pub(crate) Mutant);
+/// A known bug that is not listed in [`Mutant`], which is exhaustive and cannot grow.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
+#[cfg_attr(not(feature = "mutants"), expect(unreachable_pub, reason = "public with the feature"))]
+#[non_exhaustive]
+pub enum Bug {
+    /// Without pre-vote, a candidate forgets that it has voted for itself.
+    ForgetsOwnVoteWithoutPreVote,
+    /// When a snapshot is due while another is being written, the older one is given the newer position.
+    RelabelsPendingSnapshot,
+}
+
+#[cfg(feature = "mutants")]
+impl Bug {
+    /// Every bug in this enum.
+    pub const ALL: &[Self] = &[Self::ForgetsOwnVoteWithoutPreVote, Self::RelabelsPendingSnapshot];
+}
+
+cluster::planted!(pub(crate) Mutant, Bug);
+
+#[cfg(feature = "mutants")]
+impl<S> crate::Config<S> {
+    /// Plants `bug`, replacing any bug planted before.
+    #[must_use]
+    pub fn plant_bug(mut self, bug: Bug) -> Self {
+        self.planted = Planted::of_bug(bug);
+        self
+    }
+}
 
 // Rules that several bugs change.
 impl Planted {

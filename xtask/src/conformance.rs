@@ -363,7 +363,7 @@ fn replay(args: &Args, selection: &Selection, seed: u64) -> anyhow::Result<ExitC
                     Ok(mut report) => {
                         runs += 1;
                         let case = Case::draw(implementation, scenario, &options);
-                        tell_drawn(&case)?;
+                        tell_drawn(implementation, &case)?;
                         if let Some(dir) = &args.export {
                             export(dir, implementation, &case, &report)?;
                         }
@@ -454,7 +454,7 @@ fn replay_file(args: &Args, path: &Path) -> anyhow::Result<ExitCode> {
         match run_case(&implementation, &case, args.trace) {
             Ok(report) => {
                 runs += 1;
-                tell_drawn(&case)?;
+                tell_drawn(&implementation, &case)?;
                 failed |= tell_case(&implementation, &case, &report)?;
             }
             Err(no_run @ NoRun::Start(_)) => bail!("{}: {no_run}", implementation.name),
@@ -487,7 +487,11 @@ fn tell_case(
 }
 
 /// Prints what there is to a run before it is run.
-fn tell_drawn(case: &Case) -> anyhow::Result<()> {
+fn tell_drawn(implementation: &Implementation, case: &Case) -> anyhow::Result<()> {
+    let settings = harness::run::settings(implementation, case)?;
+    if !settings.drawn.is_empty() {
+        say!("  settings: {settings}")?;
+    }
     for line in case.to_string().lines() {
         say!("  {line}")?;
     }

@@ -5,7 +5,7 @@ use cluster::{EffectsOf, Epoch, NodeId, Timestamp};
 use crate::campaign::{Ballot, Campaign, Purpose, Stage, Tally};
 use crate::lease::Lease;
 use crate::message::{Message, Round, View};
-use crate::mutants::Mutant;
+use crate::mutants::{Bug, Mutant};
 use crate::promise::BallotDecision;
 
 use super::Bully;
@@ -307,7 +307,10 @@ impl Bully {
         self.drop_campaign(out);
         self.stand_at = now + pause;
         if let Some(leader) = &mut self.leader {
-            let doublings = self.challenges_failed.min(CHALLENGE_DOUBLINGS_MAX);
+            let mut doublings = self.challenges_failed.min(CHALLENGE_DOUBLINGS_MAX);
+            if self.config.planted().has(Bug::BacksOffWithoutLimit) {
+                doublings = self.challenges_failed.min(u32::BITS - 1);
+            }
             leader.challenge_at = Some(now + self.config.settle() * (1 << doublings) + pause);
             self.challenges_failed = self.challenges_failed.saturating_add(1);
         }

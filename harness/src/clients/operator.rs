@@ -23,13 +23,20 @@ const CONTENT: RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::
 pub(crate) struct Operator {
     /// The nodes that it may take out.
     removable: Vec<NodeId>,
+    /// Whether it only renews disks.
+    only_renews: bool,
     /// What is left to do, the last first, since everything was repaired.
     left: Option<Vec<Membership>>,
 }
 
 impl Operator {
     pub(crate) fn new(removable: Vec<NodeId>) -> Self {
-        Self { removable, left: None }
+        Self { removable, only_renews: false, left: None }
+    }
+
+    /// An operator that only renews disks.
+    pub(crate) fn renewing() -> Self {
+        Self { removable: Vec::new(), only_renews: true, left: None }
     }
 
     /// All nodes vote, or all but one, or one on another disk.
@@ -37,6 +44,7 @@ impl Operator {
         let place = rng.index(members.len());
         let mut voters = members.to_vec();
         match rng.below(4) {
+            _ if self.only_renews => return Membership::Renewed(members[place]),
             0 => return Membership::Renewed(members[place]),
             1 => {}
             _ if !self.removable.contains(&members[place]) => {}
@@ -47,9 +55,9 @@ impl Operator {
 }
 
 /// What is left to do once everything is repaired, the last first.
-fn restored(members: &[NodeId]) -> Vec<Membership> {
+fn restored(members: &[NodeId], only_renews: bool) -> Vec<Membership> {
     let renewed = members.iter().map(|&node| Membership::Renewed(node));
-    renewed.chain([Membership::Voters(members.to_vec())]).collect()
+    renewed.chain((!only_renews).then(|| Membership::Voters(members.to_vec()))).collect()
 }
 
 impl Generator for Operator {
@@ -58,7 +66,7 @@ impl Generator for Operator {
         if context.history.healed.is_none() {
             return Next::Call(Op::Change(self.drawn(members, rng)));
         }
-        let left = self.left.get_or_insert_with(|| restored(members));
+        let left = self.left.get_or_insert_with(|| restored(members, self.only_renews));
         match left.last() {
             Some(next) => Next::Call(Op::Change(next.clone())),
             None => Next::Wait(Timestamp::MAX),

@@ -9,6 +9,7 @@ use crate::checkers::guarantee::{Guarantee, Violation};
 use crate::implementation::{Implementation, NODE_WORLDS, Workload, majority, start_with};
 use crate::native::{NativeClient, bully::ElectionClient};
 use crate::operations::{Answer, Op, Outcome, Refusal};
+use crate::settings::{self, Draws};
 use crate::sometimes::{CoverageMonitor, Marks, bully as sometimes};
 use crate::system::{Kept, Pattern, Seen};
 
@@ -106,6 +107,10 @@ impl Pattern for Elections {
             Kept::new(format!("lease {left} ms"), format!("may lead for {left} ms more"))
         });
         lease.into_iter().collect()
+    }
+
+    fn vary(draws: Draws<Config>) -> Draws<Config> {
+        settings::bully::vary(draws)
     }
 
     fn native() -> Option<Box<dyn NativeClient<Self::Node>>> {

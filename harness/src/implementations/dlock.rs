@@ -11,7 +11,8 @@ use ::dlock::{
 use crate::checkers::guarantee::{Guarantee, Violation};
 use crate::implementation::{Implementation, NODE_WORLDS, Workload, majority, start_with};
 use crate::native::{NativeClient, dlock::LockClient};
-use crate::operations::{Answer, Op, Outcome, Refusal};
+use crate::operations::{Answer, Membership, Op, Outcome, Refusal};
+use crate::settings::{self, Draws};
 use crate::sometimes::{CoverageMonitor, Marks, dlock as sometimes};
 use crate::system::{Kept, Pattern, Seen};
 
@@ -103,11 +104,12 @@ impl Pattern for Locks {
                 attempt: None,
             },
             Op::Inspect { lock } => Request::Info { resource: resource(lock) },
+            Op::Change(Membership::Renewed(node)) => Request::Readmit { node },
             Op::Lead
             | Op::Read { .. }
             | Op::Write { .. }
             | Op::Open
-            | Op::Change(_)
+            | Op::Change(Membership::Voters(_))
             | Op::Committed => {
                 unreachable!("a lock workload asks for locks")
             }
@@ -132,12 +134,9 @@ impl Pattern for Locks {
             Ok(Reply::Info(info)) => {
                 Ok(Outcome::Holder { token: info.map(|info| info.token.get()) })
             }
+            Ok(Reply::MembersChanged) => Ok(Outcome::Changed),
             Ok(
-                Reply::Cancelled
-                | Reply::Locked(_)
-                | Reply::Locks(_)
-                | Reply::MembersChanged
-                | Reply::HandedOver { .. },
+                Reply::Cancelled | Reply::Locked(_) | Reply::Locks(_) | Reply::HandedOver { .. },
             ) => Err(Refusal::Unknown),
             Err(error) => Err(match error {
                 Error::Held { .. } | Error::WaitTimedOut | Error::Cancelled => Refusal::Busy,
@@ -166,6 +165,10 @@ impl Pattern for Locks {
             Kept::new(format!("{who} #{token}"), note)
         };
         table.list(table.time()).into_iter().map(shown).collect()
+    }
+
+    fn vary(draws: Draws<Config>) -> Draws<Config> {
+        settings::dlock::vary(draws)
     }
 
     fn native() -> Option<Box<dyn NativeClient<Self::Node>>> {

@@ -18,6 +18,7 @@ use crate::implementation::{Implementation, NODE_WORLDS, Setting, Workload, Worl
 use crate::native::NativeClient;
 use crate::native::quorum::StoreClient;
 use crate::operations::{Answer, Membership, Op, Outcome, Refusal};
+use crate::settings::{self, Draws};
 use crate::sometimes::{CoverageMonitor, Marks, quorum as sometimes};
 use crate::system::{InSim, Kept, Pattern, Seen};
 
@@ -264,7 +265,7 @@ pub fn across(config: Config) -> Implementation {
                 for (&one, &other) in
                     places[one].iter().flat_map(|one| places[other].iter().map(move |it| (one, it)))
                 {
-                    cluster.sim().set_latency(one, other, one_way..=one_way + one_way / 10);
+                    cluster.set_latency(one, other, one_way..=one_way + one_way / 10);
                 }
             }
             Ok(Box::new(cluster))
@@ -366,6 +367,10 @@ impl<const KIND: usize, const APART: bool> Pattern for Store<KIND, APART> {
         };
         // Siblings are no numbers.
         replica.entries().filter(|(key, _)| !key.has_siblings()).map(shown).collect()
+    }
+
+    fn vary(draws: Draws<Config>) -> Draws<Config> {
+        settings::quorum::vary(draws, Keyspace::ALL[KIND])
     }
 
     fn native() -> Option<Box<dyn NativeClient<Self::Node>>> {

@@ -16,6 +16,7 @@ use crate::checkers::guarantee::{Guarantee, Violation};
 use crate::implementation::{Implementation, NODE_WORLDS, Workload, majority, start_with};
 use crate::native::{NativeClient, raft::LogClient};
 use crate::operations::{Answer, Membership, Op, Outcome, ReadPath, Refusal, Ticket};
+use crate::settings::{self, Draws};
 use crate::sometimes::{CoverageMonitor, Marks, raft as sometimes};
 use crate::system::{Kept, Pattern, Seen};
 
@@ -254,6 +255,10 @@ impl Pattern for Registry {
             kept.push(Kept::new("lease", "may answer reads by itself"));
         }
         kept
+    }
+
+    fn vary(draws: Draws<Config<Registers>>) -> Draws<Config<Registers>> {
+        settings::raft::vary(draws)
     }
 
     fn native() -> Option<Box<dyn NativeClient<Self::Node>>> {

@@ -1,11 +1,13 @@
 //! A client of locks that holds them several times, renews them for less, waits long, and cancels.
 
+mod validity;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ::dlock::{
-    AttemptId, Error, FencingToken, Grant, LockInfo, LockNode, Owner, Reply, Request, Resource,
-    Response,
+    AttemptId, Error, FencingToken, Grant, LockInfo, LockNode, LogTime, Owner, Reply, Request,
+    Resource, Response,
 };
 use cluster::sim::Sim;
 use cluster::{Cluster, NodeId, Rng, Timestamp};
@@ -24,6 +26,8 @@ pub(crate) struct LockClient {
     finishing: bool,
     owners: Vec<Holder>,
     asked: BTreeMap<u64, (usize, Doing)>,
+    /// The log's time when each open question was first sent.
+    asked_at: BTreeMap<u64, LogTime>,
     /// The node that counts no more, until it is counted again.
     removed: Option<NodeId>,
 }
@@ -62,6 +66,10 @@ enum Doing {
     },
     /// Takes the lock with an attempt that was cancelled.
     TakeCancelled,
+    /// Repeats an attempt that holds the lock.
+    Repeat {
+        attempt: AttemptId,
+    },
     GiveBack {
         attempt: AttemptId,
     },
@@ -80,7 +88,14 @@ impl Default for LockClient {
     fn default() -> Self {
         let owners = (0..OWNERS).map(|place| Holder::new(place, 0)).collect();
         let (number, finishing, removed) = (0, false, None);
-        Self { number, finishing, owners, asked: BTreeMap::new(), removed }
+        Self {
+            number,
+            finishing,
+            owners,
+            asked: BTreeMap::new(),
+            asked_at: BTreeMap::new(),
+            removed,
+        }
     }
 }
 
@@ -172,7 +187,7 @@ impl LockClient {
         }
         let token = holder.token;
         let attempt = *rng.pick(&holder.attempts).expect("it holds the lock");
-        Some(match rng.below(10) {
+        Some(match rng.below(12) {
             0..3 => (Doing::Renew { ttl }, Request::Renew { resource, owner, token, ttl }),
             3..7 => {
                 holder.gives_back = true;
@@ -181,7 +196,8 @@ impl LockClient {
             }
             7 => (Doing::Look, Request::IsLocked { resource }),
             8 => (Doing::Look, Request::Info { resource }),
-            _ => (Doing::Look, Request::List),
+            9 => (Doing::Look, Request::List),
+            _ => (Doing::Repeat { attempt }, Request::TryAcquire { resource, owner, attempt, ttl }),
         })
     }
 
@@ -255,6 +271,31 @@ impl LockClient {
             }
             None => Ok(()),
         }
+    }
+
+    /// The owner at `place` has repeated `attempt`. While it holds the lock, that must change nothing.
+    fn repeated(
+        &mut self,
+        now: Timestamp,
+        place: usize,
+        end: &Ended<Response>,
+        attempt: AttemptId,
+        grant: Grant,
+    ) -> Result<(), Violation> {
+        let holder = &mut self.owners[place];
+        let is_unchanged = grant.token == holder.token
+            && holder.attempts.get((grant.holds as usize).wrapping_sub(1)) == Some(&attempt)
+            && now + grant.valid_for >= holder.lease_until;
+        if holder.is_sure && !is_unchanged {
+            let Holder { owner, token, attempts, lease_until, .. } = holder;
+            let what = format!(
+                "{owner} holds {token:?} by {attempts:?} until {lease_until:?}, and repeating {attempt:?} returned {grant:?}"
+            );
+            return broken(Guarantee::ExactlyOnce, what);
+        }
+        // Another copy may arrive after the hold was given back, and take it again.
+        holder.is_sure &= end.copies == 1;
+        Ok(())
     }
 
     /// A lease is no shorter than what was asked for, if the first copy was answered.
@@ -364,10 +405,14 @@ impl NativeClient<LockNode> for LockClient {
         let (doing, request) = self.drawn(place, sim.now(), rng)?;
         let nags = matches!(request, Request::Acquire { .. });
         self.asked.insert(number, (place, doing));
+        self.asked_at.insert(number, validity::log_time(sim));
         Some(Question { nags, ..Question::new(number, request) })
     }
 
     fn heard(&mut self, sim: &Sim<LockNode>, end: Ended<Response>) -> Result<(), Violation> {
+        if let Some(asked_at) = self.asked_at.remove(&end.number) {
+            validity::judge(sim, &end, asked_at)?;
+        }
         let Some((place, doing)) = self.asked.remove(&end.number) else { return Ok(()) };
         let now = sim.now();
         if let Doing::Operate | Doing::Readmit = doing {
@@ -396,6 +441,9 @@ impl NativeClient<LockNode> for LockClient {
         match (doing, reply) {
             (Doing::Take { attempt, ttl, .. }, Reply::Acquired(grant)) => {
                 self.taken(now, place, &end, (attempt, ttl), grant)
+            }
+            (Doing::Repeat { attempt }, Reply::Acquired(grant)) => {
+                self.repeated(now, place, &end, attempt, grant)
             }
             (Doing::TakeCancelled, Reply::Acquired(grant)) => {
                 let owner = &self.owners[place].owner;

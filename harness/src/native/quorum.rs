@@ -1,6 +1,9 @@
 //! A client that names in each request how many replicas it needs, and where.
 
+mod expiry;
+mod listing;
 mod siblings;
+mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,11 +17,14 @@ use cluster::{Cluster, NodeId, Rng};
 use super::{Ended, NativeClient, Question};
 use crate::checkers::guarantee::{Guarantee, Violation};
 use crate::implementations::quorum::{nodes_of_datacentres, replicas_each};
+use expiry::Expiring;
+use listing::Directory;
 use siblings::Cart;
+use values::Values;
 
 /// How many registers it has to itself; and one key in `latest`.
 const KEYS: u64 = 2;
-/// How many replicas a key has where all nodes are in one place, in each configuration that is judged.
+/// How many replicas a key has by default where all nodes are in one place.
 const REPLICAS: usize = 3;
 /// What it may ask for where they are not.
 const LEVELS: [Level; 6] =
@@ -54,6 +60,9 @@ pub(crate) struct StoreClient {
     /// Which versions of a cell were changed on the condition that they were the last, and by which write.
     followed: BTreeMap<(Key, Version), Version>,
     cart: Cart,
+    directory: Directory,
+    expiring: Expiring,
+    values: Values,
     /// Whether most of its questions are about siblings.
     prefers_siblings: bool,
 }
@@ -78,14 +87,17 @@ struct Places {
 }
 
 impl Places {
-    fn learn(&mut self, members: &[NodeId]) {
+    fn learn(&mut self, sim: &Sim<Replica>) {
+        let members = sim.members();
+        let node = members.iter().find_map(|&node| sim.node(node));
+        let replicas = node.map_or(REPLICAS, |node| node.ring().replicas(&PREFIX.into()).len());
         (self.nodes, self.replicas) = match self.are_apart {
             true => {
                 let nodes = nodes_of_datacentres(members.len());
                 let replicas = vec![replicas_each(members.len()); nodes.len()];
                 (nodes, replicas)
             }
-            false => (vec![members.to_vec()], vec![REPLICAS.min(members.len())]),
+            false => (vec![members.to_vec()], vec![replicas.min(members.len())]),
         };
     }
 
@@ -176,9 +188,11 @@ fn named(level: Level) -> Level {
 /// Whether `node` has that version of `key`, or a greater one; if it is down, on its disk.
 fn holds(sim: &Sim<Replica>, node: NodeId, key: &Key, version: Version) -> bool {
     let is_it = |record: &Record| matches!(record, Record::Stored { key: other, entry } if other == key && entry.version >= version);
+    // The table of a node that is down cannot be inspected.
+    let has_table = |record: &Record| matches!(record, Record::Spilled { .. });
     match sim.node(node) {
         Some(replica) => replica.entry(key).version >= version,
-        None => sim.durable(node).iter().any(is_it),
+        None => sim.durable(node).iter().any(|record| is_it(record) || has_table(record)),
     }
 }
 
@@ -275,10 +289,19 @@ impl StoreClient {
     }
 
     /// What a cell was answered whose write had to follow a version. Of those that follow the same one takes effect.
-    fn changed(&mut self, request: &Request, response: &Response) -> Result<(), Violation> {
+    fn changed(&mut self, asked: &Asked, response: &Response) -> Result<(), Violation> {
+        let Asked { request, known, .. } = asked;
         let Request::Write { key, condition: Some(Condition::Version(base)), .. } = request else {
             return broken(format!("{request:?} was never asked"));
         };
+        if let Ok(Reply::Written { version, .. } | Reply::Value { version, .. }) = response {
+            if *version < known.linearizable {
+                let earlier = known.linearizable;
+                return broken(format!("{request:?} was answered {response:?}, after {earlier:?}"));
+            }
+            let known = self.keys.entry(key.clone()).or_default();
+            known.linearizable = known.linearizable.max(*version);
+        }
         match response {
             Ok(Reply::Written { version, .. }) => {
                 self.cells.insert(key.clone(), *version);
@@ -334,7 +357,7 @@ impl StoreClient {
 impl NativeClient<Replica> for StoreClient {
     fn next(&mut self, sim: &Sim<Replica>, rng: &mut Rng) -> Option<Question<Request>> {
         if self.places.nodes.is_empty() {
-            self.places.learn(sim.members());
+            self.places.learn(sim);
         }
         let datacentres = self.places.nodes.len();
         let rests = self.finishing && datacentres > 1 && sim.now().as_nanos() % ROUND >= ROUND_ASKS;
@@ -344,6 +367,13 @@ impl NativeClient<Replica> for StoreClient {
         self.number += 1;
         if rng.chance(if self.prefers_siblings { 800_000 } else { 150_000 }) {
             return Some(self.cart.ask(self.number, rng));
+        }
+        if datacentres == 1 && !self.prefers_siblings && !self.finishing && rng.chance(400_000) {
+            let request = match rng.chance(700_000) {
+                true => self.directory.ask(self.number, rng),
+                false => self.expiring.ask(sim, self.number, rng),
+            };
+            return Some(Question::new(self.number, request).once());
         }
         let key = match rng.below(KEYS + 1) {
             KEYS => Key::latest(PREFIX),
@@ -370,7 +400,9 @@ impl NativeClient<Replica> for StoreClient {
             17 => Request::delete(key),
             18 => {
                 let key = Key::cell(key.name());
-                let last = self.cells.get(&key).copied().unwrap_or(Version::ZERO);
+                // Every third condition is out of date on purpose.
+                let last = self.cells.get(&key).filter(|_| !self.number.is_multiple_of(3));
+                let last = last.copied().unwrap_or(Version::ZERO);
                 let value = Value::from((u64::MAX - self.number).to_be_bytes().as_slice());
                 Request::put(key, value).only_if(Condition::Version(last))
             }
@@ -380,9 +412,10 @@ impl NativeClient<Replica> for StoreClient {
             _ => Request::List { prefix: PREFIX.into(), after: None, max: KEYS as usize / 2 },
         };
         let known = match &request {
-            Request::Get { key, .. } | Request::Put { key, .. } | Request::Delete { key, .. } => {
-                self.keys.get(key).cloned().unwrap_or_default()
-            }
+            Request::Get { key, .. }
+            | Request::Put { key, .. }
+            | Request::Delete { key, .. }
+            | Request::Write { key, .. } => self.keys.get(key).cloned().unwrap_or_default(),
             _ => Known::default(),
         };
         let is_plain = match request {
@@ -401,18 +434,24 @@ impl NativeClient<Replica> for StoreClient {
         if let Request::Delete { key, .. } = &request {
             self.deletions.insert(self.number, (key.clone(), None));
         }
+        self.values.note_sent(&request);
         self.asked.insert(self.number, Asked { request, level, known });
         Some(Question::new(self.number, sent).once())
     }
 
     fn heard(&mut self, sim: &Sim<Replica>, end: Ended<Response>) -> Result<(), Violation> {
+        self.directory.heard(&end)?;
+        self.expiring.heard(sim, &end)?;
         if self.cart.awaits(end.number) {
             return self.cart.heard(&end);
         }
         let Some(asked) = self.asked.remove(&end.number) else { return Ok(()) };
         let Some(response) = end.response else { return Ok(()) };
+        if let Ok(reply) = &response {
+            self.values.judge(&asked.request, reply)?;
+        }
         if matches!(asked.request, Request::Write { .. }) {
-            return self.changed(&asked.request, &response);
+            return self.changed(&asked, &response);
         }
         let count = asked.level.map(|level| self.places.count(level, end.node));
         if let (Some(count), Ok(reply)) = (&count, &response)

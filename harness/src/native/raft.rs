@@ -349,6 +349,15 @@ impl NativeClient<Raft<Registers>> for LogClient {
                 broken(Guarantee::StateMachineSafety, what)
             }
             (Asked::Committed { from, max }, Reply::Committed(entries)) => {
+                for entry in &entries {
+                    let written = self.written.iter().find(|(_, index)| **index == entry.index);
+                    if let (Some((value, index)), Some(found)) = (written, entry.payload.command())
+                        && found.value != *value
+                    {
+                        let what = format!("{value} was written at {index}, which holds {found:?}");
+                        return broken(Guarantee::StateMachineSafety, what);
+                    }
+                }
                 let indexes: Vec<u64> = entries.iter().map(|entry| entry.index.get()).collect();
                 let is_whole = indexes.windows(2).all(|pair| pair[0] + 1 == pair[1]);
                 let fits =

@@ -16,6 +16,10 @@ pub(super) struct FaultState {
     pub(super) armed: BTreeSet<NodeId>,
     /// Nodes with disks that cannot be read any more. All of them are down.
     pub(super) lost: BTreeSet<NodeId>,
+    /// Nodes whose disks were emptied, and that may not count towards quorums yet.
+    pub(super) emptied: BTreeSet<NodeId>,
+    /// Whether those count again once all nodes have been up and connected for the grace period.
+    pub(super) rebuilds_by_itself: bool,
     /// Nodes with damaged disks, noticed or not.
     rotten: BTreeSet<NodeId>,
     /// Nodes that refused to start on undamaged disks.
@@ -45,6 +49,8 @@ impl FaultState {
             paused: BTreeSet::new(),
             armed: BTreeSet::new(),
             lost: BTreeSet::new(),
+            emptied: BTreeSet::new(),
+            rebuilds_by_itself: false,
             rotten: BTreeSet::new(),
             refused: BTreeSet::new(),
             skewed: BTreeSet::new(),
@@ -188,6 +194,7 @@ impl FaultState {
                 self.paused.remove(node);
                 self.armed.remove(node);
                 self.down.insert(*node);
+                self.emptied.insert(*node);
                 // An empty disk can be read.
                 self.lost.remove(node);
                 self.rotten.remove(node);
@@ -199,7 +206,11 @@ impl FaultState {
 
     /// Writes down the time from the last change to `now`, if service was due in it.
     fn close_window(&mut self, now: Timestamp) {
-        self.windows.extend(self.open_window(now));
+        let Some(window) = self.open_window(now) else { return };
+        if self.rebuilds_by_itself && window.serving.len() == self.members.len() {
+            self.emptied.clear();
+        }
+        self.windows.push(window);
     }
 
     /// The time from the last change to `now`, if service was due in it.
@@ -217,6 +228,8 @@ impl FaultState {
     ///
     /// A node that can be heard but cannot hear, or the other way round, may disturb the rest of
     /// some protocols: then nothing is promised.
+    ///
+    /// A node with an emptied disk waits for all other nodes, so it does not count while one of them is missing.
     fn serving(&self) -> Option<Vec<NodeId>> {
         if self.links != LinkFault::default() {
             return None;
@@ -232,7 +245,12 @@ impl FaultState {
         up.iter().find_map(|&a| {
             let near: Vec<_> = up.iter().copied().filter(|&b| hears(a, b)).collect();
             let closed = near.iter().all(|&b| up.iter().all(|&c| near.contains(&c) == hears(b, c)));
-            (closed && near.len() >= self.needs && near.iter().all(well)).then_some(near)
+            let is_sound = closed && near.iter().all(well);
+            let mut serving = near;
+            if serving.len() < self.members.len() {
+                serving.retain(|node| !self.emptied.contains(node));
+            }
+            (is_sound && serving.len() >= self.needs).then_some(serving)
         })
     }
 }
@@ -240,6 +258,20 @@ impl FaultState {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_emptied_node_counts_again_after_all_nodes_were_connected() {
+        let members: Vec<NodeId> = (1..=5).map(NodeId::new).collect();
+        let at = |seconds| Timestamp::ZERO + Duration::from_secs(seconds);
+        for (crash_at, is_due) in [(0, false), (2, true)] {
+            let mut state = FaultState::new(&members, 4, Duration::from_secs(1));
+            state.rebuilds_by_itself = true;
+            state.note(at(0), &Fault::Wipe { node: members[0] });
+            state.note_restart(members[0], false);
+            state.note(at(crash_at), &Fault::Crash { node: members[1] });
+            assert_eq!(state.open_window(at(9)).is_some(), is_due);
+        }
+    }
 
     /// A node with a full disk may die of it at the very moment at which the disk is repaired.
     #[test]

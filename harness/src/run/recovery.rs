@@ -77,7 +77,9 @@ impl Run {
             }
         }
         let whole = self.nemesis.lost().next().is_none();
-        let converges = whole && self.implementation.judges(Guarantee::Convergence);
+        let converges = whole
+            && !self.settings.prevents_convergence
+            && self.implementation.judges(Guarantee::Convergence);
         if converges {
             self.settle(patience);
         } else {

@@ -5,10 +5,10 @@ use std::time::Duration;
 use cluster::{ClockFault, Damage, DiskFault, LinkFault};
 
 use super::moves::{Move, Split, Step, Targets};
-use super::{Needs, Plan, Scenario, swarm};
+use super::{Needs, Plan, Scenario, procedures, rare, swarm};
 use crate::implementation::World;
 
-const fn nodes(
+pub(super) const fn nodes(
     name: &'static str,
     summary: &'static str,
     faults_min: u32,
@@ -27,6 +27,10 @@ const fn nodes(
         sizes: &[],
         begins_at_once: false,
         may_last: false,
+        draws_settings: false,
+        hands_over: false,
+        renews_disks: false,
+        patterns: &[],
         draw,
     }
 }
@@ -385,7 +389,8 @@ pub const ALL: &[Scenario] = &[
         2,
         swarm::draw,
     )
-    .core_first(),
+    .core_first()
+    .drawing_settings(),
     nodes(
         "every-request",
         "clients ask all that there is to ask, with settings of their own, while leaders fall",
@@ -397,7 +402,8 @@ pub const ALL: &[Scenario] = &[
             plan.at(70, Move::Crash(Targets::Leader));
         },
     )
-    .asking_natively(),
+    .asking_natively()
+    .drawing_settings(),
     nodes(
         "first-election",
         "one, two, four or six nodes, of which some die or are cut off before there is a leader",
@@ -453,6 +459,10 @@ pub const ALL: &[Scenario] = &[
         },
     )
     .lasting(),
+    rare::SLOW_HANDOVERS,
+    rare::LATE_REPLIES,
+    rare::REQUEST_BATCHES,
+    rare::HIGHEST_HALF_CUT,
     nodes("client-crash", "clients die in the middle of a call", 3, |plan| {
         for turn in 0..6 {
             plan.at(10 + 14 * turn, Move::CrashClient { holding: false });
@@ -499,6 +509,7 @@ pub const ALL: &[Scenario] = &[
         swarm::draw,
     )
     .core_first(),
+    procedures::RENEW_LOST_MACHINE,
     locks("lock-holder-crash", "clients die holding a lock", |plan| {
         for percent in [20, 45, 70] {
             plan.at(percent, Move::CrashClient { holding: true });

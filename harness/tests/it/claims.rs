@@ -6,7 +6,8 @@ use std::time::Duration;
 use harness::checkers::guarantee::Guarantee;
 use harness::implementation::World;
 use harness::implementations;
-use harness::run::{NoRun, Options, run};
+use harness::run::{NoRun, Options, run, run_case};
+use harness::scenario::case::Case;
 use harness::scenario::{self, Scenario};
 use harness::suite::{self, Cell, Selection, Verdict};
 
@@ -44,7 +45,12 @@ fn seeds_that_once_failed_hold() {
         let scenario = Scenario::named(scenario).expect("it exists");
         let span = Duration::from_secs(4);
         let options = Options { world: World::Sim, seed, nodes: None, span, trace: false };
-        let report = run(&implementation, &scenario, &options).expect("it can be run");
+        // Under another name the run draws no settings, as when these seeds failed.
+        let case = Case {
+            scenario: "as found".to_owned(),
+            ..Case::draw(&implementation, &scenario, &options)
+        };
+        let report = run_case(&implementation, &case, false).expect("it can be run");
         let broken =
             report.violations.iter().find(|it| implementation.claims.contains(&it.guarantee));
         assert_eq!(broken, None, "{} seed {seed}", implementation.name);

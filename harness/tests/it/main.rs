@@ -1,5 +1,6 @@
 //! Tests of the judge: that it sees what is broken, and only that.
 
+mod alarms;
 mod cases;
 mod claims;
 mod judges;
@@ -7,6 +8,7 @@ mod judges;
 mod mutants;
 mod replay;
 mod scenarios;
+mod settings;
 
 /// As in `cargo xtask conformance`: the simulator allocates all the time.
 #[global_allocator]

@@ -53,6 +53,10 @@ planted! {
     quorum_hints_overwrite: "quorum" "HintsOverwrite" "crash-cascade";
     quorum_ack_before_durable: "quorum" "AckBeforeDurable" "power-loss";
     quorum_forgets_before_durable: "quorum" "ForgetsBeforeDurable" "slow-voters";
+    quorum_listing_skips_overflow: "quorum" "ListingSkipsOverflow" "every-request";
+    quorum_sibling_reads_claim_too_much: "quorum" "SiblingReadsClaimLinearizable" "steady";
+    dlock_retry_reports_full_lease: "dlock" "RetryReportsFullLease" "every-request";
+    raft_forgets_own_vote_without_pre_vote: "raft" "ForgetsOwnVoteWithoutPreVote" "swarm";
     world_syncs_too_soon: "world" "SyncsTooSoon" "power-loss";
     world_keeps_torn_tails: "world" "KeepsTornTails" "torn-write";
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use harness::implementation::World;
 use harness::implementations;
 use harness::run::{NoRun, Options, Report, run};
-use harness::scenario;
+use harness::scenario::{self, Scenario};
 
 fn options(seed: u64) -> Options {
     Options { world: World::Sim, seed, nodes: None, span: Duration::from_secs(2), trace: true }
@@ -14,7 +14,8 @@ fn options(seed: u64) -> Options {
 #[test]
 fn the_same_seed_twice_gives_the_same_events_and_verdicts() {
     for implementation in implementations::all() {
-        for scenario in scenario::ALL {
+        let applies = |it: &&Scenario| it.applies_to(implementation.name, World::Sim);
+        for scenario in scenario::ALL.iter().filter(applies) {
             let once = |seed| run(&implementation, scenario, &options(seed));
             let same = |a: &Report, b: &Report| {
                 a.digest == b.digest

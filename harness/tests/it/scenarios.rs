@@ -38,10 +38,11 @@ fn moves_fall_within_their_span_and_are_decided_by_the_seed() {
 
 #[test]
 fn every_scenario_but_the_steady_one_injects_faults() {
-    let [raft, dlock] =
-        ["raft", "dlock"].map(|name| implementations::named(name).expect("it is registered"));
+    let [bully, raft, dlock] = ["bully", "raft", "dlock"]
+        .map(|name| implementations::named(name).expect("it is registered"));
     for scenario in scenario::ALL.iter().filter(|scenario| scenario.name != "steady") {
         let implementation = match scenario.needs {
+            _ if !scenario.applies_to(dlock.name, World::Sim) => &bully,
             Needs::Nodes | Needs::Locks => &dlock,
             Needs::Voters => &raft,
         };
@@ -132,7 +133,8 @@ fn every_request_is_asked() {
 fn what_was_mended_stays_mended() {
     // A voter that stood, and was taken out before it heard that it lost, deposed the leader when it was
     // put in again.
-    let found = [("raft", "membership-swarm", 6_423)];
+    // Anti-entropy abandoned each comparison before the answer of another datacentre could arrive.
+    let found = [("raft", "membership-swarm", 6_423), ("quorum-datacentres", "swarm", 23)];
     for (name, scenario, seed) in found {
         let implementation = implementations::named(name).expect("it is registered");
         let scenario = Scenario::named(scenario).expect("it exists");

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{Config, Repair, Versioning};
 use crate::keyspace::Keyspace;
 use crate::level::Level;
+use crate::mutants::Bug;
 
 /// What a reply promises, weakest first. Each reply carries one.
 ///
@@ -56,7 +57,12 @@ impl Config {
             // A write that is stamped twice shows twice.
             Keyspace::Latest if do_writes_overlap() => Guarantee::Regular,
             Keyspace::Latest => Guarantee::Convergent,
-            Keyspace::Register | Keyspace::Siblings | Keyspace::Cell => Guarantee::Linearizable,
+            Keyspace::Siblings if self.planted.has(Bug::SiblingReadsClaimLinearizable) => {
+                Guarantee::Linearizable
+            }
+            // Concurrent writes are kept side by side, so there is no single register.
+            Keyspace::Siblings => Guarantee::Regular,
+            Keyspace::Register | Keyspace::Cell => Guarantee::Linearizable,
         }
     }
 

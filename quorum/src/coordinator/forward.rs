@@ -15,6 +15,7 @@ use cluster::{NodeId, Now};
 use crate::coordinator::operation::{Operation, Phase, Tally};
 use crate::level::Needed;
 use crate::message::Message;
+use crate::mutants::Bug;
 use crate::node::{Out, Replica};
 use crate::version::{Entry, Key, OpId};
 
@@ -66,7 +67,11 @@ impl Replica {
         out: &mut Out,
     ) {
         for node in self.members.others(self.id).filter(|node| others.contains(node)) {
-            out.send_now(node, Message::Forwarded { coordinator, op, entries: entries.clone() });
+            let mut entries = entries.clone();
+            if self.config.planted.has(Bug::ForwardsFirstOfBatch) {
+                entries.truncate(1);
+            }
+            out.send_now(node, Message::Forwarded { coordinator, op, entries });
         }
         self.on_forwarded(now, (coordinator, op), entries, out);
     }

@@ -9,7 +9,7 @@ use crate::expiry;
 use crate::keyspace::siblings;
 use crate::level::{Level, Needed};
 use crate::message::Message;
-use crate::mutants::Mutant;
+use crate::mutants::{Bug, Mutant};
 use crate::node::{Out, Replica};
 use crate::request::Reply;
 use crate::version::{Entry, Key, OpId};
@@ -24,9 +24,11 @@ impl Replica {
         out: &mut Out,
     ) {
         let (needed, guarantee) = self.quorums.read(level, &self.config);
+        let of_store = guarantee;
         let guarantee = guarantee.min(self.quorums.best_of(key.keyspace()));
         // Writing back makes a read atomic only among quorums that meet; else it is only repair.
-        let carriers_needed = match guarantee {
+        // Siblings are written back like registers, although their reads promise less.
+        let carriers_needed = match if key.has_siblings() { of_store } else { guarantee } {
             Guarantee::Linearizable => Some(self.quorums.write),
             Guarantee::Regular | Guarantee::Convergent => None,
         };
@@ -129,7 +131,13 @@ impl Replica {
         match &mut operation.phase {
             Phase::Read { needed, carriers_needed, replies } => {
                 self.count(&mut replies.replied, slot);
+                let is_planted = self.config.planted.has(Bug::MergesSiblingsOnlyToRepair);
+                let newest = (is_planted && self.config.repair() == Repair::Off)
+                    .then(|| replies.best.clone().merge(entry.clone()));
                 replies.add(slot, &operation.key, entry);
+                if let Some(newest) = newest {
+                    replies.best = newest;
+                }
                 if self.is_met(operation.place, replies.replied, *needed)
                     && operation.request.is_some()
                 {

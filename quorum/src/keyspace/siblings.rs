@@ -32,7 +32,6 @@ use cluster::{NodeId, Now, RequestId, encoding};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::config::Guarantee;
 use crate::coordinator::operation::{Operation, Phase, Replies, Stamp, Tally};
 use crate::error::Error;
 use crate::expiry::{Expiry, lasts, stored};
@@ -279,8 +278,7 @@ impl Replica {
         let phase = Phase::Gather { needed, replies, addition, write_quorum };
         let none = Own { last: Entry::NEVER, is_found: true, under_way: 0 };
         self.siblings.by_key.entry(key.clone()).or_insert(none).under_way += 1;
-        // No write is the last one: there is no register to be had.
-        let guarantee = guarantee.min(Guarantee::Regular);
+        let guarantee = guarantee.min(self.quorums.best_of(key.keyspace()));
         self.begin(now, (request, key, Vec::new()), guarantee, phase, out);
     }
 

@@ -23,7 +23,7 @@ use crate::election::state::PreVote;
 use crate::log::entries::Entries;
 use crate::log::size::{RECORD_BYTES, fitting};
 use crate::message::Message;
-use crate::mutants::Mutant;
+use crate::mutants::{Bug, Mutant};
 use crate::node::{Raft, RoleState};
 use crate::quorum::Tally;
 use crate::{Entry, Position, StateMachine, Term};
@@ -45,6 +45,9 @@ impl<S: StateMachine> Raft<S> {
             self.hurry(now);
         } else {
             self.campaign(now, false);
+            if self.config.planted.has(Bug::ForgetsOwnVoteWithoutPreVote) {
+                self.vote = None;
+            }
         }
     }
 

@@ -15,7 +15,7 @@ use cluster::PersistCount;
 use cluster::encoding::round_trip;
 
 use crate::log::size::{in_records, payload_size};
-use crate::mutants::Mutant;
+use crate::mutants::{Bug, Mutant};
 use crate::node::{Raft, RoleState};
 use crate::replication::apply::Sessions;
 use crate::replication::progress::ProgressState;
@@ -52,6 +52,12 @@ impl<S: StateMachine> Raft<S> {
         let last = self.snapshots.latest.as_ref().map_or(0, |held| held.id.bytes);
         let due = self.replica.applied == self.snapshots.next_at && self.is_log_as_large_as(last)
             || self.snapshots.grown >= self.config.snapshot_bytes.max(last / 2);
+        if self.config.planted.has(Bug::RelabelsPendingSnapshot)
+            && let Some(writing) = self.snapshots.writing.as_mut().filter(|_| due)
+            && self.log.term_at(self.replica.applied) == Some(writing.position.term)
+        {
+            writing.position.index = self.replica.applied;
+        }
         if due && self.snapshots.writing.is_none() {
             self.begin_snapshot();
         }

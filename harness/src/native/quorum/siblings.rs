@@ -103,6 +103,13 @@ impl Cart {
             Violation::new(Guarantee::VersionSafety, what)
         };
         match (self.asked.remove(&end.number), &end.response) {
+            // Siblings are at most regular.
+            (
+                _,
+                Some(Ok(
+                    reply @ (Reply::Value { guarantee, .. } | Reply::Written { guarantee, .. }),
+                )),
+            ) if *guarantee > Promise::Regular => return Err(mismatch(reply)),
             (Some(Asked::Write { .. }), Some(Err(error))) if error.is_without_effect() => {
                 self.values.remove(&end.number);
             }

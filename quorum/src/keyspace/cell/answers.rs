@@ -11,7 +11,7 @@ use crate::config::{Guarantee, Repair};
 use crate::coordinator::operation::Tally;
 use crate::error::Error;
 use crate::expiry;
-use crate::mutants::Mutant;
+use crate::mutants::{Bug, Mutant};
 use crate::node::{Out, Replica};
 use crate::request::Reply;
 use crate::version::{Entry, OpId, Version};
@@ -140,6 +140,11 @@ impl Replica {
         }
         let reply = match done {
             Some(version) => Reply::Written { version, guarantee },
+            None if self.config.planted.has(Bug::RefusalHidesValue)
+                && proposal.change != Change::Read =>
+            {
+                Reply::Value { value: None, version: cell.version, guarantee }
+            }
             None => told(&best, now),
         };
         // What is to stay must be what every later proposer finds. An earlier try that did not take effect still could.
