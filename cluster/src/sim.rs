@@ -174,6 +174,19 @@ impl<N: Node> Sim<N> {
     }
 }
 
+// Operating.
+impl<N: Node> Sim<N> {
+    /// Gives `node` its own member list from its next boot on, as an operator does who adds or leaves out machines.
+    ///
+    /// # Panics
+    /// Panics if `members` lacks `node`, or names a node that the simulation does not have.
+    pub fn set_members(&mut self, node: NodeId, members: Members) {
+        assert!(members.contains(node) && members.iter().all(|id| self.members.contains(id)));
+        let index = self.members.index_of(node).expect("checked above");
+        self.hosts[index].members = Some(members);
+    }
+}
+
 // Looking inside, which only a simulation can.
 impl<N: Node> Sim<N> {
     /// The node itself, unless it is down.
@@ -210,7 +223,8 @@ impl<N: Node> Sim<N> {
         let host = &self.hosts[self.members.index_of(id)?];
         host.node.as_ref()?;
         let records = host.disk.sound_records()?.to_vec();
-        let (members, now) = (self.members.clone(), host.clock.read(self.now));
+        let members = host.members.as_ref().unwrap_or(&self.members).clone();
+        let now = host.clock.read(self.now);
         let boot = Boot { id, members, now, seed: self.options.seed, records };
         Some(N::boot(&self.config, boot, &mut EffectsOf::<N>::new()))
     }

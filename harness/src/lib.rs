@@ -40,6 +40,8 @@ pub mod checkers;
 pub mod play;
 pub mod report;
 
+#[cfg(not(target_family = "wasm"))] // nor sockets
+pub mod drills;
 #[cfg(not(target_family = "wasm"))] // a browser has no processes
 pub mod practice;
 #[cfg_attr(target_family = "wasm", path = "no_processes.rs")]

@@ -47,7 +47,7 @@ impl fmt::Display for Planted {
     }
 }
 
-/// Every bug that can be planted.
+/// Every bug that can be planted, except those that only [drills](crate::drills::planted) reach.
 pub fn all() -> Vec<Planted> {
     let bullies = bully::Mutant::ALL.map(bully);
     let rafts = raft::Mutant::judged().chain([raft::Mutant::KeepsLeaseAfterTransfer]).map(raft);
@@ -70,7 +70,8 @@ fn bugs() -> impl Iterator<Item = Planted> {
     let dlocks = dlock::Bug::ALL
         .iter()
         .map(|&bug| planted("dlock", bug, locks::with(locks::config().plant_bug(bug))));
-    let quorums = quorum::Bug::ALL.iter().map(|&bug| {
+    let needs_drill = |bug| crate::drills::bugs::OF_QUORUM.iter().any(|&(it, _)| it == bug);
+    let quorums = quorum::Bug::ALL.iter().filter(move |&&bug| !needs_drill(bug)).map(|&bug| {
         use quorum::Bug::{
             ForwardsFirstOfBatch, MergesSiblingsOnlyToRepair, SiblingReadsClaimLinearizable,
         };

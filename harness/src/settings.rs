@@ -7,7 +7,7 @@ pub(crate) mod bully;
 pub(crate) mod dlock;
 pub(crate) mod quorum;
 pub(crate) mod raft;
-mod tables;
+pub(crate) mod tables;
 
 use std::fmt::{self, Debug};
 use std::time::Duration;

@@ -169,6 +169,10 @@ impl Mutant {
 pub enum Bug {
     /// A replica that is missing from the member list counts as having sent all its data.
     CountsUnlistedReplicas,
+    /// Empty nodes with different member lists found a store together.
+    FoundsDifferentLayouts,
+    /// A node uses its table although the table has lost writes that the log has dropped.
+    TrustsTable,
     /// A read of siblings is reported as linearizable.
     SiblingReadsClaimLinearizable,
     /// With repair off, a read of siblings returns the newest state instead of merging all states.
@@ -190,6 +194,8 @@ impl Bug {
     /// Every bug in this enum.
     pub const ALL: &[Self] = &[
         Self::CountsUnlistedReplicas,
+        Self::FoundsDifferentLayouts,
+        Self::TrustsTable,
         Self::SiblingReadsClaimLinearizable,
         Self::MergesSiblingsOnlyToRepair,
         Self::ListingSkipsOverflow,

@@ -1,5 +1,6 @@
 //! `cargo xtask conformance`: implementations, scenarios, worlds, seeds; a table of verdicts.
 
+mod drills;
 mod pages;
 mod progress;
 mod runs;
@@ -43,6 +44,11 @@ pub(crate) struct Args {
     /// Only this scenario; may be given several times
     #[arg(long, short, value_parser = PossibleValuesParser::new(Scenario::names()))]
     scenario: Vec<String>,
+    /// Only this operator drill, and no scenario; may be given several times
+    #[arg(long, value_parser = PossibleValuesParser::new(drills::names()), conflicts_with_all = [
+        "scenario", "seed", "scenario_file", "nodes", "json", "junit", "report",
+    ])]
+    drill: Vec<String>,
     /// Only this world; may be given several times. Unless `net` is asked for, only who lives nowhere else
     /// is judged among processes
     #[arg(long, short, value_parser = PossibleValuesParser::new(World::ALL.map(World::name)))]
@@ -185,6 +191,13 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     }
     match args.seed {
         Some(seed) => replay(args, &selection, seed),
+        None if !args.drill.is_empty() => match run_drills(args, &selection)? {
+            (0, _) => {
+                bail!("nothing was run: no such drill is for these implementations and worlds")
+            }
+            (_, 0) => Ok(ExitCode::SUCCESS),
+            _ => Ok(ExitCode::FAILURE),
+        },
         None => judge(args, &selection, &killed.unwrap_or_default()),
     }
 }
@@ -271,6 +284,8 @@ fn judge(args: &Args, selection: &Selection, killed: &[Killed]) -> anyhow::Resul
         pages::write(dir, killed, selection, &cells, start.elapsed())?;
     }
     command::print(shown(args, selection, &cells))?;
+    let has_drills = args.scenario.is_empty() && args.nodes.is_none();
+    let (_, failed_drills) = if has_drills { run_drills(args, selection)? } else { (0, 0) };
     let (summed, runs) = summed(&cells, start.elapsed());
     let failed = cells.iter().filter(|cell| cell.failed()).count();
     let missing = if is_full(args, selection) { unreached(&cells) } else { Vec::new() };
@@ -279,6 +294,10 @@ fn judge(args: &Args, selection: &Selection, killed: &[Killed]) -> anyhow::Resul
     }
     if failed > 0 {
         say!("{summed}: {failed} cells failed")?;
+        return Ok(ExitCode::FAILURE);
+    }
+    if failed_drills > 0 {
+        say!("{summed}: {failed_drills} drills failed")?;
         return Ok(ExitCode::FAILURE);
     }
     if runs == 0 {
@@ -293,6 +312,12 @@ fn judge(args: &Args, selection: &Selection, killed: &[Killed]) -> anyhow::Resul
         return Ok(ExitCode::FAILURE);
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Runs the selected drills. Returns how many ran, and how many of them failed.
+fn run_drills(args: &Args, selection: &Selection) -> anyhow::Result<(usize, usize)> {
+    let seeds = args.first_seed..args.first_seed + args.seeds.unwrap_or(harness::drills::SEEDS);
+    drills::run(selection, &args.drill, &seeds)
 }
 
 /// What is printed of the verdicts: one table, what broke, and what else was asked for.

@@ -38,6 +38,7 @@ mod planted {
     use cluster::command::say;
     use comfy_table::Table;
     use comfy_table::presets::UTF8_FULL_CONDENSED;
+    use harness::drills;
     use harness::mutants::{self, Detector, Planted, Verdict};
     use harness::report::page::Killed;
 
@@ -45,10 +46,8 @@ mod planted {
 
     pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         let start = Instant::now();
-        let wanted = |planted: &Planted| match &args.filter {
-            Some(filter) => planted.to_string().contains(filter.as_str()),
-            None => true,
-        };
+        let is_wanted = |name: String| args.filter.as_ref().is_none_or(|it| name.contains(it));
+        let wanted = |planted: &Planted| is_wanted(planted.to_string());
         if let Some(filter) = &args.filter {
             check_filter(filter, args.scan)?;
         }
@@ -71,6 +70,29 @@ mod planted {
                 missed.push(planted.to_string());
             }
             killed.push(row(&planted, &verdict, false));
+        }
+        for planted in drills::planted().iter().filter(|it| is_wanted(it.to_string())) {
+            let caught = planted.hunt().map(|failure| failure.seed);
+            let by = caught.map(|_| format!("drill: {}", planted.drill.name));
+            let seeds = caught.map_or("–".to_owned(), |seed| seed.to_string());
+            table.add_row([
+                planted.place,
+                &planted.name,
+                by.as_deref().unwrap_or("nothing"),
+                "–",
+                &seeds,
+            ]);
+            if caught.is_none() {
+                missed.push(planted.to_string());
+            }
+            let (mutant, pattern) = (planted.name.clone(), planted.place.to_owned());
+            killed.push(Killed {
+                mutant,
+                pattern,
+                by,
+                seeds: caught.unwrap_or(0),
+                harmless: false,
+            });
         }
         let bugs = killed.len();
         let mut flagged = Vec::new();
@@ -110,7 +132,9 @@ mod planted {
         if !scans {
             known.extend(mutants::harmless());
         }
-        if known.iter().any(|planted| planted.to_string().contains(filter)) {
+        let in_drills =
+            !scans && drills::planted().iter().any(|it| it.to_string().contains(filter));
+        if in_drills || known.iter().any(|planted| planted.to_string().contains(filter)) {
             return Ok(());
         }
         let places: BTreeSet<&str> = known.iter().map(|planted| planted.place).collect();

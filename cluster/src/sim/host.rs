@@ -64,6 +64,8 @@ pub(super) struct Host<N: Node> {
     pub(super) crash_after: Option<u32>,
     /// How far a sync got that cannot end because the disk is stalled.
     pub(super) stuck: Option<usize>,
+    /// Its own member list, if it differs from the simulation's.
+    pub(super) members: Option<Members>,
     /// Whether its disk has ever been wiped.
     pub(super) was_wiped: bool,
     planted: Planted,
@@ -88,6 +90,7 @@ impl<N: Node> Host<N> {
             refusal: None,
             crash_after: None,
             stuck: None,
+            members: None,
             was_wiped: false,
             planted,
         }
@@ -110,7 +113,7 @@ impl<N: Node> Host<N> {
         self.effects = EffectsOf::<N>::new();
         let boot = Boot {
             id: self.id,
-            members: members.clone(),
+            members: self.members.as_ref().unwrap_or(members).clone(),
             now: self.clock.read(at),
             seed: self.rng.next(),
             records,

@@ -12,7 +12,7 @@ use quorum::{Table, Tables};
 type Batch = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 /// The tables of one cluster.
-pub(super) struct SimulatedTables {
+pub(crate) struct SimulatedTables {
     tables: Mutex<BTreeMap<NodeId, Arc<SimulatedTable>>>,
     /// Decides how many pending writes survive a crash.
     rng: Mutex<Rng>,
@@ -22,7 +22,7 @@ pub(super) struct SimulatedTables {
 struct SimulatedTable(Mutex<Contents>);
 
 #[derive(Clone, Default)]
-struct Contents {
+pub(crate) struct Contents {
     /// The rows that are durable and can be read.
     rows: BTreeMap<Vec<u8>, Bytes>,
     pending: VecDeque<Batch>,
@@ -45,8 +45,20 @@ impl Contents {
 }
 
 impl SimulatedTables {
-    pub(super) fn seeded(seed: u64) -> Self {
+    pub(crate) fn seeded(seed: u64) -> Self {
         Self { tables: Mutex::default(), rng: Mutex::new(Rng::from_seed(seed)) }
+    }
+
+    /// Returns a copy of the table of `node`.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn snapshot(&self, node: NodeId) -> Contents {
+        lock(&lock(&self.tables).entry(node).or_default().0).clone()
+    }
+
+    /// Replaces the table of `node`, which must be down, with an earlier snapshot.
+    #[cfg(not(target_family = "wasm"))]
+    pub(crate) fn restore(&self, node: NodeId, snapshot: Contents) {
+        lock(&self.tables).insert(node, Arc::new(SimulatedTable(Mutex::new(snapshot))));
     }
 }
 

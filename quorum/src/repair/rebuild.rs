@@ -39,7 +39,7 @@ use crate::coordinator::operation::Tally;
 use crate::layout::ring::Ring;
 use crate::layout::{Layout, Layouts};
 use crate::message::Message;
-use crate::mutants::Mutant;
+use crate::mutants::{Bug, Mutant};
 use crate::node::{Out, Replica};
 use crate::repair::tombstones::Collected;
 use crate::storage::found::Found;
@@ -252,6 +252,9 @@ impl Replica {
         if let Some(rebuild) = self.rebuild.as_mut().filter(|_| !self.relayout.is_recorded) {
             rebuild.dissenter.take_if(|(node, _)| *node == from);
             let differs = |it: &&Layouts| !it.current.places_like(&self.layouts.current);
+            let differs = |it: &&Layouts| {
+                differs(it) && !self.config.planted.has(Bug::FoundsDifferentLayouts)
+            };
             if let Some(theirs) = layouts.as_deref().filter(|it| is_guess(it)).filter(differs) {
                 rebuild.dissenter = Some((from, theirs.current.clone()));
                 return;

@@ -14,6 +14,7 @@ use std::io;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::mutants::{Bug, Planted};
 use crate::node::{Out, Replica};
 use crate::repair::rebuild::Rebuild;
 use crate::storage::record::Record;
@@ -53,7 +54,7 @@ impl Logged {
     }
 
     /// Returns the checkpoint that the log requires of the table with this `head`.
-    fn check(&self, head: Option<&Head>) -> Result<u64, Mismatch> {
+    fn check(&self, head: Option<&Head>, planted: Planted) -> Result<u64, Mismatch> {
         let expected = match (self.mark, head) {
             (None, _) => 0,
             (Some(mark), Some(head)) if mark.wrapping_sub(head.id) < CHECKPOINT_MAX => {
@@ -66,7 +67,7 @@ impl Logged {
         };
         let found = head.map_or(0, |head| head.checkpoint);
         let both = || format!("the table is at checkpoint {found}, and the log at {expected}");
-        if found < expected {
+        if found < expected && !planted.has(Bug::TrustsTable) {
             return Err(Mismatch::TableLost(format!("{}: the table has lost writes", both())));
         }
         if found > expected + self.spills {
@@ -92,7 +93,8 @@ impl Replica {
         let logged = Logged::of(records);
         let (spilled, checked) = match Spilled::open(tables, self.id) {
             Ok(spilled) => {
-                let checked = logged.check(spilled.as_ref().map(Spilled::head));
+                let checked =
+                    logged.check(spilled.as_ref().map(Spilled::head), self.config.planted);
                 (spilled, checked)
             }
             Err(error) if error.kind() != io::ErrorKind::InvalidData => {
