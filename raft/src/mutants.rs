@@ -383,12 +383,19 @@ pub enum Bug {
     ForgetsOwnVoteWithoutPreVote,
     /// When a snapshot is due while another is being written, the older one is given the newer position.
     RelabelsPendingSnapshot,
+    /// A replacement machine counts at once, before its empty disk is renewed.
+    #[cfg(feature = "mutants")]
+    CountsBeforeRenewal,
 }
 
 #[cfg(feature = "mutants")]
 impl Bug {
     /// Every bug in this enum.
-    pub const ALL: &[Self] = &[Self::ForgetsOwnVoteWithoutPreVote, Self::RelabelsPendingSnapshot];
+    pub const ALL: &[Self] = &[
+        Self::ForgetsOwnVoteWithoutPreVote,
+        Self::RelabelsPendingSnapshot,
+        Self::CountsBeforeRenewal,
+    ];
 }
 
 cluster::planted!(pub(crate) Mutant, Bug);
@@ -399,6 +406,7 @@ impl<S> crate::Config<S> {
     #[must_use]
     pub fn plant_bug(mut self, bug: Bug) -> Self {
         self.planted = Planted::of_bug(bug);
+        self.trusts_disks |= bug == Bug::CountsBeforeRenewal;
         self
     }
 }

@@ -93,6 +93,7 @@ pub(super) const SCENARIOS: &[(&str, &str, &str)] = &[
     ("raft", "KeepsLeaseAfterTransfer", "slow-handovers"),
     ("raft", "ForgetsOwnVoteWithoutPreVote", "swarm"),
     ("raft", "RelabelsPendingSnapshot", "swarm"),
+    ("raft", "CountsBeforeRenewal", "renew-lost-machine"),
     ("dlock", "RetryReportsFullLease", "every-request"),
     ("quorum", "IgnoresTimeToLive", "every-request"),
     ("quorum", "ListsOneReplica", "every-request"),

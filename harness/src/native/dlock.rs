@@ -371,6 +371,13 @@ impl LockClient {
                     return broken(Guarantee::Linearizability, what);
                 }
             }
+            // A refusal concerns one copy of the request. Another copy may get the lock.
+            (
+                Doing::Take { .. },
+                Error::Held { .. } | Error::QueueFull { .. } | Error::TooManyHolds { .. },
+            ) => {
+                holder.is_sure &= end.copies <= 1;
+            }
             (Doing::Take { wait, .. }, Error::WaitTimedOut) => {
                 let waited = now.since(end.first_asked);
                 // Who waits longer than that may have been taken for silent.

@@ -255,9 +255,9 @@ impl LogClient {
         }
         let had_no_effect = match error {
             Error::Deposed | Error::NotTransferred => false,
-            // An earlier copy may have had one.
-            Error::SessionExpired => copies <= 1,
-            _ => true,
+            Error::NotLeader { .. } | Error::Transferring { .. } => true,
+            // A refusal concerns one copy of the request. Another copy may have had an effect.
+            _ => copies <= 1,
         };
         if let Asked::Write { value, .. } | Asked::Late { value } = asked
             && had_no_effect

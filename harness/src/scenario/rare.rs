@@ -10,12 +10,19 @@ const EVERY_PATTERN: &[&str] = &["bully", "raft", "dlock", "quorum"];
 
 pub(super) const SLOW_HANDOVERS: Scenario = nodes(
     "slow-handovers",
-    "leaders hand over several times a second, over links that delay many messages",
+    "leaders hand over several times a second, over links that delay messages, and while they are deaf",
     1,
     |plan| {
-        let delay_ppm = plan.rng.within(200_000..=600_000) as u32;
-        let delay_max = plan.millis(300..=900);
+        let delay_ppm = plan.rng.within(20_000..=400_000) as u32;
+        let delay_max = plan.millis(100..=900);
         plan.links(LinkFault { delay_ppm, delay_max, ..LinkFault::default() });
+        let mut at = plan.span / 20;
+        while at < plan.span * 9 / 10 {
+            plan.steps.push(Step { at, what: Move::Split(Split::LeaderDeaf) });
+            at += plan.millis(80..=150);
+            plan.steps.push(Step { at: at.min(plan.span), what: Move::Heal });
+            at += plan.millis(60..=200);
+        }
     },
 )
 .handing_over()
