@@ -3,11 +3,13 @@
 //! A [scenario](crate::scenario) injects faults into a cluster whose nodes all have one configuration. A drill also does
 //! what only an operator can: it restarts nodes with other member lists or settings, and swaps their directories.
 //!
-//! Drills of `quorum`'s layouts run in the simulator, with many seeds. Drills of the checks between servers run once, on
+//! Drills of `quorum`'s layouts run in the simulator, with many seeds. The others run once, on
 //! real [servers](cluster::net::Server) in this process, with loopback connections and temporary directories.
 
 #[cfg(feature = "mutants")]
 pub(crate) mod bugs;
+mod machines;
+mod members;
 mod servers;
 mod store;
 mod stores;
@@ -58,7 +60,7 @@ struct Setup {
 
 /// Returns every drill.
 pub fn all() -> Vec<Drill> {
-    stores::DRILLS.into_iter().chain(servers::drills()).collect()
+    stores::DRILLS.into_iter().chain(servers::drills()).chain(members::drills()).collect()
 }
 
 impl Drill {

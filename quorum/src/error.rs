@@ -59,6 +59,30 @@ pub enum Error {
     },
 }
 
+/// The cause of an [`Error`].
+///
+/// `Error` is exhaustive, so newer causes share a variant with older ones. Match on [`Error::kind`] to tell them apart.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// Too few of the key's replicas are live.
+    Unavailable,
+    /// The node's clock is too far from those of the key's replicas.
+    ClockDrift,
+    /// Too few replicas acknowledged a write in time. It may still take effect.
+    Unknown,
+    /// Too few replicas answered in time.
+    TimedOut,
+    /// The request names an impossible quorum.
+    InvalidQuorum,
+    /// The node has too many operations in progress.
+    Overloaded,
+    /// The key and its value exceed the size limit.
+    TooLarge,
+    /// The store reserves the key for its own use.
+    ReservedKey,
+}
+
 fn unavailable(live: usize, needed: usize) -> String {
     if live < needed {
         return format!("{live} of the key's replicas are live, {needed} are needed");
@@ -69,6 +93,20 @@ fn unavailable(live: usize, needed: usize) -> String {
 }
 
 impl Error {
+    /// Returns the cause of the error.
+    pub fn kind(self) -> ErrorKind {
+        match self {
+            Self::Unavailable { .. } if self.is_clock_drift() => ErrorKind::ClockDrift,
+            Self::Unavailable { .. } => ErrorKind::Unavailable,
+            Self::Unknown { .. } => ErrorKind::Unknown,
+            Self::TimedOut { .. } => ErrorKind::TimedOut,
+            Self::InvalidQuorum { .. } => ErrorKind::InvalidQuorum,
+            Self::Overloaded { .. } => ErrorKind::Overloaded,
+            Self::TooLarge { limit: 0, .. } => ErrorKind::ReservedKey,
+            Self::TooLarge { .. } => ErrorKind::TooLarge,
+        }
+    }
+
     /// Whether enough replicas are live, but the node's clock is [too far](crate::Config::with_clock_drift_max) from
     /// theirs. Another node may serve the write.
     pub fn is_clock_drift(self) -> bool {

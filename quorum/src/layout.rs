@@ -198,6 +198,15 @@ impl Layouts {
         Self { current: Layout::new(1, members, config), next: None }
     }
 
+    /// Returns the layout that an empty node would found a store with. Its number is 0, so no node adopts it.
+    pub(crate) fn tentative(members: &Members, config: &Config) -> Self {
+        Self { current: Layout::new(0, members, config), next: None }
+    }
+
+    pub(crate) fn is_tentative(&self) -> bool {
+        self.current.number == 0
+    }
+
     pub(crate) fn stage(&self) -> Stage {
         Stage { current: self.current.number, is_changing: self.next.is_some() }
     }

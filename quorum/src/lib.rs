@@ -152,7 +152,7 @@ mod version;
 /// The contract and the worlds that run it, so that users of this crate need not add that one.
 pub use cluster;
 pub use config::{Config, Guarantee, Repair, Versioning};
-pub use error::Error;
+pub use error::{Error, ErrorKind};
 pub use keyspace::cell::Condition;
 pub use keyspace::siblings::{Context, Siblings};
 pub use keyspace::{Keyspace, NoKeyspace};

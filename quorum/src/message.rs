@@ -92,7 +92,7 @@ pub enum Message {
         is_whole: bool,
         /// The last of your lives that I have heard of.
         heard: Incarnation,
-        /// The sender's layouts. A sender that has none on its disk derives one from its member list.
+        /// The sender's layouts. A sender that has none on its disk derives one from its member list, and numbers it 0.
         layouts: Option<Box<Layouts>>,
     },
     /// What do you hold of my keys? Answered by [`Message::Page`].

@@ -164,7 +164,8 @@ impl Store {
                 false => self.ask(node, get),
             };
             if let Some(Reply::Value { value, .. }) = reply
-                && value != self.expected
+                && value.as_ref().map(Value::as_bytes)
+                    != self.expected.as_ref().map(Value::as_bytes)
             {
                 let (key, expected) = (key(number), &self.expected);
                 return Err(format!(

@@ -64,7 +64,8 @@ pub(super) fn until_judged(
         cell = again?;
     }
     if let Verdict::Vacuous { why, .. } = &mut cell.verdict {
-        *why = format!("in {} attempts, {}: {why}", RETRIES + 1, cause(delay));
+        let end = why.find('\n').unwrap_or(why.len());
+        why.insert_str(end, &format!("; in {} attempts, {}", RETRIES + 1, cause(delay)));
     }
     Ok(cell)
 }

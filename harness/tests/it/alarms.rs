@@ -73,5 +73,5 @@ fn a_run_that_never_proves_anything_fails_after_three_attempts() {
     let (cell, notes) = judged_after(3);
     assert_eq!(notes.len(), 2);
     let Verdict::Vacuous { why, .. } = &cell.verdict else { panic!("{:?}", cell.verdict) };
-    assert!(why.starts_with("in 3 attempts, the machine") && why.ends_with("timed out"), "{why}");
+    assert!(why.contains("timed out; in 3 attempts, the machine"), "{why}");
 }

@@ -152,7 +152,7 @@ fn a_broken_claim_is_cut_down_to_before_what_is_not_claimed() {
 /// What is not claimed to be survived is still so when it is read from a file.
 #[test]
 fn a_run_beyond_all_claims_stays_so_in_its_file() {
-    let bully = implementations::named("bully").expect("it is registered");
+    let bully = implementations::named("bully-textbook").expect("it is registered");
     let raft = implementations::named("raft").expect("it is registered");
     let wiped = scenario::Scenario::named("wiped-node").expect("it exists");
     let case = Case::draw(&bully, &wiped, &options(1));

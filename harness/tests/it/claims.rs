@@ -215,7 +215,7 @@ fn what_a_run_did_not_ask_about_did_not_hold_in_it() {
 /// Nothing is claimed of a cluster whose nodes forget what they promised, whatever held there.
 #[test]
 fn what_is_beyond_all_claims_did_not_hold() {
-    let (_, text) = judged("bully", "wiped-node");
+    let (_, text) = judged("bully-textbook", "wiped-node");
     assert!(text.contains("beyond") && !text.contains("holds"), "{text}");
 }
 

@@ -247,22 +247,21 @@ impl Replica {
         layouts: Option<Box<Layouts>>,
         out: &mut Out,
     ) {
-        // Such a node may only have guessed its layout from its member list.
-        let is_guess = |it: &Layouts| !is_whole && it.newest() == 1;
         if let Some(rebuild) = self.rebuild.as_mut().filter(|_| !self.relayout.is_recorded) {
             rebuild.dissenter.take_if(|(node, _)| *node == from);
             let differs = |it: &&Layouts| !it.current.places_like(&self.layouts.current);
             let differs = |it: &&Layouts| {
                 differs(it) && !self.config.planted.has(Bug::FoundsDifferentLayouts)
             };
-            if let Some(theirs) = layouts.as_deref().filter(|it| is_guess(it)).filter(differs) {
+            if let Some(theirs) = layouts.as_deref().filter(|it| it.is_tentative()).filter(differs)
+            {
                 rebuild.dissenter = Some((from, theirs.current.clone()));
                 return;
             }
         }
         let is_news = |it: &Layouts| match self.relayout.is_recorded {
             true => it.stage() > self.layouts.stage(),
-            false => !is_guess(it),
+            false => !it.is_tentative(),
         };
         if let Some(layouts) = layouts.filter(|it| is_news(it)).filter(|_| !self.is_whole()) {
             self.go_by(now, *layouts, out);
@@ -402,7 +401,10 @@ impl Replica {
             self.begin_anew(now, Some(from), out);
         }
         let (is_whole, heard) = (self.is_whole(), self.tombstones.heard(from));
-        let layouts = Some(Box::new(self.layouts.clone()));
+        let layouts = Some(Box::new(match self.relayout.is_recorded {
+            true => self.layouts.clone(),
+            false => Layouts::tentative(&self.members, &self.config),
+        }));
         out.send_now(from, Message::Noted { incarnation, is_whole, heard, layouts });
         // It has just come up, and may have missed the same question. Two nodes that wait for each other ask only once
         // per probe.

@@ -136,7 +136,7 @@ fn clocks_that_are_all_briefly_wrong_drop_no_value() {
         [1, 2, 3].into_iter().for_each(|node| rig.set_ahead(n(node), ahead));
         rig.run(45 * SECOND, all);
     }
-    assert_eq!(read(&mut rig).0, Some("mine".into()));
+    assert_eq!(read(&mut rig).0.as_ref().map(Value::as_bytes), Some(&b"mine"[..]));
 }
 
 #[test]

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use cluster::NodeId;
 use cluster::call::Caller;
 use cluster::cli::{Redis, Serving, node, span};
-use cluster::{NodeId, Settings};
 use raft::{Config, Handle, hand_over, observe};
 
 use crate::front::clock::Clock;
@@ -74,9 +74,7 @@ impl Machine {
 impl Run {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let door = self.redis.open(&self.serving)?;
-        let timeout = format!("{:?}", self.machine.election_timeout);
-        let settings = Settings::new().with("election-timeout", timeout);
-        let running = self.serving.start_with(self.machine.config(), settings)?;
+        let running = self.serving.start(self.machine.config())?;
         observe(running.server())?;
         // By few threads, which lock nothing and gather what clients ask.
         let port = running.server().helping_port()?;
