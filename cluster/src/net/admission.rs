@@ -35,7 +35,7 @@ pub(super) struct Declaration {
     yours: Vec<Mark>,
 }
 
-/// What a node learns about its own disk from a peer.
+/// A fact about a node's own disk that a peer has revealed.
 pub(super) enum Finding {
     /// The disk replaces a lost one.
     Replaced,

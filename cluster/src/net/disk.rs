@@ -15,7 +15,7 @@ use crate::store::OpenError;
 const FILE: &str = "identity";
 /// More than the longest history and the marks of the largest cluster take, in bytes.
 const LENGTH_MAX: u64 = 1 << 20;
-/// What an operator does about an old copy.
+/// The advice in errors about an old copy.
 const REMEDY: &str = "empty it to replace the node as after a lost disk";
 
 /// The identity of a running node's disk.
@@ -120,12 +120,24 @@ impl Disk {
             let mark = has_written.then(|| state.identity.tick()).flatten();
             (state.identity.to_string(), mark)
         };
-        let saved = data_dir::replace(&self.directory, FILE, &text);
+        let saved =
+            self.check_file().and_then(|()| data_dir::replace(&self.directory, FILE, &text));
         let mut state = self.state();
         state.is_dirty |= saved.is_err();
         saved?;
         state.durable = mark.unwrap_or(state.durable);
         Ok(mark)
+    }
+
+    /// Checks that the file still has the latest durable mark. If an old copy was put in place of the directory, saving would
+    /// make that copy look current.
+    fn check_file(&self) -> Result<(), DataDirError> {
+        let mark = self.mark();
+        if read(&self.directory)?.is_some_and(|stored| stored.has_reached(&mark)) {
+            return Ok(());
+        }
+        let source = io::Error::other("it was deleted or replaced while the node ran");
+        Err(DataDirError::Failed { attempt: "update", path: self.directory.join(FILE), source })
     }
 }
 
@@ -154,5 +166,27 @@ fn read(directory: &Path) -> Result<Option<Identity>, DataDirError> {
         Ok(identity) => Ok(Some(identity)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(DataDirError::Failed { attempt: "read", path, source }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::Incarnation;
+
+    #[test]
+    fn a_running_node_does_not_update_an_old_copy_that_replaced_its_directory() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join(FILE);
+        let boot = BootId { incarnation: Incarnation::new(1), nonce: 1 };
+        let disk = Disk::boot(directory.path(), boot, true).expect("it boots");
+        let old = fs::read(&file).expect("an identity");
+        disk.note_write();
+        assert_eq!(disk.save().expect("it is saved"), Some(disk.mark()));
+
+        fs::write(&file, &old).expect("it is replaced");
+        disk.note_write();
+        assert!(disk.save().is_err());
+        assert_eq!(fs::read(&file).expect("an identity"), old);
     }
 }

@@ -119,7 +119,8 @@ impl Identity {
         }
     }
 
-    fn has_reached(&self, mark: &Mark) -> bool {
+    /// Returns whether the history includes `mark`.
+    pub(super) fn has_reached(&self, mark: &Mark) -> bool {
         let is_forgotten =
             self.boots.len() == BOOTS_MAX && mark.boot.incarnation < self.boots[0].0.incarnation;
         is_forgotten

@@ -249,11 +249,10 @@ impl Replica {
     ) {
         if let Some(rebuild) = self.rebuild.as_mut().filter(|_| !self.relayout.is_recorded) {
             rebuild.dissenter.take_if(|(node, _)| *node == from);
-            let differs = |it: &&Layouts| !it.current.places_like(&self.layouts.current);
-            let differs = |it: &&Layouts| {
-                differs(it) && !self.config.planted.has(Bug::FoundsDifferentLayouts)
-            };
-            if let Some(theirs) = layouts.as_deref().filter(|it| it.is_tentative()).filter(differs)
+            let dissents =
+                |it: &&Layouts| it.is_tentative() && !it.current.places_like(&self.layouts.current);
+            if let Some(theirs) = layouts.as_deref().filter(dissents)
+                && !self.config.planted.has(Bug::FoundsDifferentLayouts)
             {
                 rebuild.dissenter = Some((from, theirs.current.clone()));
                 return;

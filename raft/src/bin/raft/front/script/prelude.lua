@@ -51,7 +51,9 @@ function globals.load(reader, name)
     end
     return load_text(concat(pieces), name or "=(load)")
 end
-dofile, getfenv, loadfile, newproxy, print, globals.setfenv = nil
+for _, name in ipairs({ "dofile", "getfenv", "loadfile", "newproxy", "print", "setfenv" }) do
+    globals[name] = nil
+end
 
 local redis = {
     call = host.call, pcall = host.pcall, setresp = host.setresp, sha1hex = host.sha1hex,
