@@ -5,6 +5,7 @@ mod cells;
 mod consistency;
 #[path = "../../../cluster/tests/support/dev.rs"]
 mod dev;
+mod operations;
 mod pipeline;
 #[path = "../../../cluster/tests/support/program.rs"]
 mod program;

@@ -55,10 +55,7 @@ impl Layout {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let store = ask::store(&self.cluster)?;
         if self.abort {
-            let status = store.layout().wait()?;
-            anyhow::ensure!(status.is_changing, "no change is in progress");
-            let holders = status.nodes.iter().filter(|holder| holder.holds > 0.0);
-            return change(&store, &holders.map(|holder| (holder.node, None)).collect::<Vec<_>>());
+            return abort(&store);
         }
         match self.holders[..] {
             [] => show(&store.layout().wait()?),
@@ -85,6 +82,21 @@ fn leads_to(status: &LayoutStatus, holders: &Holders) -> bool {
         future().any(|it| it.node == node && weight.is_none_or(|weight| weight == it.weight))
     };
     future().count() == holders.len() && holders.iter().all(is_among)
+}
+
+/// Aborts the change in progress by asking for the current layout.
+fn abort(store: &Store) -> anyhow::Result<()> {
+    let status = store.layout().wait()?;
+    anyhow::ensure!(status.is_changing, "no change is in progress");
+    let current = status.nodes.iter().filter(|holder| holder.holds > 0.0);
+    let holders: Vec<_> = current.map(|holder| (holder.node, None)).collect();
+    match request(store, &holders, false) {
+        Ok(LayoutStatus { refused: Some(why), .. }) => anyhow::bail!("not aborted: {why}"),
+        Ok(after) if after.number > status.number => show(&after),
+        Ok(_) => anyhow::bail!("not aborted: the node has not heard of the change yet; try again"),
+        Err(error) if error.is_without_effect() => Err(error.into()),
+        Err(error) => Err(error).context(Undecided),
+    }
 }
 
 /// Makes `holders` hold the data, and waits until they do.
