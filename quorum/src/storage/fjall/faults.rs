@@ -208,8 +208,13 @@ fn an_idle_table_notices_deleted_files() {
         fs::remove_file(directory.path().join(name)).expect("it is there");
         (table, directory)
     });
-    for (name, (table, _)) in names.iter().zip(&tables) {
-        let failure = background_failure(table);
+    for (name, (table, directory)) in names.iter().zip(&tables) {
+        // The compaction that follows a flush writes `current` again, which undoes an earlier deletion.
+        wait_for(|| {
+            let _ = fs::remove_file(directory.path().join(name));
+            table.progress.failure.get().is_some()
+        });
+        let failure = failure_of(|| table.check());
         assert!(failure.contains(&format!("{name} was deleted or moved")), "{failure}");
     }
 }
