@@ -45,7 +45,7 @@ pub struct Drill {
 pub struct Failure {
     /// The seed of the run. It replays the run only in the simulator.
     pub seed: u64,
-    /// What was expected, and what happened.
+    /// A description of the expected and the actual result.
     pub problem: String,
 }
 

@@ -15,7 +15,7 @@ use crate::InvalidConfig;
 
 /// The crates whose names are targets. Any other word without `::` or `=` is probably a mistyped level.
 const CRATES: [&str; 7] = ["bully", "cluster", "dlock", "quorum", "raft", "resp", "wal"];
-/// What errors say about valid values.
+/// The description of valid values in error messages.
 const EXPECTED: &str =
     "off, error, warn, info, debug or trace, or levels by target such as `info,raft=debug`";
 

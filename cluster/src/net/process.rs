@@ -149,8 +149,9 @@ pub(crate) fn connections_hang<N: NetNode>(server: &Server<N>) -> bool {
 /// `HEAD` is answered as `GET` is, but for the body, and so is `OPTIONS`, by which HAProxy checks health; that of `/`
 /// or `*`, which HAProxy asks for unless told otherwise, as `/ready`.
 ///
-/// A node takes part while it leads, is connected to its leader or, in patterns without one, reaches a majority of the nodes, itself
-/// among them; and while its gauge [`DISK_REPLACED`], if it has one, is 0. (A server of many groups counts as a pattern
+/// A node takes part while it leads or is connected to its leader. In a pattern without leaders, it takes part while its gauge
+/// [`AVAILABLE_PERCENT`] is at least 50 or, if it has no such gauge, while it reaches a majority of the nodes, itself
+/// among them. Its gauge [`DISK_REPLACED`], if it has one, must be 0. (A server of many groups counts as a pattern
 /// without a leader: whether its groups have one, this does not say.) So a rollout that waits for each node to be
 /// ready takes none down before the last one counts again. A node that waits to be added is not ready either: to add
 /// some, roll out the longer list of nodes first, then start the new ones.

@@ -260,7 +260,7 @@ impl Judgement {
 pub struct Options {
     /// The format. By default it is detected from the beginning of the file.
     pub format: Option<Format>,
-    /// What registers held before the first call. By default each was unset or held 0.
+    /// The values of the registers before the first call. By default each was unset or held 0.
     pub initial: Option<Initial>,
     /// Whether a read of nil matches any value, as in Knossos. This can hide lost writes.
     pub ignore_nil_reads: bool,

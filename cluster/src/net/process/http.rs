@@ -153,7 +153,7 @@ fn read_request(mut stream: &TcpStream) -> io::Result<String> {
     let mut request = Vec::new();
     let is_whole = |request: &[u8]| {
         let mut lines = request.split_inclusive(|&byte| byte == b'\n');
-        // What is no text is no HTTP: a client that takes this for the port of a node is told so at once.
+        // Binary data is not HTTP, so a client that mistakes this for a node's port gets an error at once.
         lines.next().is_some_and(|first| !first.is_ascii())
             || lines.any(|line| matches!(line, b"\r\n" | b"\n"))
     };

@@ -42,7 +42,7 @@ struct Current {
     failure: Option<String>,
 }
 
-/// What new connections use.
+/// The credentials for new connections.
 #[derive(Clone)]
 pub(super) struct Loaded {
     pub(super) accepting: Arc<ServerConfig>,

@@ -121,7 +121,7 @@ fn spawn(job: &str) -> io::Result<Child> {
     // one watches.
     let mut command = Command::new(this_program()?);
     command.arg0("lock-watchdog").args(["watchdog", job]);
-    // What a terminal sends to its processes is for `dlock` and the command.
+    // Signals from the terminal are meant for `dlock` and the command.
     command.stdin(Stdio::piped()).stdout(Stdio::null()).process_group(0).spawn()
 }
 
