@@ -1,6 +1,6 @@
-//! The four tests of the study guide's "Leader Election Demo", on real threads, in both modes.
+//! Demonstrates leader election on real threads in both modes, following the study guide's "Leader Election Demo".
 //!
-//! Exits non-zero if anything goes otherwise than it says.
+//! Exits with a non-zero status if any step has an unexpected result.
 
 #![allow(clippy::print_stdout)]
 
@@ -13,7 +13,7 @@ use cluster::sim::Emitted;
 use cluster::threads::{Options, Threads};
 use cluster::{Cluster, Epoch, Fault, Members, NodeId, NodeState, Role};
 
-/// How long to wait for what must come. It comes much sooner.
+/// A generous timeout for expected events.
 const PATIENCE: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_millis(150);
 
@@ -62,7 +62,7 @@ impl Demo {
 
     fn initial_election(&mut self) -> Result<()> {
         println!("\n--- Test 1: Initial Election ---");
-        println!("Every node asks those above it. n5 has nobody above it.");
+        println!("Every node contacts the higher nodes. n5 is the highest, so it wins.");
         self.expect_leader(5, 1..=5)?;
         println!("Node 1 state: {}", self.state(1));
         println!("Node 5 state: {}", self.state(5));
@@ -75,7 +75,7 @@ impl Demo {
         println!("\n--- Test 2: Leader Failure ---");
         self.fail(5)?;
         println!(
-            "Its heartbeats stop; after {TIMEOUT:?} the others miss it, and n4 is the highest."
+            "Its heartbeats stop; after {TIMEOUT:?} the others time out, and n4 is the highest."
         );
         self.expect_leader(4, 1..=4)
     }
@@ -87,7 +87,7 @@ impl Demo {
         println!("Two of five are left.");
         match self.mode {
             Mode::Textbook => {
-                println!("n2 hears nothing from above, takes silence for death, and leads.");
+                println!("No higher node replies, so n2 assumes that they are dead and leads.");
                 self.expect_leader(2, 1..=2)?;
                 println!(
                     "That is right if the three are dead, as they are here. If they were only"
@@ -95,7 +95,7 @@ impl Demo {
                 println!("cut off, they would have a leader of their own by now: a split brain.");
             }
             Mode::Guarded => {
-                println!("n2 wants to lead and may not: that takes the word of 3 of 5.");
+                println!("n2 campaigns but cannot win: it needs the votes of 3 of 5 nodes.");
                 self.expect_no_leader(1..=2)?;
                 println!("The two cannot know whether the three are dead or cut off. If they were");
                 println!(
@@ -128,7 +128,7 @@ impl Demo {
         match self.mode {
             Mode::Textbook => println!("n5 is higher, and takes the lead at once."),
             Mode::Guarded => {
-                println!("n5 is higher; it watches n3 for a while, and then asks it to let go.");
+                println!("n5 is higher; it follows n3 for a while, then asks it to step down.");
             }
         }
         self.expect_leader(5, [1, 2, 3, 5])
@@ -144,7 +144,7 @@ impl Demo {
         Ok(self.cluster.inject(&Fault::Restart { node: id(node) })?)
     }
 
-    /// Waits until `leader` acts as one and all `nodes` name it.
+    /// Waits until `leader` acts as leader and all `nodes` report it as their leader.
     fn expect_leader(
         &mut self,
         leader: u32,
@@ -173,7 +173,7 @@ impl Demo {
         }
     }
 
-    /// Watches for ten timeouts that nobody leads, once the old lease has run out.
+    /// Checks for ten timeouts that none of `nodes` acts as leader.
     fn expect_no_leader(&mut self, nodes: impl IntoIterator<Item = u32> + Clone) -> Result<()> {
         let watched_until = Instant::now() + TIMEOUT * 10;
         while Instant::now() < watched_until {
@@ -215,12 +215,12 @@ impl Demo {
         }
     }
 
-    /// Prints what the nodes have told their application.
+    /// Prints the events that the nodes have emitted.
     fn narrate(&mut self) {
         for Emitted { node, event, .. } in &mut self.told {
             match event {
                 Event::Elected { epoch } => println!("  {node} became LEADER of {epoch}"),
-                Event::SteppedDown { epoch } => println!("  {node} leads {epoch} no more"),
+                Event::SteppedDown { epoch } => println!("  {node} stepped down from {epoch}"),
                 Event::Follows { leader, epoch } => println!("  {node} follows {leader} ({epoch})"),
             }
         }

@@ -1,4 +1,4 @@
-//! The Bully algorithm without messages, timeouts and guards: what to know by heart.
+//! The core of the Bully algorithm, without messages, timeouts or majorities. Short enough to memorize.
 
 struct Cluster {
     is_up: [bool; 5],
@@ -6,14 +6,14 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Node `id` misses the leader.
+    /// Runs an election after node `id` has lost contact with the leader.
     fn elect(&mut self, id: usize) {
-        // Ask every higher node: are you there?
+        // Check whether any higher node is alive.
         let answer = (id + 1..self.is_up.len()).find(|&higher| self.is_up[higher]);
         match answer {
-            // One is: it does the same, and this one waits for its word.
+            // A higher node is alive, so that node takes over the election.
             Some(higher) => self.elect(higher),
-            // None is: lead, and tell all others.
+            // No higher node is alive, so become the leader and announce it.
             None => self.leader = Some(id),
         }
     }
@@ -22,11 +22,11 @@ impl Cluster {
 fn main() {
     let mut cluster = Cluster { is_up: [true; 5], leader: None };
     cluster.elect(0);
-    assert_eq!(cluster.leader, Some(4), "the highest leads, whoever begins");
+    assert_eq!(cluster.leader, Some(4), "the highest node wins, whichever node starts");
 
     cluster.is_up[4] = false;
     cluster.elect(1);
-    assert_eq!(cluster.leader, Some(3), "the next highest follows");
+    assert_eq!(cluster.leader, Some(3), "the next highest node takes over");
 
     cluster.is_up[4] = true;
     cluster.elect(4);

@@ -1,11 +1,11 @@
-//! What a candidate is up to.
+//! The state of a candidate.
 
 use cluster::{Epoch, Members, NodeId, PersistCount, Timestamp};
 
 use crate::lease::Lease;
 use crate::message::{Round, View};
 
-/// One attempt to become leader.
+/// A single attempt to become leader.
 ///
 /// ```text
 ///            ┌── no higher node, or no answer ─────────────┐
@@ -14,58 +14,59 @@ use crate::message::{Round, View};
 ///                              │                               └▶ Challenging ─▶┘
 ///                              └── Coordinator ─▶ follows        (a lower leader, which lets go)
 /// ```
-/// In textbook mode the road is shorter: silence in `Asking` is victory, silence in `Deferring` starts again.
+/// Textbook mode uses only the first two stages. A timeout in `Asking` wins the election, and a timeout in `Deferring`
+/// restarts it.
 #[derive(Clone, Debug)]
 pub(crate) struct Campaign {
     pub(crate) purpose: Purpose,
     pub(crate) stage: Stage,
-    /// When the stage is over, for better or worse.
+    /// The deadline of the current stage.
     pub(crate) until: Timestamp,
-    /// Names the current stage in what is sent and in the replies to it.
+    /// The round number that matches replies to the current stage's messages.
     pub(crate) round: Round,
-    /// When to say it again, to those who have not replied.
+    /// The time at which the current stage's message is next retransmitted.
     pub(crate) again_at: Timestamp,
 }
 
-/// Why a node stands.
+/// The reason for a campaign.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub(crate) enum Purpose {
-    /// It knows of no leader.
+    /// The node knows no leader.
     Succeed,
-    /// A lower node leads; it is followed as long as it does.
+    /// The leader has a lower id. The challenger keeps following that leader until it steps down.
     Challenge { leader: NodeId, epoch: Epoch },
 }
 
-/// How far a campaign has come.
+/// The current stage of a campaign.
 #[derive(Clone, Debug)]
 pub(crate) enum Stage {
-    /// Has asked the higher nodes whether they live.
+    /// The candidate has sent `Election` to the higher nodes and is waiting for a reply.
     Asking,
-    /// A higher node lives, and is given time.
+    /// A higher node has replied, and the candidate is waiting for that node to win.
     Deferring,
-    /// Asks all nodes for a view.
+    /// The candidate is collecting pre-votes from all nodes.
     PreVoting(Tally),
-    /// Has asked the lower leader to let go.
+    /// The candidate has sent `Challenge` and is waiting for the lower leader to step down.
     Challenging,
-    /// Asks all nodes for an epoch.
+    /// The candidate is collecting votes for a new epoch.
     Balloting(Box<Ballot>),
 }
 
-/// The views that came in.
+/// The pre-vote replies received so far, by member index.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Tally(Vec<Option<View>>);
 
-/// An epoch asked for, and what came of it.
+/// The state of a vote for an epoch.
 #[derive(Clone, Debug)]
 pub(crate) struct Ballot {
     pub(crate) epoch: Epoch,
-    /// Grants are words for rounds, like acknowledgements: they make the first lease.
+    /// The grants received so far. They count as acknowledgements, and form the new leader's first lease.
     pub(crate) lease: Lease,
-    /// When this much is durable, so is the candidate's own promise.
+    /// The persist count at which the candidate's vote for itself is durable.
     pub(crate) own_promise: PersistCount,
-    /// For each member, whether it has promised this epoch to another.
+    /// For each member, whether it has promised this epoch to another candidate.
     pub(crate) lost: Vec<bool>,
-    /// The epoch that the old leader has let go, for voters who have not heard.
+    /// The epoch that the previous leader released. It is forwarded in case a voter missed the `Release` message.
     pub(crate) released: Option<Epoch>,
 }
 
@@ -74,17 +75,17 @@ impl Tally {
         Self(vec![None; members.count()])
     }
 
-    /// Notes what member number `voter` said last.
+    /// Records the latest reply from the member at index `voter`.
     pub(crate) fn note(&mut self, voter: usize, view: View) {
         self.0[voter] = Some(view);
     }
 
-    /// What member number `voter` said last, if it said anything.
+    /// Returns the latest reply from the member at index `voter`, if any.
     pub(crate) fn view(&self, voter: usize) -> Option<View> {
         self.0[voter]
     }
 
-    /// How many would vote for the asker.
+    /// Returns the number of members that would vote for the candidate.
     pub(crate) fn free(&self) -> usize {
         self.count(|view| match view {
             View::Free => true,
@@ -92,7 +93,7 @@ impl Tally {
         })
     }
 
-    /// How many would vote for the asker once `leader` lets `epoch` go.
+    /// Returns the number of members that would vote for the candidate after `leader` releases `epoch`.
     pub(crate) fn free_after(&self, leader: NodeId, epoch: Epoch) -> usize {
         self.count(|view| match view {
             View::Free => true,

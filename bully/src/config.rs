@@ -1,4 +1,4 @@
-//! What all nodes of one cluster are told alike.
+//! The configuration, which must be the same on all nodes of a cluster.
 
 use std::time::Duration;
 
@@ -6,28 +6,28 @@ use cluster::{InvalidConfig, Members};
 
 use crate::mutants::Planted;
 
-/// Which promises the election makes.
+/// The variant of the algorithm, which determines the guarantees.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Mode {
-    /// Garcia-Molina 1982, appendix: a node that hears nothing from a higher one leads. It takes a silent node for a
-    /// dead one, so each side of a partition elects a leader of its own.
+    /// The algorithm from the appendix of Garcia-Molina 1982: a node becomes leader if no higher node replies. An
+    /// unresponsive node is assumed to be dead, so each side of a partition elects its own leader.
     Textbook,
-    /// A leader needs the word of a majority, and a lease that a majority renews. The default.
+    /// A leader needs the votes of a majority, and holds a lease that a majority must renew. This is the default.
     Guarded,
 }
 
-/// How an election runs. The defaults suit a local network.
+/// The mode and timing of an election. The defaults suit a local network.
 ///
 /// | field | default | meaning |
 /// |---|---|---|
-/// | `mode` | guarded | which promises are made |
-/// | `heartbeat` | 50 ms | how often a leader is heard |
-/// | `timeout` | 300 ms | how long a silent leader is believed in, and how long a voter is bound |
-/// | `answer_wait` | 75 ms | how long a candidate waits for a higher node to answer |
-/// | `settle` | 300 ms | how long a higher node watches a lower leader before it challenges |
-/// | `drift_ppm_max` | 100 000 | how far a monotonic clock may run from true speed |
+/// | `mode` | guarded | the variant of the algorithm |
+/// | `heartbeat` | 50 ms | the interval between the leader's heartbeats |
+/// | `timeout` | 300 ms | the time that a follower waits for a heartbeat, and that a voter refuses other candidates |
+/// | `answer_wait` | 75 ms | the time that a candidate waits for a reply from a higher node |
+/// | `settle` | 300 ms | the time that a higher node follows a lower leader before challenging it |
+/// | `drift_ppm_max` | 100 000 | the maximum rate error of a monotonic clock, in parts per million |
 ///
-/// All spans are counted on each node's own monotonic clock.
+/// Each node measures these durations on its own monotonic clock.
 #[derive(Clone, Debug)]
 pub struct Config {
     mode: Mode,
@@ -53,51 +53,58 @@ impl Default for Config {
     }
 }
 
-// Builders. What they are given is checked by `Node::validate`, before anything starts.
+// Setters. `Node::validate` checks the values before a node starts.
 impl Config {
-    /// The defaults, in [`Mode::Textbook`].
+    /// Returns the default configuration with [`Mode::Textbook`].
     pub fn textbook() -> Self {
         Self::default().with_mode(Mode::Textbook)
     }
 
-    /// Makes the promises of `mode`.
+    /// Sets the variant of the algorithm.
     pub fn with_mode(self, mode: Mode) -> Self {
         Self { mode, ..self }
     }
 
-    /// Lets a leader be heard this often: more than zero, at most half the lease (see
-    /// [`Config::lease`]), so that one lost message does not cost the leadership.
+    /// Sets the interval between the leader's heartbeats.
+    ///
+    /// The interval must be greater than zero and at most half of [`Config::lease`], so that a single lost message does
+    /// not end the leadership.
     pub fn with_heartbeat(self, heartbeat: Duration) -> Self {
         Self { heartbeat, ..self }
     }
 
-    /// Believes in a silent leader this long, and binds voters for as long. It must be the same at all nodes at all
-    /// times: a leader takes its lease for as long as it would bind itself. So stop them all to change it, and start
-    /// them again when the old timeout has passed: a client may act by a [`Lead`](crate::Lead) until then.
+    /// Sets the time that a follower waits for a heartbeat. A voter refuses other candidates for the same time.
+    ///
+    /// All nodes must use the same value at all times, because a leader derives its lease from its own setting. To
+    /// change the value, stop all nodes and wait for the old timeout to pass before restarting them. Until then, a
+    /// client may still hold a valid [`Lead`](crate::Lead).
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 
-    /// Waits this long for a higher node's answer: more than zero, at most the timeout. Give it more
-    /// than a round trip and a write to a slow disk take; else lower nodes stand against higher
-    /// ones, and an election takes several tries.
+    /// Sets the time that a candidate waits for a reply from a higher node.
+    ///
+    /// The value must be greater than zero and at most the timeout. It should exceed a round trip plus a slow disk
+    /// write. Otherwise lower nodes compete with higher nodes, and an election takes several attempts.
     pub fn with_answer_wait(self, answer_wait: Duration) -> Self {
         Self { answer_wait, ..self }
     }
 
-    /// Lets a higher node watch a lower leader this long before it challenges it (guarded mode).
-    /// At most [`Config::SETTLE_TIMEOUTS_MAX`] timeouts.
+    /// Sets the time that a higher node follows a lower leader before challenging it, in guarded mode.
+    ///
+    /// The value must be at most [`Config::SETTLE_TIMEOUTS_MAX`] times the timeout.
     pub fn with_settle(self, settle: Duration) -> Self {
         Self { settle, ..self }
     }
 
-    /// Trusts monotonic clocks to run within so many millionths of true speed. Below 500 000. No
-    /// split brain is claimed for faster or slower ones.
+    /// Sets the maximum rate error of a monotonic clock, in parts per million. The value must be below 500 000.
+    ///
+    /// The guarantee against split brain does not hold if a clock drifts by more than this.
     pub fn with_drift_ppm_max(self, drift_ppm_max: u32) -> Self {
         Self { drift_ppm_max, ..self }
     }
 
-    /// Plants a bug.
+    /// Plants the bug `mutant`, replacing any bug planted before.
     #[cfg(feature = "mutants")]
     pub fn plant(self, mutant: crate::Mutant) -> Self {
         Self { planted: Planted::of(mutant), ..self }
@@ -112,79 +119,81 @@ impl Config {
     }
 }
 
-// Readings.
+// Getters and derived values.
 impl Config {
-    /// The longest settling time, in timeouts.
+    /// The maximum value of `settle`, as a multiple of the timeout.
     pub const SETTLE_TIMEOUTS_MAX: u32 = 100;
-    /// What a lease gives up beyond the drift bound, for clocks that count in coarse ticks.
+    /// A safety margin for clocks with coarse resolution, applied in addition to the drift bound.
     const TICK: Duration = Duration::from_micros(1);
 
-    /// Which promises are made.
+    /// Returns the variant of the algorithm.
     pub fn mode(&self) -> Mode {
         self.mode
     }
 
-    /// How often a leader is heard.
+    /// Returns the interval between the leader's heartbeats.
     pub fn heartbeat(&self) -> Duration {
         self.heartbeat
     }
 
-    /// How long a silent leader is believed in, and a voter bound.
+    /// Returns the time that a follower waits for a heartbeat, and that a voter refuses other candidates.
     pub fn timeout(&self) -> Duration {
         self.timeout
     }
 
-    /// How long a candidate waits for a higher node's answer.
+    /// Returns the time that a candidate waits for a reply from a higher node.
     pub fn answer_wait(&self) -> Duration {
         self.answer_wait
     }
 
-    /// How long a higher node watches a lower leader before it challenges it.
+    /// Returns the time that a higher node follows a lower leader before challenging it.
     pub fn settle(&self) -> Duration {
         self.settle
     }
 
-    /// How far a monotonic clock may run from true speed, in millionths.
+    /// Returns the maximum rate error of a monotonic clock, in parts per million.
     pub fn drift_ppm_max(&self) -> u32 {
         self.drift_ppm_max
     }
 
-    /// How long a leader acts on the word of a majority, counted on its own clock from the moment
-    /// it asked: `timeout × (1 − drift) / (1 + drift)`, less a microsecond.
+    /// Returns the duration of the leader's lease: `timeout × (1 − drift) / (1 + drift)`, minus one microsecond.
     ///
-    /// A voter with the fastest allowed clock is bound for `timeout / (1 + drift)` of true time. A leader with the
-    /// slowest allowed clock takes `lease / (1 − drift)` of true time for its lease. The factor makes the two equal, so
-    /// no lease outlives the bonds that it rests on.
+    /// The leader measures the lease on its own clock, from the moment it sent a message that a majority acknowledged.
+    ///
+    /// A voter with the fastest allowed clock refuses other candidates for `timeout / (1 + drift)` of real time. On the
+    /// slowest allowed clock, the lease lasts `lease / (1 − drift)` of real time. The factor makes the two equal, so
+    /// the lease always expires before its voters may vote for another node.
     pub fn lease(&self) -> Duration {
         self.ends_within(self.timeout)
     }
 
-    /// The longest span that is over on every other clock before `span` is over on this one.
+    /// Returns the longest duration that elapses on every other clock before `span` elapses on the local clock.
     pub(crate) fn ends_within(&self, span: Duration) -> Duration {
         let (slow, fast) = self.rates();
         nanos(span.as_nanos() * slow / fast).saturating_sub(Self::TICK)
     }
 
-    /// How long this clock must run until `span` is over on every other clock.
+    /// Returns the local duration after which `span` has elapsed on every other clock.
     pub(crate) fn outlasts(&self, span: Duration) -> Duration {
         let (slow, fast) = self.rates();
         nanos((span.as_nanos() * fast).div_ceil(slow)).saturating_add(Self::TICK)
     }
 
-    /// How the slowest clock within the drift bound runs to the fastest.
+    /// Returns the rates of the slowest and the fastest clock that the drift bound allows.
     fn rates(&self) -> (u128, u128) {
         let forgotten = self.planted.is(crate::Mutant::DriftForgotten);
         let drift = if forgotten { 0 } else { self.drift_ppm_max.min(MILLION - 1) };
         (u128::from(MILLION - drift), u128::from(MILLION + drift))
     }
 
-    /// How long a candidate keeps up one stage of its campaign before it gives up.
+    /// Returns the timeout of a campaign's pre-vote stage.
     pub(crate) fn patience(&self) -> Duration {
         self.timeout / 2
     }
 
-    /// How long a voter prefers the highest candidate to those it could do with. Half of what a
-    /// candidate has patience for, so that the next one outlasts a favourite that cannot win.
+    /// Returns the time for which a voter denies pre-votes to all but the highest candidate.
+    ///
+    /// This is half of the pre-vote timeout, so that a lower candidate still succeeds if the highest cannot win.
     pub(crate) fn preferred_for(&self) -> Duration {
         self.patience() / 2
     }
@@ -233,5 +242,5 @@ fn nanos(nanos: u128) -> Duration {
 }
 
 const MILLION: u32 = 1_000_000;
-/// A day: longer ones are a slip of the unit.
+/// One day. A longer timeout is probably a mistake in the unit.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);

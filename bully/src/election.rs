@@ -1,93 +1,128 @@
-//! An election as an application asks about it: waited for or awaited, from any thread.
+//! The election client, for blocking and async code on any thread.
 
 use std::time::{Duration, Instant};
 
 use cluster::call::{CallError, Caller, RetryDecision, RoutedRequest};
-use cluster::{Epoch, NodeId};
+use cluster::{Epoch, NoAnswer, NodeId};
 
 use crate::{Answer, Bully, Error, Request, Response};
 
-/// How long a node may be silent before another is asked who leads.
+/// The time to wait for a node's reply before the search for the leader tries another node.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// A call about an election that is under way: see [`cluster::call::Call`].
+/// A pending call on an `Election`. See [`cluster::call::Call`].
 pub type Call<T> = cluster::call::Call<Result<T, ElectionError>>;
 
-/// A client of an election, on the nodes that a [`Caller`] reaches: for any thread, for many calls at once,
-/// and cheap to clone.
+/// A client for the election nodes that a [`Caller`] connects to.
 ///
-/// Each method asks at once and returns a [`Call`]: `wait()` for it, or `.await` it in any runtime.
+/// The client is cheap to clone, can be used from any thread, and supports concurrent calls.
+///
+/// Each method sends its request immediately and returns a [`Call`]. Block on the call with `wait()`, or `.await` it in
+/// any async runtime.
 #[derive(Clone, Debug)]
 pub struct Election {
     caller: Caller<Bully>,
     timeout: Duration,
 }
 
-/// A leader, as that node itself has said.
+/// A leader, as confirmed by the leader itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Leader {
-    /// The node.
+    /// The id of the leader.
     pub node: NodeId,
-    /// In which epoch: the fencing token.
+    /// The leader's epoch, which serves as a fencing token.
     pub epoch: Epoch,
 }
 
-/// A node's right to act as leader.
+/// A time-limited right to act as leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lead {
-    /// In which epoch: the fencing token.
+    /// The leader's epoch, which serves as a fencing token.
     pub epoch: Epoch,
-    /// Until when no other node leads, whatever happens to this one: before it resigns, retires or makes way for a
-    /// higher node, it waits until every lead that it granted has ended. Counted from the moment at which the node was
-    /// asked; it holds if this clock, too, runs within [`drift_ppm_max`](crate::Config::with_drift_ppm_max) of true
-    /// speed. In [`Mode::Textbook`](crate::Mode::Textbook) nothing is promised, and it is never valid.
+    /// The instant until which no other node can be leader, even if this node fails.
+    ///
+    /// Before a leader resigns, shuts down gracefully or yields to a higher node, it waits for every lead that it
+    /// granted to expire. The validity is measured from the moment the request was sent, and assumes that the client's
+    /// clock also drifts by at most [`drift_ppm_max`](crate::Config::with_drift_ppm_max).
+    /// [`Mode::Textbook`](crate::Mode::Textbook) gives no such guarantee, so its leads are never valid.
     pub valid_until: Instant,
 }
 
 impl Lead {
-    /// Whether the node may still act. Time that passes between this look and the act is not covered: that is caught by
-    /// a resource that refuses epochs below the latest.
+    /// Returns `true` if the node may still act as leader at `now`.
+    ///
+    /// The lead can expire between this check and the action. To be safe against that, the protected resource must
+    /// reject any epoch below the highest that it has seen.
     pub fn is_valid(&self, now: Instant) -> bool {
         now < self.valid_until
     }
 }
 
-/// What a node believes, which may be out of date.
+/// A node's view of the current leader, which may be stale.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Belief {
     /// The leader, if the node knows one.
     pub leader: Option<NodeId>,
-    /// The epoch of that leader; without one, the last epoch that the node has promised away.
+    /// The leader's epoch or, if no leader is known, the highest epoch that the node has promised.
     pub epoch: Epoch,
 }
 
-/// Why a call failed.
+/// The error returned by a call on an `Election`.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ElectionError {
-    /// The node refused, and says why. Nothing was done.
+    /// The node rejected the request. The request had no effect.
     #[error(transparent)]
     Refused(#[from] Error),
-    /// No node answered. Effect: as that error says.
+    /// No node replied. The inner error states whether the request may have had an effect.
     #[error(transparent)]
     NoAnswer(#[from] CallError),
-    /// The node answered another question than it was asked: it is broken, or of another version.
-    #[error("the node answered another question; the effect of the request is unknown")]
+    /// The node's reply does not match the request, because the node is faulty or runs a different version.
+    #[error("the node's reply does not match the request; the effect of the request is unknown")]
     Mismatch,
 }
 
+impl ElectionError {
+    /// Returns `true` if the request has not taken effect and never will.
+    pub fn is_without_effect(&self) -> bool {
+        match self {
+            Self::Refused(_) | Self::NoAnswer(CallError::Unavailable { .. }) => true,
+            Self::NoAnswer(CallError::TooLong(error)) => NoAnswer::from(*error).is_without_effect(),
+            Self::NoAnswer(CallError::Unknown { .. }) | Self::Mismatch => false,
+        }
+    }
+}
+
 impl Election {
-    /// Of the nodes that `caller` reaches; each call tries for at most `timeout`.
+    /// Creates a client for the nodes that `caller` connects to. Each call fails if it takes longer than `timeout`.
     pub fn new(caller: Caller<Bully>, timeout: Duration) -> Self {
         Self { caller, timeout }
     }
 
-    /// The nodes.
+    /// Returns a clone of this client whose calls time out after `timeout`.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout, ..self.clone() }
+    }
+
+    /// Returns the ids of the cluster's nodes.
     pub fn members(&self) -> &[NodeId] {
         self.caller.members()
     }
 
-    /// Finds the leader: asks one node after the other until one says that it acts as leader, or until the call's
-    /// deadline.
+    /// Finds the leader by querying the nodes in turn until a node confirms that it is the leader.
+    ///
+    /// Dropping the call stops the search.
+    ///
+    /// # Errors
+    /// Returns `ElectionError::NoAnswer` if no leader is found before the timeout, and `ElectionError::Mismatch` if a
+    /// reply does not match the request.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(election: bully::Election, node: bully::cluster::NodeId) -> Result<(), bully::ElectionError> {
+    /// let leader = election.leader().await?.node;
+    /// # Ok(()) }
+    /// ```
     pub fn leader(&self) -> Call<Leader> {
         let found = self.caller.send(RoutedRequest {
             request: Request::Lead,
@@ -102,8 +137,22 @@ impl Election {
         })
     }
 
-    /// Has `node` act as leader now, and returns in which epoch and until when: what the leader asks of itself before
-    /// each act that matters. [`ElectionError::Refused`] says who leads, if the node knows.
+    /// Requests the right to act as leader from `node`, and returns its epoch and expiry time.
+    ///
+    /// A leader's application should call this on its own node before each action that requires leadership. Dropping
+    /// the call discards the result, but the node may still grant the lead.
+    ///
+    /// # Errors
+    /// Returns [`ElectionError::Refused`] if `node` is not the leader. That error names the leader if `node` knows it.
+    /// Returns `ElectionError::NoAnswer` if `node` does not reply in time, and `ElectionError::Mismatch` if the reply
+    /// does not match the request.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(election: bully::Election, node: bully::cluster::NodeId) -> Result<(), bully::ElectionError> {
+    /// let fencing_token = election.lead(node).await?.epoch;
+    /// # Ok(()) }
+    /// ```
     pub fn lead(&self, node: NodeId) -> Call<Lead> {
         let asked = Instant::now();
         let read = move |answer| {
@@ -113,7 +162,20 @@ impl Election {
         self.by(node, Request::Lead, read)
     }
 
-    /// The node that `node` takes for the leader.
+    /// Returns the leader as currently known to `node`.
+    ///
+    /// Dropping the call discards the result.
+    ///
+    /// # Errors
+    /// Returns `ElectionError::NoAnswer` if `node` does not reply in time, and `ElectionError::Mismatch` if the reply
+    /// does not match the request.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(election: bully::Election, node: bully::cluster::NodeId) -> Result<(), bully::ElectionError> {
+    /// let leader = election.belief(node).await?.leader;
+    /// # Ok(()) }
+    /// ```
     pub fn belief(&self, node: NodeId) -> Call<Belief> {
         self.by(node, Request::Leader, |answer| match answer {
             Answer::Leader { leader, epoch } => Some(Belief { leader, epoch }),
@@ -121,8 +183,21 @@ impl Election {
         })
     }
 
-    /// Has `node` lead no more, and leave it to others for [`REST_TIMEOUTS`](crate::REST_TIMEOUTS)
-    /// timeouts. It ends when the last [`Lead`] that the node granted has: after at most one timeout.
+    /// Makes `node` step down and stay out of elections for [`REST_TIMEOUTS`](crate::REST_TIMEOUTS) timeouts.
+    ///
+    /// The call completes when the last [`Lead`] granted by the node has expired, which takes at most one timeout. If
+    /// the call is dropped, the node may or may not resign.
+    ///
+    /// # Errors
+    /// Returns `ElectionError::Refused` if `node` is not the leader, `ElectionError::NoAnswer` if it does not reply in
+    /// time, and `ElectionError::Mismatch` if the reply does not match the request.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(election: bully::Election, node: bully::cluster::NodeId) -> Result<(), bully::ElectionError> {
+    /// election.resign(node).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn resign(&self, node: NodeId) -> Call<()> {
         self.by(node, Request::Resign, |answer| match answer {
             Answer::Resigned => Some(()),

@@ -1,12 +1,12 @@
-//! What a node refuses.
+//! Errors returned by a node.
 
 use cluster::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// Why a request was not carried out.
+/// The reason why a node rejected a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum Error {
-    /// The node does not act as leader. Nothing was done, and nothing will be.
+    /// The node is not the leader. The request had no effect and will have none later.
     #[error("this node does not lead{}", follows(*.leader))]
     NotLeader {
         /// The leader, if this node knows one.

@@ -1,7 +1,8 @@
-//! What must be true of all nodes together after every step, whatever went wrong.
+//! Cluster-wide invariants that must hold after every step, under any faults.
 //!
-//! Worlds that can look inside hand the nodes to a [`Monitor`] after each step; it remembers what
-//! it must. In textbook mode it finds the split brains that the textbook algorithm has.
+//! A runtime that can inspect node state, such as the simulator, passes the nodes to a [`Monitor`] after each step. The
+//! monitor keeps the history that the checks need. In textbook mode it detects the split brains that the textbook
+//! algorithm allows.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,12 +11,12 @@ use cluster::{Epoch, Node, NodeId, Now, Role};
 
 use crate::Bully;
 
-/// A promise that a run has broken.
+/// A violation of a guarantee.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// Which promise: "election safety" or "no split brain".
+    /// The name of the guarantee: "election safety" or "no split brain".
     pub guarantee: &'static str,
-    /// What was seen.
+    /// A description of the observed violation.
     pub what: String,
 }
 
@@ -35,45 +36,46 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Whether `recovered`, a node that came up from all that `node` has written, has forgotten no promise.
+/// Checks that `recovered`, a node booted from all records that `node` has written, has the same promise as `node`.
 ///
 /// # Errors
-/// What it has forgotten.
+/// Returns a violation that shows both promises if they differ.
 pub fn recovers(node: &Bully, recovered: &Bully) -> Result<(), Violation> {
     let promise = |node: &Bully| (node.promised(), node.promised_to());
     let (lives, comes_up) = (promise(node), promise(recovered));
     if lives == comes_up {
         return Ok(());
     }
-    let what = format!("a node has promised {lives:?}, and would come up with {comes_up:?}");
+    let what = format!("a node has promised {lives:?}, but would restart with {comes_up:?}");
     Err(Violation::election_safety(what))
 }
 
-/// Watches one run of one cluster.
+/// Checks the invariants over a single run of a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Monitor {
     /// The node that was elected for each epoch.
     elected: BTreeMap<Epoch, NodeId>,
-    /// The life in which each node was last seen, and what it had promised then.
+    /// The last observed incarnation and promised epoch of each node.
     promised: BTreeMap<NodeId, (u64, Epoch)>,
 }
 
 impl Monitor {
-    /// A monitor for a run that has not begun.
+    /// Creates a monitor for a new run.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Every leader that was seen, by epoch.
+    /// Returns every leader observed so far, ordered by epoch.
     pub fn elected(&self) -> impl ExactSizeIterator<Item = (Epoch, NodeId)> + '_ {
         self.elected.iter().map(|(&epoch, &leader)| (epoch, leader))
     }
 
-    /// Looks at all nodes that are in memory (paused ones too), each with what its own clocks show
-    /// at one moment of true time.
+    /// Checks the invariants on all live nodes, including paused nodes.
+    ///
+    /// Each node comes with the reading of its own clocks. All readings must be taken at the same instant of real time.
     ///
     /// # Errors
-    /// The first promise that this moment breaks. The monitor may be used on afterwards.
+    /// Returns the first violation found in this state. The monitor remains usable afterwards.
     pub fn observe<'a>(
         &mut self,
         nodes: impl Iterator<Item = (NodeId, &'a Bully, Now)>,
@@ -100,7 +102,7 @@ impl Monitor {
         verdict
     }
 
-    /// No epoch has two leaders, over the whole run.
+    /// Checks that no epoch has two leaders during the whole run.
     fn elections(&mut self, id: NodeId, node: &Bully) -> Result<(), Violation> {
         let Some(epoch) = node.elected_epoch() else { return Ok(()) };
         let first = *self.elected.entry(epoch).or_insert(id);
@@ -110,7 +112,7 @@ impl Monitor {
         }
         if epoch > node.promised() {
             let what = format!(
-                "{id} leads {epoch} and has promised itself no more than {}",
+                "{id} leads {epoch}, but its highest promised epoch is only {}",
                 node.promised()
             );
             return Err(Violation::election_safety(what));
@@ -118,7 +120,7 @@ impl Monitor {
         Ok(())
     }
 
-    /// No node goes back to an earlier epoch, from one state to the next of the same life.
+    /// Checks that a node's promised epoch never decreases within an incarnation.
     fn progress(&mut self, id: NodeId, node: &Bully) -> Result<(), Violation> {
         let now = (node.incarnation(), node.promised());
         let before = self.promised.insert(id, now).unwrap_or(now);
@@ -130,7 +132,7 @@ impl Monitor {
     }
 }
 
-/// No node follows a leader of an epoch that it has gone beyond.
+/// Checks that a node does not follow a leader whose epoch is below the node's promised epoch.
 fn presence(id: NodeId, node: &Bully, now: Now) -> Result<(), Violation> {
     let standing = node.standing(now);
     if standing.leader.is_some() && standing.epoch < node.promised() {

@@ -1,4 +1,4 @@
-//! The leader's side of the guard: for how long it may act on what others have told it.
+//! The leader's lease in guarded mode, computed from the voters' acknowledgements.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -8,35 +8,35 @@ use cluster::{Members, NodeId, Timestamp};
 use crate::message::Round;
 use crate::mutants::{Mutant, Planted};
 
-/// A right to act that ends by itself.
+/// A time-limited right to act as leader.
 ///
 /// ```text
 ///   leader   sends #7 ───────────── lease ───────────▶|  ends
 ///                 \                                      (leader's clock, shortened by drift)
-///   voter          ▼ hears #7 ─────── bound ─────────────▶|  may vote for another
+///   voter          ▼ receives #7 ──── bound ─────────────▶|  may vote for another node
 /// ```
-/// A voter is bound from the moment it hears a round, the leader's right counts from the moment it
-/// sent it, and the span is shortened by the drift that clocks may have: so the right ends first.
-/// With a majority's word for a round, no other node can have one: two majorities share a voter.
+/// A voter is bound to the leader from the moment it receives a round. The lease starts earlier, when the leader sends
+/// the round, and is shortened by the maximum clock drift, so the lease expires first. Any two majorities share a
+/// voter, so no other node can hold a lease at the same time.
 ///
-/// Invariant: `rounds` ascends in both fields.
+/// Invariant: `rounds` is sorted by both round number and time.
 #[derive(Clone, Debug)]
 pub(crate) struct Lease {
     span: Duration,
     own: usize,
-    /// How many others make a majority together with this node.
+    /// The number of other nodes that form a majority together with this node.
     others_needed: usize,
-    /// What was sent within the last span, and when.
+    /// The rounds sent within the last `span`, with their send times.
     rounds: VecDeque<(Round, Timestamp)>,
-    /// For each member, when the latest round was sent that it gave its word for.
+    /// For each member, the send time of the latest round that it acknowledged.
     supports: Vec<Option<Timestamp>>,
-    /// When the right to act ends, as `supports` say: asked far more often than they change.
+    /// The expiry time derived from `supports`. It is cached because it is read far more often than it changes.
     until: Option<Timestamp>,
     planted: Planted,
 }
 
 impl Lease {
-    /// The lease of `own` before anyone has given it a word; `span` is how long a word is good for.
+    /// Creates the lease of node `own`, with no acknowledgements yet. An acknowledgement is valid for `span`.
     pub(crate) fn new(own: NodeId, members: &Members, span: Duration, planted: Planted) -> Self {
         let others_needed = members.majority() - 1;
         Self {
@@ -50,17 +50,17 @@ impl Lease {
         }
     }
 
-    /// What was sent within the last span, and when.
+    /// Returns the rounds sent within the last `span`, with their send times.
     pub(crate) fn rounds(&self) -> &VecDeque<(Round, Timestamp)> {
         &self.rounds
     }
 
-    /// For each member, when the latest round was sent that it gave its word for.
+    /// Returns, for each member, the send time of the latest round that it acknowledged.
     pub(crate) fn supports(&self) -> &[Option<Timestamp>] {
         &self.supports
     }
 
-    /// Notes that `round` goes out at `now`, at the earliest.
+    /// Records that `round` is sent no earlier than `now`.
     pub(crate) fn sent(&mut self, round: Round, now: Timestamp) {
         while self.rounds.front().is_some_and(|&(_, at)| at + self.span <= now) {
             self.rounds.pop_front();
@@ -68,13 +68,14 @@ impl Lease {
         self.rounds.push_back((round, now));
     }
 
-    /// Whether `round` was sent, recently enough to matter.
+    /// Returns `true` if `round` was sent and is recent enough to be tracked.
     pub(crate) fn knows(&self, round: Round) -> bool {
         self.sent_at(round).is_some()
     }
 
-    /// Notes that member number `voter` gives its word for `round`. False, and nothing noted, if
-    /// that round was never sent or is too old to matter.
+    /// Records that the member at index `voter` acknowledged `round`.
+    ///
+    /// Returns `false` and changes nothing if the round was never sent or is too old.
     pub(crate) fn support(&mut self, voter: usize, round: Round, now: Timestamp) -> bool {
         let mut sent_at = self.sent_at(round);
         if self.planted.is(Mutant::StaleAckCounts) {
@@ -92,12 +93,12 @@ impl Lease {
         true
     }
 
-    /// Whether member number `voter` gave its word for a round sent within the last span.
+    /// Returns `true` if the member at index `voter` acknowledged a round sent within the last `span`.
     pub(crate) fn is_backed_by(&self, voter: usize, now: Timestamp) -> bool {
         self.supports[voter].is_some_and(|at| at + self.span > now)
     }
 
-    /// When the right to act ends; none if a majority has never given its word.
+    /// Returns the expiry time, or `None` if a majority has not acknowledged any round yet.
     pub(crate) fn until(&self) -> Option<Timestamp> {
         self.until
     }
@@ -112,12 +113,12 @@ impl Lease {
             .enumerate()
             .filter_map(|(index, at)| at.filter(|_| index != self.own))
             .collect();
-        // The majority's word is as old as its oldest part, if the newest words make it up.
+        // Form a majority from the newest acknowledgements. The oldest of these determines the expiry.
         others.sort_unstable_by(|a, b| b.cmp(a));
         others.get(self.others_needed - 1).map(|&at| at + self.span)
     }
 
-    /// Whether the right to act holds at `now`.
+    /// Returns `true` if the lease is valid at `now`.
     pub(crate) fn is_valid(&self, now: Timestamp) -> bool {
         self.until().is_some_and(|until| until > now)
     }
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_from_the_sending_of_the_oldest_round_that_makes_a_majority() {
+    fn lease_starts_at_the_oldest_send_time_of_the_newest_majority() {
         let mut lease = lease(5);
         lease.sent(Round::new(7), at(10));
         lease.sent(Round::new(8), at(30));
@@ -159,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn words_for_rounds_unknown_doubled_or_overtaken_change_nothing() {
+    fn unknown_duplicate_and_stale_acks_do_not_extend_the_lease() {
         let mut lease = lease(3);
         lease.sent(Round::new(7), at(10));
         lease.sent(Round::new(8), at(30));
@@ -170,13 +171,13 @@ mod tests {
         lease.support(1, Round::new(8), at(90));
         lease.support(1, Round::new(7), at(90));
         assert_eq!(lease.until(), Some(at(130)));
-        // Its own word is never counted twice.
+        // The leader's own acknowledgement is not counted twice.
         lease.support(0, Round::new(8), at(40));
         assert_eq!(lease.until(), Some(at(130)));
     }
 
     #[test]
-    fn forgets_rounds_that_can_no_longer_matter() {
+    fn expired_rounds_are_discarded() {
         let mut lease = lease(3);
         for count in 0..10_000 {
             lease.sent(Round::new(count), at(count));
@@ -186,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_of_one_needs_nobody() {
+    fn single_node_lease_is_valid_without_acks() {
         assert!(lease(1).is_valid(at(1_000_000)));
     }
 }

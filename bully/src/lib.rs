@@ -1,119 +1,7 @@
-//! Leader election by the Bully algorithm, with epochs and a majority guard.
+//! Leader election with the Bully algorithm, extended with epochs, majority votes and leases.
 //!
-//! # Intuition
-//! Among people in a room, the tallest one leads. A person who misses the leader's voice asks everyone taller: "are you
-//! there?" If one of them answers, that one sees to it; if none does, the asker must be the tallest left, and says so.
-//! When a taller person walks in, the lead changes hands. That is the Bully algorithm (Garcia-Molina 1982), and
-//! [`Mode::Textbook`] is no more than that.
-//!
-//! It takes silence for death. Put a wall through the room and each side has a leader. So the
-//! default, [`Mode::Guarded`], adds what the room lacks: a leader needs the word of a majority, the
-//! word is good for a short time, and the leader stops by itself when it has run out. Two
-//! majorities share a member, and no member gives its word to two.
-//!
-//! # Mechanism
-//! ```text
-//!          silence for a timeout             a higher node answers
-//!   ┌────────┐ ─────────────▶ ┌───────────┐ ───────────▶ waits for its Coordinator ──┐
-//!   │follower│                │ candidate │ ◀──────────── none came ─────────────────┘
-//!   └────────┘ ◀───────────── └───────────┘
-//!     ▲    ▲    Coordinator        │ no higher node answers
-//!     │    │                       │ guarded: and a majority would vote (Canvass),
-//!     │    │ lease ends,           │          and does (Ballot → Grant, on disk)
-//!     │    │ higher epoch seen,    ▼
-//!     │    └─ a higher node ── ┌────────┐
-//!     │       challenges       │ leader │ ── Heartbeat ─▶ followers
-//!     └─────────────────────── └────────┘ ◀──── Ack ───── (guarded: renews the lease)
-//! ```
-//! - **Epochs.** Each leader leads an epoch higher than all it knows of; every message carries one.
-//!   A Coordinator of a past epoch is refused, and its sender told. The epoch is the fencing token:
-//!   it goes with whatever the leader does, and a resource that has seen a higher one refuses it.
-//! - **Promises** (guarded). A voter grants an epoch to one candidate, ever, and writes that down
-//!   before it says so. An epoch needs a majority of grants.
-//! - **Bonds** (guarded). A voter that grants an epoch, or acknowledges a heartbeat, votes for
-//!   no other node for a timeout from then. A crash makes it forget to which node it was bound, so it
-//!   votes for none until a timeout after its boot.
-//! - **Leases** (guarded). A leader acts as long as it has a majority's word for something sent
-//!   less than a [lease](Config::lease) ago, counted from the sending. Each acknowledgement names
-//!   the sending that it is for.
-//! - **Pre-votes** (guarded). Before it takes an epoch, a candidate asks who would vote for it, so
-//!   a node that cannot win does not push the epoch up under a leader that works.
-//! - **Leads** (guarded). A leader grants each client that [asks](Request::Lead) the right to act for what is left
-//!   of the lease. The client counts it from the moment it asked, on a clock of its own.
-//! - **Giving way** (guarded). A leader gives way when it resigns or retires, when a higher node challenges it, or when
-//!   a voter has gone on to a later epoch. It leads on until every lead that it granted has ended, and grants none
-//!   that lasts longer. Then it sends its release, which ends the bonds at once.
-//! - **Challenges** (guarded). A node that finds a lower one leading watches it for a while, then
-//!   canvasses, and only with a majority and the leader itself in hearing asks it to give way. It passes the
-//!   leader's release on to the voters.
-//!
-//! # Guarantees
-//! | | guarded | textbook |
-//! |---|---|---|
-//! | at most one leader in an epoch, ever | yes | no |
-//! | at most one node acts as leader at any moment of true time | yes, see below | no |
-//! | clients hold valid [`Lead`]s of at most one node at any moment of true time | yes, see below | it grants none |
-//! | the epoch only grows from each leader to the next | yes | only as far as nodes hear of each other |
-//! | once faults stop, all name the highest live node | within 10 timeouts, with a majority up | within 10 timeouts |
-//! | a leader with only a minority alive | no | yes |
-//!
-//! They hold under loss, delay, duplication and reordering of messages, partitions of any shape,
-//! one-way ones too, pauses, crashes, restarts, loss of power, and wrong or jumping wall clocks,
-//! which are never read.
-//!
-//! The 10 timeouts are measured, not proved: over tens of thousands of random schedules of the
-//! simulated world, with round trips and disk writes that fit into
-//! [`answer_wait`](Config::with_answer_wait). Chance decides between candidates that collide.
-//!
-//! What the second and third lines rest on: monotonic clocks, of nodes and of clients, that run within
-//! [`drift_ppm_max`](Config::with_drift_ppm_max) of true speed, also while the machine sleeps.
-//! If the clock stops while a machine is suspended, that is broken, and the leader on it may believe in its
-//! lease for a moment after it wakes. Nor can a node know how long its own next instruction takes: what
-//! it decided in time may reach the world late. The first line needs no clock, so where two actors
-//! must never both succeed, check the epoch at the resource.
-//!
-//! Not claimed: anything about a disk that loses part of what it had synced; nodes that lie; and members that change, except
-//! as *Another machine* below allows.
-//!
-//! # Why the guard holds
-//! *One leader an epoch.* A leader of epoch e has grants for e from a majority. So have two. Some
-//! voter has granted e to both; but it grants an epoch to one, and what it granted was on its disk
-//! before anyone knew. The candidate's own grant counts only once it is durable as well.
-//!
-//! *One leader at a time.* Say A acts in epoch a, and B in a later epoch b, at one moment t. B was
-//! elected by a majority that granted b by then. A acts on the word of a majority for something
-//! sent at s, and its lease has not run out since s. Some voter v did both: it gave A its word
-//! after s, and granted b before t. Which came first?
-//! - The grant: then v had promised b when it heard from A, and refuses all epochs before b, also
-//!   after a crash. It would not have given its word.
-//! - The word: then v was bound for a timeout of its own clock, from a moment after s. By the
-//!   choice of the [lease](Config::lease), no clock within the drift bound ends that before the
-//!   lease that A counts from s. So v was still bound at t; or it had crashed, and was bound from
-//!   its boot for as long; or A had released it. But a leader says that word only after it has
-//!   stopped acting in that epoch for good.
-//!
-//! *One lead at a time.* Say a client acts by A's lead at t, while B leads. When A granted the lead, r of its lease was
-//! left by A's clock, and the client counts r on its own clock, from that moment at the latest. So at most a lease has
-//! passed since s, part of it on A's clock and part on the client's. Neither is slower than allowed, so by the choice
-//! of the lease no voter's bond has ended by itself. Nor has A released it: A counts r as if its own clock were the
-//! fastest and the client's the slowest, and sends its release after that. A leader that crashes sends none.
-//!
-//! Hearing a later leader ends a bond early, and may: that leader was elected, so by the above the
-//! earlier one does not act any more.
-//!
-//! *Another machine.* A node that comes back on an empty disk is [told so](cluster::Node::on_disk_replaced) by its world.
-//! Every epoch that it had granted was on its candidate's disk first. So the node asks all others for their highest epoch,
-//! promises that one to itself, and stays bound for a timeout, as after any boot. It takes no part until all have answered.
-//! The list of members may change while no node runs, by one node at a time: each majority of the old list shares
-//! a voter with each of the new one. Once the new list has elected a leader, the old one does not matter any more.
-//!
-//! *Progress.* The highest live node answers the others, so they stand back; if it cannot win (it
-//! hears only some of them, say) they wait one timeout for it and then go past it. Candidates that
-//! collide give way to the higher one, or try again after a random while.
-//!
-//! # Use
-//! Every node of a program runs the same election; [`Request::Lead`] asks whether to act. An [`Election`] finds the
-//! leader by itself; its calls are waited for, or awaited in any runtime:
+//! Every node runs the `Bully` state machine. Applications use the [`Election`] client to find the leader and to
+//! check, with [`Request::Lead`], whether a node may act as leader. Calls can block or be awaited in any async runtime:
 //!
 //! ```
 //! use std::time::{Duration, Instant};
@@ -132,7 +20,7 @@
 //! # pollster::block_on(async {
 //! let lead = election.lead(leader.node).await?;
 //! assert_eq!(lead.epoch, leader.epoch, "no other node has taken over since");
-//! assert!(lead.is_valid(Instant::now()), "it may act, and looks again before the next act");
+//! assert!(lead.is_valid(Instant::now()), "check the lead again before each action");
 //! # Ok::<_, bully::ElectionError>(())
 //! # })?;
 //! cluster.shutdown();
@@ -140,17 +28,127 @@
 //! # }
 //! ```
 //!
-//! The disks of that cluster are memory: started again it begins with the first epoch, and what is fenced by
-//! epochs and outlives it would refuse the next leaders. Started by
-//! [`Threads::start_on`](cluster::threads::Threads::start_on) with
-//! [`journals_in`](cluster::store::journals_in) a directory, it goes on where it was.
+//! # Intuition
+//! Imagine a room in which the tallest person leads. Anyone who loses contact with the leader calls out to everyone
+//! taller. If a taller person replies, that person takes over the election. If there is no reply, the caller must be
+//! the tallest person left, and announces that. When a taller person enters the room, the leadership changes. This is
+//! the Bully algorithm (Garcia-Molina 1982), in which "taller" means a higher node id. [`Mode::Textbook`] implements
+//! exactly this.
 //!
-//! A program that is itself one of the nodes listens to its own [`Event`]s:
-//! [`Elected`](Event::Elected) starts its work as leader, [`SteppedDown`](Event::SteppedDown) stops
-//! it, and since that may come late, [`standing`](cluster::Node::standing) or [`Request::Lead`] is
-//! asked before each act that matters.
+//! The textbook algorithm assumes that an unresponsive node is dead, so each side of a network partition elects its own
+//! leader. The default, [`Mode::Guarded`], prevents this. A leader needs the support of a majority, the support expires
+//! after a short time, and the leader then steps down by itself. Any two majorities share a member, and no member
+//! supports two leaders at once.
 //!
-//! The same nodes in virtual time, where a seed decides everything:
+//! # Mechanism
+//! ```text
+//!          silence for a timeout             a higher node answers
+//!   ┌────────┐ ─────────────▶ ┌───────────┐ ───────────▶ waits for its Coordinator ──┐
+//!   │follower│                │ candidate │ ◀──────────── none came ─────────────────┘
+//!   └────────┘ ◀───────────── └───────────┘
+//!     ▲    ▲    Coordinator        │ no higher node answers
+//!     │    │                       │ guarded: and a majority would vote (Canvass),
+//!     │    │ lease ends,           │          and does (Ballot → Grant, on disk)
+//!     │    │ higher epoch seen,    ▼
+//!     │    └─ a higher node ── ┌────────┐
+//!     │       challenges       │ leader │ ── Heartbeat ─▶ followers
+//!     └─────────────────────── └────────┘ ◀──── Ack ───── (guarded: renews the lease)
+//! ```
+//! - **Epochs.** A new leader takes an epoch above every epoch that it knows, and every message carries an epoch. A
+//!   node rejects a `Coordinator` message from an earlier epoch and notifies the sender. The epoch is the fencing
+//!   token: the leader attaches it to every action, and a resource rejects the action if it has seen a higher epoch.
+//! - **Promises** (guarded). A voter grants each epoch to at most one candidate, and persists this *promise* before
+//!   replying. A candidate needs grants from a majority.
+//! - **Bonds** (guarded). After granting an epoch or acknowledging a heartbeat, a voter is *bound*: it votes for no
+//!   other node for one timeout. The bond is not persisted, so a restarted voter does not vote at all for one timeout.
+//! - **Leases** (guarded). A leader may act while a majority has acknowledged a message that was sent less than one
+//!   [lease](Config::lease) ago. Each acknowledgement carries the round number of the message that it acknowledges.
+//! - **Pre-votes** (guarded). Before taking a new epoch, a candidate checks that a majority would vote for it. A node
+//!   that cannot win therefore does not disrupt a healthy leader by raising the epoch.
+//! - **Leads** (guarded). On [request](Request::Lead), the leader grants a client a *lead*: the right to act for the
+//!   rest of the lease. The client measures the lead on its own clock, from the moment it sent the request.
+//! - **Stepping down** (guarded). A leader steps down when it resigns or shuts down gracefully, when a higher node
+//!   challenges it, or when a voter has moved to a later epoch. It remains leader until every granted lead has expired,
+//!   and grants no lead that would expire later. It then sends a release, which ends the voters' bonds immediately.
+//! - **Challenges** (guarded). A node that finds a leader with a lower id follows that leader for a while, and then
+//!   starts a pre-vote. If a majority and the leader itself reply, the node requests that the leader step down. It
+//!   forwards the leader's release to the voters.
+//!
+//! # Guarantees
+//! | | guarded | textbook |
+//! |---|---|---|
+//! | each epoch has at most one leader | yes | no |
+//! | at most one node acts as leader at any instant of real time | yes, see below | no |
+//! | clients hold valid [`Lead`]s from at most one node at any instant of real time | yes, see below | none are granted |
+//! | each leader has a higher epoch than its predecessor | yes | only among nodes that can communicate |
+//! | after faults stop, all nodes follow the highest live node | within 10 timeouts, if a majority is up | within 10 timeouts |
+//! | a leader is elected when only a minority is alive | no | yes |
+//!
+//! The guarantees hold under message loss, delay, duplication and reordering, arbitrary partitions (including one-way
+//! partitions), pauses, crashes, restarts and power loss. Wall clocks are never read, so they may be wrong or jump.
+//!
+//! The bound of 10 timeouts is measured, not proved. It held over tens of thousands of random schedules in the
+//! simulator, with round trips and disk writes that fit into [`answer_wait`](Config::with_answer_wait). Random backoff
+//! resolves collisions between candidates.
+//!
+//! The second and third guarantees assume that the monotonic clocks of nodes and clients drift by at most
+//! [`drift_ppm_max`](Config::with_drift_ppm_max), even while a machine is suspended. If a clock stops during
+//! suspension, a leader on that machine may briefly consider its lease valid after resuming. A node can also be delayed
+//! at any instruction, so an action that it started under a valid lease may take effect after the lease has expired.
+//! The first guarantee does not depend on clocks. If two actors must never both succeed, check the epoch at the
+//! resource.
+//!
+//! Nothing is guaranteed if a disk loses part of its synced data, if a node is Byzantine, or if the membership changes
+//! other than as described under *Replacing a machine* below.
+//!
+//! # Why the guard holds
+//! *One leader per epoch.* A leader of epoch e has grants for e from a majority. If there were two such leaders, some
+//! voter would have granted e to both. But a voter grants an epoch to only one candidate, and persists the grant before
+//! replying. The candidate's own grant also counts only once it is durable.
+//!
+//! *One leader at a time.* Suppose that at time t, A acts in epoch a and B acts in a later epoch b. A majority granted
+//! b before t. A majority also acknowledged a message that A sent at time s, and the lease that started at s has not
+//! expired. Some voter v is in both majorities: v acknowledged A after s, and granted b before t. There are two cases:
+//! - The grant came first. Then v had promised b when it received A's message. Since v rejects all epochs below b, even
+//!   after a crash, it would not have acknowledged the message.
+//! - The acknowledgement came first. Then v was bound for one timeout on its own clock, starting after s. By the
+//!   definition of the [lease](Config::lease), no clock within the drift bound ends that bond before A's lease expires.
+//!   So either v was still bound at t, or v had crashed and was bound for a full timeout after restarting, or A had
+//!   released v. But a leader sends a release only after it has permanently stopped acting in that epoch.
+//!
+//! *One lead at a time.* Suppose that a client acts under A's lead at time t, while B is leader. When A granted the
+//! lead, a duration r of the lease remained on A's clock. The client measures r on its own clock, starting no later
+//! than that moment. So at most one lease has elapsed since s, measured partly on A's clock and partly on the client's.
+//! Neither clock is slower than the drift bound allows, so by the definition of the lease no voter's bond has expired.
+//! A has not released the voters either: A waits out r as if its own clock were the fastest and the client's the
+//! slowest, and only then sends the release. A leader that crashes sends no release.
+//!
+//! A message from a later leader ends a bond early. This is safe: the later leader was elected, so by the argument
+//! above the earlier leader has stopped acting.
+//!
+//! *Replacing a machine.* The runtime [notifies](cluster::Node::on_disk_replaced) a node that restarts on an empty
+//! disk. Every epoch that the node had granted was first persisted by the candidate. The node therefore requests the
+//! highest epoch from all other nodes, promises that epoch to itself, and stays bound for one timeout, as after any
+//! restart. It does not participate until all other nodes have replied. The member list may change by one node at a
+//! time while all nodes are stopped, because every majority of the old list then shares a voter with every majority of
+//! the new list. Once the new members have elected a leader, the old list is irrelevant.
+//!
+//! *Progress.* The highest live node replies to the other candidates, so they defer to it. If that node cannot win, for
+//! example because it can reach only some nodes, the others wait one timeout and then proceed without it. When
+//! candidates collide, the lower yields to the higher, or they retry after a random delay.
+//!
+//! # Use
+//! The cluster in the first example stores its state in memory, so it restarts from the first epoch. A fenced resource
+//! that outlives the cluster would then reject the new leaders. To keep the epoch across restarts, start the cluster
+//! with [`Threads::start_on`](cluster::threads::Threads::start_on) and pass a directory to
+//! [`journals_in`](cluster::store::journals_in).
+//!
+//! A program that embeds a node subscribes to that node's [`Event`]s. It starts its work as leader on
+//! [`Elected`](Event::Elected) and stops on [`SteppedDown`](Event::SteppedDown). Because that event may arrive late,
+//! the program should check [`standing`](cluster::Node::standing) or send [`Request::Lead`] before each action that
+//! requires leadership.
+//!
+//! The same nodes also run in the deterministic simulator, in virtual time:
 //!
 //! ```
 //! use bully::cluster::sim::{Options, Sim};
@@ -169,6 +167,7 @@
 //! # }
 //! ```
 
+mod compat;
 mod config;
 mod election;
 mod error;
@@ -184,7 +183,7 @@ mod promise;
 pub mod invariants;
 mod mutants;
 
-/// The contract and the worlds that run it, so that users of this crate need not add that one.
+/// The node interface and its runtimes, re-exported so that users need no separate dependency on `cluster`.
 pub use cluster;
 pub use config::{Config, Mode};
 pub use election::{Belief, Call, Election, ElectionError, Lead, Leader};
@@ -199,7 +198,12 @@ pub use node::{Bully, REST_TIMEOUTS};
 #[cfg(feature = "net")]
 pub use remote::hand_over;
 
-/// Compiles and runs the examples of the README, one of which needs the feature.
+/// Runs the README's examples as doctests. One example requires the `net` feature.
 #[cfg(all(doctest, feature = "net"))]
 #[doc = include_str!("../README.md")]
 struct Readme;
+
+/// Runs the manual's examples as doctests.
+#[cfg(all(doctest, feature = "net"))]
+#[doc = include_str!("../../docs/bully.md")]
+struct Manual;

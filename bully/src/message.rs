@@ -1,4 +1,4 @@
-//! The words: what nodes tell each other, what they write down, what clients ask and hear.
+//! Peer messages, disk records, client requests and responses, and events.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,26 +8,26 @@ use serde::{Deserialize, Serialize};
 
 use crate::Error;
 
-/// Ties a reply to the very sending that it replies to. Prints as `#17`.
+/// A sequence number that matches a reply to a specific transmission. Formatted as `#17`.
 ///
-/// A node numbers everything it sends upwards, from a start that its boot seed decides, so that a
-/// reply to an earlier life names a round that this life never sent.
+/// A node numbers its rounds in ascending order, from a starting point derived from its boot seed. A reply to an
+/// earlier incarnation therefore carries a round that the current incarnation never sent.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Round(u64);
 
 impl Round {
-    /// The round numbered `number`.
+    /// Creates a round from its number.
     pub const fn new(number: u64) -> Self {
         Self(number)
     }
 
-    /// Its number.
+    /// Returns the round's number.
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The one after it.
+    /// Returns the next round.
     pub(crate) const fn next(self) -> Self {
         Self(self.0.wrapping_add(1))
     }
@@ -39,108 +39,112 @@ impl fmt::Debug for Round {
     }
 }
 
-/// What nodes tell each other. Every message carries an epoch; each variant says what answers it.
+/// A message between nodes. Every message carries an epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub enum Message {
-    /// "I want to lead; is anyone higher alive?" Goes to higher nodes. Answered by
-    /// [`Answer`](Message::Answer), by a leader with [`Coordinator`](Message::Coordinator), by a
-    /// node that has resigned with silence.
+    /// Sent by a candidate to all higher nodes to check whether any of them is alive.
+    ///
+    /// The reply is [`Answer`](Message::Answer), or [`Coordinator`](Message::Coordinator) if the receiver is the
+    /// leader. A node that has recently resigned does not reply.
     Election {
-        /// The highest epoch that the sender has heard of.
+        /// The highest epoch that the sender has seen.
         epoch: Epoch,
-        /// To be repeated in the answer.
+        /// The round number, echoed in the reply.
         round: Round,
     },
-    /// "I am alive, and higher: stand back." Answers an election.
+    /// The reply to `Election`: a higher node is alive, so the candidate should defer to it.
     Answer {
-        /// The highest epoch that the sender has heard of.
+        /// The highest epoch that the sender has seen.
         epoch: Epoch,
-        /// Of the election.
+        /// The round of the `Election` message.
         round: Round,
     },
-    /// "I lead." The first word of a new leader, and its answer to a candidate. Answered, in
-    /// guarded mode, by [`Ack`](Message::Ack); if it is out of date, by
-    /// [`Refuse`](Message::Refuse).
+    /// Announces that the sender is the leader. Sent after winning an election, and in reply to `Election`.
+    ///
+    /// The reply is [`Ack`](Message::Ack) in guarded mode, or [`Refuse`](Message::Refuse) if the epoch is stale.
     Coordinator {
         /// The epoch that the sender leads.
         epoch: Epoch,
-        /// To be repeated in the acknowledgement.
+        /// The round number, echoed in the acknowledgement.
         round: Round,
     },
-    /// "I still lead." Answered as a Coordinator is.
+    /// The leader's periodic heartbeat. The replies are the same as for `Coordinator`.
     Heartbeat {
         /// The epoch that the sender leads.
         epoch: Epoch,
-        /// To be repeated in the acknowledgement.
+        /// The round number, echoed in the acknowledgement.
         round: Round,
     },
-    /// Guarded: "I follow you, and vote for no other node for a timeout from now."
+    /// Guarded mode: the sender follows the receiver, and will vote for no other node for one timeout.
     Ack {
         /// The leader's epoch.
         epoch: Epoch,
-        /// Of the Coordinator or heartbeat.
+        /// The round of the `Coordinator` or `Heartbeat` message.
         round: Round,
     },
-    /// "Too late: I have gone on to this epoch." Answers a Coordinator, heartbeat or ballot.
+    /// Rejects a `Coordinator`, `Heartbeat` or `Ballot` message whose epoch is stale or already taken.
     Refuse {
-        /// The epoch that the sender has promised away, not lower than the one refused.
+        /// The highest epoch that the sender has promised, which is at least the rejected epoch.
         epoch: Epoch,
-        /// Of what is refused.
+        /// The round of the rejected message.
         round: Round,
     },
-    /// Guarded: "Would you vote for me?" Binds no voter. Answered by [`Canvassed`](Message::Canvassed).
+    /// Guarded mode: a pre-vote request, which does not bind the voter. The reply is [`Canvassed`](Message::Canvassed).
     Canvass {
-        /// The highest epoch that the sender has heard of.
+        /// The highest epoch that the sender has seen.
         epoch: Epoch,
-        /// To be repeated in the answer.
+        /// The round number, echoed in the reply.
         round: Round,
     },
-    /// Guarded: how things look from here. Answers a canvass.
+    /// Guarded mode: the reply to a pre-vote request.
     Canvassed {
-        /// The highest epoch that the sender has heard of.
+        /// The highest epoch that the sender has seen.
         epoch: Epoch,
-        /// Of the canvass.
+        /// The round of the `Canvass` message.
         round: Round,
-        /// How things look.
+        /// Whether the sender would vote for the candidate and, if not, the reason.
         view: View,
     },
-    /// Guarded: "I am higher than you and a majority hears me: let me lead." Goes to a leader.
-    /// Answered by [`Release`](Message::Release).
+    /// Guarded mode: requests that the leader step down for the sender, which has a higher id and can reach a majority.
+    /// The reply is [`Release`](Message::Release).
     Challenge {
         /// The epoch that the receiver leads.
         epoch: Epoch,
-        /// Names the attempt in traces; the release names the epoch instead.
+        /// Identifies the attempt in traces. The reply is matched by epoch instead.
         round: Round,
     },
-    /// Guarded: "Promise me this epoch." Answered by [`Grant`](Message::Grant), by
-    /// [`Refuse`](Message::Refuse) if the epoch is taken, with silence by a voter that is bound.
+    /// Guarded mode: requests a vote for an epoch.
+    ///
+    /// The reply is [`Grant`](Message::Grant), or [`Refuse`](Message::Refuse) if the epoch is taken. A voter that is
+    /// bound to another node does not reply.
     Ballot {
-        /// The epoch asked for.
+        /// The requested epoch.
         epoch: Epoch,
-        /// To be repeated in the grant.
+        /// The round number, echoed in the reply.
         round: Round,
-        /// An epoch of a leader that has told the sender that it leads no more. Bonds to it end.
+        /// An epoch that the previous leader has released to the sender. Voters drop their bonds for that epoch.
         released: Option<Epoch>,
     },
-    /// Guarded: "This epoch is promised to you for ever, and I vote for no other node for a timeout from now."
+    /// Guarded mode: a vote. The sender permanently promises the epoch to the receiver, and will vote for no other node
+    /// for one timeout.
     Grant {
-        /// The epoch asked for.
+        /// The requested epoch.
         epoch: Epoch,
-        /// Of the ballot.
+        /// The round of the `Ballot` message.
         round: Round,
     },
-    /// "I do not lead this epoch, and never will again." Ends the bonds to its sender. Needs no
-    /// answer.
+    /// Announces that the sender has permanently given up an epoch, which frees the voters bound to the sender. There
+    /// is no reply.
     Release {
-        /// The epoch let go.
+        /// The released epoch.
         epoch: Epoch,
-        /// The candidate that the sender made way for, if there is one.
+        /// The challenger for which the sender stepped down, if any.
         successor: Option<NodeId>,
     },
 }
 
 impl Message {
-    /// The epoch that it carries.
+    /// Returns the epoch that the message carries.
     pub fn epoch(&self) -> Epoch {
         match self {
             Self::Election { epoch, .. }
@@ -159,100 +163,102 @@ impl Message {
     }
 }
 
-/// How things look to a node that was canvassed.
+/// A voter's reply to a pre-vote request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub enum View {
-    /// It would vote for the asker.
+    /// The voter would vote for the candidate.
     Free,
-    /// It would rather see a higher candidate, which it has heard of a moment ago.
+    /// The voter prefers a higher candidate that it has seen recently.
     Prefers,
-    /// It is bound to this node.
+    /// The voter is bound to another node.
     Bound {
-        /// The candidate.
+        /// The leader or candidate that the voter is bound to.
         to: NodeId,
-        /// In which epoch.
+        /// The epoch of that leader or candidate.
         epoch: Epoch,
     },
-    /// It has just booted and cannot know whether it is bound.
+    /// The voter has just restarted and may have been bound to another node before.
     Booted,
-    /// It leads.
+    /// The voter is the leader.
     Leads {
-        /// In which epoch.
+        /// The leader's epoch.
         epoch: Epoch,
     },
 }
 
-/// What a node writes to its disk.
+/// A record that a node persists.
 ///
-/// One record an epoch; epochs strictly ascend.
+/// There is at most one record per epoch, and the epochs are strictly increasing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub enum Record {
-    /// The epoch belongs to that node, as far as the writer has a say: it has granted it to no
-    /// other, and goes back to no earlier one.
+    /// A promise of an epoch to a node. The writer never grants this epoch to another node, and never returns to an
+    /// earlier epoch.
     Promise {
-        /// Which epoch.
+        /// The promised epoch.
         epoch: Epoch,
-        /// The candidate.
+        /// The node that the epoch is promised to.
         to: NodeId,
     },
 }
 
-/// What clients ask of a node.
+/// A client request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub enum Request {
-    /// Who leads?
+    /// Queries the node's view of the current leader.
     Leader,
-    /// Act as leader, now, or say who does.
+    /// Requests the right to act as leader. Fails with `Error::NotLeader` if the node is not the leader.
     Lead,
-    /// Stop leading, and leave it to others for [`REST_TIMEOUTS`](crate::REST_TIMEOUTS) timeouts. Answered when every
-    /// lead has ended that the node granted: after at most one timeout.
+    /// Makes the leader step down and stay out of elections for [`REST_TIMEOUTS`](crate::REST_TIMEOUTS) timeouts.
+    ///
+    /// The node replies when every lead that it granted has expired, which takes at most one timeout.
     Resign,
 }
 
-/// What a node did.
+/// The result of a successful request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub enum Answer {
-    /// To [`Request::Leader`]: what this node believes. It may be out of date.
+    /// The reply to [`Request::Leader`]: the node's view of the current leader, which may be stale.
     Leader {
         /// The leader, if the node knows one.
         leader: Option<NodeId>,
-        /// The epoch of that leader; without one, the last epoch that this node has promised away.
+        /// The leader's epoch or, if no leader is known, the highest epoch that the node has promised.
         epoch: Epoch,
     },
-    /// To [`Request::Lead`]: this node acted as leader when it answered.
+    /// The reply to [`Request::Lead`]: the node was the leader when it replied.
     Leading {
-        /// Its epoch: the fencing token. A resource that has seen a higher one must refuse it.
+        /// The leader's epoch, which serves as a fencing token. A resource that has seen a higher epoch must reject it.
         epoch: Epoch,
-        /// For how long the client may act as leader, from the moment it asked: no other node leads until then. Zero in
-        /// [`Mode::Textbook`](crate::Mode::Textbook), where nothing is promised.
+        /// The time for which the client may act as leader, measured from the moment it sent the request. No other node
+        /// is leader during that time. Always zero in [`Mode::Textbook`](crate::Mode::Textbook), which gives no such
+        /// guarantee.
         valid_for: Duration,
     },
-    /// To [`Request::Resign`]: this node leads no more.
+    /// The reply to [`Request::Resign`]: the node has stepped down.
     Resigned,
 }
 
-/// What a node answers.
+/// A node's response to a request.
 pub type Response = Result<Answer, Error>;
 
-/// What an application that embeds a node is told.
+/// A notification for the application that embeds a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub enum Event {
-    /// This node leads, from now on.
+    /// This node has become the leader.
     Elected {
-        /// The fencing token.
+        /// The new epoch, which serves as a fencing token.
         epoch: Epoch,
     },
-    /// This node leads no more. It may learn so later than it ceased to: see
-    /// [`Node::standing`](cluster::Node::standing), which goes by the lease.
+    /// This node has stepped down. The event may arrive after the lease has expired, whereas
+    /// [`Node::standing`](cluster::Node::standing) checks the lease directly.
     SteppedDown {
-        /// The epoch that it led.
+        /// The epoch that the node led.
         epoch: Epoch,
     },
-    /// This node follows another.
+    /// This node has started to follow a leader.
     Follows {
         /// The leader.
         leader: NodeId,
-        /// In which epoch.
+        /// The leader's epoch.
         epoch: Epoch,
     },
 }

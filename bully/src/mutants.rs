@@ -1,57 +1,55 @@
-//! Bugs to plant on purpose, so that the tests of this crate can be tested.
+//! Planted bugs, used to verify that the tests detect real faults.
 //!
-//! Without the feature `mutants` every question [`Planted::is`] is a constant no.
+//! Without the `mutants` feature, [`Planted::is`] always returns `false`.
 
-/// A bug that can be planted. The first ones break liveness, the others safety.
+/// A bug that can be planted. The first four variants break liveness, and the other bugs break safety.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 #[cfg_attr(not(feature = "mutants"), expect(unreachable_pub, reason = "public with the feature"))]
 pub enum Mutant {
-    /// Textbook: a higher node follows a lower leader for good instead of bullying it.
+    /// Textbook mode: a higher node keeps following a lower leader instead of taking over.
     CoordinatorFromLowerId,
-    /// A candidate that was answered waits for the Coordinator for ever, though the node that
-    /// answered may have died since.
-    NoElectionAfterLostAnswer,
-    /// Textbook: a leader takes no notice of another leader, so both stay after a partition heals.
-    TwoLeadersKeptAfterHealing,
-    /// Guarded: a higher node that returns never challenges the lower leader.
-    ReturnedHighestNeverChallenges,
-    /// A Coordinator of a past epoch is believed.
-    StaleCoordinatorBelieved,
-    /// Guarded: a candidate that meets no objection within its patience leads without a majority.
-    SilenceIsVictory,
-    /// Guarded: a voter answers before it has written down which candidate it promised the epoch.
-    PromiseNotDurable,
-    /// Guarded: a voter grants one epoch to every candidate that asks.
-    EpochGrantedTwice,
-    /// Guarded: the lease counts from the moment an acknowledgement arrived, not from the moment
-    /// the round was sent.
-    LeaseFromReply,
-    /// Guarded: any acknowledgement of the epoch counts for the latest round, late and doubled ones
-    /// too.
-    StaleAckCounts,
-    /// Guarded: a node that boots votes and stands at once, though it may have been bound when it
+    /// A candidate that received an `Answer` waits forever for a `Coordinator` message, even if the higher node has
     /// crashed.
+    NoElectionAfterLostAnswer,
+    /// Textbook mode: a leader ignores other leaders, so two leaders remain after a partition heals.
+    TwoLeadersKeptAfterHealing,
+    /// Guarded mode: a higher node that rejoins never challenges the lower leader.
+    ReturnedHighestNeverChallenges,
+    /// A node accepts a `Coordinator` message from an earlier epoch.
+    StaleCoordinatorBelieved,
+    /// Guarded mode: a candidate whose ballot times out becomes leader without a majority.
+    SilenceIsVictory,
+    /// Guarded mode: a voter replies without persisting its promise.
+    PromiseNotDurable,
+    /// Guarded mode: a voter grants the same epoch to several candidates.
+    EpochGrantedTwice,
+    /// Guarded mode: the lease starts when an acknowledgement arrives instead of when the round was sent.
+    LeaseFromReply,
+    /// Guarded mode: any acknowledgement in the epoch counts for the latest round, even if it is late or a duplicate.
+    StaleAckCounts,
+    /// Guarded mode: a restarted node votes and campaigns immediately, although it may have been bound before the
+    /// crash.
     ForgetsBindingOnBoot,
-    /// Guarded: a voter that is bound to a leader votes for another all the same.
+    /// Guarded mode: a voter that is bound to a leader votes for another node anyway.
     BoundVoterVotes,
-    /// Guarded: the lease is as long as the bond, as if all clocks ran alike.
+    /// Guarded mode: the lease is not shortened to allow for clock drift.
     DriftForgotten,
-    /// Guarded: a leader that gives way lets its voters go while clients still hold leads that it granted.
+    /// Guarded mode: a leader that steps down releases its voters while clients still hold valid leads.
     ReleasesTooSoon,
-    /// Guarded: a voter that promises another node an epoch writes down that it has promised it to itself.
+    /// Guarded mode: a voter persists its own id instead of the id of the node that it promised the epoch to.
     PromiseToItself,
-    /// Guarded: a node that boots does not read the last promise on its disk.
+    /// Guarded mode: a restarted node ignores the last promise on its disk.
     LastPromiseUnread,
-    /// Guarded: a leader that is about to resign lets clients lead for as long as ever.
+    /// Guarded mode: a leader that is stepping down still grants leads of full length.
     GrantsWhileLeaving,
-    /// Guarded: a leader that a client has resign does not wait for the leads that it has granted.
+    /// Guarded mode: a leader that receives `Resign` does not wait for its granted leads to expire.
     ResignsAtOnce,
-    /// No bug: a higher node answers a candidate twice.
+    /// Harmless: a higher node replies to a candidate twice.
     AnswersTwice,
 }
 
 impl Mutant {
-    /// All of them.
+    /// All bugs in this enum, excluding the harmless changes.
     #[cfg(feature = "mutants")]
     pub const ALL: [Self; 18] = [
         Self::CoordinatorFromLowerId,
@@ -74,7 +72,7 @@ impl Mutant {
         Self::ResignsAtOnce,
     ];
 
-    /// Changes that break nothing, and that no judge may take for a bug.
+    /// Harmless changes, which no checker may report as bugs.
     #[cfg(feature = "mutants")]
     pub const HARMLESS: [Self; 1] = [Self::AnswersTwice];
 }
@@ -84,7 +82,7 @@ impl Mutant {
 #[cfg_attr(not(feature = "mutants"), expect(unreachable_pub, reason = "public with the feature"))]
 #[non_exhaustive]
 pub enum Bug {
-    /// Guarded: the wait between failed challenges doubles without limit.
+    /// Guarded mode: the backoff between failed challenges doubles without limit.
     BacksOffWithoutLimit,
 }
 

@@ -1,7 +1,7 @@
-//! The state machine: one node of an election.
+//! The state machine of a single election node.
 //!
-//! Methods lie by the part that a node plays in them: `follower` hears leaders, `candidate` stands,
-//! `voter` answers those who stand, `leader` leads, `recovery` makes up for a lost disk.
+//! The methods are grouped into modules by role: `follower` handles messages from leaders, `candidate` runs campaigns,
+//! `voter` replies to candidates, `leader` maintains the leadership, and `recovery` handles the loss of a disk.
 
 mod candidate;
 mod explore;
@@ -26,101 +26,101 @@ use crate::mutants::Mutant;
 use crate::promise::Voter;
 use recovery::Memory;
 
-/// After how many promises the disk may drop all but the last, which says what the others did.
+/// The number of promises between log compactions. Only the last promise is kept, because it supersedes the others.
 const FORGETS_EVERY: u64 = 1000;
 
-/// For how many timeouts a node that resigned leaves the lead to others. If none takes it, or a lower node does, it
-/// stands again after that.
+/// The number of timeouts for which a node stays out of elections after resigning. Afterwards, the node campaigns again
+/// if there is no leader or if the leader has a lower id.
 pub const REST_TIMEOUTS: u32 = 4;
 
-/// Epochs beyond this are taken for garbage: no cluster lives through so many elections, and one of them believed would
-/// leave no room for later ones.
+/// The highest valid epoch. No cluster holds this many elections, so a higher epoch must be corrupt, and accepting it
+/// could exhaust the range of epochs.
 const EPOCH_MAX: Epoch = Epoch::new(1 << 62);
 
-/// One node of an election by the Bully algorithm. See the [crate] for what it does and promises.
+/// A node of an election by the Bully algorithm. See the [crate] documentation for the protocol and its guarantees.
 ///
 /// Invariants:
-/// 1. at most one of `leadership` and `campaign` is there, and with `leadership` there is no `leader`;
-/// 2. in guarded mode a follower is bound to its leader, for as long as it follows;
-/// 3. `leadership`, once given up, never comes back with the same epoch.
+/// 1. At most one of `leadership` and `campaign` is set. If `leadership` is set, `leader` is not.
+/// 2. In guarded mode, a follower is bound to its leader for as long as it follows that leader.
+/// 3. A node that has given up `leadership` never regains it in the same epoch.
 #[derive(Clone, Debug)]
 pub struct Bully {
     id: NodeId,
     members: Members,
     config: Config,
     rng: Rng,
-    /// Tells one life of a node from the next.
+    /// A value that distinguishes this boot of the node from other boots.
     incarnation: u64,
     voter: Voter,
     memory: Memory,
-    /// The highest epoch heard of. Not durable: it only saves failed ballots.
+    /// The highest epoch seen in any message. It is not persisted, because it only helps to avoid failed ballots.
     seen: Epoch,
-    /// The leader that it follows.
+    /// The leader that this node follows.
     leader: Option<Leader>,
     campaign: Option<Campaign>,
     leadership: Option<Leadership>,
-    /// When to stand if there is no leader by then.
+    /// The time at which to start a campaign if there is still no leader.
     stand_at: Timestamp,
-    /// Before this it does not stand, having resigned.
+    /// The time until which the node stays out of elections after resigning.
     rest_until: Timestamp,
-    /// How often it has challenged the leader it follows, in vain.
+    /// The number of failed challenges against the current leader.
     challenges_failed: u32,
-    /// The highest candidate that it has heard of lately: others get no vote meanwhile.
+    /// The highest candidate seen recently. Lower candidates are denied pre-votes for a short time.
     preferred: Option<PreferredCandidate>,
-    /// The node that it last heard let an epoch go: what still arrives from there of that epoch is old.
+    /// The sender and epoch of the latest release. Any further message from that node in that epoch is stale.
     released: Option<(NodeId, Epoch)>,
     last_round: Round,
-    /// How much of what it has persisted is durable.
+    /// The number of persisted records that are durable.
     durable: PersistCount,
     counters: Counters,
 }
 
-/// A leader, as a follower knows it.
+/// A follower's view of its leader.
 #[derive(Clone, Copy, Debug)]
 struct Leader {
     id: NodeId,
     epoch: Epoch,
-    /// The last round heard from it.
+    /// The latest round received from the leader.
     round: Round,
-    /// When to stop believing in it.
+    /// The time at which the leader is considered failed, unless another heartbeat arrives.
     until: Timestamp,
-    /// If it is lower: when to challenge it.
+    /// The time at which to challenge the leader, if it has a lower id.
     challenge_at: Option<Timestamp>,
 }
 
-/// What a leader has.
+/// The state of a leader.
 #[derive(Clone, Debug)]
 struct Leadership {
     epoch: Epoch,
-    /// None in textbook mode: nothing limits that leader.
+    /// `None` in textbook mode, where leadership does not expire.
     lease: Option<Lease>,
-    /// When to be heard next.
+    /// The time of the next heartbeat.
     heartbeat_at: Timestamp,
-    /// When the last lead that this leader granted to a client has ended, also on a client's slow clock.
+    /// The time by which every lead granted to a client has expired, even on the slowest allowed client clock.
     granted_until: Timestamp,
-    /// Set once the leader gives way. It leads on until `granted_until`, which grows no more.
+    /// Set when the leader starts to step down. It remains leader until `granted_until`, which is then fixed.
     exit: Option<Retirement>,
 }
 
-/// What a leader that gives way does at the end of its leadership.
+/// The actions to complete when a leader has finished stepping down.
 #[derive(Clone, Default, Debug, Hash)]
 struct Retirement {
-    /// The higher node that has asked it to give way.
+    /// The higher node that challenged the leader, if any.
     successor: Option<NodeId>,
-    /// The requests to resign, to be answered then.
+    /// The `Resign` requests that await a reply.
     resignations: Vec<RequestId>,
 }
 
-/// The highest candidate of the moment.
+/// The highest candidate that a voter has seen recently.
 #[derive(Clone, Copy, Debug)]
 struct PreferredCandidate {
     candidate: NodeId,
-    /// After this all candidates are alike, until one leads: the favourite may be one that cannot win, and keeps
-    /// trying.
+    /// The time at which the preference ends. All candidates are then treated equally until a leader is elected,
+    /// because the preferred candidate may keep retrying without being able to win.
     until: Timestamp,
 }
 
-/// What people may want to know.
+/// Counters that are exported as metrics.
 #[derive(Clone, Copy, Debug, Default)]
 struct Counters {
     campaigns: u64,
@@ -133,48 +133,41 @@ struct Counters {
     dropped: u64,
 }
 
-// Looking at it.
+// Accessors.
 impl Bully {
-    /// The epoch that it was elected for and has not given up, whether or not its lease is valid now.
+    /// Returns the epoch that this node was elected for and has not given up, even if the lease has expired.
     pub fn elected_epoch(&self) -> Option<Epoch> {
         self.leadership.as_ref().map(|leadership| leadership.epoch)
     }
 
-    /// The name of [`elected_epoch`](Bully::elected_epoch) in earlier releases.
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `elected_epoch`")]
-    pub fn reigns(&self) -> Option<Epoch> {
-        self.elected_epoch()
-    }
-
-    /// The last epoch that it has promised away, perhaps not durably yet.
+    /// Returns the highest epoch that this node has promised. The promise may not be durable yet.
     pub fn promised(&self) -> Epoch {
         self.voter.promised()
     }
 
-    /// The candidate that it has promised that epoch to.
+    /// Returns the node to which the highest epoch was promised.
     pub(crate) fn promised_to(&self) -> Option<NodeId> {
         self.voter.promised_to()
     }
 
-    /// Different for each life of a node, from its boot seed.
+    /// Returns a value that differs for each boot of the node. The value is derived from the boot seed.
     pub fn incarnation(&self) -> u64 {
         self.incarnation
     }
 
-    /// How much of its lease is left at `now`; none if it does not lead, or leads without one.
+    /// Returns the time remaining on the lease at `now`, or `None` if this node holds no valid lease.
     pub fn lease_left(&self, now: Now) -> Option<Duration> {
         let lease = self.leadership.as_ref()?.lease.as_ref()?;
         let left = lease.until()?.since(now.monotonic);
         (!left.is_zero()).then_some(left)
     }
 
-    /// The leader that it follows at `now`.
+    /// Returns the leader that this node follows at `now`.
     fn followed(&self, now: Timestamp) -> Option<Leader> {
         self.leader.filter(|leader| leader.until > now)
     }
 
-    /// The epoch in which it acts as leader at `now`.
+    /// Returns the epoch in which this node may act as leader at `now`, if any.
     fn acting(&self, now: Timestamp) -> Option<Epoch> {
         let leadership = self.leadership.as_ref()?;
         let leased = leadership.lease.as_ref().is_none_or(|lease| lease.is_valid(now));
@@ -219,8 +212,8 @@ impl Node for Bully {
         let mut voter = Voter::recall(id, &records[..records.len().saturating_sub(unread)])?;
         let now = now.monotonic;
         let mut stand_at = now;
-        // A node without records has promised nothing: all its words waited for a record. A node with some may have
-        // been bound a moment ago.
+        // Votes and acknowledgements are sent only after a record is durable, so a node without records cannot be
+        // bound. A node with records may have been bound just before it stopped.
         let may_be_bound = config.is_guarded() && !records.is_empty();
         if may_be_bound && !config.planted().is(Mutant::ForgetsBindingOnBoot) {
             stand_at = now + config.timeout();
@@ -255,14 +248,14 @@ impl Node for Bully {
         let now = now.monotonic;
         self.expire(now, out);
         match input {
-            // No answer waits for the disk: a leader's epoch was durable at a majority, itself
-            // included, before it led; a resignation lasts no longer than this life.
+            // Responses need not wait for the disk. A leader's epoch was durable on a majority, including the leader,
+            // before it was elected, and a resignation does not have to survive a restart.
             Input::Request { id, body: Request::Resign } if self.acting(now).is_some() => {
                 self.give_way(None, Some(id), now, out);
             }
             Input::Request { id, body } => out.respond_now(id, self.answer(body, now)),
             Input::Message { from, body } => self.hear(from, body, now, out),
-            // Silence is found by timeouts only: a promise to a leader holds for its whole time.
+            // Failures are detected only by timeout, because a bond to a leader must last for its full duration.
             Input::Ended { .. } | Input::Timer => {}
             Input::Durable(count) => {
                 if count.0 / FORGETS_EVERY > self.durable.0 / FORGETS_EVERY {
@@ -364,10 +357,11 @@ impl Node for Bully {
     }
 }
 
-// What every part shares.
+// Helpers shared by all roles.
 impl Bully {
-    /// Lets go of whatever `now` has ended. First in every batch and before every input, so that
-    /// nothing is done on an expired right.
+    /// Ends the leadership, or forgets the followed leader, if it has expired by `now`.
+    ///
+    /// This runs before every input and every flush, so that the node never acts on an expired lease.
     fn expire(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
         if let Some(leadership) =
             self.leadership.as_ref().filter(|leadership| leadership.ends_at() <= now)
@@ -382,7 +376,7 @@ impl Bully {
         if self.leader.is_some_and(|leader| leader.until <= now) {
             self.leader = None;
             self.stand_at = now;
-            // Without a leader there is no challenge; the node stands for itself.
+            // The challenged leader is gone, so abandon the challenge. A regular campaign will follow.
             if matches!(
                 &self.campaign,
                 Some(Campaign { purpose: Purpose::Challenge { .. }, stage, .. })
@@ -453,7 +447,7 @@ impl Bully {
         }
     }
 
-    /// The place of a node that `hear` has found to be a member.
+    /// Returns the member index of `node`, whose membership `hear` has already checked.
     fn index(&self, node: NodeId) -> usize {
         self.members.index_of(node).expect("checked by hear")
     }
@@ -463,14 +457,14 @@ impl Bully {
         self.last_round
     }
 
-    /// Says `message` to every other node, as soon as what was promised before is durable.
+    /// Sends `message` to every other node once all earlier promises are durable.
     fn tell_all(&self, message: Message, out: &mut EffectsOf<Self>) {
         for other in self.members.others(self.id) {
             out.send(other, message);
         }
     }
 
-    /// Goes on to `epoch`, which belongs to `to`, and sees to it that it stays so.
+    /// Promises `epoch` to node `to` and persists the promise.
     fn promise(&mut self, epoch: Epoch, to: NodeId, out: &mut EffectsOf<Self>) {
         self.seen = self.seen.max(epoch);
         if let Some(record) = self.voter.promise(epoch, to)
@@ -482,12 +476,12 @@ impl Bully {
         }
     }
 
-    /// A while, different for each node and each time, so that those who collided do not again.
+    /// Returns a random backoff, so that candidates that collided are unlikely to collide again.
     fn pause(&mut self) -> std::time::Duration {
         self.rng.span(self.config.answer_wait()..=self.config.timeout())
     }
 
-    /// A short while, by which nodes that hear the same thing at once act one after the other.
+    /// Returns a short random delay that staggers the nodes' reactions to the same message.
     fn jitter(&mut self) -> std::time::Duration {
         self.rng.span(std::time::Duration::ZERO..=self.config.answer_wait() / 4)
     }

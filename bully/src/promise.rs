@@ -1,17 +1,17 @@
-//! The voter's side of the guard: what a node has promised, and which candidate it is bound to.
+//! The voter's state: the highest promised epoch, and the node that the voter is bound to.
 
 use cluster::{CorruptRecords, Epoch, NodeId, Timestamp};
 
 use crate::message::Record;
 
-/// A node as a voter.
+/// The voting state of a node.
 ///
-/// Two different things bind it. A *promise* is for ever: an epoch, once given to a candidate, goes
-/// to no other, and no earlier epoch is ever dealt with again; it is on the disk before anyone
-/// hears of it. A *bond* is for a timeout: while it holds, no other candidate gets a vote; it is in
-/// memory only, so a node that boots acts as if it were bound.
+/// A voter makes two kinds of commitment. A *promise* is permanent: an epoch granted to a candidate is never granted to
+/// another, and earlier epochs are never accepted again. A promise is persisted before any other node learns of it. A
+/// *bond* lasts for one timeout, during which no other candidate gets a vote. A bond is kept only in memory, so a
+/// restarted node behaves as if it were bound.
 ///
-/// Invariant: `promised` never goes down while the node runs.
+/// Invariant: `promised` never decreases while the node runs.
 #[derive(Clone, Debug)]
 pub(crate) struct Voter {
     promised: Epoch,
@@ -19,31 +19,30 @@ pub(crate) struct Voter {
     bond: Option<Bond>,
 }
 
-/// The candidate or leader that a voter is bound to, and until when on its own clock.
+/// The candidate or leader that a voter is bound to, and the expiry time on the voter's clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Bond {
-    /// None after a boot: the voter has forgotten it.
+    /// `None` after a restart, when the voter does not know which node it was bound to.
     pub(crate) to: Option<(NodeId, Epoch)>,
     pub(crate) until: Timestamp,
 }
 
-/// What a voter decides about a ballot.
+/// A voter's decision on a vote request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum BallotDecision {
-    /// It may have the epoch.
+    /// The candidate may have the epoch.
     Grant,
-    /// The epoch, or a later one, is taken.
+    /// The voter has promised this epoch to another node, or has promised a later epoch.
     Outbid,
     /// The voter is bound to another node.
     Bound,
 }
 
 impl Voter {
-    /// A voter that remembers what its disk held. Who was promised an epoch need not be a member any
-    /// more: the epoch is taken all the same.
+    /// Restores a voter from its records. A promise remains binding even if its recipient has left the cluster.
     ///
     /// # Errors
-    /// When the epochs do not ascend: no run writes such records.
+    /// Fails if the epochs are not strictly increasing, which indicates corruption.
     pub(crate) fn recall(node: NodeId, records: &[Record]) -> Result<Self, CorruptRecords> {
         let mut voter = Self { promised: Epoch::ZERO, to: None, bond: None };
         for (position, record) in records.iter().enumerate() {
@@ -58,27 +57,27 @@ impl Voter {
         Ok(voter)
     }
 
-    /// The last epoch promised away.
+    /// Returns the highest promised epoch.
     pub(crate) fn promised(&self) -> Epoch {
         self.promised
     }
 
-    /// The voter's node.
+    /// Returns the node to which the highest epoch was promised.
     pub(crate) fn promised_to(&self) -> Option<NodeId> {
         self.to
     }
 
-    /// The node that it is bound to, or was.
+    /// Returns the latest bond, which may have expired.
     pub(crate) fn bond(&self) -> Option<Bond> {
         self.bond
     }
 
-    /// Whether the promises leave `epoch` to `node`.
+    /// Returns `true` if granting `epoch` to `node` is consistent with the earlier promises.
     pub(crate) fn may_have(&self, node: NodeId, epoch: Epoch) -> bool {
         epoch > self.promised || (epoch == self.promised && self.to == Some(node))
     }
 
-    /// What `candidate` gets if it asks for `epoch` at `now`.
+    /// Returns the decision on a request from `candidate` for `epoch` at `now`.
     pub(crate) fn judge(&self, candidate: NodeId, epoch: Epoch, now: Timestamp) -> BallotDecision {
         if !self.may_have(candidate, epoch) {
             BallotDecision::Outbid
@@ -89,13 +88,15 @@ impl Voter {
         }
     }
 
-    /// The bond that keeps it from voting for `candidate` at `now`, if any.
+    /// Returns the bond that prevents a vote for `candidate` at `now`, if any.
     pub(crate) fn bond_against(&self, candidate: NodeId, now: Timestamp) -> Option<Bond> {
         self.bond.filter(|bond| bond.until > now && bond.to.map(|(to, _)| to) != Some(candidate))
     }
 
-    /// Goes on to `epoch`, which belongs to `to`. Returns what must be on the disk before anyone
-    /// hears of it, if that is news.
+    /// Promises `epoch` to node `to`.
+    ///
+    /// Returns the record that must be durable before any reply is sent, or `None` if `epoch` is not above the current
+    /// promise.
     pub(crate) fn promise(&mut self, epoch: Epoch, to: NodeId) -> Option<Record> {
         if epoch <= self.promised {
             return None;
@@ -104,22 +105,22 @@ impl Voter {
         Some(Record::Promise { epoch, to })
     }
 
-    /// Is bound to `to` until `until`.
+    /// Binds the voter to node `to` until the given time.
     pub(crate) fn bind(&mut self, to: NodeId, epoch: Epoch, until: Timestamp) {
         self.bond = Some(Bond { to: Some((to, epoch)), until });
     }
 
-    /// Is bound until `until`, to a node that it has forgotten.
+    /// Binds the voter to an unknown node until the given time.
     pub(crate) fn bind_after_boot(&mut self, until: Timestamp) {
         self.bond = Some(Bond { to: None, until });
     }
 
-    /// `to` has said that it will never again lead `epoch`. True if that sets this voter free.
+    /// Ends the bond if it is to node `to` in `epoch`. Returns `true` if a bond was ended.
     pub(crate) fn release(&mut self, to: NodeId, epoch: Epoch) -> bool {
         self.release_if(|bond| bond.to == Some((to, epoch)))
     }
 
-    /// The leader of `epoch` will never lead it again. True if that sets this voter free.
+    /// Ends the bond if it is for `epoch`, which its leader has released. Returns `true` if a bond was ended.
     pub(crate) fn release_epoch(&mut self, epoch: Epoch) -> bool {
         self.release_if(|bond| bond.to.is_some_and(|(_, bound)| bound == epoch))
     }
@@ -157,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_goes_to_one_candidate_also_after_a_boot() {
+    fn epoch_is_granted_to_one_candidate_even_across_a_restart() {
         let mut voter = recall(&[]).unwrap();
         assert_eq!(voter.judge(A, e(3), at(0)), BallotDecision::Grant);
         let record = voter.promise(e(3), A).unwrap();
@@ -172,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bond_ends_by_time_or_by_the_word_of_whom_it_is_to() {
+    fn bond_ends_on_expiry_or_on_a_matching_release() {
         let mut voter = recall(&[]).unwrap();
         voter.promise(e(1), A);
         voter.bind(A, e(1), at(100));
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn records_that_no_run_writes_are_refused() {
+    fn records_with_non_increasing_epochs_are_rejected() {
         let position = |records: &[Record]| recall(records).unwrap_err().position;
         assert_eq!(position(&[promise(0, 1)]), 0);
         assert_eq!(position(&[promise(2, 1), promise(2, 2)]), 1);

@@ -1,21 +1,49 @@
-//! Nodes that are processes: [`cluster::net`] for this pattern.
+//! Support for running nodes as separate processes with [`cluster::net`].
 
 use std::time::Duration;
 
-use cluster::net::Server;
+use cluster::call::Caller;
+use cluster::net::{Remote, Server, StartError, parse_nodes};
 
-use crate::{Bully, Request};
+use crate::{Bully, Election, Request};
 
-/// How long to wait for a leader to resign. It leads on until every lead that it granted has ended: for one timeout at
-/// most, so this is enough for timeouts up to ten seconds. A leader that is stopped earlier breaks no promise: its
-/// voters then wait until they miss it.
+/// The time to wait for a leader to resign.
+///
+/// Resigning takes at most one election timeout, so this suffices for timeouts of up to ten seconds. Stopping a leader
+/// earlier is still safe, but its voters then have to wait for their timeout.
 const HAND_OVER: Duration = Duration::from_secs(10);
 
-/// What a server does before it [retires](Server::retire): if its node leads, the node resigns, so that the others need
-/// not wait until they miss it.
+/// Makes the server's node resign if it is the leader, so that the other nodes need not wait for a timeout.
+///
+/// Call this before [`Server::retire`].
 pub fn hand_over(server: &Server<Bully>) {
     if server.state().leads() {
-        // Whether it did or not: what is left to do is the same.
+        // The shutdown proceeds whether or not the resignation succeeds.
         let _ = server.ask(Request::Resign, HAND_OVER);
+    }
+}
+
+impl Election {
+    /// Creates a client for the cluster named `cluster`, whose nodes are listed as in `1=host:7001,2=host:7002`.
+    ///
+    /// Calls time out after 10 s unless [`with_timeout`](Self::with_timeout) is used.
+    ///
+    /// The connections are established in the background. To use TLS or other limits, build a [`Remote`] instead.
+    ///
+    /// # Errors
+    /// Returns [`StartError::Invalid`] if the name or the [node list](parse_nodes) is invalid, and
+    /// [`StartError::System`] if the operating system has run out of threads or file descriptors.
+    ///
+    /// # Panics
+    /// Panics if the operating system cannot start the timer thread.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// let election = bully::Election::connect_to("scheduler", "1=db-1:7001,2=db-2:7001,3=db-3:7001")?;
+    /// # Ok::<(), bully::cluster::net::StartError>(())
+    /// ```
+    pub fn connect_to(cluster: &str, nodes: &str) -> Result<Self, StartError> {
+        let remote = Remote::builder(cluster.parse()?, parse_nodes(nodes)?).connect()?;
+        Ok(Self::new(Caller::over(remote), Duration::from_secs(10)))
     }
 }

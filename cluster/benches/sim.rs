@@ -1,9 +1,8 @@
-//! What the worlds themselves cost: nodes that do next to nothing, so that all the time measured is
-//! the world's.
+//! Measures the overhead of the runtimes, using nodes that do almost no work.
 //!
-//! - `sim/gossip`: simulated events a second, five nodes that pass tokens round, with and without a
-//!   disk, a disturbed network, and many tokens under way;
-//! - `threads/echo`: round trips a second through one node's thread, at 1, 64 and 1024 in flight.
+//! - `sim/gossip`: simulated events per second, for five nodes that pass tokens around a ring. Variants add disk
+//!   writes, network delays or many tokens in flight.
+//! - `threads/echo`: round trips per second through a single node, with 1, 64 and 1024 requests in flight.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -14,7 +13,7 @@ use cluster::{
 };
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 
-/// Passes every token on to the next node, for ever; starts some when a timer rings.
+/// A node that forwards every token to the next node, and creates its initial tokens when its timer fires.
 struct Gossip {
     config: GossipConfig,
     next: NodeId,
@@ -112,7 +111,7 @@ fn simulated(criterion: &mut Criterion) {
     ] {
         group.bench_function(name, |bencher| {
             let mut sim = gossip(tokens, journal);
-            sim.inject(&Fault::Links(links)).expect("links take faults");
+            sim.inject(&Fault::Links(links)).expect("link faults are supported");
             run(&mut sim, 1_000);
             bencher.iter(|| run(&mut sim, EVENTS));
         });
@@ -137,7 +136,7 @@ fn threaded(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Makes `round_trips`, with at most `in_flight` unanswered at any time.
+/// Performs `round_trips` requests, with at most `in_flight` pending at a time. Returns the elapsed time.
 fn echo(cluster: &mut threads::Threads<Gossip>, round_trips: u64, in_flight: u64) -> Duration {
     let node = cluster.members()[0];
     let start = Instant::now();

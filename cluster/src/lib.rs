@@ -1,30 +1,14 @@
-//! The contract between coordination protocols and the worlds that run them.
+//! Runtimes for coordination protocols that are written as state machines without I/O. Implement [`Node`] once, and the
+//! protocol runs unchanged in a deterministic simulator, on threads, or over TCP.
 //!
-//! A protocol is a [`Node`]: a pure state machine. A world makes a [`Cluster`] of nodes and carries
-//! their effects out: [`sim`] in virtual time, from one seed; [`threads`] in real time, a thread a
-//! node; `net` (a feature) over TCP, a process a node. A protocol is written once and runs, unchanged,
-//! in each; and [`many`] nodes of a protocol make one, where there are many groups of them on the same
-//! machines.
-//!
-//! ```text
-//!  client ── submit ─▶ Cluster ─▶ world (sim │ threads │ net)
-//!                                   │ Input: Request · Message · Timer · Durable · Ended
-//!                                   ▼
-//!                                 Node::handle(now, input, &mut effects)     pure; one owner
-//!                                   │ Effect: Persist · Send · Respond · Emit · Forget, in order
-//!                                   ▼
-//!                                 world: one sync a batch, then what waited for it
-//!  client ◀── poll ── completion ◀──┴──▶ messages to the peers' nodes
-//! ```
-//!
-//! # The caller's loop
-//! A world is little more than this loop, once for every node. A program that embeds a node without a
-//! world writes the same lines:
+//! # Example
+//! A runtime is essentially the following loop, run for each node. A program can also use this loop to embed a node
+//! without a runtime:
 //!
 //! ```
 //! use cluster::{Boot, Effect, EffectsOf, Input, Members, Node, Now, PersistCount};
 //!
-//! /// Hands a batch of inputs to a node. Its disk is a list in memory.
+//! /// Passes a batch of inputs to a node whose disk is an in-memory list.
 //! fn turn<N: Node>(
 //!     node: &mut N,
 //!     now: Now,
@@ -43,70 +27,88 @@
 //!                 disk.push(record);
 //!                 wrote = true;
 //!             }
-//!             Effect::Send { .. } => { /* hand it to the transport: after the sync, if gated */ }
-//!             Effect::Respond { .. } => { /* hand it to the client: after the sync, if gated */ }
-//!             Effect::Emit(_) => { /* tell the application */ }
-//!             Effect::Forget { .. } => { /* older records may go; to keep them does no harm */ }
+//!             Effect::Send { .. } => { /* pass to the transport, after the sync if gated */ }
+//!             Effect::Respond { .. } => { /* pass to the client, after the sync if gated */ }
+//!             Effect::Emit(_) => { /* notify the application */ }
+//!             Effect::Forget { .. } => { /* optionally drop older records */ }
 //!         }
 //!     }
 //!     if wrote {
-//!         // … sync the disk, then tell the node how far it got. What that leads to is the next
-//!         // turn's business.
+//!         // Sync the disk here, then report the durable count to the node. The next turn
+//!         // executes the resulting effects.
 //!         node.handle(now, Input::Durable(out.persisted()), out);
 //!     }
-//!     // … and call again: at once, without inputs, after boot and whenever anything was written;
-//!     // otherwise when `node.deadline()` comes, or sooner if something arrives.
+//!     // After a boot or a write, call this function again immediately, without inputs.
+//!     // Otherwise call it at `node.deadline()`, or earlier if an input arrives.
 //! }
 //! ```
 //!
-//! # Invariants of absence
-//! No node reads a clock, draws randomness of its own, spawns, locks, or does I/O. Nothing waits
-//! for durability except by [`Gate::Durable`], and nothing that promises durability goes without.
+//! # Runtimes
+//! A runtime, called a *world* in the API, combines nodes into a [`Cluster`] and executes their effects:
+//!
+//! - [`sim`] runs the nodes in virtual time, deterministically from a seed.
+//! - [`threads`] runs the nodes in real time, on threads of a single process.
+//! - `net` (a Cargo feature) runs a process per node, connected over TCP.
+//!
+//! In addition, [`many`] combines the nodes of many replication groups on a machine into a single node.
+//!
+//! ```text
+//!  client ── submit ─▶ Cluster ─▶ world (sim │ threads │ net)
+//!                                   │ Input: Request · Message · Timer · Durable · Ended
+//!                                   ▼
+//!                                 Node::handle(now, input, &mut effects)     pure; one owner
+//!                                   │ Effect: Persist · Send · Respond · Emit · Forget, in order
+//!                                   ▼
+//!                                 world: one sync a batch, then what waited for it
+//!  client ◀── poll ── completion ◀──┴──▶ messages to the peers' nodes
+//! ```
+//!
+//! # Rules for nodes
+//! A node does not read a clock, use its own source of randomness, spawn threads, take locks or perform I/O.
+//! [`Gate::Durable`] is the only mechanism that holds an effect back for durability, and every effect that promises
+//! durability must use it.
 
-pub mod call;
-#[cfg(feature = "cli")]
-pub mod cli;
-#[cfg(feature = "command")]
-pub mod command;
 mod contract;
-mod digest;
-mod disk;
-mod effects;
-#[cfg(feature = "journal")]
-#[doc(hidden)]
-pub mod encoding;
-pub mod explore;
-mod fault;
-mod id;
-pub mod many;
-#[cfg(feature = "net")]
-pub mod net;
-mod node;
-mod planted;
-mod port;
-mod rng;
-mod settings;
-pub mod sim;
+#[cfg(feature = "command")]
+mod program;
+mod runtime;
+mod simulation;
 pub mod store;
-pub mod testing;
-pub mod threads;
-mod time;
 
-pub use contract::{Cluster, Completion, Emitted, Epoch, NoAnswer, NodeState, Role, TooLong};
-pub use digest::Digest;
-pub use effects::{Effect, Effects, Gate, PersistCount};
-pub use fault::{ClockFault, Cuts, Damage, DiskFault, Fault, LinkFault, Unsupported};
-pub use id::{InvalidConfig, Members, NodeId, RequestId};
-pub use node::{
+pub use contract::cluster::{
+    Cluster, Completion, Emitted, Epoch, NoAnswer, NoAnswerKind, NodeState, Role, TooLong,
+};
+pub use contract::digest::Digest;
+pub use contract::effects::{Effect, Effects, Gate, PersistCount};
+pub use contract::extended::Extended;
+pub use contract::fault::{ClockFault, Cuts, Damage, DiskFault, Fault, LinkFault, Unsupported};
+pub use contract::id::{InvalidConfig, Members, NodeId, RequestId};
+pub use contract::node::{
     AVAILABLE_PERCENT, Boot, CorruptRecords, DISK_REPLACED, EffectOf, EffectsOf, Input, InputOf,
     Node, Redirect, Standing,
 };
-pub use port::{Port, ReplyTo, Sink};
-pub use rng::Rng;
-pub use settings::Settings;
-pub use time::{Clock, Now, Timestamp, WallTime};
+pub use contract::port::{Port, ReplyTo, Sink};
+pub use contract::rng::Rng;
+pub use contract::settings::Settings;
+pub use contract::time::{Clock, Now, Timestamp, WallTime};
+#[cfg(feature = "cli")]
+#[doc(inline)]
+pub use program::cli;
+#[cfg(feature = "command")]
+#[doc(inline)]
+pub use program::command;
+#[cfg(feature = "journal")]
+#[doc(hidden)]
+pub use runtime::encoding;
+#[cfg(feature = "net")]
+#[doc(inline)]
+pub use runtime::net;
+#[doc(inline)]
+pub use runtime::{call, many, threads};
+#[doc(inline)]
+pub use simulation::{explore, sim, testing};
 
-/// Compiles and runs the example of the README.
+/// Compiles and runs the README's example as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;

@@ -1,6 +1,6 @@
-//! The six tests of a lock service's client, on three nodes, each a thread.
+//! Demonstrates the lock client in six scenarios, on three nodes that run on threads.
 //!
-//! `cargo run -p dlock --example demo`. Exits with an error if an expectation fails.
+//! Run it with `cargo run -p dlock --example demo`. It exits with an error if any step has an unexpected result.
 
 #![allow(clippy::print_stdout)]
 
@@ -44,7 +44,7 @@ fn acquire_and_release(client1: &Locks) -> Result<()> {
     println!("client1 released it; locked: false");
     let again = client1.release(&lease).wait();
     ensure!(again == Err(LockError::Refused(Error::NotHolder)), "released twice: {again:?}");
-    println!("to release it again is refused: not the holder");
+    println!("a second release is refused: not the holder");
     Ok(())
 }
 
@@ -78,7 +78,7 @@ fn expiration(client1: &Locks, client2: &Locks) -> Result<()> {
     let lease = client1.try_acquire("resource3", Some(SHORT_TTL)).wait()?;
     println!("client1 acquired resource3 for {SHORT_TTL:?}, {}", told(&lease));
     ensure!(client1.is_locked("resource3").wait()?, "it should be locked");
-    println!("locked: true; client1 is not heard of again");
+    println!("locked: true; client1 sends no further requests");
     let waited = until("the lease runs out", SHORT_TTL + SLACK, || {
         Ok(!client2.is_locked("resource3").wait()?)
     })?;
@@ -105,7 +105,7 @@ fn renewal(client1: &Locks) -> Result<()> {
     println!("renewed after {:.1?}, for {:?}: renewal {renewals}", start.elapsed(), 2 * SHORT_TTL);
     ensure!(renewals == 1, "renewed {renewals} times");
     std::thread::sleep(first_end.saturating_duration_since(Instant::now()) + SHORT_TTL / 4);
-    ensure!(Instant::now() < lease.valid_until, "this machine stood still: try again");
+    ensure!(Instant::now() < lease.valid_until, "this machine stalled; run it again");
     ensure!(client1.is_locked("resource4").wait()?, "the renewal should have lasted");
     println!("after {:.1?}, past the first lease, locked: true", start.elapsed());
     until("the renewed lease runs out", 2 * SHORT_TTL + SLACK, || {
@@ -143,7 +143,7 @@ fn blocking_acquire(client1: &Locks, client2: Locks) -> Result<()> {
     let lease = client1.try_acquire("resource6", None).wait()?;
     println!("client1 acquired resource6, {}", told(&lease));
     let short = client2.acquire("resource6", None, Duration::from_millis(200)).wait();
-    ensure!(short == Err(LockError::Refused(Error::WaitTimedOut)), "waited in vain: {short:?}");
+    ensure!(short == Err(LockError::Refused(Error::WaitTimedOut)), "expected timeout: {short:?}");
     println!("client2 waited 200ms for it: timeout");
     let waiting = std::thread::spawn(move || {
         println!("client2 waits for it again, for 3s");
@@ -154,10 +154,10 @@ fn blocking_acquire(client1: &Locks, client2: Locks) -> Result<()> {
         client2.release(&lease).wait()?;
         Ok::<_, LockError>(lease)
     });
-    until("client2 stands in line", SLACK, || {
+    until("client2 joins the queue", SLACK, || {
         Ok(client1.info("resource6").wait()?.is_some_and(|info| info.waiters == 1))
     })?;
-    println!("client1 sees one waiter in line");
+    println!("client1 sees one waiter in the queue");
     client1.release(&lease).wait()?;
     println!("client1 released it");
     let second = waiting.join().expect("the thread does not panic")?;
@@ -170,7 +170,7 @@ fn told(lease: &Lease) -> String {
     format!("token {}, valid for {left:.1?}", lease.token)
 }
 
-/// Waits until `is_so`, for at most `span`; returns how long that took.
+/// Waits at most `span` for `is_so` to return `true`, and returns the elapsed time.
 fn until(what: &str, span: Duration, mut is_so: impl FnMut() -> Result<bool>) -> Result<Duration> {
     let start = Instant::now();
     while !is_so()? {

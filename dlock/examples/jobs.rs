@@ -1,16 +1,17 @@
-//! A thousand jobs of 1 to 60 minutes, and ten schedulers that crash and are paused: each job takes effect once.
+//! Runs a thousand jobs of 1 to 60 minutes on ten schedulers that crash and pause. Each job takes effect exactly once.
 //!
-//! `cargo run -p dlock --example jobs` lets a night pass for each TTL, in virtual time. It fails when a job takes effect
-//! twice; add `unfenced` to see that happen, in a store that does not look at tokens.
+//! `cargo run -p dlock --example jobs` simulates a night in virtual time for each of several TTLs, and fails if a job
+//! takes effect twice. Add the argument `unfenced` to see that happen with a store that ignores fencing tokens.
 //!
 //! ```text
-//!  begin:   take the job's lock ─▶ show its token to the store, and see whether the job is done ─▶ work
-//!  work:    renew the lock at a third of its TTL; stop the job when that is refused
-//!  end:     deliver the result with the token; the store refuses a stale token, and a second result
+//!  begin:   acquire the job's lock ─▶ present its token to the store, and check whether the job is done ─▶ work
+//!  work:    renew the lock after each third of its TTL; stop the job if a renewal is rejected
+//!  end:     deliver the result with the token; the store rejects a stale token
 //! ```
 //!
-//! A scheduler that is paused while it delivers does not know that another has begun the job anew. The store does. The
-//! last columns count what a store without tokens would have done in the same run.
+//! A scheduler that is paused during delivery does not know that another scheduler has restarted the job, but the store
+//! does. The last column of the output counts the duplicates that a store without tokens would have accepted in the
+//! same run.
 
 #![allow(clippy::print_stdout)]
 
@@ -28,21 +29,21 @@ use dlock::{
 
 const JOBS: usize = 1_000;
 const SCHEDULERS: usize = 10;
-/// How many jobs a scheduler runs at a time.
+/// The number of jobs that a scheduler runs concurrently.
 const WORKERS: usize = 20;
 const MINUTE: Duration = Duration::from_secs(60);
-/// How long a result takes to be delivered: an upload, an invoice.
+/// The time needed to deliver a result, such as an upload or an invoice.
 const DELIVERY: Duration = Duration::from_secs(120);
-/// After how long a request is sent again that nobody has served.
+/// The delay before retrying a failed request.
 const REST: Duration = Duration::from_secs(1);
-/// After how long a worker looks again when there was nothing to do.
+/// The polling interval of a worker that found no job.
 const IDLE: Duration = Duration::from_secs(10);
 
 fn main() -> anyhow::Result<()> {
     let is_fenced = match std::env::args().nth(1).as_deref() {
         None => true,
         Some("unfenced") => false,
-        Some(other) => bail!("expected nothing or unfenced, and not {other:?}"),
+        Some(other) => bail!("expected no argument or `unfenced`, got {other:?}"),
     };
     println!(
         "{JOBS} jobs, {SCHEDULERS} schedulers; each of them is paused or dies every two hours or so.\n"
@@ -60,21 +61,21 @@ fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What a run came to, in which every job took effect.
+/// The statistics of a completed run.
 struct Outcome {
     elapsed: Duration,
     renewals: u64,
-    /// How often a job was begun.
+    /// The number of job starts, including restarts.
     begun: usize,
-    /// How long the jobs of a scheduler that died were begun by no other, on average.
+    /// The average time until another scheduler restarted a dead scheduler's job.
     waited: Duration,
-    /// How many jobs took effect exactly once.
+    /// The number of jobs that took effect exactly once.
     once: usize,
-    /// How many jobs would have taken effect twice, had the store not looked at tokens.
+    /// The number of jobs that would have taken effect more than once without fencing.
     twice: usize,
 }
 
-/// A job, and the token by which a scheduler has its lock.
+/// A job, and the fencing token under which a scheduler holds its lock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Hold {
     job: usize,
@@ -82,13 +83,13 @@ struct Hold {
 }
 
 impl Hold {
-    /// A job whose lock is still to be had.
+    /// Returns the placeholder for a job whose lock has not been acquired yet.
     fn of(job: usize) -> Self {
         Self { job, token: FencingToken::ZERO }
     }
 }
 
-/// What a scheduler does next. What is meant for an earlier life of it is void.
+/// A scheduler's next action. Actions scheduled before the scheduler crashed are discarded.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Deed {
     Look,
@@ -98,10 +99,10 @@ enum Deed {
     Send(Hold, Ask),
 }
 
-/// What is asked of the lock service.
+/// A request to the lock service.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Ask {
-    /// Which jobs are taken?
+    /// Lists the jobs that are locked.
     List,
     Acquire(u64),
     Renew,
@@ -110,13 +111,13 @@ enum Ask {
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Event {
-    /// Of the scheduler in that life.
+    /// An action of the given incarnation (`life`) of a scheduler.
     Scheduler {
         scheduler: usize,
         life: u32,
         deed: Deed,
     },
-    /// Something happens to a scheduler, or to the leader of the lock service.
+    /// A scheduler is paused or crashes.
     Trouble {
         scheduler: usize,
     },
@@ -127,24 +128,24 @@ enum Event {
 struct Scheduler {
     life: u32,
     paused_until: Timestamp,
-    /// The jobs that it has the lock of; with no token yet, those that it has asked for.
+    /// The jobs that the scheduler has locked. The token is zero while the acquire request is pending.
     holds: BTreeMap<usize, FencingToken>,
 }
 
-/// A job, and what the store of results knows of it.
+/// A job and its state in the result store.
 struct Job {
     length: Duration,
     fence: FencedResource<()>,
-    /// How often its result was taken.
+    /// The number of times that the store accepted the job's result.
     effects: usize,
-    /// How often a store without a fence would have taken it.
+    /// The number of times that a store without fencing would have accepted the result.
     deliveries: usize,
 }
 
-/// The schedulers, the lock service, and the store of results.
+/// The schedulers, the lock service and the result store.
 struct Run {
     ttl: Duration,
-    /// Whether the store looks at tokens.
+    /// Whether the store checks fencing tokens.
     is_fenced: bool,
     sim: Sim<LockNode>,
     rng: Rng,
@@ -154,7 +155,7 @@ struct Run {
     schedulers: Vec<Scheduler>,
     jobs: Vec<Job>,
     open: BTreeSet<usize>,
-    /// Jobs whose scheduler has died, and when.
+    /// The jobs whose scheduler has crashed, with the time of the crash.
     orphans: HashMap<usize, Timestamp>,
     waited: Duration,
     succeeded: usize,
@@ -165,7 +166,7 @@ struct Run {
 
 impl Run {
     fn new(ttl: Duration, is_fenced: bool) -> anyhow::Result<Self> {
-        // Jobs of minutes can wait for a failover of seconds: so the nodes need not talk twenty times a second.
+        // Jobs that take minutes tolerate a failover of seconds, so use a slower heartbeat than the default.
         let config = Config::default()
             .with_heartbeat(Duration::from_millis(500))
             .with_election_timeout(Duration::from_millis(1_500)..=Duration::from_millis(3_000));
@@ -222,7 +223,7 @@ impl Run {
     fn finish(mut self) -> anyhow::Result<Outcome> {
         while !self.open.is_empty() {
             let Some(&Reverse((at, event))) = self.events.peek() else {
-                bail!("no scheduler works")
+                bail!("no scheduler is running")
             };
             if let Some(completion) = self.sim.poll(at) {
                 self.answered(completion);
@@ -246,7 +247,7 @@ impl Run {
             Event::Scheduler { scheduler, life, deed } => {
                 let Scheduler { life: now, paused_until, .. } = self.schedulers[scheduler];
                 if paused_until > self.sim.now() {
-                    // Its timers go off when it wakes up.
+                    // Defer the event until the scheduler resumes.
                     self.events.push(Reverse((paused_until, event)));
                 } else if life == now {
                     self.act(scheduler, deed);
@@ -254,7 +255,7 @@ impl Run {
             }
             Event::Trouble { scheduler } => {
                 let pause = match self.rng.below(4) {
-                    0 => self.rng.span(MINUTE..=15 * MINUTE), // a machine that is moved
+                    0 => self.rng.span(MINUTE..=15 * MINUTE), // for example, a VM migration
                     _ => self.rng.span(REST..=MINUTE),
                 };
                 let now = self.sim.now();
@@ -282,7 +283,7 @@ impl Run {
         Ok(())
     }
 
-    /// Whether a scheduler still believes that it has this lock.
+    /// Returns `true` if the scheduler still believes that it holds this lock.
     fn has(&self, scheduler: usize, hold: Hold) -> bool {
         self.schedulers[scheduler].holds.get(&hold.job) == Some(&hold.token)
     }
@@ -298,15 +299,15 @@ impl Run {
                 self.later(DELIVERY, scheduler, Deed::Deliver(hold));
             }
             Deed::Deliver(hold) if self.has(scheduler, hold) => self.deliver(scheduler, hold),
-            // The lock was lost, and another worker has begun to look for a job.
+            // The lock was lost, and the worker is already looking for another job.
             Deed::Renew(_) | Deed::Finish(_) | Deed::Deliver(_) => {}
             Deed::Send(hold, ask) => self.send(scheduler, hold, ask),
         }
     }
 
-    /// Takes the first job that is neither done nor taken: one that a dead scheduler has begun comes before new ones.
+    /// Tries to lock the first job that is neither done nor locked. This puts abandoned jobs before new jobs.
     fn choose(&mut self, scheduler: usize, taken: &BTreeSet<usize>) {
-        // A lock would let its own scheduler in twice.
+        // Locks are reentrant, so the scheduler must skip the jobs that it already holds.
         let holds = &self.schedulers[scheduler].holds;
         let free =
             self.open.iter().copied().find(|job| !taken.contains(job) && !holds.contains_key(job));
@@ -323,7 +324,7 @@ impl Run {
     fn send(&mut self, scheduler: usize, hold: Hold, ask: Ask) {
         let life = self.schedulers[scheduler].life;
         let resource = Resource::new(hold.job.to_string());
-        // Each life is an owner of its own: it does not know what an earlier one held.
+        // Each incarnation is a separate owner, because it does not know which locks its predecessor held.
         let owner = Owner::new(format!("scheduler {scheduler}.{life}"));
         let (token, ttl) = (hold.token, Some(self.ttl));
         let request = match ask {
@@ -356,18 +357,18 @@ impl Run {
             (Ask::Renew, Ok(Ok(_))) => self.later(self.ttl / 3, scheduler, Deed::Renew(hold)),
             (Ask::Release, Ok(Ok(_) | Err(Error::NotHolder | Error::StaleToken { .. }))) => {}
             (Ask::Acquire(_), Ok(Err(Error::Held { .. }))) => {
-                // Another scheduler was quicker.
+                // Another scheduler acquired the lock first.
                 self.schedulers[scheduler].holds.remove(&hold.job);
                 self.later(REST, scheduler, Deed::Look);
             }
             (Ask::Renew, Ok(Err(Error::NotHolder | Error::StaleToken { .. }))) => {
-                // The lock is lost: the work is stopped, and its worker free.
+                // The lock is lost, so stop the job and free its worker.
                 if self.has(scheduler, hold) {
                     self.schedulers[scheduler].holds.remove(&hold.job);
                     self.later(REST, scheduler, Deed::Look);
                 }
             }
-            // Another node leads, or none does just now. The same request again takes effect once.
+            // The leader has changed or is unavailable. Retrying the same request is safe.
             (_, outcome) => {
                 let next = NodeId::new(self.leader.get() % 3 + 1);
                 self.leader = match outcome {
@@ -379,12 +380,12 @@ impl Run {
         }
     }
 
-    /// Whether the store lets this token in: a fence refuses one that is older than any that it has seen.
+    /// Returns `true` if the store accepts this token. A fenced store rejects any token below the highest seen.
     fn is_let_in(&mut self, hold: Hold) -> bool {
         !self.is_fenced || self.jobs[hold.job].fence.access(hold.token).is_ok()
     }
 
-    /// Shows the token to the store, which shuts out earlier holders, and begins the job if it is not done.
+    /// Presents the token to the store, which fences out earlier holders, and starts the job unless it is done.
     fn begin(&mut self, scheduler: usize, hold: Hold) {
         let is_let_in = self.is_let_in(hold);
         let Job { length, effects, .. } = self.jobs[hold.job];
@@ -402,7 +403,7 @@ impl Run {
         self.later(length, scheduler, Deed::Finish(hold));
     }
 
-    /// The result reaches the store.
+    /// Delivers a job's result to the store.
     fn deliver(&mut self, scheduler: usize, hold: Hold) {
         self.jobs[hold.job].deliveries += 1;
         if self.is_let_in(hold) {
@@ -412,7 +413,7 @@ impl Run {
         self.make_way(scheduler, hold);
     }
 
-    /// Gives a job's lock back; its worker looks for another job.
+    /// Releases a job's lock and lets its worker look for another job.
     fn make_way(&mut self, scheduler: usize, hold: Hold) {
         self.schedulers[scheduler].holds.remove(&hold.job);
         self.send(scheduler, hold, Ask::Release);

@@ -1,4 +1,4 @@
-//! A lock as a simple leader election: of three copies of a program, one at a time acts.
+//! Uses a lock as a simple leader election: only one of three copies of a program acts at a time.
 
 #![allow(clippy::print_stdout)]
 
@@ -14,15 +14,15 @@ use dlock::{Config, FencedResource, LockNode, Locks};
 const TTL: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What the leader changes. It refuses the tokens of earlier leaders.
+/// The resource that the leader modifies. It rejects the tokens of earlier leaders.
 type Journal = Mutex<FencedResource<Vec<String>>>;
 
-/// One copy: waits until it leads, acts three times, and makes way.
+/// Runs a copy of the program, which waits to become leader, acts three times, and steps down.
 fn run(copy: &str, locks: &Locks, journal: &Journal) -> anyhow::Result<()> {
     let lease = locks.acquire("leader", Some(TTL), PATIENCE).wait()?;
-    let leading = locks.keep(lease, TTL); // renewed until it is dropped
+    let leading = locks.keep(lease, TTL); // renewed until dropped
     for _ in 0..3 {
-        leading.lease()?; // no further when another copy may lead
+        leading.lease()?; // stop if another copy may be the leader
         let mut journal = journal.lock().expect("no copy panics");
         journal.access(leading.token())?.push(format!("{copy}, token {}", leading.token()));
     }

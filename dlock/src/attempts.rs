@@ -1,21 +1,21 @@
-//! Attempts at locks that are under way, for programs that must not end before them.
+//! Tracks pending lock attempts, so that a program can wait for them to finish before it exits.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
-/// Those of one handle and its clones.
+/// The pending attempts of a `Locks` handle and its clones.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Attempts(Arc<Mutex<Open>>);
 
 #[derive(Debug, Default)]
 struct Open {
     count: usize,
-    /// The tasks that wait until there is none.
+    /// The tasks waiting for `count` to reach zero.
     waiting: Vec<Waker>,
 }
 
-/// One of them, until it is dropped.
+/// A guard that counts an attempt as pending until it is dropped.
 #[derive(Debug)]
 pub(crate) struct OpenAttempt(Attempts);
 
@@ -29,7 +29,7 @@ impl Attempts {
         OpenAttempt(self.clone())
     }
 
-    /// Returns when none is under way.
+    /// Waits until no attempt is pending.
     pub(crate) async fn over(&self) {
         poll_fn(|context| {
             let mut open = self.open();

@@ -1,4 +1,4 @@
-//! The leader's reading of the replicated time.
+//! The leader's clock for log time, the replicated time by which leases expire.
 
 use std::hash::Hash;
 use std::time::Duration;
@@ -9,16 +9,18 @@ use raft::Term;
 
 use crate::LogTime;
 
-/// How a leader stamps commands: it takes over the last time in its log, and counts on by its own
-/// monotonic clock from the moment it knows that it leads.
+/// The clock with which a leader timestamps commands.
+///
+/// The clock starts at the last timestamp in the leader's log, and advances with the leader's monotonic clock from the
+/// moment the node becomes leader.
 ///
 /// ```text
 ///  log time   … ──────────●                 ●───────────────
 ///                last entry of term 3       first of term 4
 ///  true time  … ──────────●─── no leader ───●───────────────
 /// ```
-/// The time without a leader does not count. So log time never runs faster than true time (as far as the leaders'
-/// clocks do not), and a failover can only lengthen a lease.
+/// Time without a leader is not counted. Log time therefore never runs faster than the leaders' clocks, and a failover
+/// can only lengthen a lease.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogClock {
     pub(crate) term: Term,
@@ -28,42 +30,43 @@ pub(crate) struct LogClock {
 }
 
 impl LogClock {
-    /// The clock of a leader of `term` that knows of it at `now` and has a log up to `base`.
+    /// Starts the clock for a node that became leader of `term` at `now`. `base` is the last timestamp in its log.
     pub(crate) fn start(term: Term, base: LogTime, now: Timestamp) -> Self {
         Self { term, base, since: now, last: base }
     }
 
-    /// What it shows at `now`.
+    /// Returns the log time at `now`.
     pub(crate) fn read(&self, now: Timestamp) -> LogTime {
         self.base.after(now.since(self.since)).max(self.last)
     }
 
-    /// The stamp for a command proposed at `now`: not before any other.
+    /// Returns the timestamp for a command proposed at `now`. Timestamps never decrease.
     pub(crate) fn stamp(&mut self, now: Timestamp) -> LogTime {
         self.last = self.read(now);
         self.last
     }
 
-    /// The latest stamp in the log, committed or not.
+    /// Returns the latest timestamp in the log, whether committed or not.
     pub(crate) fn last(&self) -> LogTime {
         self.last
     }
 
-    /// Writes all that decides what it will show.
+    /// Adds all state that determines future readings to the fingerprint.
     pub(crate) fn fingerprint(&self, frame: &Frame<'_>, into: &mut Fingerprint) {
         (self.term, self.base, self.last).hash(into);
         frame.span(self.since).hash(into);
     }
 
-    /// When, on the leader's own clock, it will show `at`.
+    /// Returns the monotonic time at which the log time will reach `at`.
     pub(crate) fn when(&self, at: LogTime) -> Timestamp {
         let ahead: Duration = at.since(self.base);
         self.since + ahead
     }
 }
 
-/// A replica's own clock, for the planted bug of consulting it while applying. Without the feature
-/// `mutants` it has no size and shows nothing.
+/// A replica's local clock, used only by the planted bug that reads it while applying commands.
+///
+/// Without the `mutants` feature, this type is zero-sized and always reads zero.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OwnClock {
     #[cfg(feature = "mutants")]

@@ -1,23 +1,23 @@
-//! What all nodes of one lock service are configured with alike.
+//! The configuration, which must be the same on all nodes of a lock service.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use cluster::InvalidConfig;
-use serde::{Deserialize, Serialize};
 
 use crate::LockTable;
 #[cfg(feature = "mutants")]
 use crate::mutants::Mutant;
 use crate::mutants::Planted;
+use crate::table::Limits;
 
-/// How large a command may be, in bytes, and so the names in it: the table remembers thousands of them.
+/// The maximum size of a command in bytes. This bounds the names, of which the lock table stores thousands.
 const COMMAND_MAX: usize = 4096;
 
 /// The settings of a lock service. [`Config::default`] is safe on a local network.
 ///
-/// What [`Config::with_ttl_default`] and its like are given is checked when the cluster starts; all
-/// nodes must be given the same.
+/// The values passed to setters such as [`Config::with_ttl_default`] are validated when the cluster starts. All nodes
+/// must use the same values.
 #[derive(Clone, Debug)]
 pub struct Config {
     election_timeout: RangeInclusive<Duration>,
@@ -35,22 +35,13 @@ pub struct Config {
     pub(crate) planted: Planted,
 }
 
-/// The bounds that the table itself keeps. They are part of what replicas agree on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Limits {
-    pub(crate) waiters_max: usize,
-    pub(crate) holds_max: usize,
-}
-
-impl Limits {
-    /// What holds in every log until a leader says otherwise: never to be changed.
-    pub(crate) const FIRST: Self = Self { waiters_max: 1024, holds_max: 1024 };
-}
-
 impl Default for Config {
-    /// TTLs of 30 s, within 10 ms and an hour; at most 1024 waiters a lock, each silent for 10 s at most, and 1024
-    /// holds an owner; an election after 150 to 300 ms of silence, a heartbeat every 50 ms; a snapshot of the table
-    /// every 10 000 commands, with 1000 commands kept before it.
+    /// Returns the default configuration:
+    /// - a default TTL of 30 s, and allowed TTLs from 10 ms to one hour;
+    /// - at most 1024 waiters per lock, each of which is dropped after 10 s without a retry;
+    /// - at most 1024 holds per owner and lock;
+    /// - an election timeout of 150 to 300 ms, and a heartbeat every 50 ms;
+    /// - a snapshot every 10 000 commands, with the 1000 commands before it kept in the log.
     fn default() -> Self {
         Self {
             election_timeout: Duration::from_millis(150)..=Duration::from_millis(300),
@@ -70,24 +61,25 @@ impl Default for Config {
     }
 }
 
-// Settings.
+// Setters.
 impl Config {
-    /// How long a follower waits for its leader before it stands for election, drawn anew each time.
-    /// Must be longer than [`Config::with_heartbeat`].
+    /// Sets the range of the time that a follower waits for the leader before starting an election.
+    ///
+    /// Each timeout is drawn at random from the range, and must be longer than [`Config::with_heartbeat`].
     #[must_use]
     pub fn with_election_timeout(mut self, range: RangeInclusive<Duration>) -> Self {
         self.election_timeout = range;
         self
     }
 
-    /// How often a leader is heard of.
+    /// Sets the interval between the leader's heartbeats.
     #[must_use]
     pub fn with_heartbeat(mut self, period: Duration) -> Self {
         self.heartbeat = period;
         self
     }
 
-    /// How long a lease lasts if the request does not say. Within [`Config::with_ttl_min`] and
+    /// Sets the TTL for requests that specify none. It must lie between [`Config::with_ttl_min`] and
     /// [`Config::with_ttl_max`].
     #[must_use]
     pub fn with_ttl_default(mut self, ttl: Duration) -> Self {
@@ -95,31 +87,35 @@ impl Config {
         self
     }
 
-    /// The shortest TTL that is granted; above zero. A lease shorter than a round of replication is
-    /// over before its holder knows of it.
+    /// Sets the minimum TTL, which must be greater than zero.
+    ///
+    /// A lease shorter than one round of replication expires before its holder receives the grant.
     #[must_use]
     pub fn with_ttl_min(mut self, ttl: Duration) -> Self {
         self.ttl_min = ttl;
         self
     }
 
-    /// The longest TTL that is granted: a dead holder's lock is free after so long at the latest,
-    /// not counting time without a leader, and counting from the last change of leader.
+    /// Sets the maximum TTL.
+    ///
+    /// A dead holder's lock is freed within this time, measured from the last leader change and excluding any time
+    /// without a leader.
     #[must_use]
     pub fn with_ttl_max(mut self, ttl: Duration) -> Self {
         self.ttl_max = ttl;
         self
     }
 
-    /// How many attempts may wait for one lock. Zero: none. What the leader is given counts, from the moment at
-    /// which it leads; who waits already stays.
+    /// Sets the maximum number of waiters per lock. Zero disables waiting.
+    ///
+    /// The leader's setting applies from the moment that it is elected. Existing waiters stay in the queue.
     #[must_use]
     pub fn with_waiters_max(mut self, count: usize) -> Self {
         self.waiters_max = count;
         self
     }
 
-    /// Elections as the paper has them, without what [`raft`] adds by default: see
+    /// Uses elections as described in the Raft paper, without the extensions that [`raft`] enables by default. See
     /// [`raft::Config::with_textbook_elections`].
     #[must_use]
     pub fn with_textbook_elections(mut self) -> Self {
@@ -127,46 +123,48 @@ impl Config {
         self
     }
 
-    /// Takes every node for who it says it is, whatever has become of its disk: for models. See
-    /// [`raft::Config::trusting_disks`].
+    /// Disables the detection of replaced disks, for model checking. See [`raft::Config::trusting_disks`].
     #[must_use]
     pub fn trusting_disks(mut self) -> Self {
         self.trusting_disks = true;
         self
     }
 
-    /// How often one owner may hold one lock at a time; at least once. What the leader is given counts, as of the
-    /// [waiters](Config::with_waiters_max).
+    /// Sets the maximum number of reentrant holds that an owner may have on a lock. It must be at least 1.
+    ///
+    /// As with the limit on [waiters](Config::with_waiters_max), the leader's setting applies.
     #[must_use]
     pub fn with_holds_max(mut self, count: usize) -> Self {
         self.holds_max = count;
         self
     }
 
-    /// How long a waiter in line may be silent, in log time: unless it asks again before, it loses its place, so that
-    /// the dead are not served for a TTL each. Above zero. [`Locks`](crate::Locks) asks again every two seconds at
-    /// least; give it a few times as long. What the leader is given when a wait begins counts.
+    /// Sets the log time after which a waiter that has not repeated its request is removed from the queue.
+    ///
+    /// Without this timeout, each dead waiter would be granted the lock and hold it for a full TTL. The value must be
+    /// greater than zero. [`Locks`](crate::Locks) repeats its request at least every two seconds, so use a few times
+    /// that interval. Each wait uses the leader's setting at the time that the wait starts.
     #[must_use]
     pub fn with_waiter_silence_max(mut self, span: Duration) -> Self {
         self.waiter_silence_max = span;
         self
     }
 
-    /// After how many commands a node writes the table down, so that it can drop the log before.
+    /// Sets the number of commands between snapshots of the lock table. A snapshot allows the log to be compacted.
     #[must_use]
     pub fn with_snapshot_every(mut self, commands: u64) -> Self {
         self.snapshot_every = commands;
         self
     }
 
-    /// How many commands a node keeps before its last snapshot, for followers a little behind.
+    /// Sets the number of commands kept in the log before the latest snapshot, for followers that lag slightly.
     #[must_use]
     pub fn with_keep_behind(mut self, commands: u64) -> Self {
         self.keep_behind = commands;
         self
     }
 
-    /// Plants a bug, for tests of the judges.
+    /// Plants the bug `mutant`, to verify that the checkers detect it.
     #[cfg(feature = "mutants")]
     #[must_use]
     pub fn plant(mut self, mutant: Mutant) -> Self {
@@ -183,9 +181,9 @@ impl Config {
     }
 }
 
-// Reading.
+// Getters and validation.
 impl Config {
-    /// An empty table with these settings, to be driven by hand.
+    /// Returns an empty lock table with these settings, for applying commands directly.
     pub fn table(&self) -> LockTable {
         LockTable::new(self.limits(), self.planted)
     }
@@ -198,7 +196,7 @@ impl Config {
         self.waiter_silence_max
     }
 
-    /// The settings of the log under the table.
+    /// Returns the configuration of the underlying Raft log.
     pub(crate) fn raft(&self) -> raft::Config<LockTable> {
         let config = raft::Config::new(LockTable::new(Limits::FIRST, self.planted))
             .with_election_timeout(self.election_timeout.clone())
@@ -210,15 +208,15 @@ impl Config {
         if self.textbook_elections { config.with_textbook_elections() } else { config }
     }
 
-    /// How long to leave the log alone after it refused a tick.
+    /// Returns the delay before retrying a tick that the log rejected.
     pub(crate) fn tick_retry(&self) -> Duration {
         self.heartbeat
     }
 
-    /// The TTL to grant where `asked` was asked.
+    /// Returns the requested TTL, or the default if `asked` is `None`.
     ///
     /// # Errors
-    /// [`crate::Error::InvalidTtl`] if it is out of bounds.
+    /// Returns [`crate::Error::InvalidTtl`] if the TTL is outside the configured range.
     pub(crate) fn ttl(&self, asked: Option<Duration>) -> Result<Duration, crate::Error> {
         let ttl = asked.unwrap_or(self.ttl_default);
         let (min, max) = (self.ttl_min, self.ttl_max);
@@ -229,7 +227,7 @@ impl Config {
         }
     }
 
-    /// Whether the lock table's own settings make sense; the log's are checked by `raft`.
+    /// Validates the lock table's settings. `raft` validates the log's settings.
     pub(crate) fn check(&self) -> Result<(), InvalidConfig> {
         let invalid = |field, value: Duration, expected: String| {
             Err(InvalidConfig::new(field, format!("{value:?}"), expected))

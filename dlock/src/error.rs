@@ -1,4 +1,4 @@
-//! Why a request was refused, and what became of it.
+//! Errors returned by a node, and their effect on the lock state.
 
 use std::time::Duration;
 
@@ -7,100 +7,105 @@ use serde::{Deserialize, Serialize};
 
 use crate::{FencingToken, Owner};
 
-/// Why a request was not granted. Each variant says its effect.
+/// The reason why a request failed. Each variant states whether the request had an effect.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
 pub enum Error {
     /// Another owner holds the lock. Nothing was done.
     #[error("held by {owner} for at most {remaining:?} more unless renewed; nothing was done")]
     Held {
-        /// The holder.
+        /// The current holder.
         owner: Owner,
-        /// What is left of the lease, in log time, unless it is renewed.
+        /// The log time remaining on the lease, unless it is renewed.
         remaining: Duration,
     },
-    /// The wait ended before the lock came free, or no client had asked for the attempt for
-    /// [too long](crate::Config::with_waiter_silence_max). It is out of the queue; it holds nothing and never will.
-    #[error("the wait ended before the lock came free; the attempt left the queue")]
+    /// The wait timed out, or the client did not repeat its request [in time](crate::Config::with_waiter_silence_max).
+    /// The attempt was removed from the queue and will never be granted.
+    #[error("timed out waiting for the lock; the attempt left the queue")]
     WaitTimedOut,
-    /// The attempt was cancelled. It holds nothing and never will.
+    /// The attempt was cancelled. It does not hold the lock and will never be granted.
     #[error("the attempt was cancelled; it holds nothing")]
     Cancelled,
-    /// As many wait for this lock as may. Nothing was done.
-    #[error("{waiters_max} attempts wait for this lock already, and no more may; nothing was done")]
+    /// The lock's wait queue is full. Nothing was done.
+    #[error("the wait queue of this lock is full ({waiters_max} waiters); nothing was done")]
     QueueFull {
-        /// How many may.
+        /// The maximum number of waiters per lock.
         waiters_max: usize,
     },
-    /// The owner holds this lock as often as it may. Nothing was done.
+    /// The owner has reached the limit of reentrant holds on this lock. Nothing was done.
     #[error(
-        "the owner holds this lock {holds_max} times already, and no more may; nothing was done"
+        "the owner has reached the limit of {holds_max} reentrant holds on this lock; nothing was done"
     )]
     TooManyHolds {
-        /// How often it may.
+        /// The maximum number of holds per owner and lock.
         holds_max: usize,
     },
-    /// The owner does not hold this lock, or has given this hold back: it never had it, released
-    /// it, or lost it by expiry. Nothing was done.
+    /// The owner does not have this lock or this hold, because it was never acquired, was already released, or has
+    /// expired. Nothing was done.
     #[error("the owner does not hold this lock (any more); nothing was done")]
     NotHolder,
-    /// The owner holds this lock, but by another grant than the token says. Nothing was done.
-    #[error("the owner holds this lock by token {current}, not by the one given; nothing was done")]
+    /// The owner holds this lock, but under a different fencing token than the request gave. Nothing was done.
+    #[error("the token does not match the lock's current token {current}; nothing was done")]
     StaleToken {
-        /// The token of the present grant.
+        /// The token of the current grant.
         current: FencingToken,
     },
-    /// The TTL asked for is out of bounds (zero always is). Nothing was done.
+    /// The requested TTL is outside the configured range, which never includes zero. Nothing was done.
     #[error("ttl is {ttl:?}, expected {min:?} to {max:?}; nothing was done")]
     InvalidTtl {
-        /// What was asked.
+        /// The requested TTL.
         ttl: Duration,
-        /// The least that this cluster grants.
+        /// The minimum TTL that the cluster grants.
         min: Duration,
-        /// The most.
+        /// The maximum TTL that the cluster grants.
         max: Duration,
     },
-    /// This node does not lead. Nothing was done.
+    /// This node is not the leader. Nothing was done.
     #[error("this node does not lead ({}); nothing was done", hint(*.leader))]
     NotLeader {
         /// The leader, if the node knows it.
         leader: Option<NodeId>,
     },
-    /// No node took the lead over within an election timeout, or there is no other. No lock has changed; whether this
-    /// node still leads depends on why.
-    #[error("nobody took the lead over; no lock has changed")]
+    /// The leadership transfer failed, because no node took over within an election timeout or there is no other node.
+    /// No lock has changed. This node may or may not still be the leader.
+    #[error("no other node took over the leadership; no lock has changed")]
     NotHandedOver,
-    /// The leader has more under way than it takes. Nothing was done.
-    #[error("too many requests are under way; nothing was done")]
+    /// The leader has too many requests in progress. Nothing was done.
+    #[error("too many requests are in progress; nothing was done")]
     Overloaded,
-    /// The node lost its leadership while the request was under way, or later ones of the same attempt have
-    /// taken its place. It may have happened, or may happen yet: ask again with the same attempt, or cancel it.
-    #[error("the node can no longer say what becomes of the request; its effect is unknown")]
+    /// The node lost its leadership while the request was in progress, or later retries of the same attempt superseded
+    /// the request. The request may have taken effect, or may still do so. Retry with the same attempt id, or cancel
+    /// the attempt.
+    #[error("the node cannot track the request any further; its effect is unknown")]
     Unknown,
-    /// The names in the request are longer than an entry of the log may be. Nothing was done.
+    /// The names in the request exceed the maximum size of a log entry. Nothing was done.
     #[error("the request has {bytes} bytes, expected at most {limit}; nothing was done")]
     TooLarge {
-        /// How large it is.
+        /// The size of the request in bytes.
         bytes: usize,
-        /// How large it may be.
+        /// The maximum size in bytes.
         limit: usize,
     },
-    /// There is no such node, or it did not catch up with the log in time; or the leader is not done with another such
-    /// request, or has led for too short a time: ask again. Nothing was done.
+    /// The node could not be readmitted. Nothing was done.
+    ///
+    /// Either the node does not exist, or it did not catch up with the log in time. The request also fails, and can be
+    /// retried, while another membership change is in progress or the leader is newly elected.
     #[error(
-        "there is no such node, or it did not catch up, or another is being readmitted; nothing was done"
+        "the node is unknown or did not catch up, or another change is in progress; nothing was done"
     )]
     NotReadmitted,
-    /// There is no such node; or too few of those that would be left are heard of to serve on; or the leader is not
-    /// done with another such request, or has led for too short a time: ask again. Nothing was done.
+    /// The node could not be removed. Nothing was done.
+    ///
+    /// Either the node does not exist, or too few of the remaining nodes are reachable to form a majority. The request
+    /// also fails, and can be retried, while another membership change is in progress or the leader is newly elected.
     #[error(
-        "there is no such node, or too few others are heard of, or another change is under way; nothing was done"
+        "the node is unknown, too few other nodes are reachable, or another change is in progress; nothing was done"
     )]
     NotRemoved,
 }
 
 fn hint(leader: Option<NodeId>) -> String {
-    leader.map_or_else(|| "nor does it know who does".to_owned(), |leader| format!("try {leader}"))
+    leader.map_or_else(|| "the leader is unknown".to_owned(), |leader| format!("try {leader}"))
 }
 
 impl From<raft::Error> for Error {

@@ -1,16 +1,16 @@
-//! A resource that checks tokens: the other half of a lock.
+//! A resource that checks fencing tokens, which a lock needs in order to be safe.
 
 use serde::{Deserialize, Serialize};
 
 use crate::FencingToken;
 
-/// A value that refuses an older token than it has seen.
+/// A value that rejects access with a fencing token below the highest that it has seen.
 ///
-/// A lock alone cannot exclude a holder that stalls, loses its lease without noticing, and goes on writing. The
-/// resource can, if every write brings its grant's token along: after the first write by the new holder, with the
-/// greater token, the old one's are refused. (M. Kleppmann, "How to do distributed locking", 2016.)
+/// A lock alone cannot exclude a holder that stalls, loses its lease without noticing, and then continues to write. The
+/// resource can, if every write carries the token of its grant: after the new holder's first write, which has a greater
+/// token, the old holder's writes are rejected. (M. Kleppmann, "How to do distributed locking", 2016.)
 ///
-/// An equal token is the same grant, so the same holder, and is let in as often as it comes.
+/// An equal token belongs to the same grant and therefore the same holder, so it is accepted any number of times.
 ///
 /// ```
 /// use dlock::{FencedResource, FencingToken};
@@ -25,8 +25,8 @@ use crate::FencingToken;
 /// # Ok::<(), dlock::Fenced>(())
 /// ```
 ///
-/// What it protects against is only what goes through it. It must live where the writes happen, and
-/// remember the newest token as durably as what it protects: write the two down together, as one value.
+/// Only accesses that go through this type are protected. It must reside where the writes are applied, and the highest
+/// token must be as durable as the data. Persist both together, as a single value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FencedResource<T> {
     value: T,
@@ -34,26 +34,26 @@ pub struct FencedResource<T> {
     refused: u64,
 }
 
-/// The token is older than one that was here before. Nothing was done.
+/// The error returned for a token below the highest that the resource has seen. Nothing was done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
-#[error("token {offered} is stale: {newest} was here before; nothing was done")]
+#[error("token {offered} is stale: {newest} has already been seen; nothing was done")]
 pub struct Fenced {
-    /// The token that was offered.
+    /// The rejected token.
     pub offered: FencingToken,
-    /// The newest one seen.
+    /// The highest token that the resource has seen.
     pub newest: FencingToken,
 }
 
 impl<T> FencedResource<T> {
-    /// `value`, untouched yet.
+    /// Wraps `value`. No token has been seen yet.
     pub fn new(value: T) -> Self {
         Self { value, newest: FencingToken::ZERO, refused: 0 }
     }
 
-    /// The value, to change it, for the holder of `token`; older tokens are refused from now on.
+    /// Returns mutable access to the value for the holder of `token`. Lower tokens are rejected afterwards.
     ///
     /// # Errors
-    /// [`Fenced`], naming both tokens, when a newer one was here before.
+    /// Returns [`Fenced`], which contains both tokens, if a higher token has been seen.
     pub fn access(&mut self, token: FencingToken) -> Result<&mut T, Fenced> {
         if token < self.newest {
             self.refused += 1;
@@ -63,22 +63,22 @@ impl<T> FencedResource<T> {
         Ok(&mut self.value)
     }
 
-    /// The value, to look at, which needs no token.
+    /// Returns a shared reference to the value. No token is required.
     pub fn get(&self) -> &T {
         &self.value
     }
 
-    /// The newest token seen; [`FencingToken::ZERO`] before the first.
+    /// Returns the highest token seen, or [`FencingToken::ZERO`] before the first access.
     pub fn newest(&self) -> FencingToken {
         self.newest
     }
 
-    /// How many accesses were refused.
+    /// Returns the number of rejected accesses.
     pub fn refused(&self) -> u64 {
         self.refused
     }
 
-    /// The value, without its guard.
+    /// Consumes the wrapper and returns the value.
     pub fn into_inner(self) -> T {
         self.value
     }

@@ -1,4 +1,4 @@
-//! Names and numbers: of resources, owners, grants, attempts, and of the time in the log.
+//! Identifiers for resources, owners, grants and attempts, and the log time.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,12 +14,12 @@ macro_rules! name {
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// The one called `name`. Any text will do; cloning shares it.
+            /// Creates an identifier from any string. Clones share the allocation.
             pub fn new(name: impl Into<Arc<str>>) -> Self {
                 Self(name.into())
             }
 
-            /// Its name.
+            /// Returns the name as a string slice.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -52,43 +52,45 @@ macro_rules! name {
 }
 
 name! {
-    /// What is locked, by name. Prints as the name.
+    /// The name of a lock. Formatted as the plain name.
     Resource
 }
 
 name! {
-    /// The owner of a lock: all that share this name share the lock (re-entrantly), so it must be unique to a process
-    /// or a task, as [`Locks::new`](crate::Locks::new) makes it. Prints as the name.
+    /// The name of a lock owner. Formatted as the plain name.
+    ///
+    /// All clients with the same owner name share its locks reentrantly, so the name must be unique to a process or
+    /// task. [`Locks::new`](crate::Locks::new) generates such a name.
     Owner
 }
 
-/// The number of a grant: greater than the number of every grant before it, of any resource of the
-/// cluster, for ever.
+/// The sequence number of a grant. It is greater than the token of every earlier grant in the cluster, for any
+/// resource.
 ///
-/// Hand it along with every write to what the lock protects, and let that refuse a token older than
-/// the newest it has seen; see [`FencedResource`](crate::FencedResource). Prints as `f7`.
+/// Send the token with every write to the protected resource, which must reject any token below the highest that it has
+/// seen. See [`FencedResource`](crate::FencedResource). Formatted as `f7`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct FencingToken(u64);
 
 impl FencingToken {
-    /// Before the first grant; no grant has it.
+    /// A token below that of every grant.
     pub const ZERO: Self = Self(0);
 
-    /// The token numbered `number`.
+    /// Creates a token from its number.
     pub const fn new(number: u64) -> Self {
         Self(number)
     }
 
-    /// Its number.
+    /// Returns the token's number.
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The one after it.
+    /// Returns the next token.
     ///
     /// # Panics
-    /// After 2^64 - 1 grants: a billion a second for five centuries.
+    /// Panics on overflow after 2^64 - 1 grants, which would take five centuries at a billion grants per second.
     pub const fn next(self) -> Self {
         Self(self.0.checked_add(1).expect("fewer than 2^64 grants"))
     }
@@ -106,21 +108,21 @@ impl fmt::Display for FencingToken {
     }
 }
 
-/// The name of one wish for a lock, chosen by the client and unique among all of its owner's.
+/// The id of a single attempt to acquire a lock. The client chooses the id, which must be unique for the owner.
 ///
-/// A client that had no answer asks again with the same one, and gets what the first asking got.
-/// Prints as `a5`.
+/// A client that received no reply retries with the same id, and gets the result of the original request. Formatted as
+/// `a5`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct AttemptId(u64);
 
 impl AttemptId {
-    /// The attempt numbered `number`.
+    /// Creates an attempt id from its number.
     pub const fn new(number: u64) -> Self {
         Self(number)
     }
 
-    /// Its number.
+    /// Returns the attempt's number.
     pub const fn get(self) -> u64 {
         self.0
     }
@@ -132,24 +134,24 @@ impl fmt::Debug for AttemptId {
     }
 }
 
-/// Where an acquire came in the order in which the cluster received them: the count of those that
-/// the log holds up to it. First come, first served is by this order. Prints as `q5`.
+/// The position of an acquire request among all acquire requests in the log. Waiters are served in this order.
+/// Formatted as `q5`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Arrival(u64);
 
 impl Arrival {
-    /// The acquire numbered `number`, counted from one.
+    /// Creates a position from its number. The first request has number 1.
     pub const fn new(number: u64) -> Self {
         Self(number)
     }
 
-    /// Its number.
+    /// Returns the position's number.
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The one after it.
+    /// Returns the next position.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
@@ -162,35 +164,35 @@ impl fmt::Debug for Arrival {
     }
 }
 
-/// A point of the replicated time, in nanoseconds of leadership since the cluster began.
+/// A point in replicated time, measured in nanoseconds during which the cluster has had a leader.
 ///
-/// It stands in every command, never goes back along the log, and runs no faster than the leaders' own clocks: without
-/// a leader it stands still. Prints in milliseconds, as `l12.5ms`.
+/// Every command carries a log time, which never decreases along the log. Log time runs no faster than the leaders'
+/// clocks, and stops while there is no leader. Formatted like a duration, as in `l12.5ms`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct LogTime(u64);
 
 impl LogTime {
-    /// The beginning.
+    /// The log time of a new cluster.
     pub const ZERO: Self = Self(0);
 
-    /// `nanos` nanoseconds after the beginning.
+    /// Creates a log time from the number of nanoseconds since `ZERO`.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// Nanoseconds since the beginning.
+    /// Returns the number of nanoseconds since `ZERO`.
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
 
-    /// `span` later; the end of time (584 years) if that is later still.
+    /// Returns the time `span` after `self`, saturating at the maximum of about 584 years.
     pub fn after(self, span: Duration) -> Self {
         let nanos = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
         Self(self.0.saturating_add(nanos))
     }
 
-    /// The time from `earlier` to `self`; zero if `earlier` is not earlier.
+    /// Returns the duration from `earlier` to `self`, or zero if `earlier` is later.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }

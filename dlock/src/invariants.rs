@@ -1,4 +1,4 @@
-//! What must hold of the nodes of one cluster at every step.
+//! Cluster-wide invariants that must hold after every step.
 
 use std::collections::BTreeMap;
 
@@ -9,26 +9,26 @@ use crate::{FencingToken, LockNode, LockTable, Owner, Resource};
 
 pub use raft::invariants::Violation;
 
-/// Watches the nodes of one cluster from outside, and remembers what it has seen.
+/// Checks the invariants over a single run of a cluster.
 ///
-/// Besides what [`raft::invariants::Monitor`] checks:
-/// 1. each table keeps its own guarantees ([`LockTable::check`]), among them one holder a lock;
+/// In addition to the checks of [`raft::invariants::Monitor`], it verifies that:
+/// 1. each lock table satisfies its own invariants ([`LockTable::check`]), including one holder per lock;
 /// 2. two tables that have applied the same commands are equal;
-/// 3. along the log, time and the last token never go back;
-/// 4. a token names one grant: the same resource and the same owner, on every node, for ever;
-/// 5. along the log, the token of a resource never goes back.
+/// 3. the log time and the last issued token never decrease along the log;
+/// 4. a token always identifies the same resource and owner, on every node;
+/// 5. the token of a resource never decreases along the log.
 ///
-/// Cost: a node that has applied nothing since the last look is passed over.
+/// A table is skipped if its node has applied no command since the last check.
 #[derive(Default)]
 pub struct Monitor {
     raft: raft::invariants::Monitor<LockTable>,
-    /// How far each node's table was when it was last looked at.
+    /// The applied index of each node at its last check.
     looked: BTreeMap<NodeId, LogIndex>,
-    /// What is known of the table at an index that some node was seen at.
+    /// A summary of the table at each applied index that has been observed.
     seen: BTreeMap<LogIndex, Seen>,
-    /// What each token that was seen stands for.
+    /// The resource and owner of each observed token.
     grants: BTreeMap<FencingToken, (Resource, Owner)>,
-    /// For each resource, the indexes at which a new token was first seen on it.
+    /// For each resource, its tokens by the index at which they were first observed.
     tokens: BTreeMap<Resource, BTreeMap<LogIndex, FencingToken>>,
 }
 
@@ -39,24 +39,24 @@ struct Seen {
     last_token: FencingToken,
 }
 
-/// Whether `recovered`, a node that came up from all that `node` has written, has forgotten nothing.
+/// Checks that `recovered`, a node booted from all records that `node` has written, has lost no state.
 ///
 /// # Errors
-/// The first thing that it has forgotten.
+/// Returns the first difference found.
 pub fn recovers(node: &LockNode, recovered: LockNode) -> Result<(), Violation> {
     raft::invariants::recovers(node.raft(), recovered.into_raft(), LockTable::is_same)
 }
 
 impl Monitor {
-    /// A monitor that has seen nothing.
+    /// Creates a monitor for a new run.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Looks at the nodes that are up. Call it after every step.
+    /// Checks the invariants on all running nodes. Call this after every step.
     ///
     /// # Errors
-    /// The first guarantee found broken.
+    /// Returns the first violation found.
     pub fn observe<'a>(
         &mut self,
         nodes: impl IntoIterator<Item = (NodeId, &'a LockNode)>,
@@ -64,10 +64,10 @@ impl Monitor {
         nodes.into_iter().try_for_each(|(id, node)| self.observe_node(id, node))
     }
 
-    /// Looks at one node: enough after a step that only this node took.
+    /// Checks the invariants on a single node, which suffices after a step that changed only that node.
     ///
     /// # Errors
-    /// The first guarantee found broken.
+    /// Returns the first violation found.
     pub fn observe_node(&mut self, id: NodeId, node: &LockNode) -> Result<(), Violation> {
         self.raft.observe_node(id, node.raft())?;
         let index = node.raft().applied_index();

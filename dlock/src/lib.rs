@@ -1,65 +1,7 @@
 //! Distributed locks: leases with fencing tokens, replicated by Raft.
 //!
-//! A lock in one process is a flag. Between processes the holder may die with the flag up, so the
-//! lock must run out by itself: it is a *lease*. But then a holder that merely stalls may wake up
-//! after its lease has gone to another, and go on as if nothing had happened; no lock service can
-//! prevent that, because the holder is not there to be told. So every grant carries a number, its
-//! *fencing token*, greater than all before it, and what the lock protects refuses an older number
-//! than it has seen. The lease makes it work, the token makes it safe.
-//!
-//! ```text
-//!  holder 1 ── acquire ─▶ f33 ──── stalls ───────────────────── write, f33 ─▶ refused
-//!  holder 2 ────────────── wait ─── lease ends ─▶ f34 ── write, f34 ─▶ ok      ▲
-//!  resource                                                       34 ──────────┘
-//! ```
-//!
-//! # How it works
-//! The service is a [`LockTable`], driven by a replicated log ([`raft`]). The table has no clock:
-//! **time enters the log as part of each command**. The leader stamps commands with the time of the
-//! last command in its log plus what its own monotonic clock has counted since it began to lead;
-//! every replica ends leases and waits by these stamps and by nothing else, so all of them agree on
-//! who held what at every index. When a lease or a wait is due and no command comes by, the leader
-//! proposes a tick; an idle service writes nothing.
-//!
-//! ```text
-//!  request ─▶ LockNode (leader) ── stamp ─▶ Raft ── commit ─▶ LockTable::apply, on every node
-//!                 ▲    ▲                                          │ 1. time := stamp
-//!                 │    └─ tick, when the next end is due          │ 2. waits that are over end
-//!                 │                                               │ 3. leases that are over end,
-//!                 │                                               │    and go to the next in line
-//!                 └── answer ◀── Output { outcome, changes } ◀────┘ 4. the command itself
-//! ```
-//!
-//! Without a leader, log time stands still: a failover can lengthen a lease, by the time since the last command at
-//! most, and never shortens one.
-//!
-//! Waiters stand in line in the table, with their deadlines. The lock goes to the first of them by the very command
-//! that frees it, and the node that took its request answers then. A waiter asks again each second, in case that node
-//! is gone; the log is told every few seconds that it still does. One that is silent for ten
-//! ([`Config::with_waiter_silence_max`]) loses its place: the dead are not served for a TTL each.
-//!
-//! # Guarantees
-//! | | |
-//! |---|---|
-//! | fencing | tokens only ever grow: across release, expiry, restart, change of leader |
-//! | mutual exclusion | of leases, in the log; of holders that obey [`Lease::is_valid`], in true time, as long as clocks run at one rate, within [`Locks::drift_ppm`] |
-//! | fenced mutual exclusion | whatever clocks do, a [`FencedResource`] accepts no stale holder once the new one has shown its token, which its first access does |
-//! | deadlock freedom | a dead holder's lock is free within its TTL from the last command that touched it or the last change of leader, plus a round of replication, while a majority is up; those who died waiting in line hold it up for 10 s and one TTL at most, in all |
-//! | first come, first served | waiters get the lock in the order of the log; only an owner's own waiters come in along with it |
-//! | exactly-once | a request sent again (with the same attempt) takes effect once |
-//! | availability | while a majority is up and connected; [`Error::NotLeader`] at once otherwise where the node knows it |
-//!
-//! Not guaranteed:
-//! - that a holder learns of its loss at once: it must look at [`Lease::is_valid`], and at tokens;
-//! - that a *first* sending of an acquire which arrives after its retry was granted *and* released is
-//!   recognized: it counts as a new one, and its grant runs out with its TTL. Attempts that were
-//!   cancelled or timed out are recognized, the last [`LockTable::ENDED_MAX`] of them;
-//! - a bound on the number of locks. (What a request names is refused above 4 KiB, less a hundred bytes:
-//!   [`Error::TooLarge`].) [`Request::List`] names them all, and no connection takes more than so many
-//!   ([`LockError::TooLong`]): a quarter of a million with short names.
-//!
-//! # Example
-//! On the threads world, with an owner that locks, works and releases:
+//! Every node runs a `LockNode`, and applications acquire locks through the `Locks` client. This example starts three
+//! nodes on threads, and then acquires, uses and releases a lock:
 //!
 //! ```
 //! use std::time::{Duration, Instant};
@@ -76,22 +18,22 @@
 //! )?;
 //! let mut balance = FencedResource::new(0);
 //!
-//! // Keeps out all others, whatever they are called; its clones share its locks.
+//! // Each `Locks::new` is a distinct owner, even with the same name. Clones share the owner.
 //! let locks = Locks::new(cluster.caller(), "worker-1");
 //! let lease = locks.acquire("balance", None, Duration::from_secs(2)).wait()?;
 //! assert!(lease.is_valid(Instant::now()));
 //! *balance.access(lease.token)? += 10;
 //! locks.release(&lease).wait()?;
 //!
-//! // Held while work runs, however long that takes:
+//! // A guard renews the lock for as long as the work takes:
 //! let ttl = Duration::from_secs(5);
 //! let guard = locks.keep(locks.acquire("reports", Some(ttl), 2 * ttl).wait()?, ttl);
 //! for _report in 1..=3 {
-//!     guard.lease()?; // no further when the lock is lost
+//!     guard.lease()?; // stop if the lock is lost
 //! }
-//! drop(guard); // releases it, as `?` does
+//! drop(guard); // releases the lock, as an early return would
 //!
-//! // The same in any runtime:
+//! // Calls can also be awaited in any async runtime:
 //! # pollster::block_on(async {
 //! let lease = locks.acquire("balance", None, Duration::from_secs(2)).await?;
 //! locks.release(&lease).await?;
@@ -103,10 +45,70 @@
 //! # }
 //! ```
 //!
-//! # What outlives the process
-//! The disks of that cluster are memory. Started again it begins with the first token, and a resource that
-//! outlives it, such as a file, would take an old holder for a new one. Started in a directory, it goes on
-//! where it was:
+//! # Leases and fencing tokens
+//! Within a process, a lock is a flag. Across processes, the holder may die while holding the lock, so the lock must
+//! expire by itself: it is a *lease*. But a holder that merely stalls may resume after its lease has passed to another
+//! owner, and continue as if it still held the lock. No lock service can prevent this, because it cannot notify a
+//! stalled holder. Every grant therefore carries a *fencing token*, a number greater than that of all earlier grants,
+//! and the protected resource rejects any token below the highest that it has seen. The lease provides liveness, and
+//! the token provides safety.
+//!
+//! ```text
+//!  holder 1 ── acquire ─▶ f33 ──── stalls ───────────────────── write, f33 ─▶ refused
+//!  holder 2 ────────────── wait ─── lease ends ─▶ f34 ── write, f34 ─▶ ok      ▲
+//!  resource                                                       34 ──────────┘
+//! ```
+//!
+//! # How it works
+//! The service is a [`LockTable`] driven by a replicated log ([`raft`]). The table has no clock: **time enters the log
+//! as part of each command**. The leader timestamps each command with the last timestamp in its log at election, plus
+//! the time elapsed on its monotonic clock since then. Replicas expire leases and waits by this *log time* alone, so
+//! they agree on the holder of every lock at every index. If a lease or wait is due to expire and no other command
+//! arrives, the leader proposes a tick. An idle service writes nothing.
+//!
+//! ```text
+//!  request ─▶ LockNode (leader) ── stamp ─▶ Raft ── commit ─▶ LockTable::apply, on every node
+//!                 ▲    ▲                                          │ 1. time := stamp
+//!                 │    └─ tick, when the next end is due          │ 2. waits that are over end
+//!                 │                                               │ 3. leases that are over end,
+//!                 │                                               │    and go to the next in line
+//!                 └── answer ◀── Output { outcome, changes } ◀────┘ 4. the command itself
+//! ```
+//!
+//! Log time stops while there is no leader. A failover can therefore lengthen a lease, by at most the time since the
+//! last command, but never shortens it.
+//!
+//! The table also stores each lock's wait queue, with the waiters' deadlines. The command that frees a lock also grants
+//! it to the first waiter, and the node that received that waiter's request then replies. A waiter repeats its request
+//! every second in case that node has failed, and every few seconds a repetition is recorded in the log. A waiter that
+//! sends nothing for ten seconds ([`Config::with_waiter_silence_max`]) is removed from the queue, so that dead waiters
+//! do not hold the lock for a TTL each.
+//!
+//! # Guarantees
+//! | | |
+//! |---|---|
+//! | fencing | tokens always increase, across releases, expiries, restarts and leader changes |
+//! | mutual exclusion | leases never overlap in the log; holders that obey [`Lease::is_valid`] never overlap in real time, provided that clock rates differ by at most [`Locks::drift_ppm`] |
+//! | fenced mutual exclusion | regardless of clocks, a [`FencedResource`] rejects a stale holder after the new holder's first access |
+//! | deadlock freedom | while a majority is up, a dead holder's lock is freed within its TTL plus one round of replication, measured from the last command that touched the lock or the last leader change; dead waiters add at most 10 s plus one TTL in total |
+//! | first come, first served | waiters are granted the lock in log order, except that further waiters of the same owner are granted it together with the first |
+//! | exactly-once | a request that is retried with the same attempt id takes effect once |
+//! | availability | requests are served while a majority is up and connected; otherwise a node that knows it is not the leader returns [`Error::NotLeader`] immediately |
+//!
+//! The following is not guaranteed:
+//! - A holder is not notified immediately when it loses the lock. It must check [`Lease::is_valid`] and use fencing
+//!   tokens.
+//! - If the *original* acquire request arrives after its retry was both granted *and* released, it is treated as a new
+//!   request, and the resulting grant expires after its TTL. The last [`LockTable::ENDED_MAX`] attempts that were
+//!   cancelled or timed out are recognized.
+//! - The number of locks is not bounded. [`Request::List`] returns all of them, and fails with [`LockError::TooLong`]
+//!   if the reply exceeds the connection's frame limit, at about 250,000 locks with short names. The names in a single
+//!   request are limited to 4 KiB minus about 100 bytes ([`Error::TooLarge`]).
+//!
+//! # Persistence
+//! The cluster in the first example stores its state in memory, so it restarts from the first token. A resource that
+//! outlives the cluster, such as a file, could then mistake an old holder for a new holder. A cluster that stores its
+//! state in a directory keeps its locks and tokens across restarts:
 //!
 //! ```
 //! use std::time::Duration;
@@ -150,22 +152,29 @@ mod node;
 mod remote;
 mod table;
 
-/// The contract and the worlds that run it, so that users of this crate need not add that one.
+/// The node interface and its runtimes, re-exported so that users need no separate dependency on `cluster`.
 pub use cluster;
 pub use config::Config;
 pub use error::Error;
 pub use fenced::{Fenced, FencedResource};
 pub use id::{Arrival, AttemptId, FencingToken, LogTime, Owner, Resource};
-pub use locks::{Call, Guard, Lease, LockError, Locks, Lost};
+pub use locks::guard::{Guard, Lost};
+pub use locks::{Call, Lease, LockError, Locks};
 pub use message::{Action, Command, Event, Grant, LockInfo, Reply, Request, Response};
 #[cfg(feature = "mutants")]
 pub use mutants::{Bug, Mutant};
 pub use node::LockNode;
 #[cfg(feature = "net")]
 pub use remote::hand_over;
-pub use table::{Change, LockTable, Outcome, Output, Query, TableSnapshot, WaitEnd};
+pub use table::state_machine::TableSnapshot;
+pub use table::{Change, LockTable, Outcome, Output, Query, WaitEnd};
 
-/// Compiles and runs the examples of the README.
+/// Runs the README's examples as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;
+
+/// Runs the manual's examples as doctests.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/dlock.md")]
+struct Manual;

@@ -1,42 +1,46 @@
-//! The lock service as an application calls it: waited for or awaited, from any thread.
+//! The lock client, for blocking and async code on any thread.
 
-mod guard;
+mod error;
+pub(crate) mod guard;
+mod lease;
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use cluster::TooLong;
 use cluster::call::{
     CallError, Caller, ConnectionErrors, RetryDecision, RoutedReply, RoutedRequest, spawn,
 };
 
-pub use self::guard::{Guard, Lost};
+pub use self::error::LockError;
+pub use self::lease::Lease;
 use crate::attempts::{Attempts, OpenAttempt};
 use crate::{
-    AttemptId, Error, FencingToken, Grant, LockInfo, LockNode, Owner, Reply, Request, Resource,
-    Response,
+    AttemptId, Error, Grant, LockInfo, LockNode, Owner, Reply, Request, Resource, Response,
 };
 
-/// How much longer than the wait it asked for, and than nodes may be silent, a client waits for the answer.
+/// The extra time that a client waits for a reply, beyond the requested wait and the search for the leader.
 const GRACE: Duration = Duration::from_millis(200);
 
-/// After how much silence a call that waits in line asks again at the latest: often enough to keep its place though
-/// some nodes are silent.
+/// The maximum interval between retries of a waiting call. It is short enough to keep the call's position in the queue
+/// even if some nodes are unresponsive.
 const ASKS_AGAIN: Duration = Duration::from_secs(2);
 
-/// A call on a lock service that is under way: see [`cluster::call::Call`].
+/// A pending call on a lock service. See [`cluster::call::Call`].
 pub type Call<T> = cluster::call::Call<Result<T, LockError>>;
 
-/// One owner's handle on a lock service, for any thread, for many calls at once, and cheap to clone.
+/// A client that acquires locks on behalf of a single owner.
 ///
-/// Each method asks at once and returns a [`Call`]: `wait()` for it, or `.await` it in any runtime. A call is sent
-/// again until it is answered, to the leader or a node that may know it; it takes effect once.
+/// The client is cheap to clone, can be used from any thread, and supports concurrent calls.
 ///
-/// **Every handle that [`Locks::new`] makes keeps out every other one; clones of one handle share its locks**, with
-/// the same fencing token, and keep each other out of nothing. So tasks of one process need a `Locks::new` each, but
-/// only one [`Caller`], which has a thread, and over a network a connection to every node:
+/// Each method sends its request immediately and returns a [`Call`]. Block on the call with `wait()`, or `.await` it in
+/// any async runtime. The client finds the leader and retries the request until it gets a reply or times out. A retried
+/// request takes effect once.
+///
+/// **Handles created by separate calls to [`Locks::new`] exclude each other. Clones of a handle do not**: they share
+/// its locks and their fencing tokens. Tasks in one process therefore each need their own `Locks::new`. They can share
+/// a single [`Caller`], which owns a thread and, over a network, a connection to every node:
 ///
 /// ```
 /// # use std::sync::Arc;
@@ -48,164 +52,127 @@ pub type Call<T> = cluster::call::Call<Result<T, LockError>>;
 /// # }
 /// ```
 ///
-/// A call for a lock that is dropped, before or after it got it, is cancelled: a lock that was never taken is given
-/// back. What else is dropped may yet take effect.
+/// Dropping a call that acquires a lock cancels the attempt. If the lock was already granted but not yet returned to
+/// the caller, it is released. Any other call may still take effect after it is dropped.
 #[derive(Clone, Debug)]
 pub struct Locks {
     caller: Caller<LockNode>,
     owner: Owner,
-    /// The last attempt's, of this handle and its clones.
+    /// The counter for attempt ids, shared with the clones of this handle.
     numbers: Arc<AtomicU64>,
     attempts: Attempts,
-    /// How long a call is retried.
-    patience: Duration,
-    /// How long one node may be silent before another is asked.
+    /// The timeout for a call, including its retries.
+    timeout: Duration,
+    /// The time to wait for a node's reply before trying another node.
     silence_max: Duration,
     drift_ppm: u32,
 }
 
-/// A lock that is held, as its holder knows it.
-///
-/// It is not released by being dropped: give it to [`Locks::release`], or let it run out. To hold it while work runs,
-/// give it to [`Locks::keep`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lease {
-    /// What is locked.
-    pub resource: Resource,
-    /// The grant's number, to show to what the lock protects.
-    pub token: FencingToken,
-    /// Which hold this is.
-    pub attempt: AttemptId,
-    /// How often the owner held the lock when it got this hold, this one included.
-    pub holds: u32,
-    /// How often the lease had been renewed when it was last renewed by this holder; zero before.
-    pub renewals: u64,
-    /// Until when the owner may rely on holding it: counted from the moment the request was sent,
-    /// less what the two clocks may drift apart.
-    pub valid_until: Instant,
-}
-
-impl Lease {
-    /// Whether the owner may still rely on holding it. A thread that stalls between this look and what it does next is
-    /// not protected by it; see [`FencedResource`](crate::FencedResource). Nor is a program on a machine that was
-    /// suspended: an [`Instant`] stands still meanwhile, and this may say yes though the lease is over.
-    pub fn is_valid(&self, now: Instant) -> bool {
-        now < self.valid_until
-    }
-}
-
-/// Why a call did not do what it was asked.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum LockError {
-    /// The service refused, and says why and to what effect.
-    #[error(transparent)]
-    Refused(Error),
-    /// No node took the request. It had no effect, and never will.
-    #[error("no node took the request within {waited:?}; it had no effect{obstacles}")]
-    Unavailable {
-        /// How long the call tried.
-        waited: Duration,
-        /// Which nodes could not be reached at its end, and why.
-        obstacles: ConnectionErrors,
-    },
-    /// A node may have taken the request, and no answer came. It may have had an effect, or have one yet; what it may
-    /// have locked is free again when its TTL has passed.
-    #[error("no answer within {waited:?}; the effect of the request is unknown{obstacles}")]
-    Unknown {
-        /// How long the call waited.
-        waited: Duration,
-        /// Which nodes could not be reached at its end, and why.
-        obstacles: ConnectionErrors,
-    },
-    /// The request or its answer is longer than a connection takes (`cluster::net::Limits::frame_max`): a name, or
-    /// the list of very many locks. Only in the first case it had no effect.
-    #[error(transparent)]
-    TooLong(TooLong),
-    /// The node answered another question than it was asked: it is broken, or of another version. The
-    /// request may have had an effect; what it may have locked is free again when its TTL has passed.
-    #[error("the node answered another question; the effect of the request is unknown")]
-    Mismatch,
-}
-
-/// An attempt at a lock that the caller has not taken yet. Dropped, it is cancelled.
+/// An acquire attempt whose result has not been returned to the caller yet. Dropping it cancels the attempt.
 struct Pending {
     locks: Locks,
     resource: Resource,
     attempt: AttemptId,
-    /// Whether it may have come, or come yet, to anything.
+    /// Whether the attempt may hold the lock or may still be granted, and so must be cancelled on drop.
     open: bool,
     _under_way: OpenAttempt,
 }
 
-// Settings.
+// Construction and settings.
 impl Locks {
-    /// The handle of a new owner, called `name` and a unique number: replicas of one program, or one that was restarted
-    /// beside its stalled predecessor, keep each other out though they give the same name.
+    /// Creates a client for a new owner, whose name is `name` followed by a unique suffix.
+    ///
+    /// Clients with the same `name` still exclude each other, such as replicas of a program, or a restarted process and
+    /// its stalled predecessor.
     pub fn new(caller: Caller<LockNode>, name: &str) -> Self {
-        // The process id helps an operator who looks for the holder; in containers many have the same.
+        // The process id helps an operator to find the holder. It is not unique across containers, so add a random
+        // number.
         let (process, chance) = (std::process::id(), RandomState::new().hash_one(0));
         Self::sharing(caller, format!("{name}-{process}-{chance:016x}"))
     }
 
-    /// A handle of exactly this owner, which shares its locks and their tokens with **all others of the same name**,
-    /// in any process: for those who mean to, and for finding what was locked before a restart. The holds
-    /// of before still count ([`Lease::holds`]): they keep the lock taken until [`Locks::release_all`], or for its TTL.
+    /// Creates a client with exactly the given owner name. It shares its locks and their tokens with **all other
+    /// clients of the same name**, in any process.
+    ///
+    /// Use this to share locks deliberately, or to recover locks acquired before a restart. Earlier holds still count
+    /// ([`Lease::holds`]), and keep the lock held until [`Locks::release_all`] is called or the TTL expires.
     pub fn sharing(caller: Caller<LockNode>, owner: impl Into<Owner>) -> Self {
         Self {
             caller,
             owner: owner.into(),
-            // Somewhere in 64 bits, so that no two handles of one owner make the same attempt.
+            // Start at a random 64-bit value, so that two handles of the same owner use different attempt ids.
             numbers: Arc::new(AtomicU64::new(RandomState::new().hash_one(0))),
             attempts: Attempts::default(),
-            patience: Duration::from_secs(5),
+            timeout: Duration::from_secs(5),
             silence_max: Duration::from_secs(1),
             drift_ppm: 500,
         }
     }
 
-    /// How long calls are retried before they give up; 5 s. [`Locks::acquire`] is told how long, and takes this time
-    /// only to cancel.
+    /// Returns a clone of this client whose calls time out after `timeout`, including their retries. The default is 5 s.
+    ///
+    /// [`Locks::acquire`] takes its own timeout, and uses this value only to cancel an attempt.
     #[must_use]
-    pub fn patience(mut self, span: Duration) -> Self {
-        self.patience = span;
-        self
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout, ..self.clone() }
     }
 
-    /// How long one node may be silent before the request is sent to another; 1 s. Calls that wait in line ask again
-    /// every two seconds at least, to keep their place.
+    /// The name of [`with_timeout`](Locks::with_timeout) in earlier releases.
+    #[deprecated(note = "renamed to `with_timeout`")]
+    #[must_use]
+    pub fn patience(self, span: Duration) -> Self {
+        self.with_timeout(span)
+    }
+
+    /// Sets the time to wait for a node's reply before trying another node. The default is 1 s.
+    ///
+    /// A call that is waiting for a lock retries at least every two seconds regardless, to keep its position in the
+    /// queue.
     #[must_use]
     pub fn silence_max(mut self, span: Duration) -> Self {
         self.silence_max = span;
         self
     }
 
-    /// By how many millionths this machine's clock and a leader's may differ in rate; 500.
+    /// Sets the maximum difference in rate between the local clock and a leader's clock, in parts per million. The
+    /// default is 500.
     #[must_use]
     pub fn drift_ppm(mut self, ppm: u32) -> Self {
         self.drift_ppm = ppm;
         self
     }
 
-    /// The owner of this handle's locks.
+    /// Returns the owner name of this handle.
     pub fn owner(&self) -> &Owner {
         &self.owner
     }
 }
 
-// Locking.
+// Acquiring and releasing.
 impl Locks {
-    /// Takes the lock if it is free, or held by this owner already. A TTL of none means the
-    /// configured one.
+    /// Acquires the lock without waiting, if it is free or this owner already holds it.
     ///
-    /// It may fail with [`Error::Held`] if another has it, [`Error::InvalidTtl`],
-    /// [`Error::TooManyHolds`]; [`Error::Cancelled`] if no answer came but the attempt could be cancelled,
-    /// which may take another [`patience`](Locks::patience); else as [`LockError`] says.
+    /// If `ttl` is `None`, the cluster's default TTL is used. Dropping the call cancels the attempt.
+    ///
+    /// # Errors
+    /// - [`Error::Held`] if another owner holds the lock.
+    /// - [`Error::InvalidTtl`] or [`Error::TooManyHolds`] if the request exceeds a configured limit.
+    /// - [`Error::Cancelled`] if no reply arrived and the attempt was then cancelled, which may take a second
+    ///   [timeout](Locks::with_timeout).
+    /// - Another [`LockError`] if the cluster is unreachable or the outcome is unknown.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(locks: dlock::Locks, lease: dlock::Lease) -> Result<(), dlock::LockError> {
+    /// let lease = locks.try_acquire("balance", None).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn try_acquire(&self, resource: impl Into<Resource>, ttl: Option<Duration>) -> Call<Lease> {
         let mut pending = self.begin(resource.into());
         let attempt = async move {
             let (resource, owner) = (pending.resource.clone(), pending.locks.owner.clone());
             let request = Request::TryAcquire { resource, owner, attempt: pending.attempt, ttl };
-            let found = pending.locks.find(request, pending.locks.patience).await;
+            let found = pending.locks.find(request, pending.locks.timeout).await;
             match pending.lease(found) {
                 Ok(lease) => Ok((pending, lease)),
                 Err(unknown @ LockError::Unknown { .. }) => match pending.cancel().await {
@@ -218,19 +185,31 @@ impl Locks {
         Call::run_then(attempt, |taken| taken.map(|(pending, lease)| pending.keep(lease)))
     }
 
-    /// Takes the lock, waiting in line for it for at most `timeout`. A TTL of none means the configured one; it counts
-    /// from the grant. Silent nodes take time beside that: [`silence_max`](Locks::silence_max) each, until the leader
-    /// is found.
+    /// Acquires the lock, waiting in its queue for at most `timeout`.
     ///
-    /// The call keeps its place by asking again and again. When the service has not heard of it for
-    /// [too long](crate::Config::with_waiter_silence_max), the place is lost, and the call goes on from the end of the
-    /// line.
+    /// The TTL starts when the lock is granted. If `ttl` is `None`, the cluster's default TTL is used. Each
+    /// unresponsive node that is tried before the leader adds [`silence_max`](Locks::silence_max) to the duration of
+    /// the call.
     ///
-    /// An unanswered attempt is cancelled, so that it does not take the lock later; if that is not answered either, the
-    /// call lasts longer than `timeout` by the handle's [`patience`](Locks::patience).
+    /// The call keeps its position in the queue by repeating its request. If no request reaches the service for [too
+    /// long](crate::Config::with_waiter_silence_max), the call rejoins the queue at the end.
     ///
-    /// It may fail with [`Error::WaitTimedOut`] when it did not come free in time, [`Error::QueueFull`],
-    /// [`Error::InvalidTtl`], [`Error::TooManyHolds`]; else as [`LockError`] says.
+    /// An attempt that gets no reply is cancelled, so that it cannot acquire the lock later. If the cancellation gets
+    /// no reply either, the call exceeds `timeout` by the handle's [timeout](Locks::with_timeout). Dropping the call
+    /// also cancels the attempt.
+    ///
+    /// # Errors
+    /// - [`Error::WaitTimedOut`] if the lock was not granted in time.
+    /// - [`Error::QueueFull`], [`Error::InvalidTtl`] or [`Error::TooManyHolds`] if the request exceeds a configured
+    ///   limit.
+    /// - Another [`LockError`] if the cluster is unreachable or the outcome is unknown.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(locks: dlock::Locks, lease: dlock::Lease) -> Result<(), dlock::LockError> {
+    /// let lease = locks.acquire("balance", None, std::time::Duration::from_secs(10)).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn acquire(
         &self,
         resource: impl Into<Resource>,
@@ -256,19 +235,19 @@ impl Locks {
             let (owner, attempt) = (self.owner.clone(), pending.attempt);
             let request =
                 Request::Acquire { resource: resource.clone(), owner, attempt, ttl, wait };
-            // A cluster serves while fewer than half of its nodes are silent, which may be asked first.
+            // The cluster is available while a minority is unresponsive. Allow time to try all of those nodes first.
             let silent = u32::try_from(self.caller.members().len() / 2).unwrap_or(u32::MAX);
             let search = self.silence_max.saturating_mul(silent).saturating_add(GRACE);
             let found = self.find(request, wait.saturating_add(search)).await;
             match pending.lease(found) {
-                // The answer may have been long on its way: look before handing it out.
+                // The reply may have been delayed, so check that the lease is still valid.
                 Ok(lease) if lease.is_valid(Instant::now()) => return Ok((pending, lease)),
                 Ok(_) | Err(LockError::Unknown { .. }) => {
                     if let Err(obstacles) = pending.cancel().await {
                         return Err(LockError::Unknown { waited: start.elapsed(), obstacles });
                     }
                 }
-                // Its time is not up: it was silent for too long, and has lost its place.
+                // The timeout has not elapsed, so the waiter was dropped for inactivity. Rejoin the queue.
                 Err(lost @ LockError::Refused(Error::WaitTimedOut))
                     if start.elapsed() < timeout =>
                 {
@@ -282,26 +261,39 @@ impl Locks {
         }
     }
 
-    /// Holds a lock while work runs: the guard renews `lease` when a third of `ttl` has passed, for another `ttl`
-    /// each time, tries again through outages, and releases it when it is dropped. `ttl` is as it was for the
-    /// acquire. It takes no runtime, and no thread of its own.
-    pub fn keep(&self, lease: Lease, ttl: Duration) -> Guard {
-        Guard::new(self.clone(), lease, ttl)
-    }
-
-    /// Waits until no attempt at a lock by this handle or a clone is under way: until dropped calls are cancelled, too,
-    /// which may take them the handle's [`patience`](Locks::patience), and what dropped [guards](Guard) held is
-    /// released, which may take as long as their time to live, if that is longer. For a process that is about to end:
-    /// its place in line, or lock, would keep others waiting.
+    /// Waits until this handle and its clones have no pending acquire attempts or background releases.
+    ///
+    /// Call this before the process exits, so that an abandoned lock or queue entry does not block other clients.
+    /// Cancelling a dropped call may take up to the handle's [timeout](Locks::with_timeout). Releasing the lock of a
+    /// dropped [guard](crate::Guard) may take up to the lock's TTL, if that is longer. Dropping this call does not stop that
+    /// work.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(locks: dlock::Locks, lease: dlock::Lease) -> Result<(), dlock::LockError> {
+    /// locks.settle().await;
+    /// # Ok(()) }
+    /// ```
     pub fn settle(&self) -> cluster::call::Call<()> {
         let attempts = self.attempts.clone();
         cluster::call::Call::run(async move { attempts.over().await })
     }
 
-    /// Gives a hold back. The lock comes free when the owner has no other: see [`Locks::release_all`].
+    /// Releases a single hold. The lock is freed when the owner has no holds left; see also [`Locks::release_all`].
     ///
-    /// It may fail with [`Error::NotHolder`] when the lease had ended before, [`Error::StaleToken`] when
-    /// the owner has got the lock anew since; else as [`LockError`] says.
+    /// If the call is dropped, the hold may or may not be released.
+    ///
+    /// # Errors
+    /// - [`Error::NotHolder`] if the lease had already expired or been released.
+    /// - [`Error::StaleToken`] if the owner has since acquired the lock again, under a new token.
+    /// - Another [`LockError`] if the cluster is unreachable or the outcome is unknown.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(locks: dlock::Locks, lease: dlock::Lease) -> Result<(), dlock::LockError> {
+    /// locks.release(&lease).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn release(&self, lease: &Lease) -> Call<()> {
         let request = Request::Release {
             resource: lease.resource.clone(),
@@ -311,21 +303,31 @@ impl Locks {
         };
         let locks = self.clone();
         Call::run(async move {
-            let found = locks.find(request, locks.patience).await;
+            let found = locks.find(request, locks.timeout).await;
             let repeated = found.doubtful;
             match answered(found) {
                 Ok(_) => Ok(()),
-                // The first sending has done it, and its answer was lost; or the lease has ended.
+                // Either an earlier transmission succeeded and its reply was lost, or the lease has expired.
                 Err(LockError::Refused(Error::NotHolder)) if repeated => Ok(()),
                 Err(error) => Err(error),
             }
         })
     }
 
-    /// Gives back every hold that the owner has by this lease's token, also those that clones of this handle took, or a
-    /// process before a restart. The lock is free then.
+    /// Releases all of the owner's holds under this lease's token, which frees the lock.
     ///
-    /// It fails as [`Locks::release`] does.
+    /// This includes holds acquired by clones of this handle, or by a process before it restarted. If the call is
+    /// dropped, some holds may remain.
+    ///
+    /// # Errors
+    /// Fails in the same cases as [`Locks::release`].
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(locks: dlock::Locks, lease: dlock::Lease) -> Result<(), dlock::LockError> {
+    /// locks.release_all(&lease).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn release_all(&self, lease: &Lease) -> Call<()> {
         let (resource, token) = (lease.resource.clone(), lease.token);
         let request =
@@ -334,13 +336,13 @@ impl Locks {
         Call::run(async move {
             let mut begun = false;
             loop {
-                let found = locks.find(request.clone(), locks.patience).await;
+                let found = locks.find(request.clone(), locks.timeout).await;
                 begun |= found.doubtful;
                 match answered(found) {
                     Ok(Reply::Released { remaining_holds: 0 }) => return Ok(()),
                     Ok(Reply::Released { .. }) => begun = true,
                     Ok(_) => return Err(LockError::Mismatch),
-                    // An earlier sending has given the last one back; or the lease has ended.
+                    // Either an earlier transmission released the last hold, or the lease has expired.
                     Err(LockError::Refused(Error::NotHolder)) if begun => return Ok(()),
                     Err(error) => return Err(error),
                 }
@@ -348,10 +350,22 @@ impl Locks {
         })
     }
 
-    /// Lets a lease last for `ttl` (none: the configured one) from now, and returns it as it is then.
+    /// Extends a lease to last for at least `ttl` from the current time, and returns the updated lease.
     ///
-    /// It may fail with [`Error::NotHolder`] when the lease has ended: whatever it protected may be
-    /// another's by now. Else as [`LockError`] says; the lease is as valid as before then.
+    /// If `ttl` is `None`, the cluster's default TTL is used. If the call is dropped, the lease may or may not be
+    /// extended.
+    ///
+    /// # Errors
+    /// - [`Error::NotHolder`] or `Error::StaleToken` if the lease has ended. Another owner may have used the resource
+    ///   since.
+    /// - Another [`LockError`] if the request is invalid or gets no reply. The lease then keeps its previous validity.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(locks: dlock::Locks, lease: dlock::Lease) -> Result<(), dlock::LockError> {
+    /// let lease = locks.renew(&lease, None).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn renew(&self, lease: &Lease, ttl: Option<Duration>) -> Call<Lease> {
         let (locks, mut lease) = (self.clone(), lease.clone());
         Call::run(async move {
@@ -361,7 +375,7 @@ impl Locks {
                 token: lease.token,
                 ttl,
             };
-            let found = locks.find(request, locks.patience).await;
+            let found = locks.find(request, locks.timeout).await;
             let sent = found.sent;
             let Reply::Renewed { renewals, valid_for } = answered(found)? else {
                 return Err(LockError::Mismatch);
@@ -373,9 +387,19 @@ impl Locks {
     }
 }
 
-// Looking. Each may fail as [`LockError`] says.
+// Queries.
 impl Locks {
-    /// Whether `resource` is locked.
+    /// Returns whether `resource` is locked. The read is linearizable, and dropping the call has no effect on any lock.
+    ///
+    /// # Errors
+    /// Returns a `LockError` if no leader replies in time.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(locks: dlock::Locks, lease: dlock::Lease) -> Result<(), dlock::LockError> {
+    /// let is_locked = locks.is_locked("balance").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn is_locked(&self, resource: impl Into<Resource>) -> Call<bool> {
         self.look(Request::IsLocked { resource: resource.into() }, |reply| {
             let Reply::Locked(locked) = reply else { return None };
@@ -383,7 +407,18 @@ impl Locks {
         })
     }
 
-    /// The lock on `resource`; none if it is free.
+    /// Returns the state of the lock on `resource`, or `None` if it is free. The read is linearizable, and dropping the
+    /// call has no effect on any lock.
+    ///
+    /// # Errors
+    /// Returns a `LockError` if no leader replies in time.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(locks: dlock::Locks, lease: dlock::Lease) -> Result<(), dlock::LockError> {
+    /// let holder = locks.info("balance").await?.map(|lock| lock.owner);
+    /// # Ok(()) }
+    /// ```
     pub fn info(&self, resource: impl Into<Resource>) -> Call<Option<LockInfo>> {
         self.look(Request::Info { resource: resource.into() }, |reply| {
             let Reply::Info(info) = reply else { return None };
@@ -391,7 +426,18 @@ impl Locks {
         })
     }
 
-    /// All locks that are held, by name.
+    /// Returns all held locks, sorted by name. The read is linearizable, and dropping the call has no effect on any
+    /// lock.
+    ///
+    /// # Errors
+    /// Returns a `LockError` if no leader replies in time, or if the list exceeds the connection's frame limit.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(locks: dlock::Locks, lease: dlock::Lease) -> Result<(), dlock::LockError> {
+    /// let count = locks.list().await?.len();
+    /// # Ok(()) }
+    /// ```
     pub fn list(&self) -> Call<Vec<LockInfo>> {
         self.look(Request::List, |reply| {
             let Reply::Locks(locks) = reply else { return None };
@@ -402,16 +448,17 @@ impl Locks {
     fn look<T: Send + 'static>(&self, request: Request, read: fn(Reply) -> Option<T>) -> Call<T> {
         let locks = self.clone();
         Call::run(async move {
-            let reply = answered(locks.find(request, locks.patience).await)?;
+            let reply = answered(locks.find(request, locks.timeout).await)?;
             read(reply).ok_or(LockError::Mismatch)
         })
     }
 }
 
-// Asking.
+// Sending requests.
 impl Locks {
-    /// Sends `request` until it is answered, for `timeout`, to the leader or a node that may know it. Every request
-    /// sent here may be sent again without taking effect twice, or is meant to.
+    /// Sends `request` to the leader, following redirects and retrying until it gets a reply or `timeout` elapses.
+    ///
+    /// The request must be safe to repeat.
     async fn find(&self, request: Request, timeout: Duration) -> RoutedReply<Response> {
         let heard = |response: &Response| match response {
             Err(Error::Overloaded) => RetryDecision::Redirect(None),
@@ -436,7 +483,7 @@ impl Locks {
 }
 
 impl Pending {
-    /// What was granted, if it was.
+    /// Converts the reply to this attempt into a lease or an error.
     fn lease(&self, found: RoutedReply<Response>) -> Result<Lease, LockError> {
         let sent = found.sent;
         let Reply::Acquired(Grant { token, holds, valid_for, .. }) = answered(found)? else {
@@ -447,26 +494,26 @@ impl Pending {
         Ok(Lease { resource, token, attempt, holds, renewals: 0, valid_until })
     }
 
-    /// The caller has taken what it came to.
+    /// Hands `lease` to the caller, so that the attempt is not cancelled on drop.
     fn keep(mut self, lease: Lease) -> Lease {
         self.open = false;
         lease
     }
 
-    /// It came to nothing.
+    /// Marks the attempt as failed, so that it is not cancelled on drop.
     fn over(mut self, error: LockError) -> LockError {
         self.open = false;
         error
     }
 
-    /// Ends it.
+    /// Cancels the attempt.
     ///
     /// # Errors
-    /// When that was not confirmed, with what is in the way to the nodes. There is no more to be done then.
+    /// Returns the connection errors if the service did not confirm the cancellation, which is not tried again.
     async fn cancel(&mut self) -> Result<(), ConnectionErrors> {
         let (resource, owner) = (self.resource.clone(), self.locks.owner.clone());
         let request = Request::Cancel { resource, owner, attempt: self.attempt };
-        let ended = answered(self.locks.find(request, self.locks.patience).await);
+        let ended = answered(self.locks.find(request, self.locks.timeout).await);
         self.open = false;
         match ended {
             Ok(_) => Ok(()),
@@ -487,7 +534,7 @@ impl Drop for Pending {
             let _under_way = locks.attempts.begin();
             let mut left = Self { locks, resource, attempt: self.attempt, open: false, _under_way };
             spawn(async move {
-                // If it cannot be, what it may have locked is free again when its TTL has passed.
+                // If the cancellation fails, any lock that the attempt acquired expires after its TTL.
                 let _ = left.cancel().await;
             });
         }
@@ -504,11 +551,5 @@ fn answered(found: RoutedReply<Response>) -> Result<Reply, LockError> {
             Err(LockError::Unknown { waited, obstacles })
         }
         Err(CallError::TooLong(what)) => Err(LockError::TooLong(what)),
-    }
-}
-
-impl From<Error> for LockError {
-    fn from(error: Error) -> Self {
-        Self::Refused(error)
     }
 }

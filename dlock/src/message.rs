@@ -1,4 +1,4 @@
-//! What clients ask and are told, and what goes into the log.
+//! Client requests and responses, log commands, and events.
 
 use std::time::Duration;
 
@@ -8,307 +8,314 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Arrival, AttemptId, Error, FencingToken, LogTime, Owner, Resource};
 
-/// What clients ask.
+/// A client request.
 ///
-/// A TTL of none means the configured default; one out of the configured bounds is refused with
-/// [`Error::InvalidTtl`]. Every request but a release of [`None`] may be sent again after a lost
-/// answer without taking effect twice (a renewal counts again, and extends again).
+/// A TTL of `None` selects the configured default. A TTL outside the configured range is rejected with
+/// [`Error::InvalidTtl`].
+///
+/// A request can be retried after a lost reply without taking effect twice, with two exceptions. A release whose
+/// attempt is [`None`] may release a second hold, and a renewal is counted again and extends the lease again.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Request {
-    /// Take the lock if it is free or the owner holds it already; else [`Error::Held`], at once.
+    /// Acquires the lock if it is free or the owner already holds it. Otherwise fails immediately with [`Error::Held`].
     TryAcquire {
-        /// Which lock.
+        /// The name of the lock.
         resource: Resource,
-        /// The owner.
+        /// The owner that requests the lock.
         owner: Owner,
-        /// Unique among the owner's; the same again for a retry.
+        /// An id that is unique for the owner. A retry uses the same id.
         attempt: AttemptId,
-        /// How long the lease lasts.
+        /// The duration of the lease.
         ttl: Option<Duration>,
     },
-    /// Take the lock, or wait in line for it. The answer comes when the lock is granted or the wait
-    /// has ended. Who waits must ask again now and then, with the same attempt: who is silent for
-    /// [too long](crate::Config::with_waiter_silence_max) loses its place.
+    /// Acquires the lock, waiting in its queue if necessary. The reply is sent when the lock is granted or the wait
+    /// ends.
+    ///
+    /// A waiting client must repeat the request periodically with the same attempt id. If it sends nothing for [too
+    /// long](crate::Config::with_waiter_silence_max), it is removed from the queue.
     Acquire {
-        /// Which lock.
+        /// The name of the lock.
         resource: Resource,
-        /// The owner.
+        /// The owner that requests the lock.
         owner: Owner,
-        /// Unique among the owner's. A retry keeps the place in line, and the first deadline.
+        /// An id that is unique for the owner. A retry with the same id keeps the queue position and the deadline.
         attempt: AttemptId,
-        /// How long the lease lasts, from the grant on.
+        /// The duration of the lease, starting at the grant.
         ttl: Option<Duration>,
-        /// How long to wait, in log time. Zero does not wait.
+        /// The maximum time to wait, in log time. With zero, the request is not queued.
         wait: Duration,
     },
-    /// Give a hold back. The lock comes free when the owner has given back every hold.
+    /// Releases a hold. The lock is freed when the owner has released every hold.
     Release {
-        /// Which lock.
+        /// The name of the lock.
         resource: Resource,
-        /// The holder.
+        /// The owner that holds the lock.
         owner: Owner,
-        /// By which grant.
+        /// The fencing token of the grant.
         token: FencingToken,
-        /// Which hold: the one that this attempt took. A retry then finds it gone
-        /// ([`Error::NotHolder`]) and takes nothing else. None: the one taken last; after a lost
-        /// answer that is safe to repeat only for an owner with a single hold, or who gives all back.
+        /// The attempt whose hold is released. A retry then fails with [`Error::NotHolder`] and releases no other hold.
+        ///
+        /// `None` releases the most recent hold. That is safe to retry only if the owner has a single hold or intends
+        /// to release all holds.
         attempt: Option<AttemptId>,
     },
-    /// Let the lease last for `ttl` from now, if that is later than it would end anyway. Refused
-    /// when it has ended.
+    /// Extends the lease to last for at least `ttl` from the current time. Fails if the lease has ended.
     Renew {
-        /// Which lock.
+        /// The name of the lock.
         resource: Resource,
-        /// The holder.
+        /// The owner that holds the lock.
         owner: Owner,
-        /// By which grant.
+        /// The fencing token of the grant.
         token: FencingToken,
-        /// For how long.
+        /// The new duration of the lease.
         ttl: Option<Duration>,
     },
-    /// End an attempt, whatever has become of it: take it out of the queue, or give its hold back.
-    /// If it has not arrived yet it will be refused when it does, as long as it is among the last
+    /// Cancels an attempt in any state, by removing it from the queue or releasing its hold.
+    ///
+    /// If the attempt has not arrived yet, it is rejected on arrival, provided that it is still among the last
     /// [`LockTable::ENDED_MAX`](crate::LockTable::ENDED_MAX) attempts that ended without a grant.
     Cancel {
-        /// Which lock.
+        /// The name of the lock.
         resource: Resource,
         /// The owner of the attempt.
         owner: Owner,
-        /// Which.
+        /// The attempt to cancel.
         attempt: AttemptId,
     },
-    /// Is it locked?
+    /// Queries whether a lock is held.
     IsLocked {
-        /// Which lock.
+        /// The name of the lock.
         resource: Resource,
     },
-    /// All there is to know about one lock.
+    /// Queries the state of a lock.
     Info {
-        /// Which lock.
+        /// The name of the lock.
         resource: Resource,
     },
-    /// All locks that are held.
+    /// Lists all held locks.
     List,
-    /// Let another node lead: the one that is best prepared. Asked of the leader before it is stopped: then no client
-    /// has to wait until it is missed. Changes no lock.
+    /// Transfers the leadership to the best-prepared other node. No lock changes.
+    ///
+    /// Send this to the leader before stopping it, so that clients need not wait for an election timeout.
     HandOver,
-    /// Count a node again that has come back on another disk than it had, or on an empty one: what it promises does
-    /// not count until then, so that one failure less is survived. Or count one that is new: all nodes must have been
-    /// started with it among their members. Answered once it has the log. Changes no lock.
+    /// Makes a node a voter. The reply is sent once the node has caught up with the log. No lock changes.
+    ///
+    /// A node that restarted on a different or empty disk has no vote until it is readmitted, so the cluster tolerates
+    /// one failure fewer. This request also adds a new node, which must be in the member list that all nodes were
+    /// started with.
     Readmit {
-        /// Which.
+        /// The node to readmit or add.
         node: NodeId,
     },
-    /// Count a node no more: it may be stopped for good then. It stays among the members that nodes are started with.
-    /// Changes no lock.
+    /// Removes a node from the voters, so that it can be shut down permanently. No lock changes.
+    ///
+    /// The node stays in the member list that the nodes are started with.
     Remove {
-        /// Which.
+        /// The node to remove.
         node: NodeId,
     },
 }
 
-/// What clients are answered.
+/// A node's response to a request.
 pub type Response = Result<Reply, Error>;
 
-/// The answer to a request that was not refused.
+/// The result of a successful request.
 ///
-/// Replies that show the table do so as the log has it when the question arrives at the leader, or later (they are
-/// linearizable). A lease that has ended but is not replicated as ended yet, a matter of one round, still shows as
-/// locked.
+/// Reads are linearizable: they reflect the log as of the query's arrival at the leader, or later. An expired lease is
+/// still reported as held until its expiry has been replicated, which takes one round.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reply {
     /// The owner holds the lock.
     Acquired(Grant),
-    /// The hold was given back.
+    /// The hold was released.
     Released {
-        /// How many the owner has left; the lock is free for others when there are none.
+        /// The number of holds that the owner still has. The lock is free for other owners when this is zero.
         remaining_holds: u32,
     },
     /// The lease was extended.
     Renewed {
-        /// How often it was renewed since the grant.
+        /// The number of renewals since the grant.
         renewals: u64,
-        /// How long the lease lasts at least, counted from the moment the request was sent.
+        /// The minimum remaining duration of the lease, measured from the moment the request was sent.
         valid_for: Duration,
     },
-    /// The attempt is over.
+    /// The attempt was cancelled.
     Cancelled,
     /// Whether the resource is locked.
     Locked(bool),
-    /// The lock; none if it is free.
+    /// The state of the lock, or `None` if it is free.
     Info(Option<LockInfo>),
-    /// All locks that are held, by name of the resource.
+    /// All held locks, sorted by name.
     Locks(Vec<LockInfo>),
-    /// Another node leads now.
+    /// The leadership was transferred.
     HandedOver {
-        /// Which.
+        /// The new leader.
         to: NodeId,
     },
-    /// To [`Request::Readmit`] and [`Request::Remove`]: it is done.
+    /// The reply to [`Request::Readmit`] and [`Request::Remove`]: the membership change is complete.
     MembersChanged,
 }
 
-/// A lock that was granted.
+/// The details of a granted lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Grant {
-    /// Its number; the same for all holds of one owner until the lock comes free.
+    /// The fencing token, which all of the owner's holds share until the lock is freed.
     pub token: FencingToken,
-    /// When the acquire that took the lock had come; later holds of the same owner share it.
+    /// The arrival order of the request that acquired the lock. Later holds of the same owner share it.
     pub arrival: Arrival,
-    /// What the lease was granted for.
+    /// The TTL with which the lease was granted.
     pub ttl: Duration,
-    /// How often the owner holds the lock, this time included.
+    /// The number of holds that the owner has, including this hold.
     pub holds: u32,
-    /// How long the lease lasts at least, **counted from the moment the request was sent**, not from
-    /// the moment this answer arrived. After a wait it is longer than `ttl` by the wait; for a
-    /// retried attempt it is what is left.
+    /// The minimum duration of the lease, **measured from the moment the request was sent**, not from the arrival of
+    /// this reply. After a wait, it exceeds `ttl` by the time waited. For a retried attempt, it is the remaining time.
     pub valid_for: Duration,
 }
 
-/// A lock that is held, as a client sees it.
+/// The state of a held lock, as reported to clients.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LockInfo {
-    /// What is locked.
+    /// The name of the lock.
     pub resource: Resource,
-    /// The holder.
+    /// The owner that holds the lock.
     pub owner: Owner,
-    /// By which grant.
+    /// The fencing token of the grant.
     pub token: FencingToken,
-    /// How often.
+    /// The number of reentrant holds.
     pub holds: u32,
-    /// How often the lease was renewed.
+    /// The number of renewals since the grant.
     pub renewals: u64,
-    /// What the lease was granted or last renewed for.
+    /// The TTL of the grant or of the latest renewal.
     pub ttl: Duration,
-    /// How long it has been held, by the log's time.
+    /// The log time elapsed since the grant.
     pub held_for: Duration,
-    /// What is left of the lease unless it is renewed, by the answering leader's estimate of the
-    /// log's time. Zero: its end has come and is being replicated.
+    /// The time remaining on the lease unless it is renewed, based on the leader's estimate of the log time. Zero means
+    /// that the lease has expired and the expiry is being replicated.
     pub remaining: Duration,
-    /// How many attempts wait for it.
+    /// The number of attempts in the wait queue.
     pub waiters: usize,
 }
 
-/// One entry of the replicated log: what to do, and when.
+/// An entry of the replicated log: an action and its timestamp.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Command {
-    /// The log's time when the leader took the request. Never less than in the command before.
+    /// The log time at which the leader accepted the request. It never decreases along the log.
     pub at: LogTime,
-    /// What to do.
+    /// The action to apply.
     pub action: Action,
 }
 
-/// What a [`Command`] does. TTLs are resolved and checked by the leader before they enter the log.
+/// The operation of a [`Command`]. The leader resolves and validates TTLs before they enter the log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Action {
-    /// [`Request::TryAcquire`], or [`Request::Acquire`] if there is a `wait`.
+    /// The command for [`Request::TryAcquire`], or for [`Request::Acquire`] if `wait` is set.
     Acquire {
-        /// Which lock.
+        /// The name of the lock.
         resource: Resource,
-        /// The owner.
+        /// The owner that requests the lock.
         owner: Owner,
-        /// Unique among the owner's.
+        /// An id that is unique for the owner.
         attempt: AttemptId,
-        /// How long the lease lasts.
+        /// The duration of the lease.
         ttl: Duration,
-        /// How long to wait; none: do not queue.
+        /// The maximum time to wait, or `None` to fail without queueing.
         wait: Option<Duration>,
     },
-    /// [`Request::Release`].
+    /// The command for [`Request::Release`].
     Release {
-        /// Which lock.
+        /// The name of the lock.
         resource: Resource,
-        /// The holder.
+        /// The owner that holds the lock.
         owner: Owner,
-        /// By which grant.
+        /// The fencing token of the grant.
         token: FencingToken,
-        /// Which hold.
+        /// The attempt whose hold is released, or `None` for the most recent hold.
         attempt: Option<AttemptId>,
     },
-    /// [`Request::Renew`].
+    /// The command for [`Request::Renew`].
     Renew {
-        /// Which lock.
+        /// The name of the lock.
         resource: Resource,
-        /// The holder.
+        /// The owner that holds the lock.
         owner: Owner,
-        /// By which grant.
+        /// The fencing token of the grant.
         token: FencingToken,
-        /// For how long.
+        /// The new duration of the lease.
         ttl: Duration,
     },
-    /// [`Request::Cancel`].
+    /// The command for [`Request::Cancel`].
     Cancel {
-        /// Which lock.
+        /// The name of the lock.
         resource: Resource,
         /// The owner of the attempt.
         owner: Owner,
-        /// Which.
+        /// The attempt to cancel.
         attempt: AttemptId,
     },
-    /// Time has passed: end what is due.
+    /// Advances the log time, which expires any leases and waits that are due.
     Tick,
-    /// From now on these limits hold, as the leader is configured: were each node to go by its own, a replayed log
-    /// could come to other locks.
+    /// Sets the limits to the leader's configured values. The limits are replicated because replaying the log under
+    /// each node's own configuration could produce different locks.
     Limit {
-        /// How many attempts may wait for one lock.
+        /// The maximum number of waiters per lock.
         waiters_max: usize,
-        /// How often one owner may hold one lock.
+        /// The maximum number of holds per owner and lock.
         holds_max: usize,
     },
-    /// [`Request::Acquire`] with a long `wait`: the place in line is lost to silence, too.
+    /// The command for a [`Request::Acquire`] with a long `wait`. The waiter is also removed if it stops retrying.
     Wait {
-        /// Which lock.
+        /// The name of the lock.
         resource: Resource,
-        /// The owner.
+        /// The owner that requests the lock.
         owner: Owner,
-        /// Unique among the owner's.
+        /// An id that is unique for the owner.
         attempt: AttemptId,
-        /// How long the lease lasts.
+        /// The duration of the lease.
         ttl: Duration,
-        /// How long to wait.
+        /// The maximum time to wait.
         wait: Duration,
-        /// How long it may be silent, as the leader is [configured](crate::Config::with_waiter_silence_max).
+        /// The maximum time between retries, as [configured](crate::Config::with_waiter_silence_max) on the leader.
         silence_max: Duration,
     },
 }
 
-/// What a node tells the application that embeds it.
+/// A notification for the application that embeds a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Event {
-    /// This node leads from now on.
+    /// This node has become the leader.
     ElectedLeader {
-        /// In which term.
+        /// The new leader's term.
         term: Term,
     },
-    /// This node leads no more.
+    /// This node has stepped down.
     SteppedDown {
-        /// In which term it had led.
+        /// The term in which the node was leader.
         term: Term,
     },
-    /// This node has learnt who leads.
+    /// This node has discovered the current leader.
     Follows {
         /// The leader.
         leader: NodeId,
-        /// The term it leads in.
+        /// The leader's term.
         term: Term,
     },
-    /// A lease ran out. Every node says so, when it applies the command that ended it.
+    /// A lease has expired. Every node emits this event when it applies the command that caused the expiry.
     Expired {
-        /// Of which lock.
+        /// The name of the lock.
         resource: Resource,
-        /// The owner.
+        /// The owner that held the lock.
         owner: Owner,
-        /// Which grant.
+        /// The fencing token of the expired grant.
         token: FencingToken,
     },
 }
 
 impl Event {
-    /// What its log tells of a node, if users of locks care.
+    /// Converts a Raft event, or returns `None` if it is irrelevant to lock users.
     pub(crate) fn of_log(event: raft::Event) -> Option<Self> {
         match event {
             raft::Event::ElectedLeader { term } => Some(Self::ElectedLeader { term }),

@@ -1,53 +1,52 @@
-//! Planted bugs: each a mistake that lock services make, switched on to see that the judges notice.
+//! Planted bugs: typical mistakes in lock services, used to verify that the checkers detect them.
 //!
-//! Without the feature `mutants` nothing of this is left: [`Planted`] has no size and its answer is
-//! the constant `false`.
+//! Without the `mutants` feature, [`Planted`] is zero-sized and its checks always return `false`.
 
 /// A bug that can be planted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 #[cfg_attr(not(feature = "mutants"), expect(unreachable_pub, reason = "public with the feature"))]
 pub enum Mutant {
-    /// The token counter is forgotten when no lock is held, and starts again.
+    /// The token counter resets whenever no lock is held.
     TokenForgottenWhenFree,
-    /// A waiter that gets the lock from its predecessor gets the predecessor's token too.
+    /// A waiter that is granted the lock reuses the previous holder's token.
     TokenKeptOnRegrant,
-    /// Release does not look at the owner.
+    /// A release does not check the owner.
     ReleaseByAnyone,
-    /// Release does not look at the token.
+    /// A release does not check the token.
     ReleaseByAnyToken,
-    /// A renewal brings back a lease that has ended, if no other owner holds the lock.
+    /// A renewal revives an expired lease if no other owner holds the lock.
     RenewalAfterExpiry,
-    /// Every replica expires leases by its own clock while it applies, not by the log's time.
+    /// Each replica expires leases by its local clock instead of the log time.
     OwnClockExpiry,
-    /// The leader answers when it proposes, not when the command is committed.
+    /// The leader replies when it proposes a command instead of when the command is committed.
     AnswersBeforeCommit,
-    /// The waiter that came last is served first.
+    /// The most recent waiter is served first.
     LastComeFirstServed,
-    /// A retried attempt counts as one more hold.
+    /// A retried attempt counts as an additional hold.
     RetryCountedTwice,
-    /// A new leader's time is far ahead of the old one's, so that a failover ends every lease.
+    /// A new leader's log time jumps far ahead, so a failover expires every lease.
     LeasesLostOnFailover,
-    /// Waiters stay in the queue when their wait has ended, and are granted the lock later.
+    /// Waiters stay in the queue after they time out, and are granted the lock later.
     GhostWaiters,
-    /// Reads are answered from the local table, without asking a majority.
+    /// Reads are served from the local table, without confirming the leadership with a majority.
     LocalReads,
-    /// The leader does not propose that time has passed: leases and waits end when a client happens to ask.
+    /// The leader proposes no ticks, so leases and waits expire only when a client sends a command.
     NeverTicks,
-    /// A snapshot holds no greater token than those of the locks that are held.
+    /// A snapshot stores the highest token among the held locks instead of the last issued token.
     SnapshotForgetsToken,
-    /// A snapshot does not say which attempts have ended, so that one that was cancelled may succeed later.
+    /// A snapshot omits the ended attempts, so a cancelled attempt may succeed later.
     SnapshotForgetsEnded,
-    /// A renewal for a shorter time than is left ends the lease sooner.
+    /// A renewal whose TTL is below the remaining time shortens the lease.
     RenewalShortens,
-    /// A waiter that gets the lock from its predecessor gets a lease as long as that had asked for.
+    /// A waiter that is granted the lock gets the previous holder's TTL instead of its own.
     LeaseInherited,
-    /// No bug: what ends a lease is written to the log twice.
+    /// Harmless: each tick is written to the log twice.
     TicksTwice,
 }
 
 #[cfg(feature = "mutants")]
 impl Mutant {
-    /// All of them.
+    /// All bugs in this enum, excluding the harmless changes.
     pub const ALL: [Self; 17] = [
         Self::TokenForgottenWhenFree,
         Self::TokenKeptOnRegrant,
@@ -68,7 +67,7 @@ impl Mutant {
         Self::LeaseInherited,
     ];
 
-    /// Changes that break nothing, and that no judge may take for a bug.
+    /// Harmless changes, which no checker may report as bugs.
     pub const HARMLESS: [Self; 1] = [Self::TicksTwice];
 }
 
@@ -77,7 +76,7 @@ impl Mutant {
 #[cfg_attr(not(feature = "mutants"), expect(unreachable_pub, reason = "public with the feature"))]
 #[non_exhaustive]
 pub enum Bug {
-    /// A repeated acquire reports the whole TTL as valid, although the lease is not extended.
+    /// A retried acquire reports the full TTL as valid, although the lease is not extended.
     RetryReportsFullLease,
 }
 

@@ -1,4 +1,4 @@
-//! One node of the lock service: the log, the table, the leader's clock, and who waits for answers.
+//! A node of the lock service: the Raft log, the lock table, the leader's clock and the pending requests.
 
 mod explore;
 
@@ -14,77 +14,77 @@ use raft::recovery::{RecoveryError, Survivor};
 use raft::{Completed, LogIndex, MemberStatus, Raft};
 
 use crate::clock::LogClock;
-use crate::config::Limits;
 use crate::mutants::Mutant;
-use crate::table::{Change, Outcome, Output, Query};
+use crate::table::{Change, Limits, Outcome, Output, Query};
 use crate::{
     Action, AttemptId, Command, Config, Error, Event, Grant, LockTable, LogTime, Owner, Reply,
     Request, Resource, Response,
 };
 
-/// How many requests of one attempt wait beside each other.
+/// The maximum number of pending requests per attempt, counting the original request and its retries.
 const SENDINGS_MAX: usize = 2;
 
 /// A node of a lock service: a [`LockTable`] replicated by [`Raft`].
 ///
-/// **Every request that changes something is stamped by the leader with the log's time, committed,
-/// and applied on every node; the node that took the request answers it when it applies it.** An
-/// attempt that has to wait is answered by that node too, when a later command ends its wait, or when
-/// the node ceases to lead: then with [`Error::Unknown`].
+/// **The leader timestamps every write request with the log time, and every node applies it once it is committed. The
+/// node that received the request replies when it applies the command.** If the attempt is queued, that node replies
+/// when a later command ends the wait. If the node loses its leadership first, it replies with [`Error::Unknown`].
 #[derive(Clone)]
 pub struct LockNode {
     raft: Raft<LockTable>,
     config: Config,
-    /// Invariant: there while this node leads, for the term it leads in.
+    /// Invariant: set exactly while this node is the leader, for its current term.
     clock: Option<LogClock>,
-    /// Not to propose a tick before, after the log refused one.
+    /// The earliest time at which to retry a tick that the log rejected.
     tick_not_before: Timestamp,
-    /// Where in the log it has proposed its own limits, since it began to lead.
+    /// The log index at which this leader proposed its configured limits in the current term.
     limited_at: LogIndex,
-    /// Requests that wait in line, with the stamps they came with. A retry adds another one, up to
-    /// [`SENDINGS_MAX`]. Invariant: none between two turns of a node that does not lead.
+    /// The pending requests of each queued attempt, with their timestamps. Each retry adds a request, up to
+    /// [`SENDINGS_MAX`]. Invariant: empty after a flush on a node that is not the leader.
     waiting: BTreeMap<(Resource, Owner, AttemptId), Vec<(RequestId, LogTime)>>,
-    /// Reads that wait for the log to confirm them.
+    /// The reads that are waiting for their read index to be confirmed.
     reads: BTreeMap<RequestId, Query>,
-    /// The last request to remove a node. There is one change of the members at a time.
+    /// The latest request to remove a node. Only one membership change runs at a time.
     removal: Option<RequestId>,
     ticks: u64,
 }
 
-// Looking inside.
+// Accessors.
 impl LockNode {
-    /// The [gauge](Node::gauges) that is 1 while the node counts, and 0 while it waits for [`Request::Readmit`] or, in
-    /// a new service, for the other nodes.
+    /// The name of the [gauge](Node::gauges) that is 1 while the node is a voter. It is 0 while the node waits for
+    /// [`Request::Readmit`] or, in a new cluster, for the other nodes.
     pub const COUNTS: &str = "counts";
 
-    /// The table, as far as this node has applied the log.
+    /// Returns the lock table as of this node's applied index.
     pub fn table(&self) -> &LockTable {
         self.raft.machine()
     }
 
-    /// The log under the table.
+    /// Returns the underlying Raft node.
     pub fn raft(&self) -> &Raft<LockTable> {
         &self.raft
     }
 
-    /// The log alone.
+    /// Consumes this node and returns the underlying Raft node.
     pub(crate) fn into_raft(self) -> Raft<LockTable> {
         self.raft
     }
 
-    /// How many requests of this node's clients wait in line.
+    /// Returns the number of client requests on this node that are waiting for a lock.
     pub fn waiting_requests(&self) -> usize {
         self.waiting.values().map(Vec::len).sum()
     }
 
-    /// What the log's time is at `now`, by this node's estimate: its own clock's while it leads.
+    /// Returns this node's estimate of the log time at `now`. Only a leader advances it beyond the table's time.
     fn log_time(&self, now: Now) -> LogTime {
         let table = self.table().time();
         self.clock.map_or(table, |clock| clock.read(now.monotonic).max(table))
     }
 
-    /// When the next lease or wait will have to be ended by a tick; none if this node does not lead,
-    /// nothing is due ever, or a command that will end it is in the log already.
+    /// Returns the time at which a tick must be proposed to expire the next lease or wait.
+    ///
+    /// Returns `None` if this node is not the leader, nothing will expire, or a command already in the log will cause
+    /// the expiry.
     fn tick_due(&self) -> Option<Timestamp> {
         let clock = self.clock.filter(|_| !self.config.planted.is(Mutant::NeverTicks))?;
         let next = self.table().next_deadline()?;
@@ -92,19 +92,21 @@ impl LockNode {
     }
 }
 
-// When a majority is lost for good.
+// Recovery from the permanent loss of a majority.
 impl LockNode {
-    /// The journal of `node` in its directory `path`, for going on by hand with those that are left: see
-    /// [`raft::recovery`]. `members` as in the cluster. The lost ones are added later, by [`Request::Readmit`].
+    /// Opens the write-ahead log of `node` in the directory `path`, for manual recovery from the surviving nodes. See
+    /// [`raft::recovery`].
+    ///
+    /// `members` must be the cluster's member list. Add the lost nodes afterwards with [`Request::Readmit`].
     ///
     /// # Errors
-    /// As [`Survivor::open`].
+    /// Fails in the same cases as [`Survivor::open`].
     pub fn survivor(
         path: impl AsRef<Path>,
         node: NodeId,
         members: Members,
     ) -> Result<Survivor<LockTable, Journal<<Self as Node>::Record>>, RecoveryError> {
-        // What is in the log depends on no setting.
+        // The log's contents do not depend on the configuration.
         Survivor::open(path, node, members, &Config::default().raft())
     }
 }
@@ -230,7 +232,7 @@ impl Node for LockNode {
     }
 }
 
-// Taking requests.
+// Handling requests.
 impl LockNode {
     fn request(&mut self, now: Now, id: RequestId, body: Request, out: &mut EffectsOf<Self>) {
         let action = match self.plan(body) {
@@ -247,8 +249,8 @@ impl LockNode {
             return out.respond_now(id, Err(Error::NotLeader { leader }));
         };
         let at = clock.read(now.monotonic);
-        // A waiter asks again each second or so, which the log is told only now and then. But until an entry of this
-        // leader's is committed another may come with a time that is far ahead.
+        // A waiter retries about once per second, and most retries need no log entry. This shortcut requires an applied
+        // entry from the current term, because an earlier entry may still advance the time by a large step.
         if self.raft.leads_from().is_some_and(|first| first <= self.raft.applied_index())
             && let Some(attempt) = self.table().in_line(&action, at)
         {
@@ -268,7 +270,7 @@ impl LockNode {
         }
     }
 
-    /// Puts `action` into the log, with the time.
+    /// Timestamps `action` and proposes it to the log.
     fn write(
         &mut self,
         now: Now,
@@ -280,12 +282,12 @@ impl LockNode {
         };
         let command = Command { at: clock.read(now.monotonic), action };
         let index = self.raft.propose(now, request, command)?;
-        // Not before: what the log did not take ends nothing, and a tick is still due.
+        // Record the timestamp only on success. A rejected proposal expires nothing, so a tick is still due.
         clock.stamp(now.monotonic);
         Ok(index)
     }
 
-    /// What `body` comes to; TTLs are checked here, before anything is done.
+    /// Determines how to execute `body`. An invalid TTL is rejected here, before anything is proposed.
     fn plan(&self, body: Request) -> Result<Plan, Error> {
         let acquire = |resource, owner, attempt, ttl, wait| {
             let ttl = self.config.ttl(ttl)?;
@@ -372,9 +374,9 @@ enum Plan {
     Remove(NodeId),
 }
 
-// Leading.
+// The leader's duties.
 impl LockNode {
-    /// Starts the log's clock when this node begins to lead, and drops it when it no longer does.
+    /// Starts the log clock when this node becomes the leader, and drops the clock when the node steps down.
     fn follow_leadership(&mut self, now: Now) {
         let leads_in = self.raft.is_leader().then(|| self.raft.term());
         if leads_in != self.clock.map(|clock| clock.term) {
@@ -384,7 +386,7 @@ impl LockNode {
         }
     }
 
-    /// The stamp of the last command in the log, committed or not.
+    /// Returns the timestamp of the last command in the log, whether committed or not.
     fn last_stamp(&self) -> LogTime {
         let mut index = self.raft.last_index();
         let mut last = self.table().time();
@@ -401,22 +403,22 @@ impl LockNode {
         last
     }
 
-    /// Proposes the limits that this node is configured with, if others hold.
+    /// Proposes this node's configured limits if they differ from the table's limits.
     fn limit_if_due(&mut self, now: Now) {
         let Limits { waiters_max, holds_max } = self.config.limits();
         let holds = self.table().limits() == self.config.limits();
-        // What it has proposed may still have to be applied.
+        // An earlier proposal may not have been applied yet.
         if holds || self.clock.is_none() || self.raft.applied_index() < self.limited_at {
             return;
         }
-        // If there is no room for it now, the next turn tries again.
+        // If the log rejects the proposal, the next flush retries it.
         if let Ok(index) = self.write(now, None, Action::Limit { waiters_max, holds_max }) {
             self.limited_at = index;
         }
     }
 
-    /// Proposes that time has passed, if that ends a lease or a wait and nothing in the log does so
-    /// already. An idle service writes nothing.
+    /// Proposes a tick if a lease or wait is due and no command in the log will expire it. An idle service writes
+    /// nothing.
     fn tick_if_due(&mut self, now: Now) {
         if self.tick_due().is_none_or(|due| due > now.monotonic) {
             return;
@@ -427,21 +429,21 @@ impl LockNode {
         match self.write(now, None, Action::Tick) {
             Ok(_) => self.ticks += 1,
             Err(_) => {
-                // The commands that crowd the log bring later stamps with them, and those end what
-                // is due as well. If they do not, a little later will do.
+                // The commands that fill the log carry later timestamps, which usually cause the expiry anyway. Retry
+                // shortly in case they do not.
                 self.tick_not_before = now.monotonic + self.config.tick_retry();
             }
         }
     }
 }
 
-// Answering. None of it waits for this node's own disk: what is committed is on a majority's.
+// Sending responses. They need not wait for the local disk, because a committed entry is durable on a majority.
 impl LockNode {
     fn settle(&mut self, now: Now, settled: Completed<LockTable>, out: &mut EffectsOf<Self>) {
         match settled {
-            // Sessions are the log's own: the table makes its requests count once by their attempts.
+            // Raft's sessions are unused, because the table deduplicates requests by attempt id.
             Completed::Opened { .. } | Completed::Closed { .. } => {}
-            // Only a follower is sent a snapshot, and clients that wait there are redirected.
+            // Only followers install snapshots, and their waiting clients are redirected separately.
             Completed::Restored { .. } => {}
             Completed::Applied { request, output, .. }
             | Completed::Repeated { request, output, .. } => {
@@ -464,7 +466,7 @@ impl LockNode {
             Completed::Failed { request, error } => {
                 let was_read = self.reads.remove(&request).is_some();
                 let error = match error {
-                    // A read that failed has done nothing, whatever the reason.
+                    // A failed read has no effect, so report it as a redirect instead of an unknown outcome.
                     raft::Error::Deposed if was_read => {
                         Error::NotLeader { leader: self.raft.leader() }
                     }
@@ -476,8 +478,10 @@ impl LockNode {
         }
     }
 
-    /// Redirects clients that wait here, if this node no longer leads: the next leader has the same line, and a client
-    /// that asks there with the same attempt keeps its place. Else a node that retires would wait for them.
+    /// Fails all waiting requests with `Error::Unknown` if this node is not the leader.
+    ///
+    /// The next leader has the same queue, so a client that retries there with the same attempt id keeps its position.
+    /// Without this, a graceful shutdown would wait for these requests.
     fn send_waiters_on(&mut self, out: &mut EffectsOf<Self>) {
         if self.clock.is_some() {
             return;
@@ -487,7 +491,7 @@ impl LockNode {
         }
     }
 
-    /// Answers the client of a command that was applied, and those that it let through or sent away.
+    /// Responds to the client of an applied command, and to any waiters whose wait the command ended.
     fn applied(&mut self, request: Option<RequestId>, output: Output, out: &mut EffectsOf<Self>) {
         for change in output.changes {
             self.changed(change, out);
@@ -500,7 +504,7 @@ impl LockNode {
         }
     }
 
-    /// The request, taken `at` that time, is answered when the attempt's wait ends.
+    /// Registers `request`, accepted at log time `at`, to receive a response when the attempt's wait ends.
     fn wait_in_line(
         &mut self,
         attempt: (Resource, Owner, AttemptId),
@@ -509,7 +513,7 @@ impl LockNode {
         out: &mut EffectsOf<Self>,
     ) {
         let sendings = self.waiting.entry(attempt).or_default();
-        // The client does not listen any more for what became of the earlier ones. They must not pile up.
+        // The client has stopped waiting for its oldest request. Fail that request so that retries do not accumulate.
         if sendings.len() == SENDINGS_MAX {
             let (oldest, _) = sendings.remove(0);
             out.respond_now(oldest, Err(Error::Unknown));

@@ -1,19 +1,47 @@
-//! Nodes that are processes: [`cluster::net`] for this pattern.
+//! Support for running nodes as separate processes with [`cluster::net`].
 
 use std::time::Duration;
 
-use cluster::net::Server;
+use cluster::call::Caller;
+use cluster::net::{Remote, Server, StartError, parse_nodes};
 
-use crate::{LockNode, Request};
+use crate::{LockNode, Locks, Request};
 
-/// How long a leader that retires tries to hand over.
+/// The timeout for the leadership transfer during a graceful shutdown.
 const HAND_OVER: Duration = Duration::from_secs(2);
 
-/// What a server does before it [retires](Server::retire): if its node leads, another takes the lead over. If that
-/// does not come about in two seconds, the others elect one when this one is gone.
+/// Transfers the leadership to another node if the server's node is the leader.
+///
+/// Call this before [`Server::retire`]. If the transfer does not complete within two seconds, the other nodes elect a
+/// leader after this node has stopped.
 pub fn hand_over(server: &Server<LockNode>) {
     if server.state().leads() {
-        // Whether it did or not: what is left to do is the same.
+        // The shutdown proceeds whether or not the transfer succeeds.
         let _ = server.ask(Request::HandOver, HAND_OVER);
+    }
+}
+
+impl Locks {
+    /// Creates a client for the cluster named `cluster`, whose nodes are listed as in `1=host:7001,2=host:7002`.
+    ///
+    /// The client is a new owner whose name starts with `name`, as with [`Locks::new`].
+    ///
+    /// The connections are established in the background. To use TLS or other limits, build a [`Remote`] instead.
+    ///
+    /// # Errors
+    /// Returns [`StartError::Invalid`] if the name or the [node list](parse_nodes) is invalid, and
+    /// [`StartError::System`] if the operating system has run out of threads or file descriptors.
+    ///
+    /// # Panics
+    /// Panics if the operating system cannot start the timer thread.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// let locks = dlock::Locks::connect_to("locks", "1=db-1:7001,2=db-2:7001,3=db-3:7001", "worker")?;
+    /// # Ok::<(), dlock::cluster::net::StartError>(())
+    /// ```
+    pub fn connect_to(cluster: &str, nodes: &str, name: &str) -> Result<Self, StartError> {
+        let remote = Remote::builder(cluster.parse()?, parse_nodes(nodes)?).connect()?;
+        Ok(Self::new(Caller::over(remote), name))
     }
 }

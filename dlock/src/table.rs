@@ -1,24 +1,20 @@
 //! The lock table: the state machine that the log drives.
 //!
-//! It is a function of the commands and of nothing else. In particular its time is the commands'
-//! time: [`LockTable::apply`] first moves its clock to the command's stamp, ends every wait and
-//! every lease that is due by then, and only then does what the command says. So all replicas agree
-//! on who held what at every index, whatever their own clocks show.
+//! The table's state depends only on the commands, including its time. [`LockTable::apply_command`] first advances the
+//! table's time to the command's timestamp, then expires every wait and lease that is due, and only then executes the
+//! action. All replicas therefore agree on the holder of every lock at every index, regardless of their local clocks.
 
 mod ended;
 mod lock;
 mod output;
-mod snapshot;
+pub(crate) mod state_machine;
 mod wait_queue;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use raft::{LogIndex, StateMachine};
-
 use crate::clock::OwnClock;
-use crate::config::Limits;
 use crate::mutants::{Bug, Mutant, Planted};
 use crate::{
     Action, Arrival, AttemptId, Command, Error, FencingToken, Grant, LockInfo, LogTime, Owner,
@@ -27,18 +23,18 @@ use crate::{
 
 use ended::Ended;
 pub use ended::WaitEnd;
-pub(crate) use lock::{LastAsked, Lock, Waiter};
+pub(crate) use lock::{Limits, Lock};
 pub use output::{Change, Outcome, Output, Query};
-pub use snapshot::TableSnapshot;
 use wait_queue::WaitQueue;
+pub(crate) use wait_queue::{LastAsked, Waiter};
 
-/// All locks that are held, and who waits for them.
+/// All held locks and their wait queues.
 ///
-/// Guarantees, checked by [`LockTable::check`]:
-/// 1. a lock has one owner, at least one hold, and a lease that ends after the table's time;
-/// 2. no attempt waits for a free lock, nor beyond its deadline, nor silent for too long;
-/// 3. no two locks have the same token, and none a greater one than was issued last;
-/// 4. the sets of deadlines say what the locks say.
+/// Invariants, checked by [`LockTable::check`]:
+/// 1. A lock has one owner, at least one hold, and a lease that expires after the table's time.
+/// 2. No attempt waits for a free lock, past its deadline, or past its inactivity timeout.
+/// 3. No two locks have the same token, and no token exceeds the last issued token.
+/// 4. The deadline indexes are consistent with the locks.
 #[derive(Clone, Debug)]
 pub struct LockTable {
     limits: Limits,
@@ -48,20 +44,20 @@ pub struct LockTable {
     last_arrival: Arrival,
     locks: BTreeMap<Resource, Lock>,
     ended: Ended,
-    /// When each lease ends. Invariant: what `locks` say.
+    /// An index of the leases by expiry time. Invariant: consistent with `locks`.
     lease_ends: BTreeSet<(LogTime, Resource)>,
-    /// When each wait ends. Invariant: what `locks` say.
+    /// An index of the waiters by expiry time. Invariant: consistent with `locks`.
     wait_ends: BTreeSet<(LogTime, Resource, Owner, AttemptId)>,
     own_clock: OwnClock,
 }
 
-// Looking.
+// Queries.
 impl LockTable {
-    /// How many attempts that ended without a grant the table remembers, to refuse them if they
-    /// arrive (again) later.
-    pub const ENDED_MAX: usize = 4096;
+    /// The number of cancelled or timed-out attempts that the table remembers, so that it can reject late or duplicate
+    /// requests for them.
+    pub const ENDED_MAX: usize = ended::ENDED_MAX;
 
-    /// An empty table at time zero.
+    /// Creates an empty table at time zero.
     pub(crate) fn new(limits: Limits, planted: Planted) -> Self {
         Self {
             limits,
@@ -77,17 +73,17 @@ impl LockTable {
         }
     }
 
-    /// The stamp of the last command.
+    /// Returns the timestamp of the last applied command.
     pub fn time(&self) -> LogTime {
         self.time
     }
 
-    /// The token issued last.
+    /// Returns the last issued token.
     pub fn last_token(&self) -> FencingToken {
         self.last_token
     }
 
-    /// When the next lease or wait ends; none if there is none.
+    /// Returns the earliest expiry time of any lease or wait, or `None` if there are none.
     pub fn next_deadline(&self) -> Option<LogTime> {
         let lease = self.lease_ends.first().map(|(at, _)| *at);
         let wait = self.wait_ends.first().map(|(at, ..)| *at);
@@ -97,39 +93,41 @@ impl LockTable {
         }
     }
 
-    /// How many locks are held.
+    /// Returns the number of held locks.
     pub fn held_count(&self) -> usize {
         self.locks.len()
     }
 
-    /// How many attempts wait.
+    /// Returns the number of waiting attempts across all locks.
     pub fn waiting_count(&self) -> usize {
         self.wait_ends.len()
     }
 
-    /// Whether `resource` is locked.
+    /// Returns `true` if `resource` is locked.
     pub fn is_locked(&self, resource: &Resource) -> bool {
         self.locks.contains_key(resource)
     }
 
-    /// The lock on `resource` as it looks at `at`; none if it is free.
+    /// Returns the state of the lock on `resource`, with durations relative to `at`, or `None` if the lock is free.
     pub fn info(&self, resource: &Resource, at: LogTime) -> Option<LockInfo> {
         self.locks.get(resource).map(|lock| lock.info(resource, at))
     }
 
-    /// All locks as they look at `at`, by name.
+    /// Returns all held locks sorted by name, with durations relative to `at`.
     pub fn list(&self, at: LogTime) -> Vec<LockInfo> {
         self.locks.iter().map(|(resource, lock)| lock.info(resource, at)).collect()
     }
 
-    /// The attempts that wait for `resource`, in their order.
+    /// Returns the attempts that are waiting for `resource`, in queue order.
     pub fn queue(&self, resource: &Resource) -> Vec<(Owner, AttemptId)> {
         let waiters = self.locks.get(resource).map(|lock| lock.waiters.iter());
         waiters.into_iter().flatten().map(|w| (w.owner.clone(), w.attempt)).collect()
     }
 
-    /// The attempt that `action` makes at `at`, if it waits in line already and goes on to, and the log need not be
-    /// told that it still does.
+    /// Returns the attempt in `action` if the action is a retry that needs no log entry.
+    ///
+    /// That is the case if the attempt is already queued, would remain queued, and is not close to its inactivity
+    /// timeout at `at`.
     pub(crate) fn in_line(
         &self,
         action: &Action,
@@ -158,10 +156,10 @@ impl LockTable {
         &self.own_clock
     }
 
-    /// Whether the table keeps its guarantees.
+    /// Checks the table's invariants.
     ///
     /// # Errors
-    /// Says which one it does not, and where.
+    /// Returns a description of the first violation found.
     pub fn check(&self) -> Result<(), String> {
         let mut tokens = BTreeSet::new();
         for (resource, lock) in &self.locks {
@@ -182,45 +180,15 @@ impl LockTable {
                 wait_end(resource, owner, *attempt) != Some(*at)
             })
         {
-            return Err("the sets of deadlines differ from the locks".to_owned());
+            return Err("the deadline indexes do not match the locks".to_owned());
         }
         Ok(())
     }
 }
 
-// Applying.
-impl StateMachine for LockTable {
-    type Command = Command;
-    type Output = Output;
-    type Query = Query;
-    type Answer = Reply;
-    type Snapshot = TableSnapshot;
-
-    fn apply(&mut self, _index: LogIndex, command: &Command) -> Output {
-        self.apply_command(command)
-    }
-
-    fn query(&self, query: &Query) -> Reply {
-        self.look(query, self.time)
-    }
-
-    fn size_of(command: &Command) -> usize {
-        let named = match &command.action {
-            Action::Acquire { resource, owner, .. }
-            | Action::Wait { resource, owner, .. }
-            | Action::Release { resource, owner, .. }
-            | Action::Renew { resource, owner, .. }
-            | Action::Cancel { resource, owner, .. } => {
-                resource.as_str().len() + owner.as_str().len()
-            }
-            Action::Tick | Action::Limit { .. } => 0,
-        };
-        size_of_val(command) + named
-    }
-}
-
+// Applying commands.
 impl LockTable {
-    /// The answer to `query`, with spans as they look at `at`.
+    /// Returns the reply to `query`, with durations relative to `at`.
     pub(crate) fn look(&self, query: &Query, at: LogTime) -> Reply {
         match query {
             Query::IsLocked(resource) => Reply::Locked(self.is_locked(resource)),
@@ -229,7 +197,7 @@ impl LockTable {
         }
     }
 
-    /// Applies one command: time first, then what it says.
+    /// Applies a command: advances the time to its timestamp, and then executes its action.
     pub fn apply_command(&mut self, command: &Command) -> Output {
         let at = command.at;
         let mut changes = Vec::new();
@@ -266,11 +234,11 @@ impl LockTable {
         Output { at, outcome, changes }
     }
 
-    /// Moves the table's time to `at`, and ends what is due: first the waits, so that a lock is not handed to a waiter
-    /// that has gone, then the leases.
+    /// Advances the table's time to `at`, and expires all waits and leases that are due.
     ///
-    /// A lease handed on begins at the table's time, not when its predecessor's ended: after a long
-    /// silence the new holder would otherwise lose it before it could know of it.
+    /// Waits expire first, so that a lock is not granted to a waiter that has timed out. The next holder's lease starts
+    /// at the table's time, not at the previous lease's expiry. Otherwise, after a long gap between commands, the new
+    /// lease could expire before its holder receives the grant.
     fn advance(&mut self, at: LogTime, changes: &mut Vec<Change>) {
         self.time = self.time.max(at);
         if self.planted.is(Mutant::OwnClockExpiry) {
@@ -307,7 +275,7 @@ impl LockTable {
         changes.push(Change::WaitEnded { resource, owner, attempt, why });
     }
 
-    /// What an acquire that comes now wants.
+    /// Creates the waiter for a new acquire command and assigns its arrival order.
     fn wish(
         &mut self,
         at: LogTime,
@@ -321,7 +289,7 @@ impl LockTable {
             owner: owner.clone(),
             attempt,
             arrival: self.last_arrival,
-            // A zero TTL cannot come from our leader; it must not break the table either.
+            // A correct leader never proposes a zero TTL, but it must not break the table's invariants.
             ttl: ttl.max(Duration::from_nanos(1)),
             deadline: wait.map_or(at, |wait| at.after(wait)),
             heard: None,
@@ -369,8 +337,8 @@ impl LockTable {
             let waited = lock.waiters.remove(&wish.owner, wish.attempt);
             lock.attempts.push(wish.attempt);
             let grant = self.extend(at, resource, wish.ttl);
-            // Others of its owner's came in before, and there was no room for it. The sender of an earlier copy is to
-            // hear of it too.
+            // The attempt was queued because its owner had reached the hold limit. Report the grant to its earlier
+            // requests too.
             if let Some(waited) = waited {
                 self.wait_ends.remove(&waited.end(resource));
                 changes.push(self.let_in(resource, wish));
@@ -394,7 +362,7 @@ impl LockTable {
         outcome
     }
 
-    /// What `wish` has already got: then it is a retry, and changes nothing.
+    /// Returns the existing grant if `wish` is a retry of an attempt that already holds the lock.
     fn held_by(&self, at: LogTime, resource: &Resource, wish: &Waiter) -> Option<Grant> {
         let lock = self.locks.get(resource)?;
         if lock.owner != wish.owner || self.planted.is(Mutant::RetryCountedTwice) {
@@ -478,9 +446,9 @@ impl LockTable {
     }
 }
 
-// The steps that the actions share.
+// Helpers shared by the actions.
 impl LockTable {
-    /// Makes a lock on a free resource, with a new token.
+    /// Grants a free resource to `wish`, with a new token.
     fn grant(&mut self, resource: &Resource, wish: &Waiter, waiters: WaitQueue) -> &Lock {
         self.last_token = self.last_token.next();
         let expires_at = self.time.after(wish.ttl);
@@ -500,8 +468,8 @@ impl LockTable {
         &self.locks[resource]
     }
 
-    /// Lets a lease last for `ttl` from now, unless it lasts longer anyway: what a holder was told
-    /// stays true whatever it asks next.
+    /// Extends a lease to last for at least `ttl` from the table's time. A lease is never shortened, so a validity that
+    /// was reported earlier stays correct.
     fn extend(&mut self, at: LogTime, resource: &Resource, ttl: Duration) -> Grant {
         let lock = self.locks.get_mut(resource).expect("called for a lock that is held");
         lock.ttl = ttl;
@@ -514,8 +482,8 @@ impl LockTable {
         lock.grant(at)
     }
 
-    /// Takes hold number `place` off a lock, and the lock off its owner if it was the last. Returns
-    /// how many are left.
+    /// Removes the hold at index `place`, and frees the lock if that was the last hold. Returns the number of remaining
+    /// holds.
     fn give_back(&mut self, resource: &Resource, place: usize, changes: &mut Vec<Change>) -> u32 {
         let lock = self.locks.get_mut(resource).expect("called for a lock that is held");
         lock.attempts.remove(place);
@@ -528,15 +496,15 @@ impl LockTable {
         left
     }
 
-    /// Takes a lock out of the table.
+    /// Removes a lock from the table and returns it.
     fn take(&mut self, resource: &Resource) -> Option<Lock> {
         let lock = self.locks.remove(resource)?;
         self.lease_ends.remove(&(lock.expires_at, resource.clone()));
         Some(lock)
     }
 
-    /// Gives a lock that came free to the first in line. Waiters of the same owner come with it:
-    /// were they to ask now, they would be let in too.
+    /// Grants a freed lock to the first waiter. Other waiters of the same owner are granted it too, up to the hold
+    /// limit, because a new request from that owner would also succeed.
     fn hand_on(&mut self, resource: Resource, freed: Lock, changes: &mut Vec<Change>) {
         let mut waiters = freed.waiters;
         let next = if self.planted.is(Mutant::LastComeFirstServed) {
@@ -564,7 +532,7 @@ impl LockTable {
         }
     }
 
-    /// That `waiter` has the lock on `resource`, as the last who came in.
+    /// Returns the change that reports `waiter` as the most recent hold on `resource`.
     fn let_in(&self, resource: &Resource, waiter: Waiter) -> Change {
         let lock = &self.locks[resource];
         Change::Granted {
@@ -580,7 +548,7 @@ impl LockTable {
     }
 }
 
-/// Over what replicas must agree on: not over what follows from it.
+/// Hashes the replicated state, without the indexes that are derived from it.
 impl Hash for LockTable {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.time.hash(state);

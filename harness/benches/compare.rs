@@ -1,8 +1,8 @@
-//! The four patterns on the same work, through the same trait; then a table that names the winner
-//! of each row.
+//! Benchmarks the four patterns with the same workload through the same trait, and prints a table with the winner of
+//! each row.
 //!
-//! In the simulated world times are virtual: they measure the protocol (round trips, syncs,
-//! timeouts), not the machine. In the threads world they are real.
+//! Simulator times are virtual, so they measure the protocol (round trips, syncs, timeouts) and not the machine. Times
+//! in the `threads` world are real.
 
 #![allow(clippy::print_stdout)]
 
@@ -20,12 +20,12 @@ use harness::implementations;
 use harness::measure::Bench;
 use raft::Raft;
 
-/// How many nodes every cluster has.
+/// The number of nodes in each cluster.
 const NODES: usize = 5;
-/// Who takes part.
+/// The names of the compared patterns.
 const PATTERNS: [&str; 4] = ["bully", "raft", "dlock", "quorum"];
 
-/// Seconds for one unit of work, by row and implementation.
+/// The samples in seconds per unit of work, by row and implementation.
 type Board = Mutex<BTreeMap<String, BTreeMap<&'static str, Vec<f64>>>>;
 
 static BOARD: Board = Mutex::new(BTreeMap::new());
@@ -36,13 +36,13 @@ fn post(row: &str, implementation: &'static str, spent: Duration, units: u64) {
     samples.push(spent.as_secs_f64() / units as f64);
 }
 
-/// Run as a test, it only shows that it works.
+/// Returns `true` if the benchmark runs as a smoke test.
 fn is_quick() -> bool {
     std::env::args().any(|arg| arg == "--test")
 }
 
-/// Each pattern at its defaults: as the suite has them, they shorten their logs all the time. The registers
-/// of raft are the suite's, and keep a digest of every write besides.
+/// Returns each pattern with its default configuration, because the suite's configurations compact their logs
+/// constantly. `raft` uses the suite's registers, which also store a digest of every write.
 fn patterns() -> [Implementation; PATTERNS.len()] {
     let machine = implementations::raft::Registers::default();
     [
@@ -53,7 +53,7 @@ fn patterns() -> [Implementation; PATTERNS.len()] {
     ]
 }
 
-/// One row: every pattern, measured by `measure`, which returns the time that `units` units took.
+/// Benchmarks every pattern for one row. `measure` returns the time taken by the given number of work units.
 fn row(
     criterion: &mut Criterion,
     name: &str,
@@ -84,7 +84,7 @@ fn time_to_first_service(criterion: &mut Criterion) {
         (0..units)
             .map(|_| {
                 seed += 1;
-                start(implementation, World::Sim, seed).until_served().expect("it serves")
+                start(implementation, World::Sim, seed).until_served().expect("the cluster serves")
             })
             .sum()
     });
@@ -92,7 +92,9 @@ fn time_to_first_service(criterion: &mut Criterion) {
         (0..units)
             .map(|_| {
                 seed += 1;
-                start(implementation, World::Threads, seed).until_served().expect("it serves")
+                start(implementation, World::Threads, seed)
+                    .until_served()
+                    .expect("the cluster serves")
             })
             .sum()
     });
@@ -109,8 +111,8 @@ fn time_to_fail_over(criterion: &mut Criterion) {
                 .map(|_| {
                     seed += 1;
                     let mut bench = start(implementation, world, seed);
-                    bench.until_served().expect("it serves");
-                    bench.failover().expect("it serves again")
+                    bench.until_served().expect("the cluster serves");
+                    bench.failover().expect("the cluster fails over")
                 })
                 .sum()
         });
@@ -118,9 +120,9 @@ fn time_to_fail_over(criterion: &mut Criterion) {
 }
 
 fn requests(criterion: &mut Criterion) {
-    // The least number of requests a sample is made of: enough that starting up does not count, and that as many are
-    // under way as the row says. It is the same for 64 and 1024: the locks that were taken add up. In the simulated world
-    // they cost much more, since its monitors look at each after every step.
+    // `least` is the minimum number of requests per sample. It must be large enough to amortize startup and to keep
+    // `in_flight` requests outstanding. It is equal for 64 and 1024, because acquired locks accumulate. They cost much
+    // more in the simulator, whose monitors inspect every lock after each step.
     for (world, in_flight, least, name) in [
         (World::Sim, 1, 200, "sim: one request (virtual)"),
         (World::Sim, 64, 2_048, "sim: a request, 64 in flight (virtual)"),
@@ -133,16 +135,16 @@ fn requests(criterion: &mut Criterion) {
         row(criterion, name, |implementation, units| {
             seed += 1;
             let mut bench = start(implementation, world, seed);
-            bench.until_served().expect("it serves");
+            bench.until_served().expect("the cluster serves");
             let least = if is_quick() { 2 * in_flight as u64 } else { least };
             let requests = units.max(least);
-            let spent = bench.serve(requests, in_flight).expect("it goes on serving");
+            let spent = bench.serve(requests, in_flight).expect("the cluster keeps serving");
             spent.mul_f64(units as f64 / requests as f64)
         });
     }
 }
 
-/// How quick the simulated world is: events a second of wall time, a 5-node raft under load.
+/// Measures the simulator's speed in events per wall-clock second, with a five-node `raft` cluster under load.
 fn simulated_events(criterion: &mut Criterion) {
     const IN_FLIGHT: usize = 64;
     let requests = if is_quick() { 200 } else { 20_000 };
@@ -177,7 +179,7 @@ fn simulated_events(criterion: &mut Criterion) {
     }
 }
 
-/// Keeps a simulated raft busy; how many inputs its nodes handled, and in how much virtual time.
+/// Runs a simulated `raft` cluster under load. Returns the number of handled inputs and the elapsed virtual time.
 fn load(seed: u64, requests: u64, in_flight: usize) -> (u64, Duration) {
     use implementations::raft::{Command, Registers};
     let config = raft::Config::new(Registers::default());
@@ -215,7 +217,7 @@ fn spread(samples: &mut [f64]) -> (f64, f64, f64) {
     (samples[0], samples[samples.len() / 2], samples[samples.len() - 1])
 }
 
-/// The table: median (least to greatest) of each row and pattern, and who was quickest.
+/// Prints the median and range for each row and pattern, and the fastest pattern of each row.
 fn print_board() {
     let mut board = BOARD.lock().unwrap_or_else(PoisonError::into_inner);
     if board.is_empty() {
@@ -242,7 +244,7 @@ fn print_board() {
         table.add_row(cells);
     }
     println!(
-        "{NODES} nodes, one client; time for one unit of work: bully says who leads (and replicates \
+        "{NODES} nodes, one client; time for one unit of work: bully returns the leader (and replicates \
          nothing), raft and quorum write, dlock grants a lock\n{table}"
     );
 }
@@ -257,7 +259,7 @@ fn time(seconds: f64) -> String {
 }
 
 fn main() {
-    // Pictures of all cells would take longer than the measurements, and the table says it all.
+    // Plotting every cell would take longer than the measurements, and the table is sufficient.
     let mut criterion = Criterion::default().without_plots().configure_from_args();
     time_to_first_service(&mut criterion);
     time_to_fail_over(&mut criterion);

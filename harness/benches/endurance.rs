@@ -1,11 +1,11 @@
-//! A raft that runs on: ten million commands with the log compacted under way, and the heap after
-//! each million; then a follower that is down for a million entries, and what its return does to the
-//! service.
+//! Endurance benchmarks for `raft`. The first runs ten million commands with log compaction, and reports the heap size
+//! after each million. The second takes a follower down for a million entries, and measures the effect of its return on
+//! the service.
 //!
-//! In the threads world, as a user runs it: three nodes in one process, whose disks are in memory and
-//! part of what is measured. The machine keeps the last value of each of 4096 keys, and commands have
-//! 256 bytes; one client keeps 256 of them outstanding. The follower comes back with what its disk
-//! held: it is sent a snapshot if the leader has dropped what it lacks, and entries after that.
+//! Three nodes run on threads in one process, as in an application. Their disks are in memory and count towards the
+//! heap. The state machine stores the last value for each of 4096 keys. One client keeps 256 commands of 256 bytes
+//! outstanding. The follower restarts from its disk. It receives a snapshot if the leader has compacted the missing
+//! entries, followed by the newer entries.
 
 #![allow(clippy::print_stdout)]
 
@@ -25,7 +25,7 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 #[global_allocator]
 static HEAP: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// How many bytes are allocated.
+/// Returns the number of bytes currently allocated.
 fn heap() -> usize {
     let stats = HEAP.stats();
     stats.bytes_allocated - stats.bytes_deallocated
@@ -36,7 +36,7 @@ const COMMAND: usize = 256;
 const OUTSTANDING: usize = 256;
 const NODES: u32 = 3;
 
-/// The last value of each key, and how many commands there were.
+/// The last value of each key, and the number of applied commands.
 #[derive(Clone, Serialize, Deserialize)]
 struct Values {
     last: Vec<Bytes>,
@@ -70,11 +70,11 @@ impl StateMachine for Values {
     }
 }
 
-/// What one stretch of the service was like.
+/// The measurements for one period of the run.
 struct Stretch {
     commands: usize,
     took: Duration,
-    /// Of each command, ascending.
+    /// The latency of each command, in ascending order.
     latencies: Vec<Duration>,
     heap: usize,
 }
@@ -83,11 +83,11 @@ struct Service {
     cluster: Threads<Raft<Values>>,
     leader: NodeId,
     asked: HashMap<RequestId, Instant>,
-    /// The query that looks how far a follower has come, and how many writes were done before it.
+    /// The pending query for a follower's progress, and the number of writes acknowledged before the query was sent.
     probe: Option<(RequestId, u64)>,
-    /// A follower had everything that was done when it was asked.
+    /// Whether the follower had applied all writes that were acknowledged before the last probe.
     level: bool,
-    /// How many commands were acknowledged.
+    /// The number of acknowledged commands.
     done: u64,
     key: u32,
 }
@@ -95,10 +95,10 @@ struct Service {
 impl Service {
     fn start() -> Self {
         let machine = Values { last: vec![Bytes::new(); KEYS as usize], count: 0 };
-        // Long enough that a busy computer deposes nobody.
+        // Use a long timeout, so that a busy machine does not depose the leader.
         let least = Duration::from_secs(2);
         let config = Config::new(machine).with_election_timeout(least..=least * 2);
-        let members = Members::first(NODES as usize).expect("there are some");
+        let members = Members::first(NODES as usize).expect("the node count is positive");
         let mut cluster =
             Threads::start(config, members, Options::default()).expect("a valid configuration");
         let leader = loop {
@@ -122,7 +122,7 @@ impl Service {
         }
     }
 
-    /// Serves until `over` says that it is enough.
+    /// Submits commands until `over` returns `true`.
     fn serve(&mut self, over: impl Fn(&Self) -> bool) -> Stretch {
         let (begun, before) = (Instant::now(), self.done);
         let mut latencies = Vec::new();
@@ -131,7 +131,8 @@ impl Service {
             let mut until = Timestamp::MAX;
             while let Some(done) = self.cluster.poll(until) {
                 until = Timestamp::ZERO;
-                let reply = done.outcome.ok().map(|answer| answer.expect("the leader leads on"));
+                let reply =
+                    done.outcome.ok().map(|answer| answer.expect("the leader is not deposed"));
                 if let Some(asked) = self.asked.remove(&done.request) {
                     latencies.push(asked.elapsed());
                     self.done += 1;
@@ -150,7 +151,7 @@ impl Service {
         self.serve(|service| service.done >= upto)
     }
 
-    /// Serves until `node` has applied all that was done when it was last asked.
+    /// Submits commands until `node` has applied all writes that were acknowledged before its last probe.
     fn serve_until_level(&mut self, node: NodeId) -> Stretch {
         self.level = false;
         let begun = Instant::now();
@@ -207,7 +208,7 @@ fn flat(million: u64) {
     println!("ten times {million} commands\n{table}");
     let (early, late) = heaps.split_at(heaps.len() / 2);
     let most = |heaps: &[usize]| heaps.iter().copied().max().unwrap_or(0) as f64;
-    println!("the most in the second half is {:.2} × that in the first", most(late) / most(early));
+    println!("peak heap in the second half is {:.2} × that in the first", most(late) / most(early));
 }
 
 fn away(million: u64) {
@@ -216,9 +217,9 @@ fn away(million: u64) {
     add(&mut table, "before", &service.serve_commands(million / 2));
     let mut others = (1..=NODES).map(NodeId::new).filter(|&node| node != service.leader);
     let node = others.next().expect("there are followers");
-    service.cluster.inject(&Fault::Crash { node }).expect("it takes a crash");
+    service.cluster.inject(&Fault::Crash { node }).expect("crashes are supported");
     add(&mut table, "one follower down", &service.serve_commands(million));
-    service.cluster.inject(&Fault::Restart { node }).expect("it takes a restart");
+    service.cluster.inject(&Fault::Restart { node }).expect("restarts are supported");
     add(&mut table, "while it catches up", &service.serve_until_level(node));
     for title in ["after", "a million later", "two million later"] {
         add(&mut table, title, &service.serve_commands(million));
@@ -227,7 +228,7 @@ fn away(million: u64) {
 }
 
 fn main() {
-    // Run as a test, it only shows that it works.
+    // Under `--test` or without `--bench`, run only a quick smoke test.
     let args: Vec<String> = std::env::args().collect();
     let quick = args.iter().any(|arg| arg == "--test") || !args.iter().any(|arg| arg == "--bench");
     let filter = args.iter().skip(1).find(|arg| !arg.starts_with("--"));

@@ -1,12 +1,11 @@
-//! How long a raft is without service after its leader's crash, by the election timeout it is
-//! configured with.
+//! Measures the downtime of `raft` after a leader crash, as a function of the election timeout.
 //!
-//! In the simulated world: three and five nodes with the defaults but for the timeouts, a leader that
-//! crashes at any moment between two heartbeats, and clients that ask every node that is up, and ask
-//! again a hundredth of the shortest timeout after a refusal. What is measured is the time from the
-//! crash to the first acknowledgement of a write that was asked after it, in shortest election
-//! timeouts: the timeouts are drawn from one to two of them. The node that crashed then comes back,
-//! and the next leader crashes.
+//! Clusters of three and five nodes run in the simulator, with default settings except for the timeouts. The leader
+//! crashes at a random point between two heartbeats. Clients send writes to every running node, and retry after 1 % of
+//! the minimum election timeout. The crashed node then restarts, and the next leader is crashed.
+//!
+//! The downtime lasts from the crash to the first acknowledgement of a write that was sent after the crash. It is
+//! reported in multiples of the minimum election timeout. The maximum election timeout is twice the minimum.
 
 #![allow(clippy::print_stdout)]
 
@@ -19,7 +18,7 @@ use comfy_table::{CellAlignment, Table};
 use raft::{Config, Image, LogIndex, Raft, Request, StateMachine};
 use serde::{Deserialize, Serialize};
 
-/// Counts what it is given.
+/// A state machine that counts commands.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Count(u64);
 
@@ -40,21 +39,21 @@ impl StateMachine for Count {
     }
 }
 
-/// How often the leader of one cluster crashes.
+/// The number of leader crashes per cluster.
 const CRASHES: usize = 20;
 
-/// One crash.
+/// The outage after one leader crash.
 struct Outage {
-    /// Until service was back.
+    /// The time until a write was acknowledged again.
     lasted: Duration,
-    /// How many terms it took.
+    /// The number of terms that the election took.
     terms: u64,
 }
 
 struct Service {
     sim: Sim<Raft<Count>>,
     rng: Rng,
-    /// The shortest election timeout.
+    /// The minimum election timeout.
     timeout: Duration,
 }
 
@@ -63,7 +62,7 @@ impl Service {
         let config = Config::new(Count::default())
             .with_election_timeout(timeout..=timeout * 2)
             .with_heartbeat(timeout / 3);
-        let members = Members::first(nodes).expect("there are some");
+        let members = Members::first(nodes).expect("the node count is positive");
         let sim = Sim::new(config, members, Options::seeded(seed)).expect("a valid configuration");
         Self { sim, rng: Rng::from_seed(seed), timeout }
     }
@@ -73,34 +72,34 @@ impl Service {
         while self.sim.poll(until).is_some() {}
     }
 
-    /// Lets the cluster come to rest, and then some random time more.
+    /// Lets the cluster stabilize, waits for an additional random time, and returns the leader.
     fn settle(&mut self) -> NodeId {
         let more = self.rng.span(Duration::ZERO..=self.timeout);
         self.pass(self.timeout * 10 + more);
         let leader = self.sim.members().iter().copied().find(|&id| self.sim.peek(id).leads());
-        leader.expect("nothing is wrong, so somebody leads")
+        leader.expect("a healthy cluster has a leader")
     }
 
     fn term(&self) -> u64 {
         let nodes = self.sim.members().iter().filter_map(|&id| self.sim.node(id));
-        nodes.map(|node| node.term().get()).max().expect("some are up")
+        nodes.map(|node| node.term().get()).max().expect("some nodes are up")
     }
 
     fn crash(&mut self) -> Outage {
         let node = self.settle();
         let (term, crashed_at) = (self.term(), self.sim.now());
-        self.sim.inject(&Fault::Crash { node }).expect("it takes every fault");
+        self.sim.inject(&Fault::Crash { node }).expect("the simulator supports every fault");
         let resumed_at = self.served(node);
         let outage = Outage { lasted: resumed_at.since(crashed_at), terms: self.term() - term };
-        self.sim.inject(&Fault::Restart { node }).expect("it takes every fault");
+        self.sim.inject(&Fault::Restart { node }).expect("the simulator supports every fault");
         outage
     }
 
-    /// When the first write is acknowledged that is asked of another node than `down` from now on.
+    /// Sends writes to all nodes except `down`, and returns the time of the first acknowledgement.
     fn served(&mut self, down: NodeId) -> Timestamp {
         let up: Vec<_> = self.sim.members().iter().copied().filter(|&id| id != down).collect();
         let first = up.iter().map(|&id| self.sim.submit(id, Request::Write(()))).min();
-        let first = first.expect("some are up");
+        let first = first.expect("some nodes are up");
         loop {
             let until = self.sim.now() + self.timeout / 100;
             while let Some(done) = self.sim.poll(until) {
@@ -115,7 +114,7 @@ impl Service {
     }
 }
 
-/// The value below which so many of a hundred are.
+/// Returns the percentile `of_hundred` of the values in `sorted`.
 fn percentile(sorted: &[f64], of_hundred: usize) -> f64 {
     sorted[(sorted.len() * of_hundred).div_ceil(100).saturating_sub(1)]
 }
@@ -154,7 +153,7 @@ fn main() {
     if filter.is_some_and(|filter| !"failover".contains(filter.as_str())) {
         return;
     }
-    // Run as a test, it only shows that it works.
+    // Under `--test` or without `--bench`, run only a quick smoke test.
     let quick = args.iter().any(|arg| arg == "--test") || !args.iter().any(|arg| arg == "--bench");
     let clusters = if quick { 2 } else { 50 };
     let mut table = Table::new();

@@ -1,22 +1,19 @@
-//! How fast histories are judged: what a run of the suite, or `cargo xtask check`, waits for.
+//! Benchmarks the linearizability checker, which the suite and `cargo xtask check` both wait for.
 //!
-//! All are generated, from fixed seeds: `register`, five clients on one register with few values, where a
-//! tenth of the calls is never answered, is like a history of Jepsen's; `map`, fifty clients on ten
-//! keys; as they were, and with a wrong read in them.
+//! All histories are generated from fixed seeds. `register` resembles a Jepsen history: five clients use one register
+//! with few distinct values, and a tenth of the calls get no response. `map` has fifty clients and ten keys. Both are
+//! checked unchanged and with one incorrect read.
 
-#[path = "../tests/linear/generated.rs"]
+#[path = "../../linearizability/tests/it/generated.rs"]
 mod generated;
 
 use std::hint::black_box;
 use std::time::Duration;
 
-use cluster::Rng;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use harness::checkers::linear::{
-    Kv, Limits, Model, Operation, Register, RegisterOp, Verdict, check,
-};
+use linearizability::{Kv, Limits, Model, Operation, Register, RegisterOp, Verdict, check};
 
-use generated::{RegisterOperation, Registers, maps, registers, schedule, stale};
+use generated::{RegisterOperation, Registers, Rng, maps, registers, schedule, stale};
 
 fn row<M: Model>(
     criterion: &mut Criterion,
@@ -37,7 +34,7 @@ fn row<M: Model>(
     });
 }
 
-/// A late read now sees what nobody had written by then.
+/// Changes the last completed read of a value to return a value that was never written.
 fn wrong(mut history: Vec<RegisterOperation>) -> Vec<RegisterOperation> {
     let read = history.iter_mut().rev().find(|operation| {
         matches!(operation.op.op, RegisterOp::Read(Some(_))) && operation.ret.is_some()

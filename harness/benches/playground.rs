@@ -1,5 +1,5 @@
-//! Whether the playground keeps 60 frames a second at 7 nodes and 1,000 messages a second, in headless Chromium:
-//! `cargo bench -p harness --bench playground`. Fails if the page needs longer for a frame than a frame lasts.
+//! Checks in headless Chromium that the playground sustains 60 frames per second with 7 nodes and 1,000 messages per
+//! second. Fails if the median frame exceeds its time budget. Run it with `cargo bench -p harness --bench playground`.
 
 #![allow(clippy::print_stdout)]
 
@@ -14,13 +14,13 @@ mod browser;
 
 use browser::{Browser, Scheme};
 
-/// How long a frame may take, in milliseconds: with 60 a second.
+/// The time budget for one frame at 60 frames per second, in milliseconds.
 const FRAME: f64 = 1000.0 / 60.0;
-/// How many seconds are measured.
+/// The duration of the measurement, in seconds.
 const SECONDS: usize = 15;
 
 fn main() -> ExitCode {
-    // As a test it only has to run.
+    // As a smoke test, the benchmark only has to run.
     let is_test = std::env::args().any(|arg| arg == "--test");
     let Some(mut browser) = Browser::start("bench-playground") else { return ExitCode::SUCCESS };
     let server = Server::bind(0).expect("a port is free");
@@ -41,7 +41,7 @@ fn main() -> ExitCode {
     browser.wait_for("Number(document.documentElement.dataset.sent) >= 1000");
     let mut frames: Vec<f64> = Vec::new();
     for _ in 0..if is_test { 1 } else { SECONDS } {
-        // The page tells of each second once it is over.
+        // The page publishes its statistics at the end of each second.
         let now = browser.number("performance.now()");
         browser.wait_for(&format!("performance.now() > {}", now + 1000.0));
         frames.push(browser.number("Number(document.documentElement.dataset.work)"));

@@ -1,15 +1,14 @@
-//! How fast protocols run in the simulated world, on one core: what a search for bugs costs.
+//! Measures the speed of the simulator on one core, which determines the cost of searching for bugs.
 //!
-//! - `quiet`: an idle raft of five; simulated time for each unit of real time.
-//! - `loaded`: the same with 64 requests under way at any time; inputs handled a second.
-//! - `schedules`: bully of five, from its boot through 60 simulated seconds with a crash of the
-//!   leader and its return; schedules a second.
-//! - `swarm`: a raft of five under the suite's swarm of faults, with clients, observers and judges:
-//!   what a run of `cargo xtask conformance` costs; simulated time for each unit of real time.
+//! - `quiet`: an idle five-node Raft cluster. Reports simulated time per unit of real time.
+//! - `loaded`: the same cluster with 64 requests in flight. Reports inputs handled per second.
+//! - `schedules`: a five-node bully cluster for 60 simulated seconds from boot, with a crash and restart of the leader.
+//!   Reports schedules per second.
+//! - `swarm`: a five-node Raft cluster in the suite's `swarm` scenario, with clients, observers and checkers, as run by
+//!   `cargo xtask conformance`. Reports simulated time per unit of real time.
 //!
-//! Each is measured several times; the median is printed, with the best beside it. Time is what this
-//! thread spent on its core, where the system tells (Linux), so that other work on the machine counts
-//! less; elsewhere it is what passed. But for `swarm`, the worlds are used as they are, without the
+//! Each case is measured several times, and the median and the best result are printed. On Linux the time is this
+//! thread's CPU time, which reduces the effect of background load. Elsewhere it is wall time. Only `swarm` uses the
 //! suite's observers.
 
 #![allow(clippy::print_stdout)]
@@ -29,7 +28,7 @@ use serde::{Deserialize, Serialize};
 
 const NODES: usize = 5;
 
-/// Adds up what it is given.
+/// A state machine that sums its commands.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Sum(u64);
 
@@ -59,7 +58,7 @@ fn leader<N: Node>(sim: &Sim<N>) -> Option<NodeId> {
     sim.members().iter().copied().find(|&node| sim.peek(node).leads())
 }
 
-/// Lets time pass until somebody leads.
+/// Advances the simulation until a leader is elected, and returns the leader.
 fn elected<N: Node>(sim: &mut Sim<N>) -> NodeId {
     loop {
         let until = sim.now() + Duration::from_millis(10);
@@ -67,11 +66,11 @@ fn elected<N: Node>(sim: &mut Sim<N>) -> NodeId {
         if let Some(leader) = leader(sim) {
             return leader;
         }
-        assert!(sim.now() < Timestamp::from_millis(60_000), "nobody leads");
+        assert!(sim.now() < Timestamp::from_millis(60_000), "no leader was elected");
     }
 }
 
-/// The time that this thread has spent so far.
+/// Returns the CPU time of this thread, or the elapsed wall time if the CPU time is unavailable.
 fn spent() -> Duration {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     let on_core = fs::read_to_string("/proc/thread-self/schedstat").ok();
@@ -79,11 +78,11 @@ fn spent() -> Duration {
     nanos.map_or_else(|| START.elapsed(), Duration::from_nanos)
 }
 
-/// What one measurement found: units of work done, in how much real time.
+/// The result of a measurement: the rate of work and the real time spent.
 struct Found {
     units: f64,
     spent: Duration,
-    /// Inputs that nodes handled.
+    /// The number of inputs that the nodes handled.
     inputs: u64,
 }
 
@@ -121,13 +120,13 @@ fn schedules(count: u64) -> Found {
         let pass = |sim: &mut Sim<Bully>, seconds: u64| {
             let until = sim.now() + Duration::from_secs(seconds);
             while sim.poll(until).is_some() {}
-            leader(sim).expect("somebody leads")
+            leader(sim).expect("a leader is elected")
         };
         let node = pass(&mut sim, 20);
-        sim.inject(&Fault::Crash { node }).expect("it takes every fault");
+        sim.inject(&Fault::Crash { node }).expect("all faults are supported");
         assert_ne!(pass(&mut sim, 20), node);
-        sim.inject(&Fault::Restart { node }).expect("it takes every fault");
-        assert_eq!(pass(&mut sim, 20), node, "the highest leads");
+        sim.inject(&Fault::Restart { node }).expect("all faults are supported");
+        assert_eq!(pass(&mut sim, 20), node, "the highest node leads");
         inputs += sim.events();
     }
     let spent = spent() - begun;
@@ -141,7 +140,7 @@ fn swarm(runs: u64) -> Found {
     for seed in 0..runs {
         let (nodes, span) = (Some(NODES), suite::SPAN);
         let options = run::Options { world: World::Sim, seed, nodes, span, trace: false };
-        let report = run::run(&raft, &swarm, &options).expect("it takes every fault");
+        let report = run::run(&raft, &swarm, &options).expect("all faults are supported");
         assert!(report.violations.iter().all(|it| !raft.claims.contains(&it.guarantee)));
         inputs += report.events;
         simulated += report.elapsed;
@@ -164,7 +163,7 @@ fn report(name: &str, unit: &str, times: usize, measure: impl Fn() -> Found) {
 }
 
 fn main() {
-    // Run as a test, it only shows that it works.
+    // When run as a test, this is only a smoke test.
     let (times, scale) = if std::env::args().any(|it| it == "--bench") { (7, 100) } else { (1, 1) };
     let only = std::env::var("SIMULATE").unwrap_or_default();
     let rows: [(&str, &str, &dyn Fn() -> Found); 4] = [

@@ -1,9 +1,10 @@
-//! A store across three datacentres, in virtual time: Washington, Frankfurt and Tokyo, three replicas of each key in each.
-//! The last write wins, so a write takes one round trip.
+//! Simulates a store across three datacentres: Washington, Frankfurt and Tokyo. Each datacentre has three replicas of
+//! every key. The keys are last-write-wins, so a write takes one round trip.
 //!
-//! `cargo run -p quorum --example datacentres`. It measures what each level costs with the round trips of the real oceans,
-//! destroys a datacentre while clients write, and counts what was lost. Exits with an error if an expectation fails: add
-//! `local-quorum` to expect that writes are safe at that level, in place of `each-quorum`.
+//! Run it with `cargo run -p quorum --example datacentres`. The example measures the latency of each consistency level
+//! with realistic round-trip times. It then destroys a datacentre while clients write, and counts the lost writes. It
+//! exits with an error if an expectation fails. To see such a failure, pass `local-quorum`, which expects writes to be
+//! safe at that level instead of at `each-quorum`.
 
 #![allow(clippy::print_stdout)]
 
@@ -16,22 +17,22 @@ use quorum::cluster::{Cluster, Fault, Members, NodeId, RequestId, Rng, Timestamp
 use quorum::{Config, Datacentre, Key, Level, Replica, Reply, Request, Response, Value};
 
 const NAMES: [&str; 3] = ["Washington", "Frankfurt", "Tokyo"];
-/// Nodes of each datacentre.
+/// The number of nodes per datacentre.
 const NODES: usize = 3;
-/// Clients of each datacentre, each with one request under way.
+/// The number of clients per datacentre. Each client has one request in flight.
 const CLIENTS: usize = 16;
-/// Round trips between datacentres, in milliseconds, as IBM Cloud published them in August 2024.
+/// Round-trip times between datacentres in milliseconds, as published by IBM Cloud in August 2024.
 const OCEANS: [(usize, usize, u64); 3] = [(0, 1, 91), (0, 2, 165), (1, 2, 233)];
-/// Round trips between zones of one datacentre take 2 ms.
+/// The one-way latency between the zones of a datacentre.
 const ZONES: Duration = Duration::from_millis(1);
 const MEASURED: Duration = Duration::from_secs(20);
 
-/// The nodes of datacentre number `place`.
+/// Returns the nodes of the datacentre with index `place`.
 fn nodes(place: usize) -> impl Iterator<Item = NodeId> {
     (0..NODES).map(move |node| NodeId::new((place * NODES + node + 1) as u32))
 }
 
-/// The place of the datacentre of `node`.
+/// Returns the index of the datacentre of `node`.
 fn datacentre_of(node: NodeId) -> usize {
     (node.get() as usize - 1) / NODES
 }
@@ -56,17 +57,17 @@ fn start(level: Level) -> Result<Sim<Replica>> {
             sim.set_latency(one, other, around(one_way));
         }
     }
-    // The nodes meet.
+    // Let the nodes exchange their first probes.
     while sim.poll(Timestamp::from_millis(2_000)).is_some() {}
     Ok(sim)
 }
 
-/// What clients have seen of one datacentre.
+/// The results observed by the clients of one datacentre.
 #[derive(Default)]
 struct Seen {
     reads: Vec<Duration>,
     writes: Vec<Duration>,
-    /// What was acknowledged, by key: each is written once.
+    /// The acknowledged writes. Each key is written once.
     written: BTreeMap<Key, Value>,
     failed: BTreeSet<String>,
 }
@@ -77,7 +78,7 @@ struct Asked {
     request: Request,
 }
 
-/// Clients that ask one thing after the other, each a node of its own datacentre.
+/// Closed-loop clients, each of which sends its requests to nodes in its own datacentre.
 struct Clients {
     rng: Rng,
     level: Level,
@@ -92,7 +93,7 @@ impl Clients {
         Self { rng: Rng::from_seed(2), level, count: 0, under_way: BTreeMap::new(), seen }
     }
 
-    /// Every other request reads what an earlier one has written.
+    /// Submits the next request. Requests alternate between writing a new key and reading a random earlier key.
     fn ask(&mut self, sim: &mut Sim<Replica>, datacentre: usize) {
         self.count += 1;
         let key = |count: usize| Key::latest(format!("{datacentre}/{count}"));
@@ -110,7 +111,7 @@ impl Clients {
 
     fn answered(&mut self, request: RequestId, at: Timestamp, response: Option<Response>) -> usize {
         let Asked { at: asked, datacentre, request } =
-            self.under_way.remove(&request).expect("asked");
+            self.under_way.remove(&request).expect("a pending request");
         let seen = &mut self.seen[datacentre];
         match (request, response) {
             (Request::Write { key, value, .. }, Some(Ok(Reply::Written { .. }))) => {
@@ -124,7 +125,7 @@ impl Clients {
         datacentre
     }
 
-    /// Lets the clients of `datacentres` ask for so long, and then waits for their last answers.
+    /// Starts the clients of `datacentres` and runs all clients for `span`. `finish` collects the last replies.
     fn run(&mut self, sim: &mut Sim<Replica>, datacentres: &[usize], span: Duration) {
         let until = sim.now() + span;
         for _ in 0..CLIENTS {
@@ -144,7 +145,7 @@ impl Clients {
     }
 }
 
-/// The median, and what 99 of 100 stay below.
+/// Returns the median and the 99th percentile.
 fn typical(spans: &mut [Duration]) -> [Duration; 2] {
     spans.sort_unstable();
     [50, 99].map(|percent| spans[(spans.len() - 1) * percent / 100])
@@ -154,7 +155,7 @@ fn millis(span: Duration) -> f64 {
     span.as_secs_f64() * 1e3
 }
 
-/// What each level costs, and where.
+/// Prints the latency of each consistency level in each datacentre.
 fn compare_levels() -> Result<()> {
     println!("Milliseconds in virtual time, median and 99th percentile:\n");
     println!("{:<14}{:<12}{:>16}{:>18}", "level", "clients in", "read", "write");
@@ -176,7 +177,7 @@ fn compare_levels() -> Result<()> {
     Ok(())
 }
 
-/// How many writes that Washington has acknowledged are gone with it, if its lines to the others fail so long before.
+/// Partitions Washington for `cut_off`, then destroys it. Returns the number of acknowledged writes that are lost.
 fn destroy(level: Level, cut_off: Duration) -> Result<usize> {
     let (mut sim, mut clients) = (start(level)?, Clients::new(level));
     clients.run(&mut sim, &[0], Duration::from_secs(5));
@@ -199,7 +200,7 @@ fn destroy(level: Level, cut_off: Duration) -> Result<usize> {
     let lost = written.iter().filter(|(key, value)| !has(key, value)).count();
     println!("{level:<14}{:>8}{:>14}{lost:>8}", millis(cut_off), written.len());
 
-    // The others serve their own clients on.
+    // The other datacentres keep serving their own clients.
     let mut others = Clients::new(Level::LocalQuorum);
     others.run(&mut sim, &[1, 2], Duration::from_secs(2));
     others.finish(&mut sim);
@@ -207,7 +208,7 @@ fn destroy(level: Level, cut_off: Duration) -> Result<usize> {
         ensure!(seen.failed.is_empty() && !seen.writes.is_empty(), "{name}: {:?}", seen.failed);
     }
 
-    // New machines fetch what the others have, by themselves.
+    // The replacement machines rebuild automatically from the other datacentres.
     sim.inject(&Fault::Heal)?;
     for node in nodes(0) {
         sim.inject(&Fault::Restart { node })?;
@@ -216,7 +217,7 @@ fn destroy(level: Level, cut_off: Duration) -> Result<usize> {
     let is_whole =
         |sim: &Sim<Replica>| nodes(0).all(|node| sim.node(node).is_some_and(Replica::is_whole));
     while !is_whole(&sim) {
-        ensure!(sim.now() < until, "the new machines are not whole after a minute");
+        ensure!(sim.now() < until, "the new machines are not rebuilt after a minute");
         let next = sim.now() + Duration::from_millis(100);
         while sim.poll(next).is_some() {}
     }
@@ -229,18 +230,18 @@ fn main() -> Result<()> {
     println!("=== A store in {} ===\n", NAMES.join(", "));
     compare_levels()?;
     println!(
-        "\nWashington is destroyed while its clients write; its lines fail some milliseconds before.\n"
+        "\nWashington is destroyed while its clients write; its links fail some milliseconds earlier.\n"
     );
     println!("{:<14}{:>8}{:>14}{:>8}", "level", "before", "acknowledged", "lost");
     let half_a_second = Duration::from_millis(500);
     let lost = destroy(Level::LocalQuorum, Duration::ZERO)?;
-    ensure!(lost == 0, "what is acknowledged has left for the others");
+    ensure!(lost == 0, "acknowledged writes were lost although the links were up");
     let lost = destroy(Level::LocalQuorum, half_a_second)?;
-    ensure!(lost > 0, "nothing left in the last half second, and nothing is lost");
+    ensure!(lost > 0, "no write was lost although the links were down for half a second");
     let lost = destroy(safe, half_a_second)?;
     ensure!(lost == 0, "{lost} writes that were acknowledged at level {safe} are lost");
     println!(
-        "\nFrankfurt and Tokyo served on, and new machines in Washington fetched the rest from them."
+        "\nFrankfurt and Tokyo kept serving, and new machines in Washington were rebuilt from them."
     );
     println!("\nAll expectations held.");
     Ok(())

@@ -1,5 +1,5 @@
-//! The study guide's "Quorum Consensus Demo", on real threads: five nodes, three replicas of each
-//! key, two to read, two to write. Exits non-zero when an expectation fails.
+//! The study guide's "Quorum Consensus Demo" on real threads, with five nodes, N = 3, R = 2 and W = 2. Exits with a
+//! non-zero status if an expectation fails.
 
 #![allow(clippy::print_stdout)]
 
@@ -71,14 +71,14 @@ impl Demo {
         println!("\n--- Test 3: node failure ---");
         self.fail(SECOND)?;
         self.print_status()?;
-        println!("Any key has at most one replica on n2, so two of three are always there:");
+        println!("Any key has at most one replica on n2, so two of three are still up:");
         self.write("user:5", "Eve")?;
         self.expect("user:5", "Eve")?;
         let key = self.find("a key with a replica on n2", |on| on.contains(&SECOND))?;
         self.write(key.as_str(), "Eve's friend")?;
         self.expect(key.as_str(), "Eve's friend")?;
         let hints = self.store.status(ASKED).wait()?.hints;
-        println!("n1 keeps {hints} hint(s) of what n2 missed; they do not count toward W.");
+        println!("n1 keeps {hints} hint(s) for writes that n2 missed; they do not count toward W.");
         ensure!(hints > 0, "no hint was kept");
         Ok(())
     }
@@ -90,7 +90,7 @@ impl Demo {
         self.print_status()?;
         let both = |on: &[NodeId]| on.contains(&SECOND) && on.contains(&FOURTH);
         println!(
-            "It depends on the key now. The guide's own, user:6, is on {:?}:",
+            "Availability now depends on the key. The guide's key, user:6, is on {:?}:",
             self.on("user:6")
         );
         if both(self.on("user:6")) {
@@ -104,7 +104,7 @@ impl Demo {
         self.write(served.as_str(), "served")?;
         self.expect(served.as_str(), "served")?;
         println!(
-            "A key with replicas on both has one left, and is refused at once, not at a timeout:"
+            "A key with replicas on both has only one left, so a write is refused without a timeout:"
         );
         let refused = self.find("such a key", both)?;
         self.expect_refusal(refused.as_str())?;
@@ -124,7 +124,7 @@ impl Demo {
         self.print_status()?;
         self.write("user:7", "Grace")?;
         self.expect("user:7", "Grace")?;
-        println!("What was refused had no effect, and can be written now:");
+        println!("The refused write had no effect, and succeeds now:");
         let never = self.read(refused.as_str())?;
         ensure!(never.version == Version::ZERO, "{refused} is {never:?}, expected nothing");
         self.write(refused.as_str(), "at last")?;
@@ -153,12 +153,12 @@ impl Demo {
         self.store.delete("counter").wait()?;
         let gone = self.read("counter")?;
         ensure!(gone.value.is_none() && gone.version > first.max(second), "deleted, yet {gone:?}");
-        println!("Deleted, which is a version too: {}", gone.version);
+        println!("Deleted. The deletion has a version too: {}", gone.version);
         Ok(())
     }
 }
 
-// Helpers, which narrate.
+// Helpers that print each step.
 impl Demo {
     fn write(&mut self, key: &str, value: &str) -> Result<Version> {
         let version =
@@ -200,7 +200,10 @@ impl Demo {
     fn wait(&mut self, what: &str, mut is_true: impl FnMut(&Store) -> Result<bool>) -> Result<()> {
         let start = Instant::now();
         while !is_true(&self.store)? {
-            ensure!(start.elapsed() < PATIENCE, "after {PATIENCE:?} it is not true that {what}");
+            ensure!(
+                start.elapsed() < PATIENCE,
+                "timed out after {PATIENCE:?} waiting until {what}"
+            );
             std::thread::sleep(Duration::from_millis(1));
         }
         println!("After {:?} {what}.", start.elapsed());

@@ -1,4 +1,5 @@
-//! Carrying out requests: ask all replicas at once, answer at quorum, listen to the stragglers.
+//! Request coordination. The coordinator sends a request to all replicas, replies to the client once a quorum has
+//! responded, and then collects the replies of the remaining replicas (the stragglers).
 //!
 //! ```text
 //!  put  ─ Query ─▶ all ─ Tag ≥ R ─▶ Store(max + 1) ─▶ all ─ Stored ≥ W ─▶ written ─ rest ─▶ over
@@ -7,92 +8,148 @@
 //!                                 └─ Store(greatest) ─▶ rest ─ Stored ≥ W ─▶ value
 //! ```
 
-pub(crate) mod batch;
+mod answers;
+mod batch;
 mod forward;
-pub(crate) mod operation;
-pub(crate) mod quorums;
+mod handoff;
+pub(crate) mod hints;
+mod latest;
+mod listing;
+mod operation;
+mod pending;
+mod proposal;
+pub(crate) mod proposer;
 mod reads;
-pub(crate) mod speculation;
+mod siblings;
+mod speculation;
 mod writes;
 
 use std::collections::BTreeMap;
+use std::hash::Hash;
 use std::time::Duration;
 
-use cluster::{NodeId, Now, RequestId};
+use cluster::explore::{Fingerprint, Frame};
+use cluster::{NodeId, RequestId, Timestamp};
 
-use crate::config::Guarantee;
-use crate::coordinator::operation::{Operation, Phase, Shared, Tally};
+use crate::config::{Config, Guarantee};
+use crate::coordinator::hints::Hints;
+use crate::coordinator::operation::{Operation, Operations, Phase, Shared};
+use crate::coordinator::pending::{Batches, Listing, OwnWrites};
+use crate::coordinator::proposal::Proposals;
+use crate::env::{Common, Env};
 use crate::error::Error;
-use crate::layout::ring::Place;
-use crate::level::{Level, Needed};
+use crate::layout::change::LayoutManager;
+use crate::level::Tally;
 use crate::message::Message;
 use crate::mutants::{Bug, Mutant};
-use crate::node::{Out, Replica};
-use crate::version::{Key, OpId, Version};
+use crate::replica::LocalReplica;
+use crate::version::{Incarnation, Key, OpId};
 
-/// How long a replica in another datacentre has to answer before it is asked again: what it was sent may be on its way
-/// around the world.
-const FAR_PATIENCE: Duration = Duration::from_millis(500);
+/// The time before a request is resent to a replica in another datacentre. It allows for intercontinental latency.
+const FAR_TIMEOUT: Duration = Duration::from_millis(500);
 
-// Beginning.
-impl Replica {
-    /// Whether a request at this level, which needs all that is `needed`, can be begun for a key at `place`.
-    pub(crate) fn admit(
-        &mut self,
-        place: Place,
-        level: Option<Level>,
-        needed: impl Iterator<Item = Needed> + Clone,
-    ) -> Result<(), Error> {
-        let replication = self.config.replication();
-        if let Some(Level::Replicas(asked)) = level
-            && !(1..=replication).contains(&asked)
-        {
-            return Err(Error::InvalidQuorum { asked, replication });
-        }
-        let operations = self.operations.len() + self.batches.len() + self.cells.len();
-        if operations >= self.config.operations_max() {
-            return Err(Error::Overloaded { operations });
-        }
-        // As a rule: and all of them are enough for anything.
-        if self.placement.at(place).iter().all(|&node| self.counts_on(node)) {
-            return Ok(());
-        }
-        let (mut live, mut counted) = (Tally::default(), Tally::default());
-        for (slot, &node) in self.placement.at(place).iter().enumerate() {
-            if self.peers.is_live(node) {
-                live.add(slot);
-            }
-            if self.counts_on(node) {
-                counted.add(slot);
-            }
-        }
-        for tally in [live, counted] {
-            let progress = needed.clone().map(|needed| self.progress(place, tally, needed));
-            let missing = progress.filter(|(live, needed)| live < needed);
-            if let Some((live, needed)) = missing.max_by_key(|&(_, needed)| needed) {
-                self.counts.unavailable += 1;
-                return Err(Error::Unavailable { live, needed });
-            }
-        }
-        Ok(())
+/// The time that the coordinator waits for a forwarded write before resending it directly, if a client is waiting. This
+/// is about one round trip around the world.
+const FORWARD_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// The coordinator role: the client requests in progress, and the hints for the replicas that missed a write.
+#[derive(Clone, Debug)]
+pub(crate) struct Coordinator {
+    operations: Operations,
+    batches: Batches,
+    /// The listings in progress, by operation number.
+    listings: BTreeMap<u64, Listing>,
+    cells: Proposals,
+    siblings: OwnWrites,
+    hints: Hints,
+    /// The local version counter that the planted bug `NoTagQuery` uses instead of querying a quorum.
+    own_counter: u64,
+}
+
+impl Coordinator {
+    pub(crate) fn new(config: &Config) -> Self {
+        let (operations, batches, listings, cells, siblings) = Default::default();
+        let hints = Hints::new(config);
+        Self { operations, batches, listings, cells, siblings, hints, own_counter: 0 }
     }
 
-    /// Begins what `request` asks of `key`, and the writes that go with it.
-    pub(crate) fn begin(
+    pub(crate) fn hints(&self) -> &Hints {
+        &self.hints
+    }
+
+    pub(crate) fn hints_mut(&mut self) -> &mut Hints {
+        &mut self.hints
+    }
+
+    /// Returns the number of operations and proposals that have started.
+    pub(crate) fn in_progress(&self) -> usize {
+        self.operations.len() + self.cells.len()
+    }
+
+    /// Returns the number of requests that count towards `operations_max`.
+    fn load(&self) -> usize {
+        self.in_progress() + self.batches.count
+    }
+
+    /// Returns the oldest operation whose writes may still be sent. A hint may be older than any operation.
+    pub(crate) fn oldest_op(&self, env: &Common) -> Option<OpId> {
+        if self.hints.count() > 0 {
+            return Some(OpId { incarnation: Incarnation::ZERO, count: 0 });
+        }
+        self.operations.iter().map(|(_, operation)| env.op_id(operation.began)).min()
+    }
+
+    /// Returns the time at which the next timer of an operation or a proposal fires.
+    pub(crate) fn next_wake(&self) -> Option<Timestamp> {
+        self.operations.next_wake().into_iter().chain(self.cells.next_wake()).min()
+    }
+
+    /// Does the periodic work. Called once per probe interval.
+    pub(crate) fn tick(&mut self, env: &mut Env) {
+        self.hints.replay_hints(env);
+        self.find_laggards(env);
+        self.tick_listings(env);
+    }
+
+    /// Handles the operations whose timers are due.
+    pub(crate) fn wake_due(&mut self, env: &mut Env) {
+        while let Some(count) = self.operations.next_due(env.now.monotonic) {
+            self.on_wake(env, count);
+        }
+    }
+
+    /// Hashes the state for the model checker.
+    pub(crate) fn fingerprint(&self, frame: &Frame<'_>, into: &mut Fingerprint) {
+        (self.own_counter, self.operations.len(), self.listings.len(), &self.siblings).hash(into);
+        self.hints.iter().for_each(|hint| hint.hash(into));
+        for (count, operation) in self.operations.iter() {
+            count.hash(into);
+            operation.fingerprint(frame, into);
+        }
+        for (count, Listing { request, wanted, pages, deadline }) in &self.listings {
+            (count, request, wanted, pages, frame.until(*deadline)).hash(into);
+        }
+        self.cells.fingerprint(frame, into);
+    }
+}
+
+// Starting operations.
+impl Coordinator {
+    /// Starts an operation for `request` on `key`. `also` contains the other writes in the same batch.
+    fn begin(
         &mut self,
-        now: Now,
+        env: &mut Env,
         (request, key, also): (RequestId, Key, Vec<Shared>),
         guarantee: Guarantee,
         phase: Phase,
-        out: &mut Out,
     ) {
-        let deadline = now.monotonic + self.config.timeout();
-        let patience = self.config.resend_interval();
-        let wake = deadline.min(now.monotonic + patience);
-        let began = self.new_op().count;
+        let deadline = env.now.monotonic + env.config.timeout();
+        let patience = env.config.resend_interval();
+        let wake = deadline.min(env.now.monotonic + patience);
+        let began = env.new_op().count;
         let mut operation = Operation {
             request: Some(request),
-            place: self.placement.place(&key),
+            place: env.placement.place(&key),
             key,
             also,
             guarantee,
@@ -104,53 +161,44 @@ impl Replica {
             alarm: None,
             speculation: None,
         };
-        self.op_count += operation.sharing() as u64;
-        self.stamp(now, began, &mut operation);
-        self.speculate(now, &mut operation);
-        self.ask_all(began, &operation, out);
+        env.skip_ops(operation.sharing());
+        self.stamp(env, began, &mut operation);
+        self.speculate(env, &mut operation);
+        self.ask_all(env, began, &operation);
         self.operations.put(began, Box::new(operation));
-    }
-
-    /// The name of what is begun now.
-    pub(crate) fn new_op(&mut self) -> OpId {
-        self.op_count += 1;
-        OpId { incarnation: self.incarnation, count: self.op_count }
-    }
-
-    /// The version with this counter, of this node's operation number `count`.
-    pub(crate) fn version(&self, counter: u64, count: u64) -> Version {
-        Version::new(counter, self.id, OpId { incarnation: self.incarnation, count })
     }
 }
 
-// Asking.
-impl Replica {
-    /// Asks all replicas, the suspected ones too: if one is there after all, it stays up to date. One that
-    /// [lags](Self::find_laggards) is asked only later, if the client still waits.
-    pub(crate) fn ask_all(&mut self, count: u64, operation: &Operation, out: &mut Out) {
-        let replicas = self.placement.at(operation.place).len();
-        let forwarded = self.forward(count, operation, out);
+// Sending requests to replicas.
+impl Coordinator {
+    /// Sends the operation's current request to all replicas. Suspected replicas are included, so that a wrongly
+    /// suspected replica stays up to date. A [lagging](Self::find_laggards) replica receives the request only on a
+    /// resend, if the client is still waiting.
+    fn ask_all(&mut self, env: &mut Env, count: u64, operation: &Operation) {
+        let replicas = env.placement.at(operation.place).len();
+        let forwarded = self.forward(env, count, operation);
         for nth in 0..replicas {
-            let backwards = self.config.planted.is(Mutant::AsksBackwards);
+            let backwards = env.config.planted.is(Mutant::AsksBackwards);
             let slot = if backwards { replicas - 1 - nth } else { nth };
-            let to = self.placement.at(operation.place)[slot];
-            if !forwarded.has(slot) && !self.peers.lags(to) {
-                self.ask(count, operation, slot, out);
+            let to = env.placement.at(operation.place)[slot];
+            if !forwarded.has(slot) && !env.peers.lags(to) {
+                self.ask(env, count, operation, slot);
             }
             if let Phase::Store { entry, .. } = &operation.phase
-                && !self.peers.is_live(to)
+                && !env.peers.is_live(to)
             {
-                // If there is no room, there may be when the operation ends.
+                // If the hint does not fit, `end` tries again when the operation finishes.
                 for (key, entry) in operation.written(entry) {
-                    self.hint(to, key, entry, out);
+                    self.hints.hint(env, to, key, entry);
                 }
             }
         }
     }
 
-    /// Asks replica number `slot` for what the operation still lacks from it. False if nothing.
-    fn ask(&mut self, count: u64, operation: &Operation, slot: usize, out: &mut Out) -> bool {
-        let op = OpId { incarnation: self.incarnation, count };
+    /// Sends the operation's current request to replica number `slot`. Returns `false`, without sending, if no reply is
+    /// needed from that replica.
+    fn ask(&mut self, env: &mut Env, count: u64, operation: &Operation, slot: usize) -> bool {
+        let op = env.op_id(count);
         let key = operation.key.clone();
         let message = match &operation.phase {
             Phase::Read { .. } | Phase::ReadMany { .. } if operation.spares(slot) => return false,
@@ -186,27 +234,32 @@ impl Replica {
             | Phase::Store { .. }
             | Phase::WriteBack { .. } => return false,
         };
-        self.post(self.placement.at(operation.place)[slot], message, out);
+        env.post(env.placement.at(operation.place)[slot], message);
         true
     }
 
-    /// Takes out the operation that an answer belongs to, with the number of the replica that
-    /// answered. None, and counted, if it is over or `from` is no replica of its key.
-    pub(crate) fn answered(&mut self, from: NodeId, op: OpId) -> Option<(Box<Operation>, usize)> {
-        let is_own = op.incarnation == self.incarnation
-            || self.config.planted.has(Bug::CountsRepliesToEarlierLives);
-        // Nothing goes on under a name that is not on the disk yet.
-        if !is_own || self.has_old_names {
-            self.counts.late += 1;
+    /// Removes and returns the operation that a reply belongs to, with the slot of the replying replica. Returns `None`
+    /// and updates the metrics if the operation has ended or `from` is not a replica of its key.
+    pub(crate) fn answered(
+        &mut self,
+        env: &mut Common,
+        from: NodeId,
+        op: OpId,
+    ) -> Option<(Box<Operation>, usize)> {
+        let is_own = op.incarnation == env.incarnation
+            || env.config.planted.has(Bug::CountsRepliesToEarlierLives);
+        // Operations from an abandoned incarnation make no progress until the new incarnation is durable.
+        if !is_own || env.has_stale_ids {
+            env.counts.late += 1;
             return None;
         }
         let Some(operation) = self.operations.take(op.count) else {
-            self.counts.late += 1;
+            env.counts.late += 1;
             return None;
         };
-        let Some(slot) = self.placement.at(operation.place).iter().position(|&node| node == from)
+        let Some(slot) = env.placement.at(operation.place).iter().position(|&node| node == from)
         else {
-            self.counts.dropped += 1;
+            env.counts.dropped += 1;
             self.operations.put(op.count, operation);
             return None;
         };
@@ -214,35 +267,45 @@ impl Replica {
     }
 
     /// Counts an acknowledgement once.
-    fn count(&self, tally: &mut Tally, slot: usize) {
-        if self.config.planted.is(Mutant::DuplicateAcks) {
-            tally.add_again(slot);
-        } else {
-            tally.add(slot);
+    fn count(&self, env: &Common, tally: &mut Tally, slot: usize) {
+        if env.config.planted.is(Mutant::DuplicateAcks) {
+            return tally.add_again(slot);
         }
+        tally.add(slot);
     }
 }
 
-// Beginning anew.
-impl Replica {
-    /// Ends the operations that are answered and listen to stragglers: those get hints.
-    pub(crate) fn end_answered(&mut self, out: &mut Out) {
+// Restarting operations.
+impl Coordinator {
+    /// Ends the operations that have replied to their clients and only wait for stragglers. The stragglers get hints.
+    pub(crate) fn end_answered(
+        &mut self,
+        env: &mut Env,
+        replica: &LocalReplica,
+        layout: &mut LayoutManager,
+    ) {
         let answered = self.operations.iter().filter(|(_, it)| it.request.is_none());
         for count in answered.map(|(count, _)| count).collect::<Vec<_>>() {
             if let Some(mut operation) = self.operations.take(count) {
-                self.end(count, &mut operation, out);
+                self.end(env, count, &mut operation);
             }
         }
-        self.end_answered_proposals(out);
+        self.proposer(replica, layout).end_answered_proposals(env);
     }
 
-    /// Restarts the unanswered operations that `node` has a part in, since its disk was emptied; all, if that is none. They
-    /// are new operations, so that answers which are still on their way do not count.
-    pub(crate) fn begin_anew(&mut self, now: Now, node: Option<NodeId>, out: &mut Out) {
-        self.list_anew(out);
-        self.propose_anew(now, node, out);
+    /// Restarts the pending operations that involve `node`, whose disk was wiped. With `None`, restarts all pending
+    /// operations. Restarted operations get new ids, so replies that are still in transit are ignored.
+    pub(crate) fn restart(
+        &mut self,
+        env: &mut Env,
+        replica: &LocalReplica,
+        layout: &mut LayoutManager,
+        node: Option<NodeId>,
+    ) {
+        self.restart_listings(env);
+        self.proposer(replica, layout).restart_proposals(env, node);
         let concerned = |(count, operation): (u64, &Operation)| {
-            let is_replica = |node| self.placement.at(operation.place).contains(&node);
+            let is_replica = |node| env.placement.at(operation.place).contains(&node);
             let has_part = node.is_none_or(is_replica);
             (operation.request.is_some() && has_part).then_some(count)
         };
@@ -252,109 +315,113 @@ impl Replica {
             self.operations.end(count, &mut operation);
             if let Phase::ReadMany { reads, .. } = &operation.phase {
                 for place in 0..reads.len() {
-                    // What was answered does not count any more.
+                    // Discard the replies received so far.
                     if let Some(read) = operation.leave(place, 0) {
-                        self.ask_anew(now, Box::new(read), out);
+                        self.restart_one(env, Box::new(read));
                     }
                 }
                 continue;
             }
-            // Where the layout has changed, keys that had the same replicas may have others.
+            // After a layout change, the keys in a batch may have different replicas, so split the batch.
             let others = if node.is_none() { operation.part() } else { Vec::new() };
             for operation in std::iter::once(operation).chain(others.into_iter().map(Box::new)) {
-                self.ask_anew(now, operation, out);
+                self.restart_one(env, operation);
             }
         }
     }
 
-    pub(crate) fn ask_anew(&mut self, now: Now, mut operation: Box<Operation>, out: &mut Out) {
-        let place = self.placement.place(&operation.key);
-        let replicas = self.placement.at(place).len();
+    fn restart_one(&mut self, env: &mut Env, mut operation: Box<Operation>) {
+        let place = env.placement.place(&operation.key);
+        let replicas = env.placement.at(place).len();
         (operation.place, operation.speculation) = (place, None);
-        operation.phase.begin_anew(replicas, |needed| self.unheard(place, needed));
-        operation.wait(now, self.config.resend_interval());
-        let count = self.new_op().count;
-        self.op_count += operation.sharing() as u64;
-        self.ask_all(count, &operation, out);
+        operation.phase.restart(replicas, |needed| env.unheard(place, needed));
+        operation.wait(env.now, env.config.resend_interval());
+        let count = env.new_op().count;
+        env.skip_ops(operation.sharing());
+        self.ask_all(env, count, &operation);
         self.operations.put(count, operation);
     }
 }
 
-// Ending.
-impl Replica {
-    /// Goes on with an operation, unless it is answered and has heard from all replicas; or from all that are believed
-    /// live and do not lag, if there are many operations: the others could keep requests from being begun.
-    fn put_back(&mut self, count: u64, mut operation: Box<Operation>, out: &mut Out) {
-        let are_many = self.operations.len() >= self.config.operations_max() / 2;
-        let is_given_up = |node| are_many && (!self.peers.is_live(node) || self.peers.lags(node));
-        let mut replicas = self.placement.at(operation.place).iter().enumerate();
+// Ending operations.
+impl Coordinator {
+    /// Puts an operation back, or ends it if the client has its reply and all replicas have responded. Under high load,
+    /// the operation does not wait for suspected or lagging replicas, because that could block new requests.
+    fn put_back(&mut self, env: &mut Env, count: u64, mut operation: Box<Operation>) {
+        let are_many = self.operations.len() >= env.config.operations_max() / 2;
+        let is_given_up = |node| are_many && (!env.peers.is_live(node) || env.peers.lags(node));
+        let mut replicas = env.placement.at(operation.place).iter().enumerate();
         let is_over = operation.request.is_none()
             && replicas.all(|(slot, &node)| operation.has_heard(slot) || is_given_up(node));
         if is_over {
-            self.end(count, &mut operation, out);
+            self.end(env, count, &mut operation);
         } else {
             self.operations.put(count, operation);
         }
     }
 
-    /// Asks the replicas again that have not answered; at the deadline, ends the operation.
-    pub(crate) fn on_wake(&mut self, now: Now, count: u64, out: &mut Out) {
+    /// Handles an operation's timer. Resends the request to replicas that have not replied, or ends the operation at
+    /// its deadline.
+    fn on_wake(&mut self, env: &mut Env, count: u64) {
         let Some(mut operation) = self.operations.take(count) else { return };
-        if now.monotonic >= operation.deadline {
-            return self.expire(count, operation, out);
+        if env.now.monotonic >= operation.deadline {
+            return self.expire(env, count, operation);
         }
-        if self.ask_spare(now, count, &mut operation, out) {
+        if self.ask_spare(env, count, &mut operation) {
             return self.operations.put(count, operation);
         }
         let far_patience = match operation.phase {
             Phase::Store { .. } | Phase::WriteBack { .. } if operation.request.is_some() => {
-                forward::PATIENCE
+                FORWARD_TIMEOUT
             }
-            _ => FAR_PATIENCE,
+            _ => FAR_TIMEOUT,
         };
-        let interval = self.config.resend_interval();
+        let interval = env.config.resend_interval();
         let waited = operation.patience.saturating_mul(2).saturating_sub(interval);
         let mut is_backlog = false;
-        for slot in 0..self.placement.at(operation.place).len() {
-            let node = self.placement.at(operation.place)[slot];
-            if operation.request.is_none() && !operation.has_heard(slot) && self.peers.lags(node) {
+        for slot in 0..env.placement.at(operation.place).len() {
+            let node = env.placement.at(operation.place)[slot];
+            if operation.request.is_none() && !operation.has_heard(slot) && env.peers.lags(node) {
                 is_backlog = true;
                 continue;
             }
-            let is_late = waited >= far_patience || !self.peers.is_far(node);
-            if is_late && self.peers.is_live(node) && self.ask(count, &operation, slot, out) {
-                self.counts.resends += 1;
+            let is_late = waited >= far_patience || !env.peers.is_far(node);
+            if is_late && env.peers.is_live(node) && self.ask(env, count, &operation, slot) {
+                env.counts.resends += 1;
             }
         }
-        // What was sent may still be on its way, behind much else: more copies would only keep it longer.
-        operation.wait(now, operation.patience.saturating_mul(2));
+        // Back off: the request may be waiting in a long queue, and more copies would only add to the delay.
+        operation.wait(env.now, operation.patience.saturating_mul(2));
         match is_backlog {
-            // It stays until the replica has answered: that is how the coordinator sees it catch up.
+            // Keep the operation until the lagging replica replies, so that the coordinator notices when the replica
+            // catches up.
             true => self.operations.put(count, operation),
-            false => self.put_back(count, operation, out),
+            false => self.put_back(env, count, operation),
         }
     }
 
-    /// With each probe: finds the live replicas that lag. Such a replica has left more than half of the operations that a
-    /// node may have unanswered, though their clients have answers. It gets hints in place of new writes until it has
-    /// caught up: else its inbox would grow, and the coordinator would refuse requests that the others can serve.
-    pub(crate) fn find_laggards(&mut self) {
-        let limit = self.config.operations_max() / 2;
+    /// Finds the live replicas that are lagging. Called once per probe interval.
+    ///
+    /// A replica is lagging if it owes replies to more than `operations_max / 2` requests whose clients already have
+    /// their replies. It receives hints instead of new writes until it catches up. Otherwise its inbox would grow, and
+    /// the coordinator would reject requests that the other replicas can serve.
+    fn find_laggards(&mut self, env: &mut Common) {
+        let limit = env.config.operations_max() / 2;
         let mut backlogs = BTreeMap::<NodeId, usize>::new();
         if self.operations.len() > limit {
             for (_, operation) in self.operations.iter().filter(|(_, it)| it.request.is_none()) {
-                for (slot, &node) in self.placement.at(operation.place).iter().enumerate() {
+                for (slot, &node) in env.placement.at(operation.place).iter().enumerate() {
                     if !operation.has_heard(slot) {
                         *backlogs.entry(node).or_default() += 1 + operation.sharing();
                     }
                 }
             }
         }
-        self.peers.set_laggards(|node| backlogs.get(&node).is_some_and(|&it| it > limit));
+        env.peers.set_laggards(|node| backlogs.get(&node).is_some_and(|&it| it > limit));
     }
 
-    fn expire(&mut self, count: u64, operation: Box<Operation>, out: &mut Out) {
-        self.counts.timeouts += u64::from(operation.request.is_some());
+    fn expire(&mut self, env: &mut Env, count: u64, operation: Box<Operation>) {
+        env.counts.timeouts += u64::from(operation.request.is_some());
         let (tally, needed, may_be_written) = match &operation.phase {
             Phase::Query { needed, replied, .. }
             | Phase::ReadMany { needed, replied, .. }
@@ -364,52 +431,52 @@ impl Replica {
             }
             Phase::WriteBack { needed, acked, .. } => (*acked, *needed, false),
             Phase::Store { needed, acked, .. } => {
-                (*acked, *needed, !self.config.planted.is(Mutant::TimesOutAsUnwritten))
+                (*acked, *needed, !env.config.planted.is(Mutant::TimesOutAsUnwritten))
             }
         };
-        let (counted, needed) = self.progress(operation.place, tally, needed);
+        let (counted, needed) = env.progress(operation.place, tally, needed);
         let error = match may_be_written {
             true => Error::Unknown { acked: counted, needed },
             false => Error::TimedOut { replied: counted, needed },
         };
-        self.fail(count, operation, error, out);
+        self.fail(env, count, operation, error);
     }
 
-    /// Ends an operation. Its clients get `error`, unless they have their answers.
+    /// Ends an operation and sends `error` to the clients that are still waiting.
     pub(crate) fn fail(
         &mut self,
+        env: &mut Env,
         count: u64,
         mut operation: Box<Operation>,
         error: Error,
-        out: &mut Out,
     ) {
         if let Some(request) = operation.request.take() {
             if !matches!(operation.phase, Phase::ReadMany { .. }) {
-                out.respond_now(request, Err(error));
+                env.out.respond_now(request, Err(error));
             }
             for other in operation.also.iter().chain(operation.reads()) {
-                out.respond_now(other.request, Err(error));
+                env.out.respond_now(other.request, Err(error));
             }
         }
-        self.end(count, &mut operation, out);
+        self.end(env, count, &mut operation);
     }
 
-    /// Sees to it that replicas that the operation has not reached, or has found stale, will have what it wrote or
-    /// read.
-    fn end(&mut self, count: u64, operation: &mut Operation, out: &mut Out) {
+    /// Ends an operation. Stores hints for the replicas that did not acknowledge a write, and repairs the replicas that
+    /// a read found stale.
+    fn end(&mut self, env: &mut Env, count: u64, operation: &mut Operation) {
         self.operations.end(count, operation);
-        self.end_addition(operation, out);
+        self.end_addition(env, operation);
         if let Phase::Store { entry, acked, .. } = &operation.phase {
-            for slot in 0..self.placement.at(operation.place).len() {
-                let to = self.placement.at(operation.place)[slot];
-                // Its own copy is written; there is nothing to hand off.
-                if to != self.id && !acked.has(slot) {
+            for slot in 0..env.placement.at(operation.place).len() {
+                let to = env.placement.at(operation.place)[slot];
+                // The coordinator has written its own copy, so it needs no hint.
+                if to != env.id && !acked.has(slot) {
                     for (key, entry) in operation.written(entry) {
-                        self.hint_at_last(to, key, entry, out);
+                        self.hints.hint_at_last(env, to, key, entry);
                     }
                 }
             }
         }
-        self.repair(count, operation, out);
+        self.repair(env, count, operation);
     }
 }

@@ -1,67 +1,70 @@
-//! Why a request was not done, and what that means for the data.
+//! Request errors and their effect on the stored data.
 
 use serde::{Deserialize, Serialize};
 
-/// Why a request has no other answer.
+/// The reason why a request failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum Error {
-    /// Too few of the key's replicas are believed live, or [agree on the time](Self::is_clock_drift). Said at once;
-    /// nothing was written.
+    /// Too few of the key's replicas are believed live, or too few [agree on the time](Self::is_clock_drift). The error
+    /// is returned without waiting for the timeout. Nothing was written.
     #[error("{}; nothing was written", unavailable(*live, *needed))]
     Unavailable {
-        /// Replicas believed live by the node that was asked; if they would do, those that are also whole: see
-        /// [`Replica::is_whole`](crate::Replica::is_whole).
+        /// The number of replicas that the coordinator believes live. If enough are live but some are rebuilding, this
+        /// counts only the replicas that are in sync. See [`Replica::is_whole`](crate::Replica::is_whole).
         live: usize,
-        /// Replicas needed.
+        /// The number of replicas required.
         needed: usize,
     },
-    /// A write was sent out and too few replicas acknowledged it in time. It may have taken effect,
-    /// or may yet: replicas that have it keep it, and hints for the others are kept. So it may even replace
-    /// what was acknowledged later, of a write that had not seen it. A read that returns something else settles nothing.
+    /// The write was sent, but too few replicas acknowledged it in time.
+    ///
+    /// The write may have taken effect, or may take effect later: replicas that received it keep it, and the
+    /// coordinator keeps hints for the others. It may even overwrite a later acknowledged write that did not observe
+    /// it. A read that returns a different value does not prove that the write failed.
     #[error("{acked} of {needed} replicas acknowledged the write in time; its effect is unknown")]
     Unknown {
-        /// Replicas that acknowledged it.
+        /// The number of replicas that acknowledged the write.
         acked: usize,
-        /// Replicas needed.
+        /// The number of replicas required.
         needed: usize,
     },
-    /// Too few replicas answered in time: of a read, or of a write that was still asking for the
-    /// largest version. The request wrote nothing of its own; a read may have copied what another
-    /// had written to more replicas.
+    /// Too few replicas replied in time to a read, or to the version query of a write. The request wrote no new value,
+    /// but a read may have copied an existing value to more replicas.
     #[error("{replied} of {needed} replicas answered in time; nothing was written")]
     TimedOut {
-        /// Replicas that answered, or that are known to have what the read would return.
+        /// The number of replicas that replied, or that are known to hold the version that the read would return.
         replied: usize,
-        /// Replicas needed.
+        /// The number of replicas required.
         needed: usize,
     },
-    /// The request names a quorum of none, or of more replicas than there are. Nothing was done.
+    /// The requested quorum is zero or exceeds the number of replicas. Nothing was done.
     #[error("a quorum of {asked} was asked for, expected between 1 and {replication}")]
     InvalidQuorum {
-        /// What was asked for.
+        /// The requested quorum.
         asked: usize,
-        /// How many replicas a key has.
+        /// The number of replicas of each key.
         replication: usize,
     },
-    /// The node coordinates as many operations as it may. Nothing was done.
-    #[error("the node coordinates {operations} operations, as many as it may; nothing was done")]
+    /// The node has reached its limit of concurrent operations. Nothing was done.
+    #[error("the node is overloaded with {operations} operations in progress; nothing was done")]
     Overloaded {
-        /// How many it coordinates.
+        /// The number of operations in progress.
         operations: usize,
     },
-    /// The key and its value are larger than [they may be](crate::Config::with_entry_bytes_max). Nothing was done.
-    #[error("the key and its value have {bytes} bytes, expected at most {limit}; nothing was done")]
+    /// The key and its value exceed the [size limit](crate::Config::with_entry_bytes_max). If both fields are zero, the
+    /// key is [reserved](ErrorKind::ReservedKey) instead. Nothing was done.
+    #[error("{}; nothing was done", too_large(*bytes, *limit))]
     TooLarge {
-        /// How large they are together.
+        /// The combined size of the key and the value, in bytes.
         bytes: usize,
-        /// How large they may be.
+        /// The size limit, in bytes.
         limit: usize,
     },
 }
 
 /// The cause of an [`Error`].
 ///
-/// `Error` is exhaustive, so newer causes share a variant with older ones. Match on [`Error::kind`] to tell them apart.
+/// `Error` is exhaustive, so newer causes share a variant with older causes. Match on [`Error::kind`] to distinguish
+/// them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
@@ -71,9 +74,9 @@ pub enum ErrorKind {
     ClockDrift,
     /// Too few replicas acknowledged a write in time. It may still take effect.
     Unknown,
-    /// Too few replicas answered in time.
+    /// Too few replicas replied in time.
     TimedOut,
-    /// The request names an impossible quorum.
+    /// The requested quorum is zero or exceeds the number of replicas.
     InvalidQuorum,
     /// The node has too many operations in progress.
     Overloaded,
@@ -92,7 +95,17 @@ fn unavailable(live: usize, needed: usize) -> String {
     )
 }
 
+fn too_large(bytes: usize, limit: usize) -> String {
+    match (bytes, limit) {
+        (0, 0) => "the store reserves the key for its own use".into(),
+        _ => format!("the key and its value have {bytes} bytes, expected at most {limit}"),
+    }
+}
+
 impl Error {
+    /// The encoding of [`ErrorKind::ReservedKey`]. An entry that is too large has at least one byte.
+    pub(crate) const RESERVED_KEY: Self = Self::TooLarge { bytes: 0, limit: 0 };
+
     /// Returns the cause of the error.
     pub fn kind(self) -> ErrorKind {
         match self {
@@ -102,18 +115,18 @@ impl Error {
             Self::TimedOut { .. } => ErrorKind::TimedOut,
             Self::InvalidQuorum { .. } => ErrorKind::InvalidQuorum,
             Self::Overloaded { .. } => ErrorKind::Overloaded,
-            Self::TooLarge { limit: 0, .. } => ErrorKind::ReservedKey,
+            Self::RESERVED_KEY => ErrorKind::ReservedKey,
             Self::TooLarge { .. } => ErrorKind::TooLarge,
         }
     }
 
-    /// Whether enough replicas are live, but the node's clock is [too far](crate::Config::with_clock_drift_max) from
-    /// theirs. Another node may serve the write.
+    /// Returns `true` if enough replicas are live, but the node's clock is [too
+    /// far](crate::Config::with_clock_drift_max) from their clocks. Another node may be able to serve the write.
     pub fn is_clock_drift(self) -> bool {
         matches!(self, Self::Unavailable { live, needed } if live >= needed)
     }
 
-    /// Whether a write that ended so has had no effect and never will.
+    /// Returns `true` if a write that failed with this error has had no effect and never will.
     pub fn is_without_effect(self) -> bool {
         match self {
             Self::Unavailable { .. }

@@ -1,84 +1,40 @@
-//! What makes the state of a node, for the search of every schedule.
+//! Hashes the state of a node for the model checker.
 //!
-//! Left out, and why that loses no state:
-//! - the configuration and the members: they never change; and the ring, which follows from the layout;
-//! - `counts`, `life` and the revisions of the storage and the hints: people and monitors look at
-//!   them, the node does not;
-//! - the count of tombstones: it follows from the entries;
-//! - how long ago an entry was written, once it is durable: the node asks only whether it is;
-//! - the alarms of the operations: they say what each operation's `wake` says;
-//! - how long the log is: no model comes to where it is shortened;
-//! - on a disk, records that later ones overrule: a boot folds them away.
+//! The following fields are omitted without losing state:
+//! - The configuration and the members never change, and the ring follows from the layout.
+//! - `counts`, `seed` and the revisions of the storage and the hints are only read by metrics and monitors.
+//! - The tombstone count follows from the entries.
+//! - The log position of a durable entry is irrelevant, because the node only checks whether the entry is durable.
+//! - The timers of the operations duplicate each operation's `wake`.
+//! - The length of the log is irrelevant, because no model runs long enough to compact the log.
+//! - Disk records that later records supersede have no effect on recovery.
 //!
-//! Nodes are not interchangeable: versions are ordered by writer.
+//! Nodes are not interchangeable, because versions are ordered by writer.
 
 use std::collections::BTreeMap;
-use std::hash::{Hash, Hasher};
+use std::hash::Hash;
 
 use cluster::explore::{Explorable, Fingerprint, Frame};
 
-use crate::coordinator::operation::Operation;
 use crate::node::Replica;
-use crate::repair::tombstones::Collected;
-use crate::storage::record::Record;
+use crate::storage::record::{Collected, Record};
 use crate::version::{Incarnation, Key, Version};
 
 impl Explorable for Replica {
     const BOOT_SEED_MATTERS: bool = false;
 
-    /// Nothing is drawn but the first incarnation and the moment of the first probe, from the boot seed, which is the
-    /// same at every boot.
+    /// Does nothing. Only the first incarnation and the time of the first probe are random. Both derive from the boot
+    /// seed, which is the same at every boot.
     fn reseed(&mut self, _seed: u64) {}
 
     fn fingerprint(&self, frame: &Frame<'_>, into: &mut Fingerprint) {
-        self.incarnation.hash(into);
-        self.op_count.hash(into);
-        self.own_counter.hash(into);
-        into.write_u8(u8::from(self.is_ready()));
-        into.write_u64(frame.until(self.next_probe));
-        for (key, slot) in self.storage.in_memory() {
-            key.hash(into);
-            slot.entry.hash(into);
-            into.write_u64(match slot.persisted <= self.durable {
-                true => 0,
-                false => frame.behind(slot.persisted) + 1,
-            });
-        }
-        for hint in self.hints.iter() {
-            hint.hash(into);
-        }
-        self.peers.hash(into);
-        into.write_usize(self.operations.len());
-        for (count, operation) in self.operations.iter() {
-            count.hash(into);
-            operation.fingerprint(frame, into);
-        }
-        into.write_usize(self.listings.len());
-        for (count, listing) in &self.listings {
-            count.hash(into);
-            listing.fingerprint(frame, into);
-        }
-        self.siblings.hash(into);
-        self.cells.fingerprint(self.durable, frame, into);
-        self.clock.fingerprint(frame, into);
-        self.anti_entropy.fingerprint(into);
-        self.tombstones.hash(into);
-        self.horizon.fingerprint(frame, into);
-        self.has_old_names.hash(into);
-        self.early.hash(into);
-        self.rebuild.hash(into);
-        self.layouts.hash(into);
-        self.relayout.hash(into);
-        self.inbox.hash(into);
-        into.write_usize(self.held.len());
-        for (needed, message) in &self.held {
-            into.write_u64(frame.behind(*needed));
-            message.hash(into);
-        }
+        self.common.fingerprint(frame, into);
+        self.parts.fingerprint(&self.common, frame, into);
     }
 
-    /// What [`restore`](Replica) folds them to: the incarnation, the last entry of each key, the
-    /// hints, and what an emptied disk lacks. Which of two entries is the greater is not asked: they were written in that order.
+    /// Hashes the state that [`restore`](Replica) would recover from `records`: the incarnation, the last entry of each
+    /// key, the hints, and the progress of a rebuild. Versions are not compared, because entries were written in
+    /// version order.
     fn fingerprint_disk(records: &[Record], _frame: &Frame<'_>, into: &mut Fingerprint) {
         let mut incarnation = Incarnation::ZERO;
         let (mut entries, mut hints) = (BTreeMap::new(), BTreeMap::new());
@@ -115,9 +71,9 @@ impl Explorable for Replica {
                     fetched.get_or_insert_default().insert(from, upto);
                 }
                 Record::Whole => fetched = None,
-                // The first one is what the configuration says.
+                // The first layout follows from the configuration.
                 Record::Layouts(it) => layouts = Some(it).filter(|it| it.newest() > 1),
-                // No model has tables.
+                // No model uses on-disk storage.
                 Record::Spilled { .. } => {}
                 Record::Collected { keys, collected: more } => {
                     entries.retain(|key, _| !keys.contains(key));
@@ -125,28 +81,6 @@ impl Explorable for Replica {
                 }
             }
         }
-        incarnation.hash(into);
-        entries.hash(into);
-        hints.hash(into);
-        fetched.hash(into);
-        promises.hash(into);
-        collected.hash(into);
-        layouts.hash(into);
-    }
-}
-
-impl Operation {
-    fn fingerprint(&self, frame: &Frame<'_>, into: &mut Fingerprint) {
-        self.request.hash(into);
-        self.key.hash(into);
-        self.also.hash(into);
-        self.guarantee.hash(into);
-        self.phase.hash(into);
-        self.began.hash(into);
-        into.write_u64(frame.until(self.deadline));
-        self.patience.hash(into);
-        // When replicas were asked follows from the deadline, and from the next wake.
-        self.speculation.map(|it| (it.spare, it.spare_asked.is_some())).hash(into);
-        into.write_u64(frame.until(self.wake));
+        (incarnation, entries, hints, fetched, promises, collected, layouts).hash(into);
     }
 }

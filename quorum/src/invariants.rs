@@ -1,7 +1,7 @@
-//! What must hold of the nodes' states at every moment, and at the end of a run.
+//! Invariants over the nodes' states, checked after every step and at the end of a run.
 //!
-//! A [`Monitor`] is shown replicas as a run goes on; it costs little when nothing has changed.
-//! [`converged`] judges them once faults have stopped and repair is done.
+//! A [`Monitor`] observes the replicas during a run, and is cheap when nothing has changed. [`converged`] checks the
+//! replicas after faults have stopped and repair has finished.
 
 use std::collections::BTreeMap;
 
@@ -10,61 +10,61 @@ use cluster::{NodeId, PersistCount};
 use crate::keyspace::Keyspace;
 use crate::layout::Stage;
 use crate::node::Replica;
-use crate::repair::rebuild::Rebuild;
-use crate::storage::Slot;
+use crate::storage::found::Slot;
 use crate::storage::record::Record;
 use crate::version::{Entry, Key, Version};
 
-/// A state that no right run can reach.
+/// A violated invariant: a state that a correct run cannot reach.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{guarantee}: {what}")]
 pub struct Violation {
-    /// Which invariant is broken.
+    /// The name of the violated invariant.
     pub guarantee: &'static str,
-    /// Where, and how.
+    /// A description of the violation.
     pub what: String,
 }
 
-/// Watches the replicas of one run.
+/// Checks the invariants of the replicas during one run.
 ///
-/// It checks, of one state:
-/// 1. a node holds only keys that it is a replica of, none with version zero;
-/// 2. it keeps no more hints than it may, and none for itself;
+/// In each state:
 ///
-/// and of successive states:
+/// 1. A node holds only keys for which it is a replica, and no entry has version zero.
+/// 2. A node stays within its hint limits, and stores no hint for itself.
 ///
-/// 3. a version of a key has one value, on all nodes and in all hints, until it expires;
-/// 4. a replica's version of a key never goes back while it runs; only tombstones are dropped, and after that no version
-///    comes that is older, but for a key in `latest`;
-/// 5. nor does it, across a crash, to less than what was durable;
-/// 6. an incarnation that was durable, so that things were named by it, is never a node's again.
+/// Across successive states:
+///
+/// 3. A version of a key has the same value on all nodes and in all hints, until the value expires.
+/// 4. A running replica's version of a key never decreases. Only tombstones are dropped, and no older version appears
+///    afterwards, except for a key in `latest`.
+/// 5. After a crash, a replica's version of a key is at least the version that was durable.
+/// 6. A node never reuses an incarnation that was durable, because operation ids and versions may contain it.
 #[derive(Clone, Debug, Default)]
 pub struct Monitor {
     values: BTreeMap<(Key, Version), Entry>,
     nodes: BTreeMap<NodeId, Seen>,
 }
 
-/// What was last seen of one node.
+/// The last observed state of one node.
 #[derive(Clone, Debug, Default)]
 struct Seen {
-    life: u64,
-    /// The last one that was durable.
+    seed: u64,
+    /// The last durable incarnation.
     incarnation: u32,
     revision: u64,
     hints: u64,
-    /// By which layout it places keys: what it has lost may go.
+    /// The node's layout stage. When the stage changes, the node may drop the keys that moved to other nodes.
     stage: Option<Stage>,
     durable: PersistCount,
     keys: BTreeMap<Key, History>,
 }
 
-/// What was seen of one key on one node.
+/// The observed versions of one key on one node.
 #[derive(Clone, Debug)]
 struct History {
     last: Held,
-    /// The greatest version that any crash must leave.
+    /// The highest version that must survive a crash.
     durable: Held,
-    /// Versions in records that were not known to be durable, ascending by record.
+    /// The versions whose records are not yet known to be durable, in log order.
     pending: Vec<(PersistCount, Held)>,
 }
 
@@ -72,7 +72,7 @@ struct History {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Held {
     version: Version,
-    /// Whether it is a tombstone, which may be dropped.
+    /// Whether the version is a tombstone, which the node may drop.
     is_deleted: bool,
 }
 
@@ -83,9 +83,9 @@ impl Held {
         Self { version: entry.version, is_deleted: entry.is_tombstone() }
     }
 
-    /// Whether `replica` may hold nothing in its place, because all had this deletion.
+    /// Returns `true` if this is a tombstone that `replica` may have dropped because all replicas had it.
     fn is_collected(self, replica: &Replica) -> bool {
-        self.is_deleted && self.version.counter() <= replica.tombstones.collected.counter
+        self.is_deleted && self.version.counter() <= replica.parts.replica.collected().counter
     }
 }
 
@@ -102,55 +102,57 @@ impl History {
     }
 }
 
-/// Whether `recovered`, a node that came up from all that `replica` has written, has forgotten nothing.
+/// Checks that `recovered`, a node booted from all records that `replica` has written, has lost no state.
 ///
 /// # Errors
-/// The first thing that it has forgotten.
+/// Returns the first difference between the two nodes.
 pub fn recovers(replica: &Replica, recovered: &Replica) -> Result<(), Violation> {
     let broken = |what| Err(Violation { guarantee: "recovery from the disk", what });
-    let id = replica.id;
-    if recovered.incarnation <= replica.incarnation {
-        let (lives, comes_up) = (replica.incarnation, recovered.incarnation);
-        return broken(format!("{id} is up as {lives:?}, and would come up as {comes_up:?}"));
+    let id = replica.id();
+    if recovered.common.incarnation <= replica.common.incarnation {
+        let (lives, comes_up) = (replica.common.incarnation, recovered.common.incarnation);
+        return broken(format!("{id} runs as {lives:?}, but would restart as {comes_up:?}"));
     }
-    // What it still has to hear since its disk was emptied.
+    // The progress of an unfinished rebuild.
     let lacks = |replica: &Replica| {
-        let records = replica.rebuild.as_ref().map(Rebuild::records);
+        let records = replica.parts.rebuilder.records();
         records.filter(|records| records.last() != Some(&Record::Whole))
     };
     let (lives, comes_up) = (lacks(replica), lacks(recovered));
     if lives != comes_up {
-        return broken(format!("{id} lacks {lives:?}, and would come up lacking {comes_up:?}"));
+        return broken(format!("{id} has rebuild state {lives:?}, but would recover {comes_up:?}"));
     }
     if let Some((lives, comes_up)) = difference(all_entries(replica), all_entries(recovered)) {
-        return broken(format!("{id} holds {lives:?}, and would come up with {comes_up:?}"));
+        return broken(format!("{id} holds {lives:?}, but would recover {comes_up:?}"));
     }
-    let (lives, comes_up) = (&replica.layouts, &recovered.layouts);
+    let (lives, comes_up) = (&replica.common.layouts, &recovered.common.layouts);
     if lives != comes_up {
-        return broken(format!("{id} goes by {lives:?}, and would come up with {comes_up:?}"));
+        return broken(format!("{id} uses {lives:?}, but would recover {comes_up:?}"));
     }
-    let (lives, comes_up) = (&replica.tombstones.collected, &recovered.tombstones.collected);
+    let (lives, comes_up) =
+        (replica.parts.replica.collected(), recovered.parts.replica.collected());
     if lives != comes_up {
-        return broken(format!("{id} has dropped {lives:?}, and would come up with {comes_up:?}"));
+        return broken(format!("{id} has dropped {lives:?}, but would recover {comes_up:?}"));
     }
-    let promises = (replica.cells.records(), recovered.cells.records());
+    let promises =
+        (replica.parts.replica.promises().records(), recovered.parts.replica.promises().records());
     if let Some((lives, comes_up)) = difference(promises.0, promises.1) {
-        return broken(format!("{id} has {lives:?}, and would come up with {comes_up:?}"));
+        return broken(format!("{id} has {lives:?}, but would recover {comes_up:?}"));
     }
-    if let Some((lives, comes_up)) = difference(replica.hints.iter(), recovered.hints.iter()) {
-        return broken(format!("{id} keeps hint {lives:?}, and would come up with {comes_up:?}"));
+    if let Some((lives, comes_up)) = difference(replica.hints().iter(), recovered.hints().iter()) {
+        return broken(format!("{id} keeps hint {lives:?}, but would recover {comes_up:?}"));
     }
     Ok(())
 }
 
-/// Returns the entries of `replica` that count, in memory and in its table.
+/// Returns the client entries that `replica` owns, both in memory and in on-disk storage.
 fn all_entries(replica: &Replica) -> impl Iterator<Item = (Entry, Key)> {
-    let counts = |key: &Key| key.layout_number().is_none() && replica.keeps(key);
-    let found = replica.storage.after(None).filter(move |(key, _)| counts(key));
-    found.map(|(key, found)| (replica.storage.entry(&key, found), key))
+    let counts = |key: &Key| key.layout_number().is_none() && replica.common.keeps(key);
+    let found = replica.storage().after(None).filter(move |(key, _)| counts(key));
+    found.map(|(key, found)| (replica.storage().entry(&key, found), key))
 }
 
-/// The first pair that is none.
+/// Returns the first pair of items that differ between the two iterators.
 fn difference<T: PartialEq>(
     mut some: impl Iterator<Item = T>,
     mut others: impl Iterator<Item = T>,
@@ -165,88 +167,91 @@ fn difference<T: PartialEq>(
 }
 
 impl Monitor {
-    /// One that has seen nothing.
+    /// Creates a monitor that has observed no replicas.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Looks at `replica` as it is now. Show each one after every step that concerned it.
+    /// Checks the current state of `replica`. Call this after every step that involves the replica.
     ///
     /// # Errors
-    /// The first invariant found broken.
+    /// Returns the first violation found.
     pub fn observe(&mut self, replica: &Replica) -> Result<(), Violation> {
-        let seen = self.nodes.entry(replica.id).or_default();
-        if seen.stage != Some(replica.layouts.stage()) {
-            seen.stage = Some(replica.layouts.stage());
-            seen.keys.retain(|key, _| replica.keeps(key));
+        let seen = self.nodes.entry(replica.id()).or_default();
+        if seen.stage != Some(replica.layouts().stage()) {
+            seen.stage = Some(replica.layouts().stage());
+            seen.keys.retain(|key, _| replica.common.keeps(key));
         }
-        if seen.life != replica.life {
+        if seen.seed != replica.common.seed {
             seen.reborn(replica)?;
-        } else if seen.revision == replica.revision() && seen.hints == replica.hints.revision() {
+        } else if seen.revision == replica.revision() && seen.hints == replica.hints().revision() {
             seen.take_note(replica);
             return Ok(());
         }
         let since = seen.revision;
-        for (key, slot) in replica.storage.in_memory().filter(|(_, slot)| slot.revision > since) {
-            // What it has lost by a change of the layout, and not dropped yet.
-            if replica.is_layout_changing() && !replica.keeps(key) {
+        for (key, slot) in replica.storage().in_memory().filter(|(_, slot)| slot.revision > since) {
+            // Skip keys that moved away in a layout change and have not been dropped yet.
+            if replica.parts.layout.is_layout_changing(&replica.common)
+                && !replica.common.keeps(key)
+            {
                 continue;
             }
-            if slot.entry.version.is_zero() || !replica.keeps(key) {
-                let what = format!("{} holds {:?} of {key}", replica.id, slot.entry);
+            if slot.entry.version.is_zero() || !replica.common.keeps(key) {
+                let what = format!("{} holds {:?} of {key}", replica.id(), slot.entry);
                 return Err(Violation { guarantee: "placement", what });
             }
             seen.note(replica, key, slot)?;
             note_value(&mut self.values, key, &slot.entry)?;
         }
         seen.check_nothing_vanished(replica)?;
-        if seen.hints != replica.hints.revision() {
+        if seen.hints != replica.hints().revision() {
             check_hints(&mut self.values, replica)?;
         }
         seen.revision = replica.revision();
-        seen.hints = replica.hints.revision();
+        seen.hints = replica.hints().revision();
         seen.take_note(replica);
         Ok(())
     }
 }
 
 impl Seen {
-    /// What is durable, and what things may be named by therefore.
+    /// Records the durable log position, and the incarnation once it is durable and may be in use.
     fn take_note(&mut self, replica: &Replica) {
-        self.durable = replica.durable;
-        if replica.is_named() {
-            self.incarnation = replica.incarnation.get();
+        self.durable = replica.common.durable;
+        if replica.common.is_named() {
+            self.incarnation = replica.common.incarnation.get();
         }
     }
 
-    /// The node has booted: what was durable must be there, the rest may be; nothing, if the disk was emptied.
+    /// Checks a node that has rebooted. Durable versions must have survived, unless the disk was wiped. Other versions
+    /// may have survived.
     fn reborn(&mut self, replica: &Replica) -> Result<(), Violation> {
-        if replica.is_on_empty_disk() {
+        if replica.common.is_on_empty_disk() {
             *self = Self::default();
         }
-        let incarnation = replica.incarnation.get();
+        let incarnation = replica.common.incarnation.get();
         if incarnation <= self.incarnation {
-            let what = format!("{} booted twice as {:?}", replica.id, replica.incarnation);
+            let what = format!("{} booted twice as {:?}", replica.id(), replica.common.incarnation);
             return Err(Violation { guarantee: "incarnations are used once", what });
         }
         for (key, history) in &mut self.keys {
             history.settle(self.durable);
-            let held = match replica.storage.find(key) {
-                Some(found) => Held::of(&replica.storage.entry(key, found)),
+            let held = match replica.storage().find(key) {
+                Some(found) => Held::of(&replica.storage().entry(key, found)),
                 None if history.last.is_collected(replica) => history.last,
-                // The crash has undone what was written after the tombstone had gone.
+                // The crash undid a write that was made after the tombstone had been dropped.
                 None if history.durable.is_collected(replica) => history.durable,
                 None => Held::NEVER,
             };
             if held.version < history.durable.version {
-                let (id, durable, version) = (replica.id, history.durable.version, held.version);
+                let (id, durable, version) = (replica.id(), history.durable.version, held.version);
                 let what =
-                    format!("{id} had {durable:?} of {key} on disk, came up with {version:?}");
+                    format!("{id} had {durable:?} of {key} on disk, but recovered {version:?}");
                 return Err(Violation { guarantee: "durability", what });
             }
             *history = History::from(held);
         }
-        self.life = replica.life;
+        self.seed = replica.common.seed;
         self.revision = 0;
         self.hints = 0;
         self.durable = PersistCount::default();
@@ -262,9 +267,9 @@ impl Seen {
         let held = Held::of(entry);
         let history = self.keys.entry(key.clone()).or_insert(History::from(Held::NEVER));
         if held.version < history.last.version {
-            // A write that began after the deletion may have an earlier stamp, until it is stamped again.
+            // A write that began after the deletion may have an earlier timestamp until it is restamped.
             if key.keyspace() != Keyspace::Latest || !history.last.is_collected(replica) {
-                let (id, last, version) = (replica.id, history.last.version, held.version);
+                let (id, last, version) = (replica.id(), history.last.version, held.version);
                 let what = format!("{id} went from {last:?} to {version:?} of {key}");
                 return Err(Violation { guarantee: "versions never go back", what });
             }
@@ -277,17 +282,17 @@ impl Seen {
     }
 
     fn check_nothing_vanished(&self, replica: &Replica) -> Result<(), Violation> {
-        let held = replica.storage.keys() + replica.storage.tombstones();
-        if replica.storage.is_settled() && held >= self.keys.len() {
+        let held = replica.storage().keys() + replica.storage().tombstones();
+        if replica.storage().is_settled() && held >= self.keys.len() {
             return Ok(());
         }
         let is_gone = |(key, history): &(&Key, &History)| {
-            replica.storage.find(key).is_none()
+            replica.storage().find(key).is_none()
                 && !history.last.version.is_zero()
                 && !history.last.is_collected(replica)
         };
         let Some((key, _)) = self.keys.iter().find(is_gone) else { return Ok(()) };
-        let what = format!("{} holds nothing of {key} any more", replica.id);
+        let what = format!("{} has lost its entry for {key}", replica.id());
         Err(Violation { guarantee: "versions never go back", what })
     }
 }
@@ -296,24 +301,24 @@ fn check_hints(
     values: &mut BTreeMap<(Key, Version), Entry>,
     replica: &Replica,
 ) -> Result<(), Violation> {
-    let (count, max) = (replica.hints.count(), replica.config.hints_max());
+    let (count, max) = (replica.hints().count(), replica.common.config.hints_max());
     if count > max {
-        let what = format!("{} keeps {count} hints, may keep {max}", replica.id);
+        let what = format!("{} keeps {count} hints, may keep {max}", replica.id());
         return Err(Violation { guarantee: "hints are bounded", what });
     }
-    let bytes: usize = replica.hints.iter().map(|(_, key, entry)| entry.size(key)).sum();
-    let bytes_max = replica.config.hint_bytes_max();
-    if bytes != replica.hints.bytes() || bytes > bytes_max {
-        let counted = replica.hints.bytes();
+    let bytes: usize = replica.hints().iter().map(|(_, key, entry)| entry.size(key)).sum();
+    let bytes_max = replica.common.config.hint_bytes_max();
+    if bytes != replica.hints().bytes() || bytes > bytes_max {
+        let counted = replica.hints().bytes();
         let what = format!(
             "{} has hints of {bytes} bytes, counts {counted}, may keep {bytes_max}",
-            replica.id
+            replica.id()
         );
         return Err(Violation { guarantee: "hints are bounded", what });
     }
-    for (to, key, entry) in replica.hints.iter() {
-        if to == replica.id || !replica.places(key, to) {
-            let what = format!("{} keeps a hint of {key} for {to}", replica.id);
+    for (to, key, entry) in replica.hints().iter() {
+        if to == replica.id() || !replica.common.places(key, to) {
+            let what = format!("{} keeps a hint of {key} for {to}", replica.id());
             return Err(Violation { guarantee: "placement", what });
         }
         note_value(values, key, entry)?;
@@ -334,7 +339,7 @@ fn note_value(
     Err(Violation { guarantee: "a version has one value", what })
 }
 
-/// Whether both are of one write: one of them may have dropped a value that expired.
+/// Returns `true` if both entries come from the same write. Either entry may have dropped an expired value.
 fn is_same(one: &Entry, other: &Entry) -> bool {
     let expires = |entry: &Entry| entry.value.as_ref().is_some_and(|it| it.until().is_some());
     let has_one_expired =
@@ -342,20 +347,20 @@ fn is_same(one: &Entry, other: &Entry) -> bool {
     one.version == other.version && (one.value == other.value || has_one_expired)
 }
 
-/// Whether, of every key that any of `replicas` holds, all replicas hold the same. Of a deleted one, some may hold nothing.
+/// Checks that the replicas of every key hold the same entry. For a deleted key, some replicas may hold no entry.
 ///
-/// That is what every guarantee promises once faults have stopped, all hints are replayed and every
-/// key has been read with repair on. Show all nodes, up and running.
+/// Every guarantee implies convergence once faults have stopped, all hints have been replayed, and every key has been
+/// read with repair enabled. `replicas` must contain all nodes, and the nodes must be running.
 ///
 /// # Errors
-/// The first key found that differs, and what each of its replicas holds.
+/// Returns the first key whose replicas differ, with the entry of each replica.
 pub fn converged<'a>(replicas: impl IntoIterator<Item = &'a Replica>) -> Result<(), String> {
     let by_id: BTreeMap<NodeId, &Replica> =
-        replicas.into_iter().map(|replica| (replica.id, replica)).collect();
+        replicas.into_iter().map(|replica| (replica.id(), replica)).collect();
     for replica in by_id.values() {
-        for (key, _) in replica.storage.after(None) {
+        for (key, _) in replica.storage().after(None) {
             let mut entries = Vec::new();
-            for &node in replica.placement.replicas(&key) {
+            for &node in replica.common.placement.replicas(&key) {
                 let Some(other) = by_id.get(&node) else {
                     return Err(format!("{node}, a replica of {key}, is not there"));
                 };

@@ -1,55 +1,47 @@
-//! The four kinds of keys, and what each makes of concurrent writes.
+//! The four keyspaces, which differ in how they resolve concurrent writes.
 
 pub(crate) mod cell;
 pub(crate) mod latest;
 pub(crate) mod siblings;
 
 use std::fmt;
+use std::hash::Hash;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::version::Key;
-
-/// How a key is versioned. A key belongs to one keyspace for ever; keys of the same name in two keyspaces are unrelated.
+/// The versioning scheme of a key. A key never changes its keyspace. Keys with the same name in different keyspaces are
+/// unrelated.
 ///
-/// | keyspace | take it when | of concurrent writes | a write takes | at best |
+/// | keyspace | use it when | concurrent writes | round trips per write | strongest guarantee |
 /// |---|---|---|---|---|
-/// | [`Register`](Self::Register) | you have no reason for another | one wins | two round trips | linearizable |
-/// | [`Latest`](Self::Latest) | writes are many, or cross oceans | the later one wins | one | regular |
-/// | [`Siblings`](Self::Siblings) | no write may lose | all are kept | two | regular |
-/// | [`Cell`](Self::Cell) | a write depends on the last one | one meets its condition | two or more | linearizable |
+/// | [`Register`](Self::Register) | you need no other keyspace | one write wins | two | linearizable |
+/// | [`Latest`](Self::Latest) | writes are frequent or cross datacentres | the later write wins | one | regular |
+/// | [`Siblings`](Self::Siblings) | no write may be lost | all are kept | two | regular |
+/// | [`Cell`](Self::Cell) | a write depends on the previous value | one write meets its condition | two or more | linearizable |
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Hash, Serialize, Deserialize,
 )]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Keyspace {
-    /// A writer asks for the greatest version, and writes a greater one. Plain names are keys of this keyspace.
+    /// A read/write register. The coordinator queries the highest version, then writes a higher version. Plain strings
+    /// convert to keys in this keyspace.
     #[default]
     Register,
-    /// The last write wins, by a hybrid logical clock: see [`Key::latest`].
+    /// Last write wins, ordered by a hybrid logical clock. See [`Key::latest`](crate::Key::latest).
     Latest,
-    /// Concurrent writes are kept side by side, by dotted version vectors: see [`Key::siblings`].
+    /// Concurrent writes are kept as siblings, tracked by dotted version vectors. See [`Key::siblings`](crate::Key::siblings).
     Siblings,
-    /// Compare-and-set, by CASPaxos: see [`Key::cell`].
+    /// A compare-and-set register, replicated with CASPaxos. See [`Key::cell`](crate::Key::cell).
     Cell,
 }
 
 impl Keyspace {
-    /// All of them.
+    /// All keyspaces.
     pub const ALL: &'static [Self] = &[Self::Register, Self::Latest, Self::Siblings, Self::Cell];
 
-    /// Its key of this name.
-    pub fn key(self, name: impl AsRef<str>) -> Key {
-        let name = name.as_ref();
-        match self.mark() {
-            Some(mark) => Key::marked(mark, name.strip_prefix(mark).unwrap_or(name)),
-            None => name.into(),
-        }
-    }
-
-    /// Its name on the command line.
+    /// Returns the name of the keyspace, as used on the command line.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Register => "register",
@@ -59,7 +51,8 @@ impl Keyspace {
         }
     }
 
-    /// What the text of its keys begins with: a Unicode noncharacter, so no name does.
+    /// Returns the prefix that marks the keys of this keyspace. The prefix is a Unicode noncharacter, so ordinary names
+    /// do not start with it.
     pub(crate) const fn mark(self) -> Option<char> {
         match self {
             Self::Register => None,
@@ -69,10 +62,10 @@ impl Keyspace {
         }
     }
 
-    /// The keyspace of the key with this text.
+    /// Returns the keyspace of the key whose full text, including any prefix, is `text`.
     #[inline]
     pub(crate) fn of(text: &str) -> Self {
-        // Each mark takes four bytes.
+        // Fast path: every prefix is a four-byte UTF-8 sequence.
         if text.as_bytes().first().is_none_or(|&first| first < 0xf0) {
             return Self::Register;
         }
@@ -87,12 +80,12 @@ impl fmt::Display for Keyspace {
     }
 }
 
-/// A name that no [`Keyspace`] has.
+/// The error returned when a string is not the name of a [`Keyspace`].
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("no such keyspace: {0:?}, expected register, latest, siblings or cell")]
 pub struct NoKeyspace(String);
 
-/// Its name, in any case.
+/// Parses the name of a keyspace, ignoring case.
 impl FromStr for Keyspace {
     type Err = NoKeyspace;
 

@@ -1,16 +1,16 @@
-//! Which nodes hold the data.
+//! The assignment of data to nodes.
 //!
-//! Nodes are told of each other when they start, but which of them hold data is a thing of its own: a [`Layout`], which
-//! every node has on its disk. So a node can be added to the list of nodes, or be gone from it, and no key moves. Keys move
-//! when an operator [changes the layout](crate::Store::change_layout): [`change`] tells how.
+//! The member list that a node starts with does not determine which nodes hold data. That is defined by a [`Layout`],
+//! which every node stores on disk. Adding a node to the member list, or removing it, therefore moves no keys. Keys
+//! move only when an operator [changes the layout](crate::Store::change_layout). See [`change`] for the protocol.
 
-mod change;
+pub(crate) mod change;
 mod conflict;
 pub(crate) mod datacentre;
 mod fill;
-mod operator;
+pub(crate) mod operator;
 mod outcome;
-mod placement;
+pub(crate) mod placement;
 pub(crate) mod ring;
 mod unlisted;
 
@@ -18,39 +18,35 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use cluster::{InvalidConfig, Members, NodeId, encoding};
+use cluster::{InvalidConfig, Members, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::config::Config;
 use crate::layout::datacentre::Datacentre;
 use crate::layout::ring::Ring;
-use crate::version::Value;
-
-pub(crate) use change::Relayout;
-pub(crate) use placement::Placement;
 
 thread_local! {
-    /// The rings of this thread's nodes.
+    /// A cache of the rings in use by the nodes on this thread.
     static RINGS: RefCell<Vec<(Layout, Weak<Ring>)>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Which nodes hold the data, and where they are: what a [`Ring`] is made of.
+/// The nodes that hold the data, with their datacentres, zones and weights. A [`Ring`] is built from a layout.
 #[derive(Clone, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub struct Layout {
     number: u64,
     datacentres: Vec<Datacentre>,
     virtual_nodes: usize,
-    /// Those that are not the usual one.
+    /// The weights that differ from the default.
     weights: BTreeMap<NodeId, u32>,
 }
 
 impl Layout {
-    /// The weight of a node that was given none.
+    /// The default weight of a node.
     pub const WEIGHT: u32 = 100;
-    /// The greatest weight.
+    /// The maximum weight of a node.
     pub const WEIGHT_MAX: u32 = 1_000;
 
-    /// One of `nodes`, where `config` has them.
+    /// Creates a layout of `nodes`, with the datacentres and zones from `config`.
     pub(crate) fn new(number: u64, nodes: &Members, config: &Config) -> Self {
         let datacentres = match config.datacentres() {
             [] => {
@@ -67,10 +63,11 @@ impl Layout {
         }
     }
 
-    /// The one after this, of `nodes`. Those without new `weights` keep theirs.
+    /// Returns the successor of this layout, consisting of `nodes`. Nodes that are not in `weights` keep their current
+    /// weight.
     ///
     /// # Errors
-    /// Names a weight that is out of range, or of another node.
+    /// Fails if a weight is out of range or belongs to a node that is not in `nodes`.
     fn next(
         &self,
         nodes: &Members,
@@ -80,7 +77,7 @@ impl Layout {
         for (&node, weight) in weights {
             if !nodes.contains(node) {
                 return Err(format!(
-                    "{node} has a weight, expected it among the nodes that hold data"
+                    "{node} has a weight, but is not among the nodes that hold data"
                 ));
             }
             if !(1..=Self::WEIGHT_MAX).contains(weight) {
@@ -95,12 +92,12 @@ impl Layout {
         Ok(Self { weights, ..Self::new(self.number + 1, nodes, config) })
     }
 
-    /// Returns the same placement under the next number. It ends a change that is aborted.
+    /// Returns the same placement under the next layout number. An aborted change ends with this layout.
     fn renumbered(&self) -> Self {
         Self { number: self.number + 1, ..self.clone() }
     }
 
-    /// Whether both have the same nodes in the same places, with the same weights.
+    /// Returns `true` if both layouts have the same nodes, in the same datacentres and zones, with the same weights.
     fn is_like(&self, other: &Self) -> bool {
         self.datacentres == other.datacentres && self.weights == other.weights
     }
@@ -115,34 +112,35 @@ impl Layout {
             && self.datacentres.iter().zip(&other.datacentres).all(is_alike)
     }
 
-    /// How many points of the ring `node` owns, in percent of the [usual number](Config::with_virtual_nodes). A node with
-    /// twice the weight holds about twice as much, as far as there are nodes enough: none holds a key twice.
+    /// Returns the number of ring points of `node`, as a percentage of the [configured
+    /// number](Config::with_virtual_nodes). A node with twice the weight holds about twice as much data if the cluster
+    /// is large enough, since no node holds a key twice.
     pub fn weight(&self, node: NodeId) -> u32 {
         self.weights.get(&node).copied().unwrap_or(Self::WEIGHT)
     }
 
-    /// How many layouts the store has had, with this one.
+    /// Returns the sequence number of this layout. The first layout of a store has number 1.
     pub fn number(&self) -> u64 {
         self.number
     }
 
-    /// The nodes that hold data, ascending.
+    /// Returns the nodes that hold data, in ascending order.
     pub fn nodes(&self) -> Vec<NodeId> {
         let mut nodes: Vec<_> = self.datacentres.iter().flat_map(Datacentre::nodes).collect();
         nodes.sort_unstable();
         nodes
     }
 
-    /// Whether `node` holds data.
+    /// Returns `true` if `node` holds data.
     pub fn contains(&self, node: NodeId) -> bool {
         self.datacentres.iter().any(|datacentre| datacentre.zone_of(node).is_some())
     }
 
-    /// Which of them hold which keys. The nodes of one thread share it: building it takes most of a node's start, and a
-    /// simulation starts thousands.
+    /// Returns the ring for this layout. Nodes on the same thread share the ring, because building it dominates a
+    /// node's startup time and a simulation starts thousands of nodes.
     ///
     /// # Errors
-    /// When a datacentre is to have more replicas than nodes.
+    /// Fails if a datacentre has more replicas than nodes.
     pub(crate) fn ring(&self) -> Result<Arc<Ring>, InvalidConfig> {
         let known = RINGS.with_borrow_mut(|rings| {
             rings.retain(|(_, ring)| ring.strong_count() > 0);
@@ -161,7 +159,8 @@ impl Layout {
         Ok(ring)
     }
 
-    /// Whether both have the same datacentres with as many replicas each, so that quorums of both are of one size.
+    /// Returns `true` if both layouts have the same datacentres with the same replication factors, and thus equal
+    /// quorum sizes.
     fn is_shaped_as(&self, other: &Self) -> bool {
         let is_alike = |(one, other): (&Datacentre, &Datacentre)| {
             one.name() == other.name() && one.replication() == other.replication()
@@ -176,16 +175,16 @@ fn list(nodes: &[NodeId]) -> String {
     nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// The layout of a store, and the next one while it changes.
+/// The current layout of a store, and the next layout during a change.
 #[derive(Clone, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub struct Layouts {
-    /// What the store goes by.
+    /// The layout in effect.
     pub current: Layout,
-    /// What it goes by as well, until the data has moved.
+    /// The target of the change in progress. Both layouts are in effect until the data has moved.
     pub next: Option<Layout>,
 }
 
-/// How far a store is with its layouts.
+/// A position in the sequence of layout changes: the current layout number, and whether a change is in progress.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub(crate) struct Stage {
     current: u64,
@@ -193,12 +192,13 @@ pub(crate) struct Stage {
 }
 
 impl Layouts {
-    /// Those of a store that was never changed.
+    /// Returns the layouts of a new store.
     pub(crate) fn first(members: &Members, config: &Config) -> Self {
         Self { current: Layout::new(1, members, config), next: None }
     }
 
-    /// Returns the layout that an empty node would found a store with. Its number is 0, so no node adopts it.
+    /// Returns the layout with which an empty node would bootstrap a store. The layout has number 0, so no node adopts
+    /// it.
     pub(crate) fn tentative(members: &Members, config: &Config) -> Self {
         Self { current: Layout::new(0, members, config), next: None }
     }
@@ -211,16 +211,16 @@ impl Layouts {
         Stage { current: self.current.number, is_changing: self.next.is_some() }
     }
 
-    /// The number of the last layout that requests are to go by.
+    /// Returns the number of the newest layout that requests must use.
     #[inline]
     pub(crate) fn newest(&self) -> u64 {
         self.current.number + u64::from(self.next.is_some())
     }
 
-    /// That these can be used by a node that is configured so.
+    /// Checks that these layouts have the datacentres and replication factors of `config`.
     ///
     /// # Errors
-    /// What was expected.
+    /// Describes the mismatch.
     pub(crate) fn check(&self, members: &Members, config: &Config) -> Result<(), String> {
         let own = Layout::new(1, members, config);
         for layout in std::iter::once(&self.current).chain(&self.next) {
@@ -231,7 +231,7 @@ impl Layouts {
                     each.collect::<Vec<_>>().join(", ")
                 };
                 return Err(format!(
-                    "each key has these replicas: {}; and the node is configured for {}",
+                    "each key has these replicas: {}; but the node is configured for {}",
                     told(layout),
                     told(&own)
                 ));
@@ -242,39 +242,40 @@ impl Layouts {
 }
 
 impl Stage {
-    /// The number of the last layout that requests go by there.
+    /// Returns the number of the newest layout that requests use at this stage.
     fn newest(self) -> u64 {
         self.current + u64::from(self.is_changing)
     }
 }
 
-/// Which nodes hold the data, and how far a change of that is: what [`Request::Layout`](crate::Request::Layout) is answered.
+/// The reply to [`Request::Layout`](crate::Request::Layout): the nodes that hold the data, and the progress of any
+/// change.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct LayoutStatus {
-    /// How many layouts the store has had.
+    /// The sequence number of the current layout.
     pub number: u64,
-    /// The nodes that hold data or are to, ascending.
+    /// The nodes of the current and the next layout, in ascending order.
     pub nodes: Vec<Holder>,
-    /// Whether a change is under way: until it is complete, requests need the quorums of both layouts.
+    /// Whether a change is in progress. Until the change completes, requests need quorums in both layouts.
     pub is_changing: bool,
-    /// The nodes that a change waits for: they have not fetched all that they are to hold, as far as is known.
+    /// The nodes that the change is waiting for, because they are not known to have fetched all their new data.
     pub waits_for: Vec<NodeId>,
-    /// Why the change that was asked for was not begun.
+    /// The reason why the requested change was refused, if it was.
     pub refused: Option<String>,
 }
 
-/// How much a node holds, as a part of all keys: from 0 to 1.
+/// A node's share of the data. Shares are fractions of all keys, from 0 to 1.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Holder {
-    /// Which node.
+    /// The id of the node.
     pub node: NodeId,
-    /// By the current layout.
+    /// The node's share in the current layout.
     pub holds: f64,
-    /// By the next one, if there is one or one was looked at.
+    /// The node's share in the next layout, during a change or in a preview.
     pub will_hold: Option<f64>,
-    /// What it has to fetch for that.
+    /// The share that the node must fetch for the next layout.
     pub fetches: f64,
-    /// Its [weight](Layout::weight), in the next layout if there is one.
+    /// The node's [weight](Layout::weight), taken from the next layout if that layout contains the node.
     pub weight: u32,
 }
 
@@ -299,14 +300,5 @@ impl LayoutStatus {
             waits_for: Vec::new(),
             refused: None,
         })
-    }
-}
-
-impl TryFrom<&Value> for LayoutStatus {
-    /// What is wrong with it.
-    type Error = String;
-
-    fn try_from(value: &Value) -> Result<Self, String> {
-        encoding::read(value.as_bytes())
     }
 }

@@ -1,37 +1,36 @@
-//! How many replicas a request needs, and where.
+//! Consistency levels: the number and location of the replicas that a request needs.
 
 use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;
 
+use cluster::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::coordinator::operation::Tally;
-
-/// How many replicas of a key must answer a read, or have a write on their disks.
+/// A consistency level: the replicas of a key that must reply to a read, or store a write durably.
 ///
-/// A majority is more than half. In a store without [datacentres](crate::Datacentre) all nodes are in one.
+/// A majority is more than half. A store without [datacentres](crate::Datacentre) behaves like a single datacentre.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Level {
-    /// So many, wherever they are.
+    /// This many replicas, in any datacentres.
     Replicas(usize),
-    /// One, wherever it is.
+    /// One replica, in any datacentre.
     One,
-    /// One in the datacentre of the node that is asked.
+    /// One replica in the coordinator's datacentre.
     LocalOne,
-    /// A majority of those in the datacentre of the node that is asked.
+    /// A majority of the replicas in the coordinator's datacentre.
     LocalQuorum,
-    /// A majority of all.
+    /// A majority of all replicas.
     Quorum,
-    /// A majority in each datacentre.
+    /// A majority of the replicas in each datacentre.
     EachQuorum,
-    /// All.
+    /// All replicas.
     All,
 }
 
 impl Level {
-    /// Those that have names, with them.
+    /// The named levels, with their names.
     const NAMED: [(&str, Self); 6] = [
         ("one", Self::One),
         ("local-one", Self::LocalOne),
@@ -54,14 +53,14 @@ impl fmt::Display for Level {
     }
 }
 
-/// What is no [`Level`].
+/// The error returned when a string is not a valid [`Level`].
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "no such level: {0:?}, expected one, local-one, local-quorum, quorum, each-quorum, all, or how many replicas"
+    "no such level: {0:?}, expected one, local-one, local-quorum, quorum, each-quorum, all, or a number of replicas"
 )]
 pub struct NoLevel(String);
 
-/// A number; or a name, in any case, with `-` or `_`.
+/// Parses a number of replicas or the name of a level. Names are case-insensitive and may use `-` or `_`.
 impl FromStr for Level {
     type Err = NoLevel;
 
@@ -73,23 +72,23 @@ impl FromStr for Level {
     }
 }
 
-/// Where the replicas of a key are in its list: those of each datacentre beside each other.
+/// The range of slots that each datacentre occupies in a key's replica list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Spread(Vec<Range<usize>>);
 
-/// A [`Level`], for requests to one node.
+/// A [`Level`] resolved for a particular coordinator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub(crate) enum Needed {
-    /// So many replicas, wherever they are.
+    /// This many replicas, in any datacentres.
     Any(usize),
-    /// So many in this datacentre, by its place in the [`Spread`]. No others are asked to read.
+    /// `count` replicas in the datacentre with this index in the [`Spread`]. Reads do not query other datacentres.
     Local { datacentre: usize, count: usize },
     /// A majority in each datacentre.
     Each,
 }
 
 impl Spread {
-    /// So many replicas in each datacentre.
+    /// Creates a spread from the replication factor of each datacentre.
     pub(crate) fn new(replications: impl IntoIterator<Item = usize>) -> Self {
         let mut first = 0;
         let range = |count| {
@@ -115,14 +114,14 @@ impl Spread {
         (0..self.0.len()).map(|datacentre| self.majority(datacentre)).sum()
     }
 
-    /// What `level` comes to for requests to a node in `datacentre`.
+    /// Resolves `level` for a coordinator in `datacentre`.
     pub(crate) fn needed(&self, level: Level, datacentre: usize) -> Needed {
         match level {
             Level::Replicas(count) => Needed::Any(count),
             Level::One => Needed::Any(1),
             Level::Quorum => Needed::Any(self.replicas() / 2 + 1),
             Level::All => Needed::Any(self.replicas()),
-            // Without other datacentres they are the same as the rest.
+            // With a single datacentre, the per-datacentre levels equal the global levels.
             Level::LocalOne if self.0.len() == 1 => Needed::Any(1),
             Level::LocalQuorum | Level::EachQuorum if self.0.len() == 1 => {
                 Needed::Any(self.majority(0))
@@ -133,12 +132,12 @@ impl Spread {
         }
     }
 
-    /// What `level` comes to in each datacentre.
+    /// Resolves `level` for a coordinator in each datacentre.
     pub(crate) fn everywhere(&self, level: Level) -> impl Iterator<Item = Needed> + '_ {
         (0..self.0.len()).map(move |datacentre| self.needed(level, datacentre))
     }
 
-    /// How many replicas count towards `needed`, and how many must.
+    /// Returns the number of replicas in `tally` that count towards `needed`, and the number required.
     #[inline]
     pub(crate) fn progress(&self, tally: Tally, needed: Needed) -> (usize, usize) {
         match needed {
@@ -162,7 +161,7 @@ impl Spread {
         counted >= count
     }
 
-    /// The least number of replicas that meets `needed`.
+    /// Returns the smallest number of replicas that can satisfy `needed`.
     pub(crate) fn least(&self, needed: Needed) -> usize {
         match needed {
             Needed::Any(count) | Needed::Local { count, .. } => count,
@@ -170,7 +169,8 @@ impl Spread {
         }
     }
 
-    /// No answer yet, where `needed` are: other datacentres count as heard, so they are not asked.
+    /// Returns the initial tally for `needed`. For a local quorum, replicas in other datacentres are marked as having
+    /// replied, so that they are not queried.
     pub(crate) fn unheard(&self, needed: Needed) -> Tally {
         let mut tally = Tally::default();
         if let Needed::Local { datacentre, .. } = needed {
@@ -182,7 +182,7 @@ impl Spread {
         tally
     }
 
-    /// Whether any replicas that meet `one`, and any that meet `other`, have one in common.
+    /// Returns `true` if every quorum for `one` intersects every quorum for `other`.
     pub(crate) fn meet(&self, one: Needed, other: Needed) -> bool {
         use Needed::{Any, Each, Local};
         match (one, other) {
@@ -198,9 +198,9 @@ impl Spread {
         }
     }
 
-    /// Whether any replicas that meet `one` meet `other` as well.
+    /// Returns `true` if every quorum for `one` is also a quorum for `other`.
     pub(crate) fn implies(&self, one: Needed, other: Needed) -> bool {
-        // Of so many of all, how many are in this datacentre at least.
+        // The minimum number of replicas in `datacentre` among any `count` replicas.
         let inside = |count: usize, datacentre: usize| {
             (count + self.0[datacentre].len()).saturating_sub(self.replicas())
         };
@@ -225,19 +225,89 @@ impl Spread {
             (Needed::Each, Needed::Each) => true,
         }
     }
-}
 
-impl Spread {
-    /// Whether any node that has the answers for `level` has those for `other`.
+    /// Returns `true` if, for every coordinator, a quorum at `level` is also a quorum at `other`.
     pub(crate) fn implies_everywhere(&self, level: Level, other: Level) -> bool {
         self.everywhere(level)
             .zip(self.everywhere(other))
             .all(|(one, other)| self.implies(one, other))
     }
 
-    /// Whether any answers for `read`, at whichever node, and any for `write` have a replica in common.
+    /// Returns `true` if every quorum at `read` intersects every quorum at `write`, for any two coordinators.
     pub(crate) fn meet_everywhere(&self, read: Level, write: Level) -> bool {
         self.everywhere(read).all(|read| self.everywhere(write).all(|write| self.meet(read, write)))
+    }
+}
+
+/// The set of replicas of a key that have replied. Each replica is counted once.
+///
+/// A replica is identified by its slot, which is its index in the key's replica list. There are at most 65 slots:
+/// [`REPLICATION_MAX`](crate::Config::REPLICATION_MAX), plus one that a planted bug adds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash)]
+pub(crate) struct Tally {
+    seen: u128,
+    counted: u128,
+    count: usize,
+}
+
+impl Tally {
+    /// Returns the tally of the `replicas` that satisfy `is_counted`.
+    pub(crate) fn matching(replicas: &[NodeId], is_counted: impl Fn(NodeId) -> bool) -> Self {
+        let mut tally = Self::default();
+        let counted = replicas.iter().enumerate().filter(|&(_, &node)| is_counted(node));
+        counted.for_each(|(slot, _)| tally.add(slot));
+        tally
+    }
+
+    /// Counts replica number `slot`, unless that replica has already replied.
+    pub(crate) fn add(&mut self, slot: usize) {
+        if !self.has(slot) {
+            self.add_again(slot);
+        }
+    }
+
+    /// Counts replica number `slot` unconditionally. A planted bug uses this to count duplicate replies.
+    pub(crate) fn add_again(&mut self, slot: usize) {
+        self.seen |= 1 << slot;
+        self.counted |= 1 << slot;
+        self.count += 1;
+    }
+
+    /// Marks replica number `slot` as having replied, without counting it towards the quorum.
+    pub(crate) fn hear(&mut self, slot: usize) {
+        self.seen |= 1 << slot;
+    }
+
+    pub(crate) fn has(self, slot: usize) -> bool {
+        self.seen & (1 << slot) != 0
+    }
+
+    pub(crate) fn is_counted(self, slot: usize) -> bool {
+        self.counted & (1 << slot) != 0
+    }
+
+    pub(crate) fn count(self) -> usize {
+        self.count
+    }
+
+    /// Returns the complement: the slots in `0..replicas` that are not counted.
+    pub(crate) fn others(self, replicas: usize) -> Self {
+        let mut others = Self::default();
+        (0..replicas).filter(|&slot| !self.is_counted(slot)).for_each(|slot| others.add(slot));
+        others
+    }
+
+    /// Returns the tally restricted to `slots`, renumbered from zero in iteration order.
+    pub(crate) fn of(self, slots: impl Iterator<Item = usize>) -> Self {
+        let mut tally = Self::default();
+        let counted = slots.enumerate().filter(|&(_, slot)| self.is_counted(slot));
+        counted.for_each(|(place, _)| tally.add(place));
+        tally
+    }
+
+    /// Returns the number of counted replicas in `slots`.
+    pub(crate) fn count_in(self, slots: Range<usize>) -> usize {
+        slots.filter(|&slot| self.is_counted(slot)).count()
     }
 }
 
@@ -251,9 +321,9 @@ mod tests {
         tally
     }
 
-    /// What is said of two levels, against every two sets of replicas.
+    /// Compares `meet` and `implies` with a brute-force enumeration of all sets of replicas.
     #[test]
-    fn levels_meet_and_imply_as_every_choice_of_replicas_shows() {
+    fn quorum_intersection_and_implication_match_brute_force() {
         for replications in [vec![3], vec![2, 3], vec![1, 1, 2]] {
             let spread = Spread::new(replications);
             let replicas = spread.replicas();
@@ -280,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_is_read_as_it_is_written() {
+    fn level_round_trips_through_display_and_parse() {
         for (name, level) in Level::NAMED {
             assert_eq!((name.parse(), level.to_string()), (Ok(level), name.to_owned()));
             assert_eq!(name.to_uppercase().replace('-', "_").parse(), Ok(level));

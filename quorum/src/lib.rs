@@ -1,96 +1,6 @@
-//! Leaderless N/R/W replication on a consistent-hash ring.
+//! A leaderless key-value store with N/R/W quorum replication on a consistent-hash ring.
 //!
-//! Keep three copies of a note with three friends. To change it, tell all three and be content when two have written it
-//! down; to read it, ask all three and be content with two answers. Any two friends and any other two have one in
-//! common, so a reader hears of the last change from at least one, and a version on each copy says which answer is the
-//! newer. One friend may be away at any time, and none is in charge.
-//!
-//! That much is often called "strong", and is not. Three things are missing, and each is a part of
-//! this crate:
-//! - *Which is newer?* Two writers must not choose the same version, nor a later one a lesser. So a
-//!   writer first asks a read quorum for the greatest version ([`Versioning::Tagged`]), and names
-//!   its own by node, boot and operation. Wall clocks ([`Versioning::WallClock`]) save that round
-//!   trip and lose acknowledged writes.
-//! - *Does it stay read?* A write that has reached one friend of three is heard of or not, depending
-//!   on who answers. So a reader makes sure that a write quorum has what it is about to return
-//!   ([`Repair::WriteBack`]).
-//! - *Does it stay written?* A friend who says "noted" must have it on paper: acknowledgements wait
-//!   for the disk.
-//!
-//! With all three the store is a set of linearizable registers, one a key: the algorithm of Attiya,
-//! Bar-Noy and Dolev ("Sharing Memory Robustly in Message-Passing Systems", 1995) for many writers
-//! (Lynch and Shvartsman, "Robust Emulation of Shared Memory Using Dynamic Quorum-Acknowledged
-//! Broadcasts", 1997), with the placement and the hints of Dynamo (DeCandia et al., 2007).
-//!
-//! ```text
-//!            client                       the ring: a key belongs to the first N
-//!              │ put, get                 different nodes met clockwise
-//!              ▼
-//!          any node                                 key
-//!        (coordinator)                            n4 │ n1
-//!        │     │     │   to all N at once           ╲▼╱
-//!        ▼     ▼     ▼                          n2 ─(   )─ n3
-//!       n1    n3    n4   replicas                   ╱ ╲
-//!       disk  disk  ···                           n3   n2
-//!        │     │     │
-//!        └─ ≥ R or W ┘   enough: answer. The rest is heard out, repaired, or hinted.
-//! ```
-//!
-//! With [datacentres](Datacentre), each has replicas of every key, and the [`Level`] of a request says which of them it
-//! waits for.
-//!
-//! # Guarantees
-//! Every reply carries the [`Guarantee`] that its quorums, versions and repair gave, which
-//! [`Config::guarantee`] tells beforehand. R + W ≤ N is accepted and gives
-//! [`Guarantee::Convergent`].
-//!
-//! That is of registers; there are three more [keyspaces](Keyspace). Keys in [`latest`](Key::latest) are written in one round
-//! trip, and are regular at best. [Cells](Key::cell) are changed by consensus, on [conditions](Request::only_if): each is
-//! linearizable with a majority of its replicas, whatever R and W are. [Keys of siblings](Key::siblings) keep all that is
-//! written at the same time: no acknowledged write is lost, and a reader gets several values until one replaces them.
-//!
-//! Claimed, as long as disks keep what they synced or are emptied, whatever crashes, pauses, clocks and links do:
-//! 1. *What the reply's guarantee says*, per key. No wall clock decides it, unless configured to, but for the end of
-//!    keys that expire. A wrong clock makes a node refuse writes to keys in `latest`.
-//! 2. *Durability.* An acknowledged write is on the disks of W of the key's own replicas. Nothing
-//!    else counts: no hint, no fallback node, no replica twice.
-//! 3. *Honest errors.* [`Error::Unknown`] is a write that may have or may yet take effect, and then even replace later
-//!    ones that have not seen it; every other [`Error`] is one that has not and will not.
-//! 4. *Quick refusal.* When too few of a key's replicas are believed live, the answer is
-//!    [`Error::Unavailable`], at once. A replica is suspected when it has answered nothing for
-//!    [`Config::suspect_after`], rounded up to whole probe intervals and counted from the first
-//!    probe that it missed; until then requests are tried until their timeout.
-//! 5. *Expiry.* A key with a [time to live](Request::expiring) is gone after it, by the clock of the node that is
-//!    asked.
-//! 6. *Convergence.* Once faults stop, all replicas of a key come to hold the same version: by hints, reads, or when a
-//!    node [compares its keys](Config::with_anti_entropy_interval) with the others, which takes 8 minutes for a million.
-//! 7. *Deleted and expired keys leave*, from memory and disks, while all nodes are up. None comes back by an old message,
-//!    hint or replica. A key that is gone is like one that was never written, its version too.
-//! 8. *Other nodes can hold the data* while the store serves, and all of this holds meanwhile: see
-//!    [`Store::change_layout`].
-//!
-//! Not claimed:
-//! - Anything across keys. Compare-and-set is impossible by this algorithm, and is what [cells](Key::cell) are for.
-//! - That a retried write takes effect once: a request sent again is another write, with another
-//!   version.
-//! - Progress without [R and W] live, connected replicas of the key.
-//! - What too many lost disks held: at any time fewer than W replicas of a key may lack what they had. An emptied
-//!   disk is noticed, and its node counts towards no quorum until it has fetched the data from the others. For that,
-//!   all other nodes must be up at the same time once. An old copy that is put back in place of a disk is not noticed.
-//! - A change of N or of the number of datacentres while the store holds data. Nodes that are configured for others do not
-//!   start.
-//! - That a deleted key stays away while a node refills an emptied disk, if a message from before the deletion arrives there
-//!   only then.
-//! - Room for cells and keys of siblings that come and go: what is left of a deleted one is kept. A key of siblings also keeps
-//!   a few bytes for each life of each node that has written it.
-//! - More data than fits in memory, unless nodes have [tables](Config::with_tables). Without them, a node reads its whole log
-//!   when it starts, which is up to four times as large as what it holds, and [some more](Config::with_stale_bytes_max);
-//!   larger still after a crash while it was being shortened.
-//!
-//! # Reading on
-//! [`Replica`] is the node, a pure state machine for the worlds of [`cluster`]; [`Request`] and [`Reply`] are what it
-//! is asked and answers; [`Ring`] places keys; [`Version`] orders writes; [`invariants`] judges running nodes;
-//! [`Store`] is the client, with calls to wait for or to await. A store in one process:
+//! [`Store`] is the client. Its calls can be waited for or awaited. This example runs a five-node store in one process:
 //!
 //! ```
 //! use std::time::Duration;
@@ -107,7 +17,7 @@
 //! assert_eq!(read.value, Some("Alice".into()));
 //! assert_eq!((read.version, read.guarantee), (version, Guarantee::Linearizable));
 //!
-//! // The same in any runtime:
+//! // Calls can also be awaited in any async runtime:
 //! # pollster::block_on(async {
 //! let (one, other) = (store.put("user:1", "Ann"), store.put("user:2", "Bob"));
 //! other.await?;
@@ -119,37 +29,138 @@
 //! # }
 //! ```
 //!
-//! The disks of that store are memory, and end with the process. Started by
-//! [`Threads::start_on`](cluster::threads::Threads::start_on) with
-//! [`journals_in`](cluster::store::journals_in) a directory, it keeps what was written.
+//! That store keeps its data in memory, so the data is lost when the process exits. To persist the data in a directory,
+//! start the nodes with [`Threads::start_on`](cluster::threads::Threads::start_on) and
+//! [`journals_in`](cluster::store::journals_in).
+//!
+//! # Algorithm
+//! By default each key has three replicas. A write goes to all three and succeeds once two have stored it. A read
+//! returns once two have replied. Any two sets of two replicas overlap, so a read reaches at least one replica with the
+//! last write, and versions identify the newest reply. Any one replica may be down, and there is no leader.
+//!
+//! Overlapping quorums are often called "strong consistency", but they are not sufficient for it. This crate adds three
+//! mechanisms:
+//! - *Ordered versions.* Two writes must not get the same version, and a later write must not get a lower version. A
+//!   write therefore first queries a read quorum for the highest version ([`Versioning::Tagged`]), and makes its own
+//!   version unique with the node id, incarnation and operation number. Wall clocks ([`Versioning::WallClock`]) save
+//!   that round trip, but can lose acknowledged writes.
+//! - *Write-back.* A write that has reached only one of three replicas is visible or not, depending on which replicas
+//!   reply. A read therefore ensures that a write quorum holds the value before returning it ([`Repair::WriteBack`]).
+//! - *Durable acknowledgements.* A replica acknowledges a write only after syncing it to disk.
+//!
+//! With all three, each key is a linearizable register. This is the algorithm of Attiya, Bar-Noy and Dolev ("Sharing
+//! Memory Robustly in Message-Passing Systems", 1995), extended to multiple writers (Lynch and Shvartsman, "Robust
+//! Emulation of Shared Memory Using Dynamic Quorum-Acknowledged Broadcasts", 1997), with the placement and hinted
+//! handoff of Dynamo (DeCandia et al., 2007).
+//!
+//! ```text
+//!            client                       the ring: a key belongs to the first N
+//!              │ put, get                 distinct nodes clockwise
+//!              ▼
+//!          any node                                 key
+//!        (coordinator)                            n4 │ n1
+//!        │     │     │   to all N at once           ╲▼╱
+//!        ▼     ▼     ▼                          n2 ─(   )─ n3
+//!       n1    n3    n4   replicas                   ╱ ╲
+//!       disk  disk  ···                           n3   n2
+//!        │     │     │
+//!        └─ ≥ R or W ┘   quorum: reply. Stragglers are awaited, repaired or hinted.
+//! ```
+//!
+//! With [datacentres](Datacentre), every datacentre has replicas of every key, and the [`Level`] of a request
+//! determines which replicas the request waits for.
+//!
+//! # Guarantees
+//! Every reply carries the [`Guarantee`] that results from its quorums, versioning and repair mode.
+//! [`Config::guarantee`] returns the guarantee in advance. R + W ≤ N is allowed and gives [`Guarantee::Convergent`].
+//!
+//! The above describes registers. There are three more [keyspaces](Keyspace):
+//! - Last-write-wins keys ([`latest`](Key::latest)) are written in one round trip, and are at most regular.
+//! - [Cells](Key::cell) are compare-and-set registers that support [conditional writes](Request::only_if) through
+//!   consensus. A cell needs a majority of its replicas and is linearizable, regardless of R and W.
+//! - [Keys with siblings](Key::siblings) keep all concurrent writes. No acknowledged write is lost, and reads return
+//!   several values until a write replaces them.
+//!
+//! The following holds despite crashes, pauses, clock errors and network faults, provided that each disk either keeps
+//! its synced data or is wiped completely:
+//! 1. *Consistency.* The guarantee in the reply holds per key. It does not depend on wall clocks, except for key expiry
+//!    and wall-clock versioning. A node with a wrong clock rejects writes to keys in `latest`.
+//! 2. *Durability.* An acknowledged write is on the disks of W of the key's own replicas. Hints, fallback nodes and
+//!    duplicate acknowledgements do not count.
+//! 3. *Accurate errors.* After [`Error::Unknown`], a write may have taken effect or may take effect later, and may even
+//!    overwrite later writes that did not observe it. After any other [`Error`], the write has not taken effect and
+//!    never will.
+//! 4. *Fast failure.* If too few of a key's replicas are believed live, a request fails immediately with
+//!    [`Error::Unavailable`]. A replica is suspected once it has not replied for [`Config::suspect_after`], rounded up
+//!    to whole probe intervals and counted from the first missed probe. Until then, requests are retried until they
+//!    time out.
+//! 5. *Expiry.* A key with a [time to live](Request::expiring) disappears after that time, according to the
+//!    coordinator's clock.
+//! 6. *Convergence.* Once faults stop, all replicas of a key converge on the same version through hints, read repair or
+//!    [anti-entropy](Config::with_anti_entropy_interval). Anti-entropy takes 8 minutes per million keys.
+//! 7. *Garbage collection.* Deleted and expired keys are removed from memory and disk while all nodes are up. An old
+//!    message, hint or replica cannot resurrect them. A removed key is indistinguishable from a key that was never
+//!    written, including its version.
+//! 8. *Online rebalancing.* Data can move to other nodes while the store serves requests, and all of these guarantees
+//!    hold during the move. See [`Store::change_layout`].
+//!
+//! The store does not provide:
+//! - Guarantees across keys, or compare-and-set on registers. Use [cells](Key::cell) for compare-and-set.
+//! - Exactly-once retries. A retried request is a new write with a new version.
+//! - Progress without [R and W] live, connected replicas of the key.
+//! - Protection against too many lost disks. At any time, fewer than W replicas of a key may have lost their data. A
+//!   wiped disk is detected, and its node counts towards no quorum until it has fetched the data from the other nodes.
+//!   The rebuild needs one moment at which all other nodes are up. Over TCP, a node that starts from an old copy
+//!   of its directory is refused once it meets a peer that has seen a later state, and must be wiped.
+//! - Changes to N or to the number of datacentres while the store holds data. A node that is configured with different
+//!   values refuses to start.
+//! - Protection against the resurrection of a deleted key by a message from before the deletion, if that message
+//!   reaches a node while the node is rebuilding a wiped disk.
+//! - Garbage collection of cells and keys with siblings. The metadata of such a key is kept after deletion. A key with
+//!   siblings also keeps a few bytes for each incarnation of each node that has written it.
+//! - Data sets larger than memory, unless [on-disk storage](Config::with_tables) is enabled. Without on-disk storage, a
+//!   node reads its whole log at startup. The log is up to four times the size of the data, plus [a
+//!   margin](Config::with_stale_bytes_max), and can be larger after a crash during compaction.
+//!
+//! # Other types
+//! - [`Replica`] is the node: a state machine without I/O, which the runtimes in [`cluster`] drive.
+//! - [`Request`] and [`Reply`] are the node's client protocol, and [`Answer`] is a decoded reply.
+//! - [`Ring`] maps keys to replicas, and [`Version`] orders writes.
+//! - [`invariants`] checks the state of running nodes.
 //!
 //! [R and W]: Config::with_quorums
 
 pub mod invariants;
 
+mod answer;
 mod config;
 mod coordinator;
 mod dispatch;
+mod env;
 mod error;
 mod expiry;
 mod explore;
 mod keyspace;
 mod layout;
 mod level;
-mod listing;
 mod message;
 mod mutants;
 mod node;
 mod peers;
+mod quorums;
+#[cfg(feature = "net")]
+mod remote;
 mod repair;
 mod replica;
 mod request;
+mod restore;
 mod storage;
 mod store;
 mod usage;
 mod version;
 
-/// The contract and the worlds that run it, so that users of this crate need not add that one.
+pub use answer::{Answer, Read};
+/// The node interface and its runtimes, re-exported so that users need no separate dependency on `cluster`.
 pub use cluster;
 pub use config::{Config, Guarantee, Repair, Versioning};
 pub use error::{Error, ErrorKind};
@@ -160,18 +171,16 @@ pub use layout::datacentre::Datacentre;
 pub use layout::ring::Ring;
 pub use layout::{Holder, Layout, LayoutStatus, Layouts};
 pub use level::{Level, NoLevel};
-pub use listing::Keys;
 pub use message::Message;
 #[cfg(feature = "mutants")]
 pub use mutants::{Bug, Mutant};
 pub use node::Replica;
-pub use repair::tombstones::Collected;
-pub use request::{Event, Reply, Request, Response, Status};
+pub use request::{Event, Keys, Reply, Request, Response, Status};
 #[cfg(feature = "tables")]
 pub use storage::fjall::{capture_table_errors, tables_in};
-pub use storage::record::Record;
+pub use storage::record::{Collected, Record};
 pub use storage::table::{Table, Tables};
-pub use store::{Call, Read, Store, StoreError};
+pub use store::{Call, Store, StoreError};
 pub use usage::{LargeEntries, Size, Usage};
 pub use version::{Entry, Incarnation, Key, OpId, Value, Version};
 
@@ -179,3 +188,8 @@ pub use version::{Entry, Incarnation, Key, OpId, Value, Version};
 #[cfg(all(doctest, feature = "tables"))]
 #[doc = include_str!("../README.md")]
 struct Readme;
+
+/// Runs the manual's examples as doctests.
+#[cfg(all(doctest, feature = "tables"))]
+#[doc = include_str!("../../docs/quorum.md")]
+struct Manual;

@@ -1,4 +1,4 @@
-//! What nodes tell each other.
+//! The messages that nodes exchange.
 
 use std::collections::BTreeMap;
 
@@ -6,298 +6,348 @@ use cluster::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::layout::Layouts;
-use crate::repair::tombstones::Collected;
+use crate::storage::record::Collected;
 use crate::version::{Entry, Incarnation, Key, OpId, Version};
 
-/// What nodes tell each other.
+/// A message between nodes.
 ///
-/// The first of each pair is sent by a coordinator (to itself, too, without the network), the
-/// second answers it. Each may be lost, delayed or doubled without harm.
+/// Most variants form pairs of a request and a reply. A coordinator also sends requests to itself, bypassing the
+/// network. The protocol tolerates the loss, delay and duplication of any message.
 #[derive(Clone, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Message {
-    /// Are you there? Answered by [`Message::Pong`].
+    /// A liveness probe. The reply is [`Message::Pong`].
     Ping,
-    /// I am.
+    /// The reply to `Ping`.
     Pong,
-    /// What do you hold? Answered by [`Message::Held`].
+    /// Requests the entry of a key. The reply is [`Message::Held`].
     Read {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// Of which key.
+        /// The key to read.
         key: Key,
     },
-    /// This, on disk. What was never written is an answer too, with version zero.
+    /// The reply to `Read`, sent once the entry is durable.
     Held {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// What.
+        /// The replica's entry. A key that was never written has version zero.
         entry: Entry,
     },
-    /// Which version do you hold? Answered by [`Message::Tag`].
+    /// Requests the version of a key. The reply is [`Message::Tag`].
     Query {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// Of which key.
+        /// The key to query.
         key: Key,
     },
-    /// This one, though a crash may yet undo it: it bounds what exists, and promises nothing.
+    /// The reply to `Query`. The version may not be durable yet, so it serves only as an upper bound on the replica's
+    /// versions.
     Tag {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// Which.
+        /// The replica's version.
         version: Version,
     },
-    /// Store this, unless you hold a greater version. Answered by [`Message::Stored`].
+    /// Stores an entry, unless the replica holds a higher version. The reply is [`Message::Stored`].
     Store {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// Under which key.
+        /// The key to write.
         key: Key,
-        /// What.
+        /// The entry to store.
         entry: Entry,
     },
-    /// It, or a greater version, is on my disk.
+    /// Acknowledges that the entry, or a higher version, is durable.
     Stored {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// Which version was to be stored.
+        /// The version from the request.
         version: Version,
     },
-    /// You missed this; store it, unless you hold a greater version. Answered by
+    /// Delivers a write that the replica missed. The replica stores it unless it holds a higher version. The reply is
     /// [`Message::HintStored`].
     Hint {
-        /// Under which key.
+        /// The key to write.
         key: Key,
-        /// What.
+        /// The entry to store.
         entry: Entry,
     },
-    /// It, or a greater version, is on my disk.
+    /// Acknowledges that the hinted entry, or a higher version, is durable.
     HintStored {
-        /// Under which key.
+        /// The key of the hint.
         key: Key,
-        /// Which version was to be stored.
+        /// The version of the hint.
         version: Version,
     },
-    /// My disk was empty when I came up: count nothing that I have answered before. Answered by [`Message::Noted`].
+    /// Announces that the sender booted with an empty disk, so the recipient must discard the sender's earlier replies.
+    /// The reply is [`Message::Noted`].
     Emptied {
-        /// As which time it came up.
+        /// The sender's incarnation.
         incarnation: Incarnation,
     },
-    /// I count none of it.
+    /// Confirms that the sender has discarded the earlier replies of the node that sent `Emptied`.
     Noted {
-        /// What it said.
+        /// The incarnation from the `Emptied` message.
         incarnation: Incarnation,
-        /// Whether my own disk has all that it ever had.
+        /// Whether the sender has all its data, as opposed to rebuilding.
         is_whole: bool,
-        /// The last of your lives that I have heard of.
+        /// The recipient's latest incarnation known to the sender.
         heard: Incarnation,
-        /// The sender's layouts. A sender that has none on its disk derives one from its member list, and numbers it 0.
+        /// The sender's layouts. A sender without a stored layout derives a layout from its member list, with number 0.
         layouts: Option<Box<Layouts>>,
     },
-    /// What do you hold of my keys? Answered by [`Message::Page`].
+    /// Requests a page of the entries for which the sender is a replica. The reply is [`Message::Page`].
     Fetch {
-        /// For which question.
+        /// The id of the request.
         op: OpId,
-        /// From the first key after this one on; from the first of all if that is none.
+        /// The key after which the page starts, or `None` for the first page.
         after: Option<Key>,
-        /// Only those that the sender gains by the layout of this number.
+        /// If set, restricts the page to the keys that the sender gains in the layout with this number.
         layout: Option<u64>,
     },
-    /// These, in their order.
+    /// The reply to `Fetch`: a page of entries in key order.
     Page {
-        /// For which question.
+        /// The id of the request.
         op: OpId,
-        /// Each key with its entry, and with the ballot that the sender has promised for it, or zero. The last one may be
-        /// another node's key, with version zero: it says how far the page goes.
+        /// Each key with its entry and the ballot that the sender has promised for it, or zero. The last item may be
+        /// another node's key with version zero, which only marks the end of the page.
         entries: Vec<(Key, Entry, Version)>,
-        /// Whether there are no more.
+        /// Whether this is the last page.
         is_last: bool,
-        /// What replaces the tombstones that the sender has dropped.
+        /// The summary that replaces the tombstones that the sender has dropped.
         collected: Collected,
     },
-    /// I am there, and count towards no quorum: my disk was emptied, and I fetch what it lacks. Answers
-    /// [`Message::Ping`].
+    /// The reply to [`Message::Ping`] from a node that is rebuilding a wiped disk. The node is live, but counts towards
+    /// no quorum.
     Rebuilding,
-    /// It, or a greater version, is on my disk, which was emptied: this counts towards no quorum. Answers
-    /// [`Message::Store`].
+    /// The reply to [`Message::Store`] from a rebuilding node. The entry, or a higher version, is durable, but the
+    /// reply counts towards no quorum.
     Kept {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// Which version was to be stored.
+        /// The version from the request.
         version: Version,
     },
-    /// Which keys do you hold? Answered by [`Message::Listed`].
+    /// Requests a page of the recipient's keys. The reply is [`Message::Listed`].
     List {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// Those that begin so.
+        /// The prefix of the keys to list.
         prefix: Key,
-        /// Those after this one, if there is one.
+        /// The key after which the page starts, or `None` for the first page.
         after: Option<Key>,
-        /// How many at most.
+        /// The maximum number of keys.
         max: usize,
     },
-    /// These, in their order.
+    /// The reply to `List`: a page of keys in sorted order.
     Listed {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// Each with its version, and whether it has a value.
+        /// Each key with its version and whether it has a value.
         keys: Vec<(Key, Version, bool)>,
-        /// Whether there are no more.
+        /// Whether this is the last page.
         is_last: bool,
     },
-    /// Accept nothing below this ballot, and tell what you hold; that alone, if it is zero. Of a [cell](Key::cell). Answered
-    /// by [`Message::Promised`] or [`Message::Refused`].
+    /// The CASPaxos prepare request for a [cell](Key::cell). The replica promises to accept no lower ballot and returns
+    /// its entry. Ballot zero only reads the entry. The reply is [`Message::Promised`] or [`Message::Refused`].
     Prepare {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// Of which cell.
+        /// The key of the cell.
         key: Key,
-        /// Which.
+        /// The ballot to promise.
         ballot: Version,
-        /// How often this was tried before: who has tried more often goes first.
+        /// The number of earlier attempts. A proposer with more attempts has priority.
         tries: u32,
     },
-    /// So I will, and this is on my disk.
+    /// The successful reply to `Prepare`, sent once the promise and the entry are durable.
     Promised {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// Which ballot.
+        /// The ballot from the request.
         ballot: Version,
-        /// What.
+        /// The replica's entry.
         entry: Entry,
-        /// Whether the sender may have fetched it, instead of accepting it: then it is no sign that the entry is chosen.
+        /// Whether the sender may have fetched the entry instead of accepting it. If so, the reply is no evidence that
+        /// the entry was chosen.
         is_copy: bool,
     },
-    /// I have promised more. Answers [`Message::Store`], too, of a cell.
+    /// Rejects a `Prepare` or a [`Message::Store`] for a cell, because the replica has made a conflicting promise.
     Refused {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// Which ballot was too low.
+        /// The rejected ballot.
         ballot: Version,
-        /// What it has to exceed.
+        /// The ballot that a retry must exceed.
         promised: Version,
     },
-    /// Do you hold the same of the keys that we both have? Answered by [`Message::Compared`].
+    /// An anti-entropy request with digests of the keys that both nodes replicate. The reply is [`Message::Compared`].
     Compare {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// From the first key after this one on; from the first of all if that is none.
+        /// The key after which the first range starts, or `None` to start at the first key.
         after: Option<Key>,
-        /// The digest of what the sender holds up to each of these keys in turn.
+        /// Consecutive key ranges, each given by its last key and the digest of the sender's entries in the range.
         parts: Vec<(Key, u64)>,
     },
-    /// Nothing, if it is the same; else what I hold, part by part. The last parts may be missing.
+    /// The reply to `Compare`, with one result per key range. Results for the last ranges may be missing.
     Compared {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// Which keys in which versions.
+        /// For each range, `None` if the digests match, and otherwise the sender's keys and versions.
         parts: Vec<Option<Vec<(Key, Version)>>>,
     },
-    /// What have you begun that is not over? Answered by [`Message::UnderWay`].
+    /// Requests the recipient's oldest unfinished operation. The reply is [`Message::UnderWay`].
     Pending {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
     },
-    /// Nothing older than this.
+    /// The reply to `Pending`: all of the sender's operations before `oldest` have ended.
     UnderWay {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// The next that I shall begin.
+        /// The id of the next operation that the sender will start.
         next: OpId,
-        /// The oldest that is not over; the next one if all are.
+        /// The id of the oldest unfinished operation, or `next` if there is none.
         oldest: OpId,
     },
-    /// I take no message any more that names you by this life or an earlier one. Answers [`Message::Store`] and
-    /// [`Message::Hint`].
+    /// Rejects a [`Message::Store`] or a [`Message::Hint`] from an incarnation that the sender has fenced off. The
+    /// recipient must continue with an incarnation after `incarnation`.
     Outlived {
-        /// Which.
+        /// The incarnation in the sender's fence for the recipient.
         incarnation: Incarnation,
     },
-    /// Which versions do you hold? Answered by [`Message::Tag`], with a counter that none of theirs exceeds.
+    /// A batched `Query`. The reply is a [`Message::Tag`] whose counter is at least the counter of every key.
     QueryMany {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// Of which keys.
+        /// The keys to query.
         keys: Vec<Key>,
     },
-    /// What do you hold of these? Answered by [`Message::HeldMany`].
+    /// A batched `Read`. The reply is [`Message::HeldMany`].
     ReadMany {
-        /// For which operation; the numbers after its own are those of the keys.
+        /// The id of the operation. The individual reads use the following operation numbers.
         op: OpId,
-        /// Of which keys.
+        /// The keys to read.
         keys: Vec<Key>,
     },
-    /// These, on disk, in the order of their keys. What is missing follows in a [`Message::Held`] of its own.
+    /// The reply to `ReadMany`, containing only durable entries. Each omitted entry follows in a separate
+    /// [`Message::Held`].
     HeldMany {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// What.
+        /// The entries, in the order of the requested keys.
         entries: Vec<Option<Entry>>,
     },
-    /// Store these, unless you hold greater versions. Answered by [`Message::Stored`] with the version of the first.
+    /// A batched `Store`. The reply is a [`Message::Stored`] with the version of the first entry.
     StoreMany {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// What, and under which keys.
+        /// The keys and entries to store.
         entries: Vec<(Key, Entry)>,
     },
-    /// All replicas have these tombstones: drop them.
+    /// Instructs the recipient to drop tombstones that all replicas hold.
     Collect {
-        /// Of which keys, in which versions.
+        /// The keys and versions of the tombstones.
         tombstones: Vec<(Key, Version)>,
-        /// The first operation of each coordinator whose messages may still write such a key.
+        /// For each coordinator, the first operation whose messages may still write a collected key.
         fences: BTreeMap<NodeId, OpId>,
     },
-    /// I go by these, and so do my requests of this life.
+    /// Announces the layouts that the sender uses for its requests in this incarnation.
     Layouts {
-        /// Which it is.
+        /// The sender's incarnation.
         incarnation: Incarnation,
-        /// Which.
+        /// The sender's layouts.
         layouts: Box<Layouts>,
-        /// Whether I have all that I am to hold by the next one.
+        /// Whether the sender has fetched all its data for the next layout.
         is_filled: bool,
-        /// Whether I want to know the same of you.
+        /// Whether the recipient should reply with its own layouts.
         asks: bool,
     },
-    /// What does your wall clock show? Answered by [`Message::Time`].
+    /// Requests the recipient's wall-clock time. The reply is [`Message::Time`].
     ReadClock {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
     },
-    /// This.
+    /// The reply to `ReadClock`.
     Time {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// Since 1970.
+        /// The wall-clock time, in nanoseconds since the Unix epoch.
         nanos: u64,
     },
-    /// As [`Message::Stored`], of a key in [`latest`](Key::latest) of which I hold or held a later version.
+    /// Like [`Message::Stored`], for a key in [`latest`](Key::latest) of which the sender holds or held a later
+    /// version.
     Superseded {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// Which version was to be stored.
+        /// The version from the request.
         version: Version,
-        /// What its counter has to exceed.
+        /// The counter that the restamped write must exceed.
         counter: u64,
     },
-    /// As [`Message::StoreMany`], from another datacentre. Pass it on as [`Message::Forwarded`].
+    /// Like [`Message::StoreMany`], from another datacentre. The recipient also relays the write as
+    /// [`Message::Forwarded`].
     Forward {
-        /// For which operation.
+        /// The id of the operation.
         op: OpId,
-        /// What, and under which keys.
+        /// The keys and entries to store.
         entries: Vec<(Key, Entry)>,
-        /// To which replicas.
+        /// The replicas to relay the write to.
         others: Vec<NodeId>,
     },
-    /// As [`Message::StoreMany`] from that coordinator, which gets the answer.
+    /// Like [`Message::StoreMany`], relayed on behalf of `coordinator`. The reply goes directly to the coordinator.
     Forwarded {
-        /// Which one.
+        /// The coordinator of the write.
         coordinator: NodeId,
-        /// For which of its operations.
+        /// The id of the coordinator's operation.
         op: OpId,
-        /// What, and under which keys.
+        /// The keys and entries to store.
         entries: Vec<(Key, Entry)>,
     },
+}
+
+/// The checks that a message must pass before it is delivered.
+pub(crate) enum Class {
+    /// A request whose reply reports the replica's state.
+    Read(OpId),
+    /// A request that changes the replica's entries.
+    Write(OpId),
+    /// A request for the coordinator's oldest operation.
+    Poll(OpId),
+    /// A reply, which shows that the sender is live.
+    Reply,
+    Other,
+}
+
+impl Message {
+    #[inline]
+    pub(crate) fn class(&self) -> Class {
+        match *self {
+            Self::Read { op, .. }
+            | Self::ReadMany { op, .. }
+            | Self::Query { op, .. }
+            | Self::QueryMany { op, .. }
+            | Self::List { op, .. }
+            | Self::Prepare { op, .. } => Class::Read(op),
+            Self::Store { op, .. } | Self::StoreMany { op, .. } => Class::Write(op),
+            Self::Pending { op } => Class::Poll(op),
+            Self::Pong
+            | Self::Rebuilding
+            | Self::Promised { .. }
+            | Self::Refused { .. }
+            | Self::Listed { .. }
+            | Self::Stored { .. }
+            | Self::Kept { .. }
+            | Self::Superseded { .. }
+            | Self::Compared { .. }
+            | Self::UnderWay { .. }
+            | Self::Held { .. }
+            | Self::HeldMany { .. }
+            | Self::Tag { .. }
+            | Self::HintStored { .. } => Class::Reply,
+            _ => Class::Other,
+        }
+    }
 }

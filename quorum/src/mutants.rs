@@ -1,90 +1,90 @@
-//! Bugs to plant, so that tests can show that the judges find them.
+//! Planted bugs, with which tests show that the checkers detect real faults.
 //!
-//! Without the feature `mutants` there is no way to plant one, and [`Planted`] is nothing: the
-//! compiler drops every branch that asks for it.
+//! Without the `mutants` feature, no bug can be planted and [`Planted`] is zero-sized, so the compiler removes every
+//! branch that tests for a bug.
 
-/// A known bug.
+/// A known bug that tests can plant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 #[cfg_attr(not(feature = "mutants"), expect(unreachable_pub, reason = "public with the feature"))]
 pub enum Mutant {
-    /// An acknowledgement that the network delivers twice counts as two.
+    /// A duplicated acknowledgement is counted twice.
     DuplicateAcks,
-    /// A read answers with the largest version without making sure that a write quorum has it.
+    /// A read returns the highest version without ensuring that a write quorum holds it.
     NoWriteBack,
-    /// Of two versions with equal counters a replica keeps whichever came first.
+    /// If two versions have equal counters, a replica keeps the version that arrived first.
     TiesUnbroken,
-    /// A node beyond the key's replicas is written to and read from, and its answers count toward
-    /// the quorums (a sloppy quorum that claims to be a strict one).
+    /// A node outside the key's replica set serves reads and writes, and its replies count towards the quorums (a
+    /// sloppy quorum that claims to be strict).
     OutsidersCount,
-    /// A hint is stored whatever the replica holds by then.
+    /// A hint overwrites the replica's entry, even if that entry is newer.
     HintsOverwrite,
     /// A deletion removes the entry and leaves no tombstone.
     DeletionForgets,
-    /// A replica answers for what its disk may still lose.
+    /// A replica replies before its state is durable.
     AckBeforeDurable,
-    /// A writer numbers its versions by a count of its own instead of asking a read quorum.
+    /// A coordinator takes versions from a local counter instead of querying a read quorum.
     NoTagQuery,
-    /// A node comes up again with the incarnation it had, and names new versions as old ones.
+    /// A node keeps its incarnation after a restart, and so reuses versions.
     IncarnationKept,
-    /// A node lets go of its old log before what it has written again is on the disk.
+    /// Log compaction discards the old log before the rewritten records are durable.
     ForgetsBeforeDurable,
-    /// A node counts at once after its disk was emptied.
+    /// A node counts towards quorums immediately after its disk was wiped.
     EmptyCounts,
-    /// A coordinator still counts the answers of a node after that node's disk was emptied.
+    /// A coordinator still counts a node's earlier replies after that node's disk was wiped.
     CountsLostDisks,
-    /// A log that is written again lacks the hints.
+    /// Log compaction omits the hints.
     RewriteForgetsHints,
-    /// A log that is written again lacks the entries from before the last boot.
+    /// Log compaction omits the entries written before the last boot.
     RewriteForgetsEarlierLives,
-    /// A write that asks for more replicas than the store's W is answered at W.
+    /// A write that requests more replicas than the store's W is acknowledged after W replies.
     WritesAtStoreQuorum,
-    /// A read that asks for more replicas than the store's R is answered at R.
+    /// A read that requests more replicas than the store's R returns after R replies.
     ReadsAtStoreQuorum,
     /// The replicas of other datacentres count towards a local quorum.
     LocalCountsAll,
-    /// Keys are listed once one replica of each has answered.
+    /// A listing returns once a single replica of each key has replied.
     ListsOneReplica,
-    /// A write that too few replicas have acknowledged in time is said not to have been written.
+    /// A write that too few replicas acknowledged in time is reported as having had no effect.
     TimesOutAsUnwritten,
-    /// A key does not expire, though it was to.
+    /// The time to live of a write is ignored.
     IgnoresTimeToLive,
-    /// A replica of a cell accepts less than it has promised.
+    /// A replica of a cell accepts a ballot below its promise.
     AcceptsBelowPromise,
-    /// A replica of a cell answers for a promise that its disk may still lose.
+    /// A replica of a cell sends a promise before the promise is durable.
     PromisesBeforeDurable,
-    /// A change of a cell that was outbid is made again, though it took effect.
+    /// A preempted change to a cell is applied again, although it already took effect.
     RepeatsChanges,
-    /// A log that is written again lacks the promises.
+    /// Log compaction omits the promises.
     RewriteForgetsPromises,
-    /// Replicas are compared by their keys, whatever the versions.
+    /// Anti-entropy compares only keys and ignores versions.
     ComparesKeys,
-    /// Tombstones are dropped, and messages that are older still heard.
+    /// Tombstones are dropped without fencing off older messages.
     CollectsWithoutFences,
-    /// A replica that drops tombstones forgets how far their versions had counted.
+    /// A replica that drops tombstones forgets their highest version counter.
     CollectsCounters,
-    /// While the layout changes, only the quorums of the old one count.
+    /// During a layout change, only the quorums of the old layout are required.
     CountsOldLayout,
-    /// A node goes by the next layout alone before all its nodes have their data.
+    /// A node switches to the next layout before all nodes of that layout have their data.
     SettlesUnfilled,
-    /// A replica answers nodes that have not heard of the next layout.
+    /// A replica serves coordinators that do not know of the next layout.
     AnswersOldLayout,
-    /// A coordinator adds a sibling to what replicas hold, and not to what it has under way itself.
+    /// A coordinator adds a sibling to the replicas' state without merging its own pending writes.
     ForgetsOwnSiblings,
-    /// Of two states of a key of siblings a replica keeps the newer one.
+    /// A replica keeps the newer of two sibling states instead of merging them.
     KeepsNewerSiblings,
-    /// A write to a key in `latest` is acknowledged, though a replica holds a later stamp.
+    /// A write to a key in `latest` is acknowledged although a replica holds a later timestamp.
     AcceptsSuperseded,
-    /// A node stamps writes whatever its clock shows.
+    /// A node timestamps writes without checking its clock against the replicas' clocks.
     IgnoresClockDrift,
-    /// A speculative read waits for the replicas that it chose first, whatever becomes of them.
+    /// A speculative read never queries its spare replicas.
     NeverAsksSpare,
-    /// A replica takes a forwarded write for one of the node that passed it on.
+    /// A replica treats the forwarding node as the coordinator of a forwarded write.
     AnswersForwarder,
-    /// A node that takes a replica's place fetches its cells without their promises.
+    /// A node that replaces a replica fetches the cells without their promises.
     FetchesNoPromises,
-    /// A replica that has only fetched a cell counts as one that has accepted it.
+    /// A replica that has only fetched a cell counts as having accepted it.
     CountsCopies,
-    /// No bug: replicas are asked in the other order.
+    /// Not a bug: requests are sent to the replicas in reverse order.
     AsksBackwards,
 }
 
@@ -132,8 +132,8 @@ impl Mutant {
         Self::CountsCopies,
     ];
 
-    /// Those that only tests of this crate find: they need one certain order of many messages, keys that are
-    /// deleted, or cells; or they only make the store slow.
+    /// The bugs that only this crate's tests detect. They require a specific message order, deleted keys or cells, or
+    /// they only slow the store down.
     const OWN: [Self; 16] = [
         Self::CountsLostDisks,
         Self::AcceptsBelowPromise,
@@ -153,12 +153,12 @@ impl Mutant {
         Self::CountsCopies,
     ];
 
-    /// All others.
+    /// Returns the bugs that the harness must detect, which excludes those that only this crate's tests detect.
     pub fn judged() -> impl Iterator<Item = Self> {
         Self::ALL.into_iter().filter(|mutant| !Self::OWN.contains(mutant))
     }
 
-    /// Changes that break nothing, and that no judge may take for a bug.
+    /// Harmless changes, which no checker may report as a bug.
     pub const HARMLESS: [Self; 1] = [Self::AsksBackwards];
 }
 
@@ -169,17 +169,17 @@ impl Mutant {
 pub enum Bug {
     /// A replica that is missing from the member list counts as having sent all its data.
     CountsUnlistedReplicas,
-    /// Empty nodes with different member lists found a store together.
+    /// Empty nodes with different member lists bootstrap a store together.
     FoundsDifferentLayouts,
-    /// A node uses its table although the table has lost writes that the log has dropped.
+    /// A node uses its on-disk storage although the storage has lost writes that were already removed from the log.
     TrustsTable,
     /// A read of siblings is reported as linearizable.
     SiblingReadsClaimLinearizable,
     /// With repair off, a read of siblings returns the newest state instead of merging all states.
     MergesSiblingsOnlyToRepair,
-    /// A listing drops the keys that do not fit its page, and continues behind them.
+    /// A listing drops the keys that do not fit into the page, and continues after them.
     ListingSkipsOverflow,
-    /// A node with a table lists only the keys that it has in memory.
+    /// A node with on-disk storage lists only the keys that it has in memory.
     ListsOnlyMemory,
     /// A refused compare-and-set reports the version of the cell without its value.
     RefusalHidesValue,
@@ -187,6 +187,8 @@ pub enum Bug {
     ForwardsFirstOfBatch,
     /// A coordinator counts replies to operations from before its restart.
     CountsRepliesToEarlierLives,
+    /// A rebuilding node ignores pages that contain entries, so its rebuild never finishes.
+    RebuildNeverFinishes,
 }
 
 #[cfg(feature = "mutants")]
@@ -203,6 +205,7 @@ impl Bug {
         Self::RefusalHidesValue,
         Self::ForwardsFirstOfBatch,
         Self::CountsRepliesToEarlierLives,
+        Self::RebuildNeverFinishes,
     ];
 }
 

@@ -1,46 +1,46 @@
-//! Which other nodes are believed live.
+//! The failure detector, which tracks the peers that are believed live.
 //!
-//! A node is believed live as long as it answers: a probe, or anything else it is asked. That it speaks is not enough,
-//! for a link may be cut one way, and a replica that cannot be reached is of no use. Silence is counted in unanswered
-//! probes, not in time, so that a node that was stopped for a while does not wake up suspecting all others.
+//! A peer is believed live as long as it replies to probes or other requests. Unsolicited messages do not count,
+//! because a link may fail in one direction, and an unreachable replica is of no use. Silence is measured in missed
+//! probes rather than in time, so that a node that was paused does not suspect all its peers when it resumes.
 //!
-//! A belief may be wrong. It decides only whether a request is refused at once, when a hint is
-//! written, whether a message is sent again and how long one that is answered goes on; never what a quorum is.
+//! The detector may be wrong. It determines only whether a request fails immediately, when a hint is written, whether a
+//! message is resent, and how long an answered operation waits for stragglers. It never changes the definition of a
+//! quorum.
 //!
-//! A node that answers probes may still be slow to take what is long. So the hints for it are sent more and more rarely
-//! until it has answered all that it was sent last: they may be on their way.
+//! A peer that replies to probes may still be slow to receive large messages. Hint replay therefore backs off until the
+//! peer has acknowledged the whole previous batch, which may still be in transit.
 
 use std::time::Duration;
 
 use cluster::{Members, NodeId};
 
 use crate::config::Config;
-use crate::coordinator::speculation::Latency;
 use crate::version::Incarnation;
 
 #[derive(Clone, Debug, Hash)]
 struct Peer {
     id: NodeId,
-    /// The place of its datacentre in the configuration.
+    /// The index of the peer's datacentre in the configuration.
     datacentre: usize,
     latency: Latency,
-    /// Whether it was probed and has answered nothing since.
+    /// Whether the peer has sent no reply since the last probe.
     awaited: bool,
-    /// Probe intervals that ended so, in a row.
+    /// The number of consecutive probe intervals without a reply.
     misses: u32,
-    /// How many of them make it suspected; at least 1.
+    /// The number of misses after which the peer is suspected. At least 1.
     misses_max: u32,
-    /// Whether it lacks something that its disk once held.
+    /// Whether the peer is rebuilding lost data.
     is_rebuilding: bool,
-    /// Whether it is far behind with its answers.
+    /// Whether the peer has a large backlog of unanswered requests.
     lags: bool,
-    /// As which time it came up when it last said that its disk was emptied.
+    /// The incarnation in the peer's last `Emptied` message.
     emptied: Option<Incarnation>,
-    /// How many of the hints that it was sent last it has not answered.
+    /// The number of unacknowledged hints in the last batch.
     hints_awaited: usize,
-    /// After how many probes it is sent hints again, if it does not answer them all.
+    /// The number of probe intervals until hints are resent, unless the peer acknowledges the whole batch first.
     hints_in: u32,
-    /// How many probes it has to answer the next ones.
+    /// The resend timeout for the next batch of hints, in probe intervals.
     hints_patience: u32,
 }
 
@@ -50,17 +50,17 @@ impl Peer {
     }
 }
 
-/// How long a node in another datacentre is silent before it is suspected, at least: its answers travel far.
+/// The minimum time without a reply before a node in another datacentre is suspected. It allows for the higher latency.
 const FAR_SUSPECT_AFTER: Duration = Duration::from_secs(1);
-/// The most probes that a node has to answer hints.
+/// The maximum resend timeout for hints, in probe intervals.
 const HINTS_PATIENCE_MAX: u32 = 16;
 
-/// The liveness view of one node.
+/// One node's view of the liveness of its peers.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Peers {
     own: NodeId,
     own_datacentre: usize,
-    /// Ascending by id, the node itself not among them.
+    /// The other members, sorted by id.
     peers: Vec<Peer>,
 }
 
@@ -95,7 +95,7 @@ impl Peers {
 
     #[inline]
     fn index_of(&self, node: NodeId) -> Option<usize> {
-        // As a rule nodes are numbered from 1.
+        // Fast path: nodes are usually numbered consecutively from 1.
         let guess = (node.get() as usize).wrapping_sub(1 + usize::from(node > self.own));
         if self.peers.get(guess).is_some_and(|peer| peer.id == node) {
             return Some(guess);
@@ -109,7 +109,7 @@ impl Peers {
         node == self.own || self.index_of(node).is_some_and(live)
     }
 
-    /// The place of the datacentre of `node` in the configuration.
+    /// Returns the index of the datacentre of `node` in the configuration.
     pub(crate) fn datacentre_of(&self, node: NodeId) -> usize {
         self.index_of(node).map_or(self.own_datacentre, |index| self.peers[index].datacentre)
     }
@@ -119,7 +119,7 @@ impl Peers {
         self.datacentre_of(node) != self.own_datacentre
     }
 
-    /// How long `node` takes to answer reads.
+    /// Returns the read latency statistics of `node`.
     pub(crate) fn latency(&self, node: NodeId) -> Latency {
         self.index_of(node).map(|index| self.peers[index].latency).unwrap_or_default()
     }
@@ -128,43 +128,43 @@ impl Peers {
         self.index_of(node).map(|index| &mut self.peers[index].latency)
     }
 
-    /// For how many probes in a row `node` has been silent.
+    /// Returns the number of consecutive probes that `node` has missed.
     pub(crate) fn misses(&self, node: NodeId) -> u32 {
         self.index_of(node).map_or(0, |index| self.peers[index].misses)
     }
 
-    /// Whether it lacks something that its disk once held, as far as it has told.
+    /// Returns `true` if `node` last reported that it is rebuilding.
     pub(crate) fn is_rebuilding(&self, node: NodeId) -> bool {
         self.index_of(node).is_some_and(|index| self.peers[index].is_rebuilding)
     }
 
-    /// Notes whether `node` lacks something that its disk once held.
+    /// Records whether `node` is rebuilding.
     pub(crate) fn set_rebuilding(&mut self, node: NodeId, is_rebuilding: bool) {
         if let Some(index) = self.index_of(node) {
             self.peers[index].is_rebuilding = is_rebuilding;
         }
     }
 
-    /// Whether `node` is live, and far behind with its answers.
+    /// Returns `true` if `node` is live but has a large backlog of unanswered requests.
     #[inline]
     pub(crate) fn lags(&self, node: NodeId) -> bool {
         self.index_of(node).is_some_and(|index| self.peers[index].lags)
     }
 
-    /// Notes which of the live nodes are far behind.
+    /// Marks the live peers that satisfy `is_behind` as lagging, and clears the mark on all other peers.
     pub(crate) fn set_laggards(&mut self, is_behind: impl Fn(NodeId) -> bool) {
         for peer in &mut self.peers {
             peer.lags = !peer.is_suspected() && is_behind(peer.id);
         }
     }
 
-    /// Notes that the disk of `node` was empty when it came up. True if that is news.
+    /// Records that `node` booted as `incarnation` with an empty disk. Returns `true` if this was not known before.
     pub(crate) fn emptied(&mut self, node: NodeId, incarnation: Incarnation) -> bool {
         let Some(index) = self.index_of(node) else { return false };
         self.peers[index].emptied.replace(incarnation) != Some(incarnation)
     }
 
-    /// Notes that `node` has answered. True if it was suspected until now.
+    /// Records a reply from `node`. Returns `true` if the node was suspected before this reply.
     pub(crate) fn answered(&mut self, node: NodeId) -> bool {
         let Some(index) = self.index_of(node) else { return false };
         let peer = &mut self.peers[index];
@@ -174,8 +174,7 @@ impl Peers {
         was_suspected
     }
 
-    /// Ends one probe interval and begins the next: every node is to be probed again, in the order
-    /// given. True marks those that are suspected from now on.
+    /// Starts the next probe interval. Yields each peer to probe, with `true` if the peer has just become suspected.
     pub(crate) fn probe(&mut self) -> impl Iterator<Item = (NodeId, bool)> + '_ {
         self.peers.iter_mut().map(|peer| {
             let was_suspected = peer.is_suspected();
@@ -188,13 +187,13 @@ impl Peers {
         })
     }
 
-    /// Whether hints are to be sent to `node` with this probe.
+    /// Returns `true` if hints should be sent to `node` in this probe interval.
     pub(crate) fn are_hints_due(&self, node: NodeId) -> bool {
         self.index_of(node).is_some_and(|index| self.peers[index].hints_in == 0)
     }
 
-    /// Notes that `node` was sent so many hints. It has twice as long to answer the next ones, unless it answers all
-    /// of these.
+    /// Records that `count` hints were sent to `node`. The timeout for the next batch doubles, unless the node
+    /// acknowledges all of these hints.
     pub(crate) fn sent_hints(&mut self, node: NodeId, count: usize) {
         if let Some(index) = self.index_of(node) {
             let peer = &mut self.peers[index];
@@ -203,7 +202,8 @@ impl Peers {
         }
     }
 
-    /// Notes that `node` has answered a hint that was kept for it. After the last one it may have the next ones.
+    /// Records that `node` has acknowledged a hint. Once the whole batch is acknowledged, the backoff resets and the
+    /// next batch is due.
     pub(crate) fn answered_hint(&mut self, node: NodeId) {
         if let Some(index) = self.index_of(node) {
             let peer = &mut self.peers[index];
@@ -212,5 +212,50 @@ impl Peers {
                 (peer.hints_in, peer.hints_patience) = (0, 1);
             }
         }
+    }
+}
+
+/// The read latency statistics of a replica.
+#[derive(Clone, Copy, Debug, Default, Hash)]
+pub(crate) struct Latency {
+    /// A moving average that adapts within a few reads. It starts at zero, so that every replica is tried.
+    pub(crate) mean: Duration,
+    /// An estimate of the 99th percentile, or `None` before the first reply.
+    pub(crate) p99: Option<Duration>,
+}
+
+impl Latency {
+    /// Records a latency sample. The percentile estimate rises a hundred times as fast as it falls, so it settles where
+    /// one reply in a hundred is slower.
+    pub(crate) fn add(&mut self, took: Duration) {
+        self.mean = self.mean - self.mean / 8 + took / 8;
+        self.p99 = Some(match self.p99 {
+            None => took.saturating_mul(2),
+            Some(p99) if took > p99 => p99.max(WAIT_MIN / 100).saturating_mul(11) / 10,
+            Some(p99) => p99 - p99 / 1000,
+        });
+    }
+}
+
+/// The minimum time that a read waits for the first replicas. Timer resolution is not much finer than this.
+pub(crate) const WAIT_MIN: Duration = Duration::from_millis(1);
+
+#[cfg(test)]
+mod tests {
+    use cluster::Rng;
+
+    use super::*;
+
+    #[test]
+    fn about_one_percent_of_replies_exceed_the_p99_estimate() {
+        let (mut latency, mut rng) = (Latency::default(), Rng::from_seed(1));
+        let is_slower = |_: &u32| {
+            let took = rng.span(Duration::from_micros(100)..=Duration::from_millis(3));
+            let is_slower = latency.p99.is_some_and(|p99| took > p99);
+            latency.add(took);
+            is_slower
+        };
+        let slower = (0..100_000).filter(is_slower).count();
+        assert!((800..1_300).contains(&slower), "{slower} of 100,000");
     }
 }

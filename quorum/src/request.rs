@@ -1,4 +1,4 @@
-//! What clients ask, and what they and applications are told.
+//! Client requests, their replies, and the events reported to the application.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,131 +8,138 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::Guarantee;
 use crate::error::Error;
-use crate::expiry::stored;
-use crate::keyspace::cell::{Change, Condition};
+use crate::keyspace::cell::Condition;
 use crate::keyspace::siblings::Context;
 use crate::level::Level;
-use crate::version::{Incarnation, Key, Value, Version};
+use crate::version::{Incarnation, Key, Value, Version, stored};
 
-/// What a client asks of any node; that node coordinates it.
+/// A client request. Any node accepts a request and acts as its coordinator.
 #[derive(Clone, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Request {
-    /// What is stored under `key`?
+    /// Reads the value of `key`.
     Get {
-        /// Under which key.
+        /// The key to read.
         key: Key,
-        /// How many replicas must answer; the store's R if none.
+        /// The number of replicas that must reply. Defaults to the store's R.
         read_quorum: Option<usize>,
     },
-    /// Store `value` under `key`.
+    /// Stores `value` under `key`.
     Put {
-        /// Under which key.
+        /// The key to write.
         key: Key,
-        /// What.
+        /// The value to store.
         value: Value,
-        /// How many replicas must store it; the store's W if none.
+        /// The number of replicas that must store the value. Defaults to the store's W.
         write_quorum: Option<usize>,
     },
-    /// Store nothing under `key`.
+    /// Deletes `key`.
     Delete {
-        /// Under which key.
+        /// The key to delete.
         key: Key,
-        /// How many replicas must store that; the store's W if none.
+        /// The number of replicas that must store the deletion. Defaults to the store's W.
         write_quorum: Option<usize>,
     },
-    /// How is the node asked doing?
+    /// Returns the status of the node that receives the request.
     Status,
-    /// What is stored under `key`? At a level of its own.
+    /// Reads the value of `key` at the given consistency level.
     Read {
-        /// Under which key.
+        /// The key to read.
         key: Key,
-        /// Which replicas must answer.
+        /// The consistency level, which determines the replicas that must reply.
         level: Level,
     },
-    /// Store `value` under `key`, or nothing. At a level of its own, or for a time.
+    /// Writes or deletes `key`, with an optional consistency level, time to live and condition.
     Write {
-        /// Under which key.
+        /// The key to write.
         key: Key,
-        /// What; none to delete.
+        /// The value to store, or `None` to delete the key.
         value: Option<Value>,
-        /// Which replicas must store it; the store's W if none.
+        /// The consistency level of the write. Defaults to the store's W.
         level: Option<Level>,
-        /// After how long the key expires, by the clock of the node that is asked; never if none.
+        /// The time until the key expires, measured by the coordinator's clock. `None` means that the key never
+        /// expires.
         time_to_live: Option<Duration>,
-        /// Only then. Makes `key` the name of a [cell](Key::cell). [`Reply::Value`] is what the cell holds if it was not
-        /// written.
+        /// The condition under which the write takes effect. With a condition, `key` names a [CAS register](Key::cell).
+        /// If the condition does not hold, the reply is a [`Reply::Value`] with the register's current value.
         condition: Option<Condition>,
     },
-    /// Which keys have values? Answered by a [`Reply::Value`] that [`Keys`](crate::Keys) reads. A key that has one
-    /// all the time is there, one that has none all the time is not, if reads are [`Guarantee::Regular`] at least.
+    /// Lists the keys that have values. The reply is a [`Reply::Value`] that [`Keys`](crate::Keys) decodes.
+    ///
+    /// If reads are at least [`Guarantee::Regular`], the listing includes every key that existed throughout the scan,
+    /// and no key that was absent throughout.
     List {
-        /// Those that begin so; all, if it is empty.
+        /// The prefix of the keys to list. An empty prefix matches all keys.
         prefix: Key,
-        /// Those after this one; from the first on, if there is none.
+        /// The key after which the listing starts, or `None` to start at the first key.
         after: Option<Key>,
-        /// How many to look at, at most: those that were deleted lately are among them.
+        /// The maximum number of keys to examine. Recently deleted keys count towards this limit.
         max: usize,
     },
-    /// Store `value` under a [key of siblings](Key::siblings), or nothing, in the place of what its client has read. A plain
-    /// write takes the place of nothing, and a deletion that of all there is.
+    /// Writes or deletes a [key with siblings](Key::siblings), replacing the values that the client has read.
+    ///
+    /// In contrast, a plain write to such a key replaces no sibling, and a plain deletion removes all siblings.
     Replace {
-        /// Under which key.
+        /// The key to write.
         key: Key,
-        /// What; none to delete.
+        /// The value to store, or `None` to only delete the siblings that were read.
         value: Option<Value>,
-        /// What its client has read.
+        /// The causal context returned by the client's read.
         context: Context,
-        /// Which replicas must store it; the store's W if none.
+        /// The consistency level of the write. Defaults to the store's W.
         level: Option<Level>,
-        /// After how long the value expires; never if none.
+        /// The time until the value expires. `None` means that the value never expires.
         time_to_live: Option<Duration>,
     },
-    /// Which nodes hold the data? Answered by a [`Reply::Value`] that [`LayoutStatus`](crate::LayoutStatus) reads.
+    /// Queries or changes the set of nodes that hold data. The reply is a [`Reply::Value`] that
+    /// [`LayoutStatus`](crate::LayoutStatus) decodes.
     Layout {
-        /// These are to, from now on. Answered when they do.
+        /// The new set of nodes, or `None` for a query. The reply is sent once these nodes hold the data.
         change: Option<Vec<NodeId>>,
-        /// New [weights](crate::Layout::weight) of some of them.
+        /// New [weights](crate::Layout::weight) for some of the nodes.
         weights: BTreeMap<NodeId, u32>,
-        /// Change nothing, and tell what would move.
+        /// Whether to only report how much data would move, without changing the layout.
         is_preview: bool,
     },
-    /// How much does the node asked hold? Answered by a [`Reply::Value`] that [`Usage`](crate::Usage) reads.
+    /// Returns the storage usage of the node that receives the request. The reply is a [`Reply::Value`] that
+    /// [`Usage`](crate::Usage) decodes.
     Usage,
 }
 
 impl Request {
-    /// A read at the store's R.
+    /// Creates a read that uses the store's R.
     pub fn get(key: impl Into<Key>) -> Self {
         Self::Get { key: key.into(), read_quorum: None }
     }
 
-    /// A write at the store's W.
+    /// Creates a write that uses the store's W.
     pub fn put(key: impl Into<Key>, value: impl Into<Value>) -> Self {
         Self::Put { key: key.into(), value: value.into(), write_quorum: None }
     }
 
-    /// A deletion at the store's W.
+    /// Creates a deletion that uses the store's W.
     pub fn delete(key: impl Into<Key>) -> Self {
         Self::Delete { key: key.into(), write_quorum: None }
     }
 
-    /// A write to the [key of siblings](Key::siblings) of this name, in the place of what was read with `context`.
+    /// Creates a write to the [key with siblings](Key::siblings) called `name`. The write replaces the values that were
+    /// read with `context`.
     pub fn replace(name: impl AsRef<str>, value: impl Into<Value>, context: Context) -> Self {
         let (key, value) = (Key::siblings(name), Some(value.into()));
         Self::Replace { key, value, context, level: None, time_to_live: None }
     }
 
-    /// Has `nodes` hold the data, with the weights that they have; only asks which do, if that is none.
+    /// Creates a request that moves the data to `nodes` without changing their weights. With `None`, the request only
+    /// queries the layout.
     pub fn layout(nodes: Option<Vec<NodeId>>) -> Self {
         Self::Layout { change: nodes, weights: BTreeMap::new(), is_preview: false }
     }
 
-    /// The same at `level`.
+    /// Sets the consistency level of a read or write. Other requests are returned unchanged.
     #[must_use]
     pub fn at(self, level: Level) -> Self {
         match (self, level) {
-            // Nodes of all versions know these.
+            // Prefer the variants that nodes of every release understand.
             (Self::Get { key, .. }, Level::Replicas(count)) => {
                 Self::Get { key, read_quorum: Some(count) }
             }
@@ -169,8 +176,10 @@ impl Request {
         }
     }
 
-    /// The same write, after which the key expires in so long: other requests stay as they are. Reads of the key are
-    /// [`Regular`](Guarantee::Regular) at most, since the nodes' clocks tell when it does.
+    /// Sets the time to live of a write. Other requests are returned unchanged.
+    ///
+    /// Reads of an expiring key are at most [`Regular`](Guarantee::Regular), because expiry depends on the nodes'
+    /// clocks.
     #[must_use]
     pub fn expiring(self, time_to_live: Duration) -> Self {
         match self.into_write() {
@@ -184,8 +193,9 @@ impl Request {
         }
     }
 
-    /// The same write, if the [cell](Key::cell) is so by then: other requests stay as they are. It is answered by
-    /// [`Reply::Value`], what the cell holds, if the condition does not hold.
+    /// Turns a write into a conditional write to a [CAS register](Key::cell). Other requests are returned unchanged.
+    ///
+    /// If the condition does not hold, the reply is a [`Reply::Value`] with the register's current value.
     #[must_use]
     pub fn only_if(self, condition: Condition) -> Self {
         match self.into_write() {
@@ -197,7 +207,7 @@ impl Request {
         }
     }
 
-    /// As the request that has room for more, if it is a write.
+    /// Converts `Put` and `Delete` to the more general `Write`. Other requests are returned unchanged.
     fn into_write(self) -> Self {
         let (key, value, quorum) = match self {
             Self::Put { key, value, write_quorum } => (key, Some(value), write_quorum),
@@ -207,122 +217,106 @@ impl Request {
         let level = quorum.map(Level::Replicas);
         Self::Write { key, value, level, time_to_live: None, condition: None }
     }
-
-    /// Whether it reads or writes a [cell](Key::cell).
-    pub(crate) fn is_of_cell(&self) -> bool {
-        match self {
-            Self::Write { key, condition, .. } => key.is_cell() || condition.is_some(),
-            Self::Get { key, .. }
-            | Self::Read { key, .. }
-            | Self::Put { key, .. }
-            | Self::Delete { key, .. } => key.is_cell(),
-            Self::Status
-            | Self::Usage
-            | Self::List { .. }
-            | Self::Layout { .. }
-            | Self::Replace { .. } => false,
-        }
-    }
-
-    /// Which cell it is of, what is wanted of that, and at which level; none if it is of no key.
-    pub(crate) fn into_change(self) -> Option<(Key, Change, Option<Level>)> {
-        match self.into_write() {
-            Self::Get { key, read_quorum } => {
-                Some((key, Change::Read, read_quorum.map(Level::Replicas)))
-            }
-            Self::Read { key, level } => Some((key, Change::Read, Some(level))),
-            Self::Write { key, value, level, time_to_live, condition } => {
-                let change = Change::Write { value, condition, time_to_live };
-                Some((Key::cell(key.as_str()), change, level))
-            }
-            _ => None,
-        }
-    }
 }
 
-/// What a client is answered.
+/// The result of a client request.
 pub type Response = Result<Reply, Error>;
 
-/// What was done, and what that is worth.
+/// The reply to a successful request. Reads and writes include the consistency guarantee that they provide.
+///
+/// This is the wire format. [`Answer`](crate::Answer) has a variant for each kind of result.
 #[derive(Clone, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reply {
-    /// Answers [`Request::Get`] and [`Request::Read`], of a key of siblings with [`Siblings`](crate::Siblings) as the value;
-    /// also [`Request::List`], with [`Keys`](crate::Keys), [`Request::Layout`] and [`Request::Usage`].
+    /// The reply to [`Request::Get`] and [`Request::Read`]. For a key with siblings, the value encodes
+    /// [`Siblings`](crate::Siblings).
+    ///
+    /// Also the reply to [`Request::List`] (the value encodes [`Keys`](crate::Keys)), [`Request::Layout`] and
+    /// [`Request::Usage`].
     Value {
-        /// What is stored; none if it was deleted, has expired or was never written.
+        /// The stored value, or `None` if the key was deleted, has expired or was never written.
         #[serde(with = "stored")]
         value: Option<Value>,
-        /// Of which write; [`Version::ZERO`] if it was never written, or deleted and forgotten.
+        /// The version of the write that was read. It is [`Version::ZERO`] if the key was never written, or if its
+        /// tombstone has been collected.
         version: Version,
-        /// What the read promises.
+        /// The consistency guarantee of this read.
         guarantee: Guarantee,
     },
-    /// Answers [`Request::Put`], [`Request::Delete`], [`Request::Write`] and [`Request::Replace`]: a write quorum has it on its disks.
+    /// The reply to [`Request::Put`], [`Request::Delete`], [`Request::Write`] and [`Request::Replace`]. The write is
+    /// durable on a write quorum.
     Written {
         /// The version of the write.
         version: Version,
-        /// What the write promises.
+        /// The consistency guarantee of this write.
         guarantee: Guarantee,
     },
-    /// Answers [`Request::Status`].
+    /// The reply to [`Request::Status`].
     Status(Status),
 }
 
-/// How a node is doing.
+/// The status of a node.
 #[derive(Clone, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub struct Status {
-    /// Which node.
+    /// The node's id.
     pub node: NodeId,
-    /// Its life: one more than before at each boot.
+    /// The node's incarnation, which increases by one at each boot.
     pub incarnation: Incarnation,
-    /// Keys that it holds a value of.
+    /// The number of keys for which the node stores a value.
     pub keys: usize,
-    /// Keys that it holds a deletion of.
+    /// The number of keys for which the node stores a tombstone.
     pub tombstones: usize,
-    /// Hints that it keeps for other nodes.
+    /// The number of hints that the node stores for other nodes.
     pub hints: usize,
-    /// Hints that it dropped, for want of room, since it booted.
+    /// The number of hints dropped for lack of space since the node booted.
     pub hints_dropped: u64,
-    /// Which nodes it counts on, ascending by node, itself among them: those that it believes live, except
-    /// nodes that still lack data after their disks were emptied.
+    /// All nodes in ascending order, including this node, each with a flag that is `true` if this node considers it
+    /// live. The flag is `false` for a node that is still rebuilding after losing its disk.
     pub live: Vec<(NodeId, bool)>,
-    /// What the store promises at its own quorums.
+    /// The consistency guarantee of the store's default quorums.
     pub guarantee: Guarantee,
 }
 
 impl Status {
-    /// Whether the node counts towards quorums: if not, its disk was emptied, and it fetches what it lacks.
+    /// Returns `true` if the node counts towards quorums. Otherwise the node has lost its disk and is rebuilding.
     pub fn is_whole(&self) -> bool {
         self.live.contains(&(self.node, true))
     }
 }
 
-/// What the application that embeds a node is told.
+/// An event reported to the application that embeds a node.
 #[derive(Clone, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Event {
-    /// A node has been silent for too long; it is still written to, and no longer counted on.
+    /// A node has been silent for too long. Writes are still sent to the node, but it is not expected to reply.
     Suspected {
-        /// Which node.
+        /// The suspected node.
         node: NodeId,
     },
-    /// A suspected node has answered.
+    /// A suspected node has replied.
     Recovered {
-        /// Which node.
+        /// The node that replied.
         node: NodeId,
     },
     /// Every hint for a node has been replayed.
     HintsDrained {
-        /// Which node.
+        /// The node that received the hints.
         node: NodeId,
     },
-    /// There was no room for a hint: the replica will lack this write until the key is read or
-    /// written again.
+    /// A hint was dropped for lack of space. The replica will lack this write until the key is read or written again.
     HintDropped {
-        /// For which node.
+        /// The replica that the hint was for.
         node: NodeId,
-        /// Under which key.
+        /// The key of the write.
         key: Key,
     },
+}
+
+/// A page of keys in sorted order: the reply to [`Request::List`](crate::Request::List).
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Keys {
+    /// The keys in this page. A page may be empty even if more pages follow.
+    pub keys: Vec<Key>,
+    /// The key after which the next page starts, or `None` if this is the last page.
+    pub next: Option<Key>,
 }

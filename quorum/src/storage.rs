@@ -1,19 +1,20 @@
-//! What a node holds as a replica.
+//! A replica's local storage.
 //!
-//! Each change is a [`record`] in the log, and an entry in the [`memtable`]. A [`rewrite`] keeps the log short; with a
-//! [`table`] on the disk it [spills](spill) entries there. A node that boots [restores](restore) itself from its log.
+//! Each change becomes a [`record`] in the log and an entry in the [`memtable`]. A [`rewrite`] compacts the log. If the
+//! node has an on-disk [`table`], the rewrite [spills](spill) entries to that table. At boot, a node
+//! [restores](crate::restore) its state from the log.
 
 mod checkpoint;
 #[cfg(feature = "tables")]
 pub(crate) mod fjall;
 pub(crate) mod found;
+pub(crate) mod log;
 #[cfg(feature = "tables")]
 mod long_keys;
 mod memtable;
 #[cfg(feature = "tables")]
 mod prefetch;
 pub(crate) mod record;
-mod restore;
 pub(crate) mod rewrite;
 pub(crate) mod spill;
 pub(crate) mod table;
@@ -24,47 +25,34 @@ use std::ops::{Bound, ControlFlow};
 
 use cluster::PersistCount;
 
-use crate::expiry::Expiry;
 use crate::keyspace::Keyspace;
 use crate::mutants::{Mutant, Planted};
-use crate::storage::found::Found;
+use crate::storage::found::{Found, Slot};
 use crate::storage::memtable::Memtable;
 use crate::storage::spill::Spilled;
 use crate::storage::totals::{Row, Totals};
 use crate::usage::{LargeEntries, Size};
-use crate::version::{Entry, Key, Value, Version};
+use crate::version::{Entry, Expiry, Key, Value, Version};
 
-/// One key's entry, and how safe it is.
-#[derive(Clone, Debug)]
-pub(crate) struct Slot {
-    pub(crate) entry: Entry,
-    /// The count of changes to the storage when this one was made; zero if that was before it came from the table.
-    pub(crate) revision: u64,
-    /// How much of the log must be durable for a crash to leave the entry here.
-    pub(crate) persisted: PersistCount,
-    /// What the table has under this key.
-    row: Row,
-}
-
-/// How many entries are moved to the table at a time, at most.
+/// The maximum number of entries moved to the on-disk table in one step.
 const SPILL_STEP: usize = 4096;
 
-/// Entries by key.
+/// A replica's entries, ordered by key.
 ///
-/// Invariant: no slot holds version zero, and a slot's version only ever grows. Only tombstones are removed.
+/// Invariant: no slot holds version zero, and a slot's version only increases. Only tombstones are removed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Storage {
-    /// All; or, if there is a table, those that it lacks or has an older version of.
+    /// All entries or, with an on-disk table, the entries that are missing or outdated in the table.
     memtable: Memtable,
     revision: u64,
-    /// Of all entries.
+    /// The totals over all entries.
     totals: Totals,
-    /// Of those in memory.
+    /// The totals over the entries in memory.
     in_memory: Totals,
-    /// Invariant: when each value in memory expires that does.
+    /// Invariant: contains the expiry time of every in-memory value that has a time to live.
     expiries: BTreeSet<(Expiry, Key)>,
     spilled: Option<Spilled>,
-    /// Keys in memory of which it is not known what the table has. Until it is, `totals` may count them twice.
+    /// In-memory keys whose on-disk rows have not been looked up yet. `totals` may count these keys twice.
     unsettled: Vec<Key>,
     planted: Planted,
 }
@@ -82,16 +70,18 @@ impl Storage {
         }
     }
 
-    /// The whole entry that was `found` under `key`.
+    /// Returns the full entry for the lookup result `found`, reading it from disk if necessary.
     #[inline]
     pub(crate) fn entry(&self, key: &Key, found: Found<'_>) -> Entry {
         match found.entry {
             Some(entry) => entry.into_owned(),
-            None => self.spilled.as_ref().expect("a table has what memory lacks").entry(key),
+            None => {
+                self.spilled.as_ref().expect("an entry that is not in memory is on disk").entry(key)
+            }
         }
     }
 
-    /// These keys are looked up next.
+    /// Prefetches keys that are about to be looked up.
     pub(crate) fn prefetch<'a>(&self, keys: impl ExactSizeIterator<Item = &'a Key> + Clone) {
         self.memtable.prefetch(keys.clone());
         if let Some(spilled) = &self.spilled {
@@ -99,22 +89,22 @@ impl Storage {
         }
     }
 
-    /// Those in memory: all, unless there is a table.
+    /// Returns the entries in memory. Without an on-disk table, these are all entries.
     pub(crate) fn in_memory(&self) -> impl Iterator<Item = (&Key, &Slot)> {
         self.memtable.from(Bound::Unbounded)
     }
 
-    /// The first of them after `last`.
+    /// Returns the first in-memory entry after `last`.
     pub(crate) fn next_in_memory(&self, last: Option<&Key>) -> Option<(&Key, &Slot)> {
         self.memtable.from(last.map_or(Bound::Unbounded, Bound::Excluded)).next()
     }
 
-    /// The version of `key`; zero if it was never written here.
+    /// Returns the version of `key`, or zero if this replica has no entry for it.
     pub(crate) fn version(&self, key: &Key) -> Version {
         self.find(key).map_or(Version::ZERO, |found| found.header.version)
     }
 
-    /// Whether `version` is to take the place of the one `held`.
+    /// Returns `true` if `version` should replace the local version `held`.
     pub(crate) fn is_news(&self, version: Version, held: Version) -> bool {
         if self.planted.is(Mutant::TiesUnbroken) {
             return version.counter() > held.counter();
@@ -122,7 +112,7 @@ impl Storage {
         version > held
     }
 
-    /// Holds `entry` from now on, which is news, and record number `persisted`.
+    /// Stores `entry`, which must be newer than the current entry. `persisted` is the number of its log record.
     pub(crate) fn put(&mut self, key: Key, entry: Entry, persisted: PersistCount) {
         if entry.is_tombstone() && self.planted.is(Mutant::DeletionForgets) {
             return self.remove(&key, persisted);
@@ -146,7 +136,7 @@ impl Storage {
                 }
             }
             None => {
-                // To look for each while a node starts would take long.
+                // Defer the lookup during log replay, because a disk read per key would slow down startup.
                 if self.spilled.is_some() && persisted == PersistCount::default() {
                     slot.row = Row::UNKNOWN;
                     self.unsettled.push(key.clone());
@@ -161,7 +151,7 @@ impl Storage {
         }
     }
 
-    /// Looks what the table has of some keys that it was not asked for when the node started.
+    /// Looks up the on-disk rows of up to `max` keys whose lookup was deferred at startup.
     pub(crate) fn settle_rows(&mut self, max: usize) {
         let from = self.unsettled.len().saturating_sub(max);
         let keys = self.unsettled.split_off(from);
@@ -171,7 +161,7 @@ impl Storage {
         }
     }
 
-    /// Whether all counts are exact.
+    /// Returns `true` if no lookup is deferred, so that all totals are exact.
     pub(crate) fn is_settled(&self) -> bool {
         self.unsettled.is_empty()
     }
@@ -182,7 +172,7 @@ impl Storage {
         }
     }
 
-    /// Holds nothing of `key` any more, as record number `persisted` says.
+    /// Removes the entry of `key`. `persisted` is the number of the log record of the removal.
     pub(crate) fn remove(&mut self, key: &Key, persisted: PersistCount) {
         self.settle_row(key);
         let Some(before) = self.find(key).map(|found| found.header.row) else { return };
@@ -203,7 +193,7 @@ impl Storage {
         }
     }
 
-    /// Begins with what is in the table.
+    /// Attaches the on-disk table and takes the initial totals from it.
     pub(crate) fn open(&mut self, spilled: Spilled) {
         self.totals = spilled.totals();
         self.spilled = Some(spilled);
@@ -213,8 +203,10 @@ impl Storage {
         self.spilled.as_ref()
     }
 
-    /// Moves some of what is in memory after `last`, and is older than record number `before`, to the table. Returns the last
-    /// key that it has come to, none at the end, and how many bytes it has moved.
+    /// Writes a batch of in-memory entries to the on-disk table: entries after `last` that were logged before record
+    /// number `before`.
+    ///
+    /// Returns the last key visited, or `None` at the end of the memtable, and the number of bytes written.
     pub(crate) fn spill(
         &mut self,
         last: Option<&Key>,
@@ -241,7 +233,8 @@ impl Storage {
         (end, bytes)
     }
 
-    /// Removes from the table what is gone by records that are older than number `before`, and has it make all safe.
+    /// Applies the removals logged before record number `before` to the on-disk table, then writes a checkpoint and
+    /// starts a sync.
     pub(crate) fn finish_spilling(&mut self, before: PersistCount) {
         if let Some(spilled) = &mut self.spilled {
             spilled.drop_removed(before, |key| self.memtable.get(key).is_some());
@@ -249,13 +242,15 @@ impl Storage {
         }
     }
 
-    /// The table has all that it was told before record number `before`.
+    /// Records that the on-disk table has all changes logged before record number `before`.
     pub(crate) fn settle_table(&mut self, before: PersistCount) {
         self.spilled.iter_mut().for_each(|spilled| spilled.settle(before));
     }
 
-    /// Drops some of what is in memory after `last`, and is older than record number `before`: the table has it. Returns the
-    /// last key that it has come to, none at the end.
+    /// Evicts a batch of spilled entries from memory: entries after `last` that were logged before record number
+    /// `before`.
+    ///
+    /// Returns the last key visited, or `None` at the end of the memtable.
     pub(crate) fn leave_to_table(
         &mut self,
         last: Option<&Key>,
@@ -271,18 +266,18 @@ impl Storage {
         end
     }
 
-    /// The first `max` keys in memory with values that have expired by then.
+    /// Returns the first `max` in-memory keys whose values expire at or before `upto`.
     pub(crate) fn expired(&self, upto: Expiry, max: usize) -> Vec<Key> {
         let expired = self.expiries.iter().take_while(|(until, _)| *until <= upto);
         expired.take(max).map(|(_, key)| key.clone()).collect()
     }
 
-    /// Those after `last`, by key; all if that is none.
+    /// Returns the entries after `last` in key order, or all entries if `last` is `None`.
     pub(crate) fn after(&self, last: Option<&Key>) -> Entries<'_> {
         self.from(last.map_or(Bound::Unbounded, Bound::Excluded))
     }
 
-    /// Those from `first` on, and after `last` if there is one, by key.
+    /// Returns the entries whose keys are at least `first` and greater than `last`, in key order.
     pub(crate) fn between(&self, first: &Key, last: Option<&Key>) -> Entries<'_> {
         self.from(match last {
             Some(last) if last >= first => Bound::Excluded(last),
@@ -299,33 +294,33 @@ impl Storage {
         }
     }
 
-    /// How large all entries in memory are together: keys and values.
+    /// Returns the total size of the keys and values in memory.
     pub(crate) fn bytes_in_memory(&self) -> usize {
         self.in_memory.sum().bytes
     }
 
-    /// How many entries are in memory.
+    /// Returns the number of entries in memory.
     pub(crate) fn count_in_memory(&self) -> usize {
         let Size { keys, tombstones, .. } = self.in_memory.sum();
         keys + tombstones
     }
 
-    /// How many changes there have been.
+    /// Returns the number of changes made so far.
     pub(crate) fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// Keys with a value.
+    /// Returns the number of keys that have a value.
     pub(crate) fn keys(&self) -> usize {
         self.size().keys
     }
 
-    /// Keys with a deletion.
+    /// Returns the number of keys that have a tombstone.
     pub(crate) fn tombstones(&self) -> usize {
         self.size().tombstones
     }
 
-    /// Of all entries.
+    /// Returns the total size of all entries.
     pub(crate) fn size(&self) -> Size {
         self.totals.sum()
     }
@@ -339,7 +334,7 @@ impl Storage {
     }
 }
 
-/// Looks what the table has under this key, if that is not known.
+/// Looks up the on-disk row of `key` if that lookup was deferred, and corrects `totals`.
 fn settle(slot: &mut Slot, key: &Key, spilled: &Spilled, totals: &mut Totals) {
     if slot.row == Row::UNKNOWN {
         slot.row = spilled.row(key);
@@ -349,10 +344,10 @@ fn settle(slot: &mut Slot, key: &Key, spilled: &Spilled, totals: &mut Totals) {
     }
 }
 
-/// Some of what is held, by key.
+/// An iterator over stored entries in key order.
 pub(crate) type Entries<'a> = Box<dyn Iterator<Item = (Key, Found<'a>)> + 'a>;
 
-/// Both in the order of their keys. What is in memory is newer.
+/// Merges two iterators that are sorted by key. For equal keys, the in-memory entry is newer and takes precedence.
 fn merged<'a>(
     in_memory: impl Iterator<Item = (Key, Found<'a>)> + 'a,
     rows: impl Iterator<Item = (Key, Found<'a>)> + 'a,

@@ -1,45 +1,46 @@
-//! How much a node holds, by keyspace.
+//! A node's storage usage by keyspace.
 
-use cluster::encoding;
 use serde::{Deserialize, Serialize};
 
 use crate::keyspace::Keyspace;
-use crate::version::Value;
 
-/// How much a node holds: what [`Request::Usage`](crate::Request::Usage) is answered.
+/// A node's storage usage, as returned for [`Request::Usage`](crate::Request::Usage).
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Usage {
-    /// What part of all keys the layout puts there: from 0 to 1.
+    /// The fraction of all keys that the layout places on the node, from 0 to 1.
     pub share: f64,
-    /// Of each keyspace.
+    /// The size of each keyspace on the node.
     pub keyspaces: Vec<(Keyspace, Size)>,
-    /// Its entries of more than 16 KiB by size class, the largest first.
+    /// The node's entries larger than 16 KiB, grouped by size class, largest first.
     pub large: Vec<LargeEntries>,
 }
 
 /// The entries of one size class.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LargeEntries {
-    /// How many there are.
+    /// The number of entries in the class.
     pub count: usize,
-    /// A power of two. Each has at most so many bytes with its key, and more than half as many.
+    /// The upper bound of the class, a power of two. Each entry, including its key, is larger than half this size and
+    /// at most this size.
     pub bytes_max: usize,
 }
 
-/// How many entries there are, and how large they are.
+/// The number and total size of a set of entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Size {
-    /// Keys with a value. A cell or a key of siblings counts even when it is deleted: it keeps its versions.
+    /// The number of keys with a value. Deleted CAS registers and keys with siblings also count, because they keep
+    /// their versions.
     pub keys: usize,
-    /// Deletions that are not collected yet.
+    /// The number of tombstones that have not been collected yet.
     pub tombstones: usize,
-    /// Keys and values together.
+    /// The total size of the keys and values.
     pub bytes: usize,
 }
 
 impl Usage {
-    /// What a store holds in `keyspace`, each key counted once, by what some of its nodes hold. That is exact where they
-    /// are all its nodes, their replicas agree and no data moves, and else an estimate.
+    /// Estimates the size of `keyspace` in the whole store from the usage of some nodes, counting each key once.
+    ///
+    /// The result is exact if `nodes` covers all nodes, the replicas agree, and no data is moving.
     pub fn of_store(nodes: &[Self], keyspace: Keyspace) -> Size {
         let copies: f64 = nodes.iter().map(|node| node.share).sum();
         let sizes = nodes.iter().flat_map(|node| &node.keyspaces).filter(|it| it.0 == keyspace);
@@ -52,14 +53,5 @@ impl Usage {
             tombstones: once(|size| size.tombstones),
             bytes: once(|size| size.bytes),
         }
-    }
-}
-
-impl TryFrom<&Value> for Usage {
-    /// What is wrong with it.
-    type Error = String;
-
-    fn try_from(value: &Value) -> Result<Self, String> {
-        encoding::read(value.as_bytes())
     }
 }

@@ -1,9 +1,11 @@
-//! What many groups on the same three threads cost and bring: commands of 256 bytes that are dropped
-//! when they are applied, memory for disks, 1024 outstanding in all, from one thread.
+//! Measures the throughput of many groups that share three threads.
 //!
-//! - `one`: a [`Group`], for comparison.
-//! - `1`, `16`, `256`: so many [`Groups`], asked in turn.
-//! - `1 beside 999`: one of a thousand groups is asked, and the others are idle.
+//! One client thread keeps 1024 commands of 256 bytes in flight. Storage is in memory, and the state machine discards
+//! the commands.
+//!
+//! - `one`: a single [`Group`], as the baseline.
+//! - `1`, `16`, `256`: [`Groups`] with that number of groups, which receive commands round-robin.
+//! - `1 beside 999`: one group receives all commands while 999 others are idle.
 
 use std::collections::VecDeque;
 use std::hint::black_box;
@@ -16,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 const OUTSTANDING: usize = 1024;
 
-/// Drops what it is given.
+/// A state machine that discards every command.
 #[derive(Clone, Serialize, Deserialize)]
 struct Drain;
 
@@ -38,20 +40,20 @@ impl StateMachine for Drain {
     }
 }
 
-/// How long `count` commands take, given to `handles` in turn.
+/// Submits `count` commands to `handles` round-robin, and returns the elapsed time.
 fn pump(handles: &[Handle<Drain>], count: u64) -> Duration {
     let command: Arc<[u8]> = vec![7; 256].into();
     let mut under_way: VecDeque<Call<()>> = VecDeque::with_capacity(OUTSTANDING);
     let begun = Instant::now();
     for handle in handles.iter().cycle().take(count as usize) {
         if under_way.len() == OUTSTANDING {
-            let oldest = under_way.pop_front().expect("it is full");
-            oldest.wait().expect("it serves");
+            let oldest = under_way.pop_front().expect("non-empty");
+            oldest.wait().expect("call succeeds");
         }
         under_way.push_back(handle.write_sessionless(Arc::clone(&command)));
     }
     for call in under_way {
-        call.wait().expect("it serves");
+        call.wait().expect("call succeeds");
     }
     begun.elapsed()
 }
@@ -61,9 +63,9 @@ fn start(groups: u32) -> Groups<Drain> {
     groups.start().expect("valid")
 }
 
-/// Handles on the first `count` groups, which have leaders by now.
+/// Returns handles to the first `count` groups, after each has elected a leader.
 fn handles(groups: &Groups<Drain>, count: usize) -> Vec<Handle<Drain>> {
-    let handles = groups.ids().map(|id| groups.handle(id).expect("it is there"));
+    let handles = groups.ids().map(|id| groups.handle(id).expect("present"));
     let handles: Vec<_> = handles.take(count).collect();
     pump(&handles, 4 * handles.len() as u64);
     handles

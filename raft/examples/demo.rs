@@ -1,6 +1,7 @@
-//! The study guide's Raft client, on five real threads: `cargo run -p raft --example demo`.
+//! A tour of election, replication and failover on a five-node threaded cluster, as in the study guide:
+//! `cargo run -p raft --example demo`.
 //!
-//! Exits with an error as soon as something is not as expected.
+//! Exits with an error at the first unexpected result.
 
 #![allow(clippy::print_stdout)]
 
@@ -15,7 +16,7 @@ use cluster::{Cluster, Fault, Members, NodeId};
 use raft::{Config, Entry, Image, LogIndex, Payload, Raft, Reply, Request, StateMachine};
 use serde::{Deserialize, Serialize};
 
-/// How long anything may take.
+/// The timeout of each step.
 const LIMIT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +39,7 @@ struct Variables(BTreeMap<String, i64>);
 
 impl StateMachine for Variables {
     type Command = Command;
-    /// What the variable was before.
+    /// The previous value of the variable.
     type Output = Option<i64>;
     type Query = String;
     type Answer = Option<i64>;
@@ -64,7 +65,7 @@ fn set(key: &str, value: i64) -> Command {
 
 fn main() -> anyhow::Result<()> {
     println!("=== Raft Consensus Demo ===");
-    // Twice the default, so that a busy machine does not elect without need.
+    // Twice the default timeout, to avoid spurious elections on a busy machine.
     let timeout = Duration::from_millis(300)..=Duration::from_millis(600);
     let config = Config::new(Variables::default()).with_election_timeout(timeout);
     let mut nodes = Nodes::start(config, Members::first(5)?, Options::default())?;
@@ -110,7 +111,7 @@ fn main() -> anyhow::Result<()> {
         println!("Read {key}: {found:?}");
     }
 
-    println!("\nThe failed node returns, from what its disk kept:");
+    println!("\nThe failed node restarts and recovers from its disk:");
     nodes.inject(&Fault::Restart { node: leader })?;
     print_committed(&client, leader, &expected)?;
     nodes.shutdown();
@@ -118,7 +119,7 @@ fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits for a leader other than `former`; returns it and its term.
+/// Waits for a leader other than `former`, and returns its id and term.
 fn await_leader(nodes: &mut Nodes, former: Option<NodeId>) -> anyhow::Result<(NodeId, u64)> {
     let deadline = Instant::now() + LIMIT;
     while Instant::now() < deadline {
@@ -168,8 +169,8 @@ fn describe(entry: &Entry<Command>) -> String {
         Payload::Noop => "no-op".to_owned(),
         Payload::Withheld => "withheld".to_owned(),
         Payload::Command(command) => command.to_string(),
-        Payload::Open { .. } | Payload::OpenOn { .. } => "a session opens".to_owned(),
-        Payload::Close(session) => format!("{session} is closed"),
+        Payload::Open { .. } | Payload::OpenOn { .. } => "open session".to_owned(),
+        Payload::Close(session) => format!("close {session}"),
         Payload::Configuration(configuration) => configuration.to_string(),
         Payload::Submit(submission) => format!("{} in {}", submission.command, submission.session),
     };

@@ -1,7 +1,7 @@
-//! A replicated map to type at: `cargo run -p raft --example kv`.
+//! An interactive replicated map: `cargo run -p raft --example kv`.
 //!
-//! Three nodes on threads of this process. `set KEY VALUE` and `get KEY`; `crash` kills the leader and
-//! `restart` brings it back, and the map goes on as if nothing had happened; `status` shows the nodes.
+//! Runs three nodes on threads of this process. Use `set KEY VALUE` and `get KEY` to access the map, and `status` to
+//! list the nodes. `crash` kills the leader and `restart` restarts it. The map stays available throughout.
 
 #![allow(clippy::print_stdout)]
 
@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 struct Map(BTreeMap<String, String>);
 
 impl StateMachine for Map {
-    /// Set this key to this value.
+    /// A key and its new value.
     type Command = (String, String);
-    /// What it was before.
+    /// The previous value of the key.
     type Output = Option<String>;
     type Query = String;
     type Answer = Option<String>;
@@ -41,19 +41,19 @@ fn main() -> anyhow::Result<()> {
     let mut group = Group::builder(Map::default()).nodes(3).start()?;
     let map = group.handle();
     let mut crashed = Vec::new();
-    println!("set KEY VALUE, get KEY, status, crash, restart; end with Ctrl-D");
+    println!("set KEY VALUE, get KEY, status, crash, restart; exit with Ctrl-D");
     for line in stdin().lock().lines() {
         let line = line?;
         let words: Vec<&str> = line.split_whitespace().collect();
         match words[..] {
             ["set", key, value] => match map.write((key.into(), value.into())).wait() {
-                Ok(Some(before)) => println!("it was {before}"),
-                Ok(None) => println!("it was not set"),
+                Ok(Some(before)) => println!("previous value: {before}"),
+                Ok(None) => println!("no previous value"),
                 Err(error) => println!("{error}"),
             },
             ["get", key] => match map.read(key.into()).wait() {
                 Ok(Some(value)) => println!("{value}"),
-                Ok(None) => println!("it is not set"),
+                Ok(None) => println!("not set"),
                 Err(error) => println!("{error}"),
             },
             ["status"] => status(&map),

@@ -1,8 +1,10 @@
-//! One node of a replicated map as a process, as you would deploy it, and a client. In three terminals:
-//! `cargo run -p raft --features process,tls --example node -- serve 1`, and the same with 2 and 3; then
-//! `… --example node -- set sky blue`, `get sky` and `status 1`; and `renew 1`, once its `data/n1` was lost.
+//! A replicated map deployed with one process per node, and its client.
 //!
-//! With `TLS=certs` everyone shows a certificate: see [`tls`].
+//! Run `cargo run -p raft --features process,tls --example node -- serve 1` in one terminal, and the same command with
+//! 2 and 3 in two more. Then try `… --example node -- set sky blue`, `get sky` and `status 1`. If `data/n1` is lost,
+//! run `renew 1` to make node 1 a voter again.
+//!
+//! With `TLS=certs`, nodes and clients authenticate with the certificates in that directory. See [`tls`].
 
 #![allow(clippy::print_stdout)]
 
@@ -21,7 +23,7 @@ use serde::{Deserialize, Serialize};
 #[serde(from = "Saved", into = "Saved")]
 struct Map(BTreeMap<String, String>);
 
-/// What snapshots hold: a later release adds a variant, and reads this one too.
+/// The versioned snapshot format. A later release can add a variant and still read old snapshots.
 #[derive(Serialize, Deserialize)]
 enum Saved {
     V1(BTreeMap<String, String>),
@@ -72,7 +74,7 @@ fn main() -> anyhow::Result<()> {
             println!("{:#?}", client()?.status(node(id)?).wait()?);
             Ok(())
         }
-        // Its machine is a new one, or its disk is.
+        // Use this after replacing the node's machine or disk.
         ["renew", id] => {
             println!("{}", client()?.change(Change::Renew(node(id)?)).wait()?);
             Ok(())
@@ -90,9 +92,12 @@ fn cluster() -> anyhow::Result<(ClusterId, Vec<(NodeId, std::net::SocketAddr)>)>
     Ok((ClusterId::new("maps")?, (1..=3).map(place).collect()))
 }
 
-/// The certificates in the directory that `TLS` names, if it does: that of the authority, and `name`'s. A node's is
-/// for the name `n1.maps`, by its number and the cluster's name; a client's for any. Nodes call each other, so theirs
-/// must be good for clients too, if they say what for. To make them:
+/// Loads the CA certificate, and the certificate and key of `name`, from the directory in the `TLS` environment
+/// variable. Returns `None` if the variable is not set.
+///
+/// A node's certificate must be valid for a name that consists of the node id and the cluster name, such as `n1.maps`.
+/// A client's certificate may have any name. Nodes connect to each other, so a node certificate that restricts its key
+/// usage must also allow client authentication. To create the certificates:
 ///
 /// ```sh
 /// openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 3650 -subj /CN=maps \
@@ -121,8 +126,8 @@ fn serve(id: NodeId) -> anyhow::Result<()> {
     }
     let server = builder.start()?;
     raft::observe(&server)?;
-    println!("{id} listens at {}", server.addr());
-    // A node whose disk fails is down: then the process had better end, and say why.
+    println!("{id} is listening on {}", server.addr());
+    // A disk failure stops the node. In that case, exit the process with the error.
     stop.wait_beside(&server)?;
     server.retire(Duration::from_secs(5), raft::hand_over);
     Ok(())

@@ -1,10 +1,11 @@
-//! A database of five nodes, whose primary dies, is cut off or is paused: how long no row can be written.
+//! Measures how long a five-node database cannot accept writes after its primary crashes, is partitioned or is paused.
 //!
-//! `cargo run -p raft --example primary` replaces some hundred primaries in each way, in virtual time.
+//! `cargo run -p raft --example primary` runs 200 failovers for each fault, in virtual time.
 //!
-//! The primary also changes something outside the database, again and again: it sends backups, or calls a webhook. One
-//! that is cut off does so until it notices; one that is paused ends its change when it goes on. There is a new primary
-//! by then. So each change carries the term, and the outside refuses lower terms than it has seen.
+//! The primary also repeatedly updates an external system, for example by sending backups or calling a webhook. A
+//! partitioned primary keeps doing so until it steps down, and a paused primary completes its update when it resumes. A
+//! new primary may exist by then. Each update therefore carries the term as a fencing token, and the external system
+//! rejects terms lower than the highest it has seen.
 
 #![allow(clippy::print_stdout)]
 
@@ -17,14 +18,14 @@ use cluster::{Cluster, Completion, Epoch, Fault, Members, NodeId, NodeState, Req
 use raft::{Config, Image, LogIndex, Raft, Reply, Request, Response, StateMachine};
 use serde::{Deserialize, Serialize};
 
-/// How often each primary is replaced in each way.
+/// The number of failovers for each fault.
 const TIMES: usize = 200;
-/// How often a client writes a row, and the primary changes something outside.
+/// The interval at which the client writes a row and the primary updates the external system.
 const BEAT: Duration = Duration::from_millis(10);
-/// How long the database may be without a primary.
+/// The maximum acceptable time without a primary.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// The database: a row is a number.
+/// The database. Each row is a number.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Rows(BTreeSet<u64>);
 
@@ -56,9 +57,9 @@ struct Run {
     row: u64,
     asked: HashMap<RequestId, u64>,
     written: BTreeSet<u64>,
-    /// The changes that nodes have begun outside the database, each with its term.
+    /// The term of the external update that each node has in progress.
     begun: BTreeMap<NodeId, Epoch>,
-    /// The greatest term that the outside has seen.
+    /// The highest term that the external system has seen.
     newest: Epoch,
     refused: usize,
 }
@@ -80,7 +81,7 @@ impl Run {
         })
     }
 
-    /// A client sends a row to all nodes, since it does not know which is the primary.
+    /// Advances by one `BEAT`. The client sends a row to all nodes, because it does not know the primary.
     fn beat(&mut self) {
         self.row += 1;
         for node in self.sim.members().to_vec() {
@@ -94,7 +95,7 @@ impl Run {
         }
     }
 
-    /// A node ends the change that it has begun outside, and begins the next one if it is the primary.
+    /// Completes the node's pending external update, and starts the next update if the node is the primary.
     fn act(&mut self, node: NodeId) {
         let state = self.sim.state(node);
         if state == NodeState::Paused {
@@ -120,7 +121,7 @@ impl Run {
         }
     }
 
-    /// Lets clients write until a row is there that was sent from now on. Returns how long that took.
+    /// Writes until a row sent after the start of this call is acknowledged. Returns the elapsed time.
     fn serve(&mut self) -> anyhow::Result<Duration> {
         let (begin, first) = (self.sim.now(), self.row + 1);
         while self.written.range(first..).next().is_none() {
@@ -137,7 +138,7 @@ impl Run {
         }
     }
 
-    /// Replaces the primary once. Returns how long no row could be written.
+    /// Forces one failover, and returns the time during which no row could be written.
     fn replace(&mut self, trouble: Trouble, rng: &mut Rng) -> anyhow::Result<Duration> {
         self.serve()?;
         self.go_on(rng.span(LIMIT / 10..=LIMIT / 2));
@@ -159,7 +160,7 @@ impl Run {
         Ok(without)
     }
 
-    /// Whether the database has each row that a client was told is written.
+    /// Checks that the database contains every acknowledged row.
     fn check(&mut self) -> anyhow::Result<()> {
         self.serve()?;
         let members = self.sim.members().to_vec();

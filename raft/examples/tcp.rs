@@ -1,9 +1,8 @@
-//! Three nodes over TCP, with journals, and what a write costs:
+//! Measures write latency and throughput on three nodes that use TCP and write-ahead logs:
 //! `cargo run --release -p raft --features net --example tcp`.
 //!
-//! The servers are in this process only for the sake of the example: they know each other by their
-//! addresses alone, and each could be anywhere. Every write is on the disks of two of them when it is
-//! answered.
+//! The servers share a process only to keep the example simple. They communicate only through their addresses, so each
+//! could run on a different machine. A write is acknowledged once it is on the disks of two servers.
 
 #![allow(clippy::print_stdout)]
 
@@ -15,13 +14,13 @@ use cluster::net::{ClusterId, Server};
 use raft::{Config, Handle, Image, LogIndex, Raft, StateMachine};
 use serde::{Deserialize, Serialize};
 
-/// Counts the bytes it is given.
+/// A state machine that counts the bytes in its commands.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Scale(u64);
 
 impl StateMachine for Scale {
     type Command = Vec<u8>;
-    /// How many it was given so far.
+    /// The total number of bytes so far.
     type Output = u64;
     type Query = ();
     type Answer = u64;
@@ -60,22 +59,22 @@ fn main() -> anyhow::Result<()> {
             .listener(door)
             .directory(directory.path().join(id.to_string()));
         servers.push(builder.start()?);
-        println!("{id} listens at {address}");
+        println!("{id} is listening on {address}");
     }
     let scale = Handle::<Scale>::connect(cluster, nodes)?;
     scale.write(vec![0; 256]).wait()?;
-    println!("256 bytes a write, in {}", directory.path().display());
+    println!("256 bytes per write, data in {}", directory.path().display());
     measure(&scale, "1 write at a time", 1000, 1)?;
     measure(&scale, "64 writes at a time", 20_000, 64)?;
     measure(&scale, "256 writes at a time", 20_000, 256)?;
-    println!("{} bytes in all", scale.read(()).wait()?);
+    println!("{} bytes in total", scale.read(()).wait()?);
     for server in servers {
         server.retire(Duration::from_secs(5), raft::hand_over);
     }
     Ok(())
 }
 
-/// Keeps so many writes under way, and prints how long they took.
+/// Performs `count` writes with `at_a_time` in flight, and prints the throughput and latency.
 fn measure(
     scale: &Handle<Scale>,
     what: &str,
@@ -87,7 +86,8 @@ fn measure(
     let start = Instant::now();
     for _ in 0..count {
         if under_way.len() == at_a_time {
-            let (asked, call): (Instant, raft::Call<u64>) = under_way.pop_front().expect("some");
+            let (asked, call): (Instant, raft::Call<u64>) =
+                under_way.pop_front().expect("non-empty");
             call.wait()?;
             took.push(asked.elapsed());
         }
@@ -100,6 +100,6 @@ fn measure(
     let rate = count as f64 / start.elapsed().as_secs_f64();
     took.sort_unstable();
     let at = |percent: usize| took[(took.len() - 1) * percent / 100];
-    println!("{what}: {rate:.0} a second, p50 {:?}, p99 {:?}", at(50), at(99));
+    println!("{what}: {rate:.0} per second, p50 {:?}, p99 {:?}", at(50), at(99));
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Calls on a replicated machine, from any number of threads, waited for or awaited.
+//! The client of a replicated state machine. Calls can be made from any thread, and can block or be awaited.
 //!
 //! ```text
 //!  Handle ── write, read ──▶ ClientRequest, which cluster::call sends to the leader until it has an answer
@@ -6,8 +6,8 @@
 //!                                 ▼
 //!                            SessionWindow
 //! ```
-//! All writes of a handle and its clones are made in one replicated session. Its window keeps which numbers are given
-//! out, and which are answered: so each write takes effect once, however often it is sent.
+//! All writes of a handle and its clones belong to one replicated session. The session window tracks which sequence
+//! numbers have been assigned and which have been answered, so each write takes effect once even if it is resent.
 
 mod call;
 mod handle;
@@ -26,27 +26,27 @@ use cluster::encoding::Readable;
 
 use crate::observe::{Kind, Meter};
 use crate::{Error, Raft, Reply, Request, Response, Sequence, SessionId, StateMachine};
-pub use call::{Call, CallError};
+pub use call::{Call, CallError, CallErrorKind};
 pub use handle::Handle;
 use handle::{ClientRequest, SILENCE_MIN, Target};
 
-/// What all calls of a handle and its clones share: the way to the cluster, and the session. That is closed when the
-/// last handle and the last call are gone.
+/// The state shared by a handle, its clones and their calls: the transport to the cluster, and the session. The session
+/// is closed when the last handle and the last call are dropped.
 pub(crate) struct ClientState<S: StateMachine> {
     caller: Caller<Raft<S>>,
-    /// For what any node may serve.
+    /// The caller for requests that any node can serve.
     reader: Caller<Raft<S>>,
     meter: Meter,
     session_window: Mutex<SessionWindow>,
-    /// Calls that are held and not over.
+    /// The number of calls that have neither completed nor been dropped.
     outstanding: AtomicUsize,
     outstanding_max: usize,
-    /// Where nodes may be other processes, commands are checked before they are sent: what a node cannot read, it
-    /// answers by closing the connection.
+    /// Checks that a command is decodable before it is sent. Only set if nodes may run in other processes, because a
+    /// node closes the connection when it cannot decode a request.
     readable: Option<Mutex<Readable>>,
 }
 
-/// How long it is tried to close a session. If it cannot be closed, it ends by disuse.
+/// The timeout for closing a session. A session that cannot be closed is eventually evicted as least recently used.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl<S: StateMachine> ClientState<S> {
@@ -57,7 +57,7 @@ impl<S: StateMachine> ClientState<S> {
         outstanding_max: usize,
     ) -> Self {
         let caller = Caller::with_timer(port, timer);
-        // Another one for each handle, so that all nodes have something to do.
+        // Each handle starts at a random node, to spread reads over the cluster.
         let chance = RandomState::new().hash_one(0) as usize;
         let members = caller.members();
         let reader = caller.starting_at(members[chance % members.len()]);
@@ -67,13 +67,13 @@ impl<S: StateMachine> ClientState<S> {
         Self { caller, reader, meter, session_window, outstanding, outstanding_max, readable }
     }
 
-    /// The same, to nodes that may be other processes.
+    /// Configures the client for nodes that may run in other processes.
     pub(crate) fn remote(mut self) -> Self {
         self.readable = Some(Mutex::default());
         self
     }
 
-    /// That a node can read `command`.
+    /// Checks that a node will be able to decode `command`.
     fn check(&self, command: &S::Command) -> Result<(), CallError> {
         let Some(readable) = &self.readable else { return Ok(()) };
         let checked = readable.lock().unwrap_or_else(PoisonError::into_inner).check(command);
@@ -87,7 +87,7 @@ impl<S: StateMachine> ClientState<S> {
         self.session_window.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends `request`, for at most `timeout`.
+    /// Starts a call that sends `request` and retries for at most `timeout`.
     fn start<T: Send + 'static>(
         self: &Arc<Self>,
         target: Target,
@@ -103,7 +103,7 @@ impl<S: StateMachine> ClientState<S> {
         caller.start(only, timeout, ClientRequest::new(self, target, request, read))
     }
 
-    /// Takes one more call under way, if that is not one too many.
+    /// Counts a new outstanding call, or fails if the limit has been reached.
     fn admit(&self) -> Result<(), CallError> {
         if self.outstanding.fetch_add(1, Ordering::Relaxed) < self.outstanding_max {
             return Ok(());
@@ -112,12 +112,12 @@ impl<S: StateMachine> ClientState<S> {
         Err(CallError::Overloaded)
     }
 
-    /// One less is under way.
+    /// Decrements the number of outstanding calls.
     fn dismiss(&self) {
         self.outstanding.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Opens a session for the calls that wait for one, by `deadline`.
+    /// Tries until `deadline` to open a session, then wakes the calls that are waiting for it.
     fn open_session(self: Arc<Self>, deadline: Instant) {
         let timeout = deadline.saturating_duration_since(Instant::now());
         let opening = self.start(Target::Leader, Request::Open, timeout, |reply| match reply {
@@ -162,48 +162,48 @@ impl<S: StateMachine> Drop for ClientState<S> {
     }
 }
 
-/// A command's place in a session.
+/// A command's session and sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Slot {
     pub(crate) session: SessionId,
     pub(crate) sequence: Sequence,
-    /// All lower numbers were answered, or given up, when this one was given out.
+    /// The lowest sequence number that was neither answered nor abandoned when this slot was assigned.
     pub(crate) unanswered: Sequence,
 }
 
-/// The session that all clones of a handle share, with the calls that wait for it.
+/// The session that all clones of a handle share, and the calls that are waiting for it to open.
 ///
-/// Guarantee: no number is given out twice in one session, and none is given out that is below an
-/// [`unanswered`](Slot::unanswered) given out before.
+/// Within a session, a sequence number is never assigned twice, and is never lower than the
+/// [`unanswered`](Slot::unanswered) of an earlier slot.
 pub(crate) struct SessionWindow(Phase);
 
 enum Phase {
-    /// There is none: nothing has been written yet, or it has ended.
+    /// No session exists, because nothing has been written yet or the session has expired.
     None,
-    /// None could be opened until then, for this reason.
+    /// Opening a session failed. Holds the deadline of that attempt and the error.
     Failed(Instant, CallError),
-    /// One has been asked for.
+    /// A session has been requested.
     Opening(Vec<Waker>),
     Open(Window),
 }
 
 struct Window {
     session: SessionId,
-    /// The lowest number that is not answered; the next one to give out if all are.
+    /// The lowest unanswered sequence number, or the next number to assign if all are answered.
     first: u64,
-    /// From there on, whether they are.
+    /// Whether each sequence number from `first` onward has been answered.
     answered: VecDeque<bool>,
 }
 
-/// What to do for a place.
+/// The result of requesting a slot.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Take {
     Have(Slot),
-    /// Wait: a session is on its way.
+    /// The caller must wait, because a session is being opened.
     Wait,
-    /// Wait, and open a session.
+    /// The caller must open a session and wait for it.
     Open,
-    /// Give up: none could be opened.
+    /// The call fails, because no session could be opened.
     Failed(CallError),
 }
 
@@ -212,8 +212,8 @@ impl SessionWindow {
         Self(Phase::None)
     }
 
-    /// A place for a command. If there is none yet, `waker` is woken once there is. A command that has waited already
-    /// does so until `waits_until`.
+    /// Assigns a slot to a command. If no session is open, `waker` is woken when the attempt to open a session ends.
+    /// `waits_until` is the command's deadline if the command has already waited for a session.
     pub(crate) fn take(
         &mut self,
         waits_until: Option<Instant>,
@@ -225,7 +225,7 @@ impl SessionWindow {
                 waiting.push(waker());
                 Take::Wait
             }
-            // Where no node was available, a command with more time may try again.
+            // If no node was available, a command with a later deadline may try again.
             Phase::Failed(tried_until, error)
                 if waits_until.is_some_and(|until| {
                     until <= *tried_until || !matches!(error, CallError::Unavailable { .. })
@@ -240,12 +240,12 @@ impl SessionWindow {
         }
     }
 
-    /// A session is open. Returns the calls that waited for it.
+    /// Records that `session` is open. Returns the wakers of the waiting calls.
     pub(crate) fn opened(&mut self, session: SessionId) -> Vec<Waker> {
         self.end_opening(Phase::Open(Window { session, first: 1, answered: VecDeque::new() }))
     }
 
-    /// No session could be opened until then. Returns the calls that waited for it.
+    /// Records that no session could be opened by `tried_until`. Returns the wakers of the waiting calls.
     pub(crate) fn failed(&mut self, tried_until: Instant, error: CallError) -> Vec<Waker> {
         self.end_opening(Phase::Failed(tried_until, error))
     }
@@ -257,7 +257,7 @@ impl SessionWindow {
         }
     }
 
-    /// The call in `slot` has its answer, or was abandoned.
+    /// Records that the call in `slot` was answered or abandoned.
     pub(crate) fn answered(&mut self, slot: Slot) {
         if let Phase::Open(window) = &mut self.0
             && window.session == slot.session
@@ -266,14 +266,14 @@ impl SessionWindow {
         }
     }
 
-    /// `session` has ended.
+    /// Records that `session` has expired.
     pub(crate) fn expired(&mut self, session: SessionId) {
         if matches!(&self.0, Phase::Open(window) if window.session == session) {
             self.0 = Phase::None;
         }
     }
 
-    /// The session, if one is open.
+    /// Returns the open session, if any.
     pub(crate) fn session(&self) -> Option<SessionId> {
         match &self.0 {
             Phase::Open(window) => Some(window.session),
@@ -331,9 +331,9 @@ mod tests {
         slot
     }
 
-    /// What is unanswered is the lowest that is, in whatever order answers come.
+    /// `unanswered` is always the lowest unanswered sequence number, regardless of the order of the replies.
     #[test]
-    fn answers_come_in_any_order() {
+    fn window_tracks_out_of_order_answers() {
         let mut window = open();
         let slots = [(1, 1), (2, 1), (3, 1)].map(|(own, low)| have(&mut window, own, low));
         window.answered(slots[1]);
@@ -344,9 +344,9 @@ mod tests {
         have(&mut window, 6, 3);
     }
 
-    /// A session that has ended is opened anew, once, and what is left of the old one changes nothing.
+    /// The replacement is opened only once, and late events of the old session do not affect it.
     #[test]
-    fn a_session_that_has_ended_is_replaced() {
+    fn expired_session_is_replaced() {
         let mut window = open();
         let old = have(&mut window, 1, 1);
         window.expired(SessionId::new(6));
@@ -357,13 +357,13 @@ mod tests {
         assert_eq!(window.opened(SessionId::new(8)).len(), 1);
         window.answered(old);
         window.expired(SESSION);
-        let Take::Have(slot) = take(&mut window) else { panic!("it is open") };
+        let Take::Have(slot) = take(&mut window) else { panic!("the session should be open") };
         assert_eq!((slot.session, slot.unanswered), (SessionId::new(8), Sequence::new(1)));
     }
 
-    /// A command fails with the opening that it waited for, unless it has more time. Later ones try again.
+    /// A waiting command fails if the session cannot be opened, unless its deadline is later. New commands try again.
     #[test]
-    fn what_waited_in_vain_fails() {
+    fn waiting_command_fails_if_the_session_cannot_be_opened() {
         let (now, second) = (Instant::now(), Duration::from_secs(1));
         let fail = |error: CallError| {
             let mut window = SessionWindow::new();

@@ -1,4 +1,4 @@
-//! What all nodes of a cluster are configured with alike.
+//! The settings that all nodes of a cluster share.
 
 mod settings;
 
@@ -15,13 +15,17 @@ use crate::membership::configuration::Configuration;
 use crate::mutants::{Mutant, Planted};
 use crate::{Snapshot, StateMachine};
 
-/// About how many bytes an entry takes in a message beside its command.
+/// The approximate overhead of an entry in a message, in bytes.
 const ENTRY_HEAD: usize = 64;
-/// The most that one record may be allowed to carry, in bytes. A journal takes twice as much: sizes
-/// are those that a machine tells, and every entry has a head.
+/// The upper limit for the payload of one record, in bytes. It is half of the journal's record limit, because sizes are
+/// estimated by the state machine and every entry also has a header.
 const CARRIED_MAX: usize = RECORD_MAX / 2;
 
-/// The configuration of a cluster. Every node has the same.
+/// The settings of a node.
+///
+/// The initial voters and witnesses, whether disks are trusted, and whether leases are enabled must be the same on
+/// every node. With leases, so must the minimum election timeout. Nodes compare only these
+/// [settings](cluster::Node::settings) when they connect.
 ///
 /// | setting | default |
 /// |---|---|
@@ -36,9 +40,9 @@ const CARRIED_MAX: usize = RECORD_MAX / 2;
 /// | [`pre_vote`](Config::with_pre_vote) | on |
 /// | [`check_quorum`](Config::with_check_quorum) | on |
 /// | [`stickiness`](Config::with_stickiness) | on |
-/// | [`lease`](Config::with_lease) | off: no bound on clock drift is known |
+/// | [`lease`](Config::with_lease) | off: no bound on clock drift is assumed |
 /// | [`disk_patience`](Config::with_disk_patience) | 4 election timeouts |
-/// | [`rank`](Config::with_rank) | all nodes alike |
+/// | [`rank`](Config::with_rank) | no preference |
 /// | [`entry_bytes_max`](Config::with_entry_bytes_max) | 1 MiB |
 /// | [`append_bytes_max`](Config::with_append_bytes_max) | 4 MiB |
 /// | [`inflight_bytes_max`](Config::with_inflight_bytes_max) | 64 MiB |
@@ -53,7 +57,7 @@ const CARRIED_MAX: usize = RECORD_MAX / 2;
 #[derive(Clone)]
 pub struct Config<S> {
     pub(crate) machine: S,
-    /// None: all members.
+    /// The initial voters, or `None` for all members.
     pub(crate) voters: Option<BTreeSet<NodeId>>,
     pub(crate) witnesses: BTreeSet<NodeId>,
     pub(crate) election_timeout: RangeInclusive<Duration>,
@@ -65,9 +69,9 @@ pub struct Config<S> {
     pub(crate) pre_vote: bool,
     pub(crate) check_quorum: bool,
     pub(crate) stickiness: bool,
-    /// By how many millionths one node's clock may run faster than another's; none: no leases.
+    /// The maximum clock drift between nodes in parts per million, or `None` if leases are disabled.
     pub(crate) lease_drift_ppm: Option<u32>,
-    /// In longest election timeouts; zero: for ever.
+    /// The disk timeout, in multiples of the maximum election timeout. Zero disables the timeout.
     pub(crate) disk_patience: u32,
     pub(crate) rank: Option<Rank>,
     pub(crate) entry_bytes_max: usize,
@@ -84,12 +88,14 @@ pub struct Config<S> {
     pub(crate) planted: Planted,
 }
 
-/// Says of each node how many others are to be preferred to it as leader.
+/// A function that returns a node's rank as leader. Lower ranks are preferred.
 pub(crate) type Rank = Arc<dyn Fn(NodeId) -> u32 + Send + Sync>;
 
 impl<S: StateMachine> Config<S> {
-    /// The defaults, for replicas that begin as clones of `machine`: as it is before the first command, the same at
-    /// every node and at every start. It is written down nowhere.
+    /// Returns the default settings for replicas that start as clones of `machine`.
+    ///
+    /// `machine` is the state before the first command. It is not persisted, so it must be the same on every node and
+    /// at every start.
     pub fn new(machine: S) -> Self {
         Self {
             machine,
@@ -122,107 +128,114 @@ impl<S: StateMachine> Config<S> {
         }
     }
 
-    /// The voters of the cluster's first configuration, which is in effect until the log holds another: its founders.
-    /// All of them must meet before the first election: a founder that is not there yet keeps the cluster from its
-    /// first service. The other members wait to be [added](crate::Change). At least one, and members all. It must not
-    /// change while a node lives that has no configuration in its log or snapshot.
+    /// Sets the initial voters, which form the configuration until the log contains a later configuration.
     ///
-    /// **A founder must not be started on an empty disk once all other founders have lost theirs**, or if it is the
-    /// only one: no node is left that knows it, and it begins a cluster of its own. An operator who replaces founders
-    /// for good gives their machines other ids.
+    /// All initial voters must contact each other before the first election, so a new cluster is unavailable until all
+    /// of them are running. The other members wait to be [added](crate::Change). There must be at least one voter, and
+    /// every voter must be a member. The setting must not change while any node has no configuration in its log or
+    /// snapshot.
+    ///
+    /// **Do not start an initial voter on an empty disk if it is the only initial voter, or if all other initial voters
+    /// have lost their disks.** No remaining node would recognize it, so it would bootstrap a separate cluster. When
+    /// you replace initial voters permanently, give the new machines different ids.
     #[must_use]
     pub fn with_voters(mut self, voters: impl IntoIterator<Item = NodeId>) -> Self {
         self.voters = Some(voters.into_iter().collect());
         self
     }
 
-    /// Which of the first voters are [witnesses](crate::Kind::Witness): they vote, and hold no commands. At
-    /// most half of the voters. The same as for those goes for when it may change.
+    /// Sets the initial voters that are [witnesses](crate::Kind::Witness), which vote but store no commands.
+    ///
+    /// At most half of the voters may be witnesses. This setting may change only under the same conditions as the
+    /// initial voters.
     #[must_use]
     pub fn with_witnesses(mut self, witnesses: impl IntoIterator<Item = NodeId>) -> Self {
         self.witnesses = witnesses.into_iter().collect();
         self
     }
 
-    /// How long a node goes without word from a leader before it stands for election: drawn from
-    /// this range each time (§5.2). Its start must exceed the heartbeat, and should exceed it by
-    /// more than messages are ever late, and than a sync of the disk, a command or a query ever takes, during which a
-    /// node says nothing; its width should be many times a message's journey.
+    /// Sets the time without contact from a leader after which a node starts an election. Each timeout is chosen at
+    /// random from `range` (§5.2).
+    ///
+    /// The start of the range must exceed the heartbeat interval. The margin should be larger than the longest message
+    /// delay, and larger than the longest disk sync, command or query, because a node sends nothing during these. The
+    /// width of the range should be many times the message latency.
     #[must_use]
     pub fn with_election_timeout(mut self, range: RangeInclusive<Duration>) -> Self {
         self.election_timeout = range;
         self
     }
 
-    /// How often a leader shows itself to its followers.
+    /// Sets the interval at which the leader sends heartbeats.
     #[must_use]
     pub fn with_heartbeat(mut self, interval: Duration) -> Self {
         self.heartbeat = interval;
         self
     }
 
-    /// How many entries one append carries at most; at least 1.
+    /// Sets the maximum number of entries per append message. Must be at least 1.
     #[must_use]
     pub fn with_entries_max(mut self, count: usize) -> Self {
         self.entries_max = count;
         self
     }
 
-    /// How many appends with entries a leader sends to one follower without an acknowledgement; at
-    /// least 1.
+    /// Sets the maximum number of unacknowledged non-empty appends per follower. Must be at least 1.
     #[must_use]
     pub fn with_inflight_max(mut self, count: usize) -> Self {
         self.inflight_max = count;
         self
     }
 
-    /// How many entries may wait to be committed, and how many reads to be confirmed, before a
-    /// leader refuses more; at least 1.
+    /// Sets the number of uncommitted entries, and of unconfirmed reads, at which the leader rejects further requests.
+    /// Must be at least 1.
     #[must_use]
     pub fn with_pending_max(mut self, count: usize) -> Self {
         self.pending_max = count;
         self
     }
 
-    /// How large the commands that wait to be committed may be together, by [`StateMachine::size_of`], before a
-    /// leader refuses more; but one may wait however large it is.
+    /// Sets the total size of uncommitted commands, as measured by [`StateMachine::size_of`], at which the leader
+    /// rejects further commands. A single pending command may exceed this limit.
     ///
-    /// A follower that applies more slowly than it receives acknowledges no more than it has applied, once it holds so
-    /// many bytes unapplied: until it has caught up, writes that need it wait for it.
+    /// The limit also applies backpressure to followers. A follower that holds this many unapplied bytes acknowledges
+    /// only the entries that it has applied. Writes that need this follower then wait until it has caught up.
     #[must_use]
     pub fn with_pending_bytes_max(mut self, bytes: usize) -> Self {
         self.pending_bytes_max = bytes;
         self
     }
 
-    /// Whether a node asks the others, before it stands for election, if they would vote for it (§9.6 of the thesis): a
-    /// node that could not win disturbs no leader. A voter with a longer log sends the node what it lacks, so that a
-    /// node that can reach a majority can win, unless the missing entries exceed one message, or are compacted already
-    /// ([`with_keep_behind`](Config::with_keep_behind)).
+    /// Enables or disables pre-vote (§9.6 of the thesis).
+    ///
+    /// With pre-vote, a node checks that a majority would vote for it before it starts an election, so a node that
+    /// cannot win does not disrupt the leader. A voter with a longer log sends the node the missing entries. A node
+    /// that can reach a majority can therefore win, unless the missing entries exceed one message or are already
+    /// compacted (see [`with_keep_behind`](Config::with_keep_behind)).
     #[must_use]
     pub fn with_pre_vote(mut self, on: bool) -> Self {
         self.pre_vote = on;
         self
     }
 
-    /// Whether a leader steps down once it has not heard from a majority for the longest election
-    /// timeout (§6.2 of the thesis): its clients learn that it cannot serve them.
+    /// Sets whether the leader steps down after the maximum election timeout without contact from a majority (§6.2 of
+    /// the thesis). Stepping down lets clients learn that this node cannot serve them.
     #[must_use]
     pub fn with_check_quorum(mut self, on: bool) -> Self {
         self.check_quorum = on;
         self
     }
 
-    /// Whether a node that has heard from a leader within the shortest election timeout ignores
-    /// those who would replace it (§4.2.3 of the thesis).
+    /// Sets whether a node ignores vote requests within the minimum election timeout after contact from a leader
+    /// (§4.2.3 of the thesis).
     #[must_use]
     pub fn with_stickiness(mut self, on: bool) -> Self {
         self.stickiness = on;
         self
     }
 
-    /// Elections as the paper has them: no pre-vote, no check of the quorum, no stickiness, and
-    /// unlimited patience with disks.
+    /// Configures elections as in the Raft paper, by disabling pre-vote, check-quorum, leader stickiness and the disk
+    /// timeout.
     #[must_use]
     pub fn with_textbook_elections(self) -> Self {
         self.with_pre_vote(false)
@@ -231,16 +244,16 @@ impl<S: StateMachine> Config<S> {
             .with_disk_patience(0)
     }
 
-    /// Lets leaders hold leases, for [`ReadLevel::Lease`](crate::ReadLevel::Lease) (§6.4.1 of the
-    /// thesis), under the promise that **no node's clock ever runs more than `drift_ppm` millionths
-    /// faster than another's**. A lease lasts the shortest election timeout, divided by one plus
-    /// that, from the moment at which a round began that a majority has answered. If a clock breaks
-    /// the promise, reads by lease may be stale; nothing else suffers. A machine that is suspended, or a
-    /// virtual one that is paused, breaks it unless its monotonic clock goes on meanwhile: the leader on it
-    /// may believe in its lease for a moment after it wakes.
+    /// Enables leader leases for [`ReadLevel::Lease`](crate::ReadLevel::Lease) (§6.4.1 of the thesis). Leases assume
+    /// that **no node's clock ever runs more than `drift_ppm` parts per million faster than another's**.
     ///
-    /// Needs stickiness and the check of the quorum. A node then gives no vote within the shortest
-    /// election timeout after its boot: it may have promised a lease before.
+    /// A lease starts at the beginning of a round that a majority has acknowledged. It lasts for the minimum election
+    /// timeout divided by one plus the drift. If a clock violates the assumption, lease reads may be stale, but nothing
+    /// else is affected. Suspending a machine or pausing a VM violates the assumption unless the monotonic clock keeps
+    /// running: a leader may briefly rely on an expired lease after it resumes.
+    ///
+    /// Leases require leader stickiness and check-quorum. With leases, a node does not vote within the minimum election
+    /// timeout after it boots, because it may have granted a lease before the restart.
     #[must_use]
     pub fn with_lease(mut self, drift_ppm: u32) -> Self {
         self.lease_drift_ppm = Some(drift_ppm);
@@ -254,128 +267,142 @@ impl<S: StateMachine> Config<S> {
         self
     }
 
-    /// How long a disk may take to sync anything at all, in longest election timeouts, before its
-    /// node steps down and does not stand for election until the disk has moved again; zero for
-    /// ever. That is for disks beside which a node goes on, as simulated ones: on a real one its thread waits, so
-    /// that the others elect a leader after an election timeout, whatever this says.
+    /// Sets the disk timeout, in multiples of the maximum election timeout. Zero disables the timeout.
+    ///
+    /// If a disk completes no sync within this time, its node steps down and starts no election until the disk makes
+    /// progress. This matters only if the node keeps running while its disk is stalled, as in the simulator. A stalled
+    /// real disk blocks the node's thread, so the other nodes elect a leader after an election timeout regardless of
+    /// this setting.
     #[must_use]
     pub fn with_disk_patience(mut self, timeouts: u32) -> Self {
         self.disk_patience = timeouts;
         self
     }
 
-    /// Which nodes are preferred as leader: a node waits for its rank times the width of the election timeout longer
-    /// before it stands. Zero is the most preferred, and what all have by default. A preference only: it costs time to
-    /// elect others when the preferred are down, and deposes no leader. It must say the same of a node at every node
-    /// and at all times.
+    /// Sets the nodes' preference as leader. Before a node starts an election, it waits an extra delay of its rank
+    /// times the width of the election timeout range. Rank zero is the most preferred, and is the default for all
+    /// nodes.
+    ///
+    /// A rank never deposes a leader, and elections take longer while the preferred nodes are down. `rank` must return
+    /// the same value for a given node on every node and at all times.
     #[must_use]
     pub fn with_rank(mut self, rank: impl Fn(NodeId) -> u32 + Send + Sync + 'static) -> Self {
         self.rank = Some(Arc::new(rank));
         self
     }
 
-    /// How large a command may be, by [`StateMachine::size_of`]; a larger one is refused. At most 128 MiB: a record
-    /// that a journal does not take ends its node. Where nodes are processes, a frame must take it
-    /// (`cluster::net::Limits::frame_max`); a command that fits no frame does not leave its client, and its call ends
-    /// as unavailable.
+    /// Sets the maximum size of a command, as measured by [`StateMachine::size_of`]. Larger commands are rejected.
+    ///
+    /// Must be at most 128 MiB, because a node stops if a record is too large for its journal. If nodes run in separate
+    /// processes, a command must also fit into a frame (`cluster::net::Limits::frame_max`). The client does not send a
+    /// command that exceeds the frame limit, and the call fails with `CallError::TooLarge`.
     #[must_use]
     pub fn with_entry_bytes_max(mut self, bytes: usize) -> Self {
         self.entry_bytes_max = bytes;
         self
     }
 
-    /// How large the commands of one append are together, unless it carries only one. At most 128
-    /// MiB; and a frame must take them, as it must the largest command.
+    /// Sets the maximum total size of the commands in one append message. A message with a single command may exceed
+    /// this limit. Must be at most 128 MiB and, like the largest command, must fit into a frame.
     #[must_use]
     pub fn with_append_bytes_max(mut self, bytes: usize) -> Self {
         self.append_bytes_max = bytes;
         self
     }
 
-    /// How much a leader sends to one follower without an acknowledgement, beside
-    /// [`inflight_max`](Config::with_inflight_max): nothing more is sent once so much is on its way.
+    /// Sets the number of unacknowledged bytes at which the leader stops sending entries to a follower. This limit
+    /// applies in addition to [`inflight_max`](Config::with_inflight_max).
     #[must_use]
     pub fn with_inflight_bytes_max(mut self, bytes: usize) -> Self {
         self.inflight_bytes_max = bytes;
         self
     }
 
-    /// After how many entries a node takes a snapshot of its machine, so that it can drop the log before (§7): at each
-    /// index that is a multiple of this, so that all nodes take the same ones. At least 1; `u64::MAX` for never, which
-    /// leaves [those by size](Config::with_snapshot_bytes).
+    /// Sets the number of entries between snapshots, which let a node compact its log (§7).
     ///
-    /// A snapshot costs as much as the machine is large. So if the last one had more than a mebibyte, and the log since
-    /// then is smaller, the node goes on to the next multiple.
+    /// Snapshots are taken at indexes that are multiples of `entries`, so that all nodes take the same snapshots. Must
+    /// be at least 1. `u64::MAX` leaves only the [snapshots triggered by size](Config::with_snapshot_bytes).
+    ///
+    /// The cost of a snapshot grows with the state. A node therefore skips a multiple if its last snapshot exceeded 1
+    /// MiB and the log since then is smaller than that snapshot.
     #[must_use]
     pub fn with_snapshot_every(mut self, entries: u64) -> Self {
         self.snapshot_every = entries;
         self
     }
 
-    /// How large the commands since the last snapshot may become, by
-    /// [`StateMachine::size_of`], before the node takes one early; but they may always become half as
-    /// large as that snapshot was. At least 1; `u64::MAX` for never.
+    /// Sets the total size of the commands since the last snapshot, as measured by [`StateMachine::size_of`], that
+    /// triggers an early snapshot.
+    ///
+    /// The effective threshold is at least half the size of the last snapshot. Must be at least 1. `u64::MAX` disables
+    /// this trigger.
     #[must_use]
     pub fn with_snapshot_bytes(mut self, bytes: u64) -> Self {
         self.snapshot_bytes = bytes;
         self
     }
 
-    /// How many entries before a snapshot a node keeps in memory, so that a follower that is not far
-    /// behind needs no snapshot. A restart forgets them.
+    /// Sets the number of entries before a snapshot that a node keeps in memory, so that a follower that is slightly
+    /// behind needs no snapshot. These entries are lost on restart.
     #[must_use]
     pub fn with_keep_behind(mut self, entries: u64) -> Self {
         self.keep_behind = entries;
         self
     }
 
-    /// How many entries before its latest snapshot a leader keeps at most for followers that are
-    /// further behind, or install an earlier one, and make progress. At least
-    /// [`keep_behind`](Config::with_keep_behind).
+    /// Sets the maximum number of entries before its latest snapshot that the leader keeps for lagging followers. The
+    /// entries are kept only for a follower that makes progress, through the log or through an earlier snapshot. Must
+    /// be at least [`keep_behind`](Config::with_keep_behind).
     ///
-    /// It should be more than are written while a snapshot is sent. Otherwise the entries that follow it are gone by
-    /// the time it has arrived: the follower is sent another, and never catches up. A state of gigabytes, on a slow
-    /// link, with many small writes, asks for more than the default.
+    /// The value should exceed the number of entries written during a snapshot transfer. Otherwise the entries after
+    /// the snapshot are compacted before the transfer ends, so the follower needs another snapshot and never catches
+    /// up. Raise the default if you have gigabytes of state, a slow link and many small writes.
     #[must_use]
     pub fn with_lag_max(mut self, entries: u64) -> Self {
         self.lag_max = entries;
         self
     }
 
-    /// How large the commands before its latest snapshot are together that a node keeps in memory for followers,
-    /// by [`StateMachine::size_of`], however few they are; but they may always be twice as large as that snapshot,
-    /// for a follower that is being sent one goes on from there. It is counted by whole snapshots.
+    /// Sets the maximum total size of the commands before its latest snapshot that a node keeps in memory for
+    /// followers, as measured by [`StateMachine::size_of`]. The limit applies regardless of the number of entries.
+    ///
+    /// The effective limit is at least twice the size of the latest snapshot, because a follower that is receiving a
+    /// snapshot needs the entries after it. Sizes are accounted in whole intervals between snapshots.
     #[must_use]
     pub fn with_kept_bytes_max(mut self, bytes: u64) -> Self {
         self.kept_bytes_max = bytes;
         self
     }
 
-    /// How many bytes of a snapshot go into one message and one record; from 1 to 128 MiB.
+    /// Sets the size of the snapshot chunk in each message and record. Must be between 1 byte and 128 MiB.
     #[must_use]
     pub fn with_chunk_bytes(mut self, bytes: usize) -> Self {
         self.chunk_bytes = bytes;
         self
     }
 
-    /// How many sessions may be open before the one in longest disuse ends; at least 1.
+    /// Sets the maximum number of open sessions. Opening a further session evicts the least recently used session. Must
+    /// be at least 1.
     #[must_use]
     pub fn with_sessions_max(mut self, count: u32) -> Self {
         self.sessions_max = count;
         self
     }
 
-    /// Trusts every node's name, whatever has become of its disk: nodes have no [`DiskId`](crate::Disk), founders need
-    /// not meet before the first election, and no configuration names disks. For cores that are driven by hand, for
-    /// models, and where something else keeps a node with a lost or copied disk from coming back under its name: here
-    /// it could vote twice, or lack what it had acknowledged. It must be the same in all of a cluster's life.
+    /// Identifies nodes by their id alone, and does not detect lost or copied disks.
+    ///
+    /// Nodes then have no [`DiskId`](crate::Disk), initial voters need not contact each other before the first
+    /// election, and configurations name no disks. Use this for nodes that you drive manually, for model checking, or
+    /// if something else prevents a node with a lost or copied disk from rejoining under its old id. Such a node could
+    /// vote twice, or lack entries that it had acknowledged. The setting must never change during the lifetime of a
+    /// cluster.
     #[must_use]
     pub fn trusting_disks(mut self) -> Self {
         self.trusts_disks = true;
         self
     }
 
-    /// Plants a bug, for tests of those who judge.
+    /// Enables a planted bug, to test that the checkers detect it.
     #[cfg(feature = "mutants")]
     #[must_use]
     pub fn plant(mut self, mutant: crate::Mutant) -> Self {
@@ -383,18 +410,18 @@ impl<S: StateMachine> Config<S> {
         self
     }
 
-    /// Whether this makes sense for `members`.
+    /// Checks that these settings are valid for `members`.
     ///
     /// # Errors
-    /// Names the setting, what it held and what was expected.
+    /// Returns an error that names the invalid setting, its value and the expected values.
     pub fn validate(&self, members: &Members) -> Result<(), InvalidConfig> {
         if self.heartbeat.is_zero() {
-            return Err(InvalidConfig::new("heartbeat", "0", "a span above zero"));
+            return Err(InvalidConfig::new("heartbeat", "0", "a nonzero duration"));
         }
         let (low, high) = (*self.election_timeout.start(), *self.election_timeout.end());
         if low <= self.heartbeat || high <= low {
             let expected = format!(
-                "a range from above the heartbeat ({:?}) to more than that",
+                "a range that starts above the heartbeat interval ({:?}) and ends above its start",
                 self.heartbeat
             );
             let value = format!("{:?}", self.election_timeout);
@@ -414,7 +441,7 @@ impl<S: StateMachine> Config<S> {
             }
         }
         if self.lease_drift_ppm.is_some() && !(self.stickiness && self.check_quorum) {
-            let expected = "stickiness and the check of the quorum with it";
+            let expected = "stickiness and check_quorum to be on as well";
             return Err(InvalidConfig::new("lease", "on", expected));
         }
         for (field, value) in [
@@ -429,16 +456,16 @@ impl<S: StateMachine> Config<S> {
         }
         self.check_records()?;
         if self.lag_max < self.keep_behind {
-            let expected = format!("at least {}, the entries kept for any node", self.keep_behind);
+            let expected = format!("at least {}, the value of keep_behind", self.keep_behind);
             return Err(InvalidConfig::new("lag_max", self.lag_max, expected));
         }
         if let Err(unreadable) = S::Snapshot::check(&self.machine) {
-            let expected = "one that can be read back from its snapshot";
+            let expected = "a state machine that can be restored from its snapshot";
             return Err(InvalidConfig::new("machine", unreadable, expected));
         }
         let first = self.first_configuration(members);
         if first.voters().is_empty() || first.voters().iter().any(|&node| !members.contains(node)) {
-            let expected = format!("at least one, and all of {members:?}");
+            let expected = format!("a non-empty subset of {members:?}");
             return Err(InvalidConfig::new("voters", first, expected));
         }
         let strangers = !self.witnesses.is_subset(first.voters());
@@ -450,7 +477,7 @@ impl<S: StateMachine> Config<S> {
         Ok(())
     }
 
-    /// Whether a journal takes whatever this allows.
+    /// Checks that the largest record that these settings allow fits into a journal.
     fn check_records(&self) -> Result<(), InvalidConfig> {
         let carried = [
             ("entry_bytes_max", self.entry_bytes_max),
@@ -459,20 +486,20 @@ impl<S: StateMachine> Config<S> {
         ];
         match carried.into_iter().find(|&(_, bytes)| bytes > CARRIED_MAX) {
             Some((field, bytes)) => {
-                let expected = format!("at most {CARRIED_MAX}, which a record of a journal holds");
+                let expected = format!("at most {CARRIED_MAX}, the limit for a journal record");
                 Err(InvalidConfig::new(field, bytes, expected))
             }
             None => Ok(()),
         }
     }
 
-    /// How large a message may become: what it carries, and about so much for the places and terms of its entries.
+    /// Returns the maximum size of a message: the payload, plus an estimate for the indexes and terms of its entries.
     pub(crate) fn message_max(&self) -> usize {
         let carried = self.entry_bytes_max.max(self.append_bytes_max).max(self.chunk_bytes);
         carried.saturating_add(self.entries_max.saturating_mul(ENTRY_HEAD))
     }
 
-    /// The configuration of an empty log.
+    /// Returns the configuration that applies to an empty log.
     pub(crate) fn first_configuration(&self, members: &Members) -> Configuration {
         let first = match &self.voters {
             Some(voters) => Configuration::of(voters.iter().copied()),
@@ -481,17 +508,17 @@ impl<S: StateMachine> Config<S> {
         first.witnessed(&self.witnesses)
     }
 
-    /// How long a node that has heard from a leader stays with it.
+    /// Returns the minimum election timeout, which is also the duration of leader stickiness.
     pub(crate) fn election_timeout_min(&self) -> Duration {
         *self.election_timeout.start()
     }
 
-    /// How long a leader leads without hearing from a majority.
-    pub(crate) fn quorum_patience(&self) -> Duration {
+    /// Returns the time that a leader stays in office without contact from a majority.
+    pub(crate) fn quorum_timeout(&self) -> Duration {
         *self.election_timeout.end()
     }
 
-    /// How long a lease lasts, if there are any.
+    /// Returns the duration of a lease, or `None` if leases are disabled.
     pub(crate) fn lease(&self) -> Option<Duration> {
         let drift_ppm = self.lease_drift_ppm?;
         if self.planted.is(Mutant::LeaseIgnoresDrift) {
@@ -502,13 +529,13 @@ impl<S: StateMachine> Config<S> {
         Some(Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)))
     }
 
-    /// How long a disk may do nothing; none for ever.
+    /// Returns the disk timeout, or `None` if it is disabled.
     pub(crate) fn disk_patience(&self) -> Option<Duration> {
         let patience = self.election_timeout.end().saturating_mul(self.disk_patience);
         (!patience.is_zero()).then_some(patience)
     }
 
-    /// How much longer than others `node` waits before it stands for election.
+    /// Returns the extra time that `node` waits before it starts an election, due to its rank.
     pub(crate) fn rank_delay(&self, node: NodeId) -> Duration {
         self.rank.as_ref().map_or(Duration::ZERO, |rank| {
             let (least, most) = (self.election_timeout.start(), self.election_timeout.end());
@@ -578,8 +605,8 @@ mod tests {
     }
 
     #[test]
-    fn what_no_journal_holds_is_refused_by_name() {
-        let members = Members::first(3).expect("three are some");
+    fn sizes_above_the_record_limit_are_rejected_by_name() {
+        let members = Members::first(3).expect("three members are valid");
         let check = |[entry, append, chunk]: [usize; 3]| {
             let config = Config::<Idle>::default().with_entry_bytes_max(entry);
             config.with_append_bytes_max(append).with_chunk_bytes(chunk).validate(&members)
@@ -590,7 +617,7 @@ mod tests {
         for (at, name) in names.into_iter().enumerate() {
             let mut sizes = most;
             sizes[at] += 1;
-            assert_eq!(check(sizes).expect_err("it is too much").field, name);
+            assert_eq!(check(sizes).expect_err("the size exceeds the limit").field, name);
         }
     }
 }

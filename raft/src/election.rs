@@ -1,4 +1,4 @@
-//! How a leader is found (§5.2) and who may become one (§5.4.1).
+//! Leader election (§5.2) and the election restriction (§5.4.1).
 
 pub(crate) mod contact;
 mod peer_exit;
@@ -20,7 +20,7 @@ use crate::request::{Completed, Event};
 use crate::{Error, Position, StateMachine, Term};
 
 impl<S: StateMachine> Raft<S> {
-    /// Chooses anew how long to wait for a leader.
+    /// Restarts the election timer with a new random timeout.
     pub(crate) fn draw_election_timeout(&mut self, now: Now) {
         let range = self.config.election_timeout.clone();
         let timeout = if self.config.planted.is(Mutant::FixedTimeouts) {
@@ -31,12 +31,16 @@ impl<S: StateMachine> Raft<S> {
         self.election.due_at = now.monotonic + timeout + self.config.rank_delay(self.id);
     }
 
-    /// Whether this node stands for election: if it votes, on its disk, in the latest configuration of its log or in
-    /// an earlier one that the latest may yet give way to ("a server that is not part of its own latest
-    /// configuration should still start new elections, as it might still be needed until the C_new entry
-    /// is committed", §4.2.2 of the thesis). Not in a generation of which its log holds nothing: the
-    /// cluster was [recovered](crate::recovery), perhaps without it. A [witness](crate::membership::witness) never
-    /// does.
+    /// Returns `true` if this node may start an election.
+    ///
+    /// The node must be a voter, with its current disk, in the latest configuration of its log or in an earlier
+    /// configuration that may still take effect again ("a server that is not part of its own latest configuration
+    /// should still start new elections, as it might still be needed until the C_new entry is committed", §4.2.2 of the
+    /// thesis).
+    ///
+    /// The node's log must also contain an entry of the current generation. Otherwise the cluster has been
+    /// [recovered](crate::recovery), possibly without this node. A [witness](crate::membership::witness) never starts
+    /// an election.
     pub(crate) fn may_stand(&self) -> bool {
         let mut open = self.log.history().open(self.commit);
         if self.log.last().term.generation() != self.term.generation() {
@@ -50,16 +54,15 @@ impl<S: StateMachine> Raft<S> {
             || self.config.planted.is(Mutant::LearnersStand)
     }
 
-    /// The other voters, each once.
+    /// Returns the voters other than this node.
     pub(crate) fn other_voters(&self) -> BTreeSet<NodeId> {
         let places = self.log.effective().voters().filter(|&place| place != self.place);
         places.map(|place| self.members.as_slice()[place]).collect()
     }
 
-    /// "To begin an election, a follower increments its current term and transitions to candidate
-    /// state" (§5.2).
+    /// "To begin an election, a follower increments its current term and transitions to candidate state" (§5.2).
     ///
-    /// With `transfer`, its leader told it to.
+    /// `transfer` is set if the leader requested this election as part of a leadership transfer.
     pub(crate) fn campaign(&mut self, now: Now, transfer: bool) {
         self.draw_election_timeout(now);
         if self.term.next() >= Term::LIMIT {
@@ -74,7 +77,7 @@ impl<S: StateMachine> Raft<S> {
         self.save_hard_state();
         let votes = vec![None; self.members.count()];
         self.role = RoleState::Candidate(Campaign { votes, ballot: self.out.persisted() });
-        // Gated: a vote may be given on what this log holds, so it must not shrink in a crash.
+        // Send only after the log is durable. Votes are granted based on this log, so a crash must not shorten it.
         let (term, last) = (self.term, self.log.last());
         for to in self.other_voters() {
             self.out.send(to, Message::RequestVote { term, last, transfer });
@@ -98,12 +101,12 @@ impl<S: StateMachine> Raft<S> {
         self.hard_state_unsaved = true;
     }
 
-    /// Becomes a follower, whatever it was.
+    /// Becomes a follower. A leader also fails its pending requests.
     pub(crate) fn step_down(&mut self, now: Now) {
         match std::mem::replace(&mut self.role, RoleState::Follower) {
             RoleState::Follower | RoleState::PreCandidate(_) | RoleState::Candidate(_) => {}
             RoleState::Leader(leadership) => {
-                // What it proposed and did not flush is in its log, so it goes to its disk.
+                // Proposals that have not been flushed are already in the log, so they must be persisted.
                 self.save_entries();
                 self.draw_election_timeout(now);
                 self.events.push(Event::SteppedDown { term: self.term });
@@ -118,7 +121,7 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// RequestVote, as its receiver (figure 2).
+    /// Handles a RequestVote message (figure 2).
     pub(crate) fn on_request_vote(&mut self, now: Now, from: NodeId, term: Term, last: Position) {
         let planted = self.config.planted;
         let free = self.vote.is_none_or(|vote| vote == from || planted.is(Mutant::VotesTwice));
@@ -127,23 +130,37 @@ impl<S: StateMachine> Raft<S> {
             self.hard_state_unsaved |= self.vote != Some(from);
             self.vote = Some(from);
             self.draw_election_timeout(now);
-            // It helps another one now.
+            // A node that votes for another candidate abandons its own pre-vote.
             if matches!(self.role, RoleState::PreCandidate(_)) {
                 self.role = RoleState::Follower;
             }
         }
         self.save_hard_state();
         let vote = Message::Vote { term: self.term, granted, by: self.identity() };
-        planted.send(Mutant::VotesBeforeDurable, &mut self.out, from, vote);
+        if planted.is(Mutant::VotesBeforeDurable) {
+            return self.out.send_now(from, vote);
+        }
+        // The vote is "updated on stable storage before responding to RPCs" (figure 2), so `send` waits for the disk.
+        self.out.send(from, vote);
     }
 
     /// Whether a log that ends at `last` is at least as up to date as this node's (§5.4.1).
     pub(crate) fn is_up_to_date(&self, last: Position) -> bool {
-        let own = self.log.last();
-        self.config.planted.is_up_to_date(last, own, || self.is_witness())
+        let (own, planted) = (self.log.last(), self.config.planted);
+        if planted.is(Mutant::NoUpToDateCheck)
+            || planted.is(Mutant::WitnessVotesForAll) && self.is_witness()
+        {
+            return true;
+        }
+        if planted.is(Mutant::LengthBeforeTerm) {
+            return (last.index, last.term) >= (own.index, own.term);
+        }
+        // "If the logs have last entries with different terms, then the log with the later term is more up-to-date. If
+        // the logs end with the same term, then whichever log is longer is more up-to-date."
+        last >= own
     }
 
-    /// The answer of the member at `place` to a RequestVote.
+    /// Handles the response to a RequestVote from the member at index `place`.
     pub(crate) fn on_vote(&mut self, now: Now, place: usize, term: Term, granted: bool) {
         if term != self.term {
             return;
@@ -153,7 +170,7 @@ impl<S: StateMachine> Raft<S> {
         self.lead_if_elected(now);
     }
 
-    /// The first `upto` records are durable, and perhaps this node's vote for itself among them.
+    /// Counts this node's vote for itself if the vote is among the first `upto` records, which have become durable.
     pub(crate) fn own_vote_durable(&mut self, now: Now, upto: PersistCount) {
         let RoleState::Candidate(campaign) = &mut self.role else { return };
         if upto >= campaign.ballot {
@@ -166,7 +183,7 @@ impl<S: StateMachine> Raft<S> {
         let RoleState::Candidate(campaign) = &self.role else { return };
         match self.log.effective().tally(&self.identities.peers, &campaign.votes) {
             Tally::Won => self.lead(now),
-            // Others' terms or its own next timeout end a lost election.
+            // A lost election ends with a higher term from another node, or with the next timeout.
             Tally::Lost | Tally::Pending => {}
         }
     }

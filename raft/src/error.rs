@@ -1,115 +1,121 @@
-//! Why a request was not answered as asked.
+//! The errors that a node returns for a request.
 
 use cluster::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// Why a request failed. Each variant says what became of it.
+/// The error of a failed request. Each variant documents whether the request may have taken effect.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Error {
-    /// This node does not lead. Nothing was done, and nothing will be.
+    /// This node is not the leader. The request had no effect and never will.
     #[error("not the leader ({}); nothing was done", known(*leader))]
     NotLeader {
-        /// The leader, as far as this node knows.
+        /// The leader, if this node knows it.
         leader: Option<NodeId>,
     },
-    /// The leader took the command and lost its leadership before the command was committed. The
-    /// command may have an effect yet, or never.
-    #[error("the leader was deposed; the command may have an effect, or may have one yet")]
+    /// The leader accepted the command, but lost leadership before the command was committed. The command may or may
+    /// not take effect.
+    #[error("the leader was deposed; the command may have taken effect, or may still do so")]
     Deposed,
-    /// The session of the command is not open, or its client has said that it needs no answer to it.
-    /// It was not applied and will not be by this attempt; an earlier attempt may have been.
+    /// The command's session is not open, or the client has already abandoned the command. This attempt had no effect
+    /// and never will, but an earlier attempt may have been applied.
     #[error("the session has ended; this attempt did nothing, an earlier one may have")]
     SessionExpired,
-    /// Too much waits at the leader already. Nothing was done, and nothing will be.
-    #[error("too many requests wait at the leader; nothing was done")]
+    /// The leader has too many pending requests. The request had no effect and never will.
+    #[error("the leader has too many pending requests; nothing was done")]
     Overloaded,
-    /// The command is larger than the cluster takes, or could not be read back from a disk. Nothing was done, and
-    /// nothing will be.
+    /// The command exceeds the size limit, or could not be decoded after it was encoded. The request had no effect and
+    /// never will.
     #[error("{}; nothing was done", too_large(*bytes, *limit))]
     TooLarge {
-        /// Its size; `usize::MAX` if it could not be written, or not be read back.
+        /// The size of the command in bytes, or `usize::MAX` if the command could not be encoded or decoded.
         bytes: usize,
-        /// The largest size.
+        /// The maximum size, in bytes.
         limit: usize,
     },
-    /// The leader is handing over to another node, or has itself elected anew. Nothing was done, and
-    /// nothing will be: ask again, there.
+    /// The leader is transferring leadership or getting itself re-elected. The request had no effect and never will.
+    /// Retry at `to`.
     #[error("the leader is handing over to {to}; nothing was done")]
     Transferring {
-        /// The node that takes over; itself if it stands again.
+        /// The target of the transfer, or the leader itself during a re-election.
         to: NodeId,
     },
-    /// The lead was to be handed over to a node that has no vote, or to any node while no other has one; or a change
-    /// names a node that is no member, or is not in the configuration where it should be; or a node outside the
-    /// configuration was asked to read as a follower. Nothing was done, and nothing will be.
+    /// The request refers to a node that is not a suitable member. The request had no effect and never will.
+    ///
+    /// This error is returned in the following cases:
+    ///
+    /// - The target of a transfer is not a voter, or no target is given and there is no other voter.
+    /// - A change names a node that is not a member, or that is missing from the configuration.
+    /// - A node outside the configuration receives a follower read.
     #[error("there is no such member; nothing was done")]
     NoSuchMember,
-    /// The lead was to be handed over, and that did not come about in time: another node leads, or none, or the old
-    /// leader goes on. It may come about yet.
-    #[error("the lead was not handed over in time; it may be yet")]
+    /// The leadership transfer did not complete in time. The old leader, a third node or no node may be the leader. The
+    /// transfer may still complete.
+    #[error("the leadership transfer timed out; it may still complete")]
     NotTransferred,
-    /// Another change of the configuration is not finished, or the leader cannot know yet whether one
-    /// is, because it has committed nothing in its term. Nothing was done, and nothing will be: ask
-    /// again.
-    #[error("another change is not finished; nothing was done")]
+    /// Another membership change is in progress, or the leader cannot rule that out because it has not committed an
+    /// entry in its term yet. The request had no effect and never will, and can be retried.
+    #[error("another membership change is in progress; nothing was done")]
     ChangeInProgress,
-    /// A node that was to vote did not catch up with the log in as many rounds as it has, or was not
-    /// heard of (§4.2.1 of the thesis); or of those that would vote after the change so few are heard of that they
-    /// would be no majority, and could serve nothing, nor undo it. Nothing was done, and nothing will be.
-    #[error("too few of the nodes that would vote are heard of and caught up; nothing was done")]
+    /// A new voter did not respond, or did not catch up within the allowed number of rounds (§4.2.1 of the thesis).
+    ///
+    /// This error is also returned if the responsive voters would not form a majority after the change, because the
+    /// cluster could then neither serve requests nor undo the change. The request had no effect and never will.
+    #[error("too few of the proposed voters are reachable and caught up; nothing was done")]
     NotCaughtUp,
-    /// A node has not the part that the change supposes: one that was to be added as a learner votes,
-    /// or one that was to be replaced does not. Nothing was done, and nothing will be.
-    #[error("a node has not the part that the change supposes; nothing was done")]
+    /// A node does not have the role that the change requires. For example, a node to be added as a learner is a voter,
+    /// or a node to be replaced is not a voter. The request had no effect and never will.
+    #[error("the node does not have the role that this change requires; nothing was done")]
     UnfitMember,
-    /// The change would leave no voter. Nothing was done, and nothing will be.
-    #[error("nobody would vote; nothing was done")]
+    /// The change would leave no voter. The request had no effect and never will.
+    #[error("the change would leave no voter; nothing was done")]
     LastVoter,
-    /// It is not for witnesses, or there would be too many. Nothing was done, and nothing will be.
+    /// The request is not valid for a witness, or would result in too many witnesses. The request had no effect and
+    /// never will.
     #[error("{0}; nothing was done")]
     Witness(WitnessRefusal),
-    /// [`StateMachine::query`](crate::StateMachine::query) panicked. Nothing was done, and the node goes on.
-    #[error("the state machine panicked at the query; nothing was done")]
+    /// [`StateMachine::query`](crate::StateMachine::query) panicked. The request had no effect, and the node keeps
+    /// running.
+    #[error("the state machine panicked during the query; nothing was done")]
     QueryPanicked,
 }
 
-/// What [witnesses](crate::Kind::Witness) are refused.
+/// The reason for rejecting a request that involves a [witness](crate::Kind::Witness).
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum WitnessRefusal {
-    /// The node is a witness: it holds no commands, so it answers no query, and the lead cannot be
-    /// handed to it.
+    /// The node is a witness. A witness stores no commands, so it can neither answer queries nor become the leader.
     #[error("{node} is a witness, which neither answers queries nor leads")]
     NoReplica {
-        /// Which.
+        /// The witness.
         node: NodeId,
     },
-    /// After the change more than half of a set of voters would be witnesses, so that a majority could
-    /// hold no command.
+    /// The change would make more than half of a voter set witnesses, so a majority might contain no full replica.
     #[error("{witnesses} of {voters} voters would be witnesses, expected at most half")]
     TooMany {
-        /// How many there would be.
+        /// The number of witnesses after the change.
         witnesses: usize,
-        /// Of how many voters.
+        /// The number of voters after the change.
         voters: usize,
     },
-    /// A full replica does not become a witness, and a witness no full replica, as long as the node has
-    /// the disk that it has: it takes part as the other kind, or its disk says that it did. A change that would
-    /// add it, as a voter or as a learner, fails with this as soon as the node says so, which is before
-    /// anything is appended. The way is to remove it, to wipe its disk, and to add it.
-    #[error("{node} is of the other kind, witness or full replica, on its disk")]
+    /// The change would turn a full replica into a witness, or a witness into a full replica, on the same disk.
+    ///
+    /// Either the node is currently configured as the other kind, or its disk records that it was. A change that adds
+    /// the node as a voter or learner fails as soon as the node reports its kind, before any entry is appended. To
+    /// change a node's kind, remove the node, wipe its disk and add it again.
+    #[error("{node} cannot switch between witness and full replica on the same disk")]
     OtherKind {
-        /// Which.
+        /// The node whose kind does not match.
         node: NodeId,
     },
 }
 
 fn too_large(bytes: usize, limit: usize) -> String {
     match bytes {
-        usize::MAX => "a command that could not be read back once written".to_owned(),
-        _ => format!("a command of {bytes} bytes, where {limit} is the limit"),
+        usize::MAX => "the command could not be encoded and decoded".to_owned(),
+        _ => format!("a command of {bytes} bytes exceeds the limit of {limit}"),
     }
 }
 
 fn known(leader: Option<NodeId>) -> String {
-    leader.map_or_else(|| "none is known".to_owned(), |leader| format!("that is {leader}"))
+    leader
+        .map_or_else(|| "no leader is known".to_owned(), |leader| format!("the leader is {leader}"))
 }

@@ -1,26 +1,26 @@
-//! What makes the state of a node, for the search of every schedule.
+//! Fingerprints a node's state for the exhaustive search of all schedules.
 //!
-//! Left out, and why that loses no state:
-//! - what nodes are configured with and the members: they never change;
-//! - the configurations after the first one that is known, and `targets`: they follow from the log, and
-//!   from what else a leader knows;
-//! - what is left to read of a snapshot under way: the machines that are explored are written in one
-//!   flush;
-//! - `counts`, the life of its reads, the term of a transfer's last part and the log's count of truncations: people and
-//!   monitors look at them, the node does not;
-//! - the generator: it is set back before every input, and what it draws are election timeouts;
-//! - `election_at` of a leader: it is drawn anew before it is next looked at, and `heartbeat_at`
-//!   dies with the leadership; each is written where it is the node's only alarm;
-//! - the leader's `indexes` and `rounds`: memory kept for its own sake, cleared before use;
-//! - `completed`, `events` and `ack`: empty after every flush, and the search looks only then;
-//! - on a disk, records that later ones overrule: a boot folds them away.
+//! The following are left out of the fingerprint, without losing any state:
+//! - The settings and the members, because they never change.
+//! - The configurations after the first known configuration, and `targets`, because they follow from the log and the
+//!   leader's other state.
+//! - The unread remainder of a snapshot in progress, because explored state machines are written in one flush.
+//! - `counts`, the incarnation of the reads, the term of a transfer's last chunk and the log's truncation count,
+//!   because only operators and monitors read them.
+//! - The random number generator, because it is reset before every input and only produces election timeouts.
+//! - A leader's election deadline, because it is chosen again before its next use. Likewise, `heartbeat_at` exists only
+//!   on a leader. Each deadline is included in the roles in which it is the node's only timer.
+//! - The leader's `indexes` and `rounds`, because they are scratch buffers that are cleared before use.
+//! - `completed`, `events` and `ack`, because they are empty after a flush, and the search only inspects flushed nodes.
+//! - Records on disk that later records supersede, because a boot discards them.
 //!
-//! Configurations name nodes as they are: a model that changes them, or has members outside its first configuration,
-//! explores without symmetry. So does one that does not trust disks: the name of a node's disk follows from its own
-//! name, and from how often it has lost one. Where disks are trusted no node has an identity, and none is written.
+//! Configurations contain actual node ids. A model that changes the configuration, or has members outside its initial
+//! configuration, is therefore explored without symmetry reduction. The same applies to a model that does not trust
+//! disks, because a disk id is derived from the node id and the number of disks that the node has lost. If disks are
+//! trusted, nodes have no identity to include.
 //!
-//! No node is preferred for its name: votes and progress are counted, and what goes to all goes in
-//! the order of the members, which messages without order do not show.
+//! Nodes are otherwise interchangeable. Votes and progress are only counted, and although broadcasts are sent in member
+//! order, an unordered network hides that order.
 
 use std::hash::{Hash, Hasher};
 
@@ -54,7 +54,7 @@ where
 
     fn fingerprint(&self, frame: &Frame<'_>, into: &mut Fingerprint) {
         debug_assert!(self.completed.is_empty() && self.events.is_empty() && self.ack.is_none());
-        debug_assert!(self.snapshots.forget.is_none(), "a flush says so");
+        debug_assert!(self.snapshots.forget.is_none(), "a flush emits the pending Forget effect");
         debug_assert!(!self.hard_state_unsaved, "a flush saves term and vote");
         self.term.hash(into);
         name(self.vote, frame, into);
@@ -97,9 +97,9 @@ where
                 into.write_u64(frame.alarm(leadership.heartbeat_at));
                 leadership.fingerprint(self.place, frame, into);
                 if self.config.check_quorum || self.config.stickiness {
-                    // How long ago anyone was heard from, up to where that no longer matters.
+                    // The time since the last contact with each member, capped where it stops affecting behaviour.
                     let patience =
-                        self.config.quorum_patience().max(self.config.election_timeout_min());
+                        self.config.quorum_timeout().max(self.config.election_timeout_min());
                     for place in frame.places().filter(|&place| place != self.place) {
                         into.write_u64(frame.until(leadership.heard[place] + patience));
                     }
@@ -110,8 +110,8 @@ where
                     let Goal { index, since } = leadership.goals[place];
                     let heard = leadership.heard[place];
                     (index, heard == leadership.began).hash(into);
-                    into.write_u64(frame.until(since + self.config.quorum_patience()));
-                    into.write_u64(frame.until(heard + self.config.quorum_patience()));
+                    into.write_u64(frame.until(since + self.config.quorum_timeout()));
+                    into.write_u64(frame.until(heard + self.config.quorum_timeout()));
                 }
             }
         }
@@ -151,15 +151,15 @@ where
         }
     }
 
-    /// What [`boot_core`](Raft::boot_core) folds them to: the last whole snapshot, the last ballot,
-    /// and the log; and what is there of a snapshot that may yet be whole, after which the ballot and
-    /// the log say the same.
+    /// Hashes the state that [`boot_core`](Raft::boot_core) would recover from the records: the last complete snapshot,
+    /// the last term and vote, and the log. Also hashes a partial snapshot that may still be completed, which would not
+    /// change the term, vote or log.
     fn fingerprint_disk(records: &[Record<S::Command>], frame: &Frame<'_>, into: &mut Fingerprint) {
         let mut ballot = (Term::ZERO, None);
         let mut metadata = NodeMetadata::default();
         let mut base = Position::ZERO;
         let mut log = Vec::new();
-        // What makes no sense is left to the boot to refuse.
+        // Invalid records are ignored here, because the boot rejects them.
         let (whole, begun) = scan(records).unwrap_or_default();
         let start = whole.as_ref().map_or(0, |(first, _)| *first);
         for (place, record) in records.iter().enumerate().skip(start) {
@@ -178,7 +178,7 @@ where
                     log.extend(checkpoint.entries.iter());
                 }
                 Record::Papers(later) => metadata.clone_from(later),
-                // No explored log is so long that a checkpoint leaves any of it.
+                // Explored logs are too short for a checkpoint to spill entries into further records.
                 Record::Checkpoint(_) | Record::Piece { .. } | Record::Rest(_) => {}
             }
         }
@@ -190,8 +190,8 @@ where
         log.hash(into);
     }
 
-    /// Messages name no node: the search knows sender and receiver. Tags of reads name a boot, which is a number that
-    /// the boot seed gives.
+    /// Messages contain no node ids, and the search tracks the sender and receiver. Read tags contain a boot number,
+    /// which is derived from the boot seed.
     fn fingerprint_message(
         message: &Message<S::Command>,
         _frame: &Frame<'_>,
@@ -201,7 +201,7 @@ where
     }
 }
 
-/// Writes what a node is called, if it is one.
+/// Hashes the name that `frame` assigns to `node`, or a placeholder for `None`.
 fn name(node: Option<NodeId>, frame: &Frame<'_>, into: &mut Fingerprint) {
     into.write_u32(node.map_or(u32::MAX, |node| frame.name(node)));
 }
@@ -220,7 +220,7 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Writes what it knows of its leader's silence, of its disk, of its reads, and of a transfer.
+    /// Hashes the state of leader stickiness, the disk timeout, follower reads and a pending transfer.
     fn fingerprint_contacts(&self, frame: &Frame<'_>, into: &mut Fingerprint) {
         if self.config.stickiness && !self.is_leader() {
             into.write_u64(frame.until(self.election.supports_until));
@@ -229,7 +229,7 @@ impl<S: StateMachine> Raft<S> {
             into.write_u64(frame.until(self.election.hurries_until));
         }
         if let Some(patience) = self.config.disk_patience() {
-            // How many records are under way is in the world's part of the state.
+            // The number of unsynced records belongs to the runtime's part of the state.
             let since = self.disk.busy_since().map(|since| frame.until(since + patience));
             since.hash(into);
         }
@@ -242,14 +242,14 @@ impl<S: StateMachine> Raft<S> {
         self.election.handover.map(|handover| handover.request).hash(into);
     }
 
-    /// How long ago a round began, and who was heard from, up to where that no longer matters.
+    /// Hashes the state of a membership change. Round and contact times are capped where they stop affecting behaviour.
     fn fingerprint_change(
         &self,
         leadership: &Leadership,
         frame: &Frame<'_>,
         into: &mut Fingerprint,
     ) {
-        let patience = self.config.quorum_patience();
+        let patience = self.config.quorum_timeout();
         into.write_usize(leadership.leaving.len());
         for leaving in &leadership.leaving {
             (leaving.place, leaving.index).hash(into);
@@ -270,8 +270,8 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// What is written of a snapshot stands for what is still to be read: that follows from what the
-    /// machine was then.
+    /// Hashes a snapshot in progress. The part already written also identifies the remainder, because both are derived
+    /// from the same state.
     fn writing_fingerprint(&self, frame: &Frame<'_>, into: &mut Fingerprint) {
         into.write_u8(u8::from(self.snapshots.writing.is_some()));
         if let Some(writing) = &self.snapshots.writing {
@@ -319,7 +319,7 @@ impl PreVote {
 }
 
 impl<Q> FollowerReads<Q> {
-    /// Writes all but moments, and what the node is to look up, which it writes itself.
+    /// Hashes everything except the deadlines and the queries, which the node hashes itself.
     fn fingerprint(&self, into: &mut Fingerprint) {
         (self.number, &self.arrived, &self.asked, &self.known).hash(into);
     }

@@ -1,4 +1,4 @@
-//! A whole cluster, embedded in one process.
+//! A complete cluster that runs inside one process.
 
 mod many;
 
@@ -19,31 +19,29 @@ use crate::observe::{Meter, Watch};
 use crate::{Config, Handle, Raft, StateMachine};
 pub use many::{Groups, GroupsBuilder};
 
-/// Why no group was started. Nothing is left running.
+/// The error returned when a group fails to start. No threads are left running.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StartError {
-    /// A setting makes no sense.
+    /// A setting is invalid.
     #[error(transparent)]
     Invalid(#[from] InvalidConfig),
-    /// So many nodes cannot use their journals that there is no majority of others.
+    /// Too many nodes cannot open their journals for the remaining nodes to form a majority.
     #[error("{node} cannot use its journal: {refusal}")]
     Disk {
-        /// One of them.
+        /// One of the affected nodes.
         node: NodeId,
-        /// Why it cannot.
+        /// The reason why the node cannot use its journal.
         refusal: Refusal,
     },
 }
 
-/// A replicated machine on the threads of this process: as many threads as nodes, one for the calls that take
-/// their time, and, if metrics or tracing are on, one that watches the nodes. Dropping it stops and
-/// joins them.
+/// A replicated state machine whose nodes run on threads of this process.
 ///
-/// Calls that are under way then end, and so do those made later with handles that are left:
-/// [`CallError`](crate::CallError) says what became of them.
+/// A group starts one thread per node, a timer thread for calls, and a monitoring thread if metrics or tracing are
+/// enabled. Dropping the group stops and joins these threads. Pending calls then fail, as do later calls on any
+/// remaining handles. The [`CallError`](crate::CallError) indicates whether a call may have taken effect.
 pub struct Group<S: StateMachine> {
-    // Dropped in this order: the nodes end what they were asked, then there is nothing to watch, then
-    // the calls end.
+    // Drop order matters: the nodes finish their requests, then the monitor stops, then the remaining calls fail.
     cluster: Threads<Raft<S>>,
     watch: Watch,
     calls: Calls,
@@ -52,12 +50,12 @@ pub struct Group<S: StateMachine> {
     outstanding_max: usize,
 }
 
-/// Ends the calls that are left.
+/// Fails the remaining calls when dropped.
 struct Calls(Arc<TimerThread>);
 
 impl Calls {
     /// # Panics
-    /// When the system can start no more threads.
+    /// Panics if the operating system cannot start a thread.
     fn start() -> Self {
         Self(Arc::new(TimerThread::start()))
     }
@@ -70,7 +68,7 @@ impl Drop for Calls {
 }
 
 impl<S: StateMachine> Group<S> {
-    /// A group of three nodes, to be configured and started. Their replicas begin as clones of `machine`.
+    /// Returns a builder for a group, with three nodes by default. Each replica starts as a clone of `machine`.
     pub fn builder(machine: S) -> Builder<S> {
         Builder {
             members: Members::first(3),
@@ -83,29 +81,29 @@ impl<S: StateMachine> Group<S> {
         }
     }
 
-    /// A new handle, with a session of its own. Clone it to share that.
+    /// Returns a new handle with its own session. Clone the handle to share the session.
     pub fn handle(&self) -> Handle<S> {
         let (timer, meter) = (Arc::clone(&self.calls.0), self.meter.clone());
         let client = ClientState::new(self.cluster.port(), timer, meter, self.outstanding_max);
         Handle::new(client, self.timeout)
     }
 
-    /// The nodes.
+    /// Returns the ids of the nodes.
     pub fn members(&self) -> &[NodeId] {
         use cluster::Cluster;
         self.cluster.members()
     }
 
-    /// Starts a node again that has ended because its disk failed, or was full and has room now. Nothing is done if it
-    /// is up, or no member.
+    /// Restarts a node that stopped because its disk failed or was full. Does nothing if the node is running or is not
+    /// a member.
     ///
     /// # Errors
-    /// Why it did not boot.
+    /// Returns the reason if the node fails to boot.
     pub fn restart(&self, node: NodeId) -> Result<(), Refusal> {
         self.cluster.restart(node)
     }
 
-    /// The world under it: to subscribe to its events, or to inject faults.
+    /// Returns the underlying runtime, for subscribing to events or injecting faults.
     pub fn cluster(&mut self) -> &mut Threads<Raft<S>> {
         &mut self.cluster
     }
@@ -113,7 +111,7 @@ impl<S: StateMachine> Group<S> {
     /// Stops every node and joins its thread, as dropping the group does.
     ///
     /// # Panics
-    /// When a node panicked, with what it said.
+    /// Panics with the node's panic message if a node panicked.
     pub fn shutdown(self) {
         let Self { cluster, watch, calls, .. } = self;
         cluster.shutdown();
@@ -127,13 +125,13 @@ impl<S: StateMachine> Group<S> {
 /// | setting | default |
 /// |---|---|
 /// | [`nodes`](Builder::nodes), [`members`](Builder::members) | three |
-/// | [`config`](Builder::config) | that of [`Config::new`] |
-/// | [`options`](Builder::options) | those of [`Options::default`] |
-/// | [`directory`](Builder::directory) | none: its disks are memory |
+/// | [`config`](Builder::config) | [`Config::new`] |
+/// | [`options`](Builder::options) | [`Options::default`] |
+/// | [`directory`](Builder::directory) | none: data is kept in memory |
 /// | [`timeout`](Builder::timeout) | 10 s |
 /// | [`outstanding_max`](Builder::outstanding_max) | 8192 |
 /// | [`name`](Builder::name) | `raft` |
-#[must_use = "a group runs once it is started"]
+#[must_use = "a builder does nothing until `start` is called"]
 pub struct Builder<S: StateMachine> {
     members: Result<Members, InvalidConfig>,
     config: Config<S>,
@@ -145,13 +143,13 @@ pub struct Builder<S: StateMachine> {
 }
 
 impl<S: StateMachine> Builder<S> {
-    /// How many nodes: `n1`, `n2` and so on.
+    /// Sets the number of nodes, which are named `n1`, `n2` and so on.
     pub fn nodes(mut self, count: usize) -> Self {
         self.members = Members::first(count);
         self
     }
 
-    /// Which nodes, by name.
+    /// Sets the ids of the nodes.
     pub fn members(mut self, members: Members) -> Self {
         self.members = Ok(members);
         self
@@ -163,46 +161,48 @@ impl<S: StateMachine> Builder<S> {
         self
     }
 
-    /// How the threads run.
+    /// Sets the options of the threaded runtime.
     pub fn options(mut self, options: Options) -> Self {
         self.options = options;
         self
     }
 
-    /// Makes it durable: each node keeps a journal in a directory of its own in `path`, named after the
-    /// node (`n1`). What was acknowledged is there when a group is started in it again.
+    /// Makes the group durable. Each node keeps its journal in a subdirectory of `path` that is named after the node,
+    /// such as `n1`. A group that is restarted in the same directory recovers all acknowledged writes.
     pub fn directory(mut self, path: impl Into<PathBuf>) -> Self {
         self.directory = Some(path.into());
         self
     }
 
-    /// How long the calls of its handles try, unless the handle says otherwise.
+    /// Sets the default timeout for calls. A handle can override it.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// How many calls a handle and its clones may have under way; at least 1.
+    /// Sets the maximum number of outstanding calls of a handle and its clones. Must be at least 1.
     pub fn outstanding_max(mut self, count: usize) -> Self {
         self.outstanding_max = count;
         self
     }
 
-    /// What it is called in metrics and traces, to be told from other groups.
+    /// Sets the name that identifies this group in metrics and traces.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();
         self
     }
 
-    /// Starts it. Handles can be used at once: their calls wait for the first leader. If it is durable, its nodes have read
-    /// their journals when this returns. A minority with unusable journals stays down, and the others serve, if the group has
-    /// served before: the first time it needs all of them.
+    /// Starts the group. Handles can be used immediately, and their calls wait for the first leader.
+    ///
+    /// The nodes of a durable group have read their journals when this method returns. If a minority of the nodes
+    /// cannot use their journals, those nodes stay down and the others serve requests. A group that starts for the
+    /// first time needs all of its nodes.
     ///
     /// # Errors
-    /// [`StartError`] names the setting that makes no sense, or the journal that cannot be used.
+    /// Returns a [`StartError`] that names the invalid setting or the unusable journal.
     ///
     /// # Panics
-    /// When the system can start no more threads.
+    /// Panics if the operating system cannot start a thread.
     pub fn start(self) -> Result<Group<S>, StartError> {
         let (timeout, outstanding_max) = (self.timeout, self.outstanding_max);
         let name = Arc::from(&*self.name);
@@ -216,14 +216,14 @@ impl<S: StateMachine> Builder<S> {
         Ok(Group { cluster, watch, calls, meter, timeout, outstanding_max })
     }
 
-    /// Starts the nodes, of whatever make.
+    /// Starts the nodes, for any node type `N`.
     fn launch<N: Node>(self, config: N::Config) -> Result<Threads<N>, StartError>
     where
         N::Record: Serialize + DeserializeOwned,
     {
         let Self { members, options, directory, timeout, outstanding_max, .. } = self;
         if timeout.is_zero() {
-            return Err(InvalidConfig::new("timeout", "0", "a span above zero").into());
+            return Err(InvalidConfig::new("timeout", "0", "a nonzero duration").into());
         }
         if outstanding_max == 0 {
             return Err(InvalidConfig::new("outstanding_max", 0, "at least 1").into());

@@ -1,4 +1,4 @@
-//! Terms, places in the log, and rounds of reading.
+//! Terms, log indexes, read rounds and session ids.
 
 use std::fmt;
 
@@ -17,20 +17,20 @@ macro_rules! number {
         pub struct $name(u64);
 
         impl $name {
-            /// Before the first.
+            /// The value zero, which precedes the first real value.
             pub const ZERO: Self = Self(0);
 
-            /// Number `number`.
+            /// Creates a value from a raw number.
             pub const fn new(number: u64) -> Self {
                 Self(number)
             }
 
-            /// Its number.
+            /// Returns the raw number.
             pub const fn get(self) -> u64 {
                 self.0
             }
 
-            /// The one after it; the last one if there is none.
+            /// Returns the next value, saturating at the maximum.
             pub const fn next(self) -> Self {
                 Self(self.0.saturating_add(1))
             }
@@ -51,70 +51,75 @@ macro_rules! number {
 }
 
 number! {
-    /// A stretch of time with at most one leader (§5.1). Zero is before the first election.
+    /// A period with at most one leader (§5.1). Term zero precedes the first election.
     ///
     /// Prints as `t3`.
     Term, "t"
 }
 
 number! {
-    /// A place in the log, counted from one. Zero is before the first entry.
+    /// The index of a log entry, starting at 1. Index zero precedes the first entry.
     ///
     /// Prints as `i7`.
     LogIndex, "i"
 }
 
 number! {
-    /// A round in which a leader asks its followers whether it still leads (§8). Counted anew in
-    /// each term.
+    /// A round of messages in which a leader confirms with its followers that it is still the leader (§8). The
+    /// numbering restarts in each term.
     ///
     /// Prints as `c2`, for confirmation.
     Round, "c"
 }
 
 number! {
-    /// A client's session: the index of the entry that opened it, counted on from the first term of that
-    /// entry's [generation](Term::generation), and mixed with the name of the leader's disk. Zero is none.
+    /// The id of a client session. Zero means no session.
+    ///
+    /// The id is the index of the entry that opened the session, offset by the first term of that entry's
+    /// [generation](Term::generation), and XORed with the leader's disk id.
     ///
     /// Prints as `s7`.
     SessionId, "s"
 }
 
 number! {
-    /// A command's number in its session.
+    /// The sequence number of a command within its session.
     ///
     /// Prints as `q1`.
     Sequence, "q"
 }
 
 impl Term {
-    /// Terms from here on are refused: no cluster gets so far, and a message that claims one would
-    /// leave no term for the next election.
+    /// The lowest term that nodes reject. No cluster reaches this term by elections, and accepting arbitrarily high
+    /// terms from a message could leave no term for the next election.
     pub const LIMIT: Self = Self(1 << 62);
 
-    /// How many terms a generation has: more than elections can use up.
+    /// The number of terms per generation, which is more than elections can use up.
     const GENERATION: u64 = 1 << 40;
 
-    /// How often the cluster had to be [recovered](crate::recovery) by hand from a lost majority before
-    /// this term.
+    /// Returns the number of times that the cluster was manually [recovered](crate::recovery) from a lost majority
+    /// before this term.
     pub const fn generation(self) -> u64 {
         self.0 / Self::GENERATION
     }
 
-    /// The term in which the next generation begins when an operator recovers the cluster so many seconds after 1970; none if
-    /// there is no next one. Two recoveries, on two logs, begin two terms, of which the later counts.
+    /// Returns the starting term of the next generation, for a recovery at the Unix time `seconds`. Returns `None` if
+    /// no generation is left.
+    ///
+    /// Separate recoveries from two logs start different terms, and the later recovery wins.
     pub(crate) fn next_generation(self, seconds: u64) -> Option<Self> {
         let first = (self.generation() + 1) * Self::GENERATION;
-        // That leaves as many for elections.
+        // Leave at least half of the generation's terms for elections.
         let next = Self(first + seconds % (Self::GENERATION / 2));
         (first + Self::GENERATION <= Self::LIMIT.0).then_some(next)
     }
 }
 
 impl SessionId {
-    /// The session that the entry at `opened` opens, written by a leader on `disk`. An index alone would not do: after
-    /// a [recovery](crate::recovery) by hand, or where nodes that lost their disks begin a cluster anew, it is given out
-    /// again, and who had opened a session there would be taken for another client.
+    /// Returns the id of the session opened by the entry at `opened`, which a leader with the disk id `disk` wrote.
+    ///
+    /// The index alone would not be unique. Indexes are reused after a manual [recovery](crate::recovery), or when
+    /// nodes that lost their disks bootstrap a new cluster, and an old client would then be mistaken for a new client.
     pub(crate) const fn of(opened: Position, disk: DiskId) -> Self {
         Self(disk.get() ^ (opened.term.generation() * Term::GENERATION + opened.index.get()))
     }
@@ -127,36 +132,36 @@ impl From<Term> for Epoch {
 }
 
 impl LogIndex {
-    /// The place before it; zero if there is none.
+    /// Returns the previous index, saturating at zero.
     pub const fn prev(self) -> Self {
         Self(self.0.saturating_sub(1))
     }
 
-    /// The place `count` further on; the last one if there is none.
+    /// Returns this index plus `count`, saturating at the maximum.
     pub const fn plus(self, count: usize) -> Self {
         Self(self.0.saturating_add(count as u64))
     }
 
-    /// How many places lie after `earlier` up to here; zero if `earlier` is not earlier.
+    /// Returns this index minus `earlier`, saturating at zero.
     pub const fn since(self, earlier: Self) -> usize {
         self.0.saturating_sub(earlier.0) as usize
     }
 }
 
-/// Where a log ends, or an entry stands.
+/// The term and index of a log entry.
 ///
-/// Ordered by term, then by index: the greater of two logs' last positions is that of the log which
-/// is more up to date (§5.4.1). Prints as `i7@t3`.
+/// Positions are ordered by term, then by index. Of two logs, the log with the greater last position is more up to date
+/// (§5.4.1). Prints as `i7@t3`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Position {
-    /// The term of the entry there.
+    /// The term of the entry.
     pub term: Term,
-    /// Its index.
+    /// The index of the entry.
     pub index: LogIndex,
 }
 
 impl Position {
-    /// Before the first entry of every log.
+    /// The position before the first entry of every log.
     pub const ZERO: Self = Self { term: Term::ZERO, index: LogIndex::ZERO };
 }
 
@@ -170,12 +175,12 @@ impl fmt::Debug for Position {
 mod tests {
     use super::*;
 
-    /// Two recoveries of a cluster must not begin two terms of one number: logs that differ would be taken for equal.
+    /// Two recoveries must not start the same term, or differing logs would be treated as equal.
     #[test]
-    fn the_later_recovery_counts() {
+    fn later_recovery_starts_a_higher_term() {
         let [first, second] = [5, 6].map(|seconds| Term::new(3).next_generation(seconds).unwrap());
         assert!(first < second && second.generation() == 1);
-        // Whatever a clock says, there are terms left for elections.
+        // Terms remain for elections regardless of the clock's value.
         let last = Term::new(3).next_generation(u64::MAX).unwrap();
         assert_eq!(Term::new(last.get() + Term::GENERATION / 2).generation(), 1);
         assert_eq!(Term::new(Term::LIMIT.get() - 1).next_generation(0), None);

@@ -1,7 +1,7 @@
-//! The properties of figure 3, as code to run after every simulated step.
+//! Checks of the safety properties of figure 3, to be run after every simulated step.
 //!
-//! A [`Monitor`] sees every node as it is, which no node can, and remembers what it saw. It looks
-//! only at what is new, so that it may look often.
+//! A [`Monitor`] has a global view of all nodes and remembers their earlier states. It checks only the changes since
+//! the last observation, so frequent observations are cheap.
 
 mod configurations;
 mod recovered;
@@ -21,13 +21,13 @@ pub use self::witnesses::{BOUNDED_WITNESSES, WITNESSES_APART};
 use self::witnesses::{agree, agrees_more};
 use crate::{Entry, LogIndex, Raft, StateMachine, Term};
 
-/// A property that does not hold.
+/// A violation of a safety property.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{guarantee}: {what}")]
 pub struct Violation {
-    /// Which property.
+    /// The name of the violated property.
     pub guarantee: &'static str,
-    /// What contradicts it.
+    /// A description of the state that violates the property.
     pub what: String,
 }
 
@@ -41,40 +41,41 @@ pub const LOG_MATCHING: &str = "log matching";
 /// "If a log entry is committed in a given term, then that entry will be present in the logs of the
 /// leaders for all higher-numbered terms."
 pub const LEADER_COMPLETENESS: &str = "leader completeness";
-/// "If a server has applied a log entry at a given index to its state machine, no other server will
-/// ever apply a different log entry for the same index." Checked of commit, which comes first.
+/// "If a server has applied a log entry at a given index to its state machine, no other server will ever apply a
+/// different log entry for the same index." The check uses the commit index, because an entry is committed before it is
+/// applied.
 pub const STATE_MACHINE_SAFETY: &str = "state-machine safety";
-/// While a node runs, its term, commit index and applied index never go back, it applies nothing
-/// that is not committed, its commit index lies in its log, and what it committed stays there.
+/// While a node runs, its term, commit index and applied index never decrease. The node applies only committed entries,
+/// its commit index lies within its log, and it never truncates a committed entry.
 pub const NO_WAY_BACK: &str = "no way back";
-/// What a node has dropped from its log, because a snapshot covers it, was committed, and its log goes on after it
-/// (§7). A snapshot's sessions remember no output that its client has seen.
+/// A node compacts only committed entries, and its log continues from the compacted prefix (§7). The sessions in a
+/// snapshot contain no output that the client has already received.
 pub const SNAPSHOTS_OF_COMMITTED: &str = "snapshots of what is committed";
-/// While a node runs, it votes for one candidate in a term at most.
+/// While a node runs, it votes for at most one candidate per term.
 pub const ONE_VOTE: &str = "one vote a term";
 
-/// Watches a cluster for violations of figure 3.
+/// Checks a cluster for violations of the properties of figure 3.
 ///
-/// Between two observations a node may crash and restart: term, vote and commit index may be lower
-/// then, as far as its disk allows. That is not taken for a violation; what follows from a vote or
-/// an entry that was promised and forgotten is.
+/// A node may crash and restart between two observations. Its term, vote and commit index may then revert to the state
+/// on its disk, which is not a violation. The consequences of losing a promised vote or an acknowledged entry are
+/// reported as violations.
 pub struct Monitor<S: StateMachine> {
     leaders: BTreeMap<Term, NodeId>,
-    /// None while that node is compared with the rest.
+    /// The last observed state of each node. A value is `None` while that node is being checked against the others.
     nodes: BTreeMap<NodeId, Option<Box<Seen<S::Command>>>>,
-    /// For each place in the log, every entry that was ever seen there.
+    /// For each log index, every entry that was ever observed at that index.
     entries: Vec<Vec<Known<S::Command>>>,
-    /// The committed log, and in which term at the latest each entry was committed.
+    /// The committed log, with an upper bound on the term in which each entry was committed.
     committed: Vec<(Arc<Entry<S::Command>>, Term)>,
 }
 
-/// An entry that was seen, and the term of the one before it.
+/// An observed entry and the term of its predecessor.
 struct Known<C> {
     entry: Arc<Entry<C>>,
     before: Term,
 }
 
-/// One node when it was last looked at.
+/// The state of a node at its last observation.
 struct Seen<C> {
     life: u64,
     truncations: u64,
@@ -83,16 +84,16 @@ struct Seen<C> {
     leads: bool,
     commit: LogIndex,
     applied: LogIndex,
-    /// How many entries its snapshot has taken the place of.
+    /// The number of entries that the node has compacted.
     base: usize,
-    /// Its log; where it has dropped entries, those that were committed there.
+    /// The node's log, with the compacted prefix filled in from the committed log.
     log: Vec<Arc<Entry<C>>>,
-    /// Those in `log`.
+    /// The configurations in `log`.
     configured: Configured,
 }
 
 impl<S: StateMachine> Monitor<S> {
-    /// Has seen nothing.
+    /// Creates a monitor that has not observed any node.
     pub fn new() -> Self {
         Self {
             leaders: BTreeMap::new(),
@@ -102,10 +103,10 @@ impl<S: StateMachine> Monitor<S> {
         }
     }
 
-    /// Looks at `nodes`: all that are up. A node may be missing at any time.
+    /// Checks `nodes`, which should be all running nodes. A node may be omitted from any observation.
     ///
     /// # Errors
-    /// The first violation found. What is observed after that means nothing.
+    /// Returns the first violation found. The results of later observations are meaningless.
     pub fn observe<'a>(
         &mut self,
         nodes: impl IntoIterator<Item = (NodeId, &'a Raft<S>)>,
@@ -113,10 +114,10 @@ impl<S: StateMachine> Monitor<S> {
         nodes.into_iter().try_for_each(|(id, node)| self.observe_node(id, node))
     }
 
-    /// Looks at one node: enough after a step that only this node took.
+    /// Checks a single node. This is sufficient after a step that involved only this node.
     ///
     /// # Errors
-    /// As [`observe`](Monitor::observe).
+    /// The same as for [`observe`](Monitor::observe).
     pub fn observe_node(&mut self, id: NodeId, node: &Raft<S>) -> Result<(), Violation> {
         let known = self.nodes.entry(id).or_default().take();
         let known = known.filter(|seen| seen.life == node.reads.life);
@@ -126,12 +127,12 @@ impl<S: StateMachine> Monitor<S> {
         result
     }
 
-    /// The committed log, as far as it was seen.
+    /// Returns the committed entries observed so far.
     pub fn committed(&self) -> impl ExactSizeIterator<Item = &Arc<Entry<S::Command>>> {
         self.committed.iter().map(|(entry, _)| entry)
     }
 
-    /// Every leader that was seen, by term.
+    /// Returns every observed leader, ordered by term.
     pub fn leaders(&self) -> impl ExactSizeIterator<Item = (Term, NodeId)> + '_ {
         self.leaders.iter().map(|(&term, &leader)| (term, leader))
     }
@@ -155,7 +156,7 @@ impl<S: StateMachine> Monitor<S> {
         witnesses::check(id, node)
     }
 
-    /// Takes over what is new in the node's log.
+    /// Checks and records the changes to the node's log.
     fn compare_log(
         &mut self,
         id: NodeId,
@@ -173,7 +174,8 @@ impl<S: StateMachine> Monitor<S> {
                 return violated(LEADER_APPEND_ONLY, what);
             }
             if same < seen.commit.since(LogIndex::ZERO) {
-                let what = format!("{id} dropped {:?}, committed", seen.log[same].position());
+                let what =
+                    format!("{id} dropped the committed entry {:?}", seen.log[same].position());
                 return violated(NO_WAY_BACK, what);
             }
             seen.log.truncate(same);
@@ -193,10 +195,10 @@ impl<S: StateMachine> Monitor<S> {
         Ok(())
     }
 
-    /// A node has dropped what a snapshot covers, its own or one that it was sent.
+    /// Checks the entries that the node has compacted, after taking or installing a snapshot.
     ///
-    /// It may have committed some of it in the very step in which it died, unseen: then those are the entries that
-    /// stand there by log matching.
+    /// The node may have committed some of these entries in the step in which it crashed, so the monitor never saw the
+    /// commit. Those entries are inferred by log matching.
     fn compare_base(
         &mut self,
         id: NodeId,
@@ -223,7 +225,8 @@ impl<S: StateMachine> Monitor<S> {
             Some((entry, _)) if entry.position() == base => {}
             found => {
                 let found = found.map(|(entry, _)| entry.position());
-                let what = format!("{id} dropped all up to {base:?}, committed there is {found:?}");
+                let what =
+                    format!("{id} compacted up to {base:?}, but the committed log has {found:?}");
                 return violated(SNAPSHOTS_OF_COMMITTED, what);
             }
         }
@@ -235,8 +238,8 @@ impl<S: StateMachine> Monitor<S> {
         Ok(())
     }
 
-    /// Everything up to place `upto`, where an entry of `last` stands, was committed, in `term` at the
-    /// latest. Does nothing if that does not fit what was seen.
+    /// Records that the log up to index `upto`, whose entry has the term `last`, was committed no later than `term`.
+    /// Does nothing if that contradicts the observed entries.
     fn learn_committed(&mut self, upto: usize, last: Term, term: Term) {
         let mut before = last;
         let mut chain = Vec::new();
@@ -251,8 +254,8 @@ impl<S: StateMachine> Monitor<S> {
         }
     }
 
-    /// Log matching, by induction: what has the same index and term is the same, and so is the term
-    /// of what stands before it. Returns it as it was first seen.
+    /// Checks log matching by induction: entries with the same index and term must be equal, and so must the terms of
+    /// their predecessors. Returns the monitor's shared copy of the entry.
     fn match_entry(
         &mut self,
         id: NodeId,
@@ -285,7 +288,7 @@ impl<S: StateMachine> Monitor<S> {
         Ok(Arc::clone(&known.entry))
     }
 
-    /// A node has become leader.
+    /// Checks election safety and leader completeness for a new leader.
     fn welcome(&mut self, id: NodeId, seen: &Seen<S::Command>) -> Result<(), Violation> {
         let first = *self.leaders.entry(seen.term).or_insert(id);
         if first != id {
@@ -308,7 +311,7 @@ impl<S: StateMachine> Monitor<S> {
                 Some((first, _)) if agrees_more(first, entry) => *first = Arc::clone(entry),
                 Some((first, _)) if same(first, entry) => {}
                 Some((first, _)) => {
-                    let what = format!("{id} commits {entry:?}, another node {first:?}");
+                    let what = format!("{id} commits {entry:?}, another node committed {first:?}");
                     return violated(STATE_MACHINE_SAFETY, what);
                 }
                 None => {
@@ -349,7 +352,7 @@ impl<C> Seen<C> {
     }
 }
 
-/// What holds between two looks at one running node, and at each.
+/// Checks the `NO_WAY_BACK` and `ONE_VOTE` properties against the previous observation of a running node.
 fn no_way_back<S: StateMachine>(
     id: NodeId,
     node: &Raft<S>,
@@ -375,7 +378,7 @@ fn no_way_back<S: StateMachine>(
     Ok(())
 }
 
-/// A leader of a later term than that in which `entry` was committed must hold it.
+/// Checks that `leader` has `entry` if the leader's term is later than the term in which the entry was committed.
 fn complete<C: Eq + std::fmt::Debug>(
     id: NodeId,
     leader: &Seen<C>,

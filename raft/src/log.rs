@@ -1,4 +1,4 @@
-//! The log, how much of it has reached the disk, and the configurations in it.
+//! The in-memory log, which also tracks durability and the configurations in its entries.
 
 pub(crate) mod deferred_free;
 pub(crate) mod entries;
@@ -16,36 +16,35 @@ use crate::membership::configuration::Configuration;
 use crate::membership::history::{ConfigurationHistory, EffectiveConfiguration};
 use crate::{Entry, LogIndex, Position, Term};
 
-/// The entries of one node, from a base on: what is before it is in a snapshot (§7).
+/// The log entries of a node. Entries up to the base have been compacted into a snapshot (§7).
 ///
-/// Guarantees:
-/// 1. the first entry follows the base, each other one the one before it: there are no gaps;
-/// 2. terms never decrease from one entry to the next;
-/// 3. `base <= durable <= saved <= last`;
-/// 4. what is saved is in runs;
-/// 5. the latest configuration is that of the last entry here that holds one; if none does, that of
-///    the base;
-/// 6. `last` is the position of the last entry; of the base, if none is here.
+/// Invariants:
+/// 1. The entries follow the base without gaps.
+/// 2. Terms never decrease from one entry to the next.
+/// 3. `base <= durable <= saved <= last`.
+/// 4. All saved entries are in `runs`.
+/// 5. The latest configuration is that of the last configuration entry, or that of the base if there is no such entry.
+/// 6. `last` is the position of the last entry, or the base if there are no entries.
 #[derive(Debug, Clone)]
 pub(crate) struct Log<C> {
-    /// Where the last entry stood that is not here any more; zero while all are. It is committed.
+    /// The position of the last compacted entry, or zero if nothing is compacted. The base is always committed.
     base: Position,
-    /// Where the log ends, asked for at every turn.
+    /// The position of the last entry, cached because it is read constantly.
     last: Position,
-    /// What follows the base, without a gap, but for the tail.
+    /// The entries between the base and the tail.
     runs: Vec<Run<C>>,
-    /// The last entries: what was proposed since runs were last made.
+    /// The newest entries, which have been proposed but not yet grouped into runs.
     tail: Vec<Entry<C>>,
-    /// What is no part of the log any more.
+    /// Compacted entries that have not been freed yet.
     dropped: DeferredFree<C>,
     /// The last index that has been handed to the disk, which may not have synced it yet.
     saved: LogIndex,
     /// The last index that will survive any crash.
     durable: LogIndex,
-    /// What has been handed to the disk and is not known to be durable: up to which index the log
-    /// is, once so many records are. Ascending in the count.
+    /// The writes that are not known to be durable, in ascending order of record count. Once that number of records is
+    /// durable, the log is durable up to the paired index.
     unsynced: VecDeque<(PersistCount, LogIndex)>,
-    /// How often a tail was dropped.
+    /// The number of times that a suffix was truncated.
     truncations: u64,
     history: ConfigurationHistory,
 }
@@ -75,7 +74,7 @@ impl<C> Clone for Slices<'_, C> {
 }
 
 impl<C> Log<C> {
-    /// An empty one.
+    /// Creates an empty log.
     pub(crate) fn new(history: ConfigurationHistory) -> Self {
         Self {
             base: Position::ZERO,
@@ -91,22 +90,22 @@ impl<C> Log<C> {
         }
     }
 
-    /// The configuration in effect, and those before it.
+    /// Returns the current configuration and its predecessors.
     pub(crate) fn history(&self) -> &ConfigurationHistory {
         &self.history
     }
 
-    /// The configuration in effect.
+    /// Returns the current configuration.
     pub(crate) fn effective(&self) -> &EffectiveConfiguration {
         self.history.latest()
     }
 
-    /// The first configuration is known by its disks now.
+    /// Replaces the initial configuration with `first`, which includes the voters' disk ids.
     pub(crate) fn found(&mut self, first: Configuration) {
         self.history.found(first);
     }
 
-    /// Where the last entry stood that is not here any more.
+    /// Returns the position of the last compacted entry.
     pub(crate) fn base(&self) -> Position {
         self.base
     }
@@ -123,7 +122,7 @@ impl<C> Log<C> {
         self.last
     }
 
-    /// How many entries are here.
+    /// Returns the number of entries after the base.
     pub(crate) fn len(&self) -> usize {
         self.last_index().since(self.base.index)
     }
@@ -132,12 +131,12 @@ impl<C> Log<C> {
         self.durable
     }
 
-    /// The last index that has been handed to the disk.
+    /// Returns the last index that has been handed to the disk.
     pub(crate) fn saved_index(&self) -> LogIndex {
         self.saved
     }
 
-    /// What is on its way to the disk; see the field.
+    /// Returns the writes that are not known to be durable.
     pub(crate) fn unsynced(&self) -> &VecDeque<(PersistCount, LogIndex)> {
         &self.unsynced
     }
@@ -158,10 +157,10 @@ impl<C> Log<C> {
         run.get(index.since(run.first_index()))
     }
 
-    /// Which run holds the entry at `index`, if one does.
+    /// Returns the offset in `runs` of the run that contains `index`, assuming that such a run exists.
     fn run_at(&self, index: LogIndex) -> usize {
         let count = self.runs.len();
-        // It is one of the last few, nearly always.
+        // Search from the end, because the entry is almost always in one of the last runs.
         if self.runs.last().is_none_or(|run| run.first_index() <= index) {
             return count.saturating_sub(1);
         }
@@ -174,8 +173,7 @@ impl<C> Log<C> {
         start + found.saturating_sub(1)
     }
 
-    /// The term of the entry at `index`, the base's among them; none after the last entry, and none
-    /// before the base, of which nothing is known but that it is committed.
+    /// Returns the term at `index`, which may be the base. Returns `None` before the base or after the last entry.
     pub(crate) fn term_at(&self, index: LogIndex) -> Option<Term> {
         for known in [self.last, self.base] {
             if index == known.index {
@@ -185,7 +183,7 @@ impl<C> Log<C> {
         self.get(index).map(|entry| entry.term)
     }
 
-    /// At most `max` entries from `from` on, or from the first that is here if that is later.
+    /// Returns at most `max` entries, starting at `from` or at the first uncompacted entry, whichever is later.
     pub(crate) fn slice(
         &self,
         from: LogIndex,
@@ -194,7 +192,7 @@ impl<C> Log<C> {
         self.slices(from, max).flatten()
     }
 
-    /// The same, as many at a time as lie together.
+    /// Like `slice`, but yields contiguous slices of entries.
     pub(crate) fn slices(&self, from: LogIndex, max: usize) -> Slices<'_, C> {
         let from = from.max(self.base.index.next());
         if self.tail.is_empty() {
@@ -207,10 +205,10 @@ impl<C> Log<C> {
         Slices { in_runs: self.parts(from, max), tail: &self.tail[start..end] }
     }
 
-    /// As [`slice`](Self::slice), shared; without the tail.
+    /// Like [`slice`](Self::slice), but returns shared entries and excludes the tail.
     pub(crate) fn share(&self, from: LogIndex, max: usize) -> Entries<C> {
         match self.runs.last() {
-            // What came since the last flush is one run, unless it was much.
+            // Fast path: the entries since the last flush form a single run, unless there are many.
             Some(run) if run.first_index() == from && run.len() <= max => run.clone().into(),
             _ => Entries::of(self.parts(from, max)),
         }
@@ -222,14 +220,15 @@ impl<C> Log<C> {
         parts(runs, skip, max)
     }
 
-    /// How many of `entries` are here: by log matching, a first part (§5.3).
+    /// Returns the number of `entries` that are already in this log. By log matching, they form a prefix (§5.3).
     pub(crate) fn held_of(&self, entries: &Entries<C>) -> usize {
         entries.iter().take_while(|entry| self.term_at(entry.index) == Some(entry.term)).count()
     }
 
-    /// The last position, at or before `index`, with a term not above `term`: a log that has `term` at `index` or
-    /// before agrees with this log there at the latest (§5.3, "by term"). The base if no entry here is such; `index`
-    /// itself, of an unknown term, if it is before that.
+    /// Returns the last position at or before `index` whose term is at most `term`.
+    ///
+    /// Another log that has `term` at `index` cannot match this log at any later position up to `index` (§5.3, "by
+    /// term"). Returns the base if no entry qualifies. If `index` is before the base, returns `index` with term zero.
     pub(crate) fn agree_at_most(&self, index: LogIndex, term: Term) -> Position {
         if index < self.base.index {
             return Position { term: Term::ZERO, index };
@@ -246,7 +245,7 @@ impl<C> Log<C> {
         self.get(least).map_or(self.base, Entry::position)
     }
 
-    /// Appends an entry that is yet to be saved.
+    /// Appends an entry that has not been saved yet.
     pub(crate) fn push(&mut self, entry: Entry<C>) {
         debug_assert_eq!(entry.index, self.last_index().next(), "no gaps");
         debug_assert!(entry.term >= self.last().term, "terms never decrease");
@@ -255,7 +254,7 @@ impl<C> Log<C> {
         self.tail.push(entry);
     }
 
-    /// Appends entries that are yet to be saved.
+    /// Appends entries that have not been saved yet.
     pub(crate) fn extend(&mut self, entries: Entries<C>) {
         entries.iter().for_each(|entry| self.history.appended(entry));
         self.seal_tail();
@@ -263,20 +262,20 @@ impl<C> Log<C> {
         entries.append_to(&mut self.runs);
     }
 
-    /// Makes runs of the tail.
+    /// Moves the entries of the tail into runs.
     #[inline]
     fn seal_tail(&mut self) {
         match self.tail.len() {
             0 => {}
-            // One command at a time: its client waits for it, so this case is kept fast.
+            // Fast path for a single command, whose client is waiting for it.
             1 => self.runs.extend(self.tail.pop().map(Run::from)),
             _ => self.runs.extend(runs_of(&mut self.tail)),
         }
     }
 
-    /// Drops everything after `index`, which is not before the base.
+    /// Removes all entries after `index`, which must not be before the base.
     pub(crate) fn truncate_after(&mut self, index: LogIndex) {
-        debug_assert!(index >= self.base.index, "what is before the base is committed");
+        debug_assert!(index >= self.base.index, "entries up to the base are committed");
         if index >= self.last_index() {
             return;
         }
@@ -296,10 +295,10 @@ impl<C> Log<C> {
         }
     }
 
-    /// Drops the entries up to `index`, which is saved, and makes it the base (§7).
+    /// Removes the entries up to `index`, which must be saved, and makes `index` the base (§7).
     pub(crate) fn compact(&mut self, index: LogIndex) {
         let Some(term) = self.term_at(index) else { return };
-        debug_assert!(index <= self.saved, "the disk has what is dropped");
+        debug_assert!(index <= self.saved, "only saved entries are compacted");
         let whole = self.runs.partition_point(|run| run.end_index() <= index.next());
         self.dropped.take(self.runs.drain(..whole), self.last.index);
         if let Some(run) = self.runs.first_mut() {
@@ -310,15 +309,16 @@ impl<C> Log<C> {
         self.durable = self.durable.max(index);
     }
 
-    /// Lets go of some of what was dropped: see [`dropped`](crate::log::deferred_free).
+    /// Frees some of the compacted entries (see [`dropped`](crate::log::deferred_free)).
     pub(crate) fn free_some(&mut self) {
         self.dropped.free_some(self.last.index);
     }
 
-    /// Begins anew after `base`, which a snapshot covers. What follows it here is kept if the entry
-    /// there is the same; else it conflicts with what is committed, and all of it goes (§7, figure
-    /// 13: 6 and 7). The snapshot says which configuration was in effect at the base, and from which
-    /// index. `keeps_conflict` is for a planted bug.
+    /// Resets the log to start after `base`, the last position of a snapshot.
+    ///
+    /// If the log has a matching entry at `base`, the later entries are kept. Otherwise the whole log is discarded (§7,
+    /// figure 13, steps 6 and 7). `configuration` is the snapshot's configuration, which took effect at the index
+    /// `since`. `keeps_conflict` enables a planted bug.
     pub(crate) fn restart(
         &mut self,
         base: Position,
@@ -342,19 +342,19 @@ impl<C> Log<C> {
         }
     }
 
-    /// What has not been handed to the disk yet; none if nothing.
+    /// Returns the entries that have not been handed to the disk, or `None` if there are none.
     pub(crate) fn unsaved(&mut self) -> Option<Entries<C>> {
         self.seal_tail();
         (self.saved < self.last.index).then(|| self.share(self.saved.next(), usize::MAX))
     }
 
-    /// Everything up to the end was handed to the disk, as the record that makes `count`.
+    /// Records that all entries have been handed to the disk, and are durable once `count` records are.
     pub(crate) fn saved(&mut self, count: PersistCount) {
         self.saved = self.last_index();
         self.unsynced.push_back((count, self.saved));
     }
 
-    /// The first `count` records are durable.
+    /// Records that the first `count` records are durable.
     pub(crate) fn synced(&mut self, count: PersistCount) {
         while let Some(&(needed, upto)) = self.unsynced.front() {
             if needed > count {
@@ -365,7 +365,7 @@ impl<C> Log<C> {
         }
     }
 
-    /// All that is here came from the disk.
+    /// Marks all entries as saved and durable, after they were read from the disk.
     pub(crate) fn recovered(&mut self) {
         self.saved = self.last_index();
         self.durable = self.saved;
@@ -383,20 +383,20 @@ mod tests {
     use crate::mutants::Planted;
 
     fn voters() -> Configuration {
-        Configuration::of(Members::first(3).expect("three are some").iter())
+        Configuration::of(Members::first(3).expect("three members are valid").iter())
     }
 
     fn empty<C>() -> Log<C> {
-        let members = Members::first(3).expect("three are some");
+        let members = Members::first(3).expect("three members are valid");
         Log::new(ConfigurationHistory::new(members, voters(), Planted::default()))
     }
 
-    /// What is done to a log. Numbers are taken modulo what makes sense.
+    /// An operation on a log. Indexes are reduced modulo the valid range.
     #[derive(Clone, Debug)]
     enum Step {
-        /// So many entries are proposed, one after the other, in a term so much later.
+        /// Pushes the given number of entries individually, after increasing the term by the second value.
         Push(usize, u64),
-        /// So many come at once, in a term so much later.
+        /// Appends the given number of entries at once, after increasing the term by the second value.
         Extend(usize, u64),
         Save,
         Truncate(usize),
@@ -416,10 +416,10 @@ mod tests {
         ]
     }
 
-    /// A log, and the plain list that it must be equal to.
+    /// A log, and the plain list that serves as its model.
     struct Pair {
         log: Log<u64>,
-        /// Every entry since the first, those before the base too.
+        /// All entries, including those before the base.
         plain: Vec<Entry<u64>>,
         value: u64,
         records: u64,
@@ -477,7 +477,7 @@ mod tests {
                     let since = (LogIndex::ZERO, Arc::new(voters()));
                     self.log.restart(base, since, false);
                     let base = Entry { term: last.term.next(), index, payload: Payload::Noop };
-                    // What a snapshot covers and this node has never seen.
+                    // Placeholders for the snapshot's entries, which this node has never seen.
                     self.plain.resize(index.since(LogIndex::ZERO), base);
                 }
             }
@@ -508,10 +508,9 @@ mod tests {
     }
 
     proptest! {
-        /// The log is the plain list that it stands for, however it is cut up, and whatever was
-        /// dropped, truncated, compacted or replaced before.
+        /// The log matches the model however it is split into runs, after any truncations, compactions and restarts.
         #[test]
-        fn a_log_is_the_list_of_its_entries(steps in prop::collection::vec(step(), 1..40)) {
+        fn log_matches_a_plain_list_of_entries(steps in prop::collection::vec(step(), 1..40)) {
             let log = empty();
             let mut pair = Pair { log, plain: Vec::new(), value: 0, records: 0 };
             for step in steps {
@@ -521,9 +520,9 @@ mod tests {
         }
     }
 
-    /// What is compacted goes as more comes, and one entry that is kept keeps no more than its run.
+    /// Compacted entries are freed as new entries arrive. A remaining entry retains only its own run.
     #[test]
-    fn what_is_compacted_is_let_go() {
+    fn compacted_entries_are_freed_incrementally() {
         let mut log = empty();
         let more = |log: &mut Log<Arc<()>>, command: &Arc<()>| {
             for _ in 0..1_000 {
@@ -537,7 +536,7 @@ mod tests {
         let (early, late) = (Arc::new(()), Arc::new(()));
         more(&mut log, &early);
         log.compact(LogIndex::new(999));
-        assert_eq!(Arc::strong_count(&early), 1 + 1_000, "not all at once");
+        assert_eq!(Arc::strong_count(&early), 1 + 1_000, "compaction defers freeing");
         more(&mut log, &late);
         assert_eq!(Arc::strong_count(&early), 1 + 1_000 % 128);
     }

@@ -1,4 +1,4 @@
-//! What a user of the library writes.
+//! The `StateMachine` trait, which users of the library implement.
 
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -9,50 +9,60 @@ use serde::de::DeserializeOwned;
 
 use crate::{LogIndex, Snapshot};
 
-/// What the log is replicated for: a machine that goes from state to state by commands alone.
+/// A deterministic state machine that is replicated through the log.
 ///
-/// Every node applies the same commands in the same order to a clone of the same first state, so
-/// **[`apply`](StateMachine::apply) must be a function of the state and the command**: no clock, no
-/// chance, no iteration order of a `HashMap`. After a restart a node begins again from its last
-/// snapshot, or the first state, and applies the log from there.
+/// Every node applies the same commands in the same order to a clone of the same initial state.
+/// **[`apply`](StateMachine::apply) must therefore be a function of the state and the command.** It must not depend on
+/// a clock, on randomness, or on the iteration order of a `HashMap`. After a restart, a node restores its last
+/// snapshot, or the initial state, and replays the log from there.
 pub trait StateMachine: Clone + Send + 'static {
-    /// What changes the state. Goes into the log, and between processes, in postcard's format: see
-    /// [`Image`](crate::Image) for what that cannot hold. One that could not be read back is refused when it is proposed
-    /// ([`Error::TooLarge`](crate::Error::TooLarge), and [`CallError::Unavailable`](crate::CallError::Unavailable) with
-    /// the reason). To find out, a leader reads back the first command of each shape, that is, of each way to choose
-    /// variants and to fill options and lists; in a build with debug assertions every command.
+    /// A command that changes the state.
+    ///
+    /// Commands are stored in the log and sent between processes in postcard format. See [`Image`](crate::Image) for
+    /// the types that this format cannot represent. A command that cannot be decoded again is rejected when it is
+    /// proposed: the node returns [`Error::TooLarge`](crate::Error::TooLarge), and a handle returns
+    /// [`CallError::Unavailable`](crate::CallError::Unavailable) with the reason.
+    ///
+    /// To detect this, the leader decodes the first command of each shape, where a shape is a choice of enum variants
+    /// and of filled options and lists. With debug assertions, the leader decodes every command.
     type Command: Clone + Debug + Hash + Eq + Send + Sync + Serialize + DeserializeOwned + 'static;
-    /// What a change returns to its client. In a snapshot, and thus in postcard's format too, if it was asked in a session.
+    /// The result of a command. The results of commands in a session are stored in snapshots, also in postcard format.
     type Output: Clone + Debug + Send + Serialize + DeserializeOwned + 'static;
-    /// What asks about the state. Does not go into the log.
+    /// A read-only request. Queries are not stored in the log.
     type Query: Clone + Debug + Hash + Send + 'static;
-    /// What a query returns.
+    /// The result of a query.
     type Answer: Clone + Debug + Send + 'static;
-    /// How its state is written down and read back: [`Image<Self>`](crate::Image) for a machine that
-    /// is serializable and not too large to be cloned.
+    /// The type that saves and restores the state. Use [`Image<Self>`](crate::Image) if the state machine is
+    /// serializable and small enough to clone.
     type Snapshot: Snapshot<Self>;
 
-    /// Carries out the committed command at `index`. Called once for each in ascending order; the
-    /// indexes in between, if any, hold no command. If it panics its node ends, and so does each other as it comes
-    /// to the command, also after a restart: what a client can ask must not panic.
+    /// Executes the committed command at `index`.
     ///
-    /// Between two commands the node sees to its messages as often as it must. During one it does nothing else, not
-    /// even show that it leads: one must take much less than the shortest election timeout.
+    /// This method is called once per command, in ascending index order. Skipped indexes hold no command.
+    ///
+    /// No command that a client can send may cause a panic. A panic stops the node, and every other node stops when it
+    /// reaches the same command, even after a restart.
+    ///
+    /// The node handles messages between commands as needed, but does nothing else during a command, not even send
+    /// heartbeats. A command must therefore take much less time than the minimum election timeout.
     fn apply(&mut self, index: LogIndex, command: &Self::Command) -> Self::Output;
 
-    /// Answers `query` from the state as it is. If it panics the call ends with
-    /// [`QueryPanicked`](crate::CallError::QueryPanicked), and the node goes on.
+    /// Answers `query` from the current state. If this method panics, the call fails with
+    /// [`QueryPanicked`](crate::CallError::QueryPanicked) and the node keeps running.
     ///
-    /// The node waits meanwhile, as in `apply`, and a read that is not answered within a second is asked of another
-    /// node, too. To search for longer, answer with a clone that shares the state, and search that.
+    /// Like `apply`, a query blocks the node, and the client resends a read to another node if no answer arrives within
+    /// a second. For a long search, return a cheap clone that shares the state, and search the clone.
     fn query(&self, query: &Self::Query) -> Self::Answer;
 
-    /// About how many bytes `command` takes, for the limits of the configuration, and for the log to
-    /// know when it has grown enough for a snapshot. It must be a function of the command alone, and not much
-    /// less than what the command takes when written: what is too large for a message would never arrive.
+    /// Returns the approximate size of `command` in bytes. The size is used for the configured limits, and to decide
+    /// when the log has grown enough for a snapshot.
     ///
-    /// By default it is written to find out, some three times at the leader. A machine that knows it from a length
-    /// or two is asked quicker. `usize::MAX` is that of a command which cannot be written, and is refused.
+    /// The result must depend only on the command. It must not be much smaller than the encoded size, because a message
+    /// that is too large is never delivered. `usize::MAX` means that the command cannot be encoded, and the command is
+    /// rejected.
+    ///
+    /// The default implementation serializes the command, and the leader calls it about three times per command.
+    /// Override it if the size can be computed more cheaply, for example from a few lengths.
     fn size_of(command: &Self::Command) -> usize {
         postcard::serialize_with_flavor(command, Size::default()).unwrap_or(usize::MAX)
     }

@@ -1,4 +1,4 @@
-//! Which nodes vote and learn (§6; chapter 4 of the thesis): configurations, their changes, and how a cluster begins.
+//! Cluster membership (§6; chapter 4 of the thesis): configurations, membership changes and bootstrap.
 
 pub(crate) mod bootstrap;
 pub(crate) mod catch_up;

@@ -1,4 +1,4 @@
-//! What nodes tell each other.
+//! The messages that nodes exchange.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,138 +7,139 @@ use crate::log::size::payload_size;
 use crate::snapshot::{Chunk, SnapshotId};
 use crate::{DiskId, Entry, Identity, Kind, LogIndex, Position, Round, StateMachine, Term};
 
-/// What nodes tell each other. Every message but [`Message::Hello`] carries its sender's term, and what
-/// is counted carries its sender's identity.
+/// A message between nodes. Every message except [`Message::Hello`] carries the sender's term, and every message that
+/// counts towards a quorum carries the sender's identity.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message<C> {
-    /// A candidate asks for a vote (RequestVote, figure 2). Answered by [`Message::Vote`].
+    /// A candidate's request for a vote (RequestVote, figure 2). The response is [`Message::Vote`].
     RequestVote {
         /// The candidate's term.
         term: Term,
-        /// Where its log ends.
+        /// The position of the candidate's last log entry.
         last: Position,
-        /// Its leader told it to stand: voters need not stay with that leader (§3.10 of the thesis).
+        /// Whether the leader requested this election, which overrides leader stickiness (§3.10 of the thesis).
         transfer: bool,
     },
-    /// The answer to [`Message::RequestVote`].
+    /// The response to [`Message::RequestVote`].
     Vote {
         /// The voter's term.
         term: Term,
-        /// Whether the vote in that term is the candidate's. It is on the voter's disk.
+        /// Whether the voter has granted the candidate its vote in that term. A granted vote is durable.
         granted: bool,
         /// The voter's identity.
         by: Identity,
     },
-    /// A leader replicates, or shows that it is there (AppendEntries, figure 2). Answered by
-    /// [`Message::Appended`]; several of one leader that arrive together may be answered as one.
+    /// Log entries or a heartbeat from the leader (AppendEntries, figure 2). The response is [`Message::Appended`].
+    /// Several appends from one leader that arrive together may share a single response.
     Append(Append<C>),
-    /// The answer to [`Message::Append`].
+    /// The response to [`Message::Append`].
     Appended {
         /// The follower's term.
         term: Term,
-        /// The round that the append belonged to.
+        /// The read round of the append.
         round: Round,
-        /// What came of it.
+        /// The result of the append.
         outcome: Appended,
         /// The sender's identity.
         by: Identity,
     },
-    /// A node asks whether it would get a vote in the next term (§9.6 of the thesis). Answered by
-    /// [`Message::PreVoted`], and by [`Message::Lent`] too if the voter's log is ahead.
+    /// A request to check whether the sender would get a vote in the next term (§9.6 of the thesis). The response is
+    /// [`Message::PreVoted`], followed by [`Message::Lent`] if the voter's log is ahead.
     PreVote {
-        /// The term that the asker is in. The receiver does not take it over.
+        /// The pre-candidate's current term. The receiver does not adopt it.
         term: Term,
-        /// Where its log ends.
+        /// The position of the pre-candidate's last log entry.
         last: Position,
-        /// Where its log may agree with others at the latest.
+        /// The latest position at which the pre-candidate's log may match the voter's log.
         agrees: Position,
     },
-    /// The answer to [`Message::PreVote`].
+    /// The response to [`Message::PreVote`].
     PreVoted {
         /// The voter's term.
         term: Term,
-        /// The term of the question.
+        /// The term in the request.
         asked: Term,
-        /// Where the asker's log ended then.
+        /// The last log position in the request.
         last: Position,
-        /// Whether the voter would vote so. It promises nothing.
+        /// Whether the voter would grant its vote. This is not a promise.
         granted: bool,
         /// The voter's identity.
         by: Identity,
     },
-    /// What the log of a node lacks that asked for a pre-vote. Never answered.
+    /// Catch-up entries that a voter sends to a pre-candidate whose log is behind. There is no response.
     Lent {
-        /// The lender's term.
+        /// The voter's term.
         term: Term,
-        /// The entry before `entries`: the receiver must hold it too.
+        /// The position before `entries`, which the receiver's log must contain.
         prev: Position,
-        /// What follows it in the lender's log.
+        /// The entries after `prev` in the voter's log.
         entries: Entries<C>,
     },
-    /// The leader tells a follower, who holds its whole log, to stand for election at once (§3.10 of
-    /// the thesis). Answered by the election.
+    /// The leader's request that an up-to-date follower start an election immediately (§3.10 of the thesis). There is
+    /// no direct response.
     TimeoutNow {
         /// The leader's term.
         term: Term,
     },
-    /// A follower asks its leader how far to wait before it reads. Answered by
-    /// [`Message::ReadFrom`], once the leader has made sure that it leads.
+    /// A follower's request for a read index. The leader responds with [`Message::ReadFrom`] after it has confirmed its
+    /// leadership.
     AskIndex {
         /// The follower's term.
         term: Term,
-        /// To be named in the answer.
+        /// The request's tag, which the response repeats.
         tag: ReadTag,
     },
-    /// The answer to [`Message::AskIndex`].
+    /// The response to [`Message::AskIndex`].
     ReadFrom {
         /// The leader's term.
         term: Term,
-        /// As in the question.
+        /// The tag of the request.
         tag: ReadTag,
-        /// What was committed before the question arrived is at or before this index. None: the receiver does not lead,
-        /// or no longer, or has too much to do.
+        /// The read index, which covers every entry committed before the request arrived. `None` if the responder is
+        /// not the leader or is overloaded.
         index: Option<LogIndex>,
     },
-    /// A leader sends a part of its snapshot to a follower that lacks entries which the leader no
-    /// longer has (InstallSnapshot, figure 13). Answered by [`Message::Installed`], or by
-    /// [`Message::Appended`] once the follower holds all that the snapshot covers.
+    /// A snapshot chunk for a follower that needs entries that the leader has compacted (InstallSnapshot, figure 13).
+    /// The response is [`Message::Installed`], or [`Message::Appended`] once the follower has everything that the
+    /// snapshot covers.
     Install(Install),
-    /// The answer to [`Message::Install`] while the snapshot is not whole.
+    /// The response to [`Message::Install`] while the snapshot is incomplete.
     Installed {
         /// The follower's term.
         term: Term,
-        /// The round that the part belonged to.
+        /// The read round of the chunk.
         round: Round,
-        /// Which snapshot.
+        /// The id of the snapshot.
         id: SnapshotId,
-        /// How far it is there.
+        /// The progress of the transfer.
         outcome: Installed,
         /// The sender's identity.
         by: Identity,
     },
-    /// A founder makes itself known to another, before it promises anything. Answered by the same.
+    /// The exchange of disk ids between initial voters, which precedes their first vote. The response is another
+    /// `Hello`.
     Hello {
-        /// The sender's disk.
+        /// The sender's disk id.
         disk: DiskId,
-        /// The first disk that it knew the receiver by. It is on the sender's disk. None in an answer: the
-        /// sender holds a log in which the receiver has no vote.
+        /// The first disk id that the sender recorded for the receiver, which is durable on the sender. In a response,
+        /// `None` means that the sender has a log in which the receiver is not a voter.
         known: Option<DiskId>,
-        /// Whether it still wants to be told the same of itself.
+        /// Whether the sender requests a response that confirms its own disk id.
         asks: bool,
     },
 }
 
-/// Which question of a follower this is. No two questions have the same.
+/// The unique id of a follower's request for a read index.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadTag {
-    /// Which life of the node asks: an answer to an earlier one would be old.
+    /// The follower's incarnation. A response to an earlier incarnation would be stale.
     pub life: u64,
-    /// Which of its questions.
+    /// The number of the request within that incarnation.
     pub number: u64,
 }
 
 impl<C> Message<C> {
-    /// The identity of a sender that promises something in this message, or refuses to; none in other messages.
+    /// Returns the sender's identity if this message grants or refuses a vote or an acknowledgement.
     pub fn identity(&self) -> Option<Identity> {
         match self {
             Self::Vote { by, .. }
@@ -157,7 +158,7 @@ impl<C> Message<C> {
         }
     }
 
-    /// The sender's term; zero where that does not matter.
+    /// Returns the sender's term, or zero for `Hello`.
     pub fn term(&self) -> Term {
         match self {
             Self::RequestVote { term, .. }
@@ -182,35 +183,34 @@ impl<C> Message<C> {
 pub struct Append<C> {
     /// The leader's term.
     pub term: Term,
-    /// The entry before `entries`: the follower must hold it too.
+    /// The position before `entries`, which the follower's log must contain.
     pub prev: Position,
-    /// What follows it; nothing in a heartbeat.
+    /// The entries after `prev`. Empty in a heartbeat.
     pub entries: Entries<C>,
-    /// How far the leader has committed; it may be beyond `entries`.
+    /// The leader's commit index, which may be beyond `entries`.
     pub commit: LogIndex,
-    /// The latest round of reading that the leader has begun.
+    /// The latest read round that the leader has started.
     pub round: Round,
-    /// What the leader takes the receiver for.
+    /// The kind that the leader expects the receiver to be.
     pub kind: Kind,
 }
 
-/// What came of an append.
+/// The result of an append.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Appended {
-    /// Up to here the follower's log equals the leader's, durably.
+    /// The follower's log matches the leader's log, and is durable, up to this index.
     Matched(LogIndex),
-    /// The follower does not hold the entry before the new ones. Nothing was appended.
+    /// The follower's log does not contain the entry before the new entries. Nothing was appended.
     Refused {
-        /// The index that the follower did not hold as the leader does.
+        /// The index at which the follower's log does not match.
         prev: LogIndex,
-        /// The last position of the follower's log, at or before `prev`, at which the two logs may
-        /// still agree: its term is not above that of the entry that the leader named.
+        /// The last position in the follower's log, at or before `prev`, at which the two logs may still match. Its
+        /// term is at most the term that the leader sent for `prev`.
         hint: Position,
     },
-    /// The sender's term is over; the follower's is in the message.
+    /// The leader's term is outdated. The enclosing message carries the follower's term.
     Stale,
-    /// The follower's disk is not of the kind that the leader takes it for, with an append or a part of a
-    /// snapshot. Nothing was appended.
+    /// The follower's disk is not of the kind that the append or snapshot chunk expects. Nothing was appended.
     Misfit,
 }
 
@@ -219,32 +219,31 @@ pub enum Appended {
 pub struct Install {
     /// The leader's term.
     pub term: Term,
-    /// Which snapshot.
+    /// The id of the snapshot.
     pub id: SnapshotId,
-    /// How many of its bytes come before these.
+    /// The byte offset of `chunk` in the snapshot.
     pub offset: u64,
-    /// Some bytes; none if the leader only shows itself.
+    /// The snapshot data. Empty in a heartbeat.
     pub chunk: Chunk,
-    /// The latest round of reading that the leader has begun.
+    /// The latest read round that the leader has started.
     pub round: Round,
-    /// What the leader takes the receiver for: a witness's snapshot holds no state.
+    /// The kind that the leader expects the receiver to be. A witness's snapshot contains no state.
     pub kind: Kind,
 }
 
-/// What came of a part of a snapshot.
+/// The result of receiving a snapshot chunk.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Installed {
-    /// The follower has so many bytes, from the first on. They are not on its disk yet.
+    /// The follower has received this many bytes from the start of the snapshot. The bytes are not durable yet.
     Holds(u64),
-    /// All bytes were there, and they were not those that the id names, or no snapshot. They are
-    /// dropped.
+    /// All bytes arrived, but did not match the snapshot id or could not be decoded. The follower has discarded them.
     Unreadable,
-    /// The follower has so many bytes, and what has come now lies further on: something between was lost.
+    /// The follower has received this many bytes, but the chunk starts at a later offset, so a chunk was lost.
     Lacks(u64),
 }
 
 impl<C> Message<C> {
-    /// About how many bytes it takes on a wire.
+    /// Returns the approximate size of this message on the wire, in bytes.
     pub(crate) fn size<S: StateMachine<Command = C>>(&self) -> usize {
         let owned = match self {
             Message::Append(Append { entries, .. }) | Message::Lent { entries, .. } => {

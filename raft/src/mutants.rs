@@ -1,314 +1,234 @@
-//! Bugs, planted on request, so that tests can show that they would be caught.
+//! Planted bugs, which tests enable to show that the checkers detect them.
 //!
-//! Without the feature `mutants` no bug can be planted: [`Planted`] has no size, its answer is
-//! always no, and the compiler removes what depends on it.
+//! Without the `mutants` feature, no bug can be planted. [`Planted`] is then zero-sized and always returns `false`, so
+//! the compiler removes the buggy code.
 
-use cluster::NodeId;
+/// Declares [`Mutant`] and lists its bugs in `Mutant::ALL`. The variants after `@harmless` are not bugs.
+macro_rules! mutants {
+    ($($(#[$doc:meta])* $bug:ident,)* @harmless $($harmless:tt)*) => {
+        /// A planted bug: a mistake that a Raft implementation has made, or could plausibly make.
+        #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
+        #[cfg_attr(not(feature = "mutants"), expect(unreachable_pub, reason = "public with the feature"))]
+        pub enum Mutant {
+            $($(#[$doc])* $bug,)*
+            $($harmless)*
+        }
 
-use crate::quorum::reached_by_majority;
-use crate::record::Outbox;
-use crate::replication::progress::{Progress, ProgressState};
-use crate::{LogIndex, Message, Position, ReadLevel};
+        #[cfg(feature = "mutants")]
+        impl Mutant {
+            /// All planted bugs in this enum, excluding the harmless changes.
+            pub const ALL: [Self; 93] = [$(Self::$bug),*];
+        }
+    };
+}
 
-/// A bug that someone has shipped, or might.
-#[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
-#[cfg_attr(not(feature = "mutants"), expect(unreachable_pub, reason = "public with the feature"))]
-pub enum Mutant {
-    /// A voter grants every candidate of its term that is up to date.
+mutants! {
+    /// A voter grants its vote to every up-to-date candidate in its term.
     VotesTwice,
-    /// A vote is sent before it is on the disk.
+    /// A vote is sent before it is durable.
     VotesBeforeDurable,
     /// A voter does not compare logs (§5.4.1).
     NoUpToDateCheck,
-    /// A voter compares the lengths of the logs before their last terms.
+    /// A voter compares log lengths before it compares last terms.
     LengthBeforeTerm,
-    /// A leader goes on as if it had not seen a higher term.
+    /// A leader ignores higher terms.
     IgnoresHigherTerm,
-    /// A leader commits entries of earlier terms by counting (figure 8).
+    /// A leader commits entries of earlier terms by counting replicas (figure 8).
     CommitsOldTerms,
-    /// A leader takes half of the nodes, rounded down, for a majority.
+    /// A leader treats half of the nodes, rounded down, as a majority.
     CommitsWithoutMajority,
-    /// A follower takes over the leader's commit index from an append that it refuses.
+    /// A follower adopts the leader's commit index from an append that it rejects.
     CommitsOnRefusal,
-    /// A follower drops what follows an append's entries, conflict or not.
+    /// A follower truncates its log after an append's entries, even without a conflict.
     TruncatesAlways,
-    /// A follower acknowledges the end of its own log instead of what the append verified.
+    /// A follower acknowledges its own last index instead of the last index that the append verified.
     AcknowledgesOwnLast,
-    /// A follower does not check that it holds the entry before the new ones.
+    /// A follower does not check the term of the entry that precedes an append.
     NoPreviousCheck,
-    /// After a refused append a leader goes back by one entry, whatever the follower says of its log.
+    /// After a rejected append, a leader backs up by one entry and ignores the follower's hint.
     BacktracksByOne,
-    /// After a refused append a leader sends on from where it was, and nothing that was lost again.
+    /// After a rejected append, a leader does not back up, so lost entries are never resent.
     NeverProbes,
-    /// A leader counts what was acknowledged to it in an earlier term.
+    /// A leader counts acknowledgements from an earlier term.
     CountsOldAnswers,
-    /// A follower that refuses an append names the entry before the one that it lacks.
+    /// A follower that rejects an append hints only one entry back.
     HintsByOne,
-    /// What was under way when it was lost takes room in the leader's window for ever.
+    /// Lost appends occupy the leader's in-flight window forever.
     WindowStaysShut,
-    /// A leader waits twice as long each time before it speaks to a silent follower again, without a bound.
+    /// A leader backs off exponentially from an unresponsive follower, without an upper bound.
     BacksOffForEver,
-    /// A follower acknowledges entries before they are on the disk.
+    /// A follower acknowledges entries before they are durable.
     AcknowledgesBeforeDurable,
-    /// A leader counts itself before its entries are on the disk.
+    /// A leader counts its own entries towards a majority before they are durable.
     CountsItselfBeforeDurable,
-    /// A follower commits as far as its leader, beyond what the append verified.
+    /// A follower advances its commit index beyond the entries that the append verified.
     CommitsBeyondVerified,
-    /// A leader answers reads without asking whether it still leads.
+    /// A leader answers reads without confirming its leadership.
     ReadsWithoutQuorum,
-    /// A leader reads before an entry of its term is committed.
+    /// A leader answers reads before an entry of its term is committed.
     ReadsBeforeNoop,
-    /// A leader reads once a majority has answered some round, be it one from before the read.
+    /// A leader confirms a read with a round that began before the read arrived.
     ReusesRounds,
-    /// Every election timeout is the shortest.
+    /// Election timeouts are not randomized, and always equal the minimum.
     FixedTimeouts,
     /// A candidate does not accept the leader of its own term.
     CandidateIgnoresLeader,
-    /// After a restart, a node takes all of its log for committed.
+    /// After a restart, a node treats its whole log as committed.
     CommitsAllAtBoot,
-    /// A node applies each batch of committed commands last first.
+    /// A node applies each batch of committed commands in reverse order.
     AppliesBackwards,
-    /// A node takes over the term of a node that asks for a pre-vote.
+    /// A node adopts the term of a pre-vote request.
     PreVoteRaisesTerm,
-    /// A node that grants a pre-vote waits for a leader anew.
+    /// A node resets its election timer when it grants a pre-vote.
     PreVoteResetsTimer,
-    /// A pre-vote is refused without saying that the voter's term is higher.
+    /// A voter rejects a pre-vote without reporting its higher term.
     PreVoteHidesTerm,
-    /// A follower refuses its own leader, who has stopped leading, out of loyalty to it.
+    /// Leader stickiness makes a follower reject its own leader after that leader has stepped down.
     RefusesItsOwnLeader,
-    /// A voter keeps to itself what a candidate's log lacks.
+    /// A voter does not send catch-up entries to a pre-candidate.
     LendsNothing,
-    /// A leader that hears from no majority leads on.
+    /// A leader does not step down after losing contact with a majority.
     LeadsWithoutQuorum,
-    /// A leader leads on while its disk hangs.
+    /// A leader does not step down when its disk stalls.
     LeadsOnAHungDisk,
-    /// A follower counts the time its own disk took as silence of the leader.
+    /// A follower counts its own disk latency against its election timeout.
     SlowDiskStands,
-    /// Voters ignore a candidate that its leader told to stand.
+    /// Voters apply leader stickiness to the target of a leadership transfer.
     TransferRespectsLoyalty,
-    /// A leader tells a follower to stand before it holds the whole log.
+    /// A leader sends TimeoutNow before the target has the whole log.
     TransfersToALaggard,
-    /// A leader takes commands while it hands over.
+    /// A leader accepts commands during a leadership transfer.
     ProposesDuringTransfer,
-    /// A leader reads by lease after it told another to stand.
+    /// A leader serves lease reads after it has sent TimeoutNow.
     KeepsLeaseAfterTransfer,
-    /// A leader that once held a lease reads by it for ever.
+    /// A leader's lease never expires.
     LeaseNeverEnds,
-    /// A lease is as long as the loyalty of followers, which may have faster clocks.
+    /// A lease lasts the full minimum election timeout, although followers may have faster clocks.
     LeaseIgnoresDrift,
-    /// A node votes right after its boot, whatever lease it granted before.
+    /// A node votes immediately after booting, although it may have granted a lease before the restart.
     ForgetsLeaseAtBoot,
-    /// A leader tells a follower its commit index without asking whether it still leads.
+    /// A leader sends a follower a read index without confirming its leadership.
     FollowerReadsUnconfirmed,
-    /// A follower reads before it has applied what its leader had committed.
+    /// A follower answers a read before it has applied the log up to the read index.
     FollowerReadsUnapplied,
-    /// A follower takes the answer to an earlier question for one to the last.
+    /// A follower uses the response to an earlier read index request for the current request.
     OldReadIndex,
-    /// A command of a session is applied as often as it comes (thesis §6.3).
+    /// A command in a session is applied again each time that it is resent (§6.3 of the thesis).
     AppliesRetries,
-    /// Only the node that a client asked ends its session; the others keep it.
+    /// A session is closed only on the node that received the client's request.
     ClosesWhereAsked,
-    /// Each node ends sessions by a limit of its own.
+    /// Each node evicts sessions according to a different limit.
     ExpiresByOwnLimit,
-    /// A snapshot leaves the sessions out.
+    /// A snapshot omits the sessions.
     ForgetsSessions,
-    /// A node lets old records go when its snapshot is written, not when that is durable.
+    /// A node discards old records once its snapshot is written, before the snapshot is durable.
     ForgetsBeforeDurable,
-    /// A follower refuses an append that begins before its snapshot.
+    /// A follower rejects an append that begins before its snapshot.
     RefusesBelowSnapshot,
-    /// A follower that has installed a snapshot keeps what followed it in a log that conflicts.
+    /// After installing a snapshot, a follower keeps the later entries of a conflicting log.
     KeepsConflictAfterInstall,
     /// A follower does not check a snapshot's bytes against its id.
     UnverifiedSnapshot,
-    /// A follower acknowledges a snapshot before it is on the disk.
+    /// A follower acknowledges a snapshot before it is durable.
     AcknowledgesSnapshotBeforeDurable,
-    /// A leader sends the whole snapshot again when a part of it is lost.
+    /// A leader resends the whole snapshot when a chunk is lost.
     ResendsSnapshots,
-    /// A leader keeps nothing for followers that install a snapshot.
+    /// A leader retains no entries for followers that are installing a snapshot.
     CompactsPastInstalls,
-    /// While it is joint, only the outgoing voters count (§6: "separate majorities from both").
+    /// In a joint configuration, only the outgoing voters count (§6: "separate majorities from both").
     CountsOutgoingOnly,
-    /// A learner's word counts as a voter's.
+    /// Learners count towards majorities.
     CountsLearners,
-    /// A learner stands for election.
+    /// A learner starts elections.
     LearnersStand,
     /// A leader changes the configuration before an entry of its term is committed.
     ChangesBeforeNoop,
     /// A leader changes the configuration before the last change is committed.
     ChangesTwiceAtOnce,
-    /// A leader changes many voters at once, without a joint configuration.
+    /// A leader changes several voters at once, without a joint configuration.
     ChangesManyAtOnce,
-    /// A leader leaves the joint configuration before that is committed.
+    /// A leader leaves a joint configuration before that configuration is committed.
     LeavesJointEarly,
     /// A leader does not leave a joint configuration that an earlier leader entered.
     StaysJoint,
-    /// A node gets a vote before it has caught up.
+    /// A node becomes a voter before it has caught up.
     AddsWithoutCatchUp,
-    /// A leader that has no vote any more counts itself.
+    /// A leader that is not a voter counts itself towards a majority.
     RemovedCountsItself,
-    /// A leader that has no vote any more leads on.
+    /// A leader that is not a voter does not step down.
     RemovedLeadsOn,
     /// A node keeps the configuration of an entry that was overwritten.
     KeepsTruncatedConfiguration,
-    /// A node that takes over a snapshot does not take over its configuration.
+    /// A node ignores the configuration in a snapshot that it restores.
     ForgetsConfiguration,
-    /// Votes and acknowledgements count by node, whatever disk they are on.
+    /// Votes and acknowledgements count regardless of the sender's disk id.
     CountsAnyDisk,
-    /// A founder takes part once it has met the others, whatever they know it by.
+    /// An initial voter votes even if the other initial voters have recorded a different disk id for it.
     WipedFounderVotes,
-    /// A founder says what it knows of another before that is on the disk.
+    /// An initial voter confirms another node's disk id before its record of that id is durable.
     KnowsFoundersUnsaved,
-    /// A voter gets another disk in one step.
+    /// A voter's disk id is changed without a joint configuration.
     RenewsInOneStep,
-    /// A leader keeps what it knew of a follower that comes back with another disk.
+    /// A leader keeps a follower's progress after the follower returns with a different disk.
     KeepsProgressOfAnotherDisk,
-    /// A node hears copies of a disk, and a disk as it was earlier.
+    /// A node accepts messages from a copy or an old backup of a disk.
     HearsOlderLives,
-    /// A leader steps down for a higher term of a node that has no vote.
+    /// A leader steps down because a non-voter has a higher term.
     GuestsDepose,
-    /// A leader that is to outlive such a term stands while commands are under way.
+    /// A leader starts its re-election above a non-voter's term while commands are still pending.
     RenewsTooSoon,
-    /// A leader tells who takes no part how far to wait before it reads.
+    /// A leader sends a read index to a node outside the configuration.
     AnswersOutsiders,
-    /// A follower leaves a leader that may hold a lease when it is told that its process has ended.
+    /// A follower acts on a hint that the leader has exited, although the leader may still hold a lease.
     HintsBreakLeases,
-    /// A witness stands for election.
+    /// A witness starts elections.
     WitnessStands,
-    /// A change makes witnesses of more than half of the voters.
+    /// A change may make more than half of the voters witnesses.
     AnyNumberOfWitnesses,
-    /// A witness votes for the first candidate, however short its log.
+    /// A witness votes for the first candidate without comparing logs.
     WitnessVotesForAll,
-    /// A leader sends witnesses what no other full replica holds.
+    /// A leader sends witnesses entries that no other full replica has.
     WitnessesFirst,
-    /// A leader sends witnesses what is on no disk of a full replica.
+    /// A leader sends witnesses entries that are not durable on any full replica.
     WitnessesBeforeDisks,
-    /// A witness becomes a full replica on the disk that lacks the commands.
+    /// A witness becomes a full replica on the same disk, which lacks the commands.
     PromotesInPlace,
-    /// A checkpoint does not say for which candidate the node has voted.
+    /// A checkpoint omits the node's vote.
     CheckpointForgetsVote,
-    /// A checkpoint holds no entries after its snapshot.
+    /// A checkpoint omits the entries after its snapshot.
     CheckpointForgetsTail,
-    /// The lead goes to the follower that has come furthest, whichever was named.
+    /// Leadership is transferred to the most up-to-date follower instead of the requested target.
     TransfersElsewhere,
-    /// A session remembers only what its last command returned, though earlier ones may come again.
+    /// A session keeps only the output of its last command, although earlier commands may be resent.
     RemembersOneAnswer,
-    /// Of an even number of voters, half elect a leader.
+    /// With an even number of voters, half of the votes win an election.
     HalfIsMajority,
-    /// A founder greets the other founders once, and waits for ever if that message is lost.
+    /// An initial voter sends Hello only once, and waits forever if that message is lost.
     GreetsOnce,
-    /// From its fourth snapshot on, a node's checkpoints hold no entries after the snapshot.
+    /// From a node's fourth snapshot onward, its checkpoints omit the entries after the snapshot.
     LaterCheckpointsForgetTail,
-    /// A read at the level `Follower` is answered at the level `Local`.
+    /// A `Follower` read is served as a `Local` read.
     IgnoresReadLevel,
-    /// No bug: a leader is heard twice as often.
+
+    @harmless
+    /// Not a bug: a leader sends heartbeats twice as often.
     HeartbeatsTwiceAsOften,
-    /// No bug: a new leader begins its term with two empty entries.
+    /// Not a bug: a new leader begins its term with two no-op entries.
     NoopTwice,
 }
 
 impl Mutant {
-    /// All of them.
-    #[cfg(feature = "mutants")]
-    pub const ALL: [Self; 93] = [
-        Self::VotesTwice,
-        Self::VotesBeforeDurable,
-        Self::NoUpToDateCheck,
-        Self::LengthBeforeTerm,
-        Self::IgnoresHigherTerm,
-        Self::CommitsOldTerms,
-        Self::CommitsWithoutMajority,
-        Self::CommitsOnRefusal,
-        Self::TruncatesAlways,
-        Self::AcknowledgesOwnLast,
-        Self::NoPreviousCheck,
-        Self::BacktracksByOne,
-        Self::NeverProbes,
-        Self::CountsOldAnswers,
-        Self::HintsByOne,
-        Self::WindowStaysShut,
-        Self::BacksOffForEver,
-        Self::AcknowledgesBeforeDurable,
-        Self::CountsItselfBeforeDurable,
-        Self::CommitsBeyondVerified,
-        Self::ReadsWithoutQuorum,
-        Self::ReadsBeforeNoop,
-        Self::ReusesRounds,
-        Self::FixedTimeouts,
-        Self::CandidateIgnoresLeader,
-        Self::CommitsAllAtBoot,
-        Self::AppliesBackwards,
-        Self::PreVoteRaisesTerm,
-        Self::PreVoteResetsTimer,
-        Self::PreVoteHidesTerm,
-        Self::RefusesItsOwnLeader,
-        Self::LendsNothing,
-        Self::LeadsWithoutQuorum,
-        Self::LeadsOnAHungDisk,
-        Self::SlowDiskStands,
-        Self::TransferRespectsLoyalty,
-        Self::TransfersToALaggard,
-        Self::ProposesDuringTransfer,
-        Self::KeepsLeaseAfterTransfer,
-        Self::LeaseNeverEnds,
-        Self::LeaseIgnoresDrift,
-        Self::ForgetsLeaseAtBoot,
-        Self::FollowerReadsUnconfirmed,
-        Self::FollowerReadsUnapplied,
-        Self::OldReadIndex,
-        Self::AppliesRetries,
-        Self::ClosesWhereAsked,
-        Self::ExpiresByOwnLimit,
-        Self::ForgetsSessions,
-        Self::ForgetsBeforeDurable,
-        Self::RefusesBelowSnapshot,
-        Self::KeepsConflictAfterInstall,
-        Self::UnverifiedSnapshot,
-        Self::AcknowledgesSnapshotBeforeDurable,
-        Self::ResendsSnapshots,
-        Self::CompactsPastInstalls,
-        Self::CountsOutgoingOnly,
-        Self::CountsLearners,
-        Self::LearnersStand,
-        Self::ChangesBeforeNoop,
-        Self::ChangesTwiceAtOnce,
-        Self::ChangesManyAtOnce,
-        Self::LeavesJointEarly,
-        Self::StaysJoint,
-        Self::AddsWithoutCatchUp,
-        Self::RemovedCountsItself,
-        Self::RemovedLeadsOn,
-        Self::KeepsTruncatedConfiguration,
-        Self::ForgetsConfiguration,
-        Self::CountsAnyDisk,
-        Self::WipedFounderVotes,
-        Self::KnowsFoundersUnsaved,
-        Self::RenewsInOneStep,
-        Self::KeepsProgressOfAnotherDisk,
-        Self::HearsOlderLives,
-        Self::GuestsDepose,
-        Self::RenewsTooSoon,
-        Self::AnswersOutsiders,
-        Self::HintsBreakLeases,
-        Self::WitnessStands,
-        Self::AnyNumberOfWitnesses,
-        Self::WitnessVotesForAll,
-        Self::WitnessesFirst,
-        Self::WitnessesBeforeDisks,
-        Self::PromotesInPlace,
-        Self::CheckpointForgetsVote,
-        Self::CheckpointForgetsTail,
-        Self::TransfersElsewhere,
-        Self::RemembersOneAnswer,
-        Self::HalfIsMajority,
-        Self::GreetsOnce,
-        Self::LaterCheckpointsForgetTail,
-        Self::IgnoresReadLevel,
-    ];
-
-    /// Those that only this crate's own tests look for: what they cost is time, peace, or a margin of a
-    /// promise about clocks, or it takes an answer that comes a term late, a transfer or a learner, for which
-    /// the suite's clients never ask, a session that is in a snapshot, a snapshot damaged on its way or in the place of a log that
-    /// conflicts with it, a disk that is lost, renewed or copied, or witnesses.
+    /// The planted bugs that only this crate's own tests look for.
+    ///
+    /// Some of them only cost time, stability or part of the clock drift margin. The others need a situation that the
+    /// failure suite does not create:
+    ///
+    /// - a response that arrives a term late,
+    /// - a leadership transfer or a learner,
+    /// - a session in a snapshot,
+    /// - a snapshot that is damaged in transit or replaces a conflicting log,
+    /// - a lost, renewed or copied disk,
+    /// - witnesses.
     #[cfg(feature = "mutants")]
     pub const OWN: [Self; 50] = [
         Self::CountsOldAnswers,
@@ -363,13 +283,13 @@ impl Mutant {
         Self::PromotesInPlace,
     ];
 
-    /// All but [`OWN`](Self::OWN).
+    /// Returns the planted bugs that the failure suite must detect, which are all except [`OWN`](Self::OWN).
     #[cfg(feature = "mutants")]
     pub fn judged() -> impl Iterator<Item = Self> {
         Self::ALL.into_iter().filter(|mutant| !Self::OWN.contains(mutant))
     }
 
-    /// Changes that break nothing, and that no judge may take for a bug.
+    /// Harmless changes, which no checker may report as a bug.
     #[cfg(feature = "mutants")]
     pub const HARMLESS: [Self; 2] = [Self::HeartbeatsTwiceAsOften, Self::NoopTwice];
 }
@@ -381,9 +301,9 @@ impl Mutant {
 pub enum Bug {
     /// Without pre-vote, a candidate forgets that it has voted for itself.
     ForgetsOwnVoteWithoutPreVote,
-    /// When a snapshot is due while another is being written, the older one is given the newer position.
+    /// When a snapshot is due while another is being written, the older snapshot is given the newer position.
     RelabelsPendingSnapshot,
-    /// A replacement machine counts at once, before its empty disk is renewed.
+    /// A replacement machine counts towards majorities immediately, before its empty disk is renewed.
     #[cfg(feature = "mutants")]
     CountsBeforeRenewal,
 }
@@ -408,95 +328,5 @@ impl<S> crate::Config<S> {
         self.planted = Planted::of_bug(bug);
         self.trusts_disks |= bug == Bug::CountsBeforeRenewal;
         self
-    }
-}
-
-// Rules that several bugs change.
-impl Planted {
-    /// Up to where a leader counts its own log.
-    pub(crate) fn own_match(self, durable: LogIndex, last: LogIndex) -> LogIndex {
-        match self.is(Mutant::CountsItselfBeforeDurable) {
-            true => last,
-            false => durable,
-        }
-    }
-
-    /// What a leader takes for the match of a majority: `reached`, unless it miscounts the `indexes` of the voters, or
-    /// counts itself with `own` although it has no vote.
-    pub(crate) fn miscount(
-        self,
-        reached: LogIndex,
-        indexes: &mut Vec<LogIndex>,
-        own: LogIndex,
-        has_vote: impl FnOnce() -> bool,
-    ) -> LogIndex {
-        if self.is(Mutant::CommitsWithoutMajority) {
-            return indexes[(indexes.len() / 2).saturating_sub(1)];
-        }
-        if self.is(Mutant::RemovedCountsItself) && !has_vote() {
-            indexes.push(own);
-            return reached_by_majority(indexes).unwrap_or(reached);
-        }
-        reached
-    }
-
-    /// A follower held no entry at `prev`, and its log may agree with the leader's up to `agree`.
-    pub(crate) fn refused(self, follower: &mut Progress, prev: LogIndex, agree: LogIndex) {
-        let agree = if self.is(Mutant::BacktracksByOne) { prev.prev() } else { agree };
-        if self.is(Mutant::WindowStaysShut)
-            && matches!(follower.state, ProgressState::Replicate { .. })
-        {
-            follower.next = agree.next().max(follower.matched.next());
-        } else if !self.is(Mutant::NeverProbes) {
-            follower.refused(prev, agree);
-        }
-    }
-
-    /// Whether a leader says nothing to `follower` for now.
-    pub(crate) fn rests(self, follower: &Progress) -> bool {
-        let turn = follower.silent == 0 || follower.silent.is_power_of_two();
-        self.is(Mutant::BacksOffForEver) && !turn
-    }
-
-    /// Whether a log that ends at `last` is at least as up to date as one that ends at `own`.
-    pub(crate) fn is_up_to_date(
-        self,
-        last: Position,
-        own: Position,
-        is_witness: impl FnOnce() -> bool,
-    ) -> bool {
-        if self.is(Mutant::NoUpToDateCheck) || self.is(Mutant::WitnessVotesForAll) && is_witness() {
-            return true;
-        }
-        match self.is(Mutant::LengthBeforeTerm) {
-            true => (last.index, last.term) >= (own.index, own.term),
-            false => last >= own,
-        }
-    }
-
-    /// Whether the checkpoint of a node's snapshot number `nth` lacks the entries after it.
-    pub(crate) fn forgets_tail(self, nth: u64) -> bool {
-        self.is(Mutant::CheckpointForgetsTail)
-            || self.is(Mutant::LaterCheckpointsForgetTail) && nth > 3
-    }
-
-    /// The level at which a node answers a read that asks for `level`.
-    pub(crate) fn read_level(self, level: ReadLevel) -> ReadLevel {
-        let is_ignored = self.is(Mutant::IgnoresReadLevel) && level == ReadLevel::Follower;
-        if is_ignored { ReadLevel::Local } else { level }
-    }
-
-    /// Sends `message` once what it promises is durable; at once with the bug `too_soon`.
-    pub(crate) fn send<C, P, E>(
-        self,
-        too_soon: Mutant,
-        out: &mut Outbox<C, P, E>,
-        to: NodeId,
-        message: Message<C>,
-    ) {
-        match self.is(too_soon) {
-            true => out.send_now(to, message),
-            false => out.send(to, message),
-        }
     }
 }

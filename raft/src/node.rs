@@ -1,4 +1,4 @@
-//! A node: what it knows, and what it does with each input.
+//! The state of a node, and the dispatch of its inputs.
 
 mod counts;
 mod disk;
@@ -34,29 +34,31 @@ use crate::{
     Config, Error, LogIndex, ReadLevel, Record, Reply, Request, Response, StateMachine, Term,
 };
 
-/// The effects of a core, inside a node that answers `P` and emits `E`.
+/// The effects of the core, when embedded in a node with the response type `P` and the event type `E`.
 type Out<S, P, E> = Outbox<<S as StateMachine>::Command, P, E>;
 
-/// One node of a Raft cluster, with its replica of the machine `S`.
+/// A node of a Raft cluster, with its replica of the state machine `S`.
 ///
-/// As it stands it is a [`Node`](cluster::Node) that takes [`Request`](crate::Request)s. A node that
-/// does more than that wraps it and uses the core: [`boot_core`](Raft::boot_core), then for each
-/// batch of inputs any of [`receive`](Raft::receive), [`tick`](Raft::tick),
-/// [`durable`](Raft::durable), [`propose`](Raft::propose) and [`read_index`](Raft::read_index), then
-/// [`flush_core`](Raft::flush_core) once, then [`take_completed`](Raft::take_completed) and
-/// [`take_events`](Raft::take_events). **Nothing that was proposed is written or sent before
-/// `flush_core`.** Do not mix the two: `Node::handle` and `Node::flush` of the wrapped node take
-/// what is completed for themselves.
+/// This type can be used directly, as a [`Node`](cluster::Node) that serves [`Request`](crate::Request)s. It can also
+/// be embedded as the core of a node that does more. An embedding node calls [`boot_core`](Raft::boot_core), and then
+/// does the following for each batch of inputs:
 ///
-/// Guarantees, checked after every simulated step by [`Monitor`](crate::invariants::Monitor):
-/// 1. `applied <= commit <= last_index`, and none of term, commit and applied goes back while the
-///    node runs;
-/// 2. in one term it votes for one candidate at most;
-/// 3. while it leads, its log only grows.
+/// 1. Call any of [`receive`](Raft::receive), [`tick`](Raft::tick), [`durable`](Raft::durable),
+///    [`propose`](Raft::propose) and [`read_index`](Raft::read_index).
+/// 2. Call [`flush_core`](Raft::flush_core) once. **No proposal is written or sent before `flush_core`.**
+/// 3. Call [`take_completed`](Raft::take_completed) and [`take_events`](Raft::take_events).
+///
+/// Do not mix the two styles, because `Node::handle` and `Node::flush` consume the completions themselves.
+///
+/// [`Monitor`](crate::invariants::Monitor) checks the following invariants after every simulated step:
+/// 1. `applied <= commit <= last_index`, and the term, commit index and applied index never decrease while the node
+///    runs.
+/// 2. The node votes for at most one candidate per term.
+/// 3. A leader only appends to its log.
 #[derive(Clone)]
 pub struct Raft<S: StateMachine> {
     pub(crate) id: NodeId,
-    /// Its place among the members.
+    /// This node's member index.
     pub(crate) place: usize,
     pub(crate) members: Members,
     pub(crate) config: Config<S>,
@@ -65,7 +67,7 @@ pub struct Raft<S: StateMachine> {
 
     pub(crate) term: Term,
     pub(crate) vote: Option<NodeId>,
-    /// Whether `term` and `vote` are yet to be handed to the disk.
+    /// Whether `term` or `vote` has changed since they were last handed to the disk.
     pub(crate) hard_state_unsaved: bool,
     pub(crate) log: Log<S::Command>,
     pub(crate) commit: LogIndex,
@@ -81,7 +83,7 @@ pub struct Raft<S: StateMachine> {
     /// The acknowledgement that the next flush sends.
     pub(crate) ack: Option<Ack>,
 
-    /// The effects of the input under way. Empty between inputs.
+    /// The effects of the input being handled. Empty between inputs.
     pub(crate) out: Out<S, Response<S>, Event>,
     pub(crate) completed: Vec<Completed<S>>,
     pub(crate) events: Vec<Event>,
@@ -141,7 +143,7 @@ impl<S: StateMachine> Node for Raft<S> {
 
     fn deadline(&self) -> Option<Timestamp> {
         let hurries = self.snapshots.writing.as_ref().is_some_and(Writing::hurries);
-        // An acknowledgement that was held back is due as soon as all is applied.
+        // An acknowledgement that was held back is due as soon as the backlog is applied.
         if self.replica.backlog.is_some() || self.ack.is_some() || hurries {
             return Some(Timestamp::ZERO);
         }
@@ -159,7 +161,7 @@ impl<S: StateMachine> Node for Raft<S> {
     }
 
     fn gauges(&self) -> Vec<(&'static str, u64)> {
-        self.figures()
+        self.metrics()
     }
 
     fn message_size(message: &Message<S::Command>) -> usize {
@@ -193,7 +195,7 @@ impl<S: StateMachine> Node for Raft<S> {
     }
 }
 
-// Requests and their answers.
+// Requests and responses.
 impl<S: StateMachine> Raft<S> {
     fn on_request(&mut self, now: Now, id: RequestId, request: Request<S>) {
         match request {
@@ -251,8 +253,8 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Answers the requests that are completed. It need not wait for this node's own disk: what is committed is on the
-    /// disks of a majority.
+    /// Responds to the completed requests. The responses need not wait for this node's own disk, because committed
+    /// entries are already durable on a majority.
     fn answer(&mut self) {
         let mut completed = mem::take(&mut self.completed);
         for completed in completed.drain(..) {
@@ -290,17 +292,18 @@ impl<S: StateMachine> Raft<S> {
                 }
             }
         }
-        // Kept, so that the next batch need not allocate.
+        // Reuse the allocation for the next batch.
         self.completed = completed;
     }
 
-    /// Asks the machine. A query changes nothing, so the node goes on if one panics.
+    /// Runs `query` on the state machine. A query changes no state, so the node can continue after a panic.
     fn look_up(&self, query: &S::Query) -> Response<S> {
         let answer = catch_unwind(AssertUnwindSafe(|| self.replica.machine.query(query)));
         answer.map(Reply::Answer).map_err(|_| Error::QueryPanicked)
     }
 
-    /// Reads of one level complete nearly always in the order in which they were asked, so the query is near the front.
+    /// Removes and returns the query of `request`. The linear search is fast, because reads of the same level almost
+    /// always complete in arrival order.
     fn take_query(&mut self, request: RequestId) -> Option<S::Query> {
         let place = self.reads.queries.iter().position(|(id, _)| *id == request)?;
         self.reads.queries.remove(place).map(|(_, query)| query)
@@ -309,7 +312,7 @@ impl<S: StateMachine> Raft<S> {
 
 // The core: inputs.
 impl<S: StateMachine> Raft<S> {
-    /// Takes a message from another node. What makes no sense is dropped and counted.
+    /// Handles a message from another node. Invalid messages are dropped and counted.
     pub fn receive<P, E>(
         &mut self,
         now: Now,
@@ -320,23 +323,24 @@ impl<S: StateMachine> Raft<S> {
         self.list_in(out, |core| core.on_message(now, from, message));
     }
 
-    /// Notices that time has passed. Call it when the node's
-    /// [`deadline`](cluster::Node::deadline) has come; earlier does no harm.
+    /// Handles the passage of time. Call this when the node's [`deadline`](cluster::Node::deadline) is reached. Calling
+    /// it earlier is harmless.
     pub fn tick<P, E>(&mut self, now: Now, out: &mut Out<S, P, E>) {
         self.list_in(out, |core| core.on_timer(now));
     }
 
-    /// Notices that the first `upto` records persisted since boot are durable.
+    /// Notifies the node that the first `upto` records persisted since boot are durable.
     pub fn durable<P, E>(&mut self, now: Now, upto: PersistCount, out: &mut Out<S, P, E>) {
         self.list_in(out, |core| core.on_durable(now, upto));
     }
 
-    /// Ends a batch: writes and sends what was proposed, acknowledges, commits, applies.
+    /// Ends a batch of inputs. Writes and sends the new proposals, sends acknowledgements, and commits and applies
+    /// entries.
     pub fn flush_core<P, E>(&mut self, now: Now, out: &mut Out<S, P, E>) {
         self.list_in(out, |core| core.end_batch(now));
     }
 
-    /// Does `work` for a node around this core, and appends to `out` what that wants sent and written.
+    /// Runs `work` for an embedding node, and appends the resulting effects to `out`.
     fn list_in<P, E>(&mut self, out: &mut Out<S, P, E>, work: impl FnOnce(&mut Self)) {
         self.out.resume(out);
         work(self);
@@ -354,7 +358,7 @@ impl<S: StateMachine> Raft<S> {
             return;
         }
         self.compact_if_due();
-        // Before a higher term is heeded, which makes the node forget its leader.
+        // Check stickiness first, because adopting a higher term makes the node forget its leader.
         let ignored = self.ignores(now, from, &message);
         let higher = sent_in > self.term && !ignored;
         let raised = higher && matches!(self.role, RoleState::PreCandidate(_));
@@ -363,7 +367,7 @@ impl<S: StateMachine> Raft<S> {
         }
         match message {
             Message::RequestVote { term, .. } if ignored || term > self.term => {
-                self.counts.loyal += 1;
+                self.counts.ignored_candidates += 1;
             }
             Message::RequestVote { term, last, .. } => {
                 self.on_request_vote(now, from, term, last);
@@ -395,8 +399,7 @@ impl<S: StateMachine> Raft<S> {
         self.save_hard_state();
     }
 
-    /// Whether the higher term in `message` makes this node give up its own: always, but for a
-    /// question that changes nothing.
+    /// Returns `true` if a higher term in `message` must be adopted. A pre-vote request never changes the term.
     fn raises_term(&self, message: &Message<S::Command>) -> bool {
         match message {
             Message::PreVote { .. } => self.config.planted.is(Mutant::PreVoteRaisesTerm),
@@ -449,12 +452,12 @@ impl<S: StateMachine> Raft<S> {
         self.disk.synced(now, upto);
         self.snapshot_durable(upto);
         self.own_vote_durable(now, upto);
-        // A follower that was told of its leader's end has no leader.
+        // A follower whose leader is known to have exited counts as having no leader.
         let follows = self.leader.is_some() && !self.is_leader() && !self.hurries(now);
         if follows && self.log.durable() > before && !self.config.planted.is(Mutant::SlowDiskStands)
         {
-            // The leader cannot have heard of these entries from here before now: however long the
-            // disk took, that is no silence of the leader's.
+            // The acknowledgement of these entries is only sent at this point. Restart the timer, so that disk latency
+            // does not count as silence from the leader.
             self.draw_election_timeout(now);
         }
     }
@@ -465,7 +468,7 @@ impl<S: StateMachine> Raft<S> {
             self.greet();
         }
         if self.is_leader() {
-            // First what earlier batches have replicated, then the new entries of this one.
+            // Commit the entries that earlier batches replicated, then handle the new entries of this batch.
             self.advance_commit();
             self.apply();
             self.drive_change(now);
@@ -473,7 +476,7 @@ impl<S: StateMachine> Raft<S> {
             self.confirm_reads(now);
             self.drop_departed(now);
             self.replicate(now);
-            // Changes of members and of the leader: no part of a plain write.
+            // The remaining steps concern only membership and leadership changes, not ordinary writes.
             self.renew_term(now);
             self.retire(now);
             self.tell_target(now);
@@ -490,10 +493,10 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Hands the entries that are not there yet to the disk, as one record unless they are too large for that.
+    /// Hands the unsaved entries to the disk, as a single record if they fit.
     pub(crate) fn save_entries(&mut self) {
         let Some(fresh) = self.log.unsaved() else { return };
-        // What others send comes in parts of a size for the wire.
+        // Only local proposals can exceed a record. Entries from other nodes arrive in message-sized parts.
         let is_much = mem::take(&mut self.proposals.unsaved) > RECORD_BYTES;
         let count = if is_much {
             let parts = in_records::<S>(&self.log, self.log.saved_index().next());
@@ -504,22 +507,22 @@ impl<S: StateMachine> Raft<S> {
         self.log.saved(count);
     }
 
-    /// Applies the committed entries, and takes a snapshot where one is due. If that takes long, the rest is left to
-    /// the next flush, so that heartbeats and answers leave in between.
+    /// Applies the committed entries, and starts a snapshot if one is due. If the time budget runs out, the remaining
+    /// entries are left to the next flush, so that heartbeats and responses can be sent in between.
     pub(crate) fn apply(&mut self) {
-        // Invariant 1 says that there is no difference; a bug that breaks it should be seen, not hang.
+        // By invariant 1, `min` has no effect. If a bug breaks the invariant, the node should expose it and not hang.
         let upto = self.commit.min(self.log.last_index());
-        let patience = self.out.patience().map(|patience| patience.min(self.config.heartbeat / 2));
-        // Few entries at first, then more, so that reading the clock costs next to nothing.
-        let mut part = if patience.is_some() { 2 } else { usize::MAX };
+        let budget = self.out.patience().map(|budget| budget.min(self.config.heartbeat / 2));
+        // Apply entries in growing chunks, so that the cost of reading the clock is negligible.
+        let mut part = if budget.is_some() { 2 } else { usize::MAX };
         let mut begun = None;
         while self.replica.applied < upto {
             let next = self.next_snapshot().min(self.replica.applied.plus(part));
             self.apply_upto(upto.min(next));
             self.begin_snapshot_if_due();
-            if let Some(patience) = patience.filter(|_| self.replica.applied < upto) {
+            if let Some(budget) = budget.filter(|_| self.replica.applied < upto) {
                 let now = Instant::now();
-                if now - *begun.get_or_insert(now) > patience {
+                if now - *begun.get_or_insert(now) > budget {
                     self.replica.backlog.get_or_insert(0);
                     return;
                 }
@@ -548,19 +551,21 @@ impl<S: StateMachine> Raft<S> {
         self.counts.repeats += repeats;
     }
 
-    /// What was completed since the last call, in order. After a flush the machine has applied all of it, and all that
-    /// is committed; where time passes meanwhile ([`Effects::patience`](cluster::Effects::patience)), some may be left to the next flush,
-    /// for which the [`deadline`](cluster::Node::deadline) has then come.
+    /// Returns the completions since the last call, in order.
+    ///
+    /// After a flush, the state machine reflects all of these completions, and normally all committed entries. If the
+    /// runtime sets a time budget ([`Effects::patience`](cluster::Effects::patience)), some entries may be left to the
+    /// next flush. The [`deadline`](cluster::Node::deadline) is then due immediately.
     pub fn take_completed(&mut self) -> Vec<Completed<S>> {
         mem::take(&mut self.completed)
     }
 
-    /// As [`take_completed`](Raft::take_completed), but keeps the memory of the list for the next batch.
+    /// Like [`take_completed`](Raft::take_completed), but keeps the list's allocation for the next batch.
     pub fn drain_completed(&mut self) -> impl Iterator<Item = Completed<S>> + '_ {
         self.completed.drain(..)
     }
 
-    /// What happened since the last call that an application may want to hear, in order.
+    /// Returns the events since the last call, in order.
     pub fn take_events(&mut self) -> Vec<Event> {
         mem::take(&mut self.events)
     }

@@ -1,23 +1,22 @@
-//! What an operator sees of a group: figures by the facade `metrics`, news by the facade `tracing`.
+//! Observability: metrics through the `metrics` crate, and log events through `tracing`.
 //!
-//! Nothing of it is in the core. Calls tell a [`Meter`] how they ended; a [`Watch`], one thread a group,
-//! hears the events of the nodes and asks each once a second how it is doing. Each facade is a feature;
-//! the modules that take the place of one that is off do nothing.
+//! The core has no instrumentation. Calls report their outcomes to a [`Meter`]. A [`Watch`] runs one thread per group,
+//! which receives the nodes' events and polls their status once a second. Each of the two crates is behind a feature,
+//! and is replaced by a no-op module if the feature is off.
 //!
-//! Figures are registered when the group or the handle is made: a recorder that is installed later does
-//! not see them.
+//! Metrics are registered when a group or handle is created, so a recorder that is installed later does not see them.
 
 #[cfg(feature = "metrics")]
-mod figures;
+mod metrics;
 #[cfg(not(feature = "metrics"))]
-#[path = "observe/no_figures.rs"]
-mod figures;
+#[path = "observe/no_metrics.rs"]
+mod metrics;
 
 #[cfg(feature = "tracing")]
-mod news;
+mod events;
 #[cfg(not(feature = "tracing"))]
-#[path = "observe/no_news.rs"]
-mod news;
+#[path = "observe/no_events.rs"]
+mod events;
 
 mod watch;
 
@@ -26,15 +25,15 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::CallError;
-pub(crate) use news::Span;
+pub(crate) use events::Span;
 pub(crate) use watch::Watch;
 #[cfg(feature = "net")]
 pub(crate) use watch::watch;
 
-/// Whether a recorder or a subscriber may be there.
+/// Whether metrics or tracing are compiled in.
 const ON: bool = cfg!(any(feature = "metrics", feature = "tracing"));
 
-/// The kinds of calls that are told apart.
+/// The category of a call in metrics and logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Write,
@@ -60,45 +59,48 @@ impl fmt::Display for Kind {
     }
 }
 
-/// What the calls on one group come to. Clones count together.
+/// Records the outcomes of the calls on one group. Clones share their counters.
 #[derive(Clone)]
-pub(crate) struct Meter(Option<Arc<Told>>);
+pub(crate) struct Meter(Option<Arc<Instruments>>);
 
-struct Told {
+struct Instruments {
     group: Arc<str>,
-    figures: figures::Calls,
+    metrics: metrics::Calls,
 }
 
 impl Meter {
-    /// For calls on the group of that name.
+    /// Creates a meter for the group with the given name.
     pub(crate) fn new(group: &Arc<str>) -> Self {
-        let told = || Told { group: Arc::clone(group), figures: figures::Calls::new(group) };
-        Self(ON.then(|| Arc::new(told())))
+        let instruments =
+            || Instruments { group: Arc::clone(group), metrics: metrics::Calls::new(group) };
+        Self(ON.then(|| Arc::new(instruments())))
     }
 
-    /// For calls that are not counted.
+    /// Creates a meter that records nothing.
     pub(crate) fn silent() -> Self {
         Self(None)
     }
 
-    /// A call begins. Its span ends when this is dropped.
+    /// Creates the tracing span for a new call. The span ends when it is dropped.
     pub(crate) fn span(&self, kind: Kind) -> Span {
-        self.0.as_deref().map_or_else(Span::none, |told| news::span(&told.group, kind))
+        self.0
+            .as_deref()
+            .map_or_else(Span::none, |instruments| events::span(&instruments.group, kind))
     }
 
-    /// A call, made at `begun`, has come to its end.
+    /// Records the outcome of a call that started at `begun`.
     pub(crate) fn ended(&self, kind: Kind, begun: Instant, error: Option<&CallError>) {
-        if let Some(Told { group, figures }) = self.0.as_deref() {
+        if let Some(Instruments { group, metrics }) = self.0.as_deref() {
             let elapsed = begun.elapsed();
-            figures.ended(kind, error, elapsed);
-            news::ended(group, kind, error, elapsed);
+            metrics.ended(kind, error, elapsed);
+            events::ended(group, kind, error, elapsed);
         }
     }
 
-    /// A call is sent again.
+    /// Records a retry.
     pub(crate) fn retried(&self, kind: Kind) {
-        if let Some(Told { figures, .. }) = self.0.as_deref() {
-            figures.retried(kind);
+        if let Some(Instruments { metrics, .. }) = self.0.as_deref() {
+            metrics.retried(kind);
         }
     }
 }

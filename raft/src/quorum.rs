@@ -1,7 +1,7 @@
-//! The arithmetic of majorities, as pure functions.
+//! Pure functions for majority calculations.
 //!
-//! What a majority has is what the middle one has, once the values are put in order. With five
-//! nodes, of which three hold everything up to `i7`:
+//! The value that a majority has reached is the median of the nodes' values. In this example, three of five nodes have
+//! all entries up to `i7`:
 //!
 //! ```text
 //!     n1 ━━━━━━━━━━━━━━ i9
@@ -11,8 +11,10 @@
 //!     n5 i0
 //! ```
 
-/// The greatest value that a majority of the nodes reach. `reached` has one value a node (the least
-/// one if nothing is known of it), in any order, and is put in order here. None if it is empty.
+/// Returns the greatest value that a majority of the nodes have reached, or `None` if `reached` is empty.
+///
+/// `reached` holds one value per node in any order, and is sorted in place. Use the minimum value for a node whose
+/// progress is unknown.
 ///
 /// ```
 /// assert_eq!(raft::quorum::reached_by_majority(&mut [9, 5, 8, 0, 7]), Some(7));
@@ -23,18 +25,19 @@ pub fn reached_by_majority<T: Ord + Copy>(reached: &mut [T]) -> Option<T> {
     reached.get(reached.len() / 2).copied()
 }
 
-/// How an election stands.
+/// The state of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Tally {
-    /// A majority is for.
+    /// A majority has granted its vote.
     Won,
-    /// No majority can be for any more.
+    /// Too many voters have refused for a majority to be possible.
     Lost,
-    /// It depends on those who have not answered.
+    /// The result depends on the voters that have not responded.
     Pending,
 }
 
-/// How an election among `votes.len()` nodes stands: for, against, or not heard of. Without voters it is won.
+/// Returns the state of an election. Each element of `votes` is a voter's decision, or `None` if that voter has not
+/// responded. An election without voters is won.
 ///
 /// ```
 /// use raft::quorum::{Tally, tally};
@@ -54,9 +57,8 @@ pub fn tally(votes: &[Option<bool>]) -> Tally {
     }
 }
 
-/// The greatest value that a majority of each of two configurations reach, which is what counts
-/// while one gives way to the other (§6; §4.3 of the thesis). One that is empty asks for nothing.
-/// None if both are.
+/// Returns the greatest value that a majority of both voter sets have reached, as a joint configuration requires (§6;
+/// §4.3 of the thesis). An empty set is ignored. Returns `None` if both sets are empty.
 ///
 /// ```
 /// assert_eq!(raft::quorum::reached_by_joint(&mut [9, 5, 8], &mut [3, 4, 5]), Some(4));
@@ -69,8 +71,8 @@ pub fn reached_by_joint<T: Ord + Copy>(old: &mut [T], new: &mut [T]) -> Option<T
     }
 }
 
-/// How an election stands that needs a majority of each of two configurations. A node that is in
-/// both has its vote in both. One that is empty asks for nothing.
+/// Returns the state of an election that needs a majority of both voter sets. A node that is in both sets votes in
+/// both. An empty set is ignored.
 ///
 /// ```
 /// use raft::quorum::{Tally, joint_tally};

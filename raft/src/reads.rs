@@ -1,4 +1,4 @@
-//! Linearizable reads: by a round of answers, by lease, and at followers (§8; §6.4 of the thesis).
+//! Linearizable reads: ReadIndex, lease reads and follower reads (§8; §6.4 of the thesis).
 
 pub(crate) mod waiting;
 
@@ -11,28 +11,33 @@ use crate::reads::waiting::{Asker, Reads};
 use crate::request::Completed;
 use crate::{Error, LogIndex, ReadLevel, Round, StateMachine};
 
-// Asking.
+// Starting reads.
 impl<S: StateMachine> Raft<S> {
-    /// Asks for a moment at which the machine holds every command that was applied anywhere before
-    /// now, at this leader: [`ReadLevel::Index`]. [`Completed::Readable`] says when it has come,
-    /// [`Completed::Failed`] that it will not.
+    /// Starts a linearizable read on this leader ([`ReadLevel::Index`]).
+    ///
+    /// [`Completed::Readable`] is reported once the state machine reflects every command that any node applied before
+    /// this call. [`Completed::Failed`] is reported if the read cannot complete.
     ///
     /// # Errors
-    /// [`Error::NotLeader`] and [`Error::Overloaded`]; nothing is done then.
+    /// Fails without effect with [`Error::NotLeader`] or [`Error::Overloaded`].
     pub fn read_index(&mut self, _now: Now, request: RequestId) -> Result<(), Error> {
         self.reads_of_leader()?.arrived.push(Asker::Here(request));
         Ok(())
     }
 
-    /// As [`read_index`](Raft::read_index), as surely as `level` says. Which one has settled is told by its
-    /// `request`: of two by lease, the later may be the first. At [`ReadLevel::Local`] it settles at the next flush,
-    /// as everything does.
+    /// Like [`read_index`](Raft::read_index), but with the consistency of `level`.
+    ///
+    /// Match completions by `request`, because lease reads may complete out of order. A [`ReadLevel::Local`] read is
+    /// reported with the completions of the next flush.
     ///
     /// # Errors
-    /// [`Error::NotLeader`] and [`Error::Overloaded`], [`Error::NoSuchMember`] at a node that takes
-    /// no part, and [`Error::Witness`] at a witness; nothing is done then.
+    /// Fails without effect with [`Error::NotLeader`] or [`Error::Overloaded`], with [`Error::NoSuchMember`] on a node
+    /// outside the configuration, and with [`Error::Witness`] on a witness.
     pub fn read(&mut self, now: Now, request: RequestId, level: ReadLevel) -> Result<(), Error> {
-        match self.config.planted.read_level(level) {
+        if self.config.planted.is(Mutant::IgnoresReadLevel) && level == ReadLevel::Follower {
+            return self.read(now, request, ReadLevel::Local);
+        }
+        match level {
             ReadLevel::Index => self.read_index(now, request),
             ReadLevel::Lease => {
                 self.reads_of_leader()?.by_lease.push(request);
@@ -69,9 +74,9 @@ impl<S: StateMachine> Raft<S> {
     }
 }
 
-// At the leader.
+// The leader's side.
 impl<S: StateMachine> Raft<S> {
-    /// A heartbeat is due: where there are leases, it asks for another one.
+    /// Starts a round that renews the lease, if leases are enabled. Called for each heartbeat.
     pub(crate) fn renew_lease(&mut self, now: Now) {
         let leases = self.config.lease().is_some();
         let RoleState::Leader(leadership) = &mut self.role else { return };
@@ -80,8 +85,7 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Lets reads go that a majority or a lease has confirmed, and begins a round for those that
-    /// arrived.
+    /// Releases the reads that a majority or a lease has confirmed, and starts a round for newly arrived reads.
     #[inline]
     pub(crate) fn confirm_reads(&mut self, now: Now) {
         let RoleState::Leader(leadership) = &self.role else { return };
@@ -99,7 +103,7 @@ impl<S: StateMachine> Raft<S> {
         if !reads.asked.is_empty() || reads.arrived.is_empty() {
             return;
         }
-        // Until an entry of its term is committed, it does not know what is (§8).
+        // The leader's commit index may be stale until an entry of its own term is committed (§8).
         let knows = self.commit >= leadership.term_start;
         if knows || self.config.planted.is(Mutant::ReadsBeforeNoop) {
             if !self.config.planted.is(Mutant::ReusesRounds) || reads.round == Round::ZERO {
@@ -135,7 +139,8 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Whether this node answers reads by lease at `now`: no other does while clocks keep their promise.
+    /// Returns `true` if this node holds a valid lease at `now`. At most one node does, provided that clock drift stays
+    /// within the configured bound.
     pub fn holds_lease(&self, now: Now) -> bool {
         let RoleState::Leader(leadership) = &self.role else { return false };
         let Some(from) = leadership.reads.leased_from else { return false };
@@ -144,7 +149,7 @@ impl<S: StateMachine> Raft<S> {
         self.config.lease().is_some_and(lasts) || self.config.planted.is(Mutant::LeaseNeverEnds)
     }
 
-    /// Answers from a lease, if there is one; otherwise these reads wait as all others.
+    /// Confirms the pending lease reads if the lease is valid. Otherwise they fall back to ReadIndex.
     fn settle_by_lease(&mut self, now: Now) {
         let leased = self.holds_lease(now);
         let RoleState::Leader(leadership) = &mut self.role else { return };
@@ -159,14 +164,14 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// AskIndex, as its receiver.
+    /// Handles an AskIndex message.
     pub(crate) fn on_ask_index(&mut self, from: NodeId, tag: ReadTag) {
         if self.config.planted.is(Mutant::FollowerReadsUnconfirmed) && self.is_leader() {
             let index = Some(self.commit);
             self.out.send_now(from, Message::ReadFrom { term: self.term, tag, index });
             return;
         }
-        // A node outside the configuration gets no entries, and would wait for this index in vain.
+        // A node outside the configuration receives no entries, so it would never reach this index.
         let served =
             self.configuration().contains(from) || self.config.planted.is(Mutant::AnswersOutsiders);
         match self.reads_of_leader() {
@@ -178,7 +183,7 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// This node leads no longer.
+    /// Fails the pending `reads` after this node has lost leadership.
     pub(crate) fn fail_reads(&mut self, reads: Reads) {
         for asker in reads.into_askers() {
             match asker {
@@ -195,10 +200,10 @@ impl<S: StateMachine> Raft<S> {
     }
 }
 
-// At a follower.
+// The follower's side.
 impl<S: StateMachine> Raft<S> {
-    /// Asks the leader for those that arrived, if no question is under way, and lets those go that
-    /// know how far to wait and have waited.
+    /// Completes the reads whose read index has been applied. Requests a read index for newly arrived reads, unless a
+    /// request is already in flight.
     #[inline]
     pub(crate) fn follow_reads(&mut self, now: Now) {
         let reads = &self.reads;
@@ -226,13 +231,13 @@ impl<S: StateMachine> Raft<S> {
         self.ask_leader(now);
     }
 
-    /// Asks, for the first time or again.
+    /// Sends or resends the current read index request to the leader.
     pub(crate) fn ask_leader(&mut self, now: Now) {
         match self.leader.filter(|&leader| leader != self.id) {
             Some(leader) => {
                 let tag = ReadTag { life: self.reads.life, number: self.reads.number };
                 self.reads.ask_again_at = now.monotonic + self.config.heartbeat;
-                // Ungated: its term is in earlier messages, or in the batch's acknowledgement.
+                // Persist the term first, because the request carries it.
                 self.save_hard_state();
                 self.out.send(leader, Message::AskIndex { term: self.term, tag });
             }
@@ -240,7 +245,7 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// ReadFrom, as its receiver.
+    /// Handles a ReadFrom message.
     pub(crate) fn on_read_from(&mut self, tag: ReadTag, index: Option<LogIndex>) {
         let reads = &mut self.reads;
         let current = tag.life == reads.life
@@ -257,14 +262,15 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// This node leads from now on: what it would have asked its leader, it asks itself.
+    /// Removes and returns the follower reads that have no read index yet, so that this new leader can confirm them
+    /// itself.
     pub(crate) fn take_follower_reads(&mut self) -> Vec<Asker> {
         let reads = &mut self.reads;
         reads.asked.drain(..).chain(reads.arrived.drain(..)).map(Asker::Here).collect()
     }
 
-    /// Why this node cannot find out how far to wait: as far as it knows it takes no part, or does not
-    /// reach a leader.
+    /// Returns the error for a follower read that cannot get a read index, because this node is outside the
+    /// configuration or cannot reach a leader.
     fn no_follower_read(&self) -> Error {
         let effective = self.log.effective();
         if effective.index <= self.commit && !effective.configuration.contains(self.id) {
@@ -274,19 +280,19 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// No leader is known any more.
+    /// Forgets the leader, and fails the follower reads that depend on it.
     pub(crate) fn lose_leader(&mut self) {
         self.leader = None;
         self.fail_follower_reads();
     }
 
-    /// The leader is another one, or none is known: reads without an index yet must ask anew.
+    /// Fails the follower reads that have no read index yet, because the leader has changed or is unknown.
     pub(crate) fn fail_follower_reads(&mut self) {
         let error = self.no_follower_read();
         let reads = &mut self.reads;
         let failed = reads.asked.drain(..).chain(reads.arrived.drain(..));
         self.completed.extend(failed.map(|request| Completed::Failed { request, error }));
-        // A removed node gets no more entries: only reads of what it has can still be answered.
+        // A removed node receives no more entries, so reads beyond its commit index can never complete.
         if error == Error::NoSuchMember {
             let here = reads.known.partition_point(|&(index, _)| index <= self.commit);
             let failed = reads.known.drain(here..).flat_map(|(_, requests)| requests);

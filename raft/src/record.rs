@@ -1,4 +1,4 @@
-//! What a node writes to its disk.
+//! The records that a node persists.
 
 use cluster::{Effects, NodeId};
 use serde::{Deserialize, Serialize};
@@ -8,54 +8,53 @@ use crate::message::Message;
 use crate::snapshot::{Chunk, SnapshotId};
 use crate::{NodeMetadata, Position, Term};
 
-/// What a boot needs of a node's past, but for the state of the machine, which the
-/// [`Record::Piece`]s after it hold.
+/// The first record of a snapshot. It contains all persistent state except the snapshot's own bytes, which follow in
+/// [`Record::Piece`]s.
 ///
-/// Once all pieces are there, whatever was written before this says nothing that this and what
-/// follows do not say.
+/// Once all pieces are written, the records before the checkpoint are redundant.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint<C> {
-    /// The last entry that the snapshot covers.
+    /// The position of the last entry that the snapshot covers.
     pub position: Position,
     /// The node's term.
     pub term: Term,
-    /// The candidate that it voted for in that term.
+    /// The candidate that the node voted for in that term.
     pub vote: Option<NodeId>,
-    /// The log after `position`, or the first part of it: see [`Record::Rest`]. May be empty.
+    /// The entries after `position`, which may be none. A long log continues in [`Record::Rest`].
     pub entries: Entries<C>,
     /// The node's metadata.
     pub papers: NodeMetadata,
 }
 
-/// What a node writes to its disk.
+/// A record that a node writes to its disk.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record<C> {
-    /// From now on the node is in this term, and has given this vote in it.
+    /// The node's new term and vote.
     Ballot {
         /// The term.
         term: Term,
-        /// The candidate that it voted for in that term.
+        /// The candidate that the node voted for in that term.
         vote: Option<NodeId>,
     },
-    /// From the index of the first of these on, the log is these. Never empty.
+    /// Entries that replace the log from the index of the first entry onward. Never empty.
     Entries(Entries<C>),
-    /// A snapshot begins (§7).
+    /// The start of a snapshot (§7).
     Checkpoint(Box<Checkpoint<C>>),
-    /// The next bytes of the snapshot that the last checkpoint began.
+    /// The next chunk of the snapshot that the last checkpoint began.
     Piece {
-        /// How many of its bytes come before these.
+        /// The byte offset of `chunk` in the snapshot.
         offset: u64,
-        /// The bytes.
+        /// The snapshot data.
         chunk: Chunk,
-        /// Whether these are the last: the snapshot's id then.
+        /// The snapshot's id if this is the last chunk, and `None` otherwise.
         id: Option<SnapshotId>,
     },
-    /// The node's metadata, from now on.
+    /// The node's new metadata.
     Papers(NodeMetadata),
-    /// What the last checkpoint had no room for of the log after it, in order. Nothing, if the snapshot that it
-    /// begins was never finished: then the log is what it was before.
+    /// Further entries that did not fit into the last checkpoint, in order. Recovery ignores them if that checkpoint's
+    /// snapshot was never finished, and uses the earlier log instead.
     Rest(Entries<C>),
 }
 
-/// The effects of a node that answers `P` and emits `E`.
+/// The effects of a node with the response type `P` and the event type `E`.
 pub(crate) type Outbox<C, P, E> = Effects<Message<C>, Record<C>, P, E>;

@@ -1,47 +1,48 @@
-//! When a majority is lost for good: going on with those that are left. By hand, and offline.
+//! Manual, offline recovery of a cluster that has permanently lost its majority.
 //!
-//! No protocol can do this: the nodes that are left cannot tell whether the others are lost or cut off. It takes an
-//! operator who knows, and who answers for it, as with etcd's `--force-new-cluster`, Consul's `peers.json` and TiKV's
-//! `unsafe-recover`. The steps:
+//! No protocol can do this automatically, because the surviving nodes cannot distinguish lost nodes from partitioned
+//! nodes. An operator must make that decision, as with etcd's `--force-new-cluster`, Consul's `peers.json` and TiKV's
+//! `unsafe-recover`. The steps are:
 //!
-//! 1. Stop every node that is left, and see to it that the lost ones do not run: as long as a majority
-//!    of the old configuration runs *and hears none of the survivors*, it serves on, and what it
-//!    acknowledges is lost later.
-//! 2. [`open`](Survivor::open) each one's store and read its [`Survey`]. Choose the node with the greatest
-//!    [`last`](Survey::last), as an election would: by term, then by index (§5.4.1). A
-//!    [witness](crate::Kind::Witness) cannot be chosen. If its log goes further than that of the chosen node,
-//!    something is lost, and the witness is best wiped and renewed.
-//!    One that does not [vote on its disk](Survey::votes_here) had lost that before, and was not renewed yet: what it
-//!    has since is a copy of the leader's. Choose it only if no other log goes as far; otherwise leave it out, and add
-//!    it when service is back.
-//! 3. On that one alone, call [`go_on_with`](Survivor::go_on_with), naming all that are to go on, itself
-//!    among them. Start those nodes as ever. (If it was the wrong one, and none has been started yet, call it on
-//!    the right one too: the later call counts, by the clocks of their machines. Start the wrong one last, when the
-//!    others serve.)
-//! 4. The lost ones, should they turn up, are best wiped, and then [added](crate::Change::AddVoter) as
-//!    new voters. **If none of the nodes that the cluster began with has kept its disk, start each only when the one
-//!    before is added**: several empty ones would found another cluster. With their old disks they do no harm
-//!    once they hear of a survivor: see below.
+//! 1. Stop every surviving node, and make sure that the lost nodes are not running. A majority of the old configuration
+//!    that is running *and has no contact with the survivors* continues to serve, and the writes that it acknowledges
+//!    are lost later.
+//! 2. [`open`](Survivor::open) the store of each survivor and read its [`Survey`]. Choose the node with the greatest
+//!    [`last`](Survey::last) position, by term and then by index, as an election would (§5.4.1). A
+//!    [witness](crate::Kind::Witness) cannot be chosen. If a witness's log is ahead of the chosen log, some data is
+//!    lost, and the witness should be wiped and renewed. A node that does not [vote with its current
+//!    disk](Survey::votes_here) lost its disk earlier and has not been renewed, so its log is a copy of the leader's.
+//!    Choose such a node only if no other log is as up to date. Otherwise leave it out, and add it once the cluster is
+//!    available.
+//! 3. On the chosen node only, call [`go_on_with`](Survivor::go_on_with) with all nodes that should remain, including
+//!    the chosen node. Then start those nodes normally. If you chose the wrong node and have not started any node yet,
+//!    repeat the call on the right node. The later call wins, according to the machines' clocks. Start the wrongly
+//!    chosen node last, once the other nodes are serving.
+//! 4. If the lost nodes reappear, wipe them and [add](crate::Change::AddVoter) them as new voters. **If none of the
+//!    initial voters has kept its disk, start each node only after the previous node has been added**, because several
+//!    empty nodes would bootstrap a separate cluster. Nodes that keep their old disks are harmless once a survivor
+//!    contacts them (see below).
 //!
-//! # What may be lost, and what may come
-//! Everything that is in the chosen log is kept, and becomes committed: also entries that no majority ever held, and
-//! that no client was told are done. What is in no survivor's log is lost, though clients were told that it was done:
-//! of five nodes of which three are lost, whatever only those three held. It may even be in the log of a survivor that
-//! was not chosen, if the chosen one led once and reached no other node. The less the survivors lagged behind, the less
-//! that is; how much it was cannot be known.
+//! # Effects on data
+//! Every entry in the chosen log is kept and becomes committed, including entries that never reached a majority and
+//! were never acknowledged to a client. Entries that are in no survivor's log are lost, even if they were acknowledged.
+//! For example, if three of five nodes are lost, so is every entry that only those three had. A lost entry may even be
+//! in the log of a survivor that was not chosen, if the chosen node was once a leader that reached no other node. The
+//! less the survivors lagged, the less is lost, but the exact loss cannot be determined.
 //!
-//! A session that was lost so stays lost: its client is told that it has
-//! [expired](crate::Error::SessionExpired), and is never taken for one that comes after it.
+//! A lost session stays lost. Its client gets a [`SessionExpired`](crate::Error::SessionExpired) error, and is never
+//! confused with a later client.
 //!
-//! # When a command in the log cannot be read
-//! Then no node starts, and each says at which index: [`skip`] leaves out that entry.
+//! # Unreadable commands
+//! If a command in the log cannot be decoded, no node starts, and each node reports the command's index. [`skip`]
+//! removes that entry.
 //!
-//! # Why the others are out of it
-//! The call appends one entry: the configuration of the survivors, with their disks, in a term of a new
-//! [generation](crate::Term::generation). Terms of a generation come after all those of earlier ones, and no node
-//! stands in a generation of which its log holds no entry. So a leader of the old configuration is deposed by the first
-//! word from a survivor, and never elected again; nor are its votes missed, for the new configuration names none of
-//! them.
+//! # Fencing the old nodes
+//! Recovery appends a single entry with the configuration of the survivors and their disks, in a term of a new
+//! [generation](crate::Term::generation). The terms of a generation are higher than all terms of earlier generations,
+//! and a node starts no election in a generation from which it has no entry. A leader of the old configuration is
+//! therefore deposed by the first message from a survivor, and is never elected again. The votes of the old nodes are
+//! not needed, because the new configuration does not include them.
 
 mod skip;
 
@@ -60,90 +61,91 @@ use crate::{Config, Configuration, DiskId, LogIndex, Position, Raft, StateMachin
 
 pub use skip::{SkipError, Skipped, skip};
 
-/// What one store holds.
+/// A summary of the log in one node's store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Survey {
-    /// The node that owns it.
+    /// The node that owns the store.
     pub node: NodeId,
-    /// Its disk; [`DiskId::UNNAMED`] where disks are trusted.
+    /// The node's disk id, or [`DiskId::UNNAMED`] if disks are trusted.
     pub disk: DiskId,
-    /// The last term that the node knew of.
+    /// The node's last known term.
     pub term: Term,
-    /// Where its log ends: the greatest of all survivors' knows most.
+    /// The position of the last log entry. Recover from the survivor with the greatest position.
     pub last: Position,
-    /// What is committed for certain: what its snapshot covers. More may be; that is not written down.
+    /// The last index of the snapshot, which is known to be committed. Later entries may be committed too, but the
+    /// commit index is not persisted.
     pub committed: LogIndex,
-    /// The latest configuration in its log.
+    /// The latest configuration in the log.
     pub configuration: Configuration,
-    /// Where that stands.
+    /// The log index of `configuration`.
     pub configured_at: LogIndex,
 }
 
 impl Survey {
-    /// Whether the node has a vote, and on the disk that it has. One that has not is best left out of those that
-    /// [go on](Survivor::go_on_with), unless its own log goes furthest.
+    /// Returns `true` if the node is a voter with its current disk. Otherwise the node should not be among the
+    /// [remaining nodes](Survivor::go_on_with), unless its log is the most up to date.
     pub fn votes_here(&self) -> bool {
         self.configuration.votes_on(self.node, self.disk)
     }
 }
 
-/// Why a store was not read, or not changed.
+/// The error returned when a store cannot be read or recovered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecoveryError {
-    /// There is no store, or it is open elsewhere, or damaged. Nothing was done.
+    /// The store is missing, open elsewhere, or damaged. Nothing was changed.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// Its records contradict each other. Nothing was done.
+    /// The store's records are inconsistent. Nothing was changed.
     #[error(transparent)]
     Corrupt(#[from] CorruptRecords),
-    /// It holds no entry: there is nothing to go on with. Nothing was done.
-    #[error("the log of {node} is empty, expected an entry at least")]
+    /// The log is empty, so there is nothing to recover from. Nothing was changed.
+    #[error("the log of {node} is empty, expected at least one entry")]
     Empty {
         /// The node.
         node: NodeId,
     },
-    /// The node itself is not among those that are to go on. Nothing was done.
-    #[error("{node} is not among those to go on with, expected it there")]
+    /// The store's own node is not among the remaining nodes. Nothing was changed.
+    #[error("{node} is not among the nodes to keep, but the recovery runs on its log")]
     NotKept {
         /// The node that owns the store.
         node: NodeId,
     },
-    /// One of those that are to go on has no vote in the latest configuration, so that nothing says on
-    /// which disk it is; add it when service is back. Nothing was done.
-    #[error("{node} has no vote in {configuration}, expected only voters to go on with")]
+    /// One of the remaining nodes is not a voter in the latest configuration, so its disk id is unknown. Add that node
+    /// once the cluster is available. Nothing was changed.
+    #[error("{node} has no vote in {configuration}, expected only voters among the nodes to keep")]
     NoVoter {
-        /// Which.
+        /// The node that is not a voter.
         node: NodeId,
         /// The latest configuration.
         configuration: Box<Configuration>,
     },
-    /// The store is a witness's: what is in its log, only the full replicas know. Nothing was done.
-    #[error("{node} is a witness, expected a full replica to go on with")]
+    /// The store belongs to a witness, so it lacks the commands. Nothing was changed.
+    #[error("{node} is a witness, expected a full replica to recover from")]
     Witness {
         /// The node.
         node: NodeId,
     },
-    /// More than half of those that are to go on are witnesses. Nothing was done.
-    #[error("{witnesses} of {voters} to go on with are witnesses, expected at most half")]
+    /// More than half of the remaining nodes are witnesses. Nothing was changed.
+    #[error("{witnesses} of the {voters} nodes to keep are witnesses, expected at most half")]
     TooManyWitnesses {
-        /// How many are.
+        /// The number of witnesses among the remaining nodes.
         witnesses: usize,
-        /// Of how many.
+        /// The number of remaining nodes.
         voters: usize,
     },
-    /// There are no more generations, which no cluster lives to see. Nothing was done.
-    #[error("{term} is of the last generation")]
+    /// All generations are used up, which does not happen in practice. Nothing was changed.
+    #[error("term {term} is in the last generation, so no further recovery is possible")]
     LastGeneration {
-        /// The last term that the node knew of.
+        /// The node's last known term.
         term: Term,
     },
-    /// It was not written, or not synced. What the store holds is seen when it is opened again: either
-    /// all of it or nothing that counts.
+    /// Writing or syncing the recovery records failed. Reopen the store to see the result: the recovery has either
+    /// taken full effect or had no relevant effect.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// The store of a node that is left, open, so that no node can start on it.
+/// The open store of a surviving node. No node can start on the store while it is open.
 pub struct Survivor<S: StateMachine, T> {
     node: Raft<S>,
     store: T,
@@ -154,13 +156,15 @@ where
     S: StateMachine,
     S::Command: Serialize + DeserializeOwned,
 {
-    /// Opens the journal of `node` in its own directory `path`: of a [`Group`](crate::Group) that is `n1` in the
-    /// group's, of a `Server` the one that it was given. `config` and `members` as in the cluster.
+    /// Opens the journal of `node`. `config` and `members` must be the same as in the cluster.
+    ///
+    /// `path` is the node's own directory. For a [`Group`](crate::Group), that is a subdirectory such as `n1`. For a
+    /// `Server`, it is the directory that the server was started with.
     ///
     /// # Errors
-    /// [`RecoveryError::Open`], also if there is no journal or a node has it open, and
-    /// [`RecoveryError::Corrupt`]. Nothing was changed, but for what every opening does: what is left of
-    /// a write that was never finished is cut off.
+    /// Fails with [`RecoveryError::Open`] if the journal is missing, damaged or in use, and with
+    /// [`RecoveryError::Corrupt`] if its records are inconsistent. The journal is unchanged, except that opening it
+    /// always truncates an unfinished final write.
     pub fn open(
         path: impl AsRef<Path>,
         node: NodeId,
@@ -172,17 +176,17 @@ where
     }
 }
 
-/// Where the journal of a node is: the directory of a server holds it in a folder, beside other files.
+/// Returns the journal directory under `path`. A server keeps its journal in a subdirectory, next to other files.
 fn journal_in(path: &Path) -> PathBuf {
     let journal = path.join("journal");
     if journal.is_dir() { journal } else { path.to_owned() }
 }
 
 impl<S: StateMachine, T: Store<Record<S::Command>>> Survivor<S, T> {
-    /// As [`open`](Survivor::open), on any store that is open, and the records that it holds.
+    /// Like [`open`](Survivor::open), but takes any open `store` and its `records`.
     ///
     /// # Errors
-    /// [`RecoveryError::Corrupt`].
+    /// Fails with [`RecoveryError::Corrupt`] if the records are inconsistent.
     pub fn on(
         store: T,
         records: Vec<Record<S::Command>>,
@@ -190,14 +194,14 @@ impl<S: StateMachine, T: Store<Record<S::Command>>> Survivor<S, T> {
         members: Members,
         config: &Config<S>,
     ) -> Result<Self, RecoveryError> {
-        // Only looked at: it runs on no clock, meets no peer, and draws nothing.
+        // The node is only inspected, so it needs no real clock, peers or randomness.
         let now = Now { monotonic: Timestamp::ZERO, wall: WallTime::from_nanos(0) };
         let boot = Boot { id: node, members, now, seed: 0, records };
         let node = Raft::boot_core(&config.clone().trusting_disks(), boot)?;
         Ok(Self { node, store })
     }
 
-    /// What it holds.
+    /// Returns a summary of the store's contents.
     pub fn survey(&self) -> Survey {
         Survey {
             node: self.node.id(),
@@ -210,13 +214,13 @@ impl<S: StateMachine, T: Store<Record<S::Command>>> Survivor<S, T> {
         }
     }
 
-    /// Makes those in `keep` the cluster, on the log that is here, and closes the store. Returns the
-    /// configuration with which they go on.
+    /// Makes the nodes in `keep` the only voters, based on this store's log, and closes the store. Returns the new
+    /// configuration.
     ///
     /// # Errors
-    /// [`RecoveryError::Empty`], [`RecoveryError::NotKept`], [`RecoveryError::NoVoter`],
-    /// [`RecoveryError::Witness`], [`RecoveryError::TooManyWitnesses`], [`RecoveryError::LastGeneration`]
-    /// and [`RecoveryError::Store`].
+    /// Fails with [`RecoveryError::Empty`], [`RecoveryError::NotKept`], [`RecoveryError::NoVoter`],
+    /// [`RecoveryError::Witness`], [`RecoveryError::TooManyWitnesses`], [`RecoveryError::LastGeneration`] or
+    /// [`RecoveryError::Store`].
     pub fn go_on_with(mut self, keep: &[NodeId]) -> Result<Configuration, RecoveryError> {
         let Survey { node, disk, term, last, configuration, .. } = self.survey();
         if last.index == LogIndex::ZERO {

@@ -1,32 +1,57 @@
-//! Nodes that are processes, and handles on them from elsewhere: [`cluster::net`] for this pattern.
+//! Support for nodes that run in separate processes over [`cluster::net`], and for their remote clients.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::call::{Caller, TimerThread};
 use cluster::many::{GroupId, Many, Tagged};
-use cluster::net::{Address, ClusterId, Remote, Server, Spoken, StartError};
+use cluster::net::{Address, ClusterId, NetNode, Remote, Server, StartError, parse_nodes};
 use cluster::{NodeId, Port};
 
 use crate::client::ClientState;
 use crate::observe::{self, Meter};
 use crate::{Event, Handle, Raft, Request, StateMachine};
 
-/// How long a leader that retires tries to hand over.
+/// The timeout for the leadership transfer before a shutdown.
 const HAND_OVER: Duration = Duration::from_secs(2);
 
 impl<S: StateMachine> Handle<S>
 where
-    Raft<S>: Spoken,
+    Raft<S>: NetNode,
 {
-    /// A handle on the nodes of `cluster` at these addresses, with the settings of [`over`](Handle::over); it does not wait
-    /// until they are reached. For TLS or other limits, make a [`Remote`], and a handle [`over`](Handle::over) that.
+    /// Creates a client for the cluster named `cluster`, whose nodes are listed as in `1=host:7001,2=host:7002`.
+    ///
+    /// The connections are established in the background. To use TLS or other limits, build a [`Remote`] instead.
     ///
     /// # Errors
-    /// As [`RemoteBuilder::connect`](cluster::net::RemoteBuilder::connect).
+    /// Returns [`StartError::Invalid`] if the name or the [node list](parse_nodes) is invalid, and
+    /// [`StartError::System`] if the operating system has run out of threads or file descriptors.
     ///
     /// # Panics
-    /// When the system can start no more threads.
+    /// Panics if the operating system cannot start the timer thread.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use raft::{Handle, Raft, StateMachine, cluster::net::{NetNode, StartError}};
+    /// # fn example<S: StateMachine>() -> Result<(), StartError> where Raft<S>: NetNode {
+    /// let handle = Handle::<S>::connect_to("orders", "1=db-1:7001,2=db-2:7001,3=db-3:7001")?;
+    /// # Ok(()) }
+    /// ```
+    pub fn connect_to(cluster: &str, nodes: &str) -> Result<Self, StartError> {
+        Self::connect(cluster.parse()?, parse_nodes(nodes)?)
+    }
+
+    /// Creates a handle to the nodes of `cluster` at the given addresses, with the same settings as
+    /// [`over`](Handle::over).
+    ///
+    /// This method does not wait for the connections to be established. To use TLS or other limits, create a [`Remote`]
+    /// and pass it to [`over`](Handle::over).
+    ///
+    /// # Errors
+    /// The same as for [`RemoteBuilder::connect`](cluster::net::RemoteBuilder::connect).
+    ///
+    /// # Panics
+    /// Panics if the operating system cannot start a thread.
     pub fn connect(
         cluster: ClusterId,
         nodes: impl IntoIterator<Item = (NodeId, impl Into<Address>)>,
@@ -36,30 +61,33 @@ where
     }
 }
 
-/// What a server does before it [retires](Server::retire): if its node leads, the lead goes to the follower
-/// that has come furthest. If that does not come about in two seconds, the others elect one when this one
-/// is gone.
+/// Transfers leadership to the most up-to-date follower if the server's node is the leader. Call this before a
+/// [graceful shutdown](Server::retire).
+///
+/// Waits for at most two seconds. If the transfer does not complete, the other nodes elect a leader after this node has
+/// stopped.
 pub fn hand_over<S: StateMachine>(server: &Server<Raft<S>>)
 where
-    Raft<S>: Spoken<Request = Request<S>>,
+    Raft<S>: NetNode<Request = Request<S>>,
 {
     if server.state().leads() {
-        // This node and no other: if another leads by now, it is to go on. Either way nothing is left to do.
+        // Contact only this node, so that a newer leader stays in office. A failure needs no handling.
         let _ = server.ask(Request::Transfer { to: None }, HAND_OVER);
     }
 }
 
-/// As [`hand_over`], for a server of many groups: hands over each of `groups` that its node leads, all at once.
+/// Like [`hand_over`], but for a server with many groups. Concurrently transfers each of `groups` that the server's
+/// node leads.
 pub fn hand_over_groups<S: StateMachine>(
     server: &Server<Many<Raft<S>>>,
     groups: impl IntoIterator<Item = GroupId>,
 ) where
-    Many<Raft<S>>: Spoken<Request = Tagged<Request<S>>>,
+    Many<Raft<S>>: NetNode<Request = Tagged<Request<S>>>,
 {
     let Ok(port) = server.port() else { return };
     let caller = Caller::over(port);
     let ask = |group| {
-        // As above: this node and no other. Where it does not lead, that is its answer.
+        // Contact only this node, which rejects the request for groups that it does not lead.
         let request = Tagged { group, body: Request::Transfer { to: None } };
         caller.call(server.id(), request, HAND_OVER)
     };
@@ -67,24 +95,24 @@ pub fn hand_over_groups<S: StateMachine>(
     under_way.into_iter().for_each(|call| drop(call.wait()));
 }
 
-/// A handle for the questions that a server asks itself: no facade is told of them. Where all nodes are stopped at once, say,
-/// there is no node to hand over to, and nothing is wrong.
+/// Returns a handle for a server's own requests, which are neither logged nor counted in metrics. Their failures can be
+/// normal, for example when all nodes stop at once.
 fn unwatched<S: StateMachine>(port: Arc<dyn Port<Raft<S>>>, timer: Arc<TimerThread>) -> Handle<S> {
     let client = ClientState::new(port, timer, Meter::silent(), Handle::<S>::OUTSTANDING_MAX);
     Handle::new(client, HAND_OVER)
 }
 
-/// Tells what becomes of a server's node by the facades `metrics` and `tracing`, as a
-/// [`Group`](crate::Group) tells of its own: on a thread that ends with the server.
+/// Reports the metrics and log events of a server's node through `metrics` and `tracing`, as a [`Group`](crate::Group)
+/// does for its nodes. The reporting thread exits when the server stops.
 ///
 /// # Errors
-/// [`StartError::System`] if the system has no more threads or files.
+/// Fails with [`StartError::System`] if the operating system has run out of threads or file descriptors.
 ///
 /// # Panics
-/// When the system can start no more threads.
+/// Panics if the operating system cannot start the timer thread.
 pub fn observe<S: StateMachine>(server: &Server<Raft<S>>) -> Result<(), StartError>
 where
-    Raft<S>: Spoken<Event = Event>,
+    Raft<S>: NetNode<Event = Event>,
 {
     let handle = unwatched(server.port()?, Arc::new(TimerThread::start()));
     let group = Arc::from(server.cluster().to_string());

@@ -1,4 +1,4 @@
-//! How the log reaches a majority and is applied (§5.3): the leader's side, the follower's, and the state machine's.
+//! Log replication (§5.3): the leader's side, the follower's side, and applying entries to the state machine.
 
 pub(crate) mod apply;
 pub(crate) mod disk_watch;

@@ -1,4 +1,4 @@
-//! What clients ask, what they are answered, and what applications are told.
+//! Client requests, replies, and the events and completions that a node reports to an application.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -12,7 +12,7 @@ use crate::{
     Term,
 };
 
-/// What clients ask.
+/// A client's request to a node.
 #[derive(Serialize, Deserialize)]
 #[serde(bound(
     serialize = "S::Command: Serialize, S::Query: Serialize",
@@ -23,58 +23,60 @@ pub enum Request<S: StateMachine> {
     Write(S::Command),
     /// Open a session.
     Open,
-    /// As [`Request::Write`], but applied once however often it is sent.
+    /// Like [`Request::Write`], but the command is applied at most once, even if it is resent.
     Submit(Submission<S::Command>),
-    /// End a session that its client needs no more. To end one that has ended does nothing.
+    /// Close a session. Closing a session that has already ended has no effect.
     Close(SessionId),
-    /// Answer from a state that holds every write completed before this was asked: linearizable,
-    /// by the leader, without a log entry (§8, and §6.4 of the thesis, "ReadIndex").
+    /// Perform a linearizable read, which reflects every write that completed before the request. The leader serves it
+    /// without a log entry (§8, and §6.4 of the thesis, "ReadIndex").
     Read(S::Query),
-    /// Answer from this node's state as it is. It may be arbitrarily old.
+    /// Read this node's current state, which may be arbitrarily stale.
     ReadLocal(S::Query),
-    /// Answer as surely as the level says.
+    /// Read with the given consistency level.
     ReadAt(ReadLevel, S::Query),
-    /// Hand the lead over to this node, or, if none is named, to the follower that has come
-    /// furthest: what to ask of a leader before it is shut down. Meanwhile it takes no commands.
+    /// Transfer leadership, for example before shutting down the leader. The leader rejects commands during the
+    /// transfer.
     Transfer {
-        /// The node that is to lead.
+        /// The new leader, or `None` for the most up-to-date follower.
         to: Option<NodeId>,
     },
-    /// Change the voters and learners (§6; chapter 4 of the thesis). One change at a time. New voters get the log
-    /// first, and service goes on meanwhile.
+    /// Change the voters and learners (§6; chapter 4 of the thesis). Only one change can be in progress at a time. New
+    /// voters catch up first, while the cluster continues to serve.
     Change(Change),
-    /// The entries that this node knows to be committed. It may lag behind, and what is in a snapshot
-    /// is no entry any more: look at the index of the first.
+    /// Return entries that this node knows to be committed. The node may lag behind the leader. Compacted entries are
+    /// omitted, so check the index of the first returned entry.
     Committed {
-        /// The first index wanted.
+        /// The first index to return.
         from: LogIndex,
-        /// How many at most. No more than one append may carry are returned at once: ask on from there.
+        /// The maximum number of entries. A reply is also limited to the size of one append, so a client may need
+        /// further requests.
         max: usize,
     },
-    /// How is this node doing?
+    /// Return this node's status.
     Status,
 }
 
-/// How sure an answer to a query is, and what it costs.
+/// The consistency level of a read, which also determines its cost.
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReadLevel {
-    /// Linearizable: the leader asks a majority whether it still leads (§6.4 of the thesis,
-    /// "ReadIndex"). The same as [`Request::Read`].
+    /// Linearizable. The leader confirms its leadership with a majority (§6.4 of the thesis, "ReadIndex"). Equivalent
+    /// to [`Request::Read`].
     Index,
-    /// Linearizable while clocks keep their promise ([`Config::with_lease`]): the leader answers at once while it holds
-    /// a lease, and otherwise as for `Index` (§6.4.1 of the thesis). A leader on a machine that was suspended may
-    /// answer with old values for a moment after it wakes.
+    /// Linearizable while clock drift stays within the bound set by [`Config::with_lease`].
+    ///
+    /// The leader answers immediately while it holds a lease, and otherwise falls back to `Index` (§6.4.1 of the
+    /// thesis). A leader on a machine that was suspended may briefly return stale values after it resumes.
     ///
     /// [`Config::with_lease`]: crate::Config::with_lease
     Lease,
-    /// Linearizable, at any node: a follower asks its leader how far to wait, and answers from its
-    /// own state (§6.4 of the thesis). At a leader the same as `Index`.
+    /// Linearizable, on any node. A follower requests a read index from the leader, waits until it has applied that
+    /// index, and answers from its own state (§6.4 of the thesis). On the leader, this is equivalent to `Index`.
     Follower,
-    /// As it is here and now, which may be arbitrarily old. The same as [`Request::ReadLocal`].
+    /// The node's current state, which may be arbitrarily stale. Equivalent to [`Request::ReadLocal`].
     Local,
 }
 
-/// What clients are answered.
+/// The reply to a successful request.
 #[derive(Serialize, Deserialize)]
 #[serde(bound(
     serialize = "S::Command: Serialize, S::Output: Serialize, S::Answer: Serialize",
@@ -83,29 +85,29 @@ pub enum ReadLevel {
 pub enum Reply<S: StateMachine> {
     /// The command is committed and applied.
     Written {
-        /// Where it stands in the log.
+        /// The command's log index.
         index: LogIndex,
-        /// What it returned.
+        /// The command's output.
         output: S::Output,
     },
     /// The session is open.
     Opened(SessionId),
-    /// The session is not open any more.
+    /// The session is closed.
     Closed,
     /// The answer to a query, linearizable or local.
     Answer(S::Answer),
     /// Committed entries, in order, without a gap.
     Committed(Entries<S::Command>),
-    /// The lead is with the node that was named, or was there already.
+    /// The target of the transfer has become the leader, or already was the leader.
     Transferred {
         /// The leader.
         to: NodeId,
     },
-    /// How the node is doing.
+    /// The node's status.
     Status(Box<Status>),
-    /// The change is made: this configuration is committed.
+    /// The membership change is complete, and its configuration is committed.
     Changed {
-        /// Where it stands in the log.
+        /// The configuration's log index.
         index: LogIndex,
         /// The new configuration.
         configuration: Arc<Configuration>,
@@ -115,137 +117,138 @@ pub enum Reply<S: StateMachine> {
 /// A command in a session.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Submission<C> {
-    /// Which session.
+    /// The session that the command belongs to.
     pub session: SessionId,
-    /// The command's number in it, each used for one command only. They need not come in order.
+    /// The command's sequence number, which must be unique within the session. Commands may arrive out of order.
     pub sequence: Sequence,
-    /// From here on the client has not had all answers: it will never ask for a lower number again.
+    /// The lowest sequence number that the client is still waiting for. The client never resends a lower number.
     pub unanswered: Sequence,
-    /// What to do.
+    /// The command to apply.
     pub command: C,
 }
 
-/// What a node answers.
+/// A node's response to a request.
 pub type Response<S> = Result<Reply<S>, Error>;
 
-/// What an application that embeds a node is told.
+/// An event that a node reports to the application that embeds it.
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
 pub enum Event {
-    /// This node leads from now on.
+    /// This node has become the leader.
     ElectedLeader {
-        /// The term it leads in.
+        /// The term in which it was elected.
         term: Term,
     },
-    /// This node leads no longer.
+    /// This node has stopped being the leader.
     SteppedDown {
-        /// The term it led in.
+        /// The term in which it was the leader.
         term: Term,
     },
-    /// This node has learnt who leads.
+    /// This node has learned of a new leader.
     Follows {
         /// The leader.
         leader: NodeId,
-        /// The term it leads in.
+        /// The leader's term.
         term: Term,
     },
-    /// This node has a snapshot of its machine on its disk.
+    /// This node has taken a snapshot, and the snapshot is durable.
     SnapshotTaken {
-        /// The last entry that it covers.
+        /// The last index that the snapshot covers.
         upto: LogIndex,
     },
-    /// This node takes no snapshot, because it could not read it back, or not even write it, as it tries before each:
-    /// see [`Image`](crate::Image) for what its format cannot hold, in the machine or in what commands return. It tries
-    /// again when the next one is due. Until then its log grows, and nothing is lost: a release with other types can
-    /// read it.
+    /// This node skipped a snapshot, because the trial encoding or decoding before the snapshot failed.
+    ///
+    /// The cause is in the state machine or in a command output. See [`Image`](crate::Image) for the types that the
+    /// format cannot represent. The node tries again when the next snapshot is due. Until then the log grows, but
+    /// nothing is lost, and a release with corrected types can replay the log.
     SnapshotUnreadable {
-        /// The last entry that it would have covered.
+        /// The last index that the snapshot would have covered.
         upto: LogIndex,
     },
-    /// This node has restored its machine from a snapshot that it was sent.
+    /// This node has restored its state machine from a snapshot that the leader sent.
     SnapshotInstalled {
-        /// The last entry that it covers.
+        /// The last index that the snapshot covers.
         upto: LogIndex,
     },
-    /// This node cannot use a snapshot that it was sent, and stays as far behind as it is. The leader sends one again,
-    /// ever less often, until an operator mends the reason.
+    /// This node cannot restore a snapshot that the leader sent, so it cannot catch up. The leader retries with
+    /// increasing backoff until an operator fixes the cause.
     SnapshotRefused {
-        /// The last entry that it covers.
+        /// The last index that the snapshot covers.
         upto: LogIndex,
-        /// What is wrong, for people.
+        /// A human-readable description of the problem.
         reason: Arc<str>,
     },
 }
 
-/// The end of something that a core was asked, or that its log brought; see
+/// The result of a request to the core, or of applying a log entry. See
 /// [`Raft::take_completed`](crate::Raft::take_completed).
 pub enum Completed<S: StateMachine> {
     /// A command was applied on this node.
     Applied {
-        /// Where it stands in the log.
+        /// The command's log index.
         index: LogIndex,
-        /// The request it was proposed for, if it was proposed at this node in this leadership.
+        /// The request that proposed the command, if this node received it during its current leadership.
         request: Option<cluster::RequestId>,
-        /// What it returned.
+        /// The command's output.
         output: S::Output,
     },
-    /// A session is open on this node.
+    /// A session was opened on this node.
     Opened {
-        /// Its name.
+        /// The id of the session.
         session: SessionId,
-        /// The request it was opened for, if at this node in this leadership.
+        /// The request that opened the session, if this node received it during its current leadership.
         request: Option<cluster::RequestId>,
     },
-    /// A session has been ended by its client on this node.
+    /// A session was closed on this node, at its client's request.
     Closed {
-        /// The request to end it, if it came to this node in this leadership.
+        /// The request that closed the session, if this node received it during its current leadership.
         request: Option<cluster::RequestId>,
     },
-    /// A command of a session was there before, and was not applied again.
+    /// A duplicate command in a session was detected, and was not applied again.
     Repeated {
-        /// Where it stood when it was applied.
+        /// The log index at which the command was first applied.
         index: LogIndex,
-        /// The request that it came with this time, if at this node in this leadership.
+        /// The request that proposed the duplicate, if this node received it during its current leadership.
         request: Option<cluster::RequestId>,
-        /// What it returned then.
+        /// The command's original output.
         output: S::Output,
     },
-    /// The machine was replaced by a snapshot, and shows now what the log up to here led to; of the
-    /// commands in it since the last one that was settled, nothing else will be heard.
+    /// The state machine was replaced by a snapshot. No completions are reported for the entries that the snapshot
+    /// skipped.
     Restored {
-        /// The last entry that the snapshot covers.
+        /// The last index that the snapshot covers.
         upto: LogIndex,
     },
-    /// The machine may now be queried for this request.
+    /// The state machine is up to date enough to be queried for this read.
     Readable {
-        /// As given to [`Raft::read_index`](crate::Raft::read_index).
+        /// The request that was passed to [`Raft::read_index`](crate::Raft::read_index).
         request: cluster::RequestId,
     },
-    /// The lead has been handed over.
+    /// A leadership transfer has completed.
     Transferred {
-        /// As given to [`Raft::transfer`](crate::Raft::transfer).
+        /// The request that was passed to [`Raft::transfer`](crate::Raft::transfer).
         request: cluster::RequestId,
         /// The leader.
         to: NodeId,
     },
     /// A configuration is committed.
     Changed {
-        /// Where it stands in the log.
+        /// The configuration's log index.
         index: LogIndex,
-        /// The request that it completes, if that came to this node in this leadership.
+        /// The request that this entry completes, if this node received it during its current leadership.
         request: Option<cluster::RequestId>,
         /// The new configuration.
         configuration: Arc<Configuration>,
     },
-    /// The request has failed.
+    /// A request has failed.
     Failed {
-        /// Which.
+        /// The failed request.
         request: cluster::RequestId,
-        /// How, and what that says of its effect.
+        /// The error, which also indicates whether the request may have taken effect.
         error: Error,
     },
 }
 
-// The derives would ask the machine itself for what only its associated types must have.
+// These impls are manual because derives would put bounds on `S` itself, not only on its associated types.
 
 impl<S: StateMachine> Clone for Request<S> {
     fn clone(&self) -> Self {

@@ -1,4 +1,4 @@
-//! What a machine's state is written as, so that the log before it can go (§7).
+//! Snapshots of the state machine, which allow the log to be compacted (§7).
 
 pub(crate) mod checkpoint;
 pub(crate) mod contents;
@@ -19,67 +19,72 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::Position;
 
-/// How the state of a machine `S` becomes bytes, and bytes a state.
+/// Saves the state of a state machine `S` as bytes, and restores it.
 ///
-/// The node goes on while a snapshot is written: it [`take`](Snapshot::take)s one between two
-/// commands, and reads it piece by piece afterwards, while the machine moves on. A machine that is
-/// `Clone` and serializable uses [`Image`]. One that is too large to be cloned or encoded at once
-/// shares its parts copy-on-write, and encodes one part a [`read`](Snapshot::read); or hands the
-/// work to a thread of its own, and says [`Part::Later`] until that has something.
+/// The node keeps serving while it writes a snapshot. It calls [`take`](Snapshot::take) between two commands, and then
+/// reads the snapshot in parts while the state machine continues to change.
 ///
-/// Nodes that took a snapshot at the same index should read the same bytes from it: then a transfer
-/// that one leader began goes on with the next. If they do not, it begins again, no more.
+/// A state machine that is `Clone` and serializable can use [`Image`]. A state machine that is too large to clone or
+/// encode at once can share its data copy-on-write, and encode one part per [`read`](Snapshot::read). Alternatively, it
+/// can encode on its own thread, and return [`Part::Later`] until bytes are ready.
+///
+/// Snapshots taken at the same index should have the same bytes on every node, so that a new leader can resume a
+/// transfer that the previous leader began. If the bytes differ, the only consequence is that the transfer restarts.
 pub trait Snapshot<S>: Clone + Send + 'static {
-    /// The state of `machine` as it is. Should be cheap: the node waits for it.
+    /// Captures the current state of `machine`. This should be cheap, because it blocks the node.
     fn take(machine: &S) -> Self;
 
-    /// The next bytes of it, at best `max` of them, at least one; more are taken too.
+    /// Returns the next part of the snapshot. A part must have at least one byte, and should have about `max` bytes.
+    /// Larger parts are accepted too.
     fn read(&mut self, max: usize) -> Part;
 
-    /// Restores `machine`, which is as it was configured, from the `bytes` of a snapshot. It is dropped after an error.
+    /// Restores `machine` from the `bytes` of a snapshot. `machine` starts in the configured initial state, and is
+    /// discarded after an error.
     ///
     /// # Errors
-    /// When the bytes are of no snapshot of such a machine.
+    /// Fails if the bytes are not a valid snapshot of this type of state machine.
     fn restore(machine: &mut S, bytes: &[u8]) -> Result<(), Unreadable>;
 
-    /// Whether `machine` comes back from its snapshot. The library asks before nodes start, and each node before every snapshot
-    /// that it takes, since an unreadable one is useless, and the log before it would be gone. The node waits for it. By default
-    /// that is believed.
+    /// Checks that `machine` can be restored from its snapshot. The default implementation always succeeds.
+    ///
+    /// This is called before the nodes start and before every snapshot, because an unreadable snapshot would lose the
+    /// compacted log. The check blocks the node.
     ///
     /// # Errors
-    /// When it does not.
+    /// Fails if the snapshot could not be restored.
     fn check(_machine: &S) -> Result<(), Unreadable> {
         Ok(())
     }
 }
 
-/// What there is to read of a snapshot.
+/// The result of reading from a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Part {
     /// The next bytes.
     Bytes(Vec<u8>),
-    /// Nothing yet. The node asks again with its next input, at the latest at its next timer.
+    /// No bytes are ready yet. The node reads again on its next input, or at the latest on its next timer.
     Later,
-    /// Nothing: that was all.
+    /// The end of the snapshot.
     End,
 }
 
-/// Bytes that are no snapshot. Says what was wrong.
+/// The error for a snapshot that cannot be decoded, with a description of the problem.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("unreadable snapshot: {0}")]
 pub struct Unreadable(pub String);
 
-/// The snapshot of a machine that is `Clone` and serializable, encoded at once in postcard's format. Before each one
-/// the node also encodes the machine as a trial, and reads it back, which takes several times as long and the memory
-/// of a second machine. It waits for all of that, which should take well below an election timeout: larger machines
-/// write a [`Snapshot`] of their own.
+/// A snapshot of a `Clone` and serializable state machine, encoded all at once in postcard format.
 ///
-/// That format does not describe itself: there must be nothing in the machine that `serde` calls untagged, flattened or
-/// internally tagged, no field that is skipped if it is empty, and no `serde_json::Value`.
+/// Before each snapshot, the node also encodes and decodes the state machine as a trial, which takes several times as
+/// long as the snapshot and needs memory for a second copy. All of this blocks the node, and should take much less than
+/// an election timeout. Larger state machines should implement their own [`Snapshot`].
+///
+/// Postcard is not a self-describing format. The state machine must not contain untagged, flattened or internally
+/// tagged `serde` types, fields that are skipped when empty, or `serde_json::Value`.
 #[derive(Clone, Debug)]
 pub struct Image<S> {
     bytes: Arc<[u8]>,
-    /// How many of them were read.
+    /// The number of bytes that have been read.
     read: usize,
     of: PhantomData<S>,
 }
@@ -109,30 +114,30 @@ where
     }
 }
 
-/// `value` as bytes.
+/// Serializes `value` in postcard format.
 ///
 /// # Panics
-/// When `value`'s own `Serialize` fails: that of plain data does not.
+/// Panics if the `Serialize` implementation of `value` fails, which does not happen for plain data.
 pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(value).expect("plain data can be written")
+    postcard::to_allocvec(value).expect("plain data is serializable")
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Unreadable> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
-        Ok((_, rest)) => Err(Unreadable(format!("{} bytes too many", rest.len()))),
+        Ok((_, rest)) => Err(Unreadable(format!("{} unexpected trailing bytes", rest.len()))),
         Err(error) => Err(Unreadable(error.to_string())),
     }
 }
 
-/// Which snapshot: two with the same id are the same bytes. Prints as `i7@t3+120`.
+/// The id of a snapshot. Snapshots with the same id have the same bytes. Prints as `i7@t3+120`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SnapshotId {
-    /// The last entry that it covers.
+    /// The position of the last entry that the snapshot covers.
     pub position: Position,
-    /// How many bytes it has.
+    /// The size of the snapshot, in bytes.
     pub bytes: u64,
-    /// XXH3 of them.
+    /// The XXH3 hash of the snapshot's bytes.
     pub digest: u64,
 }
 
@@ -142,7 +147,7 @@ impl fmt::Debug for SnapshotId {
     }
 }
 
-/// Some bytes of a snapshot. Shared, never copied, between memory, messages and disk.
+/// A chunk of a snapshot. Memory, messages and disk records share the bytes without copying.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Chunk(Arc<[u8]>);
 
@@ -210,12 +215,12 @@ impl<'de> Visitor<'de> for Bytes {
     }
 }
 
-/// The bytes of one snapshot, as far as they are there.
+/// The chunks of a snapshot that have been collected so far.
 ///
-/// Guarantee: the chunks follow each other without a gap, and none is empty.
+/// Invariant: the chunks are contiguous and non-empty.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pieces {
-    /// Each with the number of bytes before it.
+    /// Each chunk with its byte offset.
     chunks: Vec<(u64, Chunk)>,
     bytes: u64,
     digest: Digest,
@@ -235,19 +240,19 @@ impl Pieces {
         }
     }
 
-    /// Drops the bytes if they are many, and keeps what names them.
+    /// Frees the chunks if the snapshot is large, but keeps the size and digest for its id.
     pub(crate) fn let_go_if_large(&mut self) {
         if self.bytes > SMALL {
             self.chunks = Vec::new();
         }
     }
 
-    /// Each chunk, with the number of bytes before it.
+    /// Returns each chunk with its byte offset.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &(u64, Chunk)> {
         self.chunks.iter()
     }
 
-    /// Some bytes from `offset` on; none at the end.
+    /// Returns the bytes from `offset` to the end of their chunk, or `None` at the end of the snapshot.
     pub(crate) fn from(&self, offset: u64) -> Option<Chunk> {
         let place = self.chunks.partition_point(|(before, _)| *before <= offset).checked_sub(1)?;
         let (before, chunk) = &self.chunks[place];
@@ -259,27 +264,27 @@ impl Pieces {
         }
     }
 
-    /// What names these bytes as the snapshot up to `position`.
+    /// Returns the id of a snapshot that consists of these bytes and ends at `position`.
     pub(crate) fn id(&self, position: Position) -> SnapshotId {
         SnapshotId { position, bytes: self.bytes, digest: self.digest.finish() }
     }
 
-    /// All bytes, in one piece.
+    /// Returns all bytes, concatenated.
     pub(crate) fn whole(&self) -> Vec<u8> {
         let chunks: Vec<&[u8]> = self.chunks.iter().map(|(_, chunk)| &**chunk).collect();
         chunks.concat()
     }
 }
 
-/// A complete snapshot. The bytes of a large one are only on the disk, unless a follower is being sent them: in memory
-/// they would take as much as the machine.
+/// A complete snapshot. A large snapshot's bytes stay in memory only while they are being sent to a follower, because
+/// they take as much space as the state machine.
 #[derive(Clone, Debug)]
 pub(crate) struct Held {
     pub(crate) id: SnapshotId,
     pub(crate) pieces: Pieces,
 }
 
-/// How many bytes are kept in memory of a snapshot that no follower needs.
+/// The size in bytes up to which a snapshot stays in memory even if no follower needs it.
 pub(crate) const SMALL: u64 = 1 << 20;
 
 impl Held {
@@ -287,7 +292,7 @@ impl Held {
         Arc::new(Self { id: pieces.id(position), pieces })
     }
 
-    /// What a node keeps of it.
+    /// Returns the form that a node retains: the whole snapshot if it is small, and otherwise only its id.
     pub(crate) fn kept(self: Arc<Self>) -> Arc<Self> {
         match self.id.bytes {
             ..=SMALL => self,
@@ -295,13 +300,13 @@ impl Held {
         }
     }
 
-    /// Whether its bytes are in memory.
+    /// Returns `true` if the snapshot's bytes are in memory.
     pub(crate) fn is_here(&self) -> bool {
         self.id.bytes == 0 || self.pieces.iter().len() > 0
     }
 }
 
-/// The id tells the bytes.
+/// Hashes only the id, which identifies the bytes.
 impl std::hash::Hash for Held {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.id.hash(state);

@@ -1,4 +1,4 @@
-//! How a node is doing.
+//! The status that a node reports about itself.
 
 use std::borrow::Cow;
 
@@ -7,69 +7,70 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Configuration, DiskId, Kind, LogIndex, Term};
 
-/// How a cluster knows one of its nodes: by its name, and by its disk.
+/// The membership status of a node. A cluster identifies a member by both its node id and its disk id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum MemberStatus {
-    /// It has a vote in its latest configuration, on the disk that it has.
+    /// The node, with its current disk, is a voter in its latest configuration.
     Voter,
-    /// It has no vote in its latest configuration, or its log is empty and the cluster has begun without it: it
-    /// waits for a [`Change`](crate::Change) that adds it. What it says counts all the same where a later
-    /// configuration names it.
+    /// The node is not a voter in its latest configuration, or its log is empty and the cluster was bootstrapped
+    /// without it. The node waits for a [`Change`](crate::Change) that adds it. Its votes and acknowledgements still
+    /// count on nodes that have a later configuration that includes it.
     Guest,
-    /// It is a founder that has not met all the others yet. Until then it neither votes nor stands.
+    /// The node is an initial voter that has not yet contacted all other initial voters. Until then it neither votes
+    /// nor starts an election.
     Awaited,
-    /// The others know it by another disk: its own was lost, or it has another's. It gets the log, as a
-    /// learner does; it does not stand, and nothing that it says counts. It takes
-    /// [`Change::Renew`](crate::Change::Renew) to make it a voter again.
+    /// The cluster has a different disk id on record for this node: the node lost its disk, or has another node's disk.
+    /// The node receives the log like a learner, but starts no election, and its votes and acknowledgements do not
+    /// count. Use [`Change::Renew`](crate::Change::Renew) to make it a voter again.
     Replaced,
 }
 
-/// How far a follower has come, as its leader sees it.
+/// The replication progress of a follower, as tracked by its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Follower {
-    /// Which node.
+    /// The id of the follower.
     pub node: NodeId,
-    /// Up to here its log equals the leader's, durably; zero while that is not known.
+    /// The highest index up to which the follower's durable log is known to match the leader's, or zero if unknown.
     pub matched: LogIndex,
-    /// Whether it is being sent a snapshot, because the leader no longer has what it lacks.
+    /// Whether the leader is sending a snapshot, because the entries that the follower needs have been compacted.
     pub installs: bool,
 }
 
-/// A node as it sees itself at one moment.
+/// A node's own view of its state at a point in time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// Which node.
+    /// The id of the node.
     pub node: NodeId,
-    /// Its disk; [`DiskId::UNNAMED`] where disks are trusted.
+    /// The id of the node's disk, or [`DiskId::UNNAMED`] if the cluster trusts disks and does not track their ids.
     pub disk: DiskId,
-    /// How the cluster knows it.
+    /// The node's membership status.
     pub recognition: MemberStatus,
-    /// What it keeps of the log.
+    /// Whether the node is a full replica or a witness.
     pub kind: Kind,
-    /// The part it plays.
+    /// The node's current role.
     pub role: Role,
-    /// The term it is in.
+    /// The node's current term.
     pub term: Term,
-    /// The leader of that term, as far as the node knows.
+    /// The leader of the current term, if known.
     pub leader: Option<NodeId>,
-    /// How far the log is committed, as far as it knows.
+    /// The highest index that the node knows to be committed.
     pub commit: LogIndex,
-    /// How far it has applied the log.
+    /// The index of the last entry applied to the state machine.
     pub applied: LogIndex,
-    /// The last entry of its log, committed or not.
+    /// The index of the last log entry, which may be uncommitted.
     pub last: LogIndex,
-    /// The last entry that its latest snapshot covers; zero if it has none.
+    /// The index of the last entry that the latest snapshot covers, or zero if there is no snapshot.
     pub snapshot: LogIndex,
-    /// The latest configuration in its log, committed or not.
+    /// The latest configuration in the log, which may be uncommitted.
     pub configuration: Configuration,
-    /// If it leads, all other nodes that get the log, in the order of their ids.
+    /// On a leader, the progress of all other nodes that receive the log, ordered by id. Empty on other nodes.
     pub followers: Vec<Follower>,
-    /// What it counts, by name.
+    /// The node's gauges, as pairs of name and value.
     pub gauges: Vec<(Cow<'static, str>, u64)>,
 }
 
 impl Status {
-    /// What it counts under `name`; zero if it counts nothing of that name.
+    /// Returns the value of the gauge called `name`, or zero if there is no such gauge.
     pub fn gauge(&self, name: &str) -> u64 {
         let mut gauges = self.gauges.iter();
         gauges.find(|(own, _)| own == name).map_or(0, |&(_, value)| value)

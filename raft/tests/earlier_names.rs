@@ -1,4 +1,4 @@
-//! Names of earlier releases work in patterns and imports, and together with their successors.
+//! Tests that deprecated names still work in patterns and imports, and can be mixed with their replacements.
 
 #![allow(deprecated, reason = "the deprecated names are what is tested")]
 
@@ -26,16 +26,16 @@ impl StateMachine for Idle {
 }
 
 #[test]
-fn variants_are_imported_through_the_earlier_name_of_an_enum() {
+fn variants_can_be_imported_through_a_deprecated_enum_name() {
     use raft::Recognition::Guest;
     assert_eq!(Guest, MemberStatus::Guest);
 }
 
 #[test]
-fn a_question_is_routed_by_either_kind_of_decision() {
+fn routing_accepts_both_heard_and_retry_decision() {
     let members = Members::first(3).expect("members");
     let cluster = Threads::<Raft<Idle>>::start(Config::new(Idle), members, Options::default());
-    let cluster = cluster.expect("it starts");
+    let cluster = cluster.expect("start");
     let (timeout, silence_max) = (Duration::from_secs(60), Some(Duration::from_secs(1)));
     let earlier: Question<Raft<Idle>> = Question {
         request: Request::Read(()),

@@ -2,16 +2,16 @@
 
 use crate::connection::PIECE;
 
-/// Bytes that are appended at the back and consumed from the front, in amortized constant time per byte.
+/// A byte queue. Bytes are appended at the back and consumed from the front, in amortized constant time per byte.
 #[derive(Default)]
 pub(crate) struct Buffer {
     bytes: Vec<u8>,
-    /// How many bytes at the front are consumed.
+    /// The number of consumed bytes at the front of `bytes`.
     start: usize,
 }
 
 impl Buffer {
-    /// Returns the bytes that are not consumed yet.
+    /// Returns the bytes that have not been consumed yet.
     pub(crate) fn unread(&self) -> &[u8] {
         &self.bytes[self.start..]
     }

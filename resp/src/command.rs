@@ -1,60 +1,61 @@
-//! From words to commands.
+//! Parses the words of a request (the command name and its arguments) into a command.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
+use crate::options::{Condition, Expiry, Options, PLAIN, SET_OPTIONS, number};
 use crate::{Reply, table};
 
-/// What is asked of a store.
+/// A parsed Redis command for the store to execute.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Command {
-    /// `GET key`: the value, or nil.
+    /// `GET key`. The reply is the value, or nil if the key does not exist.
     Get(Vec<u8>),
-    /// `SET key value [NX | XX] [GET] [EX seconds | PX milliseconds]`: OK, or nil if the condition does
+    /// `SET key value [NX | XX] [GET] [EX seconds | PX milliseconds]`. The reply is `OK`, or nil if the condition does
     /// not hold.
     Set {
         /// The key.
         key: Vec<u8>,
-        /// What it is to hold.
+        /// The new value.
         value: Vec<u8>,
-        /// When it is set.
+        /// The condition under which the key is set.
         condition: Condition,
-        /// After how long it is gone; none for not at all, whatever was said before.
+        /// The time to live. With `None` the key never expires, even if it had an expiry before.
         expires_in: Option<Duration>,
-        /// Whether to answer what it held before, or nil, instead; the condition holds or not.
+        /// Whether to reply with the previous value (or nil) instead of `OK`, regardless of whether the condition
+        /// holds.
         returns_old: bool,
     },
-    /// `DEL key …`: how many were there.
+    /// `DEL key …`. The reply is the number of keys that were deleted.
     Del(Vec<Vec<u8>>),
-    /// `EXISTS key …`: how many are there, a key that is named twice counted twice.
+    /// `EXISTS key …`. The reply is the number of keys that exist. A key that is listed twice is counted twice.
     Exists(Vec<Vec<u8>>),
-    /// `INCR key`, `DECR key`, `INCRBY key n`, `DECRBY key n`: what it holds then. A key that is not there
-    /// holds 0.
+    /// `INCR key`, `DECR key`, `INCRBY key n` or `DECRBY key n`. The reply is the new value. A missing key counts as 0.
     Add {
         /// The key.
         key: Vec<u8>,
-        /// How much.
+        /// The amount to add, which may be negative.
         by: i64,
     },
-    /// `MGET key …`: the value of each, or nil.
+    /// `MGET key …`. The reply is an array with the value of each key, or nil for a missing key.
     MGet(Vec<Vec<u8>>),
-    /// `MSET key value …`: OK. Whether all are set at one moment is up to the store.
+    /// `MSET key value …`. The reply is `OK`. The store decides whether the keys are set atomically.
     MSet(Vec<(Vec<u8>, Vec<u8>)>),
-    /// One of the store's [own](crate::Store::OWN), whatever its arguments are.
+    /// One of the store's [additional commands](crate::Store::OWN), with unparsed arguments. See
+    /// [`TypedCommand::parse`](crate::TypedCommand::parse).
     Own {
-        /// Which, as the store has it.
+        /// The command name, as listed in `Store::OWN`.
         name: &'static str,
-        /// What came after it.
+        /// The arguments that follow the name.
         args: Vec<Vec<u8>>,
     },
 }
 
 impl Command {
-    /// The command that `words` are, of a store with these of its [own](crate::Store::OWN): for commands that come
-    /// inside others, as in a [`Transaction`](crate::Transaction) or a script.
+    /// Parses `words` as a command for a store with the [additional commands](crate::Store::OWN) `own`. Use this for
+    /// nested commands, such as those in a [`Transaction`](crate::Transaction) or a script.
     ///
     /// # Errors
-    /// The error that they are to be answered with, in Redis's words: there is no such command, or it has other
-    /// arguments.
+    /// Returns Redis's error reply if the command is unknown or the arguments are invalid.
     pub fn parse<W: AsRef<[u8]>>(words: &[W], own: &[&'static str]) -> Result<Self, Reply> {
         let words: Vec<&[u8]> = words.iter().map(AsRef::as_ref).collect();
         match words.is_empty() {
@@ -63,7 +64,7 @@ impl Command {
         }
     }
 
-    /// Whether it changes nothing, as far as is known of it.
+    /// Returns `true` if the command is known to be read-only.
     pub fn reads(&self) -> bool {
         match self {
             Self::Get(_) | Self::Exists(_) | Self::MGet(_) => true,
@@ -72,7 +73,7 @@ impl Command {
         }
     }
 
-    /// The keys that it names. One that names none, as `SCAN`, may touch any.
+    /// Returns the keys that the command names. A command without keys, such as `SCAN`, may access any key.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
         let (one, many, pairs, own): (_, &[Vec<u8>], &[_], _) = match self {
             Self::Get(key) | Self::Set { key, .. } | Self::Add { key, .. } => {
@@ -86,7 +87,7 @@ impl Command {
         common.chain(own.into_iter().flatten()).map(Vec::as_slice)
     }
 
-    /// How much memory it holds: more than it takes where it is written.
+    /// Returns the size of the command in memory, in bytes. This is larger than the serialized size.
     pub fn bytes(&self) -> usize {
         let word = |word: &Vec<u8>| size_of_val(word) + word.len();
         let words = match self {
@@ -102,25 +103,13 @@ impl Command {
     }
 }
 
-/// When a key is set.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Condition {
-    /// In any case.
-    #[default]
-    Always,
-    /// If it is not there.
-    IfAbsent,
-    /// If it is there.
-    IfPresent,
-}
-
-/// The longest word that an error repeats.
+/// The maximum number of bytes of a word that an error message quotes.
 const SHOWN: usize = 128;
 
-/// What `words`, of which there is one at least, ask of a store with these commands of its `own`; or the error that
-/// they are answered with.
+/// Parses `words`, which must not be empty, for a store with the additional commands `own`. Returns the command, or the
+/// error reply for the client.
 pub(crate) fn read(words: &[&[u8]], own: &[&'static str]) -> Result<Command, Reply> {
-    let (name, args) = words.split_first().expect("there is a word");
+    let (name, args) = words.split_first().expect("a request has at least one word");
     let upper = name.to_ascii_uppercase();
     check(words, &upper, own)?;
     let copied = |words: &[&[u8]]| words.iter().map(|word| word.to_vec()).collect::<Vec<_>>();
@@ -128,7 +117,10 @@ pub(crate) fn read(words: &[&[u8]], own: &[&'static str]) -> Result<Command, Rep
     match (&upper[..], args) {
         (b"GET", [key]) => return Ok(Command::Get(key.to_vec())),
         (b"SET", [key, value, options @ ..]) if is_plain(options) || !own.contains(&"SET") => {
-            return set(key, value, options);
+            let Options { condition, expiry, returns_old } =
+                Options::parse(options, &SET_OPTIONS[..PLAIN], "SET")?;
+            let (key, value, expires_in) = (key.to_vec(), value.to_vec(), expiry?.time_to_live());
+            return Ok(Command::Set { key, value, condition, expires_in, returns_old });
         }
         (b"DEL", _) => return Ok(Command::Del(copied(args))),
         (b"EXISTS", _) => return Ok(Command::Exists(copied(args))),
@@ -147,7 +139,7 @@ pub(crate) fn read(words: &[&[u8]], own: &[&'static str]) -> Result<Command, Rep
         }
         _ => {}
     }
-    // What a store serves itself may be one of those that others are served by another's name.
+    // The store's own commands take precedence over the aliases below.
     if let Some(name) = own.iter().find(|own| own.as_bytes() == upper) {
         return Ok(Command::Own { name, args: copied(args) });
     }
@@ -160,10 +152,10 @@ pub(crate) fn read(words: &[&[u8]], own: &[&'static str]) -> Result<Command, Rep
     };
     match (&upper[..], args) {
         (b"SETEX", [key, count, value]) => {
-            Ok(set(key, value, Some(span(count, 1000, "setex")?), false))
+            Ok(set(key, value, Expiry::positive("EX", count, "SETEX")?.time_to_live(), false))
         }
         (b"PSETEX", [key, count, value]) => {
-            Ok(set(key, value, Some(span(count, 1, "psetex")?), false))
+            Ok(set(key, value, Expiry::positive("PX", count, "PSETEX")?.time_to_live(), false))
         }
         (b"GETSET", [key, value]) => Ok(set(key, value, None, true)),
         (b"UNLINK", _) => Ok(Command::Del(copied(args))),
@@ -172,10 +164,10 @@ pub(crate) fn read(words: &[&[u8]], own: &[&'static str]) -> Result<Command, Rep
     }
 }
 
-/// Whether there is such a command, which may have so many words.
+/// Checks that the command exists and that the number of arguments is valid.
 ///
 /// # Errors
-/// The error that it is answered with if not.
+/// Returns the error reply for the client if either check fails.
 pub(crate) fn check(words: &[&[u8]], upper: &[u8], own: &[&'static str]) -> Result<(), Reply> {
     match table::entry(upper, own) {
         Some(entry) if entry.takes(words.len()) => Ok(()),
@@ -185,69 +177,10 @@ pub(crate) fn check(words: &[&[u8]], upper: &[u8], own: &[&'static str]) -> Resu
     }
 }
 
-/// Whether [`Command::Set`] can hold what these options wish.
+/// Returns `true` if [`Command::Set`] can represent these options.
 fn is_plain(options: &[&[u8]]) -> bool {
-    let beyond = [&b"KEEPTTL"[..], b"EXAT", b"PXAT"];
-    !options.iter().any(|option| beyond.iter().any(|word| option.eq_ignore_ascii_case(word)))
-}
-
-fn set(key: &[u8], value: &[u8], options: &[&[u8]]) -> Result<Command, Reply> {
-    let syntax = || Reply::err("syntax error");
-    let (mut condition, mut expiry, mut returns_old) = (Condition::Always, None, false);
-    let mut rest = options.iter();
-    while let Some(option) = rest.next() {
-        match &option.to_ascii_uppercase()[..] {
-            b"NX" if condition != Condition::IfPresent => condition = Condition::IfAbsent,
-            b"XX" if condition != Condition::IfAbsent => condition = Condition::IfPresent,
-            b"GET" => returns_old = true,
-            // An option may be repeated, and the last one counts.
-            b"EX" if !matches!(expiry, Some((_, 1))) => {
-                expiry = Some((rest.next().ok_or_else(syntax)?, 1000));
-            }
-            b"PX" if !matches!(expiry, Some((_, 1000))) => {
-                expiry = Some((rest.next().ok_or_else(syntax)?, 1));
-            }
-            _ => return Err(syntax()),
-        }
-    }
-    let expires_in = expiry.map(|(count, unit)| span(count, unit, "set")).transpose()?;
-    let (key, value) = (key.to_vec(), value.to_vec());
-    Ok(Command::Set { key, value, condition, expires_in, returns_old })
-}
-
-/// So many times `millis`, in which what `command` sets is to expire.
-fn span(count: &[u8], millis: i64, command: &str) -> Result<Duration, Reply> {
-    let span = u64::try_from(time_to_live(count, millis, command)?).ok();
-    span.filter(|&span| span > 0).map(Duration::from_millis).ok_or_else(|| invalid_time(command))
-}
-
-/// Parses the time to live `count`, in units of `unit` milliseconds, and returns it in milliseconds. It may be negative.
-///
-/// # Errors
-/// Redis's error for `command` if `count` is not an integer, or if the expiry time does not fit into an `i64`.
-pub fn time_to_live(count: &[u8], unit: i64, command: &str) -> Result<i64, Reply> {
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
-    let millis = number(count)?.checked_mul(unit);
-    millis.filter(|millis| millis.checked_add(now).is_some()).ok_or_else(|| invalid_time(command))
-}
-
-fn invalid_time(command: &str) -> Reply {
-    Reply::err(format_args!("invalid expire time in '{}' command", command.to_ascii_lowercase()))
-}
-
-/// The number that `word` is, if it is written as Redis writes it: no sign but `-`, no zeros in front, no blanks.
-pub fn integer(word: &[u8]) -> Option<i64> {
-    let digits = word.strip_prefix(b"-").unwrap_or(word);
-    let is_plain = word == b"0" || matches!(digits.first(), Some(b'1'..=b'9'));
-    std::str::from_utf8(word).ok().filter(|_| is_plain)?.parse().ok()
-}
-
-pub(crate) fn number(word: &[u8]) -> Result<i64, Reply> {
-    integer(word).ok_or_else(no_number)
-}
-
-fn no_number() -> Reply {
-    Reply::err("value is not an integer or out of range")
+    let is_given = |name: &&str| options.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
+    !SET_OPTIONS[PLAIN..].iter().any(is_given)
 }
 
 pub(crate) fn wrong(name: &[u8]) -> Reply {
@@ -272,6 +205,7 @@ pub(crate) fn shown(word: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::integer;
 
     fn words(line: &str) -> Vec<&[u8]> {
         line.split_whitespace().map(str::as_bytes).collect()
@@ -292,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_read_with_their_options() {
+    fn commands_are_parsed_with_their_options() {
         let plain = |condition, expires_in, returns_old| Command::Set {
             key: key(),
             value: b"v".to_vec(),
@@ -320,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_answered_in_the_words_of_redis() {
+    fn invalid_commands_get_redis_error_messages() {
         refused("GET", "ERR wrong number of arguments for 'get' command");
         refused("MSET k", "ERR wrong number of arguments for 'mset' command");
         refused("SET k v NX XX", "ERR syntax error");
@@ -336,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_read_as_strictly_as_by_redis() {
+    fn integers_are_parsed_as_strictly_as_in_redis() {
         for (word, number) in [("0", 0), ("-7", -7), ("9223372036854775807", i64::MAX)] {
             assert_eq!(integer(word.as_bytes()), Some(number));
         }
@@ -345,9 +279,9 @@ mod tests {
         }
     }
 
-    /// What it serves it gets as it was written, and what others are served by another's name too.
+    /// The store receives its own commands unparsed, including those that are otherwise aliases, such as `GETSET`.
     #[test]
-    fn a_store_takes_commands_of_redis_for_its_own() {
+    fn a_store_can_override_built_in_commands() {
         let own: &[&str] = &["SET", "GETSET", "TTL"];
         let read = |line: &str| read(&words(line), own);
         let args = |words: &[&str]| words.iter().map(|word| word.as_bytes().to_vec()).collect();

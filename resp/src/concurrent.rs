@@ -1,4 +1,4 @@
-//! One client's commands, carried out concurrently as far as their keys allow.
+//! Concurrent execution of one client's commands, preserving the order of commands that share a key.
 
 use std::collections::{HashMap, VecDeque};
 use std::future::Future;
@@ -10,18 +10,22 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::{Command, Pipeline, REPLY_MAX, Reply, TURN_MAX};
 
-/// The length that a value is taken to have before one was read.
+/// The assumed length of a value, in bytes, until the first reply arrives.
 const VALUE: usize = 1 << 20;
-/// How many reads may be in flight of keys that are being read already: one long value would come in that often.
+/// The maximum number of in-flight reads of keys that are already being read. Each of these reads could return another
+/// copy of the same large value.
 const REREADS_MAX: usize = REPLY_MAX / VALUE;
 
-/// Carries out the commands of `pipeline` concurrently: for a store that asks other machines for each key. Commands
-/// with a key in common run one after the other, in their order. A command that names no key, as `SCAN`, runs alone.
-/// All are replied to in their order.
+/// Executes the commands of `pipeline` concurrently, for a store that contacts other machines for each key.
 ///
-/// No command is taken while `max` keys are in flight. Reads are limited further, so that their values fit into the
-/// replies: each is taken to be as long as the longest so far. `begin` is called for each command in its order; what it
-/// returns is polled once no earlier command has one of its keys. After [`TURN_MAX`] the client gives way.
+/// Commands that share a key run sequentially, in request order. A command without keys, such as `SCAN`, runs alone.
+/// Replies are added in request order.
+///
+/// No command is taken while `max` keys are in flight. Reads are limited further so that their values fit into the
+/// rest of the reply buffer, assuming that each value is as long as the longest reply so far.
+///
+/// `begin` is called for each command, in order. The returned future is first polled when no earlier unfinished command
+/// shares a key with it. After [`TURN_MAX`], the client yields to other clients.
 pub async fn side_by_side<S, W: Future<Output = Reply>>(
     pipeline: &mut Pipeline<S>,
     max: usize,
@@ -33,7 +37,7 @@ pub async fn side_by_side<S, W: Future<Output = Reply>>(
     let carry_out = |(number, work): (usize, W)| async move { (number, work.await) };
     let mut longest = None;
     loop {
-        let reads_max = (REPLY_MAX / longest.unwrap_or(VALUE)).max(1);
+        let reads_max = (pipeline.room() / longest.unwrap_or(VALUE)).max(1);
         while in_flight.keys < max.max(1) && in_flight.rereads < REREADS_MAX {
             let may_begin = |next: &Command| {
                 in_flight.admits(next) && (!next.reads() || in_flight.reads < reads_max)
@@ -55,32 +59,32 @@ pub async fn side_by_side<S, W: Future<Output = Reply>>(
     }
 }
 
-/// The commands in flight, each a numbered step, and which step waits for which.
+/// The commands in flight, as numbered steps, and the dependencies between them.
 ///
-/// Keys are compared by their hashes. If two keys share one, their commands wait for each other, which does no harm.
+/// Keys are compared by hash. A collision only makes two unrelated commands run sequentially.
 struct InFlight<W> {
-    /// The number of the first step.
+    /// The sequence number of the first entry in `steps`.
     first: usize,
     steps: VecDeque<Step<W>>,
-    /// For each key the last step that names it and is not over, and whether a step up to that one reads it.
+    /// For each key, the last unfinished step that uses the key, and whether that step or an earlier step reads it.
     last: HashMap<u64, (usize, bool)>,
     hasher: RandomState,
-    /// How many of the steps read.
+    /// The number of read-only steps.
     reads: usize,
-    /// How many of those wait for a read of the same key.
+    /// The number of read-only steps that wait for an earlier read of the same key.
     rereads: usize,
-    /// How many keys the steps name.
+    /// The total number of keys in all steps.
     keys: usize,
 }
 
 struct Step<W> {
-    /// The hashes of its keys, without duplicates.
+    /// The hashes of the command's keys, without duplicates.
     keys: Vec<u64>,
-    /// How many steps it waits for. A step counts once for each key in common.
+    /// The number of earlier steps that this step waits for. An earlier step counts once per shared key.
     awaited: usize,
-    /// The steps that wait for this one.
+    /// The later steps that wait for this step.
     waiting: Vec<usize>,
-    /// What it does; none once it has begun.
+    /// The future that executes the command, or `None` once the step has started.
     work: Option<W>,
     reads: bool,
     rereads: bool,
@@ -95,13 +99,14 @@ impl<W> Default for InFlight<W> {
 }
 
 impl<W> InFlight<W> {
-    /// Whether `command` may be in flight with these steps. A command without keys may touch any, so it runs alone.
+    /// Returns `true` if `command` may join the steps in flight. A command without keys may access any key, so it runs
+    /// alone.
     fn admits(&self, command: &Command) -> bool {
         let has_keys = command.keys().next().is_some();
         self.steps.front().is_none_or(|first| has_keys && !first.keys.is_empty())
     }
 
-    /// Adds a step behind the others. Returns its number and `work` if it can begin at once.
+    /// Appends a step. Returns the step's number and `work` if the step can start immediately.
     fn add(&mut self, keys: Vec<u64>, reads: bool, work: W) -> Option<(usize, W)> {
         let (number, mut awaited) = (self.first + self.steps.len(), 0);
         let mut rereads = false;
@@ -123,7 +128,7 @@ impl<W> InFlight<W> {
         ready.map(|work| (number, work))
     }
 
-    /// The hashes of the keys of `command`, without duplicates.
+    /// Returns the hashes of the keys of `command`, without duplicates.
     fn hashes(&self, command: &Command) -> Vec<u64> {
         let mut keys: Vec<_> = command.keys().map(|key| self.hasher.hash_one(key)).collect();
         keys.sort_unstable();
@@ -131,7 +136,7 @@ impl<W> InFlight<W> {
         keys
     }
 
-    /// Records the reply of step `number`. Returns the steps that can begin now.
+    /// Records the reply of step `number`. Returns the steps that this unblocks.
     fn end(&mut self, number: usize, reply: Reply) -> Vec<(usize, W)> {
         let step = &mut self.steps[number - self.first];
         step.reply = Some(reply);
@@ -151,7 +156,7 @@ impl<W> InFlight<W> {
         ready
     }
 
-    /// Removes the first step if it is over, and returns its reply.
+    /// Removes the first step and returns its reply, if that step has finished.
     fn next_reply(&mut self) -> Option<Reply> {
         let reply = self.steps.front_mut()?.reply.take()?;
         let step = self.steps.pop_front()?;
@@ -175,13 +180,13 @@ mod tests {
 
     fn command(line: &str) -> Command {
         let words: Vec<&str> = line.split(' ').collect();
-        Command::parse(&words, &["TTL", "EXPIRE", "RENAME", "MSETNX", "DBSIZE"]).expect("it is one")
+        Command::parse(&words, &["TTL", "EXPIRE", "RENAME", "MSETNX", "DBSIZE"]).expect("a command")
     }
 
-    /// Has commands carried out by hand: each begins when it is polled first, and ends when it is told to.
+    /// Mock command execution. A command starts when it is first polled, and finishes when the test adds it to `ended`.
     #[derive(Default)]
     struct Work {
-        /// In the order in which they began.
+        /// The numbers of the started commands, in start order.
         begun: RefCell<Vec<usize>>,
         ended: RefCell<Vec<usize>>,
     }
@@ -190,7 +195,7 @@ mod tests {
         async fn carry_out(&self, number: usize, bytes: usize) -> Reply {
             self.begun.borrow_mut().push(number);
             poll_fn(|context| {
-                // It is looked at again whenever the turn is polled.
+                // Wake immediately, so that the command is polled again whenever the outer future is polled.
                 context.waker().wake_by_ref();
                 let is_over = self.ended.borrow().contains(&number);
                 if is_over { Poll::Ready(()) } else { Poll::Pending }
@@ -204,8 +209,9 @@ mod tests {
         }
     }
 
-    /// Carries out `asked`, each with a reply of so many bytes. The commands with the numbers `first` begin at once.
-    /// Each of `steps` names a command that ends, and those that begin then. After the last the turn is over.
+    /// Executes the commands `asked`, each with a reply of `bytes` bytes, and checks when they start. The commands
+    /// numbered in `first` must start immediately. Each entry of `steps` finishes a command and lists the commands that
+    /// must start as a result. The turn must end after the last entry.
     #[track_caller]
     fn check(
         bytes: usize,
@@ -238,12 +244,12 @@ mod tests {
         let is_right = |(number, told): (usize, &Reply)| *told == reply(number);
         assert!(
             pipeline.replies().iter().enumerate().all(is_right),
-            "in the order of the commands"
+            "replies must be in the order of the commands"
         );
     }
 
     #[test]
-    fn commands_of_one_key_keep_their_order_and_others_do_not_wait_for_them() {
+    fn commands_are_ordered_per_key_and_concurrent_across_keys() {
         let asked = ["SET a 1", "SET b 1", "SET a 2", "GET b", "SET c 1", "DEL a"];
         let steps: [(usize, &[usize]); 6] =
             [(4, &[]), (0, &[2]), (1, &[3]), (3, &[]), (2, &[5]), (5, &[])];
@@ -251,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_of_several_keys_waits_for_all_of_them() {
+    fn a_multi_key_command_waits_for_all_its_keys() {
         let asked = ["SET a 1", "SET b 1", "MGET a b a", "GET b", "GET a", "GET c"];
         let steps: [(usize, &[usize]); 6] =
             [(1, &[]), (0, &[2]), (5, &[]), (2, &[3, 4]), (4, &[]), (3, &[])];
@@ -259,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_of_the_store_s_own_waits_for_its_keys_and_not_for_its_other_words() {
+    fn a_store_command_waits_for_its_keys_but_not_for_other_arguments() {
         let asked = ["SET a 1", "SET 9 1", "EXPIRE a 9", "TTL a", "RENAME b a", "MSETNX c 9 b 9"];
         let steps: [(usize, &[usize]); 6] =
             [(0, &[2]), (2, &[3]), (3, &[4]), (4, &[5]), (5, &[]), (1, &[])];
@@ -272,22 +278,22 @@ mod tests {
         check(1, &asked, 99, &[0, 1], &[(0, &[]), (1, &[2]), (2, &[3, 4]), (3, &[]), (4, &[])]);
     }
 
-    /// The first keeps its place until it is replied to, and so do those behind it.
+    /// A finished command counts towards the limit until all earlier commands have finished too.
     #[test]
-    fn no_more_are_under_way_than_may_be() {
+    fn commands_in_flight_do_not_exceed_the_limit() {
         let asked = ["SET a 1", "SET b 1", "SET c 1", "SET d 1"];
         check(1, &asked, 2, &[0, 1], &[(1, &[]), (0, &[2, 3]), (2, &[]), (3, &[])]);
     }
 
     #[test]
-    fn each_key_of_a_command_counts() {
+    fn each_key_of_a_command_counts_towards_the_limit() {
         let asked = ["MGET a b c", "DEL d e", "GET f"];
         check(1, &asked, 4, &[0, 1], &[(0, &[2]), (1, &[]), (2, &[])]);
     }
 
-    /// The first reply is short, and the value of `a` may be long.
+    /// The first reply is short, but the value of `a` may still be large.
     #[test]
-    fn few_reads_of_one_key_are_in_flight() {
+    fn in_flight_reads_of_the_same_key_are_limited() {
         let asked = [&["GET short"][..], &["GET a"; 1 + REREADS_MAX], &["GET b"]].concat();
         let (last, next): (usize, Vec<_>) =
             (asked.len() - 1, (0..asked.len()).map(|it| [it + 1]).collect());
@@ -298,9 +304,18 @@ mod tests {
         check(1, &asked, 99, &[0, 1], &steps);
     }
 
-    /// Nothing is known of the first values; the replies of one turn are to fit into memory.
+    /// Each reply of this size uses the room that its read had reserved, so no further read starts.
     #[test]
-    fn of_long_values_few_are_read_at_a_time() {
+    fn buffered_replies_count_against_the_reads_in_flight() {
+        let asked: Vec<_> = (0..12).map(|key| format!("GET {key}")).collect();
+        let asked: Vec<_> = asked.iter().map(|line| &**line).collect();
+        let steps: Vec<(usize, &[usize])> = (0..8).map(|end| (end, &[][..])).collect();
+        check(VALUE, &asked, 99, &Vec::from_iter(0..8), &steps);
+    }
+
+    /// Value sizes are unknown at first, and the replies of one turn must fit into memory.
+    #[test]
+    fn concurrent_reads_are_limited_by_value_size() {
         let asked: Vec<_> = (0..12).map(|key| format!("GET {key}")).collect();
         let asked: Vec<_> = asked.iter().map(|line| &**line).collect();
         let ends = |count: usize, begun: &'static [usize]| {
@@ -308,7 +323,7 @@ mod tests {
         };
         let first: Vec<_> = (0..8).collect();
         check(1, &asked, 99, &first, &ends(12, &[8, 9, 10, 11]).collect::<Vec<_>>());
-        // Half of these fill the replies: the turn ends with those that are under way.
+        // Four such values fill the reply buffer, so the turn ends after the eight reads that are in flight.
         check(REPLY_MAX / 4, &asked, 99, &first, &ends(8, &[]).collect::<Vec<_>>());
     }
 }

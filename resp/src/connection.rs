@@ -1,4 +1,4 @@
-//! One client's connection: reads requests, and writes the replies in their order.
+//! A client connection, which reads requests and writes the replies in request order.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
@@ -14,71 +14,73 @@ use crate::reply::{Answer, Protocol};
 use crate::request::{self, Understood};
 use crate::{BACKLOG_MAX, Command, Limits, Pipeline, REPLY_MAX, Reply, Store};
 
-/// How much is read from one client before the next one is served.
+/// The size of one socket read, in bytes. After a read, the thread may move on to the next client.
 pub(crate) const PIECE: usize = 64 << 10;
 
-/// How much is read and dropped from a client while its connection is ending.
+/// The maximum number of bytes that are read and discarded while a connection is closing.
 const LINGERING_MAX: usize = 256 << 20;
 
-/// Whether a read that brings less than it has room for has emptied the socket: `epoll` tells of whatever comes after
-/// it. (Of an end that came before it, see where they are waited for.)
+/// Whether a short read proves that the socket is drained. This holds with `epoll`, which reports any data that arrives
+/// later. (`Shared::poll` handles an EOF that arrived before the read.)
 const DRAINED_BY_LESS: bool = cfg!(any(target_os = "linux", target_os = "android"));
 
-/// A connection, with the requests that are not answered yet.
+/// A client connection and its unanswered requests.
 pub(crate) struct Connection<S: Store> {
     stream: TcpStream,
-    /// What was read and not parsed yet.
+    /// The received bytes that have not been parsed yet.
     bytes: Buffer,
-    /// How far the first request in `bytes` is parsed.
+    /// The parser's progress in the first request in `bytes`.
     understood: Understood,
     /// Whether `bytes` may hold complete requests. They are parsed once all earlier requests are answered.
     is_held: bool,
     dispatcher: Dispatcher,
-    /// The commands for the store, from the requests at hand.
+    /// The parsed commands that the store must execute.
     pipeline: Pipeline<S::Session>,
-    /// How the requests at hand are answered, in their order.
+    /// The pending replies to the parsed requests, in request order.
     answers: VecDeque<Pending>,
-    /// The version in which the last reply was written.
+    /// The protocol version of the last reply that was written.
     protocol: Protocol,
-    /// What is to be written.
+    /// The send buffer.
     out: Buffer,
-    /// Whether it ends once all is written.
+    /// Whether to close the connection once all replies are written.
     ends: bool,
-    /// Until when the client may read its last replies, once all are written. What it still sends is read and dropped:
-    /// closing a socket with unread data resets the connection, and the client could lose the replies.
+    /// The deadline for the client to read the last replies, set once all replies are written. Further input is read
+    /// and discarded, because closing a socket with unread data resets the connection, and the client could lose the
+    /// replies.
     lingering: Option<Instant>,
-    /// How many more bytes are read and dropped once the connection is ending.
+    /// The number of bytes that may still be read and discarded while the connection is closing.
     discard_left: usize,
     stall: Stall,
 }
 
-/// The state of a client that has filled its backlog. It gets an error unless it reads replies before a deadline.
+/// Tracks a client whose request backlog is full. The client gets an error unless it reads replies before a deadline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stall {
     No,
-    /// The server has yet to set the deadline.
+    /// The backlog is full, but the server has not set the deadline yet.
     Begun,
     Until(Instant),
 }
 
-/// How a request will be answered. It waits for the store, or for the replies before its own.
+/// A pending reply, which waits for the store or for earlier replies.
 enum Pending {
     Said(Answer),
-    /// The same, in this version of the protocol, as everything after it.
+    /// A ready reply that switches to this protocol version, for itself and all later replies.
     Speaks(Protocol, Answer),
-    /// By the store's next reply.
+    /// Waits for the store's next reply.
     Carried,
-    /// The same, to a `WATCH` of these keys.
+    /// Waits for the store's reply to a `WATCH` of these keys.
     Watched(Vec<Vec<u8>>),
-    /// The same, to an `EXEC`. The replies that needed no store are here, each in its place.
+    /// Waits for the store's reply to an `EXEC`. Holds one slot per queued command, filled if the server produced the
+    /// reply itself.
     Executed(Vec<Option<Reply>>),
-    /// By these sections of the store's `INFO`.
+    /// Waits for the store's `INFO` text, and replies with these sections.
     Info(Vec<String>),
     Role,
 }
 
 impl Pending {
-    /// The answer, now that the store has replied.
+    /// Converts the store's reply into the reply for the client.
     fn replied(self, answer: Answer, dispatcher: &mut Dispatcher) -> Answer {
         let Answer::Reply(reply) = answer else { return answer };
         match (self, reply) {
@@ -94,21 +96,21 @@ impl Pending {
     }
 }
 
-/// What a connection needs next.
+/// The next action that a connection requires from the server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Progress {
-    /// Nothing, until its socket is ready again.
+    /// Wait until the socket is ready again.
     Idle,
-    /// To be served again at once: there may be more to read, or to carry out.
+    /// Serve the connection again immediately. There may be more to read or execute.
     Ready,
-    /// To [linger](Connection::linger): all its replies are written.
+    /// Start to [linger](Connection::linger), because all replies are written.
     Linger,
-    /// To be dropped.
+    /// Drop the connection.
     Closed,
 }
 
 impl<S: Store> Connection<S> {
-    /// A new connection, the `id`th of this server.
+    /// Creates a connection. `id` is the connection's sequence number on this server.
     pub(crate) fn new(stream: TcpStream, id: u64) -> Self {
         Self {
             stream,
@@ -131,36 +133,36 @@ impl<S: Store> Connection<S> {
         &mut self.stream
     }
 
-    /// Whether more replies may be buffered. No command is carried out until then.
+    /// Returns `true` if the send buffer has room for more replies. No command is executed while the buffer is full.
     fn has_room(&self) -> bool {
         self.out.len() < REPLY_MAX
     }
 
-    /// Whether the requests at hand need the store, and there is room for their replies.
+    /// Returns `true` if a parsed request needs the store and the send buffer has room for the reply.
     pub(crate) fn needs_store(&self) -> bool {
         let is_said = |pending: &Pending| matches!(pending, Pending::Said(_) | Pending::Speaks(..));
         self.has_room() && !self.answers.iter().all(is_said)
     }
 
-    /// The commands for the store, if there are any.
+    /// Returns the pipeline if it has commands for the store and the send buffer has room.
     pub(crate) fn pipeline(&mut self) -> Option<&mut Pipeline<S::Session>> {
         (self.has_room() && self.pipeline.is_asking()).then_some(&mut self.pipeline)
     }
 
-    /// Whether the next answer needs the store's `INFO`.
+    /// Returns `true` if the next reply needs the store's `INFO` text.
     pub(crate) fn asks_info(&self) -> bool {
         self.has_room() && matches!(self.answers.front(), Some(Pending::Info(_) | Pending::Role))
     }
 
-    /// Whether one of the commands for the store is [slow](Store::SLOW).
+    /// Returns `true` if any command that waits for the store is [slow](Store::SLOW).
     pub(crate) fn asks_slow(&self) -> bool {
         let is_slow =
             |it: &Command| matches!(it, Command::Own { name, .. } if S::SLOW.contains(name));
         self.has_room() && self.pipeline.waiting().any(is_slow)
     }
 
-    /// Writes buffered replies. If all requests are answered by then, reads more through the buffer `piece`, and parses
-    /// the complete requests.
+    /// Writes buffered replies. If no request is pending after that, reads more input through the scratch buffer
+    /// `piece` and parses the complete requests.
     pub(crate) fn receive(&mut self, piece: &mut [u8], limits: &Limits) -> Progress {
         match self.write_out() {
             Some(Progress::Idle) => return self.read_ahead(piece),
@@ -181,7 +183,7 @@ impl<S: Store> Connection<S> {
         loop {
             let read = match retried(|| self.stream.read(piece)) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Progress::Idle,
-                // What came before the end is answered first.
+                // Answer the requests that arrived before the EOF or error first.
                 Ok(0) | Err(_) if all > 0 => return Progress::Ready,
                 Ok(0) if !self.out.is_empty() => return Progress::Idle,
                 Ok(0) | Err(_) => return Progress::Closed,
@@ -200,8 +202,8 @@ impl<S: Store> Connection<S> {
         }
     }
 
-    /// Reads while no request can be carried out, because a client may send its whole pipeline before it reads a reply.
-    /// The bytes join the backlog, or are dropped if the connection is ending.
+    /// Reads input while no request can be executed, because a client may send its whole pipeline before it reads a
+    /// reply. The bytes are added to the backlog, or discarded if the connection is closing.
     fn read_ahead(&mut self, piece: &mut [u8]) -> Progress {
         if !self.ends && self.bytes.len() >= BACKLOG_MAX {
             match self.stall {
@@ -227,43 +229,43 @@ impl<S: Store> Connection<S> {
         Progress::Ready
     }
 
-    /// Drops the backlog, and ends the connection with an error after the replies to the requests that are parsed.
+    /// Discards the backlog. The connection closes with an error after the replies to the requests already parsed.
     fn refuse_backlog(&mut self) {
         let error = Reply::err(format_args!(
             "pipeline too long: more than {BACKLOG_MAX} bytes of requests wait while the client reads no replies; \
-             this command and all later ones were not carried out"
+             this command and all later ones were not executed"
         ));
         self.answers.push_back(Pending::Said(error.into()));
         (self.bytes, self.is_held, self.ends) = (Buffer::default(), false, true);
     }
 
-    /// Whether the client has just filled its backlog, and needs a [deadline](Self::stall_until).
+    /// Returns `true` if the backlog has just become full and the client needs a [deadline](Self::stall_until).
     pub(crate) fn has_stalled(&self) -> bool {
         self.stall == Stall::Begun
     }
 
-    /// Gives the client until `until` to read a reply. The server must serve the connection again at that time.
+    /// Sets the deadline for the client to read a reply. The server must serve the connection again at that time.
     pub(crate) fn stall_until(&mut self, until: Instant) {
         self.stall = Stall::Until(until);
     }
 
-    /// As [`receive`](Self::receive), but reads nothing more: the connection ends once all requests are answered.
+    /// Like [`receive`](Self::receive), but reads no more input. The connection closes once all requests are answered.
     pub(crate) fn finish(&mut self) -> Progress {
         self.write_out().filter(|before| *before != Progress::Linger).unwrap_or(Progress::Closed)
     }
 
-    /// Closes the writing side, and gives the client until `until` to read the replies and close its own.
+    /// Shuts down the write half. The client must read the replies and close its side by the deadline `until`.
     pub(crate) fn linger(&mut self, until: Instant) {
-        // If it cannot be shut down it has failed, and reading will tell.
+        // An error means that the socket has failed, which the next read reports.
         let _ = self.stream.shutdown(Shutdown::Write);
         (self.bytes, self.is_held) = (Buffer::default(), false);
         self.lingering = Some(until);
     }
 
-    /// Parses the complete requests, as many as one turn takes, and decides how each is answered.
+    /// Parses and dispatches complete requests, up to the limit for one turn.
     fn understand(&mut self, limits: &Limits) {
         let mut bytes = std::mem::take(&mut self.bytes);
-        // A short request such as `COMMAND` can have a long answer, so the answers are counted too.
+        // A short request such as `COMMAND` can have a long reply, so count reply bytes too.
         let (mut taken, mut said) = (0, 0);
         while !self.ends && !self.is_held {
             match request::first(&bytes.unread()[taken..], &mut self.understood, limits) {
@@ -332,12 +334,15 @@ impl<S: Store> Connection<S> {
         self.answers.push_back(pending);
     }
 
-    /// Answers the requests at hand, now that the store has carried out their commands: all of them, or as many as it
-    /// did before the replies were full. Without `info`, it stops at the first request that needs it.
+    /// Writes the replies to the parsed requests after the store has run. The store may have executed only some of the
+    /// commands if the reply buffer filled up. If `info` is `None`, stops at the first request that needs the `INFO`
+    /// text.
     pub(crate) fn answer(&mut self, info: Option<&str>) -> Progress {
         if self.has_room() {
-            // If the store was asked for its `INFO`, it carried out no commands.
+            // If the store was called for `INFO`, it executed no commands.
             let replies = if info.is_some() { Vec::new() } else { self.pipeline.end() };
+            // Grow the send buffer once. With repeated doubling, the allocator retains every smaller buffer for a while.
+            self.out.back().reserve(replies.iter().map(Answer::bytes).sum());
             let carried = |pending: &&mut Pending| {
                 matches!(pending, Pending::Carried | Pending::Watched(_) | Pending::Executed(_))
             };
@@ -375,7 +380,7 @@ impl<S: Store> Connection<S> {
         }
     }
 
-    /// Writes buffered replies. Returns what the connection needs before it can parse more requests, if anything.
+    /// Writes buffered replies. Returns the action required before more requests can be parsed, if any.
     fn write_out(&mut self) -> Option<Progress> {
         match self.write() {
             Err(_) => Some(Progress::Closed),
@@ -386,7 +391,7 @@ impl<S: Store> Connection<S> {
         }
     }
 
-    /// Writes as much as the socket takes.
+    /// Writes as much of the send buffer as the socket accepts.
     fn write(&mut self) -> io::Result<()> {
         let (mut written, out) = (0, self.out.unread());
         while written < out.len() {
@@ -399,7 +404,7 @@ impl<S: Store> Connection<S> {
         }
         if written > 0 {
             if !self.has_room() {
-                // The commands have waited for their client, which must not count against the store's timeout.
+                // Time spent waiting for the client to read must not count against the store's timeout.
                 self.pipeline.restart_wait();
             }
             self.stall = Stall::No;
@@ -409,7 +414,7 @@ impl<S: Store> Connection<S> {
     }
 }
 
-/// Repeats `attempt` while signals interrupt it.
+/// Calls `attempt`, and retries as long as it is interrupted by a signal.
 fn retried(mut attempt: impl FnMut() -> io::Result<usize>) -> io::Result<usize> {
     loop {
         match attempt() {

@@ -1,27 +1,27 @@
-//! The open connections: a slab that lends each to one thread at a time.
+//! A slab of open connections. Each connection is checked out by at most one thread at a time.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use mio::Token;
 
-/// Items by number. An item is idle here, or busy: taken out by a thread that works on it.
+/// A slab of items, indexed by token. An item is either idle (stored in its slot) or busy (checked out by a thread).
 pub(crate) struct Connections<T>(Mutex<Inner<T>>);
 
 struct Inner<T> {
     slots: Vec<Slot<T>>,
-    /// The connections that are free.
+    /// The indices of the free slots.
     free: Vec<usize>,
-    /// How many items are busy.
+    /// The number of busy items.
     busy: usize,
     closed: bool,
 }
 
 enum Slot<T> {
     Free,
-    /// An item for it is being made.
+    /// The item for this slot is being created.
     Reserved,
     Idle(T),
-    /// A thread works on it. `wakes` counts how often it was woken since: twice at most.
+    /// A thread has checked out the item. `wakes` counts the wake-ups since then, up to two.
     Busy {
         wakes: u8,
     },
@@ -32,14 +32,14 @@ impl<T> Connections<T> {
         Self(Mutex::new(Inner { slots: Vec::new(), free: Vec::new(), busy: 0, closed: false }))
     }
 
-    /// How many slots are not free.
+    /// Returns the number of occupied slots.
     pub(crate) fn len(&self) -> usize {
         let inner = self.inner();
         inner.slots.len() - inner.free.len()
     }
 
-    /// Puts what `make` returns into a free slot. Returns none, without a call of `make`, if `max` slots are taken or
-    /// this is closed.
+    /// Stores the item created by `make` in a free slot. Returns `None` without calling `make` if `max` slots are
+    /// occupied or the slab is closed.
     pub(crate) fn insert<E>(
         &self,
         max: usize,
@@ -71,17 +71,17 @@ impl<T> Connections<T> {
         })
     }
 
-    /// How many items are busy.
+    /// Returns the number of busy items.
     pub(crate) fn busy(&self) -> usize {
         self.inner().busy
     }
 
-    /// Moves those of `tokens` that are idle to `out`, to be worked on, and notes a wake for those that are busy.
+    /// Checks out the idle items among `tokens` into `out`, and records a wake-up for each busy item.
     pub(crate) fn wake(&self, tokens: impl Iterator<Item = Token>, out: &mut Vec<(Token, T)>) {
         let mut inner = self.inner();
         let before = out.len();
         for token in tokens {
-            // An event may come for a connection that has ended.
+            // An event may arrive for a connection that is already closed.
             let Some(slot) = inner.slots.get_mut(token.0) else { continue };
             match slot {
                 Slot::Free | Slot::Reserved => {}
@@ -97,8 +97,8 @@ impl<T> Connections<T> {
         inner.busy += out.len() - before;
     }
 
-    /// Makes a busy item idle again. If it was woken meanwhile it stays busy and is returned, once for each wake. If
-    /// this is closed, it is dropped.
+    /// Makes a busy item idle again. If the item was woken in the meantime, it stays busy and is returned to the
+    /// caller, once per wake-up. If the slab is closed, the item is dropped.
     pub(crate) fn put_back(&self, token: Token, item: T) -> Option<T> {
         let mut inner = self.inner();
         if inner.closed {
@@ -115,12 +115,12 @@ impl<T> Connections<T> {
         None
     }
 
-    /// Frees the slot of a busy item that has ended.
+    /// Frees the slot of a busy item that will not be put back.
     pub(crate) fn remove(&self, token: Token) {
         self.inner().remove(token.0);
     }
 
-    /// Drops all idle items now, and the busy ones when they come back. No item is inserted after this.
+    /// Closes the slab. Idle items are dropped immediately, and busy items when they are put back. Later inserts fail.
     pub(crate) fn close(&self) {
         let mut inner = self.inner();
         inner.closed = true;
@@ -164,38 +164,38 @@ mod tests {
     }
 
     #[test]
-    fn a_call_for_one_that_is_out_is_not_lost() {
+    fn a_wake_up_for_a_busy_item_is_not_lost() {
         let connections = connections(2);
         assert_eq!(called(&connections, 1), [(Token(1), 1)]);
         assert_eq!((called(&connections, 1), called(&connections, 1)), (vec![], vec![]));
-        assert_eq!(connections.put_back(Token(1), 1), Some(1), "it was called");
-        assert_eq!(connections.put_back(Token(1), 1), Some(1), "it was called twice");
+        assert_eq!(connections.put_back(Token(1), 1), Some(1), "the first wake-up");
+        assert_eq!(connections.put_back(Token(1), 1), Some(1), "the second wake-up");
         assert_eq!(connections.busy(), 1);
         assert_eq!((connections.put_back(Token(1), 1), connections.busy()), (None, 0));
         assert_eq!(called(&connections, 1), [(Token(1), 1)]);
     }
 
     #[test]
-    fn there_is_no_more_room_than_there_may_be_and_a_free_seat_is_taken_again() {
+    fn insert_respects_the_limit_and_reuses_free_slots() {
         let connections = connections(2);
         assert_eq!(connections.insert(2, |_| Ok::<_, ()>(9)), None);
         called(&connections, 0);
         connections.remove(Token(0));
         assert_eq!(connections.len(), 1);
         assert_eq!(connections.insert(2, |_| Err(())), Some(Err(())));
-        assert_eq!(connections.len(), 1, "who fails to come leaves the slot");
+        assert_eq!(connections.len(), 1, "a failed insert frees the slot");
         assert_eq!(connections.insert(2, |token| Ok::<_, ()>(token.0 as u32)), Some(Ok(())));
         assert_eq!(called(&connections, 0), [(Token(0), 0)]);
     }
 
     #[test]
-    fn once_it_is_closed_nobody_is_left_but_who_is_out() {
+    fn close_drops_idle_items_and_busy_items_when_put_back() {
         let connections = connections(2);
         called(&connections, 0);
         called(&connections, 0);
         connections.close();
         assert_eq!(connections.len(), 1);
-        assert_eq!(connections.put_back(Token(0), 0), None, "though it was called");
+        assert_eq!(connections.put_back(Token(0), 0), None, "dropped despite the wake-up");
         assert_eq!((connections.len(), connections.insert(2, |_| Ok::<_, ()>(9))), (0, None));
         assert_eq!(connections.busy(), 0);
     }

@@ -1,33 +1,35 @@
-//! Decides how each request is answered: by the server itself, or by the store.
+//! Decides whether the server answers a request itself or forwards it to the store.
 
 use std::collections::BTreeMap;
 use std::mem::take;
 
-use crate::command::{check, integer, number, read, shown, unknown, wrong};
+use crate::command::{check, read, shown, unknown, wrong};
+use crate::options::{integer, number};
 use crate::reply::{Answer, Protocol};
 use crate::{Command, Reply, TRANSACTION_MAX, Transaction, VERSION, table};
 
-/// How a request is answered.
+/// The dispatcher's decision on how to answer a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Response {
     Said(Answer),
-    /// The same, in this version of the protocol, as everything after it.
+    /// Switch to this protocol version, starting with this reply.
     Speaks(Protocol, Answer),
-    /// By the store's reply to this command.
+    /// Forward this command to the store, and send the store's reply.
     Carried(Command),
-    /// The same, to a `WATCH`. The store replies with a version of the keys.
+    /// Forward this `WATCH` to the store, which replies with a version for the keys.
     Watched(Command),
-    /// The same, to an `EXEC`. The replies that needed no store are here, each in its place.
+    /// Forward this `EXEC` to the store. The vector has one slot per queued command, filled if the server produced the
+    /// reply itself.
     Executed(Command, Vec<Option<Reply>>),
-    /// By these sections of the store's `INFO`; by all if none are named.
+    /// Reply with these sections of the store's `INFO` text, or with all sections if the list is empty.
     Info(Vec<String>),
-    /// By the role in the store's `INFO`.
+    /// Reply with the role from the store's `INFO` text.
     Role,
-    /// By `OK`, and the connection ends.
+    /// Reply with `OK` and close the connection.
     Quit,
 }
 
-/// Which commands a store serves.
+/// The optional commands that a store supports.
 #[derive(Clone, Copy)]
 pub(crate) struct Served {
     /// See [`Store::OWN`](crate::Store::OWN).
@@ -36,46 +38,46 @@ pub(crate) struct Served {
     pub(crate) transacts: bool,
 }
 
-/// The protocol state of one connection: its version, its name, its transaction.
+/// The protocol state of a connection: the RESP version, the client name and the open transaction.
 ///
-/// A client may send several requests without waiting for the first reply. So after a refusal, the requests that depend
-/// on the refused one are refused too.
+/// A client may pipeline requests without waiting for replies. When a request is rejected, the requests that depend on
+/// it are therefore rejected too.
 #[derive(Default)]
 pub(crate) struct Dispatcher {
     id: u64,
     name: Vec<u8>,
     protocol: Protocol,
-    /// The commands since `MULTI`, in a transaction.
+    /// The commands queued since `MULTI`, or `None` outside a transaction.
     queue: Option<Queue>,
     /// The watched keys, each with the version at its first `WATCH`.
     watched: BTreeMap<Vec<u8>, i64>,
-    /// How much memory the watched keys and the queued commands hold.
+    /// The memory used by the watched keys and the queued commands, in bytes.
     held: usize,
-    /// A `WATCH` was refused, so the next transaction is too.
+    /// Whether a `WATCH` failed. If so, the next transaction is aborted.
     watch_failed: bool,
-    /// A `SELECT` was refused: the commands after it are meant for another database.
+    /// Whether the last `SELECT` failed. If so, commands are rejected because they are meant for another database.
     select_failed: bool,
 }
 
 #[derive(Default)]
 struct Queue {
     commands: Vec<Vec<Vec<u8>>>,
-    /// In the order of the transaction: the reply, or none if the store is to give it.
+    /// One slot per queued command: the reply, or `None` if the store will produce the reply.
     replies: Vec<Option<Reply>>,
     is_refused: bool,
 }
 
 const WRONG_DATABASE: &str =
-    "DB index is out of range, expected 0: this is not carried out before SELECT 0";
+    "DB index is out of range, expected 0: commands are rejected until SELECT 0";
 
 impl Dispatcher {
     pub(crate) fn new(id: u64) -> Self {
         Self { id, ..Self::default() }
     }
 
-    /// Decides how the request `words` is answered. It has at least one word.
+    /// Decides how to answer the request `words`, which must not be empty.
     pub(crate) fn dispatch(&mut self, words: &[&[u8]], served: Served) -> Response {
-        let (name, args) = words.split_first().expect("there is a word");
+        let (name, args) = words.split_first().expect("a request has at least one word");
         let upper = name.to_ascii_uppercase();
         let heard = match &upper[..] {
             b"QUIT" => return Response::Quit,
@@ -92,7 +94,7 @@ impl Dispatcher {
         heard.unwrap_or_else(|refused| Response::Said(refused.into()))
     }
 
-    /// Notes the store's reply to a `WATCH` of `keys`. Returns the reply for the client.
+    /// Records the store's reply to a `WATCH` of `keys`. Returns the reply for the client.
     pub(crate) fn watched(&mut self, keys: Vec<Vec<u8>>, reply: Reply) -> Reply {
         if let Reply::Integer(moment) = reply {
             for key in keys {
@@ -111,7 +113,7 @@ impl Dispatcher {
         reply
     }
 
-    /// Counts `bytes` more for the next transaction, unless that exceeds the limit.
+    /// Adds `bytes` to the memory used by the next transaction, or fails if that would exceed the limit.
     fn hold(&mut self, bytes: usize) -> Result<(), Reply> {
         if self.held + bytes > TRANSACTION_MAX {
             return Err(Reply::err(format_args!(
@@ -124,7 +126,7 @@ impl Dispatcher {
 
     /// Answers a request outside of a transaction.
     fn answer(&mut self, upper: &[u8], words: &[&[u8]], served: Served) -> Result<Response, Reply> {
-        let (name, args) = words.split_first().expect("there is a word");
+        let (name, args) = words.split_first().expect("a request has at least one word");
         let said = |reply: Reply| Ok(Response::Said(reply.into()));
         match (upper, args) {
             (b"INFO", sections) => {
@@ -169,7 +171,7 @@ impl Dispatcher {
         }
     }
 
-    /// `HELLO [version [AUTH user password] [SETNAME name]]`.
+    /// Handles `HELLO [version [AUTH user password] [SETNAME name]]`.
     fn greet(&mut self, args: &[&[u8]]) -> Result<Response, Reply> {
         let (mut protocol, mut name) = (self.protocol, None);
         if let [version, options @ ..] = args {
@@ -219,7 +221,7 @@ impl Dispatcher {
         Ok(Response::Speaks(protocol, Answer::Map(told)))
     }
 
-    /// `CLIENT`: what client libraries send when they connect.
+    /// Handles the `CLIENT` subcommands that client libraries send when they connect.
     fn client(&mut self, sub: &[u8], args: &[&[u8]]) -> Result<Response, Reply> {
         let reply = match (&sub.to_ascii_uppercase()[..], args) {
             (b"SETNAME", [name]) => {
@@ -239,9 +241,9 @@ impl Dispatcher {
             (b"SETINFO", [_, ..]) => Reply::Ok,
             (b"NO-EVICT" | b"NO-TOUCH", [mode]) if is_one_of(mode, &["ON", "OFF"]) => Reply::Ok,
             (b"REPLY", [mode]) if is_one_of(mode, &["ON"]) => Reply::Ok,
-            // The client expects no replies any more, and would take each for the reply to a later request.
+            // The client expects no replies and would match them to later requests, so close the connection.
             (b"REPLY", [mode]) if is_one_of(mode, &["OFF", "SKIP"]) => return Ok(Response::Quit),
-            (b"NO-EVICT" | b"NO-TOUCH" | b"REPLY", [_]) => return Err(Reply::err("syntax error")),
+            (b"NO-EVICT" | b"NO-TOUCH" | b"REPLY", [_]) => return Err(Reply::syntax_error()),
             (b"SETNAME" | b"GETNAME" | b"ID" | b"INFO" | b"NO-EVICT" | b"REPLY", _) => {
                 return Err(wrong(&[b"client|", sub].concat()));
             }
@@ -250,7 +252,7 @@ impl Dispatcher {
         Ok(Response::Said(reply.into()))
     }
 
-    /// Handles the commands that begin, end and guard transactions.
+    /// Handles `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`.
     fn transact(
         &mut self,
         words: &[&[u8]],
@@ -315,13 +317,13 @@ impl Dispatcher {
         }
     }
 
-    /// Ends a transaction, and its watches.
+    /// Ends the transaction and clears the watched keys.
     fn forget(&mut self) {
         (self.queue, self.watch_failed, self.held) = (None, false, 0);
         self.watched.clear();
     }
 
-    /// Queues a request of a transaction.
+    /// Adds a request to the open transaction.
     fn enqueue(
         &mut self,
         upper: &[u8],
@@ -336,7 +338,7 @@ impl Dispatcher {
             }
             Ok(reply)
         });
-        let queue = self.queue.as_mut().expect("there was a MULTI");
+        let queue = self.queue.as_mut().expect("a transaction is open");
         match queued {
             // `EXEC` will fail, so the command need not be kept.
             Ok(_) if was_refused => {}
@@ -354,7 +356,8 @@ impl Dispatcher {
         Ok(Response::Said(Reply::Word("QUEUED").into()))
     }
 
-    /// The reply that a command will have in its transaction; none if the store is to give it.
+    /// Validates a command in a transaction. Returns the command's reply, or `None` if the store will produce the
+    /// reply.
     fn queued(
         &mut self,
         upper: &[u8],
@@ -362,12 +365,12 @@ impl Dispatcher {
         served: Served,
     ) -> Result<Option<Reply>, Reply> {
         if !served.transacts {
-            return Err(Reply::err("MULTI was refused: this is not carried out before DISCARD"));
+            return Err(Reply::err("MULTI was refused: commands are rejected until DISCARD"));
         }
         check(words, upper, served.own)?;
         match upper {
             b"UNWATCH" => Ok(Some(Reply::Ok)),
-            // After an error, the next commands would be meant for another database.
+            // A failed `SELECT` aborts the transaction, because the next commands are meant for another database.
             b"SELECT" => select(words[1]).map(Some),
             b"PING" if words.len() > 2 => Ok(Some(wrong(upper))),
             b"PING" | b"ECHO" | b"COMMAND" => match self.answer(upper, words, served)? {
@@ -377,18 +380,18 @@ impl Dispatcher {
             b"INFO" | b"ROLE" | b"HELLO" | b"AUTH" | b"CLIENT" | b"CONFIG" => {
                 Err(no_transaction(words[0]))
             }
-            // They take long, or depend on chance: a replicated store could not make one log entry of them.
+            // These are slow or nondeterministic, so a replicated store could not put them into a single log entry.
             b"KEYS" | b"SCAN" | b"RANDOMKEY" | b"EVAL" | b"EVALSHA" | b"SCRIPT" => {
                 Err(no_transaction(words[0]))
             }
-            // As in Redis, wrong arguments give an error in the command's place, and the other commands take effect.
+            // As in Redis, invalid arguments produce an error reply for this command only. The others take effect.
             _ => Ok(read(words, served.own).err()),
         }
     }
 }
 
 fn no_transaction(name: &[u8]) -> Reply {
-    Reply::err(format_args!("'{}' is not for transactions here", shown(name)))
+    Reply::err(format_args!("'{}' is not allowed in a transaction", shown(name)))
 }
 
 fn no_subcommand(command: &str, sub: &[u8]) -> Reply {
@@ -412,7 +415,7 @@ fn select(index: &[u8]) -> Result<Reply, Reply> {
     }
 }
 
-/// `[user] password`, as of a Redis without passwords.
+/// Handles `AUTH [user] password` like a Redis server that has no password configured.
 fn authenticate(args: &[&[u8]]) -> Result<Reply, Reply> {
     match args {
         [b"default", _] => Ok(Reply::Ok),
@@ -420,7 +423,7 @@ fn authenticate(args: &[&[u8]]) -> Result<Reply, Reply> {
             "AUTH <password> called without any password configured for the default user. \
              Are you sure your configuration is correct?",
         )),
-        [_, _, _, ..] => Err(Reply::err("syntax error")),
+        [_, _, _, ..] => Err(Reply::syntax_error()),
         _ => {
             let what = "WRONGPASS invalid username-password pair or user is disabled.";
             Err(Reply::Error(what.to_owned()))
@@ -441,7 +444,7 @@ fn named(name: &[u8]) -> Result<Vec<u8>, Reply> {
 mod tests {
     use super::*;
 
-    /// Returns how these lines are answered, for a store that transacts.
+    /// Dispatches `lines` for a store that supports transactions, and returns the responses.
     fn heard(dispatcher: &mut Dispatcher, lines: &[&str]) -> Vec<Response> {
         let served = Served { own: &["TTL", "EVAL"], transacts: true };
         let hear = |line: &&str| {
@@ -456,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_holds_what_was_queued_and_what_is_watched() {
+    fn a_transaction_contains_the_queued_commands_and_watched_keys() {
         let mut dispatcher = Dispatcher::new(1);
         let watch = heard(&mut dispatcher, &["WATCH a"]).remove(0);
         let args = vec![b"a".to_vec()];
@@ -467,11 +470,11 @@ mod tests {
         assert_eq!(answers.pop(), Some(said(Reply::err("EXEC without MULTI"))));
         let Some(Response::Executed(Command::Own { name: "EXEC", args }, replies)) = answers.pop()
         else {
-            panic!("it is for the store");
+            panic!("expected an EXEC for the store");
         };
         let no_number = Reply::err("value is not an integer or out of range");
         assert_eq!(replies, [None, Some(Reply::Word("PONG")), Some(no_number)]);
-        let transaction = Transaction::read(args).expect("it is one");
+        let transaction = Transaction::read(args).expect("a valid transaction");
         assert_eq!(transaction.watched, [(b"a".to_vec(), 7)]);
         assert_eq!(transaction.commands, [[b"ttl".to_vec(), b"a".to_vec()]]);
         let queued = said(Reply::Word("QUEUED"));
@@ -501,9 +504,9 @@ mod tests {
         assert!(format!("{:?}", heard(&mut dispatcher, &["MULTI", "EXEC"])).contains("EXECABORT"));
     }
 
-    /// Else a client would take for guarded what is not.
+    /// Otherwise the transaction would run without the guard that the client relies on.
     #[test]
-    fn a_transaction_that_was_to_depend_on_a_refused_watch_is_refused() {
+    fn a_transaction_is_aborted_after_a_failed_watch() {
         let mut dispatcher = Dispatcher::new(1);
         heard(&mut dispatcher, &["WATCH a"]);
         let down = Reply::Error("CLUSTERDOWN no leader".to_owned());
@@ -513,7 +516,7 @@ mod tests {
         };
         let over = "EXECABORT Transaction discarded because of previous errors.".to_owned();
         assert_eq!(last(&mut dispatcher), said(Reply::Error(over.clone())));
-        assert!(matches!(last(&mut dispatcher), Response::Executed(..)), "it is over");
+        assert!(matches!(last(&mut dispatcher), Response::Executed(..)), "only one aborts");
         let lines = ["MULTI", "GET a", "EVAL script 0", "EXEC"];
         assert_eq!(heard(&mut dispatcher, &lines).pop(), Some(said(Reply::Error(over))));
     }

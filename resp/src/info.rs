@@ -1,9 +1,9 @@
-//! The answers to `INFO` and `ROLE`, made from what the store returns.
+//! Builds the replies to `INFO` and `ROLE` from the store's `INFO` text.
 
 use crate::{Reply, VERSION};
 
-/// The section `Server` of `INFO`. A store begins its answer with it, since client libraries look there for the version
-/// of Redis.
+/// Returns the `Server` section of `INFO`. A store should start its `INFO` text with this section, because client
+/// libraries read the Redis version from it.
 pub fn about_server() -> String {
     let process = std::process::id();
     format!(
@@ -11,8 +11,8 @@ pub fn about_server() -> String {
     )
 }
 
-/// Those sections of `info` that have one of these names; all of them if no name is given, or one that Redis has for
-/// that.
+/// Returns the sections of `info` that are listed in `names`. Returns all sections if `names` is empty or contains
+/// `all`, `default` or `everything`.
 pub(crate) fn sections(info: &str, names: &[String]) -> String {
     let all = ["all", "default", "everything"];
     let is_all = |name: &String| all.iter().any(|all| name.eq_ignore_ascii_case(all));
@@ -29,7 +29,7 @@ pub(crate) fn sections(info: &str, names: &[String]) -> String {
     wanted.collect()
 }
 
-/// What `ROLE` answers where a store says this of itself. One that says nothing takes writes.
+/// Returns the reply to `ROLE`, based on the store's `INFO` text. A store that reports no role is a master.
 pub(crate) fn role(info: &str) -> Reply {
     let value = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
     let text = |text: &str| Reply::Bytes(text.as_bytes().to_vec());
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sections_are_told_by_name() {
+    fn sections_are_selected_by_name() {
         let info = "# Server\r\na:1\r\n# Replication\r\nrole:master\r\n";
         let told = |names: &[&str]| {
             sections(info, &names.iter().map(ToString::to_string).collect::<Vec<_>>())

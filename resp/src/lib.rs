@@ -1,21 +1,7 @@
-//! The Redis protocol in front of a store.
+//! A Redis protocol (RESP) server for any key-value store.
 //!
-//! Any Redis client (`redis-cli`, `redis-benchmark`, a client library) can connect to a [`Server`], which hands the
-//! commands, as data, to a [`Store`]:
-//!
-//! ```text
-//!  client ── bytes ─▶ ┌────────────────┐ ── a Pipeline a client: [Command, …] ─▶ Store::carry_out_all
-//!  client ── bytes ─▶ │ a few threads  │
-//!         ◀─ bytes ── └────────────────┘ ◀─ a Reply to each command ───────────
-//! ```
-//! Commands of one connection are carried out in the order in which they arrive. Commands that arrive together, on any
-//! connections, are handed over together: a replicated store can put those of all clients into one log entry
-//! ([`together`]), and one that asks other machines for each key can ask for many at once ([`side_by_side`]).
-//!
-//! One thread at a time waits for all sockets. When some are ready, the next thread takes over the waiting, and the
-//! first reads the requests, has the store carry them out, and writes the replies ("Leader/Followers", Schmidt et al.,
-//! 2000). So a lone request never changes threads. The last thread does not wait for the store: it accepts clients,
-//! answers what needs no store, and queues the rest for the thread that comes back first.
+//! Implement [`Store`] and pass it to a [`Server`]. Any Redis client (`redis-cli`, `redis-benchmark`, a client library)
+//! can then connect.
 //!
 //! ```
 //! use std::net::{Ipv4Addr, TcpListener};
@@ -47,35 +33,58 @@
 //! # Ok::<(), std::io::Error>(())
 //! ```
 //!
-//! # What is spoken
-//! RESP, versions 2 and 3 ([specification](https://redis.io/docs/latest/develop/reference/protocol-spec/)):
-//! arrays of strings, and commands typed as a line, with quotes as Redis reads them.
+//! # How it works
+//! The server parses requests into commands and passes them to the store:
 //!
-//! The store carries out the commands that [`Command`] lists, and those of Redis that it [names](Store::OWN). The
-//! server answers `PING`, `ECHO`, `QUIT`, `RESET`, `INFO`, `ROLE`, `SELECT 0`, and as much of `HELLO`, `AUTH`,
-//! `CLIENT`, `COMMAND` and `CONFIG GET` as the usual client libraries need.
+//! ```text
+//!  client ── bytes ─▶ ┌────────────────┐ ── a Pipeline a client: [Command, …] ─▶ Store::carry_out_all
+//!  client ── bytes ─▶ │ a few threads  │
+//!         ◀─ bytes ── └────────────────┘ ◀─ a Reply to each command ───────────
+//! ```
 //!
-//! An unknown command, or one with wrong arguments, gets an error in Redis's words, and the connection goes on. Clients
-//! may have sent more without waiting for that, so what depends on the refused command is refused too. Bytes that are
-//! no request end the connection, with an error that says why.
+//! The commands of one connection are executed in the order in which they arrive. Commands that arrive at the same
+//! time, on any connections, are passed to the store as one batch. A replicated store can put the commands of all
+//! clients into one log entry ([`together`]). A store that contacts other machines for each key can run many commands
+//! concurrently ([`side_by_side`]). The part of a client's pipeline that one call to the store processes is a *turn*.
 //!
-//! A store that [transacts](Store::TRANSACTS) gets the commands between `MULTI` and `EXEC` as one [`Transaction`].
+//! One thread at a time polls all sockets. When sockets become ready, the next thread takes over polling, while the
+//! first thread reads the requests, calls the store and writes the replies ("Leader/Followers", Schmidt et al., 2000).
+//! A single request is therefore never handed to another thread. The last free thread does not call the store. It
+//! accepts clients, answers requests that do not need the store, and queues the rest for the first thread that becomes
+//! free.
 //!
-//! # What is bounded
-//! - [`Limits`] bound the connections, the length of a request and the number of its words. A word takes memory as it
-//!   arrives, not by its announced length. Nested arrays, which no command has, are refused unread.
-//! - A reply of several values holds no more than [`REPLY_MAX`]. Once the replies to one client hold as much, its next
-//!   commands wait until these are written.
-//! - Meanwhile its requests are buffered, up to [`BACKLOG_MAX`], so that it can send a long pipeline before it reads.
-//!   No other client waits for it.
-//! - A transaction is refused at the command that exceeds [`TRANSACTION_MAX`].
-//! - After `QUIT`, or an error that ends the connection, a client has 2 s to read the last replies. What it still sends
-//!   is dropped, up to 256 MiB.
-//! - While [as many threads](Limits::threads) as may use the store do, only clients that need it wait.
+//! # Protocol support
+//! The server supports RESP versions 2 and 3
+//! ([specification](https://redis.io/docs/latest/develop/reference/protocol-spec/)). A request is an array of bulk
+//! strings, or an inline command with Redis's quoting rules.
 //!
-//! # What is not here
-//! Subscriptions, blocking commands, types other than strings, passwords and TLS:
-//! any client that can connect may do everything, so a listener belongs on loopback or in a network of its own.
+//! The store executes the commands listed in [`Command`] and any [additional commands](Store::OWN) that it declares.
+//! The server itself answers `PING`, `ECHO`, `QUIT`, `RESET`, `INFO`, `ROLE`, `SELECT 0`, and the parts of `HELLO`,
+//! `AUTH`, `CLIENT`, `COMMAND` and `CONFIG GET` that common client libraries need.
+//!
+//! An unknown command or invalid arguments produce Redis's error message, and the connection stays open. The client may
+//! already have pipelined further requests, so requests that depend on the rejected command are rejected too. A
+//! protocol error closes the connection after an error reply that gives the reason.
+//!
+//! A store that [supports transactions](Store::TRANSACTS) receives the commands between `MULTI` and `EXEC` as one
+//! [`Transaction`].
+//!
+//! # Limits
+//! - [`Limits`] bounds the number of connections, the length of a request and the number of words (command name and
+//!   arguments) in a request. Memory is allocated as data arrives, not for the announced length. Nested arrays, which
+//!   no command uses, are rejected without being parsed.
+//! - A multi-value reply is limited to [`REPLY_MAX`] bytes. Once the unsent replies to a client reach that size, the
+//!   client's next commands wait until the replies are written.
+//! - In the meantime, up to [`BACKLOG_MAX`] bytes of requests are buffered, so that a client can send a long pipeline
+//!   before it reads. Other clients are not delayed.
+//! - A transaction is rejected at the command that exceeds [`TRANSACTION_MAX`].
+//! - After `QUIT` or an error that closes the connection, a client has 2 s to read the last replies. Up to 256 MiB of
+//!   further input is discarded.
+//! - While all [threads](Limits::threads) that may call the store are busy, only clients that need the store wait.
+//!
+//! # Not supported
+//! There are no subscriptions, blocking commands, data types other than strings, passwords or TLS. Any client that can
+//! connect has full access, so listen only on loopback or on a private network.
 
 mod buffer;
 mod command;
@@ -84,6 +93,7 @@ mod connection;
 mod connections;
 mod dispatcher;
 mod info;
+mod options;
 mod pattern;
 mod pipeline;
 mod queue;
@@ -93,12 +103,14 @@ mod scan;
 mod server;
 mod table;
 mod transaction;
+mod typed;
 
 use std::time::Duration;
 
-pub use command::{Command, Condition, integer, time_to_live};
+pub use command::Command;
 pub use concurrent::side_by_side;
 pub use info::about_server;
+pub use options::{Condition, ExpireIf, Expiry, integer};
 pub use pattern::matches;
 #[doc(hidden)]
 pub use pipeline::Pipeline as Turn;
@@ -106,66 +118,77 @@ pub use pipeline::{Pipeline, together};
 pub use reply::{Answer, Reply};
 pub use scan::{Scan, prefix};
 pub use server::{Limits, Server};
+pub use table::OPTIONAL_COMMANDS;
 pub use transaction::Transaction;
+pub use typed::TypedCommand;
 
-/// The most bytes that one reply of several values holds. A store refuses more with [`Reply::too_long`]: a short
-/// request could name a long value many times. Also, how much the replies to one client hold before they are
+/// The maximum size of a multi-value reply, in bytes. A store rejects larger replies with [`Reply::too_long`], because
+/// a short request could name a large value many times. This is also the size at which a client's reply buffer is
 /// [full](Pipeline::is_full).
 pub const REPLY_MAX: usize = 8 << 20;
 
-/// The most bytes of requests that are buffered for a client whose unread replies have reached [`REPLY_MAX`]. If it
-/// then reads nothing for 2 s, its connection ends with an error.
+/// The maximum number of request bytes that are buffered for a client whose unread replies have reached [`REPLY_MAX`].
+/// If the backlog is full and the client reads nothing for 2 s, the connection closes with an error.
 pub const BACKLOG_MAX: usize = 64 << 20;
 
-/// The most memory, in bytes, that the watched keys and the queued commands of one connection may hold.
+/// The maximum memory for the watched keys and the queued commands of one connection, in bytes.
 pub const TRANSACTION_MAX: usize = 16 << 20;
 
-/// The version of Redis that clients are told: commands and replies are as there, as far as a store serves them. Client
-/// libraries then ask for nothing that came later.
+/// The Redis version that is reported to clients. Supported commands behave as in this version, and client libraries
+/// avoid newer features.
 pub const VERSION: &str = "7.0.0";
 
-/// The longest turn: a client with more to ask then [gives way](Pipeline::give_way), so that the clients that are
-/// served with it get their answers.
+/// The maximum duration of a turn. After this time, a client with more commands [yields](Pipeline::give_way), so that
+/// the other clients in the same batch get their replies.
 pub const TURN_MAX: Duration = Duration::from_millis(10);
 
-/// The store that a [`Server`] serves: it carries out commands.
+/// The backend of a [`Server`], which executes the commands.
 pub trait Store: Send + Sync + 'static {
-    /// What the store keeps for each connection: the client's settings, say.
+    /// The store's per-connection state, such as the client's settings.
     type Session: Default + Send;
 
-    /// The Redis commands that this store serves beyond those of [`Command`], in capitals: they come as
-    /// [`Command::Own`].
+    /// The upper-case names of the commands that this store supports in addition to those in [`Command`]. The store
+    /// receives them as [`Command::Own`].
     const OWN: &'static [&'static str] = &[];
 
-    /// Those of its [own](Self::OWN) commands that may take seconds, such as `KEYS`. Clients that ask for one are served
-    /// one after the other by a separate thread, so that the other clients do not wait.
+    /// The [additional commands](Self::OWN) that may take seconds, such as `KEYS`. A separate thread serves clients
+    /// that send such a command, one client at a time, so that other clients are not delayed.
     const SLOW: &'static [&'static str] = &[];
 
-    /// Whether this store carries out transactions: see [`Transaction`]. If not, they are refused as a whole.
+    /// Whether this store supports transactions (see [`Transaction`]). If not, every transaction is rejected as a
+    /// whole.
     const TRANSACTS: bool = false;
 
-    /// Whether requests are gathered into few large batches: for a store that writes to a disk or asks other machines,
-    /// which costs about as much for many commands as for one. While the store works, new requests then wait until they
-    /// are from as many clients as it works for, until it is done, or [for so long](Limits::gathering_max).
+    /// Whether to gather requests into fewer, larger batches. This suits a store that writes to a disk or contacts
+    /// other machines, where a batch costs about as much as a single command.
+    ///
+    /// While the store is busy, new requests wait until as many clients are waiting as are being served, until the
+    /// store finishes, or until a [timeout](Limits::gathering_max) expires.
     const GATHERS: bool = false;
 
-    /// About how many bytes of one client's requests go into one turn. More are better for [`side_by_side`], which
-    /// waits for the last commands at the end of each turn.
+    /// The approximate number of request bytes per client in one turn. A larger value suits [`side_by_side`], which
+    /// waits for the slowest commands at the end of each turn.
     const TURN_BYTES: usize = 64 << 10;
 
-    /// Takes the commands of `pipeline` one by one, carries them out, and replies to each, in their order. It may
-    /// block. Where it gives no reply, the client gets an error.
+    /// Takes the commands from `pipeline`, executes them, and replies to each in order. This method may block. The
+    /// client receives an error for each command that is left without a reply.
     fn carry_out(&self, pipeline: &mut Pipeline<Self::Session>);
 
-    /// Carries out the commands of several clients, which are concurrent: any order between clients will do. By
-    /// default, one client after the other. If it panics, the connections of all these clients end.
+    /// Executes the commands of several clients. Commands of different clients are concurrent and may run in any order.
+    /// The default implementation serves one client after another. If this method panics, the connections of all these
+    /// clients are closed.
     fn carry_out_all(&self, pipelines: &mut [&mut Pipeline<Self::Session>]) {
         for pipeline in pipelines {
             self.carry_out(pipeline);
         }
     }
 
-    /// The answer to `INFO`: lines `name:value`, under headings `# Name`. It may block: one call serves all clients
-    /// that have asked by then, and no others wait for it.
+    /// Returns the text of the `INFO` reply: `name:value` lines under `# Name` headings. This method may block without
+    /// delaying other clients. One call serves all clients that are waiting for `INFO`.
     fn info(&self) -> String;
 }
+
+/// Compiles the example of the README.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

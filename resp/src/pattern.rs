@@ -1,10 +1,10 @@
-//! Patterns of keys.
+//! Glob-style key patterns.
 
-/// Whether `text` is as `pattern` says, in Redis's glob: `?` stands for one byte, `*` for any number, `[a-c]` and `[^a]`
-/// for one of some, and `\` makes what follows itself.
+/// Returns `true` if `text` matches the Redis glob `pattern`. `?` matches one byte, `*` matches any number of bytes,
+/// `[a-c]` and `[^a]` match one byte from a set, and `\` escapes the next byte.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut pattern, mut text) = (pattern, text);
-    // After the latest `*`: the rest of the pattern, and of the text that it is tried on.
+    // The backtracking point: the pattern after the last `*`, and the text that it is being matched against.
     let mut retry = None;
     loop {
         let one = match (pattern, text) {
@@ -28,7 +28,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// What is left of `pattern` once its first sign was found to stand for `byte`.
+/// Matches the first element of `pattern` against `byte`. Returns the rest of the pattern on a match.
 fn one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     match pattern {
         [b'?', rest @ ..] => Some(rest),
@@ -45,7 +45,7 @@ fn one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     }
 }
 
-/// Whether `byte` is in the set that ends with the next `]`, and what comes after that.
+/// Returns whether `byte` is in the set that ends at the next `]`, and the pattern after the set.
 fn set_has(mut set: &[u8], byte: u8) -> (bool, &[u8]) {
     let mut is_in = false;
     loop {
@@ -73,7 +73,7 @@ mod tests {
     use super::matches;
 
     #[test]
-    fn patterns_are_read_as_by_redis() {
+    fn patterns_match_as_in_redis() {
         for (pattern, yes, no) in [
             ("*", "", "\0"),
             ("user:*", "user:1", "use:1"),
@@ -91,6 +91,6 @@ mod tests {
             );
         }
         let long = "a".repeat(10_000);
-        assert!(!matches("a*a*a*a*a*a*a*b".as_bytes(), long.as_bytes()), "it ends soon");
+        assert!(!matches("a*a*a*a*a*a*a*b".as_bytes(), long.as_bytes()), "no exponential time");
     }
 }

@@ -1,76 +1,76 @@
-//! The commands that clients have sent and that a store is to carry out.
+//! The commands that clients have sent and that wait for the store to execute them.
 
 use std::collections::VecDeque;
 use std::time::Instant;
 
 use crate::{Answer, Command, REPLY_MAX, Reply, TURN_MAX};
 
-/// The unanswered commands of one client, in their order. A store [takes](Self::take) one after the other, and
+/// The unanswered commands of one client, in request order. A store [takes](Self::take) the commands one at a time and
 /// [replies](Self::reply) to each.
 ///
-/// When the replies are [full](Self::is_full) there is nothing more to take. The store gets the rest in another turn,
-/// once these replies are written: that bounds the memory which they take.
+/// Once the reply buffer is [full](Self::is_full), no more commands can be taken. The store receives the remaining
+/// commands in a later call (the next *turn*), after the replies are written. This bounds the memory used by replies.
 #[derive(Debug, Default)]
 pub struct Pipeline<S> {
-    /// What the store keeps for this connection.
+    /// The store's state for this connection.
     pub session: S,
     commands: VecDeque<Command>,
-    /// How many were taken.
+    /// The number of commands taken in this turn.
     taken: usize,
     replies: Vec<Reply>,
-    /// The answers that no [`Reply`] can hold, each with the index of its placeholder in `replies`.
+    /// The answers that [`Reply`] cannot represent, each with the index of its placeholder in `replies`.
     extended: Vec<(usize, Answer)>,
-    /// How many bytes the replies hold.
+    /// The total size of the replies, in bytes.
     held: usize,
     since: Option<Instant>,
 }
 
 impl<S> Pipeline<S> {
-    /// `commands` of one client, in this order, with what the store keeps for its connection.
+    /// Creates a pipeline from the store's per-connection state and one client's `commands`, in request order.
     pub fn new(session: S, commands: impl IntoIterator<Item = Command>) -> Self {
         let commands = commands.into_iter().collect();
         let (replies, extended) = (Vec::new(), Vec::new());
         Self { session, commands, taken: 0, replies, extended, held: 0, since: None }
     }
 
-    /// Since when the client has waited for the next reply; none if that is not known. A store can use it to drop what
-    /// a client has given up, and perhaps sent again.
+    /// Returns the time at which the client started waiting for the next reply, if known. A store can use this to drop
+    /// commands that the client has given up on and may have retried.
     pub fn since(&self) -> Option<Instant> {
         self.since
     }
 
-    /// The next command, to be carried out and [replied](Self::reply) to. None if there is no more, or if the
-    /// replies are full.
+    /// Takes the next command, which the store must execute and [reply](Self::reply) to. Returns `None` if there are no
+    /// more commands or the reply buffer is full.
     pub fn take(&mut self) -> Option<Command> {
         self.take_if(|_| true)
     }
 
-    /// As [`take`](Self::take), but takes the next command only if `which` holds for it.
+    /// Like [`take`](Self::take), but takes the next command only if the predicate `which` returns `true`.
     pub fn take_if(&mut self, which: impl FnOnce(&Command) -> bool) -> Option<Command> {
         self.first().filter(|next| which(next))?;
         self.taken += 1;
         self.commands.pop_front()
     }
 
-    /// The commands that are yet to be taken, in their order; none if the replies are full.
+    /// Returns the commands that have not been taken yet, in order. The iterator is empty if the reply buffer is full.
     pub fn waiting(&self) -> impl Iterator<Item = &Command> {
         let waiting = if self.is_full() { 0 } else { self.commands.len() };
         self.commands.iter().take(waiting)
     }
 
-    /// The command that is to be taken next.
+    /// Returns the next command without taking it.
     pub fn first(&self) -> Option<&Command> {
         self.waiting().next()
     }
 
-    /// Answers the first of the taken commands that has no reply yet. If a taken command has none when the turn ends,
-    /// its client gets an error.
+    /// Replies to the oldest taken command that has no reply yet. If a taken command has no reply when the turn ends,
+    /// the client receives an error.
     pub fn reply(&mut self, reply: Reply) {
         self.held = self.held.saturating_add(reply.bytes());
         self.replies.push(reply);
     }
 
-    /// As [`reply`](Self::reply), for every type of the protocol. An answer that is not a [`Reply`] appears in
+    /// Like [`reply`](Self::reply), but accepts any RESP type. An answer that is not a [`Reply`] appears in
     /// [`replies`](Self::replies) as [`Reply::Nil`].
     pub fn answer(&mut self, answer: Answer) {
         match answer {
@@ -83,24 +83,29 @@ impl<S> Pipeline<S> {
         }
     }
 
-    /// Whether the replies hold [`REPLY_MAX`] bytes or more: until then there is room for one, whatever its
-    /// length.
+    /// Returns `true` if the replies total [`REPLY_MAX`] bytes or more. Until then, there is room for one more reply of
+    /// any length.
     pub fn is_full(&self) -> bool {
         self.held >= REPLY_MAX
     }
 
-    /// Ends the turn of this client early, so that the store can serve others: the replies count as full from now on.
-    /// There must be at least one, or the client would make no progress.
+    /// Ends this client's turn early, so that the store can serve other clients. The reply buffer counts as full for
+    /// the rest of the turn. Add at least one reply first, or the client makes no progress.
     pub fn give_way(&mut self) {
         self.held = REPLY_MAX;
     }
 
-    /// The replies so far, in the order of the commands.
+    /// Returns the replies so far, in the order of the commands.
     pub fn replies(&self) -> &[Reply] {
         &self.replies
     }
 
-    /// Adds a command behind the others.
+    /// Returns the number of reply bytes that can be added before the reply buffer is full.
+    pub(crate) fn room(&self) -> usize {
+        REPLY_MAX.saturating_sub(self.held)
+    }
+
+    /// Appends a command.
     pub(crate) fn ask(&mut self, command: Command) {
         if self.commands.is_empty() {
             self.since = Some(Instant::now());
@@ -108,18 +113,18 @@ impl<S> Pipeline<S> {
         self.commands.push_back(command);
     }
 
-    /// Counts the wait for the next reply from now.
+    /// Resets the time at which the client started waiting for the next reply.
     pub(crate) fn restart_wait(&mut self) {
         self.since = (!self.commands.is_empty()).then(Instant::now);
     }
 
-    /// Whether there is something to take.
+    /// Returns `true` if a command can be taken.
     pub(crate) fn is_asking(&self) -> bool {
         self.first().is_some()
     }
 
-    /// Ends a turn. Returns a reply to each command that was taken, in their order; and an error to each that the store
-    /// left though there was room. After this, no command counts as taken.
+    /// Ends the turn and returns one reply per taken command, in order. Commands that the store did not take although
+    /// the reply buffer had room get an error reply. Afterwards, no command counts as taken.
     pub(crate) fn end(&mut self) -> Vec<Answer> {
         if !self.is_full() {
             self.taken += std::mem::take(&mut self.commands).len();
@@ -132,18 +137,21 @@ impl<S> Pipeline<S> {
         }
         (self.taken, self.held) = (0, 0);
         self.restart_wait();
-        // What was long once need not stay so.
+        // Release the memory left over from a long pipeline.
         self.commands.shrink_to_fit();
         answers
     }
 }
 
-/// Merges the commands of several clients into runs of writes and runs of reads, and has `carry_out` do one run after
-/// the other: a replicated store can make one log entry of each. A run holds at most `bytes_max`
-/// [bytes](Command::bytes), or one longer command. Each client's commands stay in their order.
+/// Merges the commands of several clients into *runs*, which are batches of only writes or only reads, and calls
+/// `carry_out` for each run in turn. A replicated store can make each run one log entry.
 ///
-/// What `carry_out` leaves because the replies are full goes into the next run, or, if the client's own replies are
-/// full, into its next turn. After [`TURN_MAX`] each client that has a reply gives way.
+/// A run contains at most `bytes_max` [bytes](Command::bytes), or a single larger command. The order of each client's
+/// commands is preserved.
+///
+/// Commands that `carry_out` cannot take because the run's reply buffer is full move to the next run. If the client's
+/// own reply buffer is full, they move to the client's next turn. After [`TURN_MAX`], every client that has a reply
+/// yields.
 ///
 /// ```
 /// use resp::{Command, Reply, Pipeline, together};
@@ -184,7 +192,7 @@ fn together_until<S>(
                 run.pipeline.since = run.pipeline.since.into_iter().chain(pipeline.since).min();
             }
         }
-        // No client has a command of this kind next: go on with the other kind.
+        // No client's next command is of this kind, so switch between reads and writes.
         if run.askers.is_empty() {
             reads = !reads;
             continue;
@@ -198,12 +206,12 @@ fn together_until<S>(
     }
 }
 
-/// The error that stands for a reply that the store did not give.
+/// Returns the error for a command that the store did not reply to.
 pub(crate) fn missing() -> Reply {
-    Reply::err("no reply; it may have had an effect")
+    Reply::err("no reply; the command may have taken effect")
 }
 
-/// Commands of one kind, reads or writes, and for each the index of its client.
+/// A batch of only reads or only writes, with the index of each command's client.
 struct Run {
     pipeline: Pipeline<()>,
     askers: Vec<usize>,
@@ -220,7 +228,8 @@ impl Run {
         self.askers.is_empty() || self.bytes.saturating_add(command.bytes()) <= self.bytes_max
     }
 
-    /// The replies of the run are full as soon as those of one of its clients would be.
+    /// Adds a command of client `place`, whose replies total `held` bytes. The run's reply buffer is full as soon as
+    /// the buffer of any of its clients would be.
     fn add(&mut self, place: usize, held: usize, command: Command) {
         self.pipeline.held = self.pipeline.held.max(held);
         self.bytes = self.bytes.saturating_add(command.bytes());
@@ -228,14 +237,14 @@ impl Run {
         self.askers.push(place);
     }
 
-    /// Gives each client the replies to its commands, and returns the commands that were not taken.
+    /// Distributes the replies to the clients, and puts untaken commands back into their pipelines.
     fn end<S>(mut self, pipelines: &mut [&mut Pipeline<S>]) {
         let replies = self.pipeline.end();
         let untaken = self.askers.split_off(replies.len());
         for (place, reply) in self.askers.into_iter().zip(replies) {
             pipelines[place].answer(reply);
         }
-        // The last one first, so that each client's commands are in their order again.
+        // Iterate in reverse, so that `push_front` restores the order of each client's commands.
         for (place, command) in untaken.into_iter().zip(self.pipeline.commands).rev() {
             pipelines[place].taken -= 1;
             pipelines[place].commands.push_front(command);
@@ -266,8 +275,8 @@ mod tests {
         false
     }
 
-    /// The runs that are made of `asked`, each command as its first key. Its answer is the number of its run and its
-    /// key.
+    /// Executes `asked`. Returns the runs, each as a string of its commands' keys, and each client's replies. A reply
+    /// consists of the run's number and the key.
     fn runs(bytes_max: usize, asked: Vec<Vec<Command>>) -> (Vec<String>, Vec<Vec<Answer>>) {
         let mut pipelines: Vec<_> =
             asked.into_iter().map(|asked| Pipeline::new((), asked)).collect();
@@ -310,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn what_all_clients_ask_is_carried_out_by_few_runs() {
+    fn commands_of_all_clients_are_merged_into_few_runs() {
         let asked = vec![
             vec![set(b'a', 1), get(b'b'), set(b'c', 1)],
             vec![get(b'd')],
@@ -320,21 +329,21 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_no_longer_than_it_may_be_unless_one_command_is() {
+    fn a_run_exceeds_the_size_limit_only_for_a_single_command() {
         let asked = vec![vec![set(b'a', 5), set(b'b', 50)], vec![set(b'c', 3), set(b'd', 5)]];
         let empty = set(b'a', 0).bytes();
         check(2 * empty + 8, asked, &["ac", "b", "d"], &["1a 2b", "1c 3d"]);
     }
 
-    /// Else a client that reads and writes in turn would keep all others waiting.
+    /// Otherwise a client that alternates reads and writes would delay all other clients.
     #[test]
-    fn when_it_takes_long_who_has_a_reply_gives_way() {
+    fn clients_with_a_reply_yield_after_the_time_limit() {
         let mut one = Pipeline::new((), [set(b'a', 1), get(b'b'), set(b'c', 1)]);
         let mut two = Pipeline::new((), [get(b'd'), set(b'e', 1)]);
         let mut runs = Vec::new();
         let late = || true;
         together_until(late, &mut [&mut one, &mut two], 999, |run| {
-            let command = run.take().expect("it is not empty");
+            let command = run.take().expect("a run is never empty");
             run.reply(Reply::Nil);
             runs.push((first_key(&command), run.waiting().count()));
         });
@@ -344,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_that_owes_a_reply_keeps_nobody_elses() {
+    fn a_missing_reply_does_not_affect_other_clients() {
         let (mut one, mut two) = (Pipeline::new((), [get(b'a')]), Pipeline::new((), [get(b'b')]));
         together(&mut [&mut one, &mut two], 999, |run| {
             while run.take().is_some() {}
@@ -353,16 +362,16 @@ mod tests {
         assert_eq!((one.end(), two.end()), (vec![Reply::Nil.into()], vec![missing().into()]));
     }
 
-    /// Else it would be handed over for ever.
+    /// Otherwise the command would be passed to the store forever.
     #[test]
-    fn what_a_store_leaves_though_there_is_room_is_told_that_a_reply_is_missing() {
+    fn commands_that_the_store_ignores_get_an_error() {
         let mut pipeline = Pipeline::new((), [get(b'a'), get(b'b')]);
         together(&mut [&mut pipeline], 999, |_| {});
         assert_eq!((pipeline.end(), pipeline.is_asking()), (vec![missing().into(); 2], false));
     }
 
     #[test]
-    fn what_is_left_when_a_client_gives_way_comes_in_the_next_turn() {
+    fn remaining_commands_run_in_the_next_turn_after_a_yield() {
         let mut pipeline = Pipeline::new((), [get(b'a'), get(b'b'), get(b'c')]);
         let mut pipelines = Vec::new();
         while pipeline.is_asking() {
@@ -377,9 +386,9 @@ mod tests {
         assert_eq!(pipelines, ["a b", "c"]);
     }
 
-    /// Each key's value is half of what replies hold.
+    /// Each value fills half of the reply buffer.
     #[test]
-    fn what_is_left_when_replies_are_full_comes_in_later_turns_in_its_order() {
+    fn a_full_reply_buffer_defers_commands_to_later_turns_in_order() {
         let mut one = Pipeline::new((), [get(b'a'), get(b'b'), get(b'c'), set(b'd', 1), get(b'e')]);
         let mut two = Pipeline::new((), [get(b'f'), get(b'g')]);
         let mut runs = Vec::new();

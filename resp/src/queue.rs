@@ -1,4 +1,4 @@
-//! The connections that wait for the store, and which thread serves them.
+//! Queues the connections that wait for the store, and assigns them to threads.
 
 use std::time::Instant;
 
@@ -7,20 +7,20 @@ use mio::Token;
 use crate::connection::{Connection, Progress};
 use crate::{Limits, Store};
 
-/// A connection that needs the store, and what it needs after that.
+/// A connection that needs the store, with the action that it requires afterwards.
 pub(crate) type Asking<S> = (Token, Connection<S>, Progress);
 
-/// Requests that have a thread of their own.
+/// A class of requests that is served by a dedicated thread.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Lane {
-    /// `INFO` waits for no other command: load balancers ask for it, and take a node that answers late for dead.
+    /// `INFO` never waits for other commands. Load balancers use it as a health check, and treat a slow node as dead.
     Info,
-    /// [Slow](Store::SLOW) commands wait for each other, and hold up no others.
+    /// [Slow](Store::SLOW) commands wait for each other, but do not delay other commands.
     Slow,
 }
 
 impl Lane {
-    /// Those that a store needs, each with the name of its thread.
+    /// Returns the lanes that the store `S` needs, each with the name of its thread.
     pub(crate) fn of_store<S: Store>() -> impl Iterator<Item = (Self, &'static str)> {
         let slow = (!S::SLOW.is_empty()).then_some((Self::Slow, "resp slow"));
         std::iter::once((Self::Info, "resp info")).chain(slow)
@@ -34,16 +34,17 @@ impl Lane {
     }
 }
 
-/// The connections that wait while all threads that may use the store do, or while it gathers.
+/// The connections that wait because all threads that may call the store are busy, or because a batch is being
+/// gathered.
 pub(crate) struct Queue<S: Store> {
-    /// How many threads use the store, or write its replies. Those of the lanes do not count.
+    /// The number of threads that are calling the store or writing its replies, excluding lane threads.
     pub(crate) at_work: usize,
-    /// How many connections they serve.
+    /// The number of connections that those threads are serving.
     pub(crate) served: usize,
-    /// When the last of them began.
+    /// The time at which the most recent batch was taken.
     since: Instant,
     asking: Vec<Asking<S>>,
-    /// By [`Lane`]; none once its thread has ended.
+    /// The waiting connections, indexed by [`Lane`]. An entry is `None` once the lane's thread has exited.
     lanes: [Option<Vec<Asking<S>>>; 2],
 }
 
@@ -53,7 +54,7 @@ impl<S: Store> Queue<S> {
         Self { at_work: 0, served: 0, since: Instant::now(), asking: Vec::new(), lanes }
     }
 
-    /// Adds a connection. Returns its lane, if it waits in one.
+    /// Adds a connection. Returns the lane that the connection belongs to, if any.
     pub(crate) fn push(&mut self, asking: Asking<S>) -> Option<Lane> {
         let lane = Lane::of(&asking.1);
         lane.and_then(|lane| self.lanes[lane as usize].as_mut())
@@ -62,15 +63,16 @@ impl<S: Store> Queue<S> {
         lane
     }
 
-    /// Takes all that wait in no lane, for a thread that serves them now. None if there are none, if enough threads use
-    /// the store, or if it gathers.
+    /// Takes all waiting connections outside the lanes, for the calling thread to serve. Returns `None` if no
+    /// connection is waiting, if the maximum number of threads are calling the store, or if a batch is still being
+    /// gathered.
     pub(crate) fn take(&mut self, limits: &Limits) -> Option<Vec<Asking<S>>> {
-        // So the clients form two halves that take turns. Otherwise the first client that asks again would be served
-        // alone, and the others would wait for it.
+        // Gathering splits the clients into two halves that alternate. Otherwise the first client to send another
+        // request would be served alone, and the others would wait for it.
         let gathers = S::GATHERS
             && self.asking.len() < self.served
             && self.since.elapsed() < limits.gathering_max;
-        // One thread always accepts clients.
+        // One thread always stays free to accept clients.
         if self.asking.is_empty() || self.at_work == limits.thread_count() - 1 || gathers {
             return None;
         }
@@ -80,7 +82,8 @@ impl<S: Store> Queue<S> {
         Some(std::mem::take(&mut self.asking))
     }
 
-    /// Takes what `lane` serves next: all that ask for `INFO`, since one answer serves them, or one slow client.
+    /// Takes the next connections for `lane`: either all that wait for `INFO`, which share one call to the store, or a
+    /// single client with a slow command.
     pub(crate) fn take_lane(&mut self, lane: Lane) -> Option<Vec<Asking<S>>> {
         let waiting = self.lanes[lane as usize].as_mut().filter(|waiting| !waiting.is_empty())?;
         Some(match lane {
@@ -89,7 +92,7 @@ impl<S: Store> Queue<S> {
         })
     }
 
-    /// The thread of `lane`, which is empty, ends. From now on its requests wait with the others.
+    /// Closes `lane`, which must be empty, when its thread exits. Later requests for the lane join the main queue.
     pub(crate) fn close(&mut self, lane: Lane) {
         self.lanes[lane as usize] = None;
     }

@@ -1,29 +1,29 @@
-//! What clients are answered.
+//! Reply types and their RESP encoding.
 
 use redis_protocol::resp2::encode::encode_borrowed;
 use redis_protocol::resp2::types::BorrowedFrame;
 
-/// What a client is answered.
+/// A reply to a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// `OK`.
+    /// The simple string `OK`.
     Ok,
-    /// Another word, as `PONG`. No line breaks.
+    /// Another simple string, such as `PONG`. It must not contain line breaks.
     Word(&'static str),
-    /// An error: first a word in capitals, which programs look at, then what people read. Line breaks
-    /// become blanks.
+    /// An error: an upper-case error code for programs, followed by a human-readable message. Line breaks are replaced
+    /// with spaces.
     Error(String),
-    /// A whole number.
+    /// An integer.
     Integer(i64),
-    /// A string of bytes.
+    /// A bulk string.
     Bytes(Vec<u8>),
-    /// There is none.
+    /// The null reply.
     Nil,
-    /// Several replies.
+    /// An array of replies.
     Array(Vec<Reply>),
 }
 
-/// The version of the protocol that a client speaks.
+/// The RESP version that a client uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Protocol {
     #[default]
@@ -31,31 +31,31 @@ pub(crate) enum Protocol {
     Three,
 }
 
-/// A reply of any type of the protocol. It extends [`Reply`], which cannot gain variants.
+/// A reply of any RESP type. This extends [`Reply`], which cannot gain variants.
 ///
-/// Clients that speak version 2 get the closest type of that version.
+/// RESP2 clients receive the closest RESP2 type.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Answer {
-    /// One of the basic types.
+    /// A reply of a basic type.
     Reply(Reply),
-    /// A status such as `OK`. Line breaks become spaces.
+    /// A simple string such as `OK`. Line breaks are replaced with spaces.
     Status(String),
     /// An array.
     Array(Vec<Answer>),
-    /// A set. In version 2, an array.
+    /// A set. Encoded as an array in RESP2.
     Set(Vec<Answer>),
-    /// Keys and their values. In version 2, an array of both in turn.
+    /// A map. Encoded as an array of alternating keys and values in RESP2.
     Map(Vec<(Answer, Answer)>),
-    /// Text for people. In version 2, a string.
+    /// Human-readable text (a verbatim string). Encoded as a bulk string in RESP2.
     Text(String),
-    /// A floating-point number, as text. In version 2, a string.
+    /// A floating-point number, as text. Encoded as a bulk string in RESP2.
     Double(String),
-    /// An integer of any size, as text. In version 2, a string.
+    /// An integer of any size, as text. Encoded as a bulk string in RESP2.
     BigNumber(String),
-    /// In version 2, the integer 1 or 0.
+    /// A boolean. Encoded as the integer 1 or 0 in RESP2.
     Boolean(bool),
-    /// The null array. In version 3, null.
+    /// The null array. Encoded as null in RESP3.
     NoArray,
 }
 
@@ -66,7 +66,7 @@ impl From<Reply> for Answer {
 }
 
 impl Answer {
-    /// Returns about how much memory it holds.
+    /// Returns the approximate size of the answer in memory, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let beyond = match self {
             Self::Reply(reply) => return reply.bytes(),
@@ -80,7 +80,7 @@ impl Answer {
         size_of::<Self>() + beyond
     }
 
-    /// Adds its bytes to `to`.
+    /// Appends the encoded answer to `to`.
     pub(crate) fn write(&self, protocol: Protocol, to: &mut Vec<u8>) {
         match (self, protocol) {
             (Self::Reply(reply), _) => reply.write(protocol, to),
@@ -118,17 +118,27 @@ impl Answer {
 }
 
 impl Reply {
-    /// An error of the kind that has no name of its own.
+    /// Creates an error reply with the generic error code `ERR`.
     pub fn err(what: impl std::fmt::Display) -> Self {
         Self::Error(format!("ERR {what}"))
     }
 
-    /// The error for a reply of several values that are more than [`REPLY_MAX`](crate::REPLY_MAX).
-    pub fn too_long() -> Self {
-        Self::err(format_args!("too long a reply, expected at most {} bytes", crate::REPLY_MAX))
+    /// Returns Redis's error for invalid options.
+    pub fn syntax_error() -> Self {
+        Self::err("syntax error")
     }
 
-    /// How much memory it holds, or about that much.
+    /// Returns Redis's error for an argument or a value that is not an [`integer`](crate::integer).
+    pub fn not_an_integer() -> Self {
+        Self::err("value is not an integer or out of range")
+    }
+
+    /// Returns the error for a multi-value reply that exceeds [`REPLY_MAX`](crate::REPLY_MAX).
+    pub fn too_long() -> Self {
+        Self::err(format_args!("reply is too long, expected at most {} bytes", crate::REPLY_MAX))
+    }
+
+    /// Returns the approximate size of the reply in memory, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let beyond = match self {
             Self::Array(replies) => replies.iter().map(Self::bytes).sum(),
@@ -139,7 +149,7 @@ impl Reply {
         size_of::<Self>() + beyond
     }
 
-    /// Adds its bytes to `to`.
+    /// Appends the encoded reply to `to`.
     pub(crate) fn write(&self, protocol: Protocol, to: &mut Vec<u8>) {
         match self {
             Self::Array(replies) => {
@@ -165,7 +175,7 @@ fn line(kind: char, text: &str, to: &mut Vec<u8>) {
 fn put(frame: &BorrowedFrame<'_>, to: &mut Vec<u8>) {
     let start = to.len();
     to.resize(start + frame.encode_len(false), 0);
-    encode_borrowed(&mut to[start..], frame, false).expect("there is room for all of it");
+    encode_borrowed(&mut to[start..], frame, false).expect("the buffer fits the frame");
 }
 
 #[cfg(test)]
@@ -188,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn each_reply_has_its_form() {
+    fn each_reply_type_is_encoded_correctly() {
         alike(Reply::Ok, "+OK\r\n");
         alike(Reply::Word("PONG"), "+PONG\r\n");
         alike(Reply::err("no\r\nway"), "-ERR no  way\r\n");
@@ -201,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_version_3_has_a_form_for_is_told_in_it() {
+    fn resp3_types_fall_back_to_resp2_encodings() {
         let pairs = vec![
             (Reply::Integer(1).into(), Reply::Nil.into()),
             (Reply::Integer(2).into(), Reply::Ok.into()),

@@ -1,4 +1,4 @@
-//! From bytes to words.
+//! Parses received bytes into requests. A request is a list of *words*: the command name and its arguments.
 
 use std::borrow::Cow;
 
@@ -7,14 +7,14 @@ use redis_protocol::resp2::types::RangeFrame;
 
 use crate::{Limits, integer};
 
-/// A request that is whole: its words, and where it ends.
+/// A complete request: the words, and the offset at which the request ends.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Request<'a> {
     pub(crate) words: Vec<Cow<'a, [u8]>>,
     pub(crate) end: usize,
 }
 
-/// What is no request, and will not become one.
+/// A protocol error: the input is not a valid request, and more input cannot make it valid.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Malformed {
     #[error("Protocol error: invalid multibulk length, expected 0 to {0}")]
@@ -29,26 +29,27 @@ pub(crate) enum Malformed {
     Http,
     #[error("Protocol error: unbalanced quotes in request")]
     Quotes,
-    /// What calls may be a node or its client, which took this port for another node's, and waits for an answer.
+    /// The peer may be a cluster node or a native client that connected to the wrong port and is waiting for a reply.
     #[error("Protocol error: expected a command, got a zero byte: this port is for Redis clients")]
     Binary,
 }
 
-/// How far an incomplete request is parsed: each look at it goes on from there. Otherwise a
-/// request that comes in many pieces would be read from its beginning as often.
+/// The parser's progress in an incomplete request. The next attempt resumes from here. Otherwise a request that arrives
+/// in many pieces would be parsed from the start for each piece.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Understood {
-    /// How many of its words are whole.
+    /// The number of complete words.
     words: usize,
-    /// Where what comes after them begins; of a line, what may have its end.
+    /// The offset after the complete words. For an inline command, the offset at which to resume the search for the
+    /// newline.
     at: usize,
 }
 
-/// The longest line that says how many words there are, or how long one is.
+/// The maximum length of a header line, which holds the length of an array or a bulk string.
 const HEADER_MAX: usize = 32;
 
-/// The first request in `bytes`; none if more of it is yet to come. Of that one `understood` is what the last look at
-/// it left there, if there was one.
+/// Parses the first request in `bytes`. Returns `None` if the request is incomplete. `understood` carries the progress
+/// from earlier attempts to parse the same request.
 pub(crate) fn first<'a>(
     bytes: &'a [u8],
     understood: &mut Understood,
@@ -61,12 +62,12 @@ pub(crate) fn first<'a>(
     if found.is_some() {
         *understood = Understood::default();
     }
-    // Whatever comes next, there is too much of it.
+    // An incomplete request that already exceeds the limit is rejected too.
     let end = found.as_ref().map_or(bytes.len(), |request| request.end);
     if end > limits.request_max { Err(Malformed::TooLong(limits.request_max)) } else { Ok(found) }
 }
 
-/// As programs write: an array of strings.
+/// Parses an array of bulk strings, the format that client libraries send.
 fn array<'a>(
     bytes: &'a [u8],
     understood: &mut Understood,
@@ -76,7 +77,7 @@ fn array<'a>(
     let Some((count, start)) = number(bytes, 1).map_err(|()| count_bad.clone())? else {
         return Ok(None);
     };
-    // As of Redis: an empty array, and none at all, are no request, and no error.
+    // As in Redis, an empty or null array is ignored without an error.
     let count = usize::try_from(count.max(0)).unwrap_or(usize::MAX);
     if count > limits.words_max {
         return Err(count_bad);
@@ -94,17 +95,18 @@ fn array<'a>(
     }
     match before {
         0 => Ok(Some(Request { words, end: understood.at })),
-        // It is whole: now, once, all of its words are wanted.
+        // The request is complete, but earlier attempts did not keep their words. Parse it once more from the start.
         _ => array(bytes, &mut Understood::default(), limits),
     }
 }
 
-/// The string that `bytes` begin with, and how long it is with what is around it; none if it is not whole.
+/// Parses the bulk string at the start of `bytes`. Returns the contents and the encoded length, or `None` if the string
+/// is incomplete.
 fn string<'a>(bytes: &'a [u8], limits: &Limits) -> Result<Option<(&'a [u8], usize)>, Malformed> {
     match bytes.first() {
         None => return Ok(None),
         Some(b'$') => {}
-        // An array in an array, for one, which the decoder would follow down as far as it goes.
+        // This includes nested arrays, into which the decoder would recurse without limit.
         Some(&other) => return Err(Malformed::NoString(other)),
     }
     let length_bad = Malformed::Length(limits.request_max);
@@ -122,8 +124,8 @@ fn string<'a>(bytes: &'a [u8], limits: &Limits) -> Result<Option<(&'a [u8], usiz
     }
 }
 
-/// The number in the line that begins at `start`, and where the next line begins; none if the line is not
-/// whole.
+/// Parses the number on the line that begins at `start`. Returns the number and the offset of the next line, or `None`
+/// if the line is incomplete.
 fn number(bytes: &[u8], start: usize) -> Result<Option<(i64, usize)>, ()> {
     let line = &bytes[start..bytes.len().min(start + HEADER_MAX)];
     let Some(end) = line.windows(2).position(|pair| pair == b"\r\n") else {
@@ -132,7 +134,7 @@ fn number(bytes: &[u8], start: usize) -> Result<Option<(i64, usize)>, ()> {
     Ok(Some((integer(&line[..end]).ok_or(())?, start + end + 2)))
 }
 
-/// As people type: a line of words, some of them in quotes.
+/// Parses an inline command: a line of words, which may be quoted.
 fn line<'a>(
     bytes: &'a [u8],
     understood: &mut Understood,
@@ -148,7 +150,7 @@ fn line<'a>(
     let mut rest = bytes[..end].trim_ascii_start();
     while !rest.is_empty() {
         let (next, after) = word(rest)?;
-        // A browser sends what any page tells it to, commands in the body too, and says one of these before.
+        // A web page can make a browser send commands in an HTTP body. One of these words always precedes the body.
         if words.is_empty()
             && [&b"POST"[..], b"Host:"].iter().any(|it| next.eq_ignore_ascii_case(it))
         {
@@ -163,7 +165,7 @@ fn line<'a>(
     Ok(Some(Request { words, end: end + 1 }))
 }
 
-/// The word that `line` begins with, without its quotes, and what comes after it.
+/// Returns the first word of `line`, without quotes, and the rest of the line.
 fn word(line: &[u8]) -> Result<(Cow<'_, [u8]>, &[u8]), Malformed> {
     let ends = |byte: &u8| byte.is_ascii_whitespace() || matches!(byte, b'"' | b'\'');
     let (plain, rest) = line.split_at(line.iter().position(ends).unwrap_or(line.len()));
@@ -177,9 +179,11 @@ fn word(line: &[u8]) -> Result<(Cow<'_, [u8]>, &[u8]), Malformed> {
     }
 }
 
-/// Adds to `word` what comes before the closing `quote`, which ends the word, and returns what comes after it. As of
-/// Redis: in double quotes `\n`, `\r`, `\t`, `\b`, `\a` and `\xff` are one byte each, and `\` makes any other byte
-/// itself; in single quotes it only does so to `'`.
+/// Appends the bytes before the closing `quote` to `word`, and returns the input after the quote, which must end the
+/// word.
+///
+/// The escapes are those of Redis. In double quotes, `\n`, `\r`, `\t`, `\b`, `\a` and `\xff` each stand for one byte,
+/// and `\` before any other byte stands for that byte. In single quotes, the only escape is `\'`.
 fn quoted<'a>(quote: u8, mut rest: &'a [u8], word: &mut Vec<u8>) -> Result<&'a [u8], Malformed> {
     let hex = |digit: u8| char::from(digit).to_digit(16).unwrap_or_default() as u8;
     loop {
@@ -220,14 +224,14 @@ mod tests {
         Limits { request_max: 100, words_max: 5, ..Limits::default() }
     }
 
-    /// The first request in bytes that are there at once.
+    /// Parses the first request in `bytes` without progress from earlier attempts.
     fn at_once(bytes: &[u8]) -> Result<Option<Request<'_>>, Malformed> {
         first(bytes, &mut Understood::default(), &limits())
     }
 
     #[track_caller]
     fn check(bytes: &str, words: &[&str], rest: &str) {
-        let found = at_once(bytes.as_bytes()).expect("a request").expect("it is whole");
+        let found = at_once(bytes.as_bytes()).expect("a request").expect("complete");
         let read: Vec<_> = found.words.iter().map(|word| std::str::from_utf8(word)).collect();
         let words: Vec<_> = words.iter().map(|&word| Ok(word)).collect();
         assert_eq!((read, &bytes[found.end..]), (words, rest));
@@ -243,12 +247,12 @@ mod tests {
 
     #[track_caller]
     fn refused(bytes: &str, why: &str) {
-        let refused = at_once(bytes.as_bytes()).expect_err("no request");
+        let refused = at_once(bytes.as_bytes()).expect_err("the request is malformed");
         assert_eq!(refused.to_string(), format!("Protocol error: {why}"));
     }
 
     #[test]
-    fn requests_are_found_whole_or_not_at_all() {
+    fn only_complete_requests_are_returned() {
         check("*2\r\n$3\r\nGET\r\n$1\r\na\r\n*1", &["GET", "a"], "*1");
         check("*1\r\n$4\r\na\r\nb\r\n", &["a\r\nb"], "");
         check("*1\r\n$0\r\n\r\n", &[""], "");
@@ -259,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn words_in_quotes_are_read_as_redis_does() {
+    fn quoted_words_are_parsed_as_in_redis() {
         check("set a \"b  c\"\r\n", &["set", "a", "b  c"], "");
         check("set '' \"\"\n", &["set", "", ""], "");
         check(concat!(r#"\x41 "\x41\x4a" '\x41'"#, "\n"), &[r"\x41", "AJ", r"\x41"], "");
@@ -275,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_request_is_refused_by_what_is_wrong() {
+    fn malformed_requests_are_rejected_with_the_reason() {
         refused("*6\r\n", "invalid multibulk length, expected 0 to 5");
         refused("*9999999999999999999\r\n", "invalid multibulk length, expected 0 to 5");
         refused("*+1\r\n", "invalid multibulk length, expected 0 to 5");
@@ -296,9 +300,9 @@ mod tests {
         refused(&pair[..110], "too big request, expected at most 100 bytes");
     }
 
-    /// So it can be anything by now, but for the line that says how many words there are.
+    /// The test overwrites the bytes already parsed, except for the array header. The parser must not notice.
     #[test]
-    fn what_is_understood_is_not_looked_at_again_before_the_request_is_whole() {
+    fn an_incomplete_request_is_not_parsed_again_from_the_start() {
         for (begun, more) in [("*3\r\n$1\r\na\r\n$1\r\nb\r\n", "$1\r\n"), ("set a", " 1")] {
             let mut understood = Understood::default();
             assert_eq!(first(begun.as_bytes(), &mut understood, &limits()), Ok(None));
@@ -309,9 +313,9 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever comes, it ends, in bounds.
+        /// The parser terminates and stays within bounds on any input.
         #[test]
-        fn any_bytes_are_answered(bytes in prop::collection::vec(prop::sample::select(
+        fn arbitrary_input_is_parsed_within_bounds(bytes in prop::collection::vec(prop::sample::select(
             b"*$:+-0123459\r\nabx \xFF\"'\\".to_vec()), 0..150)) {
             if let Ok(Some(found)) = at_once(&bytes) {
                 prop_assert!(found.end <= bytes.len().min(100));

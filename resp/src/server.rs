@@ -1,4 +1,4 @@
-//! The server: its threads and its sockets.
+//! The server's threads and event loop.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
@@ -20,22 +20,23 @@ use crate::queue::{Asking, Lane, Queue};
 use crate::reply::Protocol;
 use crate::{Reply, Store};
 
-/// How much of everything there may be.
+/// The resource limits of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// How many connections; one more is told so and closed. The default is 1024.
+    /// The maximum number of connections. Further clients receive an error and are disconnected. The default is 1024.
     pub connections_max: usize,
-    /// The longest request, in bytes. The default is 16 MiB.
+    /// The maximum length of a request, in bytes. The default is 16 MiB.
     pub request_max: usize,
-    /// The most words of a request. The default is 65 536.
+    /// The maximum number of words (command name and arguments) in a request. The default is 65 536.
     pub words_max: usize,
-    /// How many threads serve all connections; fewer than 2 count as 2. One of them always accepts new clients
-    /// and answers what needs no store. Each of the others can have the store at work at the same time, for all
-    /// clients that have asked by then. One more answers `INFO`, and one the [slow](Store::SLOW) commands. The
-    /// default is 4.
+    /// The number of threads that serve connections. Values below 2 are treated as 2. The default is 4.
+    ///
+    /// One thread is always free to accept clients and to answer requests that do not need the store. The other threads
+    /// may call the store concurrently, each with a batch of all clients waiting at that time. There is an additional
+    /// thread for `INFO`, and another for [slow](Store::SLOW) commands.
     pub threads: usize,
-    /// How long a store that [gathers](Store::GATHERS) may be at work before clients that ask no longer wait for
-    /// others to ask with them. The default is 10 ms.
+    /// The maximum time that requests wait for a batch to fill, if the store [gathers](Store::GATHERS) requests. The
+    /// time is measured from the start of the previous batch. The default is 10 ms.
     pub gathering_max: Duration,
 }
 
@@ -57,70 +58,72 @@ impl Limits {
     }
 }
 
-/// How long a client may be silent before TCP keepalive probes it.
+/// The idle time after which TCP keepalive probes a client.
 const QUIET_MAX: Duration = Duration::from_secs(60);
-/// How long a client has to read replies when its connection is ending or its backlog is full.
+/// The time that a client has to read replies when its connection is closing or its backlog is full.
 const GRACE: Duration = Duration::from_secs(2);
-/// After how long to try again when the system has no more sockets.
+/// The delay before `accept` is retried after the process has run out of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
-/// How many events are polled at once.
+/// The maximum number of events per poll.
 const EVENTS: usize = 1024;
-/// One thread that always accepts clients, and one for the store.
+/// The minimum number of threads: one to accept clients, and one to call the store.
 const THREADS_MIN: usize = 2;
 const LISTENER: Token = Token(usize::MAX);
 const WAKER: Token = Token(usize::MAX - 1);
 
-/// Serves clients of a [`Store`], by few threads. Dropped, it ends all connections, those for which the
-/// store is at work when it has done. Dropping does not wait for that, and a process that ends cuts them off.
-/// [`retire`](Server::retire) waits.
+/// A server that serves a [`Store`] to Redis clients on a small pool of threads.
+///
+/// Dropping the server closes all connections. A connection whose commands are being executed closes when the store has
+/// finished. Dropping does not wait for that, so exiting the process cuts such connections off. Use
+/// [`retire`](Server::retire) to wait.
 pub struct Server {
     addr: SocketAddr,
     control: Arc<dyn Control>,
     threads: Vec<JoinHandle<()>>,
 }
 
-/// What a [`Server`] asks of its threads, whatever the type of its store.
+/// The type-erased interface through which a [`Server`] controls its threads.
 trait Control: Send + Sync {
     fn connections(&self) -> usize;
     fn close(&self);
 }
 
-/// What all threads of a server share.
+/// The state shared by all threads of a server.
 struct Shared<S: Store> {
     store: S,
     limits: Limits,
     connections: Connections<Connection<S>>,
-    /// How many clients were accepted so far.
+    /// The number of clients accepted so far.
     admitted: AtomicU64,
-    /// Locked by the thread that waits for sockets.
+    /// The poller, locked by the thread that is polling the sockets.
     poller: Mutex<Poller>,
     queue: Mutex<Queue<S>>,
-    /// Wakes the threads of the lanes.
+    /// Wakes the lane threads.
     lane_asked: Condvar,
-    /// The connections to serve again at a deadline, the earliest first. Some have ended already.
+    /// Timers: the connections to serve again at a deadline, earliest first. Some may already be closed.
     alarms: Mutex<VecDeque<(Instant, Token)>>,
     registry: Registry,
-    /// Wakes the thread that waits for sockets.
+    /// Wakes the thread that is polling the sockets.
     waker: Waker,
     closed: AtomicBool,
 }
 
-/// What a thread holds while it waits for all sockets.
+/// The state that a thread needs to poll the sockets.
 struct Poller {
     poll: Poll,
     events: Events,
-    /// None once no client is accepted any more.
+    /// The listener, or `None` once the server has stopped accepting clients.
     listener: Option<mio::net::TcpListener>,
-    /// Whether the system had no more sockets, so that accepting is to be tried again soon.
+    /// Whether `accept` failed for lack of file descriptors and must be retried soon.
     accept_failed: bool,
 }
 
 impl Server {
-    /// Serves the clients that connect to `listener`.
+    /// Starts serving `store` to the clients that connect to `listener`.
     ///
     /// # Errors
-    /// When the system has no more threads or files, or says nothing of the listener. Nothing is left
-    /// running.
+    /// Returns an error if a thread or a file descriptor cannot be created, or if the listener cannot be queried or
+    /// configured. No threads are left running.
     pub fn start<S: Store>(store: S, listener: TcpListener, limits: Limits) -> io::Result<Self> {
         let addr = listener.local_addr()?;
         listener.set_nonblocking(true)?;
@@ -148,7 +151,7 @@ impl Server {
             waker,
             closed,
         });
-        // Made before its threads, so that its `Drop` ends them if not all of them can be started.
+        // Create the server before the threads, so that its `Drop` stops them if a later spawn fails.
         let control: Arc<dyn Control> = Arc::clone(&shared) as Arc<dyn Control>;
         let mut server = Self { addr, control, threads: Vec::with_capacity(threads) };
         for number in 0..threads {
@@ -164,19 +167,23 @@ impl Server {
         Ok(server)
     }
 
-    /// Where it listens.
+    /// Returns the address that the server listens on.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// How many clients are connected.
+    /// Returns the number of connected clients.
     pub fn connections(&self) -> usize {
         self.control.connections()
     }
 
-    /// Shuts it down in order: accepts no clients and reads nothing any more, and ends at once the connections that
-    /// wait for no answer. What was read before is carried out and answered, as far as the clients' sockets take it.
-    /// Returns when that is done and its threads have ended, or after `patience`: then the rest goes on by itself.
+    /// Shuts the server down gracefully.
+    ///
+    /// The server stops accepting clients and reading requests, and closes idle connections immediately. Requests that
+    /// were already read are executed, and the replies are written as far as the sockets accept them.
+    ///
+    /// Returns when all threads have exited, or after the timeout `patience`. After a timeout, the shutdown continues
+    /// in the background.
     pub fn retire(self, patience: Duration) {
         self.control.close();
         let deadline = Instant::now() + patience;
@@ -201,9 +208,9 @@ impl<S: Store> Control for Shared<S> {
     fn close(&self) {
         self.closed.store(true, Ordering::SeqCst);
         self.connections.close();
-        // This makes the waiting thread release the poller. If the system cannot wake it, the next client does.
+        // Make the polling thread release the poller. If the wake-up fails, the next client event has the same effect.
         let _ = self.waker.wake();
-        // The threads of the lanes check `closed` under this lock, so they cannot miss the notification.
+        // The lane threads check `closed` under this lock, so they cannot miss the notification.
         drop(self.queue());
         self.lane_asked.notify_all();
         self.poller().listener = None;
@@ -211,13 +218,13 @@ impl<S: Store> Control for Shared<S> {
 }
 
 impl<S: Store> Shared<S> {
-    /// The loop of each thread.
+    /// Runs the main loop of a worker thread.
     fn serve(&self) {
         let mut piece = vec![0; PIECE];
         let mut batch = Vec::new();
         while self.wait(&mut batch) {
-            // Connections with more to read come first: no other thread knows of them, and their requests may need no
-            // store, however long the queue for it is.
+            // Serve connections with more input first. No other thread knows about them, and their requests may not
+            // need the store, so they must not wait for the store's queue.
             loop {
                 let asking = self.receive(&mut batch, &mut piece);
                 let taken = self.enqueue(asking).take(&self.limits);
@@ -226,7 +233,7 @@ impl<S: Store> Shared<S> {
                     None if batch.is_empty() => break,
                     None => {}
                 }
-                // A client that sends without end must not keep all threads from new clients.
+                // Poll in between, so that a client that never stops sending cannot starve new clients.
                 if !batch.is_empty()
                     && let Ok(mut poller) = self.poller.try_lock()
                 {
@@ -236,15 +243,15 @@ impl<S: Store> Shared<S> {
         }
     }
 
-    /// Waits until a connection is ready, and adds those that are to `batch`; or until it is time to serve the queue.
-    /// Returns false once the server is closed.
+    /// Waits until a connection is ready or the queue is due to be served, and adds the ready connections to `batch`.
+    /// Returns `false` once the server is closed.
     fn wait(&self, batch: &mut Vec<(Token, Connection<S>)>) -> bool {
         let mut poller = self.poller();
         if self.closed.load(Ordering::SeqCst) {
             return false;
         }
-        // While two clients are served, a third may be in the queue, to be served if they take long. (A poll with a
-        // timeout costs more than one without.)
+        // With more than two busy connections, one may be queued for gathering, and must be served if the others take
+        // long. Use a timeout only then, because polling with a timeout is more expensive.
         let max = self.limits.gathering_max;
         let gathers = S::GATHERS && !max.is_zero() && self.connections.busy() > 2;
         let parts = self.alarms().front().map(|(until, _)| *until);
@@ -255,7 +262,7 @@ impl<S: Store> Shared<S> {
         true
     }
 
-    /// Waits for at most `rest`, accepts new clients, and adds the connections that are ready to `batch`.
+    /// Polls with the timeout `rest`, accepts new clients, and adds the ready connections to `batch`.
     fn poll(
         &self,
         poller: &mut Poller,
@@ -264,11 +271,11 @@ impl<S: Store> Shared<S> {
     ) {
         let Poller { poll, events, .. } = poller;
         if poll.poll(events, rest).is_err() {
-            // A signal interrupted it; there is no other error.
+            // The only possible error is an interruption by a signal.
             return;
         }
         let has_clients = events.iter().any(|event| event.token() == LISTENER);
-        // Twice if the client has also closed its side: the end is to be read too.
+        // Wake a connection twice if the client has closed its side, so that the EOF is read after the data.
         let calls =
             |event: &Event| repeat_n(event.token(), 1 + usize::from(event.is_read_closed()));
         self.connections.wake(events.iter().flat_map(calls).chain(self.overdue()), batch);
@@ -277,8 +284,8 @@ impl<S: Store> Shared<S> {
         }
     }
 
-    /// The connections whose deadline has passed. If one ended before, its token may belong to another connection
-    /// by now. That one is then served without need, which does no harm.
+    /// Returns the connections whose deadline has passed. The token of a closed connection may have been reused. The
+    /// new connection then gets a spurious wake-up, which is harmless.
     fn overdue(&self) -> Vec<Token> {
         let mut alarms = self.alarms();
         if alarms.is_empty() {
@@ -289,16 +296,16 @@ impl<S: Store> Shared<S> {
         alarms.drain(..count).map(|(_, token)| token).collect()
     }
 
-    /// Accepts all clients that wait. Returns false if the system has no more sockets.
+    /// Accepts all pending clients. Returns `false` if the process has run out of file descriptors.
     fn accept(&self, poller: &Poller) -> bool {
         let Some(listener) = &poller.listener else { return true };
         loop {
             match listener.accept() {
-                // If `admit` fails, the client has gone.
+                // If `admit` fails, the client has disconnected.
                 Ok((stream, _)) => drop(self.admit(stream)),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return true,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                // The process has as many open files as it may.
+                // The process has reached its limit of open files.
                 Err(_) => return false,
             }
         }
@@ -306,12 +313,12 @@ impl<S: Store> Shared<S> {
 
     fn admit(&self, stream: mio::net::TcpStream) -> io::Result<()> {
         stream.set_nodelay(true)?;
-        // Without it, a client on a crashed machine would count as connected for ever.
+        // Without keepalive, a client on a crashed machine would count as connected forever.
         SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(QUIET_MAX))?;
         let mut stream = Some(stream);
         let inserted = self.connections.insert(self.limits.connections_max, |token| {
             let id = self.admitted.fetch_add(1, Ordering::Relaxed) + 1;
-            let mut connection = Connection::new(stream.take().expect("it is inserted once"), id);
+            let mut connection = Connection::new(stream.take().expect("called only once"), id);
             let interest = Interest::READABLE | Interest::WRITABLE;
             self.registry.register(connection.stream(), token, interest)?;
             Ok(connection)
@@ -326,8 +333,8 @@ impl<S: Store> Shared<S> {
         }
     }
 
-    /// Reads the requests of `batch`, and answers those that need no store. Returns the connections that need it; those
-    /// left in `batch` have more to read.
+    /// Reads requests from the connections in `batch`, and answers those that do not need the store. Returns the
+    /// connections that need the store. The connections left in `batch` have more to read.
     fn receive(&self, batch: &mut Vec<(Token, Connection<S>)>, piece: &mut [u8]) -> Vec<Asking<S>> {
         let mut asking = Vec::with_capacity(batch.len());
         for (token, mut connection) in std::mem::take(batch) {
@@ -357,24 +364,24 @@ impl<S: Store> Shared<S> {
         queue
     }
 
-    /// Has the store carry out the commands of `asking`, and answers. Connections with more to read are added to
-    /// `batch`.
+    /// Executes the commands of `asking` on the store and writes the replies. Connections with more to read are added
+    /// to `batch`.
     fn carry_out(&self, asking: Vec<Asking<S>>, batch: &mut Vec<(Token, Connection<S>)>) {
         let served = asking.len();
         let (asking_info, mut asking): (Vec<_>, Vec<_>) =
             asking.into_iter().partition(|(_, connection, _)| connection.asks_info());
         self.ask_store(&mut asking);
-        // Before the answers: these clients may ask again at once, and should not count as served then.
+        // Decrement before replying. These clients may send again immediately, and must not count as being served then.
         self.queue().served -= served;
         asking.into_iter().for_each(|asking| self.answer(asking, None, batch));
         if !asking_info.is_empty() {
             self.answer_info(asking_info, batch);
         }
-        // This thread serves next what has queued meanwhile.
+        // This thread goes on to serve the connections that were queued in the meantime.
         self.queue().at_work -= 1;
     }
 
-    /// Hands the commands of `asking` to the store. If that panics, these connections end.
+    /// Passes the commands of `asking` to the store. If the store panics, these connections are closed.
     fn ask_store(&self, asking: &mut Vec<Asking<S>>) {
         let mut pipelines: Vec<_> =
             asking.iter_mut().filter_map(|(_, connection, _)| connection.pipeline()).collect();
@@ -383,7 +390,8 @@ impl<S: Store> Shared<S> {
         }
     }
 
-    /// The loop of the thread of `lane`. It hands connections with more to read back to the other threads.
+    /// Runs the main loop of the thread for `lane`. Connections with more to read are handed back to the worker
+    /// threads.
     fn serve_lane(&self, lane: Lane) {
         let mut batch = Vec::new();
         while let Some(mut asking) = self.await_lane(lane) {
@@ -397,13 +405,13 @@ impl<S: Store> Shared<S> {
             if !batch.is_empty() {
                 let ready = |(token, connection)| (token, connection, Progress::Ready);
                 drop(self.enqueue(batch.drain(..).map(ready)));
-                // If no thread can be woken, the queue waits for the next client.
+                // If the wake-up fails, the queue is served at the next client event.
                 let _ = self.waker.wake();
             }
         }
     }
 
-    /// Waits for connections in `lane`. None once the server is closed.
+    /// Waits for connections in `lane`. Returns `None` once the server is closed.
     fn await_lane(&self, lane: Lane) -> Option<Vec<Asking<S>>> {
         let mut queue = self.queue();
         loop {
@@ -418,7 +426,7 @@ impl<S: Store> Shared<S> {
         }
     }
 
-    /// Asks the store for `INFO`, once for all of `asking_info`, and answers.
+    /// Fetches the store's `INFO` text once, and replies to all connections in `asking_info`.
     fn answer_info(&self, asking_info: Vec<Asking<S>>, batch: &mut Vec<(Token, Connection<S>)>) {
         let info = caught(|| self.store.info());
         for asking in asking_info {
@@ -429,7 +437,7 @@ impl<S: Store> Shared<S> {
         }
     }
 
-    /// Writes the answers of a connection, after the store has served it if it had to.
+    /// Writes a connection's replies, and then closes the connection, puts it back or adds it to `batch`.
     fn answer(
         &self,
         (token, mut connection, received): Asking<S>,
@@ -457,13 +465,14 @@ impl<S: Store> Shared<S> {
         batch.extend(left.map(|connection| (token, connection)));
     }
 
-    /// Gives a client time to read its replies. Returns the deadline, at which its connection is served again.
+    /// Starts the grace period in which a client must read its replies. Returns the deadline, at which the connection
+    /// is served again.
     fn set_alarm(&self, token: Token) -> Instant {
         let mut alarms = self.alarms();
         let until = Instant::now() + GRACE;
         alarms.push_back((until, token));
         if alarms.len() == 1 {
-            // The poller may wait for longer than that. If it cannot be woken, the client has more time.
+            // The current poll may outlast the deadline. If the wake-up fails, the client just gets more time.
             let _ = self.waker.wake();
         }
         until
@@ -482,8 +491,8 @@ impl<S: Store> Shared<S> {
     }
 }
 
-/// Returns what `call` returns, or none if it panics. Only for calls of the store: it must cope with its own state, and
-/// the connections that it served end.
+/// Returns the result of `call`, or `None` if it panics. Use this only for calls to the store. After a panic, the store
+/// is responsible for its own state, and the connections that it was serving are closed.
 fn caught<T>(call: impl FnOnce() -> T) -> Option<T> {
     catch_unwind(AssertUnwindSafe(call)).ok()
 }

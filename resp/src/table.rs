@@ -1,20 +1,21 @@
-//! Which commands there are, as Redis describes them.
+//! The command table, with the metadata that Redis's `COMMAND` reports.
 
-use crate::command::{integer, wrong};
+use crate::command::wrong;
 use crate::reply::Answer;
-use crate::{Reply, VERSION};
+use crate::{Reply, VERSION, integer};
 
-/// One command.
+/// The metadata of a command.
 pub(crate) struct Entry {
-    /// In capitals.
+    /// The name, in upper case.
     pub(crate) name: &'static str,
-    /// How many words it has with its name; if negative, at least so many.
+    /// The number of words, including the name. A negative value `-n` means at least `n` words.
     arity: i64,
-    /// Whether it changes nothing.
+    /// Whether the command is read-only.
     pub(crate) reads: bool,
-    /// The places of its first and its last key, and from one key to the next. No keys: zeros.
+    /// The position of the first key, the position of the last key, and the step between keys. All zero if there are no
+    /// keys.
     keys: [i64; 3],
-    /// What it does, or returns.
+    /// The description for `COMMAND DOCS`.
     summary: &'static str,
 }
 
@@ -31,85 +32,95 @@ const ONE: [i64; 3] = [1, 1, 1];
 const ALL: [i64; 3] = [1, -1, 1];
 const PAIRS: [i64; 3] = [1, -1, 2];
 
-/// What every store serves.
+/// The commands that are available with every store.
 const COMMON: &[Entry] = &[
-    read("GET", 2, ONE, "The value of a key"),
-    write("SET", -3, ONE, "Sets a key, if it is to be set at all"),
-    write("SETEX", 4, ONE, "Sets a key that expires after seconds"),
-    write("PSETEX", 4, ONE, "Sets a key that expires after milliseconds"),
-    write("GETSET", 3, ONE, "Sets a key and returns what it held"),
+    read("GET", 2, ONE, "Returns the value of a key"),
+    write("SET", -3, ONE, "Sets the value of a key, optionally with a condition"),
+    write("SETEX", 4, ONE, "Sets a key with a time to live in seconds"),
+    write("PSETEX", 4, ONE, "Sets a key with a time to live in milliseconds"),
+    write("GETSET", 3, ONE, "Sets a key and returns its previous value"),
     write("DEL", -2, ALL, "Deletes keys"),
     write("UNLINK", -2, ALL, "Deletes keys"),
-    read("EXISTS", -2, ALL, "How many of the keys are there"),
-    read("TOUCH", -2, ALL, "How many of the keys are there"),
-    read("MGET", -2, ALL, "The values of keys"),
-    write("MSET", -3, PAIRS, "Sets keys"),
-    write("INCR", 2, ONE, "Adds one to a number"),
-    write("DECR", 2, ONE, "Takes one from a number"),
-    write("INCRBY", 3, ONE, "Adds to a number"),
-    write("DECRBY", 3, ONE, "Takes from a number"),
-    read("INFO", -1, NONE, "What the server says of itself, by sections"),
-    read("ROLE", 1, NONE, "Whether the server is a master"),
-    read("QUIT", -1, NONE, "Ends the connection"),
-    read("RESET", 1, NONE, "Makes the connection as new"),
-    read("PING", -1, NONE, "Answers"),
-    read("ECHO", 2, NONE, "Answers with a text"),
-    read("SELECT", 2, NONE, "Chooses database 0"),
-    read("AUTH", -2, NONE, "Names a user"),
-    read("HELLO", -1, NONE, "Chooses the version of the protocol"),
-    read("CLIENT", -2, NONE, "What is known of this connection"),
-    read("COMMAND", -1, NONE, "Which commands there are"),
-    read("CONFIG", -2, NONE, "Settings: there are none"),
+    read("EXISTS", -2, ALL, "Counts the given keys that exist"),
+    read("TOUCH", -2, ALL, "Counts the given keys that exist"),
+    read("MGET", -2, ALL, "Returns the values of several keys"),
+    write("MSET", -3, PAIRS, "Sets several keys"),
+    write("INCR", 2, ONE, "Increments an integer value by one"),
+    write("DECR", 2, ONE, "Decrements an integer value by one"),
+    write("INCRBY", 3, ONE, "Increments an integer value by a given amount"),
+    write("DECRBY", 3, ONE, "Decrements an integer value by a given amount"),
+    read("INFO", -1, NONE, "Returns information and statistics about the server"),
+    read("ROLE", 1, NONE, "Returns the replication role"),
+    read("QUIT", -1, NONE, "Closes the connection"),
+    read("RESET", 1, NONE, "Resets the connection"),
+    read("PING", -1, NONE, "Checks that the server responds"),
+    read("ECHO", 2, NONE, "Returns the given string"),
+    read("SELECT", 2, NONE, "Selects a database (only 0 exists)"),
+    read("AUTH", -2, NONE, "Accepts the default user without checking the password"),
+    read("HELLO", -1, NONE, "Selects the protocol version"),
+    read("CLIENT", -2, NONE, "Gets or sets properties of the connection"),
+    read("COMMAND", -1, NONE, "Describes the supported commands"),
+    read("CONFIG", -2, NONE, "Returns configuration parameters (there are none)"),
     read("MULTI", 1, NONE, "Begins a transaction"),
-    read("EXEC", 1, NONE, "Carries out a transaction"),
-    read("DISCARD", 1, NONE, "Forgets a transaction"),
-    read("WATCH", -2, ALL, "Has the next transaction depend on keys staying as they are"),
-    read("UNWATCH", 1, NONE, "Watches no key any more"),
+    read("EXEC", 1, NONE, "Executes a transaction"),
+    read("DISCARD", 1, NONE, "Discards a transaction"),
+    read("WATCH", -2, ALL, "Aborts the next transaction if any of the keys changes"),
+    read("UNWATCH", 1, NONE, "Stops watching all keys"),
 ];
 
-/// What some stores serve besides: [`OWN`](crate::Store::OWN) says which.
+/// The optional commands, which a store enables by listing them in [`OWN`](crate::Store::OWN).
 const SOME: &[Entry] = &[
-    write("SETNX", 3, ONE, "Sets a key that is not there"),
-    write("MSETNX", -3, PAIRS, "Sets keys if none of them is there"),
-    write("GETDEL", 2, ONE, "The value of a key, which is deleted"),
-    write("GETEX", -2, ONE, "The value of a key, which is given another end"),
-    write("APPEND", 3, ONE, "Adds to the end of a value"),
-    write("SETRANGE", 4, ONE, "Writes over a part of a value"),
-    read("GETRANGE", 4, ONE, "A part of a value"),
-    read("SUBSTR", 4, ONE, "A part of a value"),
-    read("STRLEN", 2, ONE, "The length of a value"),
-    write("INCRBYFLOAT", 3, ONE, "Adds to a decimal number"),
-    write("EXPIRE", -3, ONE, "Has a key expire after seconds"),
-    write("PEXPIRE", -3, ONE, "Has a key expire after milliseconds"),
-    write("EXPIREAT", -3, ONE, "Has a key expire at a second of Unix time"),
-    write("PEXPIREAT", -3, ONE, "Has a key expire at a millisecond of Unix time"),
-    write("PERSIST", 2, ONE, "Has a key not expire"),
-    read("TTL", 2, ONE, "For how many seconds a key lasts"),
-    read("PTTL", 2, ONE, "For how many milliseconds a key lasts"),
-    read("EXPIRETIME", 2, ONE, "The second of Unix time at which a key expires"),
-    read("PEXPIRETIME", 2, ONE, "The millisecond of Unix time at which a key expires"),
-    read("TYPE", 2, ONE, "The type of what a key holds"),
-    write("RENAME", 3, [1, 2, 1], "Gives a key another name"),
-    write("RENAMENX", 3, [1, 2, 1], "Gives a key another name, if there is no such key"),
-    read("KEYS", 2, NONE, "The keys that fit a pattern"),
-    read("SCAN", -2, NONE, "Some keys, and where the next ones begin"),
-    read("DBSIZE", 1, NONE, "How many keys there are"),
-    read("RANDOMKEY", 1, NONE, "A key, by chance"),
+    write("SETNX", 3, ONE, "Sets a key if it does not exist"),
+    write("MSETNX", -3, PAIRS, "Sets several keys if none of them exists"),
+    write("GETDEL", 2, ONE, "Returns the value of a key and deletes the key"),
+    write("GETEX", -2, ONE, "Returns the value of a key and changes its expiry"),
+    write("APPEND", 3, ONE, "Appends a string to a value"),
+    write("SETRANGE", 4, ONE, "Overwrites part of a value"),
+    read("GETRANGE", 4, ONE, "Returns a substring of a value"),
+    read("SUBSTR", 4, ONE, "Returns a substring of a value"),
+    read("STRLEN", 2, ONE, "Returns the length of a value"),
+    write("INCRBYFLOAT", 3, ONE, "Increments a floating-point value by a given amount"),
+    write("EXPIRE", -3, ONE, "Sets a key's time to live in seconds"),
+    write("PEXPIRE", -3, ONE, "Sets a key's time to live in milliseconds"),
+    write("EXPIREAT", -3, ONE, "Sets a key's expiry to a Unix time in seconds"),
+    write("PEXPIREAT", -3, ONE, "Sets a key's expiry to a Unix time in milliseconds"),
+    write("PERSIST", 2, ONE, "Removes a key's expiry"),
+    read("TTL", 2, ONE, "Returns a key's time to live in seconds"),
+    read("PTTL", 2, ONE, "Returns a key's time to live in milliseconds"),
+    read("EXPIRETIME", 2, ONE, "Returns a key's expiry as a Unix time in seconds"),
+    read("PEXPIRETIME", 2, ONE, "Returns a key's expiry as a Unix time in milliseconds"),
+    read("TYPE", 2, ONE, "Returns the type of a key's value"),
+    write("RENAME", 3, [1, 2, 1], "Renames a key"),
+    write("RENAMENX", 3, [1, 2, 1], "Renames a key if the new name does not exist"),
+    read("KEYS", 2, NONE, "Returns the keys that match a pattern"),
+    read("SCAN", -2, NONE, "Iterates over the keys with a cursor"),
+    read("DBSIZE", 1, NONE, "Returns the number of keys"),
+    read("RANDOMKEY", 1, NONE, "Returns a random key"),
     write("FLUSHDB", -1, NONE, "Deletes all keys"),
     write("FLUSHALL", -1, NONE, "Deletes all keys"),
     write("EVAL", -3, NONE, "Runs a script"),
-    write("EVALSHA", -3, NONE, "Runs a script that the server knows by its digest"),
-    write("SCRIPT", -2, NONE, "Which scripts the server knows"),
+    write("EVALSHA", -3, NONE, "Runs a cached script by its SHA-1 digest"),
+    write("SCRIPT", -2, NONE, "Manages the script cache"),
 ];
 
+/// The value of [`OWN`](crate::Store::OWN) for a store that supports all optional commands and all options of `SET`.
+pub const OPTIONAL_COMMANDS: &[&str] = &{
+    let (mut names, mut index) = (["SET"; SOME.len() + 1], 0);
+    while index < SOME.len() {
+        names[index] = SOME[index].name;
+        index += 1;
+    }
+    names
+};
+
 impl Entry {
-    /// Whether it may have so many words, its name among them.
+    /// Returns `true` if the command accepts `words` words, including the name.
     pub(crate) fn takes(&self, words: usize) -> bool {
         let words = i64::try_from(words).unwrap_or(i64::MAX);
         if self.arity < 0 { words >= -self.arity } else { words == self.arity }
     }
 
-    /// As `COMMAND` tells of it.
+    /// Returns the command's entry in the reply to `COMMAND`.
     fn described(&self) -> Reply {
         let flag = Reply::Word(if self.reads { "readonly" } else { "write" });
         let [first, last, step] = self.keys.map(Reply::Integer);
@@ -129,21 +140,21 @@ impl Entry {
     }
 }
 
-/// The command of this name, in capitals, of a store with these of its `own`, if it is one of Redis's.
+/// Looks up the upper-case `name` among the common commands and the optional commands listed in `own`.
 pub(crate) fn entry(name: &[u8], own: &[&str]) -> Option<&'static Entry> {
     let named = |entry: &&Entry| entry.name.as_bytes() == name;
     let some = || SOME.iter().find(named).filter(|entry| own.contains(&entry.name));
     COMMON.iter().find(named).or_else(some)
 }
 
-/// The keys among the `args` of Redis's command of this name; none if Redis has no such command.
+/// Returns the keys among the `args` of the optional command `name`. An unknown command has no keys.
 pub(crate) fn keys<'a>(
     name: &str,
     args: &'a [Vec<u8>],
 ) -> impl Iterator<Item = &'a Vec<u8>> + use<'a> {
     let entry = SOME.iter().find(|entry| entry.name == name);
     let [first, last, step] = entry.map_or(NONE, |entry| entry.keys);
-    // The name has place 0, and a last place of -1 means the end.
+    // Position 0 is the command name. A last position of -1 means the last argument.
     let count = usize::try_from(last).unwrap_or(args.len());
     args.iter().take(count).skip(first.max(1) as usize - 1).step_by(step.max(1) as usize)
 }
@@ -171,12 +182,12 @@ fn keys_of(words: &[&[u8]], own: &[&str]) -> Reply {
     Reply::Array(keys.iter().step_by(step).map(|key| Reply::Bytes(key.to_vec())).collect())
 }
 
-/// Whether Redis has a command of this name that changes nothing.
+/// Returns `true` if `name` is a read-only optional command.
 pub(crate) fn reads(name: &str) -> bool {
     SOME.iter().any(|entry| entry.name == name && entry.reads)
 }
 
-/// What `COMMAND DOCS` answers: `redis-cli` helps its users by that.
+/// Returns the reply to `COMMAND DOCS`, which `redis-cli` uses for its help and hints.
 pub(crate) fn docs(names: &[&[u8]], own: &[&str]) -> Answer {
     let is_wanted = |entry: &&Entry| {
         names.is_empty()
@@ -198,7 +209,7 @@ fn served(own: &[&str]) -> impl Iterator<Item = &'static Entry> {
     COMMON.iter().chain(SOME.iter().filter(|entry| own.contains(&entry.name)))
 }
 
-/// What `COMMAND` answers to these words after its name.
+/// Returns the reply to `COMMAND` with the arguments `args`, or `None` if the subcommand is not handled here.
 pub(crate) fn command(args: &[&[u8]], own: &[&str]) -> Option<Reply> {
     let (sub, names) = match args {
         [sub, names @ ..] => (sub.to_ascii_uppercase(), names),

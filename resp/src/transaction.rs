@@ -2,30 +2,31 @@
 
 use crate::Command;
 
-/// The commands between `MULTI` and `EXEC`, to be carried out atomically or not at all.
+/// The commands between `MULTI` and `EXEC`, which must be executed atomically or not at all.
 ///
-/// A store that [transacts](crate::Store::TRANSACTS) gets it as a [`Command::Own`] named [`EXEC`](Self::EXEC), and
-/// [reads](Self::read) it from the arguments. It answers with an array of a reply to each command, or with
-/// [`Nil`](crate::Reply::Nil) if a watched key has changed.
+/// A store that [supports transactions](crate::Store::TRANSACTS) receives a [`Command::Own`] named
+/// [`EXEC`](Self::EXEC), and [decodes](Self::read) the transaction from the arguments. The store replies with an array
+/// of one reply per command, or with [`Nil`](crate::Reply::Nil) if a watched key has changed.
 ///
-/// Before that, `WATCH` comes as a [`Command::Own`] named [`WATCH`](Self::WATCH), with the keys as its arguments. The
-/// store answers with an integer that names the version of its data, and finds it in [`watched`](Self::watched) again.
+/// An earlier `WATCH` arrives as a [`Command::Own`] named [`WATCH`](Self::WATCH), with the keys as arguments. The store
+/// replies with an integer that identifies the current version of its data. That version is passed back in
+/// [`watched`](Self::watched).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Transaction {
-    /// The watched keys, each with the version that the store gave at its `WATCH`.
+    /// The watched keys, each with the version that the store returned for its `WATCH`.
     pub watched: Vec<(Vec<u8>, i64)>,
-    /// The words of each command. Its name and the number of its arguments are checked; see [`Command::parse`].
+    /// The words of each command. The name and the number of arguments are already validated. See [`Command::parse`].
     pub commands: Vec<Vec<Vec<u8>>>,
 }
 
 impl Transaction {
-    /// The name of the command that holds a transaction.
+    /// The name of the command that contains a transaction.
     pub const EXEC: &'static str = "EXEC";
     /// The name of the command that watches keys.
     pub const WATCH: &'static str = "WATCH";
 
-    /// The transaction that `args` hold, as they come with [`EXEC`](Self::EXEC); none if they hold none.
+    /// Decodes a transaction from the `args` of an [`EXEC`](Self::EXEC) command. Returns `None` if they are malformed.
     pub fn read(args: Vec<Vec<u8>>) -> Option<Self> {
         let mut args = args.into_iter();
         let number = |args: &mut std::vec::IntoIter<Vec<u8>>| {
@@ -45,7 +46,7 @@ impl Transaction {
         Some(Self { watched, commands })
     }
 
-    /// The command that holds it.
+    /// Encodes the transaction as an `EXEC` command.
     pub(crate) fn into_command(self) -> Command {
         let number = |number: usize| (number as i64).to_le_bytes().to_vec();
         let mut args = vec![number(self.watched.len())];
@@ -65,13 +66,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_holds_a_transaction() {
+    fn a_transaction_round_trips_through_a_command() {
         let words = |line: &str| line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
         let watched = vec![(b"sky".to_vec(), 7), (b"sea".to_vec(), i64::MAX)];
         let whole = Transaction { watched, commands: vec![words("GET sky"), words("SET sea 1")] };
         for transaction in [Transaction::default(), whole] {
             let Command::Own { name: "EXEC", args } = transaction.clone().into_command() else {
-                panic!("it is the store's own");
+                panic!("expected an EXEC command");
             };
             let cut = args[..args.len() - 1].to_vec();
             assert_eq!(Transaction::read(args), Some(transaction));

@@ -1,8 +1,8 @@
-//! What the log adds to a bare write and `fdatasync` on a file that is all there already; both in
-//! one run, alternating, on the same disk.
+//! Measures the log's overhead over a bare write and `fdatasync` to a preallocated file. Both are measured alternately
+//! in one run, on the same disk.
 //!
-//! `cargo bench -p wal`. Set `WAL_BENCH_DIR` to a directory on the disk that counts: the system's
-//! temporary one may be in memory.
+//! Run with `cargo bench -p wal`. Set `WAL_BENCH_DIR` to a directory on the disk of interest, because the system's
+//! temporary directory may be in memory.
 
 #![allow(clippy::print_stdout)]
 
@@ -15,9 +15,9 @@ use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_mai
 use tempfile::TempDir;
 use wal::{Files as _, Options, Os, OsFile, Replay, Wal};
 
-/// How long the bare file is; writing starts over at its end.
+/// The length of the baseline file. Writes wrap around at the end.
 const BARE: u64 = 64 << 20;
-/// A record that makes 4 KiB with what the log puts around it.
+/// The record length that results in a frame of exactly 4 KiB.
 const IN_ALL: usize = 4096 - 68;
 
 fn directory() -> TempDir {
@@ -25,7 +25,7 @@ fn directory() -> TempDir {
     TempDir::new_in(base).expect("a directory")
 }
 
-/// A file of zeroes, written to from the start again and again.
+/// The baseline: a zero-filled file that is overwritten cyclically.
 struct Bare {
     files: Os,
     file: OsFile,
@@ -38,8 +38,8 @@ impl Bare {
         let directory = directory();
         let mut files = Os::open(directory.path()).expect("a directory");
         let file = files.create("bare").expect("a file");
-        files.write_at(&file, 0, &vec![0; BARE as usize]).expect("it is written");
-        files.sync(&file).expect("it is synced");
+        files.write_at(&file, 0, &vec![0; BARE as usize]).expect("the write succeeds");
+        files.sync(&file).expect("the sync succeeds");
         Self { files, file, at: 0, _directory: directory }
     }
 
@@ -47,13 +47,13 @@ impl Bare {
         if self.at + bytes.len() as u64 > BARE {
             self.at = 0;
         }
-        self.files.write_at(&self.file, self.at, bytes).expect("it is written");
-        self.files.sync(&self.file).expect("it is synced");
+        self.files.write_at(&self.file, self.at, bytes).expect("the write succeeds");
+        self.files.sync(&self.file).expect("the sync succeeds");
         self.at += bytes.len() as u64;
     }
 }
 
-/// A log that is compacted as it grows, as a log in use is.
+/// A log that is compacted as it grows, as in production.
 struct Log {
     wal: Wal,
     _directory: TempDir,
@@ -62,23 +62,23 @@ struct Log {
 impl Log {
     fn new(options: Options) -> Self {
         let directory = directory();
-        let (wal, _) = Wal::open(directory.path(), options, |_| {}).expect("it opens");
+        let (wal, _) = Wal::open(directory.path(), options, |_| {}).expect("the log opens");
         Self { wal, _directory: directory }
     }
 
     fn append(&mut self, record: &[u8], count: usize) {
         for _ in 0..count {
-            self.wal.append(record).expect("it is taken");
+            self.wal.append(record).expect("append succeeds");
         }
-        let durable = self.wal.sync().expect("it is durable");
+        let durable = self.wal.sync().expect("the sync succeeds");
         if self.wal.segments() > 1 {
-            self.wal.compact(durable).expect("it is compacted");
+            self.wal.compact(durable).expect("compaction succeeds");
         }
     }
 }
 
-/// Alternates for `rounds` rounds between the bare file, a log whose batches begin anywhere, and one
-/// whose batches begin on pages; prints how long each took at the median and at the 99th percentile.
+/// Alternates for `rounds` rounds between the baseline, a log with 8-byte alignment and a log with page alignment.
+/// Prints the median and the 99th percentile of each.
 fn alternate(name: &str, rounds: usize, len: usize, count: usize) {
     let mut bare = Bare::new();
     let mut logs = [8, 4096].map(|align| Log::new(Options::default().align(align)));
@@ -108,7 +108,7 @@ fn report(name: &str, kind: &str, bare: &mut [Duration], times: &mut [Duration])
     println!("{name:<20} {kind:<16} p50 {median:>9.1?}  p99 {high:>9.1?}  ratio {ratio:.2}");
 }
 
-/// Three at once, each on a thread of its own.
+/// Measures three concurrent writers, each with its own thread and directory.
 fn three_at_once(rounds: usize) {
     fn one(rounds: usize, barrier: &Barrier, mut act: impl FnMut()) -> Vec<Duration> {
         barrier.wait();
@@ -139,7 +139,7 @@ fn three_at_once(rounds: usize) {
                     })
                     .collect();
                 for thread in threads {
-                    times.extend(thread.join().expect("it ends"));
+                    times.extend(thread.join().expect("the thread does not panic"));
                 }
             });
         }
@@ -149,7 +149,7 @@ fn three_at_once(rounds: usize) {
     report("3 threads, 4 KiB", "log", bare, log);
 }
 
-/// Run as a test, it only shows that it works.
+/// Returns `true` if the benchmark runs as a smoke test, with few iterations.
 fn is_quick() -> bool {
     std::env::args().any(|arg| arg == "--test")
 }
@@ -174,7 +174,7 @@ fn append_only(criterion: &mut Criterion) {
             for _ in 0..rounds {
                 let start = Instant::now();
                 for _ in 0..1024 {
-                    black_box(log.wal.append(&record).expect("it is taken"));
+                    black_box(log.wal.append(&record).expect("append succeeds"));
                 }
                 spent += start.elapsed();
                 log.append(&record, 0);
@@ -191,12 +191,12 @@ fn recovery(criterion: &mut Criterion) {
     let (record, batches) = (vec![7; 256], if is_quick() { 10 } else { 1000 });
     for _ in 0..batches {
         for _ in 0..64 {
-            log.wal.append(&record).expect("it is taken");
+            log.wal.append(&record).expect("append succeeds");
         }
-        log.wal.sync().expect("it is durable");
+        log.wal.sync().expect("the sync succeeds");
     }
     let Log { wal, _directory: directory } = log;
-    wal.close().expect("it closes");
+    wal.close().expect("the log closes");
     group.throughput(Throughput::Bytes(batches * 64 * 256));
     group.sample_size(20);
     group.bench_function("64 x 256 B a batch", |bencher| {
@@ -208,7 +208,7 @@ fn recovery(criterion: &mut Criterion) {
                     Replay::Record { bytes, .. } => total += bytes.len(),
                     Replay::Head(_) => {}
                 };
-                Wal::open(directory.path(), Options::default(), visit).expect("it opens");
+                Wal::open(directory.path(), Options::default(), visit).expect("the log opens");
                 black_box(total)
             },
             BatchSize::PerIteration,

@@ -1,4 +1,4 @@
-//! Work that is done beside the owner's.
+//! Background jobs that run alongside the thread that owns the log.
 
 use std::io;
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use std::thread::JoinHandle;
 
 use crate::files::Files;
 
-/// What [`Files::beside`](crate::Files::beside) has begun, or done already. Dropped, it goes on, and its result is
-/// lost.
+/// A running or finished job, as returned by [`Files::beside`](crate::Files::beside). Dropping the handle detaches the
+/// job and discards the result.
 #[derive(Debug)]
 pub struct BackgroundJob<T>(Work<T>);
 
@@ -19,17 +19,17 @@ enum Work<T> {
 }
 
 impl<T> BackgroundJob<T> {
-    /// Work that is done, with this result.
+    /// Creates a job that has already finished with `result`.
     pub fn done(result: T) -> Self {
         Self(Work::Done(result))
     }
 
-    /// Work that `thread` does.
+    /// Creates a job that runs on `thread`.
     pub fn running(thread: JoinHandle<T>) -> Self {
         Self(Work::Running(thread))
     }
 
-    /// Whether it is done, so that [`wait`](Self::wait) returns at once.
+    /// Returns `true` if the job has finished, so that [`wait`](Self::wait) does not block.
     pub fn is_done(&self) -> bool {
         match &self.0 {
             Work::Done(_) => true,
@@ -37,10 +37,10 @@ impl<T> BackgroundJob<T> {
         }
     }
 
-    /// Its result, once it is done.
+    /// Waits for the job to finish and returns the result.
     ///
     /// # Panics
-    /// If the work did, with what it said.
+    /// If the job panicked, the panic is resumed on the calling thread.
     pub fn wait(self) -> T {
         match self.0 {
             Work::Done(result) => result,
@@ -51,16 +51,16 @@ impl<T> BackgroundJob<T> {
     }
 }
 
-/// Background work in a log's directory. Dropping it stops the work and waits for that: once the log's lock is released,
-/// nothing may write to the directory.
+/// A background job in a log's directory. Dropping the handle stops the job and waits for it, because nothing may write
+/// to the directory once the log's lock is released.
 pub(crate) struct StoppableJob<T> {
     work: Option<BackgroundJob<T>>,
-    /// The owner does not want it any more.
+    /// Set to cancel the job.
     stop: Arc<AtomicBool>,
 }
 
 impl<T: Send + 'static> StoppableJob<T> {
-    /// Begins `work`, which looks now and then whether it is to stop.
+    /// Starts `work`, which must check the stop flag periodically.
     pub(crate) fn begin<F: Files>(
         files: &mut F,
         work: impl FnOnce(&mut F, &AtomicBool) -> T + Send + 'static,
@@ -77,7 +77,7 @@ impl<T> StoppableJob<T> {
         self.work.as_ref().is_none_or(BackgroundJob::is_done)
     }
 
-    /// Its result, once it is done; none if it was taken already.
+    /// Waits for the job to finish and returns the result, or `None` if the result was already taken.
     pub(crate) fn wait(&mut self) -> Option<T> {
         self.work.take().map(BackgroundJob::wait)
     }

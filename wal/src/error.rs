@@ -1,93 +1,92 @@
-//! What may go wrong, by verb. Each says what it leaves behind.
+//! The error types, one per operation. Each error documents the state in which it leaves the log.
 
 use std::io;
 
-/// An option that makes no sense. Nothing was done.
+/// An option has an invalid value. Nothing was changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("option {field} is {held}, expected {expected}")]
 pub struct OptionsError {
-    /// Which.
+    /// The name of the option.
     pub field: &'static str,
-    /// What it held.
+    /// The invalid value.
     pub held: u64,
-    /// What was expected.
+    /// A description of the valid values.
     pub expected: &'static str,
 }
 
-/// Why a log did not open. The records that were replayed until then are void.
+/// An error from opening a log. The caller must discard any records that were replayed before the error.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Nothing was done.
+    /// An option is invalid. Nothing was changed.
     #[error(transparent)]
     Options(#[from] OptionsError),
-    /// Another process, or thread, has the log open. Nothing was done.
+    /// Another process or thread has the log open. Nothing was changed.
     #[error("{file} is locked, expected nobody else to have this log open")]
     Locked {
-        /// The lock.
+        /// The name of the lock file.
         file: String,
     },
-    /// There is no log, and none was to be begun. Nothing was done.
-    #[error("there is no log here, expected one; a disk that was wiped looks like this")]
+    /// No log exists, and the options do not allow creating a log. Nothing was changed.
+    #[error("no log found, expected an existing log; the disk may have been wiped")]
     Missing,
-    /// A file that is not ours: probably not the right directory. Nothing was done.
-    #[error("{file} is not a file of a log, expected nothing else in its directory")]
+    /// The directory contains a file that does not belong to a log, so the path is probably wrong. Nothing was changed.
+    #[error("{file} is not a log file, expected only log files in the log's directory")]
     Foreign {
-        /// Its name.
+        /// The name of the unexpected file.
         file: String,
     },
-    /// Another release wrote this. Nothing was done.
+    /// The log was written by a release with a different format version. Nothing was changed.
     #[error("{file} has format version {found}, expected {expected}")]
     Version {
-        /// Which file.
+        /// The name of the file.
         file: String,
-        /// Its version.
+        /// The format version of the file.
         found: u32,
-        /// The one that this release reads and writes.
+        /// The format version that this release reads and writes.
         expected: u32,
     },
-    /// Records that were durable are damaged or gone, or the disk does not read a place where there
-    /// may be some. Nothing was changed.
+    /// Durable records are damaged or missing, or a region that may contain records is unreadable. Nothing was changed.
     #[error("{0}")]
     Corrupt(Corrupt),
-    /// The system failed. The log is as it was, or recovered in part; opening again is safe.
+    /// An I/O operation failed. The log is unchanged or partly recovered, and it is safe to open it again.
     #[error("cannot {action} {file}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// On which file.
+        /// The name of the file.
         file: String,
-        /// The system's word.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
 
-/// Where what was durable is damaged.
+/// The location and description of damage to durable data.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{file} is corrupt at byte {offset}: {problem}")]
 pub struct Corrupt {
-    /// Which file.
+    /// The name of the damaged file.
     pub file: String,
-    /// From which byte on.
+    /// The byte offset at which the damage starts.
     pub offset: u64,
-    /// What is wrong, and what was expected.
+    /// A description of the damage and of the expected contents.
     pub problem: String,
 }
 
-/// Why a record was not taken. The log is as it was before.
+/// An error from appending a record. The log is unchanged.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AppendError {
-    /// It is longer than [`record_bytes_max`](crate::Options::record_bytes_max).
-    #[error("a record of {len} bytes, expected at most {max}; it was not taken")]
+    /// The record is longer than [`record_bytes_max`](crate::Options::record_bytes_max).
+    #[error("the record has {len} bytes, expected at most {max}; it was not appended")]
     TooLong {
-        /// Its length, in bytes.
+        /// The length of the record, in bytes.
         len: usize,
-        /// The longest allowed.
+        /// The maximum length, in bytes.
         max: usize,
     },
-    /// More waits for a sync than [`batch_bytes_max`](crate::Options::batch_bytes_max) allows.
-    #[error("{max} bytes may wait for a sync; sync first, it was not taken")]
+    /// The unsynced data would exceed [`batch_bytes_max`](crate::Options::batch_bytes_max).
+    #[error("at most {max} bytes may be unsynced; the record was not appended, sync first")]
     BatchFull {
-        /// How many bytes may wait.
+        /// The maximum number of unsynced bytes.
         max: usize,
     },
     /// An earlier write or sync failed.
@@ -95,51 +94,52 @@ pub enum AppendError {
     Poisoned(#[from] Poisoned),
 }
 
-/// Why records are not known to be durable, or a log was not compacted.
+/// An error from syncing or compacting a log.
 #[derive(Debug, thiserror::Error)]
 pub enum SyncError {
-    /// The system failed. What was to be made durable may be so or not; what was durable is. The log
-    /// takes nothing more: open it anew to learn what it holds.
-    #[error("cannot {action} {file}: {source}; the log takes nothing more until it is opened anew")]
+    /// An I/O operation failed. The records being synced may or may not be durable. Records synced earlier remain
+    /// durable. The log rejects further writes, and must be reopened to find out which records it contains.
+    #[error("cannot {action} {file}: {source}; the log rejects writes until it is reopened")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// On which file.
+        /// The name of the file.
         file: String,
-        /// The system's word.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// An earlier write or sync failed. Nothing was done.
+    /// An earlier write or sync failed. Nothing was changed.
     #[error(transparent)]
     Poisoned(#[from] Poisoned),
 }
 
-/// An earlier write or sync failed, and what is on the disk is unknown: the page cache may take for clean what was
-/// never written (Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020). So nothing is
-/// tried again; the log is to be opened anew.
+/// An earlier write or sync failed, so the contents of the disk are unknown. The log must be reopened.
+///
+/// The operation is not retried, because the page cache may have marked unwritten pages as clean (Rebello et al., "Can
+/// Applications Recover from fsync Failures?", USENIX ATC 2020).
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("nothing was done, because earlier the log could not {because}; open it anew")]
+#[error("nothing was done, because the log earlier failed to {because}; reopen the log")]
 pub struct Poisoned {
-    /// What failed.
+    /// A description of the original failure.
     pub because: String,
 }
 
-/// A failed operation on a file, before it is known what it means.
+/// A failed file operation, which is later converted into an `OpenError` or a `SyncError`.
 #[derive(Debug)]
 pub(crate) struct Failed {
     pub(crate) action: &'static str,
     pub(crate) file: String,
     pub(crate) source: io::Error,
-    /// The first byte that the disk does not read, if that is all that failed.
+    /// The offset of the first unreadable byte, if the failure is a media error on a read.
     pub(crate) unreadable: Option<u64>,
 }
 
-/// What is wrong with a place that the disk does not read.
+/// The problem description for an unreadable region.
 pub(crate) const UNREADABLE: &str =
-    "the disk does not read what is there, expected that it does; it may do so another time";
+    "the data is unreadable (I/O error), expected a successful read; a retry may succeed";
 
 impl Failed {
-    /// Whether all that is missing is room on the disk.
+    /// Returns `true` if the operation failed because the disk is full or the quota is exceeded.
     pub(crate) fn is_full(&self) -> bool {
         matches!(self.source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
@@ -160,7 +160,7 @@ impl From<Failed> for SyncError {
     }
 }
 
-/// Says what was tried, on which file.
+/// Adds the operation and the file name to an I/O error.
 pub(crate) trait Naming<T> {
     fn or_failed(self, action: &'static str, file: &str) -> Result<T, Failed>;
 }

@@ -1,28 +1,28 @@
-//! The bytes on the disk: see `FORMAT.md`. Nothing here does I/O.
+//! The on-disk format, as specified in `FORMAT.md`. This module does no I/O.
 
 use std::fmt;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// The number of a record: from 1, one more for each, never given twice.
+/// The sequence number of a record. Numbers start at 1, increase by one per record, and are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Sequence(u64);
 
 impl Sequence {
-    /// Before the first record.
+    /// The sequence number that precedes the first record.
     pub const ZERO: Self = Self(0);
 
-    /// The record with this number.
+    /// Creates a sequence number from an integer.
     pub const fn new(number: u64) -> Self {
         Self(number)
     }
 
-    /// As a number.
+    /// Returns the sequence number as an integer.
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The one after it.
+    /// Returns the next sequence number.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
@@ -55,15 +55,15 @@ pub(crate) const VERSION: u32 = 1;
 pub(crate) const HEADER_LEN: usize = 96;
 /// The length of a frame's header, in bytes.
 pub(crate) const FRAME_LEN: usize = 64;
-/// What stands before each record, in bytes.
+/// The size of the length prefix before each record or head, in bytes.
 pub(crate) const ITEM_LEN: usize = 4;
-/// The least distance that frames begin at.
+/// The minimum alignment of frames, in bytes.
 pub(crate) const ALIGN_MIN: u32 = 8;
 const ALIGN_MAX: u32 = 4096;
 
 const SEGMENT_MAGIC: [u8; 8] = *b"wal-sgmt";
 const FRAME_MAGIC: [u8; 4] = *b"walf";
-/// The bit of an item's length that says that it is a head.
+/// The bit in an item's length prefix that marks the item as a head.
 const HEAD_BIT: u32 = 1 << 31;
 
 pub(crate) fn is_align(align: u32) -> bool {
@@ -74,7 +74,7 @@ pub(crate) fn align_up(offset: u64, align: u32) -> u64 {
     offset.next_multiple_of(u64::from(align))
 }
 
-/// Where the first frame of a segment begins.
+/// Returns the offset of the first frame in a segment.
 pub(crate) fn first_frame(align: u32) -> u64 {
     align_up(HEADER_LEN as u64, align)
 }
@@ -87,26 +87,26 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from(u32_at(bytes, at)) | u64::from(u32_at(bytes, at + 4)) << 32
 }
 
-/// What a segment begins with.
+/// The header at the start of a segment file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct SegmentHeader {
     pub(crate) align: u32,
-    /// Drawn when the log was begun: tells its files from another log's.
+    /// The log ID, chosen at random when the log is created. It distinguishes the files of different logs.
     pub(crate) log: u64,
-    /// From 1, one more for each.
+    /// The segment number. Numbers are consecutive and start at 1.
     pub(crate) segment: u64,
-    /// The number of the first record in it, if there is one.
+    /// The sequence number of the segment's first record, or of the next record if the segment is empty.
     pub(crate) first: Sequence,
-    /// Where the frames of the segment before it end, and the checksum of the last of them.
+    /// The end offset of the previous segment's last frame, followed by that frame's checksum.
     pub(crate) previous_end: u64,
     pub(crate) previous_checksum: u64,
     /// The oldest segment that is still needed.
     pub(crate) floor: u64,
-    /// Whether the file held an earlier segment.
+    /// Whether the file was reused and may contain stale data.
     pub(crate) recycled: bool,
 }
 
-/// Why bytes are no header of a segment.
+/// The reason why a segment header cannot be decoded.
 #[derive(Debug)]
 pub(crate) enum HeaderProblem {
     Version(u32),
@@ -143,7 +143,7 @@ impl SegmentHeader {
         }
         let bytes = &bytes[..HEADER_LEN];
         if bytes[8..16] != SEGMENT_MAGIC {
-            return bad("it does not begin as a segment does, expected `wal-sgmt` at byte 8");
+            return bad("the file is not a segment, expected `wal-sgmt` at byte 8");
         }
         let version = u32_at(bytes, 16);
         if version != VERSION {
@@ -154,7 +154,7 @@ impl SegmentHeader {
         }
         let align = u32_at(bytes, 20);
         if !is_align(align) {
-            return bad("the alignment is odd, expected a power of two from 8 to 4096");
+            return bad("the alignment is invalid, expected a power of two from 8 to 4096");
         }
         Ok(Self {
             align,
@@ -169,18 +169,18 @@ impl SegmentHeader {
     }
 }
 
-/// What a frame is for.
+/// The type of a frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
-    /// Records and heads, one sync's worth.
+    /// The records and heads written by one sync.
     Batch,
-    /// Nothing but what its header proves.
+    /// A frame without a body, written only to record the durable offset and the floor in its header.
     Mark,
-    /// The first in a segment: the head as it was then.
+    /// The first frame of a segment. It holds the head as of the segment's creation.
     Start,
-    /// The last in a segment: another follows.
+    /// The last frame of a segment. It records that a next segment exists.
     Seal,
-    /// What was here is lost: the numbers go on further up.
+    /// Replaces corrupt records that were discarded. Sequence numbers resume after the lost range.
     Gap,
 }
 
@@ -207,21 +207,21 @@ impl Kind {
     }
 }
 
-/// What a frame begins with.
+/// The header of a frame, which is the checksummed unit of data in a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct FrameHeader {
     pub(crate) checksum: u64,
     pub(crate) kind: Kind,
-    /// The length of what follows the header, in bytes.
+    /// The length of the body, in bytes.
     pub(crate) body: u32,
     pub(crate) segment: u64,
-    /// Where it begins.
+    /// The offset of the frame in the segment.
     pub(crate) offset: u64,
-    /// All bytes of its segment before this one were durable when it was written.
+    /// The offset up to which the segment was durable when the frame was written.
     pub(crate) durable: u64,
-    /// The number of its first record; of the next one if it has none.
+    /// The sequence number of the frame's first record, or of the next record if the frame has no records.
     pub(crate) first: Sequence,
-    /// How many records it has.
+    /// The number of records in the frame.
     pub(crate) records: u32,
     /// The oldest segment that is still needed.
     pub(crate) floor: u64,
@@ -236,22 +236,22 @@ impl FrameHeader {
         self.first.plus(self.records)
     }
 
-    /// Whether bytes look like the header of some frame.
+    /// Returns `true` if `bytes` is long enough for a frame header and has the frame magic.
     pub(crate) fn is_likely(bytes: &[u8]) -> bool {
         bytes.len() >= FRAME_LEN && bytes[8..12] == FRAME_MAGIC
     }
 
-    /// The length of the body that the header at the start of `bytes` claims.
+    /// Returns the unverified body length from the header at the start of `bytes`.
     pub(crate) fn claimed_body(bytes: &[u8]) -> u32 {
         u32_at(bytes, 12)
     }
 
-    /// Whether the header at the start of `bytes` claims to stand there.
+    /// Returns `true` if the unverified header at the start of `bytes` names this `segment` and `offset`.
     pub(crate) fn claims_place(bytes: &[u8], segment: u64, offset: u64) -> bool {
         (u64_at(bytes, 16), u64_at(bytes, 24)) == (segment, offset)
     }
 
-    /// Writes the header over the start of `frame`, with the body behind it; returns its checksum.
+    /// Encodes the header into the start of `frame`, which must already contain the body. Returns the frame's checksum.
     pub(crate) fn seal(&self, frame: &mut [u8], log: u64) -> u64 {
         frame[8..12].copy_from_slice(&FRAME_MAGIC);
         frame[12..16].copy_from_slice(&self.body.to_le_bytes());
@@ -266,7 +266,8 @@ impl FrameHeader {
         checksum
     }
 
-    /// The header of `frame`, which is as long as it claims to be; none unless its checksum matches.
+    /// Decodes the header of `frame`, which must have the length given in the header. Returns `None` if the checksum
+    /// does not match or the kind is unknown.
     pub(crate) fn verify(frame: &[u8], log: u64, heed: bool) -> Option<Self> {
         let checksum = u64_at(frame, 0);
         if heed && checksum != xxh3_64_with_seed(&frame[8..], log) {
@@ -286,24 +287,24 @@ impl FrameHeader {
     }
 }
 
-/// One thing in the body of a frame.
+/// An item in the body of a frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Item<'a> {
     Record(&'a [u8]),
     Head(&'a [u8]),
 }
 
-/// What stands before a record of `len` bytes.
+/// Returns the length prefix for a record of `len` bytes.
 pub(crate) fn record_prefix(len: usize) -> [u8; ITEM_LEN] {
     (len as u32).to_le_bytes()
 }
 
-/// What stands before a head of `len` bytes.
+/// Returns the length prefix for a head of `len` bytes.
 pub(crate) fn head_prefix(len: usize) -> [u8; ITEM_LEN] {
     (len as u32 | HEAD_BIT).to_le_bytes()
 }
 
-/// Takes the first item off `body`; none if there is none, or it is malformed.
+/// Removes the first item from `body` and returns it. Returns `None` if `body` is empty or malformed.
 pub(crate) fn take_item<'a>(body: &mut &'a [u8]) -> Option<Item<'a>> {
     let (prefix, rest) = body.split_first_chunk::<ITEM_LEN>()?;
     let prefix = u32::from_le_bytes(*prefix);

@@ -1,6 +1,7 @@
-//! A write-ahead log: records of bytes that survive crashes, in checksummed files.
+//! A write-ahead log that stores byte records in checksummed segment files, so that they survive crashes. Open a log
+//! with `Wal::open`.
 //!
-//! **Append any number of records, sync once, and only then act on what they say.**
+//! **Append any number of records, sync once, and only then act on the records.**
 //!
 //! ```
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -26,63 +27,68 @@
 //! # }
 //! ```
 //!
-//! # What a disk may do to you
-//! - **Forget.** What was written but not synced is in memory. A power loss takes any part of it, not
-//!   the last part only: the end of a write may be there and its beginning not.
-//! - **Forget names.** A file that was made, renamed or removed is so for good only when its directory
-//!   was synced.
-//! - **Fail to sync, once.** The system then may take for clean what it never wrote: the next sync
-//!   succeeds, a read shows the data, and a power loss takes it all the same. So a log that failed is
-//!   poisoned, and what is read at open is written again before it is called durable.
-//! - **Rot, drop a write, or put it elsewhere.** Seen by checksums that cover what, and where.
+//! # Failure model
+//! - **Unsynced data is lost.** Data that was written but not synced is only in memory. A power loss can drop any part
+//!   of it, not just a suffix: the end of a write may survive without the beginning.
+//! - **Directory changes are lost.** Creating, renaming or removing a file is durable only after the directory is
+//!   synced.
+//! - **A sync fails once.** The OS may then mark unwritten pages as clean. The next sync succeeds and reads return the
+//!   data, but a power loss still drops it. A log is therefore poisoned after a failure, and recovery rewrites the last
+//!   data that it reads before treating that data as durable.
+//! - **Bit rot, lost writes and misdirected writes.** These are detected by checksums that cover both the data and its
+//!   location.
 //!
-//! The hard part is to tell the first from the last when a log is opened. To cut off what was never
-//! called durable is right; to cut off what was, because one bit of it flipped, loses acknowledged
-//! data without a word. To refuse whatever looks odd would be safe, and a nuisance after every power
-//! loss.
+//! The hard part of recovery is to distinguish the first case from the last. Truncating data that was never reported
+//! durable is correct. Truncating durable data because of a flipped bit silently loses acknowledged writes. Rejecting
+//! every damaged log would be safe, but would require manual repair after every power loss.
 //!
-//! # How it tells them apart
+//! # Torn writes and corruption
 //! ```text
-//!  segment-1                          segment-2: begun when segment-1 was durable, says where it ends
+//!  segment-1                          segment-2: created after segment-1 is durable, stores its end
 //! ┌────────┬───────┬───────┬──────┐  ┌────────┬───────┬───────┬───────┬─ ─ ─ ─ ─ ┐
-//! │ header │ start │ batch │ seal │  │ header │ start │ batch │ batch │  zeroes   
+//! │ header │ start │ batch │ seal │  │ header │ start │ batch │ batch │  zeroes
 //! │        │ head  │ 1 2 3 │      │  │        │ head  │ 4 5   │ 6     │          │
 //! └────────┴───────┴───────┴──────┘  └────────┴───────┴───────┴───────┴─ ─ ─ ─ ─ ┘
-//!                                                       ▲ "all before me was durable when I was
-//!                                                          written": proves 4 5, not itself
+//!                                                       ▲ records that all earlier data was durable:
+//!                                                          proves 4 5, but not itself
 //! ```
-//! All records of one sync are one *batch* under one checksum, and it says up to where the segment was
-//! durable when it was written. Damage is a torn write if no sound batch and no segment proves that
-//! its place was durable; otherwise it is corruption. `FORMAT.md` has each byte, and each proof.
+//!
+//! The records of one sync form a *batch* with a single checksum. Each batch also stores the offset up to which the
+//! segment was durable when the batch was written. Damage is corruption if a valid later batch or a later segment
+//! proves that the damaged location was durable. Otherwise it is a torn write. `FORMAT.md` specifies the byte layout
+//! and these proofs.
 //!
 //! # The head
-//! What must outlive compaction, a vote say, is set as the *head*: it is ordered with the records, and
-//! every segment begins with the head as it was then. So old segments can go, whatever they held.
+//! The *head* is a small value for state that must survive compaction, such as a Raft vote. Updates to the head are
+//! ordered with the records, and every segment starts with a copy of the current head. Old segments can therefore be
+//! deleted without losing the head.
 //!
-//! # What it promises
-//! 1. What [`Wal::sync`] has returned for survives every crash and power loss.
-//! 2. What was not synced is there up to the end of some batch, in order, or not at all.
-//! 3. Nothing is read that was not appended.
-//! 4. Damage to what is proven to be durable is refused, by file and offset, and nothing is changed,
-//!    unless [`OnCorruption::Truncate`] was asked for, which tells what is lost.
+//! # Guarantees
+//! 1. Once [`Wal::sync`] has returned successfully, the records survive any crash or power loss.
+//! 2. Unsynced records are either lost, or recovered in order up to a batch boundary.
+//! 3. Recovery never returns a record that was not appended.
+//! 4. If data that is proven to be durable is damaged, opening fails with the file name and offset, and changes
+//!    nothing. With [`OnCorruption::Truncate`], opening instead discards the data and reports the loss.
 //!
-//! # What it does not promise
-//! - To notice that a disk lost the last batches after it had reported them durable, if the process
-//!   died right then: nothing on the disk proves the very last one, and what proves those before it
-//!   may share a page of 4 KiB with them. [`Wal::close`], and the next open, write what proves all
-//!   on another page, if the disk has buffer.
-//! - To survive a sector that is garbled because a neighbour on it was written; but see
-//!   [`Options::align`].
-//! - Secrecy, or that someone who can write to the files is noticed: checksums are no signatures.
+//! # Limitations
+//! - If the disk loses the last batches after reporting them durable, and the process crashed right after writing them,
+//!   the loss may go undetected. Nothing on the disk proves that the last batch was durable, and the proof for the
+//!   preceding batches may share a 4 KiB page with them. [`Wal::close`] and the next open write a proof for all batches
+//!   to a separate page, unless the disk is full.
+//! - The log does not survive a sector being garbled by a write to adjacent bytes in that sector. See
+//!   [`Options::align`] for a mitigation.
+//! - There is no encryption or tamper detection. The checksums are not signatures.
 //!
-//! # What it costs
-//! A sync is one write of the batch that returns when the disk has it (on ext4 and xfs past the page cache,
-//! with `O_DIRECT` and `O_DSYNC`; otherwise `fdatasync` follows), to a file that has its size already: the next
-//! segment is written over one that is not needed any more, or over a file of zeroes, which another
-//! thread makes while this segment is filled. When a segment is full the sync that begins the next takes
-//! four syncs more, once in 32 MiB.
+//! # Performance
+//! A sync is a single write of the batch that returns once the data is on the disk. On ext4 and xfs, the write bypasses
+//! the page cache with `O_DIRECT` and `O_DSYNC`. Elsewhere, it is followed by `fdatasync`.
+//!
+//! Segment files are preallocated. A new segment overwrites either an obsolete segment, or a zero-filled file that a
+//! background thread prepares while the current segment fills up. Starting a new segment costs four additional syncs,
+//! once per 32 MiB.
 
 mod background;
+mod compat;
 mod error;
 mod files;
 mod format;
@@ -95,9 +101,8 @@ mod segment_pool;
 mod wal;
 
 pub use background::BackgroundJob;
-/// The name of [`BackgroundJob`] in earlier releases.
 #[doc(hidden)]
-pub use background::BackgroundJob as Beside;
+pub use compat::Beside;
 pub use error::{AppendError, Corrupt, OpenError, OptionsError, Poisoned, SyncError};
 pub use files::{Files, Os, OsFile, OsLock};
 #[cfg(feature = "sim")]
@@ -109,3 +114,8 @@ pub use options::{OnCorruption, Options};
 pub use recovery::{Recovered, Replay, Torn};
 pub use segment::{LOCK as LOCK_FILE, segment_name};
 pub use wal::Wal;
+
+/// Runs the README's examples as doctests.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -1,47 +1,47 @@
-//! Bugs to plant on purpose, so that the tests of this crate can be tested.
+//! Planted bugs, used to check that this crate's tests detect real faults.
 //!
-//! Without the feature `mutants` every question [`Planted::is`] is a constant no.
+//! Without the `mutants` feature, [`Planted::is`] always returns `false`.
 
 /// A bug that can be planted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 #[cfg_attr(not(feature = "mutants"), expect(unreachable_pub, reason = "public with the feature"))]
 pub enum Mutant {
-    /// Records are called durable when they are written, not when they are synced.
+    /// Records are reported durable after the write, without a sync.
     AcksBeforeSync,
-    /// A new segment is written to before its name is safe.
+    /// A new segment is written to before its directory entry is durable.
     SkipsDirSync,
-    /// What a checksum says is not heeded.
+    /// Checksums are not verified.
     IgnoresChecksum,
-    /// Damage in the last segment is taken for its end, whatever follows.
+    /// Damage in the last segment is treated as the end of the log, even if later frames prove corruption.
     CutsInTheMiddle,
-    /// A torn tail is stepped over, not cut off.
+    /// A torn tail is skipped instead of being erased.
     KeepsTornTail,
-    /// The last record's number is given again after the log was opened.
+    /// The last record's sequence number is reused after the log is reopened.
     ReusesSequence,
-    /// What an earlier life of a segment's file holds is taken for this segment's.
+    /// Stale frames in a recycled file are read as part of the current segment.
     RecycledRecordsRead,
-    /// A file of unknown content is taken for one of zeroes when it becomes a segment.
+    /// A spare file with unknown contents is treated as zero-filled when it becomes a segment.
     TakesSparesForNew,
-    /// The segment that holds the first record to be kept is dropped too.
+    /// Compaction also drops the segment that holds the first record to keep.
     CompactsTooMuch,
-    /// After a failed sync the log goes on, and the next sync reports success.
+    /// A failed sync does not poison the log, and the next sync reports success.
     RetriesFailedSync,
-    /// What is read at open is taken for durable, though it may be in the page cache only.
+    /// Data read during recovery is treated as durable, although it may exist only in the page cache.
     TrustsPageCache,
-    /// A new segment does not repeat the head.
+    /// A new segment does not start with a copy of the head.
     ForgetsHead,
-    /// Dropped segments are not recorded, so that a missing first one is taken for a dropped one.
+    /// Compaction does not record the oldest needed segment, so the loss of the first segment goes undetected.
     ForgetsFloor,
-    /// A full segment does not say that another follows.
+    /// A full segment is not sealed, so nothing records that a next segment exists.
     ForgetsSeal,
     /// Segments are dropped newest first.
     DropsNewestFirst,
-    /// Two may have the log open.
+    /// The directory is not locked, so two owners can open the log at the same time.
     SkipsLock,
 }
 
 impl Mutant {
-    /// All of them.
+    /// All bugs that can be planted.
     #[cfg(feature = "mutants")]
     pub const ALL: [Self; 16] = [
         Self::AcksBeforeSync,
@@ -63,7 +63,7 @@ impl Mutant {
     ];
 }
 
-/// Which bug is planted, if any.
+/// The planted bug, if any.
 #[cfg(feature = "mutants")]
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Planted(Option<Mutant>);
@@ -79,7 +79,7 @@ impl Planted {
     }
 }
 
-/// No bug is planted, nor can one be.
+/// A placeholder for builds in which no bug can be planted.
 #[cfg(not(feature = "mutants"))]
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Planted(());

@@ -1,4 +1,4 @@
-//! How a log is kept.
+//! The configuration of a log.
 
 #[cfg(feature = "mutants")]
 use crate::Mutant;
@@ -6,7 +6,7 @@ use crate::OptionsError;
 use crate::format;
 use crate::mutants::Planted;
 
-/// How a log is kept. The defaults are safe, and made for entries of some hundred bytes.
+/// The configuration of a log. The defaults are safe, and tuned for records of a few hundred bytes.
 #[derive(Clone, Debug)]
 pub struct Options {
     segment_bytes: u64,
@@ -20,16 +20,17 @@ pub struct Options {
     pub(crate) planted: Planted,
 }
 
-/// What to do when durable records turn out to be damaged.
+/// The action to take when recovery finds that durable records are damaged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum OnCorruption {
-    /// Open nothing, change nothing, name the file and the offset.
+    /// Fails with an error that names the file and the offset. The log is not changed.
     #[default]
     Refuse,
-    /// Give up all from the damage on, for good, and tell what that was: see
-    /// [`Recovered::gaps`](crate::Recovered::gaps). The head may fall back to an earlier one too.
-    /// **Who has promised something that the log was to remember must not go on as if nothing had
-    /// happened**: a raft node may have voted in what is lost.
+    /// Permanently discards everything from the damage onwards, and reports the lost records in
+    /// [`Recovered::gaps`](crate::Recovered::gaps). The head may also revert to an earlier value.
+    ///
+    /// **An application that made promises based on the lost records must not continue as if nothing had happened.**
+    /// For example, a Raft node may have lost a vote.
     Truncate,
 }
 
@@ -50,73 +51,79 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The next segment is begun when this one would get longer than so many bytes, or would have to
-    /// grow while a [spare](Self::spares_max) lies ready. A batch that does not fit into any segment
-    /// gets a longer one. Default 32 MiB; 4 KiB to 4 GiB.
+    /// Sets the target size of a segment. The default is 32 MiB, and the valid range is 4 KiB to 4 GiB.
+    ///
+    /// A new segment is started when the current segment would exceed this size, or would have to grow while a
+    /// [spare](Self::spares_max) is ready. A batch that is larger than this size gets an oversized segment.
     #[must_use]
     pub fn segment_bytes(mut self, bytes: u64) -> Self {
         self.segment_bytes = bytes;
         self
     }
 
-    /// The longest record. Default 16 MiB; 1 byte to 1 GiB.
+    /// Sets the maximum length of a record. The default is 16 MiB, and the valid range is 1 byte to 1 GiB.
     #[must_use]
     pub fn record_bytes_max(mut self, bytes: usize) -> Self {
         self.record_bytes_max = bytes;
         self
     }
 
-    /// How much may wait for a sync: this bounds the memory that the log uses, here and when it is
-    /// opened. Default 256 MiB; at least the longest record and 64 KiB, at most 2 GiB.
+    /// Sets the maximum amount of unsynced data. This bounds the log's memory use, both when appending and during
+    /// recovery.
+    ///
+    /// The default is 256 MiB. The value must be at least 64 KiB, large enough for the longest record and its 4-byte
+    /// length prefix, and at most 2 GiB.
     #[must_use]
     pub fn batch_bytes_max(mut self, bytes: usize) -> Self {
         self.batch_bytes_max = bytes;
         self
     }
 
-    /// Files begin with so many bytes of zeroes and, where no [spare](Self::spares_max) is ready or
-    /// being made, grow by so many at a time, so that a sync in between changes no metadata: it is
-    /// faster by a third and more where that was measured. Zero for growing with each batch, and for
-    /// making no spares. Default 4 MiB; at most 1 GiB.
+    /// Sets the preallocation step. The default is 4 MiB, and the maximum is 1 GiB.
+    ///
+    /// A new file starts with this many zero bytes, and grows by this amount whenever it is full and no
+    /// [spare](Self::spares_max) is ready or being prepared. Syncs in between change no file metadata, which made them
+    /// at least a third faster in measurements. With zero, files grow with each batch and no spares are prepared.
     #[must_use]
     pub fn prepare_bytes(mut self, bytes: u64) -> Self {
         self.prepare_bytes = bytes;
         self
     }
 
-    /// Every batch begins at a multiple of so many bytes, a power of two from 8 to 4096. Default 8:
-    /// a batch may share a sector with an earlier one, which is safe on a disk that writes a sector
-    /// whole or not at all. Where a sector may be garbled by a power loss, 4096 keeps the damage away from what
-    /// was durable, since whole pages are written; it costs space. One exception: when a log is opened after a
-    /// crash, its last batch is written again in its place. If the power fails just then and garbles it, that batch
-    /// is lost.
+    /// Sets the alignment of batches, which must be a power of two from 8 to 4096. The default is 8.
     ///
-    /// A segment keeps what it began with; the next one takes what is set now.
+    /// With the default, a batch may share a sector with an earlier batch. This is safe on a disk that writes sectors
+    /// atomically. If a power loss can garble a sector, use 4096. The OS writes whole pages, so this keeps the damage
+    /// away from durable data, at the cost of disk space. There is one exception: recovery after a crash rewrites the
+    /// last batch in place. If the power fails at that moment and garbles the batch, the batch is lost.
+    ///
+    /// An existing segment keeps its alignment. A changed value applies from the next segment.
     #[must_use]
     pub fn align(mut self, bytes: u32) -> Self {
         self.align = bytes;
         self
     }
 
-    /// How many segments that are not needed any more are kept to be written over, which saves writing
-    /// zeroes first. If there is none of these when half of what is prepared is written, one of as many
-    /// zeroes as a segment has bytes is made beside the log, by another thread. Zero for neither.
-    /// Default 2.
+    /// Sets the maximum number of spares. A spare is an obsolete segment file that is kept for reuse, which avoids
+    /// zero-filling a new file. The default is 2.
+    ///
+    /// If there is no spare when half of the preallocated space is used, a background thread creates a zero-filled file
+    /// of the size of a segment. Zero disables both reuse and background creation.
     #[must_use]
     pub fn spares_max(mut self, count: usize) -> Self {
         self.spares_max = count;
         self
     }
 
-    /// Whether a log is begun where there is none. Default yes. Who knows that there was one says no,
-    /// and is told of a log that was wiped.
+    /// Sets whether to create the log if it does not exist. The default is `true`. Pass `false` if the log is known to
+    /// exist, so that a wiped disk is reported as an error.
     #[must_use]
     pub fn create(mut self, create: bool) -> Self {
         self.create = create;
         self
     }
 
-    /// What to do about corruption. Default [`OnCorruption::Refuse`].
+    /// Sets the action to take on corruption. The default is [`OnCorruption::Refuse`].
     #[must_use]
     pub fn on_corruption(mut self, what: OnCorruption) -> Self {
         self.on_corruption = what;
@@ -141,7 +148,7 @@ impl Options {
         }
         let batch_min = (64 << 10).max(self.record_bytes_max + format::ITEM_LEN);
         if !(batch_min..=2 << 30).contains(&self.batch_bytes_max) {
-            let expected = "the longest record and 64 KiB, to 2 GiB";
+            let expected = "64 KiB to 2 GiB, and at least record_bytes_max + 4";
             return refuse("batch_bytes_max", self.batch_bytes_max as u64, expected);
         }
         if self.prepare_bytes > 1 << 30 {

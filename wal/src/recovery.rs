@@ -1,8 +1,10 @@
-//! Recovery: what a log holds when it is opened, and what may be done about damage.
+//! Recovery: reads a log when it is opened, and classifies any damage.
 //!
-//! **Damage at a place is a torn write if nothing proves that the place was durable**; it is
-//! corruption if something does: a sound frame further on that was written when all before it was
-//! durable, or a later segment, or that segments get their names with a durable beginning.
+//! **Damage is a torn write if nothing proves that the damaged location was durable.** Otherwise it is corruption.
+//! There are three kinds of proof:
+//! - a valid later frame that was written after the location became durable,
+//! - a later segment,
+//! - for the start of a segment, the file name, which is assigned only after the start is durable.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -16,65 +18,68 @@ use crate::mutants::Mutant;
 use crate::options::Options;
 use crate::segment::{Active, NoFrame, Reader, segment_name};
 
-/// What a log is made of, one after the other.
+/// An item that is replayed, in log order, when a log is opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Replay<'a> {
-    /// The head, as [`Wal::set_head`](crate::Wal::set_head) left it at this point. The first one
-    /// comes before all records that follow it, even if the records before it are gone.
+    /// The value of the head at this point in the log, as set by [`Wal::set_head`](crate::Wal::set_head). A head that
+    /// was set before the oldest remaining record is replayed first, even if the records before it were compacted away.
     Head(&'a [u8]),
     /// A record.
     Record {
-        /// Its number.
+        /// The sequence number of the record.
         sequence: Sequence,
-        /// What was appended.
+        /// The contents of the record.
         bytes: &'a [u8],
     },
 }
 
-/// What was found when a log was opened.
+/// The result of recovery, returned when a log is opened.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Recovered {
-    /// The number of the first record that was shown, or would have been. If a compaction was cut
-    /// short these are more than [`Wal::first_kept`](crate::Wal::first_kept) says: it is finished now.
+    /// The sequence number of the first replayed record, or of the next record if the log is empty. This may be lower
+    /// than [`Wal::first_kept`](crate::Wal::first_kept), because opening completes an interrupted compaction after the
+    /// replay.
     pub first: Sequence,
-    /// The number that the next record will get.
+    /// The sequence number that the next record will get.
     pub next: Sequence,
-    /// The head as it was set last; none if it never was.
+    /// The latest value of the head, or `None` if the head was never set.
     pub head: Option<Vec<u8>>,
-    /// The end of a write that was never finished, which was cut off.
+    /// The torn write that was removed from the end of the log, if any.
     pub torn: Option<Torn>,
-    /// Records that were given up because they were corrupt
-    /// ([`OnCorruption::Truncate`](crate::OnCorruption::Truncate)), now or at an earlier open, by their numbers; the
-    /// heads between them are lost, too. A gap with two equal ends lost no record that is known of. Stays until
-    /// compaction drops the segment.
+    /// The sequence numbers of corrupt records that were discarded
+    /// ([`OnCorruption::Truncate`](crate::OnCorruption::Truncate)) by this open or an earlier open. Head updates
+    /// between those records are lost too. An empty range means that no record is known to be lost. A gap is reported
+    /// until compaction drops its segment.
     pub gaps: Vec<Range<Sequence>>,
-    /// What was corrupt, if something was given up just now.
+    /// The corruption that caused this open to discard data, if any.
     pub corrupt: Option<Corrupt>,
 }
 
-/// What was left of a write that was never finished. None of it was ever called durable, unless the
-/// disk lost the last batches before a crash, which shared a page of 4 KiB: nothing proves those
-/// until [`Wal::close`](crate::Wal::close).
+/// The remains of an unfinished write.
+///
+/// This data was never reported durable, with one exception: the disk may have lost the last batches before a crash, if
+/// they shared a 4 KiB page. Nothing proves that those batches were durable until [`Wal::close`](crate::Wal::close) is
+/// called.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Torn {
-    /// In which file.
+    /// The name of the segment file.
     pub file: String,
-    /// From which byte on.
+    /// The byte offset at which the torn write starts.
     pub offset: u64,
-    /// How many bytes there were up to the last one that is not zero.
+    /// The length of the torn write, up to the last non-zero byte.
     pub bytes: u64,
 }
 
-/// What is known of a log after it was read.
+/// The state of a log after recovery.
 pub(crate) struct Found<T> {
     pub(crate) recovered: Recovered,
     pub(crate) active: Active<T>,
-    /// The segments before it, oldest first, each with the number of its first record.
+    /// The segments before the active segment, oldest first, each with the sequence number of its first record.
     pub(crate) older: VecDeque<(u64, Sequence)>,
     pub(crate) floor: u64,
 }
 
-/// Where a segment must end, as the next one says.
+/// The expected end of a segment, according to the next segment's header.
 #[derive(Clone, Copy)]
 struct Limit {
     end: u64,
@@ -82,19 +87,20 @@ struct Limit {
     first: Sequence,
 }
 
-/// Where reading a segment stopped.
+/// The position at which reading a segment stopped, and the reason.
 pub(crate) struct Stop {
-    /// Where the next frame would begin.
+    /// The offset at which the next frame would begin.
     pub(crate) at: u64,
-    /// The last sound frame.
+    /// The last valid frame.
     pub(crate) last: FrameHeader,
     pub(crate) why: Why,
 }
 
 pub(crate) enum Why {
-    /// It is all there, as the next segment says.
+    /// The segment is complete, according to the next segment's header.
     Whole,
-    /// Nothing follows that was ever durable; what is to be wiped ends here.
+    /// The end of the log: no later data was ever durable. `wipe` is the end of the region to erase, if any, and `torn`
+    /// is its length.
     End {
         wipe: Option<u64>,
         torn: u64,
@@ -107,7 +113,7 @@ pub(crate) struct Recovery<'a, F: Files, V> {
     pub(crate) options: &'a Options,
     pub(crate) visit: V,
     pub(crate) log: u64,
-    /// The number that the next record must have.
+    /// The sequence number that the next record must have.
     pub(crate) expected: Sequence,
     pub(crate) floor: u64,
     pub(crate) recovered: Recovered,
@@ -134,7 +140,8 @@ impl<'a, F: Files, V: FnMut(Replay<'_>)> Recovery<'a, F, V> {
         !self.options.planted.is(Mutant::IgnoresChecksum)
     }
 
-    /// Reads segments `ids`, ascending and at least one; then cuts, repairs and proves its end.
+    /// Replays the segments `ids`, which must be sorted and non-empty. Then repairs the end of the log and marks it as
+    /// durable.
     pub(crate) fn run(mut self, ids: &[u64]) -> Result<Found<F::File>, OpenError> {
         let (headers, trouble) = self.headers(ids)?;
         if let Some(trouble) = &trouble
@@ -177,13 +184,15 @@ impl<'a, F: Files, V: FnMut(Replay<'_>)> Recovery<'a, F, V> {
         }
     }
 
-    /// The headers of all segments up to the first that is missing or has none, and that one.
+    /// Reads the segment headers up to the first segment that is missing or has an invalid header. Returns the valid
+    /// headers and that problem, if any.
     fn headers(&mut self, ids: &[u64]) -> Result<(Vec<SegmentHeader>, Option<Corrupt>), OpenError> {
         let mut headers: Vec<SegmentHeader> = Vec::new();
         for (place, &id) in ids.iter().enumerate() {
             let due = ids[0] + place as u64;
             if id != due {
-                let problem = format!("it is missing, expected it before {}", segment_name(id));
+                let problem =
+                    format!("the file is missing, expected it before {}", segment_name(id));
                 return Ok((headers, Some(corrupt(segment_name(due), 0, problem))));
             }
             match self.header(id, headers.last())? {
@@ -214,16 +223,16 @@ impl<'a, F: Files, V: FnMut(Replay<'_>)> Recovery<'a, F, V> {
             Err(HeaderProblem::Bad(problem)) => return Ok(Err(problem.to_owned())),
         };
         if header.segment != id {
-            let problem = format!("it is segment {}, expected {id} by its name", header.segment);
+            let problem = format!("the header is for segment {}, expected {id}", header.segment);
             return Ok(Err(problem));
         }
         if let Some(previous) = previous {
             if header.log != previous.log {
-                return Ok(Err("it is of another log, expected one log in a directory".into()));
+                return Ok(Err("it belongs to another log, expected one log per directory".into()));
             }
             if header.first < previous.first {
                 return Ok(Err(format!(
-                    "it begins with {}, expected at least {}",
+                    "the first record is {}, expected at least {}",
                     header.first, previous.first
                 )));
             }
@@ -231,7 +240,7 @@ impl<'a, F: Files, V: FnMut(Replay<'_>)> Recovery<'a, F, V> {
         Ok(Ok(header))
     }
 
-    /// Reads one segment and shows what is in it. An error is damage where it begins.
+    /// Reads and replays one segment. The inner error means that the start of the segment is damaged.
     fn segment(
         &mut self,
         header: &SegmentHeader,
@@ -264,7 +273,7 @@ impl<'a, F: Files, V: FnMut(Replay<'_>)> Recovery<'a, F, V> {
                 let why = corrupt(
                     segment_name(header.segment + 1),
                     0,
-                    format!("it is missing, expected it because {name} says that it follows"),
+                    format!("the file is missing, expected it because {name} is sealed"),
                 );
                 let Some(last) = last else { return Ok(Err(why)) };
                 return Ok(Ok(Stop { at, last, why: Why::Corrupt(why) }));
@@ -284,7 +293,7 @@ impl<'a, F: Files, V: FnMut(Replay<'_>)> Recovery<'a, F, V> {
         any || (frame.segment == header.segment && frame.offset == at)
     }
 
-    /// The segment goes as far as the next one says, or further.
+    /// Checks that a segment, which has reached or passed `limit`, ends exactly as the next segment's header specifies.
     fn limited(&self, header: &SegmentHeader, last: FrameHeader, limit: Limit, at: u64) -> Stop {
         let whole = last.end() == limit.end
             && (last.checksum == limit.checksum || !self.heed())
@@ -294,7 +303,7 @@ impl<'a, F: Files, V: FnMut(Replay<'_>)> Recovery<'a, F, V> {
             Why::Whole
         } else {
             let problem = format!(
-                "it ends at byte {} before {}, expected byte {} and {} as the next segment says",
+                "the segment ends at byte {} before {}, expected byte {} and {} according to the next segment",
                 last.end(),
                 self.expected,
                 limit.end,
@@ -305,7 +314,7 @@ impl<'a, F: Files, V: FnMut(Replay<'_>)> Recovery<'a, F, V> {
         Stop { at, last, why }
     }
 
-    /// There is no frame of this segment at `at`: its end, or corruption?
+    /// Decides whether the lack of a valid frame of this segment at `at` is the end of the log or corruption.
     fn unsound(
         &mut self,
         reader: &mut Reader<F::File>,
@@ -315,7 +324,7 @@ impl<'a, F: Files, V: FnMut(Replay<'_>)> Recovery<'a, F, V> {
         proven: bool,
     ) -> Result<Why, OpenError> {
         let name = segment_name(header.segment);
-        // Whatever the rest says: another time it may be read.
+        // Never treat an unreadable region as torn, because a later read may succeed.
         if let Err(NoFrame::Unreadable(place)) = found {
             return Ok(Why::Corrupt(corrupt(name, place, UNREADABLE)));
         }
@@ -323,21 +332,21 @@ impl<'a, F: Files, V: FnMut(Replay<'_>)> Recovery<'a, F, V> {
             Err(no) => no.problem().to_owned(),
             Ok(frame) if header.recycled && frame.segment < header.segment => {
                 format!(
-                    "a frame of segment {}, which had this file before, is there",
+                    "found a stale frame of segment {}, which used this file before",
                     frame.segment
                 )
             }
             Ok(frame) => {
-                // Sound, but written for another place: no torn write leaves that.
+                // The frame is valid but belongs to another location. A torn write cannot cause this.
                 let problem = format!(
-                    "the frame there is of segment {} at byte {}, expected one of this place",
+                    "the frame belongs to segment {} at byte {}, expected a frame for this location",
                     frame.segment, frame.offset
                 );
                 return Ok(Why::Corrupt(corrupt(name, at, problem)));
             }
         };
         if proven {
-            problem.push_str(", expected a sound one: it was durable before a later write");
+            problem.push_str(", expected a valid frame: a later write proves it was durable");
             return Ok(Why::Corrupt(corrupt(name, at, problem)));
         }
         let after = reader.after_damage(self.files, at, self.log, header.segment)?;
@@ -345,15 +354,15 @@ impl<'a, F: Files, V: FnMut(Replay<'_>)> Recovery<'a, F, V> {
             && !self.options.planted.is(Mutant::CutsInTheMiddle)
         {
             problem.push_str(&format!(
-                ", expected a sound one: the frame at byte {proof} shows that it was durable"
+                ", expected a valid frame: the frame at byte {proof} proves it was durable"
             ));
             return Ok(Why::Corrupt(corrupt(name, at, problem)));
         }
-        // What proves it may stand there.
+        // The unreadable pages may contain the proof that `at` was durable.
         if let Some(pages) = after.unreadable {
             return Ok(Why::Corrupt(corrupt(name, pages.start, UNREADABLE)));
         }
-        // In a file that was used before, whatever is not ours may be from then.
+        // In a recycled file, anything that is not a frame of this segment may be stale data.
         let used = match found {
             _ if !header.recycled => after.used,
             Err(NoFrame::Checksum) => {
@@ -366,7 +375,7 @@ impl<'a, F: Files, V: FnMut(Replay<'_>)> Recovery<'a, F, V> {
         Ok(Why::End { wipe, torn: used - at })
     }
 
-    /// Checks what a sound frame says, and hands out what is in it.
+    /// Validates the contents of a frame with a correct checksum, and replays its items.
     fn show(
         &mut self,
         reader: &mut Reader<F::File>,
@@ -377,7 +386,7 @@ impl<'a, F: Files, V: FnMut(Replay<'_>)> Recovery<'a, F, V> {
     ) -> Result<Result<(), String>, OpenError> {
         let mut body = reader.body(self.files, frame, at)?;
         if frame.durable > at {
-            return Ok(Err("the frame there claims that bytes after it are durable".into()));
+            return Ok(Err("the frame claims that bytes after it are durable".into()));
         }
         if opening != (frame.kind == Kind::Start) {
             return Ok(Err("a frame is out of order, expected one `Start`, at the start".into()));
@@ -385,7 +394,7 @@ impl<'a, F: Files, V: FnMut(Replay<'_>)> Recovery<'a, F, V> {
         if frame.kind == Kind::Gap {
             let Some(from) = body.first_chunk::<8>().filter(|_| frame.first >= self.expected)
             else {
-                return Ok(Err("a gap is malformed, expected where it begins".into()));
+                return Ok(Err("malformed gap frame, expected the first lost record".into()));
             };
             let from = Sequence::new(u64::from_le_bytes(*from));
             self.recovered.gaps.push(from..frame.first);
@@ -395,7 +404,7 @@ impl<'a, F: Files, V: FnMut(Replay<'_>)> Recovery<'a, F, V> {
         }
         if frame.first != self.expected {
             return Ok(Err(format!(
-                "the frame there begins with {}, expected {}",
+                "the frame's first record is {}, expected {}",
                 frame.first, self.expected
             )));
         }
@@ -413,12 +422,12 @@ impl<'a, F: Files, V: FnMut(Replay<'_>)> Recovery<'a, F, V> {
                     }
                 }
                 None => {
-                    return Ok(Err("the frame there is malformed, expected whole items".into()));
+                    return Ok(Err("the frame is malformed, expected complete items".into()));
                 }
             }
         }
         if sequence != frame.next_sequence() {
-            return Ok(Err("the frame there has another number of records than it says".into()));
+            return Ok(Err("the frame's record count does not match its header".into()));
         }
         if opening && frame.body == 0 {
             self.recovered.head = None;
@@ -432,15 +441,16 @@ impl<'a, F: Files, V: FnMut(Replay<'_>)> Recovery<'a, F, V> {
         if oldest <= self.floor || self.options.planted.is(Mutant::ForgetsFloor) {
             return None;
         }
-        let problem = format!("it is missing, expected it as the oldest, not {oldest}");
+        let problem =
+            format!("the file is missing, expected it as the oldest segment, not {oldest}");
         Some(corrupt(segment_name(self.floor), 0, problem))
     }
 }
 
-/// Damage to how a segment begins is never taken for a torn write.
+/// Extracts the corruption from `why`. Damage at the start of a segment is never a torn write.
 fn must_be_corrupt(why: Why) -> Corrupt {
     match why {
         Why::Corrupt(corrupt) => corrupt,
-        Why::Whole | Why::End { .. } => unreachable!("how a segment begins is proven by its name"),
+        Why::Whole | Why::End { .. } => unreachable!("the start of a segment is always durable"),
     }
 }

@@ -1,5 +1,5 @@
-//! Repairs a log after it was read: cuts torn tails, makes the rest durable, and gives up what is corrupt if the options
-//! say so.
+//! Repairs a log after replay: erases a torn tail, makes the remaining data durable, and discards corrupt data if the
+//! options allow it.
 
 use crate::error::{Corrupt, Failed, Naming as _, OpenError};
 use crate::files::{Files, PAGE};
@@ -8,11 +8,12 @@ use crate::mutants::Mutant;
 use crate::recovery::{Found, Recovery, Replay, Stop, Torn, Why};
 use crate::segment::{self, Active, Reader, is_unreadable, segment_name};
 
-/// The length of a gap's frame, in bytes.
+/// The length of a gap frame, in bytes.
 const GAP_LEN: u64 = FRAME_LEN as u64 + 8;
 
 impl<F: Files, V: FnMut(Replay<'_>)> Recovery<'_, F, V> {
-    /// Cuts a torn tail, if there is one: nothing else is wrong.
+    /// Completes recovery of a log without corruption. Erases the torn tail, if any, and makes the remaining data
+    /// durable.
     pub(crate) fn repair_tail(
         mut self,
         headers: &[SegmentHeader],
@@ -49,14 +50,14 @@ impl<F: Files, V: FnMut(Replay<'_>)> Recovery<'_, F, V> {
     ) -> Result<Active<F::File>, OpenError> {
         let name = segment_name(header.segment);
         let file = self.files.open(&name).or_failed("open", &name)?;
-        let prepared = self.files.len(&file).or_failed("measure", &name)?;
+        let prepared = self.files.len(&file).or_failed("stat", &name)?;
         let (end, checksum) = (stop.last.end(), stop.last.checksum);
         let proven = if is_proven(&stop.last) { end } else { 0 };
         Ok(Active { file, name, header: *header, end, checksum, proven, prepared })
     }
 
-    /// The process may have died before it could write that the last segment follows, or before
-    /// that was durable: what is read of it may be in the page cache only.
+    /// Rewrites the seal of the second-to-last segment. The process may have crashed before the seal was written or
+    /// synced, so even a readable seal may exist only in the page cache.
     fn seal_previous(
         &mut self,
         headers: &[SegmentHeader],
@@ -68,16 +69,15 @@ impl<F: Files, V: FnMut(Replay<'_>)> Recovery<'_, F, V> {
         }
         let mut active = self.activate(header, stop)?;
         match write_frame(self.files, &mut active, Kind::Seal, next.first, self.floor, &[]) {
-            // Logs were once kept without room for it; or its page is bad. The next open tries again.
+            // Earlier releases reserved no space for the seal, or the seal's page may be bad. The next open retries.
             Err(failed) if failed.is_full() => Ok(()),
             Err(failed) if failed.action == "write" && is_unreadable(&failed.source) => Ok(()),
             other => Ok(other?),
         }
     }
 
-    /// What was read last may be in the page cache only: after a crash of the process because it was
-    /// not synced yet; after a failed sync because the system takes it for clean. So it is written
-    /// again and synced, before a mark after it calls it durable.
+    /// Rewrites and syncs the last frame, before a mark declares it durable. The frame may exist only in the page
+    /// cache, either because the process crashed before the sync, or because a failed sync marked the pages as clean.
     fn write_again(&mut self, active: &Active<F::File>, stop: &Stop) -> Result<(), OpenError> {
         let from = stop.last.durable;
         let len = (stop.last.end() - from) as usize;
@@ -89,8 +89,8 @@ impl<F: Files, V: FnMut(Replay<'_>)> Recovery<'_, F, V> {
         Ok(())
     }
 
-    /// Gives up all from the damage on. A crash in between leaves a log that is still refused and can
-    /// be repaired again, or one that tells of the gap.
+    /// Discards everything from the damage onwards. After a crash during the repair, the log is either still corrupt
+    /// and can be repaired again, or it reports the gap.
     pub(crate) fn repair(
         mut self,
         ids: &[u64],
@@ -116,15 +116,15 @@ impl<F: Files, V: FnMut(Replay<'_>)> Recovery<'_, F, V> {
             }
         }
         self.write_again(&active, stop)?;
-        // What a lost frame said of the oldest segment is lost as well.
+        // The floor may have been recorded in a lost frame, so reset it to the oldest existing segment.
         self.floor = ids[0];
         self.expected = last.next();
-        // The gap is written over what may be all that proves the damage, a seal say, and may be torn
-        // itself. So a mark behind everything proves it first.
+        // The gap frame may overwrite the only proof of the corruption (such as a seal), and may itself be torn. Write
+        // a mark after all existing frames first, so that a proof remains.
         let kept_end = std::mem::replace(&mut active.end, end);
         write_frame(self.files, &mut active, Kind::Mark, self.expected, self.floor, &[])?;
         active.end = kept_end;
-        // Nor can a part of a page be written while the rest cannot be read.
+        // An unreadable page cannot be partially written, so overwrite such pages completely.
         if let Some(pages) = unreadable {
             wipe_out(self.files, &active, pages.start, pages.end)?;
         }
@@ -157,7 +157,7 @@ impl<F: Files, V: FnMut(Replay<'_>)> Recovery<'_, F, V> {
     }
 }
 
-/// Zeroes from `from` to `to`, durably: nothing of a torn write is left to be misread.
+/// Durably overwrites `from..to` with zeroes, so that no remains of a torn write can be misread later.
 fn wipe_out<F: Files>(
     files: &mut F,
     active: &Active<F::File>,
@@ -174,13 +174,13 @@ fn wipe_out<F: Files>(
     files.sync(&active.file).or_failed("sync", &active.name)
 }
 
-/// Whether the last frame is a mark that shares no page with what it proves.
+/// Returns `true` if `last` is a mark on a later page than the data that it proves durable.
 fn is_proven(last: &FrameHeader) -> bool {
     last.kind == Kind::Mark && last.offset >= last.durable.next_multiple_of(PAGE)
 }
 
-/// Writes that all of `active` is durable: marks, one after the other up to the first that shares no
-/// page with what was there. On a full disk there are none: what room is left is for a compaction.
+/// Records that all of `active` is durable, by writing consecutive marks until a mark starts on a later page than the
+/// existing data. Writes no marks if the disk is full, because the remaining space is reserved for compaction.
 pub(crate) fn prove<F: Files>(
     files: &mut F,
     active: &mut Active<F::File>,
@@ -213,7 +213,7 @@ pub(crate) fn prove<F: Files>(
     Ok(())
 }
 
-/// The header of a frame that is no batch, where the next frame of `active` begins.
+/// Builds the header of a frame without records, positioned at the end of `active`.
 fn bare<T>(
     active: &Active<T>,
     kind: Kind,
@@ -235,7 +235,7 @@ fn bare<T>(
     }
 }
 
-/// Writes a frame that is no batch where the next frame of `active` begins, and syncs it.
+/// Appends a frame without records to `active`, and syncs it.
 pub(crate) fn write_frame<F: Files>(
     files: &mut F,
     active: &mut Active<F::File>,

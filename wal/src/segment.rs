@@ -1,4 +1,4 @@
-//! Segments: the names of their files, how they are read, how one is begun.
+//! Naming, reading and creating segment files.
 
 use std::io;
 use std::ops::Range;
@@ -9,10 +9,10 @@ use crate::format::{self, FRAME_LEN, FrameHeader, HEADER_LEN, Kind, SegmentHeade
 
 /// The name of the file that is locked while a log is open.
 pub const LOCK: &str = "lock";
-/// A segment that is not finished yet.
+/// The temporary name of a segment that is being created.
 pub(crate) const NEXT: &str = "next.tmp";
 
-/// What a file in the directory of a log is.
+/// The parsed name of a file in a log's directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Name {
     Lock,
@@ -22,7 +22,7 @@ pub(crate) enum Name {
 }
 
 impl Name {
-    /// None for a file that is not ours.
+    /// Parses a file name. Returns `None` if the file does not belong to a log.
     pub(crate) fn parse(name: &str) -> Option<Self> {
         match name {
             LOCK => return Some(Self::Lock),
@@ -51,42 +51,42 @@ pub(crate) fn spare_name(id: u64) -> String {
     format!("spare-{id:020}")
 }
 
-/// How much is read at a time, in bytes.
+/// The size of a read, in bytes.
 const CHUNK: usize = 1 << 20;
 
-/// Reads a file through a window.
+/// A buffered reader that keeps a window of a file in memory.
 pub(crate) struct Reader<T> {
     file: T,
     pub(crate) name: String,
     pub(crate) len: u64,
     window: Vec<u8>,
-    /// Where the window begins, and how much of it is filled.
+    /// The file offset of the window. The first `filled` bytes of the window are valid.
     at: u64,
     filled: usize,
 }
 
-/// Why there is no frame at some place.
+/// The reason why there is no valid frame at an offset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum NoFrame {
-    /// Zeroes, or the end of the file.
+    /// The bytes are zero, or the file ends.
     Nothing,
-    /// Something else.
+    /// The bytes are not a frame header.
     Unknown,
-    /// A header that claims more than the file has.
+    /// The length in the header exceeds the rest of the file.
     Short,
     /// The checksum does not match.
     Checksum,
-    /// The disk does not read this byte.
+    /// The byte at this offset is unreadable.
     Unreadable(u64),
 }
 
 impl NoFrame {
     pub(crate) fn problem(self) -> &'static str {
         match self {
-            Self::Nothing => "nothing is there",
-            Self::Unknown => "what is there does not begin as a frame does",
-            Self::Short => "the frame there claims to be longer than the file",
-            Self::Checksum => "the checksum of the frame there does not match",
+            Self::Nothing => "found only zeroes or the end of the file",
+            Self::Unknown => "the bytes are not a frame header",
+            Self::Short => "the frame extends past the end of the file",
+            Self::Checksum => "the frame's checksum does not match",
             Self::Unreadable(_) => UNREADABLE,
         }
     }
@@ -95,11 +95,11 @@ impl NoFrame {
 impl<T: Send> Reader<T> {
     pub(crate) fn open<F: Files<File = T>>(files: &mut F, name: String) -> Result<Self, Failed> {
         let file = files.open(&name).or_failed("open", &name)?;
-        let len = files.len(&file).or_failed("measure", &name)?;
+        let len = files.len(&file).or_failed("stat", &name)?;
         Ok(Self { file, name, len, window: Vec::new(), at: 0, filled: 0 })
     }
 
-    /// The `len` bytes at `offset`, or as many as there are.
+    /// Returns the `len` bytes at `offset`, or fewer if the file ends.
     pub(crate) fn bytes<F: Files<File = T>>(
         &mut self,
         files: &mut F,
@@ -124,8 +124,8 @@ impl<T: Send> Reader<T> {
         Ok(&self.window[start..(start + len).min(self.filled)])
     }
 
-    /// Has the window begin at `offset`, with `want` bytes, or as many as there are before one that
-    /// the disk does not read: then returns the error.
+    /// Reads `want` bytes at `offset` into the window. If a page is unreadable, keeps the bytes before that page and
+    /// returns the error as `Ok(Some(_))`.
     fn fill<F: Files<File = T>>(
         &mut self,
         files: &mut F,
@@ -153,7 +153,7 @@ impl<T: Send> Reader<T> {
         Ok(None)
     }
 
-    /// The frame at `offset`, if it is sound, whatever segment it is of.
+    /// Returns the header of the frame at `offset` if the frame is valid. The frame may belong to any segment.
     pub(crate) fn frame<F: Files<File = T>>(
         &mut self,
         files: &mut F,
@@ -187,7 +187,7 @@ impl<T: Send> Reader<T> {
         Ok(FrameHeader::verify(frame, log, heed).ok_or(NoFrame::Checksum))
     }
 
-    /// What follows the header of a frame that was found.
+    /// Returns the body of `frame`, which was found at `offset`.
     pub(crate) fn body<F: Files<File = T>>(
         &mut self,
         files: &mut F,
@@ -197,7 +197,8 @@ impl<T: Send> Reader<T> {
         self.bytes(files, offset + FRAME_LEN as u64, frame.body as usize)
     }
 
-    /// What the rest of the file, from after `offset` on, says about damage at `offset`.
+    /// Scans the rest of the file after the damage at `offset`, for evidence of whether the damaged location was
+    /// durable.
     pub(crate) fn after_damage<F: Files<File = T>>(
         &mut self,
         files: &mut F,
@@ -210,7 +211,7 @@ impl<T: Send> Reader<T> {
         let step = format::ALIGN_MIN as usize;
         let mut at = offset;
         while at < self.len {
-            // Overlapping by a header, so that none is missed where two chunks meet.
+            // Chunks overlap by one frame header, so that no header is missed at a chunk boundary.
             let len = match self.bytes(files, at, CHUNK).map(<[u8]>::len) {
                 Err(Failed { unreadable: Some(place), .. }) if place > at => (place - at) as usize,
                 Err(Failed { unreadable: Some(place), .. }) => {
@@ -246,7 +247,7 @@ impl<T: Send> Reader<T> {
         (log, segment): (u64, u64),
         after: &mut AfterDamage,
     ) -> Result<(), Failed> {
-        // Before its body is read: records may hold what looks like frames, many and long ones.
+        // Check the location before reading the body. Records may contain many fake frame headers with large lengths.
         if !FrameHeader::claims_place(self.bytes(files, place, FRAME_LEN)?, segment, place) {
             return Ok(());
         }
@@ -260,65 +261,65 @@ impl<T: Send> Reader<T> {
     }
 }
 
-/// What comes after damage.
+/// The result of scanning a segment after a damaged location.
 #[derive(Clone, Debug)]
 pub(crate) struct AfterDamage {
-    /// The first sound frame that was written when the damaged place was durable.
+    /// The offset of the first valid frame that was written after the damaged location became durable.
     pub(crate) proof: Option<u64>,
-    /// Where the last sound frame ends, or the last page that the disk does not read.
+    /// The end of the last valid frame or the last unreadable page, whichever is later.
     pub(crate) end: u64,
-    /// Where the zeroes up to the end of the file begin.
+    /// The offset after the last non-zero byte.
     pub(crate) used: u64,
-    /// The last record number that a sound frame names.
+    /// The highest sequence number that a valid frame shows to have been used.
     pub(crate) last: Sequence,
-    /// From the first byte that the disk does not read to the end of the last such page.
+    /// The range from the first unreadable byte to the end of the last unreadable page.
     pub(crate) unreadable: Option<Range<u64>>,
 }
 
-/// Whether the disk does not read what is there, where it may well read the rest of the file.
+/// Returns `true` if `error` is a media error, in which case the rest of the file may still be readable.
 pub(crate) fn is_unreadable(error: &io::Error) -> bool {
     error.raw_os_error() == Some(EIO)
 }
 
-/// The segment that is written to.
+/// The active segment, to which new frames are appended.
 pub(crate) struct Active<T> {
     pub(crate) file: T,
     pub(crate) name: String,
     pub(crate) header: SegmentHeader,
-    /// Where the last frame ends, and its checksum.
+    /// The end offset of the last frame. `checksum` is that frame's checksum.
     pub(crate) end: u64,
     pub(crate) checksum: u64,
-    /// Where it ended when marks were last written that prove all before them.
+    /// The value of `end` after the last marks that proved all earlier frames durable.
     pub(crate) proven: u64,
-    /// Up to where bytes were written, zeroes mostly.
+    /// The length of the file, including preallocated space.
     pub(crate) prepared: u64,
 }
 
 impl<T> Active<T> {
-    /// Where the next frame begins.
+    /// Returns the offset of the next frame.
     pub(crate) fn next_frame(&self) -> u64 {
         format::align_up(self.end, self.header.align)
     }
 
-    /// How far the file must reach when the last batch ends at `end`.
+    /// Returns the required file length if the last batch ends at `end`.
     pub(crate) fn with_room(&self, end: u64) -> u64 {
         with_room(end, self.header.align)
     }
 
-    /// Whether nothing was written to it but how it begins.
+    /// Returns `true` if the segment contains only its header and an empty start frame.
     pub(crate) fn is_fresh(&self) -> bool {
         self.end <= format::first_frame(self.header.align) + FRAME_LEN as u64
     }
 }
 
-/// After frames up to `end`, room is kept for what must be written on a full disk, too: the mark of a
-/// compaction, which may be how room is made, and the seal. Returns where that ends.
+/// Returns the file length required for frames up to `end`, plus reserved space for two frames that must fit even on a
+/// full disk: the seal, and the mark of a compaction, which may be the only way to free space.
 fn with_room(end: u64, align: u32) -> u64 {
     let seal = format::align_up(format::align_up(end, align) + FRAME_LEN as u64, align);
     seal + FRAME_LEN as u64
 }
 
-/// A frame of its own, with its header written.
+/// Encodes a frame from `header` and `body`. Returns the bytes and the checksum.
 pub(crate) fn frame(header: FrameHeader, body: &[u8], log: u64) -> (Vec<u8>, u64) {
     let mut bytes = vec![0; FRAME_LEN];
     bytes.extend_from_slice(body);
@@ -326,9 +327,11 @@ pub(crate) fn frame(header: FrameHeader, body: &[u8], log: u64) -> (Vec<u8>, u64
     (bytes, checksum)
 }
 
-/// Makes a segment under another name: header, first frame, room and, unless it is written over an old
-/// one, `prepare` bytes in all. When it is all durable, and only then, it gets its name: a segment
-/// that has its name has a sound beginning, so damage there is never taken for a torn write.
+/// Creates a segment under a temporary name, with the header, the start frame and the reserved space. A new file is
+/// zero-filled up to `prepare` bytes, but a reused `spare` is not.
+///
+/// The file is renamed only after it is durable. A file with a segment name therefore has a valid start, and damage
+/// there is never mistaken for a torn write.
 pub(crate) fn begin<F: Files>(
     files: &mut F,
     header: SegmentHeader,
@@ -374,6 +377,6 @@ pub(crate) fn begin<F: Files>(
     if sync_dir {
         files.sync_dir().or_failed("sync the directory of", &name)?;
     }
-    let prepared = files.len(&file).or_failed("measure", &name)?;
+    let prepared = files.len(&file).or_failed("stat", &name)?;
     Ok(Active { file, name, header, end, checksum, proven: 0, prepared })
 }

@@ -1,4 +1,4 @@
-//! Files to write the next segments over.
+//! A pool of spare files for future segments.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,45 +10,43 @@ use crate::mutants::Mutant;
 use crate::options::Options;
 use crate::segment::spare_name;
 
-/// How many zeroes are written and synced at a time, in bytes: a sync of the log that comes in between
-/// waits for no more than that.
+/// The number of zero bytes that are written and synced at a time. This bounds the delay for a concurrent sync of the
+/// log.
 const PIECE: u64 = 1 << 20;
 
-/// Files to write the next segments over, so that a sync changes no metadata and writes no zeroes:
-/// segments that were dropped and, where there is none of these, one of zeroes that is made beside the
-/// log's owner.
+/// A pool of spare files for future segments, so that a sync neither changes file metadata nor writes zeroes. A spare
+/// is a dropped segment or, if there is none, a zero-filled file created in the background.
 ///
-/// Whatever is in such a file, and however long it is, it may be written over: so a crash at any
-/// moment leaves nothing to repair.
+/// A spare is usable whatever its contents and length, so a crash at any point leaves nothing to repair.
 pub(crate) struct SegmentPool {
-    /// Oldest first.
+    /// The available spares, oldest first.
     ready: VecDeque<Spare>,
-    /// How many are kept at most.
+    /// The maximum number of spares to keep.
     max: usize,
-    /// How long one is that is made; zero if none is to be.
+    /// The length of a newly created spare, or zero if creating spares is disabled.
     len: u64,
     making: Option<NewSegment>,
-    /// The segment that was written to when one was made last: one that could not be made is not tried
-    /// again at every batch.
+    /// The segment that was active at the last attempt to create a spare. This prevents retrying a failed attempt on
+    /// every batch.
     made_at: u64,
 }
 
-/// A file that is no part of the log.
+/// A file that is not part of the log and can become a segment.
 pub(crate) struct Spare {
     pub(crate) name: String,
-    /// Whether there is nothing in it but zeroes, for good. Of files that were there when the log was opened this is
-    /// unknown.
+    /// Whether the file is known to durably contain only zeroes. This is `false` for files found when the log was
+    /// opened.
     pub(crate) zeroes: bool,
 }
 
-/// A file that is being made. A file that could not be made is missing, which does no harm.
+/// A spare that is being created. If creation fails, the log just continues without the spare.
 struct NewSegment {
     name: String,
     work: StoppableJob<io::Result<()>>,
 }
 
 impl SegmentPool {
-    /// Of the files that are there already.
+    /// Creates a pool from the names of the existing spares.
     pub(crate) fn new(ready: Vec<String>, options: &Options) -> Self {
         let makes = options.prepare_step() > 0 && options.spares() > 0;
         let len = if makes { options.segment_len() } else { 0 };
@@ -57,17 +55,17 @@ impl SegmentPool {
         Self { ready, max: options.spares(), len, making: None, made_at: 0 }
     }
 
-    /// Whether one more would be kept.
+    /// Returns `true` if the pool can take another spare.
     pub(crate) fn has_room(&self) -> bool {
         self.ready.len() < self.max
     }
 
-    /// Adds a segment that was dropped, under its new name.
+    /// Adds a dropped segment, which has been renamed to `name`.
     pub(crate) fn put(&mut self, name: String) {
         self.ready.push_back(Spare { name, zeroes: false });
     }
 
-    /// Whether there is one.
+    /// Returns `true` if a spare is available, after collecting the result of a finished background job.
     pub(crate) fn is_ready(&mut self) -> bool {
         if let Some(mut making) = self.making.take_if(|making| making.work.is_done())
             && making.work.wait().is_some_and(|made| made.is_ok())
@@ -77,24 +75,24 @@ impl SegmentPool {
         !self.ready.is_empty()
     }
 
-    /// Whether one is being made.
+    /// Returns `true` if a spare is being created.
     pub(crate) fn is_making(&self) -> bool {
         self.making.is_some()
     }
 
-    /// The one to be used next.
+    /// Removes and returns the oldest spare.
     pub(crate) fn take(&mut self) -> Option<Spare> {
         self.is_ready();
         self.ready.pop_front()
     }
 
-    /// Begins to make one if there is none, for when `segment`, which is written to, is full.
+    /// Starts creating a spare to follow the active `segment`, unless the pool already has a spare.
     pub(crate) fn replenish<F: Files>(&mut self, files: &mut F, segment: u64) {
         if self.len == 0 || self.made_at == segment || self.making.is_some() || self.is_ready() {
             return;
         }
         self.made_at = segment;
-        // No segment that is dropped ever has this name: those count from below.
+        // Count down from the maximum, so that the name cannot collide with that of a dropped segment.
         let name = spare_name(u64::MAX - segment);
         let (file, len) = (name.clone(), self.len);
         let work = StoppableJob::begin(files, move |files, stop| make(files, &file, len, stop));
@@ -102,7 +100,7 @@ impl SegmentPool {
     }
 }
 
-/// Makes file `name` of `len` zeroes, durably; or none, if that fails or it is not wanted any more.
+/// Creates and syncs the file `name` with `len` zero bytes. Removes the file if writing fails or the job is cancelled.
 fn make<F: Files>(files: &mut F, name: &str, len: u64, stop: &AtomicBool) -> io::Result<()> {
     let file = files.create(name)?;
     let zeroes = vec![0; PIECE.min(len) as usize];

@@ -1,4 +1,4 @@
-//! The log.
+//! The `Wal` type: opening, appending, syncing and compaction.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -16,51 +16,52 @@ use crate::repair::{prove, write_frame};
 use crate::segment::{self, Active, LOCK, NEXT, Name, segment_name, spare_name};
 use crate::segment_pool::SegmentPool;
 
-/// A log, open for appending. One owner; every call that touches the disk blocks. What another thread
-/// does ([`Files::beside`]) is to make files of zeroes for it, and to remove old ones; it is over when the `Wal` is
-/// dropped.
+/// A write-ahead log that is open for appending.
 ///
-/// **Append any number of records, then [`sync`](Wal::sync) once, and only then act on what they
-/// say.** What was not synced when a `Wal` is dropped is not written.
+/// A log has a single owner, and every method that accesses the disk blocks. Background threads ([`Files::beside`])
+/// only create zero-filled files and remove old segments. They are stopped and joined when the `Wal` is dropped.
+///
+/// **Append any number of records, [`sync`](Wal::sync) once, and only then act on the records.** Records that are not
+/// synced when the `Wal` is dropped are discarded.
 ///
 /// Guarantees:
-/// 1. what `sync` has returned for survives any crash, as it was, in the order of appending;
-/// 2. what was appended and not synced survives as a whole, up to the last `sync`, or not at all;
-/// 3. numbers go up by one from record to record, but for [`Recovered::gaps`];
-/// 4. nothing that was not appended is ever read.
+/// 1. Once `sync` has returned successfully, the records survive any crash, unchanged and in append order.
+/// 2. The records of a `sync` that did not complete are recovered either completely or not at all.
+/// 3. Sequence numbers are consecutive, except for [`Recovered::gaps`].
+/// 4. Recovery never returns a record that was not appended.
 pub struct Wal<F: Files = Os> {
     files: F,
     options: Options,
     active: Active<F::File>,
-    /// The segments before it, oldest first, each with the number of its first record.
+    /// The segments before the active segment, oldest first, each with the sequence number of its first record.
     older: VecDeque<(u64, Sequence)>,
     segment_pool: SegmentPool,
     floor: u64,
-    /// The number of the first record that waits, or will.
+    /// The sequence number of the first unsynced record, or of the next record if all records are synced.
     first: Sequence,
-    /// Room for a frame's header, and what waits for a sync.
+    /// The next batch: space for the frame header, followed by the unsynced items.
     buffer: Vec<u8>,
     waiting: u32,
-    /// As set last, and as it was before what waits for a sync.
+    /// The latest head, which may be unsynced. `safe_head` is the head as of the last sync.
     head: Option<Vec<u8>>,
     safe_head: Option<Vec<u8>>,
     zeroes: Vec<u8>,
     poison: Option<Poisoned>,
-    /// The removal of segments that are no longer part of the log.
+    /// The background job that removes dropped segments.
     removal: Option<StoppableJob<Result<(), Failed>>>,
-    /// Dropped last, when no thread works here any more.
+    /// The directory lock. Declared last, so that it is released after all background jobs have stopped.
     _lock: Option<F::Lock>,
 }
 
-/// How much memory for records that wait is kept from one sync to the next, in bytes.
+/// The maximum capacity that the batch buffer keeps after a sync, in bytes.
 const BUFFER_KEPT: usize = 4 << 20;
 
 impl Wal<Os> {
-    /// Opens the log in the directory `path`, or begins one. `visit` is shown what is in it, in
-    /// order, as it is read; that counts for nothing if an error is returned.
+    /// Opens or creates the log in the directory `path`, and calls `visit` for each record and head, in log order. If
+    /// an error is returned, the caller must discard everything that `visit` received.
     ///
     /// # Errors
-    /// See [`OpenError`]. Nothing that is durable is ever lost by it.
+    /// See [`OpenError`]. A failed open never loses durable data.
     pub fn open(
         path: impl AsRef<Path>,
         options: Options,
@@ -75,8 +76,8 @@ impl Wal<Os> {
         Self::open_in(files, options, visit)
     }
 
-    /// Whether there is a log in the directory `path`, which [`open`](Wal::open) would read, and not begin one. A
-    /// directory that cannot be read counts as empty.
+    /// Returns `true` if the directory `path` contains a log, so that [`open`](Wal::open) would not create a new log.
+    /// An unreadable directory counts as empty.
     pub fn is_begun(path: impl AsRef<Path>) -> bool {
         let files = std::fs::read_dir(path).into_iter().flatten().flatten();
         let mut names = files.filter_map(|file| file.file_name().to_str().and_then(Name::parse));
@@ -85,7 +86,7 @@ impl Wal<Os> {
 }
 
 impl<F: Files> Wal<F> {
-    /// Like [`Wal::open`], in any directory.
+    /// Like [`Wal::open`], but for any implementation of `Files`.
     ///
     /// # Errors
     /// See [`OpenError`].
@@ -95,7 +96,7 @@ impl<F: Files> Wal<F> {
         visit: impl FnMut(Replay<'_>),
     ) -> Result<(Self, Recovered), OpenError> {
         options.check()?;
-        // To lock makes a file, which is not for a directory where no log is opened.
+        // Check the directory first. Locking creates a file, which must not be left behind if the open is rejected.
         survey(&mut files, &options)?;
         let lock = if options.planted.is(Mutant::SkipsLock) {
             None
@@ -103,7 +104,7 @@ impl<F: Files> Wal<F> {
             let locked = || OpenError::Locked { file: LOCK.to_owned() };
             Some(files.lock(LOCK).or_failed("lock", LOCK)?.ok_or_else(locked)?)
         };
-        // The last owner of the lock may have changed what is there.
+        // List the files again, because the previous holder of the lock may have changed them.
         let (segments, mut spares, unfinished) = survey(&mut files, &options)?;
         let (found, fresh) = if segments.is_empty() {
             (None, Some(first_segment(&mut files, &options)?))
@@ -120,9 +121,9 @@ impl<F: Files> Wal<F> {
                 let recovered = Recovered { first, next: first, ..Recovered::default() };
                 (recovered, active, VecDeque::new(), 1)
             }
-            (None, None) => unreachable!("a log was found or begun"),
+            (None, None) => unreachable!("a log was found or created"),
         };
-        // Not more than are wanted: the options may have changed.
+        // Remove excess spares, because the limit may have been lowered.
         for spare in spares.drain(options.spares().min(spares.len())..) {
             files.remove(&spare).or_failed("remove", &spare)?;
         }
@@ -147,10 +148,11 @@ impl<F: Files> Wal<F> {
         Ok((wal, recovered))
     }
 
-    /// Appends a record, in memory: returns its number.
+    /// Appends a record to the in-memory batch and returns its sequence number. The record is durable after the next
+    /// sync.
     ///
     /// # Errors
-    /// See [`AppendError`]; nothing is done then.
+    /// See [`AppendError`]. The log is unchanged after an error.
     pub fn append(&mut self, record: &[u8]) -> Result<Sequence, AppendError> {
         self.admit(record.len())?;
         self.buffer.extend_from_slice(&format::record_prefix(record.len()));
@@ -158,10 +160,10 @@ impl<F: Files> Wal<F> {
         Ok(self.appended())
     }
 
-    /// Appends a record that is in several pieces.
+    /// Appends a single record that is the concatenation of `parts`.
     ///
     /// # Errors
-    /// As [`Wal::append`].
+    /// The same as for [`Wal::append`].
     pub fn append_parts(&mut self, parts: &[IoSlice<'_>]) -> Result<Sequence, AppendError> {
         let len = parts.iter().map(|part| part.len()).sum();
         self.admit(len)?;
@@ -172,12 +174,11 @@ impl<F: Files> Wal<F> {
         Ok(self.appended())
     }
 
-    /// Appends a record that `write` puts at the end of the bytes it is given, which it must not
-    /// otherwise change: so that a record is encoded where it will be written from. If it panics, the record is taken
-    /// back.
+    /// Appends a record that `write` encodes directly into the batch buffer, which avoids a copy. `write` must only
+    /// append to the vector. If `write` panics, the partial record is discarded.
     ///
     /// # Errors
-    /// As [`Wal::append`]; the record is taken back then.
+    /// The same as for [`Wal::append`]. The record is discarded after an error.
     pub fn append_with(
         &mut self,
         write: impl FnOnce(&mut Vec<u8>),
@@ -198,11 +199,11 @@ impl<F: Files> Wal<F> {
         Ok(self.appended())
     }
 
-    /// Sets the head, in memory: a few bytes that outlive compaction, because every segment begins
-    /// with them. It is ordered with the records, and like them durable after the next sync.
+    /// Sets the head, a small value that survives compaction because every segment starts with a copy of it. Like a
+    /// record, the update is buffered in order, and is durable after the next sync.
     ///
     /// # Errors
-    /// As [`Wal::append`]: a head is at most as long as a record.
+    /// The same as for [`Wal::append`]. The length limit for records also applies to the head.
     pub fn set_head(&mut self, head: &[u8]) -> Result<(), AppendError> {
         self.admit(head.len())?;
         self.buffer.extend_from_slice(&format::head_prefix(head.len()));
@@ -217,7 +218,7 @@ impl<F: Files> Wal<F> {
         self.admit_after(self.buffer.len(), len)
     }
 
-    /// Whether something of `len` bytes may come after `used` bytes of the buffer.
+    /// Checks that an item of `len` bytes may be appended after the first `used` bytes of the buffer.
     fn admit_after(&self, used: usize, len: usize) -> Result<(), AppendError> {
         self.sound()?;
         if len > self.options.record_max() {
@@ -235,12 +236,12 @@ impl<F: Files> Wal<F> {
         self.last()
     }
 
-    /// Makes all that was appended durable: one write to the disk, more when the next segment
-    /// is begun. Returns the number of the last record that is durable. Without anything to do, it
-    /// does nothing.
+    /// Makes all appended records durable, and returns the sequence number of the last durable record.
+    ///
+    /// This takes one disk write, or more if a new segment is started. If nothing is unsynced, there is no I/O.
     ///
     /// # Errors
-    /// See [`SyncError`]: the log takes nothing more then.
+    /// See [`SyncError`]. After an error, the log rejects all further writes.
     pub fn sync(&mut self) -> Result<Sequence, SyncError> {
         self.sound()?;
         if self.buffer.len() > FRAME_LEN {
@@ -249,21 +250,20 @@ impl<F: Files> Wal<F> {
         Ok(self.first.prev())
     }
 
-    /// Begins the next segment now, so that what is before it can be compacted away. Syncs first.
+    /// Syncs and starts a new segment, so that all earlier records can be compacted away.
     ///
     /// # Errors
-    /// As [`Wal::sync`].
+    /// The same as for [`Wal::sync`].
     pub fn roll_over(&mut self) -> Result<(), SyncError> {
         self.sync()?;
         self.poisoning(Self::next_segment)
     }
 
-    /// Drops the segments that hold no record from `before` on, and returns the number of the first
-    /// record that is kept. Syncs first. At most all segments but the last go: see
-    /// [`Wal::roll_over`].
+    /// Syncs, and then drops the segments whose records all precede `before`. Returns the sequence number of the first
+    /// record that is kept. The active segment is never dropped (see [`Wal::roll_over`]).
     ///
     /// # Errors
-    /// As [`Wal::sync`]. Whatever was to be kept is kept.
+    /// The same as for [`Wal::sync`]. Records from `before` onwards are never dropped, even after an error.
     pub fn compact(&mut self, before: Sequence) -> Result<Sequence, SyncError> {
         self.sync()?;
         let starts = self.older.iter().copied().skip(1);
@@ -276,8 +276,8 @@ impl<F: Files> Wal<F> {
         };
         self.floor = floor;
         self.poisoning(|wal| {
-            // First it is written that they may be missing, then they go, oldest first: so that
-            // whatever is left at a crash has no hole.
+            // Record the new floor first, and then drop the segments oldest first, so that a crash never leaves a hole
+            // in the log.
             if !wal.options.planted.is(Mutant::ForgetsFloor) {
                 wal.write_floor()?;
             }
@@ -286,11 +286,13 @@ impl<F: Files> Wal<F> {
         Ok(self.first_kept())
     }
 
-    /// Syncs, and writes that all is durable, unless the disk is full: that a sector or a page of the last
-    /// records was lost is then told from a torn write, too, when the log is opened again.
+    /// Syncs and closes the log.
+    ///
+    /// Unless the disk is full, this also records that all data is durable. The next open can then distinguish the loss
+    /// of a sector or page in the last records from a torn write.
     ///
     /// # Errors
-    /// As [`Wal::sync`].
+    /// The same as for [`Wal::sync`].
     pub fn close(mut self) -> Result<(), SyncError> {
         self.sync()?;
         if self.active.proven == self.active.end {
@@ -299,27 +301,28 @@ impl<F: Files> Wal<F> {
         self.poisoning(|wal| prove(&mut wal.files, &mut wal.active, wal.first, wal.floor))
     }
 
-    /// The number of the last record that was appended; of the one before the first if none was.
+    /// Returns the sequence number of the last appended record. For an empty log, this is the number before that of the
+    /// next record.
     pub fn last(&self) -> Sequence {
         self.first.plus(self.waiting).prev()
     }
 
-    /// The number of the last record that is durable.
+    /// Returns the sequence number of the last durable record.
     pub fn durable(&self) -> Sequence {
         self.first.prev()
     }
 
-    /// The number of the first record that is kept, or will be.
+    /// Returns the sequence number of the oldest record in the log, or of the next record if the log is empty.
     pub fn first_kept(&self) -> Sequence {
         self.older.front().map_or(self.active.header.first, |&(_, first)| first)
     }
 
-    /// The head as it was set last, synced or not.
+    /// Returns the latest head, even if it is not synced yet.
     pub fn head(&self) -> Option<&[u8]> {
         self.head.as_deref()
     }
 
-    /// How many segments there are.
+    /// Returns the number of segments.
     pub fn segments(&self) -> usize {
         self.older.len() + 1
     }
@@ -336,7 +339,7 @@ impl<F: Files> Wal<F> {
         }
     }
 
-    /// Does something that must not fail.
+    /// Runs `act`, and poisons the log if it fails.
     fn poisoning(
         &mut self,
         act: impl FnOnce(&mut Self) -> Result<(), Failed>,
@@ -379,15 +382,15 @@ impl<F: Files> Wal<F> {
             self.batch_done(header, checksum);
         }
         written.or_failed("write and sync", &self.active.name)?;
-        // Not sooner: a log that is hardly written to shall take little room, and no time of the disk's.
+        // Wait until half of the file is used, so that a mostly idle log costs little disk space and I/O.
         if self.active.end > self.active.prepared / 2 {
             self.segment_pool.replenish(&mut self.files, self.active.header.segment);
         }
         Ok(())
     }
 
-    /// Whether a frame of `len` bytes belongs in the next segment: because this one would get too long,
-    /// or would have to grow while a file for the next one lies ready.
+    /// Returns `true` if a frame of `len` bytes must go into a new segment, because the active segment would get too
+    /// long, or would have to grow while a spare is ready.
     fn is_full_for(&mut self, len: u64) -> bool {
         let end = self.active.with_room(self.active.next_frame() + len);
         let grows = self.options.prepare_step() > 0 && end > self.active.prepared;
@@ -409,8 +412,8 @@ impl<F: Files> Wal<F> {
         }
     }
 
-    /// Has the file reach `end`, with zeroes, and some more ahead if it did not. Not more while the next
-    /// segment is being made: this one gives way to it soon.
+    /// If the file is shorter than `end`, extends it with zeroes to `end` plus one preallocation step. The step is
+    /// omitted while a spare is being created, because the log will switch to the spare soon.
     fn prepare(&mut self, end: u64) -> Result<(), Failed> {
         let from = self.active.prepared;
         if end <= from {
@@ -426,10 +429,10 @@ impl<F: Files> Wal<F> {
             let zeroes = &self.zeroes[..len];
             let written = self.files.write_at(&self.active.file, at, zeroes);
             match written.or_failed("write", &self.active.name) {
-                // What room there was may do.
+                // The space that could be allocated may still be enough for this batch.
                 Err(failed) if failed.is_full() => {
                     let len = self.files.len(&self.active.file);
-                    self.active.prepared = len.or_failed("measure", &self.active.name)?;
+                    self.active.prepared = len.or_failed("stat", &self.active.name)?;
                     return if end <= self.active.prepared { Ok(()) } else { Err(failed) };
                 }
                 other => other?,
@@ -440,8 +443,8 @@ impl<F: Files> Wal<F> {
         Ok(())
     }
 
-    /// Writes which segment is the oldest that is needed: in a mark, or where the next segment begins
-    /// if a file for it lies ready and this one has no room.
+    /// Durably records the floor (the oldest needed segment) in a mark. If the active segment has no room and a spare
+    /// is ready, starts a new segment instead, whose header records the floor.
     fn write_floor(&mut self) -> Result<(), Failed> {
         let Self { files, active, segment_pool, .. } = self;
         let end = active.with_room(active.next_frame());
@@ -451,7 +454,7 @@ impl<F: Files> Wal<F> {
         write_frame(files, active, Kind::Mark, self.first, self.floor, &[])
     }
 
-    /// Begins the next segment. All of this one is durable.
+    /// Starts a new segment. The active segment must be completely durable.
     fn next_segment(&mut self) -> Result<(), Failed> {
         let spare = self.segment_pool.take();
         let header = SegmentHeader {
@@ -477,7 +480,8 @@ impl<F: Files> Wal<F> {
             self.options.prepare_step().min(self.options.segment_len()),
             !self.options.planted.is(Mutant::SkipsDirSync),
         )?;
-        // Now that the next one is there for good, this one says so: should it go missing, that shows.
+        // The new segment is durable, so seal the old segment. The seal lets recovery detect the loss of the new
+        // segment.
         if !self.options.planted.is(Mutant::ForgetsSeal) {
             let old = &mut self.active;
             write_frame(&mut self.files, old, Kind::Seal, self.first, self.floor, &[])?;
@@ -487,8 +491,9 @@ impl<F: Files> Wal<F> {
         Ok(())
     }
 
-    /// Drops all segments before the floor, oldest first, each for good before the next: some now, to be written
-    /// over, the others beside the log, since a directory that is synced for each of many takes seconds.
+    /// Drops all segments before the floor, oldest first, syncing the directory after each. The first segments are
+    /// turned into spares immediately. The rest are removed in the background, because many directory syncs can take
+    /// seconds.
     fn drop_segments(&mut self) -> Result<(), Failed> {
         if let Some(mut removal) = self.removal.take() {
             removal.wait().unwrap_or(Ok(()))?;
@@ -501,8 +506,8 @@ impl<F: Files> Wal<F> {
         while let Some(&id) = old.front().filter(|_| self.segment_pool.has_room()) {
             let (name, spare) = (segment_name(id), spare_name(id));
             let file = self.files.open(&name).or_failed("open", &name)?;
-            let len = self.files.len(&file).or_failed("measure", &name)?;
-            // One that a huge batch had to itself is not worth its room.
+            let len = self.files.len(&file).or_failed("stat", &name)?;
+            // An oversized segment from a huge batch would waste space as a spare.
             if len > 2 * self.options.segment_len() {
                 break;
             }
@@ -513,7 +518,7 @@ impl<F: Files> Wal<F> {
         }
         let mut dropped = count - old.len();
         if !old.is_empty()
-            // Without a thread for it they are left to the next compaction.
+            // If no thread can be spawned, the next compaction removes these segments.
             && let Ok(removal) = StoppableJob::begin(&mut self.files, |files, stop| remove(files, old, stop))
         {
             self.removal = Some(removal);
@@ -524,7 +529,8 @@ impl<F: Files> Wal<F> {
     }
 }
 
-/// Removes `segments` in this order, each for good before the next, until it is to stop: the next open does the rest.
+/// Removes `segments` in order, syncing the directory after each. If the job is cancelled, the next open removes the
+/// rest.
 fn remove<F: Files>(
     files: &mut F,
     segments: VecDeque<u64>,
@@ -540,11 +546,11 @@ fn remove<F: Files>(
     Ok(())
 }
 
-/// How many zeroes are written at a time, in bytes.
+/// The maximum number of zero bytes per write.
 const ZEROES_MAX: u64 = 4 << 20;
 
-/// The numbers of all segments, ascending; the names of all spares; whether a segment was begun and
-/// not finished.
+/// Lists the directory. Returns the sorted segment numbers, the names of the spares, and whether an unfinished segment
+/// exists.
 fn survey<F: Files>(
     files: &mut F,
     options: &Options,
@@ -582,7 +588,8 @@ fn first_segment<F: Files>(files: &mut F, options: &Options) -> Result<Active<F:
     Ok(segment::begin(files, header, None, None, prepare, true)?)
 }
 
-/// What is being appended to the buffer, from `start` on: gone again unless it becomes whole.
+/// A guard for a record that is being appended at `start`. Dropping the guard truncates the buffer unless `whole` is
+/// set.
 struct Part<'a> {
     buffer: &'a mut Vec<u8>,
     start: usize,

@@ -29,7 +29,7 @@ const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format json --document-
 /// Compare the public API of the libraries with that of the last release.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Record the current API as the released one. Do this only for a release, and then empty xtask/api/amendments
+    /// Record the current API as the released API. Use this only for a release, and then empty xtask/api/amendments
     #[arg(long)]
     record: bool,
 }
@@ -41,6 +41,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let released = if args.record { Listing::default() } else { read_released()? };
     let mut current = listing::of(&documents, &released)?;
     current.add_features(&libraries);
+    current.remove_implied_features(&libraries);
     if args.record {
         record(&current, &libraries)?;
         return Ok(ExitCode::SUCCESS);
@@ -60,7 +61,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
-/// Returns what `cargo metadata` prints with these options.
+/// Runs `cargo metadata` with `options` and returns its parsed output.
 pub(crate) fn metadata(options: &[&str]) -> anyhow::Result<Value> {
     let output = cargo(&["metadata", "--format-version", "1"]).args(options).output();
     let output = output.context("cannot start cargo")?;
@@ -69,12 +70,12 @@ pub(crate) fn metadata(options: &[&str]) -> anyhow::Result<Value> {
     serde_json::from_slice(&output.stdout).context("the output of cargo metadata")
 }
 
-/// Returns the elements of a JSON array, or none if `value` is something else.
+/// Returns the elements of a JSON array, or an empty iterator if `value` is not an array.
 pub(crate) fn list(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
-/// Returns a JSON string, or an empty one if `value` is something else.
+/// Returns the content of a JSON string, or `""` if `value` is not a string.
 pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }

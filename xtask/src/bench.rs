@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: what users wait for, measured.
+//! `cargo xtask bench`: runs the benchmarks.
 
 use std::process::ExitCode;
 
@@ -6,30 +6,33 @@ use anyhow::bail;
 
 use crate::shell::{cargo, step};
 
-/// Compare the implementations on the same work, and name the winner of each row; then how fast raft
-/// replicates, how its key-value server and that of quorum do over the network, how soon it serves again after its
-/// leader's crash, and how it runs on; then how fast histories are judged, and runs simulated.
+/// Run the benchmarks.
+///
+/// They compare the implementations on the same workload, and measure Raft's replication throughput, the raft and
+/// quorum key-value servers over the network, failover time after a leader crash, behaviour in long runs, and the speed
+/// of the history checker and the simulator.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Only benches with this in their name: compare, replicate, net, quorum, failover, endurance, judge, simulate
+    /// Run only benchmarks whose name contains this: compare, replicate, net, quorum, failover, endurance, judge,
+    /// simulate
     ///
-    /// Most can do a part of their work alone: `cargo bench --package harness --bench net -- puts`
+    /// Most benchmarks also accept a filter when run directly: `cargo bench --package harness --bench net -- puts`
     #[arg(default_value = "", hide_default_value = true)]
     name: String,
-    /// Let the field's implementations do the same beside ours: raft libraries, etcd, Garage, Redis.
+    /// Also measure the reference implementations: other Raft libraries, etcd, Garage and Redis.
     #[arg(long)]
     rivals: bool,
 }
 
-/// Every bench by its name, with what it does.
+/// The name and the progress label of each benchmark.
 const BENCHES: [(&str, &str); 8] = [
     ("compare", "comparison"),
     ("replicate", "replicating"),
     ("net", "serving over the network"),
     ("quorum", "serving without a leader"),
     ("failover", "failing over"),
-    ("endurance", "running on"),
-    ("judge", "judging"),
+    ("endurance", "long runs"),
+    ("judge", "checking histories"),
     ("simulate", "simulating"),
 ];
 

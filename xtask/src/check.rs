@@ -1,4 +1,4 @@
-//! `cargo xtask check`: the verdict on a history that someone else recorded.
+//! `cargo xtask check`: checks an externally recorded history for linearizability.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -7,42 +7,43 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::builder::PossibleValuesParser;
 use cluster::command::say;
-use harness::checkers::linear::{Limits, Verdict};
-use harness::checkers::recorded::{self, Format, Initial, ModelName, Options};
+use linearizability::recorded::{self, Format, Initial, ModelName, Options};
+use linearizability::{Limits, Verdict};
 
 use crate::input;
 
-/// Judge a history that someone else recorded.
+/// Check a recorded history for linearizability.
 ///
-/// Exits with 0 if it is linearizable, with 1 if it is not, and with 2 if there is no verdict: the
-/// time or the memory ran out, the file is no such history, or it depends on what registers held at first.
+/// Exits with 0 if the history is linearizable, 1 if it is not, and 2 if there is no verdict. There is no verdict if
+/// time or memory runs out, if the file is not a history of the given model, or if the result depends on the registers'
+/// initial values.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The history
+    /// The history file
     file: PathBuf,
-    /// What object it is of
+    /// The model of the object that the history describes
     #[arg(long, short, value_parser = PossibleValuesParser::new(ModelName::ALL.map(ModelName::name)))]
     model: String,
-    /// How it is written down (by default, what it begins like)
+    /// The file's format (detected from its beginning by default)
     #[arg(long, short, value_parser = PossibleValuesParser::new(format_names()))]
     format: Option<String>,
-    /// What registers held at first: nil, a number, or any (by default, each nil or 0)
+    /// The initial value of the registers: nil, a number, or any (by default, each register may start as nil or 0)
     #[arg(long, short, value_name = "VALUE", allow_negative_numbers = true)]
     initial: Option<Initial>,
     /// Let a read of nil match any value, as Knossos does. This can hide lost writes
     #[arg(long)]
     ignore_nil_reads: bool,
-    /// After how many seconds to give up
+    /// The time limit in seconds
     #[arg(long, short, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     timeout: u64,
 }
 
-/// The largest history: two million events, or about a gigabyte once it is read.
+/// The maximum size of a history file: about two million events, which take about a gigabyte once parsed.
 const MEBIBYTES_MAX: u64 = 128;
-/// The most configurations kept in memory: about a gigabyte.
+/// The maximum number of search states kept in memory, which take about a gigabyte.
 const STATES_MAX: usize = 20_000_000;
 
-/// JSON has the maps of EDN in another syntax, which the reader detects.
+/// The name of the JSON format. The EDN parser detects JSON and reads it as the same maps in another syntax.
 const JSON: &str = "json";
 
 fn format_names() -> impl Iterator<Item = &'static str> {
@@ -50,11 +51,11 @@ fn format_names() -> impl Iterator<Item = &'static str> {
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
-    let model = ModelName::named(&args.model).expect("clap let it through");
+    let model = ModelName::named(&args.model).expect("validated by clap");
     let mut options = Options::default();
     options.format = args.format.as_deref().map(|name| match name {
         JSON => Format::Edn,
-        _ => Format::named(name).expect("clap let it through"),
+        _ => Format::named(name).expect("validated by clap"),
     });
     options.initial = args.initial;
     options.ignore_nil_reads = args.ignore_nil_reads;
@@ -67,14 +68,14 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let judgement = analysis.judgement;
     if judgement.operations == judgement.unanswered {
         say!(
-            "No call was answered with anything that could be wrong: this says nothing of the service."
+            "No operation returned a result to check, so this verdict proves nothing about the service."
         )?;
     }
     let is_corrected = |it| args.initial == Some(Initial::Value(0)) && it == Initial::Unset;
     Ok(match (judgement.verdict, analysis.explained_by) {
         (Verdict::Broken(_), Some(initial)) => {
             say!(
-                "no verdict: that is so if registers were unset or held 0 at first, but not with --initial {initial}."
+                "no verdict: the violation holds if registers were initially unset or 0, but not with --initial {initial}."
             )?;
             ExitCode::from(NO_VERDICT)
         }
@@ -97,5 +98,5 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     })
 }
 
-/// What no verdict exits with, as every command that could not be carried out.
+/// The exit code for "no verdict", the same as for any command that could not be executed.
 const NO_VERDICT: u8 = 2;

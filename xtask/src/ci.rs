@@ -1,4 +1,4 @@
-//! `cargo xtask ci`: what a change must pass. What takes longest runs beside the rest.
+//! `cargo xtask ci`: all checks that a change must pass. The slowest steps run in parallel with the rest.
 
 use std::collections::BTreeMap;
 use std::process::{Command, ExitCode, Stdio};
@@ -13,47 +13,48 @@ use crate::rust_versions;
 use crate::shell::{Kept, again_with, at_once, cargo, root, step, step_beside, yielding};
 use crate::test::{TARGETS, cargo_as_tested};
 
-/// Every bench, those among them that `cargo bench` leaves out.
+/// Cargo arguments that select every benchmark, including those that `cargo bench` skips by default.
 const BENCHES: [&str; 2] = ["--bench", "*"];
-/// Where the page is written that runs in its reader's browser alone.
+/// The output directory of the static playground, which runs entirely in the browser.
 const PLAYGROUND: &str = "playground";
 
-/// How many new seeds the swarms are run with for each of the suite's own: those are the same each time, and a fault that
-/// they miss they always miss.
+/// The number of fresh seeds for the swarm scenarios, as a multiple of the suite's default. The default seeds never
+/// change, so a bug that they miss would never be found.
 const FRESH: u64 = 5;
-/// How far the new seeds of one minute begin after those of the minute before.
+/// The distance between the first fresh seeds of two consecutive minutes.
 const FRESH_SLICE: u64 = 1_000;
 
 pub(crate) fn run() -> anyhow::Result<ExitCode> {
-    // One optimised build of this program serves every step but that of the rivals.
+    // A single optimised build of this program runs every step except the reference implementations.
     if !cfg!(all(feature = "mutants", feature = "browser")) {
         return again_with("mutants,browser");
     }
     let kept = Kept::new()?;
     step("formatting", &mut cargo(&["fmt", "--all", "--check"]))?;
     rust_versions::check()?;
-    // What runs in real time waits most of the time, and the rest only computes: so both go on at once. What computes
-    // leaves the cores to what has deadlines.
+    // Real-time runs mostly wait while the other steps are CPU-bound, so both run concurrently. The CPU-bound steps
+    // have a lower priority, so that the real-time runs meet their deadlines.
     at_once([&|| lint(&kept).and_then(|()| build(&TARGETS)), &|| in_real_time(&kept)])?;
     at_once([&|| build(&BENCHES).and_then(|()| playground(&kept)), &|| rivals(&kept)])?;
     at_once([&|| test(&kept).and_then(|()| use_it(&kept)), &|| simulated(&kept)])?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// What compilers find.
+/// Runs the static checks: Clippy, rustdoc and the API comparison.
 fn lint(kept: &Kept) -> anyhow::Result<()> {
     let step = |what: &str, command: &mut Command| step(what, &mut yielding(command));
-    // What users build, without planted bugs; the tests are looked at once, with every feature.
-    let lints = ["clippy", "--workspace", "--lib", "--bins", "--", "--deny", "warnings"];
-    step("lints", &mut cargo(&lints))?;
-    let all = "xtask/mutants,xtask/rivals,raft/cli,bully/cli,dlock/cli,quorum/cli,cluster/cli";
+    // First lint the code that users build, without planted bugs. The tests are linted once, with every feature.
+    let lints = ["clippy", "--workspace", "--exclude", "rivals", "--lib", "--bins"];
+    step("lints", cargo(&lints).args(["--", "-Dwarnings"]))?;
+    let all = "xtask/mutants,xtask/rivals,harness/mutants,harness/rivals,\
+        raft/cli,bully/cli,dlock/cli,quorum/cli,cluster/cli";
     let lints = ["clippy", "--workspace", "--all-targets", "--features", all, "--", "-Dwarnings"];
     step("lints with every feature", &mut cargo(&lints))?;
     let lints = ["clippy", "--package", "raft", "--no-default-features", "--", "-Dwarnings"];
     step("lints without metrics and traces", &mut cargo(&lints))?;
     let lints = ["clippy", "--package", "cluster", "--no-default-features", "--features", "net"];
     step("lints without TLS", cargo(&lints).args(["--", "-Dwarnings"]))?;
-    // Each library stands alone: its examples need no features but its own.
+    // Each library's examples must build with only that library's own features.
     for package in demos::PATTERNS {
         let check = ["check", "--quiet", "--package", package, "--examples"];
         step(&format!("{package} alone"), &mut cargo(&check))?;
@@ -71,30 +72,30 @@ fn build(targets: &[&str]) -> anyhow::Result<()> {
     step(&format!("built: {}", targets.join(" ")), &mut yielding(&build))
 }
 
-/// Writes the playground that tests open.
+/// Builds the static playground for the browser tests.
 fn playground(kept: &Kept) -> anyhow::Result<()> {
     if can_compile_for_browsers() {
         let mut write = kept.xtask(&["play", "--static"]);
         write.arg(kept.beside(PLAYGROUND));
-        // Optimised as the tests are: they ask what it does, not how fast.
+        // Use the tests' optimisation level, because the tests check behaviour and not speed.
         write.env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1").env("CARGO_PROFILE_RELEASE_LTO", "off");
         step("the playground without a server", &mut yielding(&write))?;
     } else {
         say!(
-            "── the playground without a server: skipped, the target {BROWSERS} is not to be had"
+            "── the playground without a server: skipped, the target {BROWSERS} is not available"
         )?;
     }
     Ok(())
 }
 
-/// Runs what was built.
+/// Runs the tests and smoke-tests the benchmarks.
 fn test(kept: &Kept) -> anyhow::Result<()> {
     let mut tests = kept.xtask(&["test", "--rivals"]);
     if kept.beside(PLAYGROUND).exists() {
         tests.env("PLAYGROUND_DIR", kept.beside(PLAYGROUND));
     }
     step("tests", &mut tests)?;
-    // Whether they run, not how fast: with the binaries that the tests have built.
+    // Only check that the benchmarks run, so the debug binaries from the test build are sufficient.
     let mut benches = cargo_as_tested("test", true);
     benches.args(BENCHES).args(["--", "--test"]);
     benches.env("RAFT_PROGRAM", kept.beside("debug/raft"));
@@ -102,14 +103,14 @@ fn test(kept: &Kept) -> anyhow::Result<()> {
     step("benches run", &mut benches)
 }
 
-/// Does what users do: they come from earlier releases, install packages, and try the demonstrations.
+/// Tests user workflows: upgrading from earlier releases, installing the packages and running the demos.
 fn use_it(kept: &Kept) -> anyhow::Result<()> {
     releases::earlier(kept)?;
     releases::packages(kept)?;
     demos::run_as_tested(kept)
 }
 
-/// Judges clusters of processes and threads.
+/// Runs the conformance suite on the `net` and `threads` runtimes.
 fn in_real_time(kept: &Kept) -> anyhow::Result<()> {
     let net = ["conformance", "--world", "net"];
     step_beside("conformance of processes", &mut kept.xtask(&net))?;
@@ -118,8 +119,8 @@ fn in_real_time(kept: &Kept) -> anyhow::Result<()> {
     step_beside("conformance of threads", &mut threads)
 }
 
-/// Judges the rivals, by the build of this program that came with the tests. To optimise them would take longer than
-/// their runs do.
+/// Runs the conformance suite on the reference implementations. Uses the debug build of this program, because an
+/// optimised build would take longer than the runs.
 fn rivals(kept: &Kept) -> anyhow::Result<()> {
     let rivals =
         ["raft-rs", "omnipaxos", "openraft", "etcd"].map(|name| ["--implementation", name]);
@@ -128,9 +129,9 @@ fn rivals(kept: &Kept) -> anyhow::Result<()> {
     step_beside("conformance of the rivals", conformance.args(rivals.as_flattened()))
 }
 
-/// Judges clusters in the simulated world, and the judges.
+/// Runs the conformance suite in the simulator, and tests the checkers with planted bugs.
 fn simulated(kept: &Kept) -> anyhow::Result<()> {
-    // The tests search all that this searches: only whether it runs.
+    // The tests already cover every exhaustive search, so this is only a smoke test of the command.
     let every = kept.xtask(&["exhaustive", "textbook"]);
     step_beside("every schedule", &mut yielding(&every))?;
     let mutants = kept.xtask(&["mutants", "--json", "target/mutants.json"]);
@@ -141,7 +142,7 @@ fn simulated(kept: &Kept) -> anyhow::Result<()> {
     let swarms = ["--scenario", "swarm", "--scenario", "membership-swarm"];
     let first = fresh_seed().to_string();
     let mut by_seeds: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
-    for implementation in harness::implementations::all() {
+    for implementation in failures::implementations::all() {
         let names = by_seeds.entry(implementation.seeds() * FRESH).or_default();
         names.extend(["--implementation", implementation.name]);
     }
@@ -153,15 +154,15 @@ fn simulated(kept: &Kept) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether the target for browsers is there, or can be installed.
+/// Returns `true` if the WebAssembly target is installed, and tries to install it otherwise.
 fn can_compile_for_browsers() -> bool {
     let mut rustup = Command::new("rustup");
     rustup.args(["target", "add", BROWSERS]).stdout(Stdio::null()).stderr(Stdio::null());
     rustup.status().is_ok_and(|status| status.success())
 }
 
-/// Where this run's slice of seeds begins: slices of different minutes share none. What fails is
-/// printed with its seed, which replays it at any time.
+/// Returns the first fresh seed, which is derived from the current minute. A failure is printed with its seed, so it
+/// can be replayed at any time.
 fn fresh_seed() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     since.as_secs() / 60 * FRESH_SLICE

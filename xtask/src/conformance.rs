@@ -1,4 +1,4 @@
-//! `cargo xtask conformance`: implementations, scenarios, worlds, seeds; a table of verdicts.
+//! `cargo xtask conformance`: runs implementations through failure scenarios and prints a table of verdicts.
 
 mod drills;
 mod pages;
@@ -15,90 +15,93 @@ use crate::shell::again_with;
 use anyhow::{Context, bail};
 use clap::builder::PossibleValuesParser;
 use cluster::command::{self, say};
-use harness::implementation::{Implementation, NODE_WORLDS, NoStart, Setting, World};
-use harness::implementations::RIVALS;
-use harness::processes;
-use harness::report;
-use harness::report::page::Killed;
-use harness::run::{NoRun, Options, Report, run_case};
-use harness::scenario::case::Case;
-use harness::scenario::{self, Scenario};
-use harness::shrink::{Shrunk, gravest};
-use harness::sometimes;
-use harness::suite::{self, Cell, Selection};
+use failures::implementation::{Implementation, NODE_WORLDS, NoStart, Setting, World};
+use failures::implementations::RIVALS;
+use failures::processes;
+use failures::report;
+use failures::report::page::Killed;
+use failures::run::{NoRun, Options, Report, run_case};
+use failures::scenario::case::Case;
+use failures::scenario::{self, Scenario};
+use failures::shrink::{Shrunk, gravest};
+use failures::sometimes;
+use failures::suite::{self, Cell, Selection};
 
 use crate::input;
 
-/// The largest scenario file, and the largest matrix of planted bugs.
+/// The maximum size of a scenario file or a `--mutants` file.
 const MEBIBYTES_MAX: u64 = 4;
 
-/// Put implementations through the failure scenarios and print what holds.
+/// Run implementations through the failure scenarios and report which guarantees hold.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Only this implementation; may be given several times
+    /// Run only this implementation; can be repeated
     #[arg(long, short, value_parser = PossibleValuesParser::new(implementation_names()))]
     implementation: Vec<String>,
-    /// The field's implementations too: raft-rs, omnipaxos, openraft, and etcd if it is installed
+    /// Also run the reference implementations: raft-rs, omnipaxos, openraft, and etcd if it is installed
     #[arg(long)]
     rivals: bool,
-    /// Only this scenario; may be given several times
+    /// Run only this scenario; can be repeated
     #[arg(long, short, value_parser = PossibleValuesParser::new(Scenario::names()))]
     scenario: Vec<String>,
-    /// Only this operator drill, and no scenario; may be given several times
+    /// Run only this operator drill, and no scenarios; can be repeated
     #[arg(long, value_parser = PossibleValuesParser::new(drills::names()), conflicts_with_all = [
         "scenario", "seed", "scenario_file", "nodes", "json", "junit", "report",
     ])]
     drill: Vec<String>,
-    /// Only this world; may be given several times. Unless `net` is asked for, only who lives nowhere else
-    /// is judged among processes
+    /// Use only this runtime; can be repeated. By default, `net` is used only for implementations that cannot run in
+    /// the simulator
     #[arg(long, short, value_parser = PossibleValuesParser::new(World::ALL.map(World::name)))]
     world: Vec<String>,
-    /// How many seeds each simulated cell is run with [default: 200; fewer of some variants of quorum]
+    /// The number of seeds per implementation and simulated scenario [default: 200; fewer for some variants of quorum]
     #[arg(long, value_parser = whole::<1, 1_000_000>)]
     seeds: Option<u64>,
-    /// The first of those seeds
+    /// Stop after the first round: every scenario in the simulator with a few seeds, and no drills
+    #[arg(long, conflicts_with_all = ["seeds", "seed", "scenario_file", "drill", "world"])]
+    quick: bool,
+    /// The first seed
     #[arg(long, default_value_t = 1, value_parser = whole::<0, { u64::MAX / 2 }>)]
     first_seed: u64,
-    /// One seed alone: prints what happened in that run, and its event-log hash
+    /// Run a single seed, and print the details of the run and its event-log hash
     #[arg(long, conflicts_with_all = ["seeds", "first_seed"], value_parser = whole::<0, { u64::MAX }>)]
     seed: Option<u64>,
-    /// How many nodes a cluster has (by default, what the implementation wants)
+    /// The number of nodes in a cluster (by default, the implementation's own choice)
     #[arg(long, value_parser = nodes)]
     nodes: Option<usize>,
-    /// How long faults last in the simulated world, in milliseconds
+    /// The length of the fault phase in the simulator, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 6_000, value_parser = whole::<1_000, 3_600_000>)]
     scenario_time: u64,
-    /// How long faults last in the world of threads, in milliseconds
+    /// The length of the fault phase with --world threads, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 1_500, value_parser = whole::<500, 3_600_000>)]
     scenario_time_real: u64,
-    /// How long faults last in the world of processes, in milliseconds
+    /// The length of the fault phase with --world net, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 3_000, value_parser = whole::<500, 3_600_000>)]
     scenario_time_net: u64,
-    /// Run what this file describes, instead of the suite's scenarios
+    /// Run the scenario in this file instead of the built-in scenarios
     #[arg(long, value_name = "FILE", conflicts_with_all = [
         "scenario", "world", "seeds", "first_seed", "seed", "nodes", "scenario_time",
         "scenario_time_real", "scenario_time_net", "json", "junit",
     ])]
     scenario_file: Option<PathBuf>,
-    /// Write the verdicts and a page for each finding into this folder, as HTML
+    /// Write an HTML report to this directory, with the verdicts and a page for each finding
     #[arg(long, value_name = "DIR", conflicts_with_all = ["seed", "scenario_file"])]
     report: Option<PathBuf>,
-    /// With --report: show these verdicts on planted bugs, from `cargo xtask mutants --json`
+    /// With --report: include the planted-bug results in this file, written by `cargo xtask mutants --json`
     #[arg(long, value_name = "FILE", requires = "report")]
     mutants: Option<PathBuf>,
-    /// With --seed: cut down a run that breaks something, and write it to this file
+    /// With --seed: shrink a run that violates a guarantee, and write the result to this file
     #[arg(long, value_name = "FILE", requires = "seed")]
     shrink: Option<PathBuf>,
-    /// With --seed: write for other tools what clients saw (Jepsen's EDN) and what nodes did (ShiViz), into this folder
+    /// With --seed: export the client history (Jepsen's EDN) and the nodes' events (ShiViz) to this directory
     #[arg(long, value_name = "DIR", requires = "seed")]
     export: Option<PathBuf>,
-    /// With --seed or --scenario-file: print a line for everything that happens in the simulated world
+    /// With --seed or --scenario-file: print every event of a simulated run
     #[arg(long)]
     trace: bool,
-    /// Print what each implementation came to in each scenario, too
+    /// Also print the result of each implementation in each scenario
     #[arg(long, conflicts_with_all = ["seed", "scenario_file"])]
     scenarios: bool,
-    /// Print a counterexample of each guarantee that is not claimed, too
+    /// Also print a counterexample for each guarantee that is not claimed
     #[arg(long, conflicts_with_all = ["seed", "scenario_file"])]
     counterexamples: bool,
     /// Write the verdicts to this file, as JSON
@@ -109,7 +112,7 @@ pub(crate) struct Args {
     junit: Option<PathBuf>,
 }
 
-/// A whole number from `LEAST` to `MOST`.
+/// Parses an integer in the range `LEAST..=MOST`.
 fn whole<const LEAST: u64, const MOST: u64>(text: &str) -> Result<u64, String> {
     text.parse()
         .ok()
@@ -117,7 +120,7 @@ fn whole<const LEAST: u64, const MOST: u64>(text: &str) -> Result<u64, String> {
         .ok_or_else(|| format!("expected a whole number from {LEAST} to {MOST}"))
 }
 
-/// How many nodes; whether an implementation can do with so many is its own business.
+/// Parses a node count. Each implementation later validates the count against its own limits.
 fn nodes(text: &str) -> Result<usize, String> {
     text.parse()
         .ok()
@@ -127,26 +130,26 @@ fn nodes(text: &str) -> Result<usize, String> {
 
 fn implementation_names() -> Vec<&'static str> {
     let ours =
-        harness::implementations::all().into_iter().map(|implementation| implementation.name);
+        failures::implementations::all().into_iter().map(|implementation| implementation.name);
     ours.chain(RIVALS).collect()
 }
 
-/// Whether an ordinary build has those of `names`, or all if there are none, and the field's if wanted.
+/// Returns `true` if the selection needs no reference implementation, so that the default build can run it.
 #[cfg(not(feature = "rivals"))]
 fn is_enough(names: &[String], rivals: bool) -> bool {
     !(rivals || names.iter().any(|name| RIVALS.contains(&name.as_str())))
 }
 
-/// Those of `names`, or all if there are none; the field's too if that is wanted or they are named. Who
-/// is absent from this machine is told of.
+/// Returns the implementations in `names`, or all if `names` is empty. Reference implementations are included if they
+/// are named or `rivals` is set. Prints a notice for each that is not installed.
 fn judged(names: &[String], rivals: bool) -> anyhow::Result<Vec<Implementation>> {
     let chosen = |name: &str| names.is_empty() || names.iter().any(|wanted| wanted == name);
-    let mut all = harness::implementations::all();
+    let mut all = failures::implementations::all();
     #[cfg(not(feature = "rivals"))]
-    assert!(is_enough(names, rivals), "another build has been asked for");
+    assert!(is_enough(names, rivals), "this selection needs the `rivals` feature");
     #[cfg(feature = "rivals")]
     if rivals || !names.is_empty() {
-        for (name, why) in harness::rivals::absent() {
+        for (name, why) in rivals::absent() {
             if chosen(name) {
                 say!("skipped: {name}: {why}")?;
                 if std::env::var_os("CI_REQUIRE_ENGINES").is_some() {
@@ -154,7 +157,7 @@ fn judged(names: &[String], rivals: bool) -> anyhow::Result<Vec<Implementation>>
                 }
             }
         }
-        all.extend(harness::rivals::all());
+        all.extend(rivals::all());
     }
     all.retain(|implementation| chosen(implementation.name));
     Ok(all)
@@ -166,12 +169,12 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         return again_with("rivals");
     }
     if args.trace && args.seed.is_none() && args.scenario_file.is_none() {
-        bail!("--trace tells one run: add --seed or --scenario-file");
+        bail!("--trace requires a single run: add --seed or --scenario-file");
     }
     if let Some(path) = &args.scenario_file {
         return replay_file(args, path);
     }
-    // What is wrong with a file is told before the work, not after it.
+    // Report unusable paths before the runs start, not after they finish.
     for (option, path) in [("json", &args.json), ("junit", &args.junit), ("shrink", &args.shrink)] {
         if let Some(path) = path {
             input::check_writable(path).with_context(|| format!("--{option}"))?;
@@ -187,13 +190,13 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     if args.shrink.is_some()
         && let Some(world) = selection.worlds.iter().find(|world| !world.replays())
     {
-        bail!("--shrink: expected --world sim, since no run plays again the same in world {world}");
+        bail!("--shrink: expected --world sim, since runs cannot be replayed in world {world}");
     }
     match args.seed {
         Some(seed) => replay(args, &selection, seed),
-        None if !args.drill.is_empty() => match run_drills(args, &selection)? {
+        None if !args.drill.is_empty() => match drills::print(&run_drills(args, &selection))? {
             (0, _) => {
-                bail!("nothing was run: no such drill is for these implementations and worlds")
+                bail!("nothing was run: no such drill exists for these implementations and worlds")
             }
             (_, 0) => Ok(ExitCode::SUCCESS),
             _ => Ok(ExitCode::FAILURE),
@@ -215,11 +218,12 @@ fn select(args: &Args) -> anyhow::Result<Selection> {
         .filter(|scenario| chosen(&args.scenario, scenario.name))
         .collect();
     let mut worlds: Vec<World> = match (args.world.is_empty(), args.seed) {
-        // A seed means something only where it decides everything.
+        _ if args.quick => vec![World::Sim],
+        // A seed only determines a run in the simulator.
         (true, Some(_)) => vec![World::Sim],
         _ => World::ALL.into_iter().filter(|world| chosen(&args.world, world.name())).collect(),
     };
-    // Asked for or not, a world without implementations has no table.
+    // Drop runtimes that no selected implementation supports, even if they were requested.
     worlds.retain(|world| implementations.iter().any(|one| one.worlds.contains(world)));
     check_hosts(&implementations, &worlds)?;
     if let Some(nodes) = args.nodes {
@@ -227,7 +231,10 @@ fn select(args: &Args) -> anyhow::Result<Selection> {
             let world = implementation.worlds[0];
             let started = (implementation.start)(&Setting::new(world, nodes, 0));
             if let Err(invalid @ NoStart::Config(_)) = started {
-                bail!("--nodes {nodes}: {} cannot be built so: {invalid}", implementation.name);
+                bail!(
+                    "--nodes {nodes}: {} does not support this size: {invalid}",
+                    implementation.name
+                );
             }
         }
     }
@@ -245,14 +252,15 @@ fn select(args: &Args) -> anyhow::Result<Selection> {
     })
 }
 
-/// What lives elsewhere too is judged among processes only when that is asked for: it takes its time.
+/// Disables the slow `net` runtime for an implementation that can also run in the simulator.
 fn spare_processes(implementation: &mut Implementation) {
     if implementation.worlds.contains(&World::Sim) {
         implementation.worlds = NODE_WORLDS;
     }
 }
 
-/// Says so if processes are to be judged and have no hosts of their own here.
+/// Prints a notice if the `net` runtime is selected but namespaces are unavailable. Fails in that case if
+/// `CI_REQUIRE_ENGINES` is set.
 fn check_hosts(implementations: &[Implementation], worlds: &[World]) -> anyhow::Result<()> {
     let lives = |one: &Implementation| one.worlds.contains(&World::Net);
     if worlds.contains(&World::Net)
@@ -267,25 +275,28 @@ fn check_hosts(implementations: &[Implementation], worlds: &[World]) -> anyhow::
     Ok(())
 }
 
-/// Every selected run, and the tables.
+/// Executes all selected runs and prints the result tables.
 fn judge(args: &Args, selection: &Selection, killed: &[Killed]) -> anyhow::Result<ExitCode> {
     let start = Instant::now();
-    let cells = runs::all(selection, args.seeds.is_none())?;
-    // Before the table: a reader who closes the pipe still gets the files.
+    let cells = runs::all(selection, args.seeds.is_none(), args.quick)?;
+    let has_drills = !args.quick && args.scenario.is_empty() && args.nodes.is_none();
+    let drilled = if has_drills { run_drills(args, selection) } else { Vec::new() };
+    // Write the files before printing, so that they exist even if stdout is a closed pipe.
     if let Some(path) = &args.json {
-        let json = serde_json::to_string_pretty(&cells).context("verdicts as JSON")?;
+        let json = report::drills::json(&cells, &drilled).context("verdicts as JSON")?;
         fs::write(path, json).with_context(|| format!("--json {}", path.display()))?;
     }
     if let Some(path) = &args.junit {
-        fs::write(path, report::junit(&cells)?)
+        fs::write(path, report::drills::junit(&cells, &drilled)?)
             .with_context(|| format!("--junit {}", path.display()))?;
     }
     if let Some(dir) = &args.report {
         pages::write(dir, killed, selection, &cells, start.elapsed())?;
+        report::drills::add_to_index(dir, &drilled)
+            .with_context(|| format!("--report {}", dir.display()))?;
     }
     command::print(shown(args, selection, &cells))?;
-    let has_drills = args.scenario.is_empty() && args.nodes.is_none();
-    let (_, failed_drills) = if has_drills { run_drills(args, selection)? } else { (0, 0) };
+    let (_, failed_drills) = drills::print(&drilled)?;
     let (summed, runs) = summed(&cells, start.elapsed());
     let failed = cells.iter().filter(|cell| cell.failed()).count();
     let missing = if is_full(args, selection) { unreached(&cells) } else { Vec::new() };
@@ -304,23 +315,23 @@ fn judge(args: &Args, selection: &Selection, killed: &[Killed]) -> anyhow::Resul
         bail!("nothing was run: none of the implementations can take any of the scenarios");
     }
     say!("{summed}: every claim held")?;
+    if args.quick {
+        say!("these results are preliminary: omit --quick to run all seeds and the drills")?;
+    }
     if !missing.is_empty() {
-        say!(
-            "but {} rare states were never reached: what they would show is not known",
-            missing.len()
-        )?;
+        say!("but {} rare states were never reached, so they remain untested", missing.len())?;
         return Ok(ExitCode::FAILURE);
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs the selected drills. Returns how many ran, and how many of them failed.
-fn run_drills(args: &Args, selection: &Selection) -> anyhow::Result<(usize, usize)> {
-    let seeds = args.first_seed..args.first_seed + args.seeds.unwrap_or(harness::drills::SEEDS);
+/// Runs the selected drills.
+fn run_drills(args: &Args, selection: &Selection) -> Vec<failures::drills::DrillResult> {
+    let seeds = args.first_seed..args.first_seed + args.seeds.unwrap_or(failures::drills::SEEDS);
     drills::run(selection, &args.drill, &seeds)
 }
 
-/// What is printed of the verdicts: one table, what broke, and what else was asked for.
+/// Formats the summary table, the violations and any optional sections.
 fn shown(args: &Args, selection: &Selection, cells: &[Cell]) -> String {
     let mut text = String::new();
     if args.scenarios {
@@ -336,7 +347,7 @@ fn shown(args: &Args, selection: &Selection, cells: &[Cell]) -> String {
     text + &report::broken(cells) + "\n"
 }
 
-/// What the verdicts rest on, and how many runs that were.
+/// Returns a line with the totals of all runs, and the number of runs.
 fn summed(cells: &[Cell], took: Duration) -> (String, u64) {
     let events: u64 = cells.iter().map(|cell| cell.totals.events).sum();
     let runs: u64 = cells.iter().map(|cell| cell.totals.runs).sum();
@@ -351,17 +362,19 @@ fn summed(cells: &[Cell], took: Duration) -> (String, u64) {
     (text, runs)
 }
 
-/// Whether every scenario is run with as many seeds as usual: then every rare state must be reached.
+/// Returns `true` if every scenario runs with at least the default number of seeds. In that case every coverage point
+/// must be reached.
 fn is_full(args: &Args, selection: &Selection) -> bool {
     let simulated = selection.worlds.contains(&World::Sim);
     let enough = |one: &Implementation| args.seeds.is_none_or(|seeds| seeds >= one.seeds());
     args.scenario.is_empty()
+        && !args.quick
         && args.nodes.is_none()
         && simulated
         && selection.implementations.iter().all(enough)
 }
 
-/// The rare states that no run reached though some should have, with the implementation.
+/// Returns the reachable coverage points that no run reached, each with its implementation.
 fn unreached(cells: &[Cell]) -> Vec<(&'static str, &'static str)> {
     let mut missing = Vec::new();
     for (name, coverage) in suite::coverage(cells) {
@@ -371,7 +384,7 @@ fn unreached(cells: &[Cell]) -> Vec<(&'static str, &'static str)> {
     missing
 }
 
-/// One seed of every selected cell, told in full.
+/// Runs `seed` for every selected implementation, scenario and runtime, and prints the details.
 fn replay(args: &Args, selection: &Selection, seed: u64) -> anyhow::Result<ExitCode> {
     let mut failed = false;
     let mut runs = 0;
@@ -384,7 +397,7 @@ fn replay(args: &Args, selection: &Selection, seed: u64) -> anyhow::Result<ExitC
                 let trace = args.trace || args.export.is_some();
                 let options = Options { world, seed, nodes, span, trace };
                 say!("{} × {} × {world}, seed {seed}", implementation.name, scenario.name)?;
-                match harness::run::run(implementation, scenario, &options) {
+                match failures::run::run(implementation, scenario, &options) {
                     Ok(mut report) => {
                         runs += 1;
                         let case = Case::draw(implementation, scenario, &options);
@@ -418,7 +431,7 @@ fn replay(args: &Args, selection: &Selection, seed: u64) -> anyhow::Result<ExitC
     Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// Writes into `dir` what other tools can judge and draw of a run.
+/// Writes the run's history and trace to `dir` in formats that other tools can check and visualise.
 fn export(
     dir: &Path,
     implementation: &Implementation,
@@ -427,10 +440,10 @@ fn export(
 ) -> anyhow::Result<()> {
     let Case { scenario, world, seed, .. } = case;
     let stem = format!("{}-{scenario}-{world}-{seed}", implementation.name);
-    let mut files = vec![("edn", harness::report::export::edn(&report.history))];
-    // Not every world can tell what its nodes did.
+    let mut files = vec![("edn", failures::report::export::edn(&report.history))];
+    // Not every runtime records a trace.
     if !report.trace.is_empty() {
-        files.push(("shiviz", harness::report::export::shiviz(&report.trace)));
+        files.push(("shiviz", failures::report::export::shiviz(&report.trace)));
     }
     for (extension, text) in files {
         let path = dir.join(format!("{stem}.{extension}"));
@@ -440,7 +453,7 @@ fn export(
     Ok(())
 }
 
-/// Cuts down the gravest thing that `report` shows broken, and writes it to `path`.
+/// Shrinks the case for the most serious violation in `report`, and writes the result to `path`.
 fn shrink(
     implementation: &Implementation,
     case: &Case,
@@ -450,7 +463,7 @@ fn shrink(
     let Some(violation) = gravest(implementation, case, &report.violations) else {
         bail!("--shrink: nothing is broken in this run");
     };
-    let Some(shrunk) = harness::shrink::shrink(implementation, case, violation.guarantee) else {
+    let Some(shrunk) = failures::shrink::shrink(implementation, case, violation.guarantee) else {
         bail!("--shrink: the run does not break {} again", violation.guarantee);
     };
     fs::write(path, shrunk.case.to_toml()).with_context(|| path.display().to_string())?;
@@ -460,7 +473,7 @@ fn shrink(
     Ok(())
 }
 
-/// The run that a file describes, of the implementation that it names or of those chosen.
+/// Runs a scenario file on the selected implementations, or by default on the implementation that the file names.
 fn replay_file(args: &Args, path: &Path) -> anyhow::Result<ExitCode> {
     let text = input::read_text(path, MEBIBYTES_MAX)?;
     let case = Case::from_toml(&text).with_context(|| path.display().to_string())?;
@@ -492,7 +505,8 @@ fn replay_file(args: &Args, path: &Path) -> anyhow::Result<ExitCode> {
     Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// Prints one run of a file. Whether it is not what the file says.
+/// Prints the run of a scenario file. Returns `true` if the run does not meet the file's expectation or, without an
+/// expectation, if the run failed.
 fn tell_case(
     implementation: &Implementation,
     case: &Case,
@@ -511,9 +525,9 @@ fn tell_case(
     Ok(!shown)
 }
 
-/// Prints what there is to a run before it is run.
+/// Prints the randomized settings and the steps of a case.
 fn tell_drawn(implementation: &Implementation, case: &Case) -> anyhow::Result<()> {
-    let settings = harness::run::settings(implementation, case)?;
+    let settings = failures::run::settings(implementation, case)?;
     if !settings.drawn.is_empty() {
         say!("  settings: {settings}")?;
     }
@@ -523,7 +537,7 @@ fn tell_drawn(implementation: &Implementation, case: &Case) -> anyhow::Result<()
     Ok(())
 }
 
-/// Prints one run. Whether it failed.
+/// Prints the result of a run. Returns `true` if the run failed.
 fn tell(
     implementation: &Implementation,
     beyond: Option<&str>,

@@ -1,4 +1,4 @@
-//! `cargo xtask demos`: each pattern's demonstration, and the designs of the guide as programs.
+//! `cargo xtask demos`: runs each pattern's demo and the example programs of the guide.
 
 use std::process::{Command, ExitCode};
 
@@ -8,7 +8,7 @@ use crate::test::cargo_as_tested;
 /// The crates of the patterns.
 pub(crate) const PATTERNS: [&str; 4] = ["bully", "raft", "dlock", "quorum"];
 
-/// Each with the crate it belongs to.
+/// The guide's example programs, as pairs of crate and example name.
 const DESIGNS: [(&str, &str); 5] = [
     ("raft", "primary"),
     ("dlock", "jobs"),
@@ -29,14 +29,15 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The same, built on what the tests were built on.
+/// Runs all examples with the tests' build configuration, to reuse its artifacts.
 ///
 /// # Errors
-/// When one does not compile, or fails.
+///
+/// Fails if an example does not compile or exits with an error.
 pub(crate) fn run_as_tested(kept: &Kept) -> anyhow::Result<()> {
     for (package, example) in all() {
         let mut build = cargo_as_tested("build", true);
-        // Each pattern has a `demo`, and all go to one folder.
+        // Every pattern has an example named `demo`, and their binaries would overwrite each other.
         let others = PATTERNS.into_iter().filter(|other| *other != package);
         build.args(others.flat_map(|other| ["--exclude", other]));
         let built = format!("{example} of {package} is built");

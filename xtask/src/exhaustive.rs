@@ -1,4 +1,4 @@
-//! `cargo xtask exhaustive`: every schedule of small clusters; a table of what was searched.
+//! `cargo xtask exhaustive`: explores every schedule of small clusters and prints a table of the results.
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -7,18 +7,17 @@ use anyhow::bail;
 use cluster::command::say;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{CellAlignment, ContentArrangement, Table};
-use harness::search::{Expected, Limits, Report, Run, Verdict, runs};
+use failures::search::{Expected, Limits, Report, Run, Verdict, runs};
 
-/// Search every schedule of small clusters of the patterns, and print what was searched and whether
-/// it came out as it must.
+/// Explore every schedule of small clusters of each pattern, and report whether each result is as expected.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Only runs with this in their pattern or name
+    /// Select only the runs whose pattern or name contains this text
     filter: Option<String>,
-    /// Stop a run after so many distinct states
+    /// Stop a run after this many distinct states
     #[arg(long, default_value_t = Limits::default().states)]
     states: usize,
-    /// How many threads search (by default, one a core)
+    /// The number of search threads (by default, one per core)
     #[arg(long, default_value_t = 0)]
     workers: usize,
     /// Print the shortest counterexamples
@@ -59,7 +58,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         }
     }
     if count == 0 {
-        bail!("no run's pattern and name contain that");
+        bail!("no run's pattern and name contain the filter");
     }
     say!("{table}")?;
     say!("{count} runs in {:.0} s", start.elapsed().as_secs_f64())?;

@@ -1,10 +1,11 @@
-//! `cargo xtask guide`: the parts of the guide that the code writes.
+//! `cargo xtask guide`: regenerates the generated parts of the guide.
 //!
 //! ```text
 //!  docs/**/*.md ── <!-- guide: NAME --> ─▶ part ── simulated runs ─▶ a table, or a diagram beside the page
 //! ```
 
 mod chart;
+mod convert;
 mod costs;
 mod diagram;
 mod failover;
@@ -14,7 +15,6 @@ mod pages;
 mod partition;
 mod pictures;
 pub(crate) mod run;
-mod telling;
 
 use std::process::ExitCode;
 
@@ -28,13 +28,13 @@ use crate::shell::root;
 use pages::Written;
 use pictures::Picture;
 
-/// Write the tables and diagrams of the guide again, from the code and its runs.
+/// Regenerate the guide's tables and diagrams from the code and from simulated runs.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Write nothing, and fail if a page differs from what the code produces
+    /// Write nothing, and fail if a page is out of date
     #[arg(long, conflicts_with = "run")]
     check: bool,
-    /// Write nothing, and print the run that this diagram shows, a step a line
+    /// Write nothing, and print the run behind this diagram, one step per line
     #[arg(long, value_name = "DIAGRAM", value_parser = PossibleValuesParser::new(pictures::ALL.iter().map(|it| it.name)))]
     run: Option<String>,
 }
@@ -47,13 +47,10 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let changed = pages::outdated(&root().join("docs"), &part)?;
     for Written { path, .. } in &changed {
         let path = path.strip_prefix(root()).unwrap_or(path).display();
-        say!(
-            "{path}: {}",
-            if args.check { "differs from what the code produces" } else { "written" }
-        )?;
+        say!("{path}: {}", if args.check { "is out of date" } else { "written" })?;
     }
     if args.check && !changed.is_empty() {
-        say!("`cargo xtask guide` writes them again")?;
+        say!("Run `cargo xtask guide` to regenerate them")?;
         return Ok(ExitCode::FAILURE);
     }
     if !args.check {
@@ -62,15 +59,15 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// What stands in a page between the markers of a part.
+/// The generated content between a pair of markers in a page.
 enum Part {
-    /// This text.
+    /// Markdown text.
     Text(String),
-    /// This text, and a diagram of this name beside the page.
+    /// Markdown text, and an SVG diagram that is stored next to the page under `name`.
     Diagram { text: String, name: &'static str, svg: String },
 }
 
-/// The part of that name.
+/// Generates the part called `name`.
 fn part(name: &str) -> anyhow::Result<Part> {
     if let Some(picture) = name.strip_prefix("run ").and_then(Picture::named) {
         let Picture { name, title, .. } = *picture;
@@ -98,7 +95,7 @@ fn part(name: &str) -> anyhow::Result<Part> {
         _ => match name.strip_prefix("costs ") {
             Some(pattern) if costs::knows(pattern) => costs::table(Some(pattern))?,
             _ => bail!(
-                "there is no part `{name}`; expected code PATH, costs, costs PATTERN, failovers, guarantees, \
+                "unknown section `{name}`; expected code PATH, costs, costs PATTERN, failovers, guarantees, \
                  partition, quorums, run DIAGRAM or timeouts"
             ),
         },

@@ -1,4 +1,4 @@
-//! Files that a command is told to read, or to write.
+//! Helpers for the files that are named on the command line.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -6,14 +6,15 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 
-/// The whole of the file at `path`, of at most so many mebibytes.
+/// Reads the entire file at `path`, which may have at most `mebibytes_max` MiB.
 ///
 /// # Errors
-/// When it cannot be read, or is larger; the error names it.
+///
+/// Fails if the file cannot be read or is too large. The error names the file.
 pub(crate) fn read(path: &Path, mebibytes_max: u64) -> anyhow::Result<Vec<u8>> {
     let max = mebibytes_max << 20;
     let mut bytes = Vec::new();
-    // What a file says of its size need not be so: a device has none.
+    // Limit the read instead of trusting the file's metadata, because a device reports no size.
     let file = File::open(path).with_context(|| path.display().to_string())?;
     let read = file.take(max + 1).read_to_end(&mut bytes);
     if read.with_context(|| path.display().to_string())? as u64 > max {
@@ -22,10 +23,11 @@ pub(crate) fn read(path: &Path, mebibytes_max: u64) -> anyhow::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// As [`read`], text.
+/// Like [`read`], but returns a string.
 ///
 /// # Errors
-/// As for [`read`], and when it is not UTF-8; the error names the line.
+///
+/// Fails like [`read`], and if the file is not UTF-8. In that case the error names the line.
 pub(crate) fn read_text(path: &Path, mebibytes_max: u64) -> anyhow::Result<String> {
     String::from_utf8(read(path, mebibytes_max)?).map_err(|error| {
         let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
@@ -34,10 +36,11 @@ pub(crate) fn read_text(path: &Path, mebibytes_max: u64) -> anyhow::Result<Strin
     })
 }
 
-/// Whether a file can be written at `path`; makes one if there is none.
+/// Checks that the file at `path` is writable, and creates it if it does not exist.
 ///
 /// # Errors
-/// When it cannot; the error names it.
+///
+/// Fails if the file cannot be opened for writing. The error names the file.
 pub(crate) fn check_writable(path: &Path) -> anyhow::Result<()> {
     let file = File::options().append(true).create(true).open(path);
     file.map(drop).with_context(|| path.display().to_string())

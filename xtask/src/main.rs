@@ -27,7 +27,7 @@ use cluster::command::fail;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Judge, test and measure the coordination patterns of this workspace.
+/// Check, test and benchmark the coordination patterns of this workspace.
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask", max_term_width = 100)]
 struct Cli {
@@ -37,41 +37,41 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Put implementations through the failure scenarios and print what holds.
+    /// Run implementations through the failure scenarios and report which guarantees hold.
     Conformance(Box<conformance::Args>),
-    /// Judge a history that someone else recorded.
+    /// Check a recorded history for linearizability.
     Check(check::Args),
-    /// Search every schedule of small clusters.
+    /// Explore every schedule of small clusters.
     Exhaustive(exhaustive::Args),
-    /// Plant bugs, and print what catches each.
+    /// Plant bugs, and report the check that catches each.
     Mutants(mutants::Args),
     /// Run every test of the workspace.
     Test(test::Args),
-    /// Compare the implementations on the same work, and name the winner of each row.
+    /// Run the benchmarks, including a comparison of the implementations.
     Bench(bench::Args),
-    /// Open a page on which you run any pattern, and break it by hand.
+    /// Open a web page where you can run any pattern and inject faults by hand.
     Play(play::Args),
-    /// Write the tables and diagrams of the guide again, from the code and its runs.
+    /// Regenerate the guide's tables and diagrams from the code and from simulated runs.
     Guide(guide::Args),
-    /// Write the start of a pattern for you to fill in, and judge what you made of it.
+    /// Generate an exercise template for a pattern, or check your solution.
     Practice(practice::Args),
-    /// Say what N, R and W promise, and what may fail.
+    /// Explain the guarantees and the fault tolerance of a choice of N, R and W.
     Quorum(quorum::Args),
-    /// Run the demos, one after the other.
+    /// Run all demos in sequence.
     Demos,
-    /// Write the crates to a folder from which they install without this repository.
+    /// Package the crates into a directory from which they can be installed without this repository.
     Package(package::Args),
     /// Compare the public API of the libraries with that of the last release.
     Api(api::Args),
-    /// Do everything that a change must pass: formatting, lints, docs, tests, demos, conformance.
+    /// Run all checks that a change must pass: formatting, lints, docs, tests, demos, conformance.
     Ci,
 }
 
-/// Exit codes: 0 all is well, 1 a claim was broken (or a history is not what it should be), 2 the
-/// command could not be carried out, or a step of it failed.
+/// Exits with 0 on success, with 1 if a claim was violated or a history failed its check, and with 2 if the command
+/// could not be executed or one of its steps failed.
 fn main() -> ExitCode {
-    // Clusters of processes are made of this program.
-    harness::processes::become_node();
+    // The `net` runtime starts this same program as its node processes.
+    failures::processes::become_node();
     run(Cli::parse().command).unwrap_or_else(|error| fail("error", error, 2))
 }
 

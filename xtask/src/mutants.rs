@@ -1,25 +1,24 @@
-//! `cargo xtask mutants`: the judge is judged.
+//! `cargo xtask mutants`: tests the checkers with planted bugs.
 
 use std::path::PathBuf;
 
-/// Plant bugs, one at a time, and print what catches each; and changes that break nothing, which
-/// nothing may catch.
+/// Plant bugs one at a time, and report the check that catches each. Also plant harmless changes, which no check may
+/// flag.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Only bugs with this in their name
+    /// Select only the bugs whose name contains this text
     filter: Option<String>,
-    /// Look through every scenario for the one that catches each bug soonest, instead of those that
-    /// are known to
+    /// Search all scenarios for the fastest way to catch each bug, instead of using the known scenarios
     #[arg(long)]
     scan: bool,
-    /// Write the matrix to this file, as JSON, for `cargo xtask conformance --report`
+    /// Write the results to this file as JSON, for `cargo xtask conformance --report`
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
 }
 
 #[cfg(not(feature = "mutants"))]
 pub(crate) fn run(args: &Args) -> anyhow::Result<std::process::ExitCode> {
-    // Read by the build that can plant bugs.
+    // Only the build with the `mutants` feature reads these arguments.
     let Args { filter: _, scan: _, json: _ } = args;
     crate::shell::again_with("mutants")
 }
@@ -38,9 +37,9 @@ mod planted {
     use cluster::command::say;
     use comfy_table::Table;
     use comfy_table::presets::UTF8_FULL_CONDENSED;
-    use harness::drills;
-    use harness::mutants::{self, Detector, Planted, Verdict};
-    use harness::report::page::Killed;
+    use failures::drills;
+    use failures::mutants::{self, Detector, Planted, Verdict};
+    use failures::report::page::Killed;
 
     use super::Args;
 
@@ -126,7 +125,7 @@ mod planted {
         Ok(if right { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    /// That it names something that is tried.
+    /// Checks that `filter` matches at least one planted bug or harmless change.
     fn check_filter(filter: &str, scans: bool) -> anyhow::Result<()> {
         let mut known = mutants::all();
         if !scans {
@@ -142,7 +141,7 @@ mod planted {
         bail!("no planted bug has {filter:?} in its name; there are some in {places}");
     }
 
-    /// What caught it, what broke, and how many seeds that took.
+    /// Returns the table cells for a verdict: the detector, the violated guarantee and the number of seeds needed.
     fn words(verdict: &Verdict) -> [String; 3] {
         match verdict {
             Verdict::Caught { by: Detector::Suite { scenario, guarantee }, seeds } => {

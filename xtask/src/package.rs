@@ -1,4 +1,4 @@
-//! `cargo xtask package`: the crates as packages that install without this repository.
+//! `cargo xtask package`: packages the crates so that they can be installed without this repository.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
@@ -8,15 +8,16 @@ use cluster::command::say;
 
 use crate::shell::{cargo, root, step};
 
-/// Write the crates to a folder from which they install without this repository.
+/// Package the crates into a directory from which they can be installed without this repository.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The folder, which is made if there is none
+    /// The output directory, which is created if necessary
     folder: PathBuf,
 }
 
-/// What is packaged: the patterns, and what they stand on.
-const CRATES: [&str; 7] = ["cluster", "bully", "raft", "dlock", "quorum", "resp", "wal"];
+/// The crates to package: the patterns, their dependencies in this workspace, and the history checker.
+const CRATES: [&str; 8] =
+    ["cluster", "bully", "raft", "dlock", "quorum", "resp", "wal", "linearizability"];
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let raft = write(&args.folder)?;
@@ -24,10 +25,11 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Packages the crates and unpacks them in `folder`; returns where `raft` is.
+/// Packages the crates and unpacks them in `folder`. Returns the directory of `raft`.
 ///
 /// # Errors
-/// When they cannot be packaged, or not written there.
+///
+/// Fails if the crates cannot be packaged or written to `folder`.
 pub(crate) fn write(folder: &Path) -> anyhow::Result<PathBuf> {
     let version = env!("CARGO_PKG_VERSION");
     let mut package = cargo(&["package", "--no-verify", "--exclude-lockfile", "--allow-dirty"]);
@@ -40,7 +42,8 @@ pub(crate) fn write(folder: &Path) -> anyhow::Result<PathBuf> {
         let unpacked = unpacked.context("cannot start tar")?;
         ensure!(unpacked.success(), "{} cannot be unpacked ({unpacked})", file.display());
     }
-    // Each names the others by version. Crates.io has other crates of these names, which cargo would take.
+    // The packages depend on each other by version. Without a patch, cargo would use the unrelated crates of the same
+    // names on crates.io.
     let members = CRATES.map(|name| format!("\"{name}-{version}\"")).join(", ");
     let patches = CRATES.map(|name| format!("{name} = {{ path = \"{name}-{version}\" }}\n"));
     let workspace = format!(
@@ -49,7 +52,7 @@ pub(crate) fn write(folder: &Path) -> anyhow::Result<PathBuf> {
     );
     let manifest = folder.join("Cargo.toml");
     std::fs::write(&manifest, workspace).with_context(|| manifest.display().to_string())?;
-    // The versions of others' crates that the tests here run with; cargo takes out what only harness and xtask need.
+    // Pin the dependency versions that the tests use. Cargo prunes the entries that only the other crates need.
     std::fs::copy(root().join("Cargo.lock"), folder.join("Cargo.lock")).context("Cargo.lock")?;
     let mut lock = cargo(&["metadata", "--quiet", "--format-version", "1", "--manifest-path"]);
     step("versions", lock.arg(&manifest).stdout(Stdio::null()))?;

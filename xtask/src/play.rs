@@ -1,4 +1,4 @@
-//! `cargo xtask play`: a page on which a reader runs and breaks the patterns.
+//! `cargo xtask play`: a web page for running the patterns and injecting faults interactively.
 
 #[cfg(feature = "browser")]
 mod browser;
@@ -8,24 +8,25 @@ use std::process::{Command, ExitCode, Stdio};
 
 use anyhow::{Context, bail};
 use cluster::command::say;
-use harness::play::Server;
+use teaching::play::Server;
 
 #[cfg(feature = "browser")]
 use browser::write;
 
-/// What code for browsers is compiled to.
+/// The compilation target for browsers.
 pub(crate) const TARGET: &str = "wasm32-unknown-unknown";
 
-/// Open a page on which you run any pattern, and break it by hand.
+/// Open a web page where you can run any pattern and inject faults by hand.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The port of the page, on this machine alone; 0 takes a free one
+    /// The port to listen on, on localhost only; 0 picks a free port
     #[arg(long, default_value_t = 7529)]
     port: u16,
-    /// Print the page's address, and open no browser
+    /// Print the page's URL without opening a browser
     #[arg(long)]
     no_browser: bool,
-    /// Serve nothing: write the page into this folder, to run in its reader's browser from any web host
+    /// Instead of serving the page, write a static version to this directory. It runs entirely in the browser, so any
+    /// web server can host it
     #[arg(long = "static", value_name = "DIR", conflicts_with_all = ["port", "no_browser"])]
     dir: Option<PathBuf>,
 }
@@ -39,7 +40,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let server = Server::bind(port)
         .with_context(|| format!("--port {port}: expected a free port, or 0 for any"))?;
     let url = server.url();
-    say!("{url}  (Ctrl-C ends it)")?;
+    say!("{url}  (press Ctrl-C to stop)")?;
     if !args.no_browser {
         open(&url);
     }
@@ -47,13 +48,13 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Writes the page and its code into a folder, in a build that can.
+/// Reruns this command in a build with the `browser` feature, which can write the static page.
 #[cfg(not(feature = "browser"))]
 fn write(_: &Path) -> anyhow::Result<ExitCode> {
     crate::shell::again_with("browser")
 }
 
-/// Says how to install what compiles for browsers, if it is not there.
+/// Fails with installation instructions if the WebAssembly target is missing.
 fn check_target() -> anyhow::Result<()> {
     let mut rustc = Command::new("rustc");
     let asked = rustc.args(["--print", "target-libdir", "--target", TARGET]).output();
@@ -64,7 +65,7 @@ fn check_target() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Shows `url` in the reader's browser, if there is a way to; the address is printed in any case.
+/// Tries to open `url` in the user's browser. Errors are ignored, because the URL has already been printed.
 fn open(url: &str) {
     let program = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
     let _ = Command::new(program).arg(url).stdout(Stdio::null()).stderr(Stdio::null()).spawn();

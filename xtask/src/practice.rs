@@ -1,4 +1,4 @@
-//! `cargo xtask practice`: the start of a pattern to fill in, and its judge.
+//! `cargo xtask practice`: generates exercise templates for the patterns and checks solutions.
 
 mod start;
 
@@ -8,40 +8,40 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::builder::PossibleValuesParser;
 use cluster::command::say;
-use harness::practice::{self, Exercise, Failure, PATIENCE, Program, Trial};
-use harness::scenario::Scenario;
+use failures::scenario::Scenario;
+use teaching::practice::{self, Exercise, Failure, PATIENCE, Program, Trial};
 
 use crate::shell::root;
 use start::Language;
 
-/// Write the start of a pattern for you to fill in, and judge what you made of it.
+/// Generate an exercise template for a pattern, or check your solution.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The pattern
+    /// The pattern to implement
     #[arg(value_parser = PossibleValuesParser::new(practice::ALL.map(|exercise| exercise.name)))]
     pattern: String,
-    /// In which language to start
+    /// The language of the template
     #[arg(long, value_enum, default_value_t = Language::Python, conflicts_with = "judge")]
     language: Language,
-    /// The folder to write to (by default, practice/PATTERN)
+    /// The output directory (by default, practice/PATTERN)
     #[arg(long, conflicts_with = "judge")]
     dir: Option<PathBuf>,
-    /// Judge the program that this command starts, such as "python3 bully.py"
+    /// Check the program that this command starts, such as "python3 bully.py"
     #[arg(long, value_name = "COMMAND")]
     judge: Option<String>,
-    /// Only this scenario
+    /// Run only this scenario
     #[arg(long, requires = "judge", value_parser = PossibleValuesParser::new(Scenario::names()))]
     scenario: Option<String>,
-    /// Only this seed
+    /// Run only this seed
     #[arg(long, requires = "judge", conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// With how many seeds to run each scenario
+    /// The number of seeds per scenario
     #[arg(long, requires = "judge", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=10_000))]
     seeds: u64,
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
-    let exercise = Exercise::named(&args.pattern).expect("clap let it through");
+    let exercise = Exercise::named(&args.pattern).expect("validated by clap");
     match &args.judge {
         Some(command) => judge(args, exercise, command),
         None => {
@@ -52,7 +52,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Runs the program through one scenario after the other, until one shows a failure.
+/// Runs the program through the scenarios in order, and stops at the first failure.
 fn judge(args: &Args, exercise: &Exercise, command: &str) -> anyhow::Result<ExitCode> {
     let program = Program { command: command.to_owned(), patience: PATIENCE };
     let scenarios: Vec<Scenario> = match &args.scenario {
@@ -66,7 +66,7 @@ fn judge(args: &Args, exercise: &Exercise, command: &str) -> anyhow::Result<Exit
         let trial = exercise.judge(&program, scenario, seeds.clone())?;
         if let Some(failure) = trial.failure() {
             say!("{name:<20} FAILED   {summary}")?;
-            tell(exercise, command, scenario, &trial, failure)?;
+            report_failure(exercise, command, scenario, &trial, failure)?;
             match scenarios.len() - place - 1 {
                 0 => {}
                 1 => say!("One scenario is still to come.")?,
@@ -86,8 +86,8 @@ fn judge(args: &Args, exercise: &Exercise, command: &str) -> anyhow::Result<Exit
     Ok(ExitCode::SUCCESS)
 }
 
-/// Tells why a trial failed, and where to see it.
-fn tell(
+/// Prints the reason why a trial failed, the paths of its report and log, and the command to replay it.
+fn report_failure(
     exercise: &Exercise,
     command: &str,
     scenario: &Scenario,

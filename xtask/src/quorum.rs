@@ -1,4 +1,4 @@
-//! `cargo xtask quorum`: what N, R and W promise, and what may fail.
+//! `cargo xtask quorum`: explains the guarantees and the fault tolerance of a choice of N, R and W.
 
 use std::fmt::{self, Write as _};
 use std::ops::RangeInclusive;
@@ -6,29 +6,29 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail};
 use cluster::command::say;
-use harness::implementations::quorum::config;
+use failures::implementations::quorum::config;
 
-/// Say what N, R and W promise, and what may fail.
+/// Explain the guarantees and the fault tolerance of a choice of N, R and W.
 ///
-/// N is the number of copies of each key, W how many must have stored a write before it is acknowledged, R how many
-/// must answer a read.
+/// N is the number of replicas of each key. W replicas must store a write before it is acknowledged, and R replicas
+/// must reply to a read.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// How many copies there are of each key
+    /// The number of replicas of each key
     #[arg(long, required_unless_present = "survive", value_parser = copies)]
     n: Option<usize>,
-    /// How many copies a write waits for (by default a majority)
+    /// The number of replicas that a write waits for (by default a majority)
     #[arg(long, value_parser = copies)]
     w: Option<usize>,
-    /// How many copies a read waits for (by default the fewest that meet every write: N - W + 1)
+    /// The number of replicas that a read waits for (by default the fewest that overlap every write: N - W + 1)
     #[arg(long, value_parser = copies)]
     r: Option<usize>,
-    /// Instead of N: how many copies may be down while reads and writes go on
+    /// Instead of --n: the number of replicas that may be down while reads and writes continue
     #[arg(long, value_name = "COPIES", value_parser = failures, conflicts_with_all = ["n", "w", "r"])]
     survive: Option<usize>,
 }
 
-/// The most copies that a store keeps of a key.
+/// The maximum number of replicas of a key.
 const COPIES_MAX: usize = 64;
 
 fn copies(text: &str) -> Result<usize, String> {
@@ -55,10 +55,11 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// What to choose so that so many copies may be down, as a table in Markdown.
+/// Returns a Markdown table of the quorums that tolerate zero to three failed replicas.
 ///
 /// # Errors
-/// When the store refuses it.
+///
+/// Fails if the store rejects a configuration.
 pub(crate) fn table() -> anyhow::Result<String> {
     let mut text = String::new();
     writeln!(text, "| copies that may be down | N | R | W | promised |")?;
@@ -71,7 +72,7 @@ pub(crate) fn table() -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// How many copies there are of a key, and how many of them a read and a write wait for.
+/// The number of replicas of a key, and the sizes of the read and write quorums.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Quorums {
     pub(crate) n: usize,
@@ -80,10 +81,12 @@ pub(crate) struct Quorums {
 }
 
 impl Quorums {
-    /// `n` copies; where R or W is not given, the fewest that overlap.
+    /// Creates quorums for `n` replicas. A missing R or W defaults to the smallest size at which the quorums overlap,
+    /// and W to a majority if both are missing.
     ///
     /// # Errors
-    /// When a quorum is larger than `n`; the error names it.
+    ///
+    /// Fails if a quorum is larger than `n`. The error names the option.
     fn new(n: usize, r: Option<usize>, w: Option<usize>) -> anyhow::Result<Self> {
         for (option, quorum) in [("--w", w), ("--r", r)] {
             if let Some(quorum) = quorum.filter(|&quorum| quorum > n) {
@@ -96,31 +99,33 @@ impl Quorums {
         Ok(Self { n, r: r.unwrap_or(n - w + 1), w })
     }
 
-    /// The fewest copies of which so many may be down while reads and writes go on.
+    /// Returns the smallest configuration that serves reads and writes with `failures` replicas down.
     pub(crate) fn surviving(failures: usize) -> Self {
         Self { n: 2 * failures + 1, r: failures + 1, w: failures + 1 }
     }
 
-    /// In how many copies every read meets every write at least.
+    /// Returns the minimum number of replicas that a read quorum and a write quorum have in common.
     fn shared(self) -> usize {
         (self.r + self.w).saturating_sub(self.n)
     }
 
-    /// How many copies must be up for a write: it first asks R of them for the greatest version.
+    /// Returns the number of replicas that must be up for a write. A write first queries R replicas for the highest
+    /// version.
     pub(crate) fn write_needs(self) -> usize {
         self.w.max(self.r)
     }
 
-    /// How many copies must be up for a read: where it is to miss no write, it also makes sure that W of them have what
-    /// it returns.
+    /// Returns the number of replicas that must be up for a read. If the quorums overlap, a read also ensures that W
+    /// replicas store the value that it returns.
     pub(crate) fn read_needs(self) -> usize {
         if self.shared() == 0 { self.r } else { self.w.max(self.r) }
     }
 
-    /// What the store promises with these quorums, in its own word.
+    /// Returns the store's own name for the guarantee that these quorums provide.
     ///
     /// # Errors
-    /// When the store refuses them.
+    ///
+    /// Fails if the store rejects the quorums.
     pub(crate) fn promise(self) -> anyhow::Result<String> {
         let config = config().with_quorums(self.n, self.r, self.w);
         config.check(&cluster::Members::first(self.n)?)?;
@@ -133,12 +138,12 @@ impl Quorums {
         let promise = self.promise()?;
         let means = match promise.as_str() {
             "linearizable" => "each key behaves as if there were one copy of it",
-            _ => "the copies agree in the end; until then a read may return an old value",
+            _ => "the copies eventually agree; until then a read may return an old value",
         };
         let why = match self.shared() {
             0 => format!(
                 "R + W = {} is not more than N = {n}. A read may ask {r} and miss {w} that have the last write. \
-                 With --w {w}, reads that miss nothing take --r {}",
+                 With --w {w}, up-to-date reads require --r {}",
                 r + w,
                 n - w + 1
             ),
@@ -152,8 +157,8 @@ impl Quorums {
             "{self}: {promise}\n\n\
              meaning  {means}\n\
              why      {why}\n\
-             writes   go on while {} of {n} copies are down\n\
-             reads    go on while {} of {n} copies are down\n\
+             writes   continue while {} of {n} copies are down\n\
+             reads    continue while {} of {n} copies are down\n\
              disks    {} may be lost at once, and each acknowledged write is still on another",
             n - self.write_needs(),
             n - self.read_needs(),
@@ -173,15 +178,15 @@ mod tests {
     use std::time::Duration;
 
     use cluster::Fault;
-    use harness::implementations::quorum::with;
-    use harness::operations::Op;
+    use failures::implementations::quorum::with;
+    use failures::operations::Op;
 
     use super::*;
     use crate::guide::run::Run;
 
     const WRITE: Op = Op::Write { key: 1, value: 7, ticket: None };
 
-    /// Whether the store itself serves `op` with so many copies down.
+    /// Returns `true` if a simulated store serves `op` while `down` replicas are down.
     fn serves(quorums: Quorums, down: usize, op: Op) -> bool {
         let Quorums { n, r, w } = quorums;
         let store = with(config().with_quorums(n, r, w));
@@ -198,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn the_store_serves_with_as_many_copies_down_as_is_said() {
+    fn stated_fault_tolerance_matches_the_store() {
         for n in 1..=4 {
             for (r, w) in (1..=n).flat_map(|r| (1..=n).map(move |w| (r, w))) {
                 let quorums = Quorums { n, r, w };
@@ -221,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_given_is_the_least_that_overlaps() {
+    fn omitted_quorum_defaults_to_the_smallest_overlap() {
         for n in 1..=COPIES_MAX {
             for given in 1..=n {
                 for quorums in

@@ -1,4 +1,4 @@
-//! The part of `cargo xtask ci` that stands in for users: who installs the packages, and who comes from an earlier
+//! The steps of `cargo xtask ci` that test user workflows: installing the packages and upgrading from an earlier
 //! release.
 
 use std::net::{Ipv4Addr, TcpListener};
@@ -12,18 +12,18 @@ use cluster::command::say;
 use crate::package;
 use crate::shell::{Kept, as_from_a_shell, cargo, root, step};
 
-/// What earlier releases have stored, and programs written against them.
+/// The directory with data stored by earlier releases, and programs written against those releases.
 const DATA: &str = "../shared/data";
 
-/// The nodes on those directories listen from here on. Not where systems take the ports of outgoing connections from:
-/// one that a bench has just closed would be in the way for a minute.
+/// The first port for the nodes that open the old data. It is outside the ephemeral range, where a connection that a
+/// benchmark has just closed could block a port for a minute.
 const PORTS: &str = "12000";
 
 /// Opens the directories that earlier releases have written, and builds the programs written against them.
 pub(crate) fn earlier(kept: &Kept) -> anyhow::Result<()> {
     let data = root().join(DATA);
     if !data.exists() {
-        say!("── what earlier releases stored, and their programs: skipped, no {DATA} here")?;
+        say!("── data and programs of earlier releases: skipped, no {DATA} here")?;
         return Ok(());
     }
     let stores = data.join("stores");
@@ -33,7 +33,7 @@ pub(crate) fn earlier(kept: &Kept) -> anyhow::Result<()> {
             let mut check = Command::new(stores.join("check"));
             check.args([archive.as_os_str(), PORTS.as_ref()]).env("BIN", kept.beside("debug"));
             let name = archive.file_name().unwrap_or_default().display();
-            step(&format!("what a release stored: {name}"), &mut check)?;
+            step(&format!("data of an earlier release: {name}"), &mut check)?;
         }
     }
     let mut build = Command::new(data.join("programs/build"));
@@ -41,7 +41,7 @@ pub(crate) fn earlier(kept: &Kept) -> anyhow::Result<()> {
     step("programs of earlier releases", as_from_a_shell(&mut build))
 }
 
-/// Installs `raft` from the packages into an empty folder, and runs the README's first cluster there.
+/// Installs `raft` from the packages into an empty directory, and runs the README's first cluster there.
 pub(crate) fn packages(kept: &Kept) -> anyhow::Result<()> {
     let folder = kept.beside("installed");
     if folder.exists() {
@@ -60,12 +60,12 @@ pub(crate) fn packages(kept: &Kept) -> anyhow::Result<()> {
     first_cluster(&folder.join("bin/raft"), &folder)
 }
 
-/// Ends with the scope it is in.
+/// A child process that is terminated on drop.
 struct Running(Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // SIGTERM, for `dev` ends its nodes then.
+        // Use SIGTERM, so that `raft dev` stops its nodes.
         let _ = Command::new("kill").arg(self.0.id().to_string()).status();
         let _ = self.0.wait();
     }
@@ -74,7 +74,7 @@ impl Drop for Running {
 /// Starts `raft dev` in `folder`, sets a key through one node and gets it through another.
 fn first_cluster(raft: &Path, folder: &Path) -> anyhow::Result<()> {
     const LONG: Duration = Duration::from_secs(60);
-    // Three nodes take three ports from this one on, and others 10,000 and 20,000 above.
+    // The three nodes use three consecutive ports from this port, and the ports 10,000 and 20,000 higher.
     let port = (14_200..14_290)
         .step_by(3)
         .find(|port| {

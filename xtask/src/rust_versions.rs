@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::api::{list, metadata, text};
 
-/// Fails if a crate, with all its features, depends on one whose `rust-version` is higher than its own.
+/// Fails if a crate, with all its features enabled, has a dependency with a higher `rust-version` than its own.
 pub(crate) fn check() -> anyhow::Result<()> {
     let host = Command::new("rustc").args(["--print", "host-tuple"]).output();
     let host = String::from_utf8(host.context("cannot start rustc")?.stdout)?;
@@ -44,7 +44,7 @@ fn by_id(values: &Value) -> BTreeMap<&str, &Value> {
     list(values).map(|value| (text(&value["id"]), value)).collect()
 }
 
-/// Returns the package's `rust-version` as major, minor and patch; zeroes if it states none.
+/// Returns the package's `rust-version` as major, minor and patch, or zeroes if it is not set.
 fn version(package: &Value) -> [u32; 3] {
     let mut parts = text(&package["rust_version"]).split('.');
     [(); 3].map(|()| parts.next().and_then(|part| part.parse().ok()).unwrap_or(0))
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn indirect_dependencies_count_and_those_of_tests_do_not() {
+    fn indirect_dependencies_count_and_dev_dependencies_do_not() {
         let package = |id: &str, rust: &str| json!({"id": id, "name": id, "rust_version": rust});
         let node = |id: &str, pkg: &str, kind: Option<&str>| json!({"id": id, "deps": [{"pkg": pkg, "dep_kinds": [{"kind": kind}]}]});
         let metadata = json!({

@@ -1,4 +1,4 @@
-//! Running other commands, and telling what they did.
+//! Helpers that run other commands and report their results.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -8,7 +8,7 @@ use std::time::Instant;
 use anyhow::{Context, bail};
 use cluster::command::say;
 
-/// A cargo command in the workspace's root.
+/// Returns a cargo command that runs in the workspace root.
 pub(crate) fn cargo(args: &[&str]) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(args).current_dir(root());
@@ -16,8 +16,8 @@ pub(crate) fn cargo(args: &[&str]) -> Command {
     command
 }
 
-/// Hides from `command` what cargo has told this process of its package. Build scripts watch those variables, so a nested
-/// cargo would build again what a plain one has built.
+/// Removes the package variables that cargo set for this process from the environment of `command`. Build scripts watch
+/// these variables, so a nested cargo would otherwise rebuild up-to-date crates.
 pub(crate) fn as_from_a_shell(command: &mut Command) -> &mut Command {
     let is_own = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_own)) {
@@ -26,15 +26,16 @@ pub(crate) fn as_from_a_shell(command: &mut Command) -> &mut Command {
     command
 }
 
-/// The workspace's root.
+/// Returns the workspace root.
 pub(crate) fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask lies in the workspace")
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is in the workspace")
 }
 
-/// Runs `command` under the name `what`, to its end.
+/// Runs `command` to completion as the step named `what`.
 ///
 /// # Errors
-/// When it cannot be started or does not succeed; the error names it.
+///
+/// Fails if the command cannot be started or exits with an error. The error names the step.
 pub(crate) fn step(what: &str, command: &mut Command) -> anyhow::Result<()> {
     say!("── {what}")?;
     let start = Instant::now();
@@ -46,10 +47,11 @@ pub(crate) fn step(what: &str, command: &mut Command) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The same as [`step`], beside other steps: what it prints is held back until it has ended.
+/// Like [`step`], but buffers the command's output until it exits, so that steps can run concurrently.
 ///
 /// # Errors
-/// As [`step`].
+///
+/// Same as [`step`].
 pub(crate) fn step_beside(what: &str, command: &mut Command) -> anyhow::Result<()> {
     say!("── {what}: begins")?;
     let start = Instant::now();
@@ -63,10 +65,11 @@ pub(crate) fn step_beside(what: &str, command: &mut Command) -> anyhow::Result<(
     Ok(())
 }
 
-/// Does all of `work` at once, and says of each failure when it happens.
+/// Runs all jobs in `work` concurrently, and prints each failure as soon as it occurs.
 ///
 /// # Errors
-/// The first of those failures, by the order in `work`.
+///
+/// Returns the error of the first failed job, in the order of `work`.
 pub(crate) fn at_once<const N: usize>(
     work: [&(dyn Fn() -> anyhow::Result<()> + Sync); N],
 ) -> anyhow::Result<()> {
@@ -79,7 +82,7 @@ pub(crate) fn at_once<const N: usize>(
     })
 }
 
-/// `command`, which leaves the cores to other processes that want them.
+/// Returns `command` wrapped in `nice`, so that it runs at the lowest CPU priority.
 pub(crate) fn yielding(command: &Command) -> Command {
     let mut nice = Command::new("nice");
     nice.args(["-n", "19"]).arg(command.get_program()).args(command.get_args());
@@ -93,12 +96,15 @@ pub(crate) fn yielding(command: &Command) -> Command {
     nice
 }
 
-/// A copy of this program, which stays what it is whatever is built in the meantime.
+/// A copy of this executable, which later builds do not overwrite.
 pub(crate) struct Kept(PathBuf);
 
 impl Kept {
+    /// Copies the running executable.
+    ///
     /// # Errors
-    /// When this program cannot be copied.
+    ///
+    /// Fails if the executable cannot be copied.
     pub(crate) fn new() -> anyhow::Result<Self> {
         let program = std::env::current_exe().context("this program")?;
         let kept = program.with_file_name("xtask-kept");
@@ -106,12 +112,12 @@ impl Kept {
         Ok(Self(kept))
     }
 
-    /// What else cargo has built, by its place in the target directory.
+    /// Returns the path `place` relative to cargo's target directory.
     pub(crate) fn beside(&self, place: &str) -> PathBuf {
         self.0.ancestors().nth(2).unwrap_or(root()).join(place)
     }
 
-    /// `cargo xtask` with these arguments, as it was when it was copied.
+    /// Returns a command that runs the copy with `args`.
     pub(crate) fn xtask(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.0);
         command.args(args).current_dir(root());
@@ -119,19 +125,20 @@ impl Kept {
     }
 }
 
-/// Runs this very command again, built with `feature`: what needs it is not in the ordinary build.
+/// Rebuilds this program with `feature`, which the default build lacks, and reruns it with the same arguments.
 ///
 /// # Errors
-/// When it cannot be built or started.
+///
+/// Fails if cargo cannot be started.
 pub(crate) fn again_with(feature: &str) -> anyhow::Result<ExitCode> {
     let manifest = root().join("Cargo.toml");
-    // What this build has, the other has too: then nothing but our own crates is built again.
+    // Keep this build's features, so that only the workspace's own crates are rebuilt.
     let rivals = if cfg!(feature = "rivals") { ",rivals" } else { "" };
     let features = format!("{feature}{rivals}");
     let mut command = cargo(&["run", "--quiet", "--release", "--package", "xtask", "--features"]);
     command.arg(features).arg("--manifest-path").arg(manifest).arg("--");
     command.args(std::env::args_os().skip(1));
-    // Files that arguments name lie where this command was started.
+    // Relative paths in the arguments refer to the original working directory.
     command.current_dir(std::env::current_dir().context("the current folder")?);
     let status = command.status().context("cannot start cargo")?;
     let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(2);

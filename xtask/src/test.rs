@@ -1,4 +1,4 @@
-//! `cargo xtask test`: every test of the workspace.
+//! `cargo xtask test`: runs every test of the workspace.
 
 use std::process::{Command, ExitCode};
 
@@ -9,28 +9,31 @@ use crate::shell::{cargo, step};
 /// Run every test of the workspace.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Only tests with this in their name.
+    /// Run only the tests whose name contains this text.
     filter: Option<String>,
-    /// Those of the rivals' adapters too, which take long to build. It goes without saying where this
-    /// command is itself built with the feature `rivals`.
+    /// Also test the adapters for the reference implementations, which are slow to build. This is the default if this
+    /// command was built with the `rivals` feature.
     #[arg(long, default_value_t = cfg!(feature = "rivals"))]
     rivals: bool,
 }
 
-/// What the tests are built with: the binaries of the patterns, which their tests run, and planted bugs, of which a
-/// test has none but by its own configuration.
+/// The features for test builds: the patterns' binaries, which the tests run, and planted bugs. A planted bug is only
+/// active in a test that configures it.
 const FEATURES: &str = "bully/cli,raft/cli,dlock/cli,quorum/cli,bully/mutants,raft/mutants,dlock/mutants,\
     quorum/mutants,cluster/mutants,harness/mutants,wal/mutants";
-/// What builds the rivals' adapters.
+/// The features that build the adapters for the reference implementations.
 const ADAPTERS: &str = "harness/rivals,xtask/rivals";
-/// The targets with tests. Of binaries that their own tests run, `raft` and `quorum` have some inside.
+/// The targets that contain tests. Of the patterns' binaries, only `raft` and `quorum` have unit tests.
 pub(crate) const TARGETS: [&str; 5] = ["--tests", "--bin", "raft", "--bin", "quorum"];
 
-/// `cargo` with `command` for the whole workspace, built as for the tests: so all that is built this way is built once.
+/// Returns `cargo <command>` for the whole workspace with the tests' features, so that all such builds share their
+/// artifacts.
 pub(crate) fn cargo_as_tested(command: &str, rivals: bool) -> Command {
     let mut cargo = cargo(&[command, "--workspace", "--features", FEATURES]);
     if rivals {
         cargo.args(["--features", ADAPTERS]);
+    } else {
+        cargo.args(["--exclude", "rivals"]);
     }
     cargo
 }

@@ -1,4 +1,4 @@
-//! Standing for leader.
+//! The candidate role: running a campaign.
 
 use cluster::{EffectsOf, Epoch, NodeId, Timestamp};
 
@@ -10,12 +10,12 @@ use crate::promise::BallotDecision;
 
 use super::Bully;
 
-/// After so many challenges in vain the time between them grows no more.
+/// The maximum number of times that the backoff between failed challenges doubles.
 const CHALLENGE_DOUBLINGS_MAX: u32 = 2;
 
-// Beginning.
+// Starting a stage.
 impl Bully {
-    /// Stands, if there is no leader to follow, or only a lower one that had time to settle.
+    /// Starts a campaign if there is no leader, or if a lower leader has been followed for the `settle` time.
     pub(super) fn stand_if_due(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
         if self.rest_until > now {
             return;
@@ -33,7 +33,7 @@ impl Bully {
         }
     }
 
-    /// Asks the higher nodes whether they live.
+    /// Sends `Election` to the higher nodes to check whether any of them is alive.
     fn begin_asking(&mut self, purpose: Purpose, now: Timestamp, out: &mut EffectsOf<Self>) {
         let round = self.next_round();
         let message = Message::Election { epoch: self.seen, round };
@@ -53,7 +53,7 @@ impl Bully {
         self.keep_standing(now, out);
     }
 
-    /// Asks all nodes for a view.
+    /// Requests pre-votes from all nodes.
     fn begin_canvass(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
         let mut tally = Tally::new(&self.members);
         tally.note(self.index(self.id), self.view(self.id, now));
@@ -62,13 +62,13 @@ impl Bully {
         self.count_canvass(now, out);
     }
 
-    /// Asks the lower leader to let go.
+    /// Requests that the lower leader step down.
     fn begin_challenge(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
         self.enter(Stage::Challenging, now);
         self.say_again(now, out);
     }
 
-    /// Asks all nodes for an epoch.
+    /// Requests votes for a new epoch from all nodes.
     pub(super) fn begin_ballot(
         &mut self,
         released: Option<Epoch>,
@@ -96,10 +96,10 @@ impl Bully {
 
     fn enter(&mut self, stage: Stage, now: Timestamp) {
         let round = self.next_round();
-        // A ballot waits for two disks, one after the other; the rest is talk.
+        // A ballot gets a longer timeout because it waits for two consecutive disk writes.
         let patience = match &stage {
             Stage::Balloting(_) => self.config.timeout(),
-            // The leader goes only when the leads have ended that it granted.
+            // The leader steps down only after the leads that it granted have expired.
             Stage::Challenging => self.config.outlasts(self.config.timeout()),
             Stage::Asking | Stage::Deferring | Stage::PreVoting(_) => self.config.patience(),
         };
@@ -109,9 +109,9 @@ impl Bully {
     }
 }
 
-// Going on.
+// Handling timers and replies.
 impl Bully {
-    /// Says what must be said again, and ends what has taken its time.
+    /// Retransmits the current stage's message when due, and handles the stage's timeout.
     pub(super) fn keep_standing(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
         let Some(campaign) = &self.campaign else { return };
         if campaign.until > now {
@@ -137,7 +137,7 @@ impl Bully {
         }
     }
 
-    /// Says it to everyone who has not replied, and sets the time for the next one.
+    /// Sends the current stage's message and schedules the next retransmission.
     fn say_again(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
         let (id, seen) = (self.id, self.seen);
         let next_round = self.last_round.next();
@@ -150,7 +150,7 @@ impl Bully {
             Stage::PreVoting(tally) => {
                 let message = Message::Canvass { epoch: seen, round };
                 for (index, other) in self.members.iter().enumerate() {
-                    // A voter that is not free yet may be by now.
+                    // Retry voters that declined too, because they may have become free since.
                     if other != id && tally.view(index) != Some(View::Free) {
                         out.send(other, message);
                     }
@@ -162,7 +162,7 @@ impl Bully {
                 }
             }
             Stage::Balloting(ballot) => {
-                // A round of its own for each sending: the lease counts from the one answered.
+                // Each transmission gets a new round, because the lease starts when the granted round was sent.
                 self.last_round = next_round;
                 campaign.round = next_round;
                 ballot.lease.sent(next_round, now);
@@ -172,7 +172,7 @@ impl Bully {
         }
     }
 
-    /// A higher node lives.
+    /// Handles an `Answer`, which shows that a higher node is alive.
     pub(super) fn on_answer(&mut self, from: NodeId, round: Round, now: Timestamp) {
         let wait = self.config.timeout() + self.jitter();
         let for_ever = self.plants(Mutant::NoElectionAfterLostAnswer);
@@ -185,12 +185,12 @@ impl Bully {
                 campaign.stage = Stage::Deferring;
                 campaign.until = if for_ever { Timestamp::MAX } else { now + wait };
             }
-            // The second answer of several, or an old one.
+            // The reply is stale, or another higher node has already replied.
             Some(_) | None => self.counters.stale += 1,
         }
     }
 
-    /// A node says how things look.
+    /// Handles a reply to a pre-vote request.
     pub(super) fn on_canvassed(
         &mut self,
         from: NodeId,
@@ -219,7 +219,7 @@ impl Bully {
         let majority = self.members.majority();
         match *purpose {
             Purpose::Succeed if tally.free() >= majority => self.begin_ballot(None, now, out),
-            // The leader must be heard as well: who cannot hear it would depose it for nothing.
+            // The leader must reply too. A challenger that cannot receive its release would depose it in vain.
             Purpose::Challenge { leader, epoch }
                 if tally.free_after(leader, epoch) >= majority
                     && tally.view(self.index(leader)) == Some(View::Leads { epoch }) =>
@@ -230,7 +230,7 @@ impl Bully {
         }
     }
 
-    /// A voter promises the epoch.
+    /// Handles a vote.
     pub(super) fn on_grant(
         &mut self,
         from: NodeId,
@@ -253,8 +253,8 @@ impl Bully {
         }
     }
 
-    /// Leads, if a majority has promised it the epoch, its own promise is durable, and there is
-    /// time left to act.
+    /// Becomes leader if a majority has granted the epoch, the node's own vote is durable, and the resulting lease has
+    /// not expired.
     pub(super) fn count_ballot(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
         let Some(Campaign { stage: Stage::Balloting(ballot), .. }) = &self.campaign else {
             return;
@@ -265,8 +265,9 @@ impl Bully {
         }
     }
 
-    /// A voter has promised the epoch to another, or has promised a later one. False if that is no
-    /// news to this ballot.
+    /// Handles a refusal from a voter that has promised this epoch to another candidate, or has promised a later epoch.
+    ///
+    /// Returns `false` if the refusal does not apply to the current ballot.
     pub(super) fn on_ballot_refused(
         &mut self,
         from: NodeId,
@@ -284,7 +285,7 @@ impl Bully {
         }
         ballot.lost[voter] = true;
         let left = ballot.lost.iter().filter(|&&lost| !lost).count();
-        // The others may still do, unless some have gone on: those would not follow it anyway.
+        // Give up if a voter has moved to a later epoch, or too few voters remain for a majority.
         if epoch > ballot.epoch || left < majority {
             self.fail(now, out);
         }
@@ -292,16 +293,16 @@ impl Bully {
     }
 }
 
-// Ending.
+// Ending a campaign.
 impl Bully {
-    /// Textbook: no higher node has answered, so none lives.
+    /// Becomes leader in textbook mode. No higher node has replied, so all are assumed to be dead.
     fn win_by_silence(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
         let epoch = self.seen.max(self.voter.promised()).next();
         self.promise(epoch, self.id, out);
         self.begin_leadership(epoch, None, now, out);
     }
 
-    /// Gives up for now, and tries again after a while.
+    /// Abandons the campaign and schedules a retry after a backoff.
     fn fail(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
         let pause = self.pause();
         self.drop_campaign(out);
@@ -316,7 +317,7 @@ impl Bully {
         }
     }
 
-    /// Stands no more. Voters that have granted it an epoch are free again.
+    /// Abandons the campaign, and releases any voters that granted its epoch.
     pub(super) fn drop_campaign(&mut self, out: &mut EffectsOf<Self>) {
         let Some(campaign) = self.campaign.take() else { return };
         match campaign.stage {

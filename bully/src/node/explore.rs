@@ -1,16 +1,15 @@
-//! What makes the state of a node, for the search of every schedule.
+//! State fingerprints for the model checker.
 //!
-//! Left out, and why that loses no state:
-//! - the configuration and the members: they never change;
-//! - `counters` and `incarnation`: people and monitors look at them, the node does not;
-//! - the generator: it is set back before every input;
-//! - how long ago a moment passed that is only ever asked whether it has: once `at <= now`, the
-//!   answer stays the same, and the greater of it and a later moment is the later one. The moments
-//!   of a lease are kept whole, since its span is added to them;
-//! - on a disk, all promises but the last: a boot takes over only that one. But that there are any
-//!   is kept: who has none was never bound.
+//! The following state can be omitted without merging states that behave differently:
+//! - The configuration and the member list, which never change.
+//! - `counters` and `incarnation`, which only metrics and monitors read.
+//! - The random number generator, which is reseeded before every input.
+//! - The age of a deadline that has passed. Once `at <= now`, the comparison stays true, and the maximum of `at` and a
+//!   future time is always the future time. A lease's timestamps are kept exactly, because its span is added to them.
+//! - All promises on disk except the last, which alone determines the state after a boot. An empty disk is still
+//!   distinguished, because a node without records was never bound.
 //!
-//! Nodes are not interchangeable: the highest leads.
+//! Nodes are not symmetric, because the highest id wins.
 
 use std::hash::{Hash, Hasher};
 
@@ -23,9 +22,10 @@ use crate::message::Record;
 use crate::promise::Voter;
 
 use super::Bully;
+use super::recovery::Memory;
 
 impl Explorable for Bully {
-    /// It decides where a life's rounds begin.
+    /// The boot seed determines the first round number of an incarnation.
     const BOOT_SEED_MATTERS: bool = true;
 
     fn reseed(&mut self, seed: u64) {
@@ -34,6 +34,10 @@ impl Explorable for Bully {
 
     fn fingerprint(&self, frame: &Frame<'_>, into: &mut Fingerprint) {
         self.voter.fingerprint(frame, into);
+        std::mem::discriminant(&self.memory).hash(into);
+        if let Memory::Recovering { awaited, round, ask_at } = &self.memory {
+            (awaited, round, frame.until(*ask_at)).hash(into);
+        }
         self.seen.hash(into);
         self.last_round.hash(into);
         self.released.hash(into);
@@ -77,7 +81,7 @@ impl Explorable for Bully {
 impl Voter {
     fn fingerprint(&self, frame: &Frame<'_>, into: &mut Fingerprint) {
         (self.promised(), self.promised_to()).hash(into);
-        // One that has ended is still one that can be released.
+        // An expired bond is included because it can still be released.
         self.bond().map(|bond| (bond.to, frame.until(bond.until))).hash(into);
     }
 }

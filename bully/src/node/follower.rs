@@ -1,4 +1,4 @@
-//! Hearing leaders, and hearing nothing.
+//! The follower role: handling announcements, heartbeats and releases from leaders.
 
 use cluster::{EffectsOf, Epoch, NodeId, Timestamp};
 
@@ -9,7 +9,7 @@ use crate::mutants::Mutant;
 use super::{Bully, Leader};
 
 impl Bully {
-    /// A node says that it leads.
+    /// Handles a `Coordinator` or `Heartbeat` message.
     pub(super) fn on_leader(
         &mut self,
         from: NodeId,
@@ -27,7 +27,7 @@ impl Bully {
             return;
         }
         if self.is_past(from, epoch) && !self.plants(Mutant::StaleCoordinatorBelieved) {
-            // A leader of a past epoch must learn that it is past.
+            // Notify the sender that its epoch is stale.
             self.counters.stale += 1;
             out.send(from, Message::Refuse { epoch: self.voter.promised(), round });
             return;
@@ -39,11 +39,11 @@ impl Bully {
         }
     }
 
-    /// Whether this node has gone beyond `leader` leading `epoch`.
+    /// Returns `true` if this node's promises rule out `leader` as the leader of `epoch`.
     ///
-    /// In guarded mode a leader has a majority's word for its epoch, so it counts for nothing that this node had given
-    /// its own word to another. In textbook mode each side of a partition may lead the same epoch; it belongs to the
-    /// leader that a node heard of first, and the other must go on to a later one.
+    /// In guarded mode, a leader was elected by a majority, so it does not matter if this node voted for another
+    /// candidate in the same epoch. In textbook mode, both sides of a partition may elect a leader for the same epoch.
+    /// A node accepts the first such leader that it sees, and the other leader must move to a later epoch.
     fn is_past(&self, leader: NodeId, epoch: Epoch) -> bool {
         let promised = self.voter.promised();
         let taken = !self.config.is_guarded() && !self.voter.may_have(leader, epoch);
@@ -59,12 +59,12 @@ impl Bully {
         out: &mut EffectsOf<Self>,
     ) {
         match self.elected_epoch() {
-            // No epoch has two leaders: this is no leader's word.
+            // An epoch has only one leader, so this message cannot come from a current leader.
             Some(own) if epoch <= own => {
                 self.counters.dropped += 1;
                 return;
             }
-            // A majority has gone on, so the own lease is worth nothing any more.
+            // A majority has moved to a later epoch, so this node's lease is obsolete.
             Some(_) => self.end_leadership(now, out),
             None => {}
         }
@@ -85,7 +85,7 @@ impl Bully {
             return;
         }
         if from < self.id && !self.plants(Mutant::CoordinatorFromLowerId) {
-            // "It bullies": a lower node has no business leading while this one lives.
+            // The bully rule: take over from a lower leader, unless this node has recently resigned.
             if self.rest_until > now {
                 self.follow(from, epoch, round, now, out);
                 return;
@@ -99,7 +99,7 @@ impl Bully {
         self.follow(from, epoch, round, now, out);
     }
 
-    /// Believes in `leader` for another timeout.
+    /// Follows `leader` for another timeout.
     fn follow(
         &mut self,
         leader: NodeId,
@@ -128,7 +128,7 @@ impl Bully {
         out.emit(Event::Follows { leader, epoch });
     }
 
-    /// A node says that it leads `epoch` no more, or that it has given up trying.
+    /// Handles a `Release`, which means that the sender has stepped down from `epoch` or abandoned its ballot.
     pub(super) fn on_release(
         &mut self,
         from: NodeId,
@@ -157,7 +157,7 @@ impl Bully {
             return;
         }
         self.stand_at = match successor {
-            // It is about to be heard of.
+            // Give the successor time to win the election.
             Some(successor) if successor != self.id => now + self.config.timeout() + self.jitter(),
             Some(_) => now,
             None if led => now + self.jitter(),

@@ -1,4 +1,4 @@
-//! Leading: being heard, counting who listens, letting go.
+//! The leader role: sending heartbeats, counting acknowledgements and stepping down.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use crate::mutants::Mutant;
 use super::{Bully, Leadership, REST_TIMEOUTS, Retirement};
 
 impl Leadership {
-    /// When the epoch is over: neither the leader acts in it nor a client by a lead that the leader granted. It is
-    /// later if the lease is renewed before.
+    /// Returns the time after which neither the leader nor a client holding a lead acts in this epoch. Renewing the
+    /// lease moves this time forward.
     pub(super) fn ends_at(&self) -> Timestamp {
         let acts_until = match (&self.exit, &self.lease) {
             (Some(_), _) => Timestamp::ZERO,
@@ -24,7 +24,7 @@ impl Leadership {
 }
 
 impl Bully {
-    /// Leads `epoch` from now on, on the strength of `lease`.
+    /// Becomes the leader of `epoch`, with the given initial `lease`.
     pub(super) fn begin_leadership(
         &mut self,
         epoch: Epoch,
@@ -45,7 +45,7 @@ impl Bully {
         self.tell_all(Message::Coordinator { epoch, round }, out);
     }
 
-    /// Is heard, when it is time.
+    /// Sends a heartbeat if it is due.
     pub(super) fn keep_leading(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
         let heartbeat = self.config.heartbeat();
         let Some(leadership) =
@@ -59,7 +59,7 @@ impl Bully {
         self.tell_all(Message::Heartbeat { epoch, round }, out);
     }
 
-    /// Tells one node that it leads.
+    /// Sends a `Coordinator` message to a single node.
     pub(super) fn announce_to(
         &mut self,
         to: NodeId,
@@ -71,7 +71,7 @@ impl Bully {
         out.send(to, Message::Coordinator { epoch, round });
     }
 
-    /// A round that goes out now, under the lease if there is one.
+    /// Returns a new round, and records its send time in the lease, if any.
     fn leading_round(&mut self, now: Timestamp) -> Round {
         let round = self.next_round();
         if let Some(lease) =
@@ -82,16 +82,16 @@ impl Bully {
         round
     }
 
-    /// Lets a client act as leader, and returns for how long from `now`: zero in textbook mode.
+    /// Grants a client the right to act as leader, and returns its duration from `now`, which is zero in textbook mode.
     ///
-    /// The client's clock may be slower than this one. Its lead still ends before the voters' bonds do, since the lease
-    /// is as short as the slowest clock requires; but `granted_until` must allow for that clock.
+    /// The client's clock may be slower than the leader's. The lead still expires before the voters' bonds, because the
+    /// lease is short enough for the slowest allowed clock. However, `granted_until` must allow for that clock.
     pub(super) fn grant_lead(&mut self, now: Timestamp) -> Duration {
         let Some(Leadership { lease: Some(lease), granted_until, exit, .. }) = &mut self.leadership
         else {
             return Duration::ZERO;
         };
-        // A cluster of one has a lease without an end, but the next list of members may be longer.
+        // A single-node cluster has an infinite lease. Limit the lead anyway, because members may be added later.
         let leased = lease.until().map_or(Duration::ZERO, |until| until.since(now));
         let valid_for = leased.min(self.config.lease());
         if exit.is_some() && !self.config.planted().is(Mutant::GrantsWhileLeaving) {
@@ -103,7 +103,7 @@ impl Bully {
         valid_for
     }
 
-    /// A follower gives its word for a round.
+    /// Handles a follower's acknowledgement of a round.
     pub(super) fn on_ack(&mut self, from: NodeId, epoch: Epoch, round: Round, now: Timestamp) {
         let voter = self.index(from);
         let counted = match &mut self.leadership {
@@ -117,7 +117,7 @@ impl Bully {
         }
     }
 
-    /// A higher node wants to lead in this one's stead.
+    /// Handles a higher node's request to take over the leadership.
     pub(super) fn on_challenge(
         &mut self,
         from: NodeId,
@@ -126,12 +126,12 @@ impl Bully {
         out: &mut EffectsOf<Self>,
     ) {
         if self.released == Some((self.id, epoch)) {
-            // It has been granted already, and the word got lost.
+            // This node has already stepped down, so the release must have been lost.
             out.send(from, Message::Release { epoch, successor: Some(from) });
             return;
         }
         let voter = self.index(from);
-        // Only for a node that it still hears: the challenge may be old, and its sender dead.
+        // Yield only to a node that acknowledged a recent round. The challenge may be old and its sender dead.
         let is_due = self.leadership.as_ref().is_some_and(|leadership| {
             leadership.epoch == epoch
                 && leadership.lease.as_ref().is_some_and(|lease| lease.is_backed_by(voter, now))
@@ -143,7 +143,7 @@ impl Bully {
         self.give_way(Some(from), None, now, out);
     }
 
-    /// A node has gone on to a later epoch, and will never again listen to this one.
+    /// Handles a `Refuse` message, which means that the sender will never accept this node's current epoch.
     pub(super) fn on_refuse(
         &mut self,
         from: NodeId,
@@ -155,14 +155,14 @@ impl Bully {
         let overtaken =
             self.leadership.as_ref().is_some_and(|leadership| match &leadership.lease {
                 Some(lease) => epoch > leadership.epoch && lease.knows(round),
-                // Textbook: the same epoch may have another leader.
+                // In textbook mode, the same epoch may have another leader.
                 None => epoch >= leadership.epoch,
             });
         if overtaken {
             if self.plants(Mutant::TwoLeadersKeptAfterHealing) {
                 return;
             }
-            // To lead that follower again, this node needs a later epoch itself.
+            // To regain that follower, this node must be elected in a later epoch.
             self.give_way(None, None, now, out);
         } else if self.leadership.is_some() || !self.on_ballot_refused(from, epoch, round, now, out)
         {
@@ -170,8 +170,9 @@ impl Bully {
         }
     }
 
-    /// Leads on only until the leads that it granted to clients have ended: until now, if there are none. `successor`
-    /// has asked it to, or a client by the request `resignation`.
+    /// Steps down as soon as all leads granted to clients have expired, or immediately if there are none.
+    ///
+    /// `successor` is the challenger and `resignation` is the client request that caused this, if any.
     pub(super) fn give_way(
         &mut self,
         successor: Option<NodeId>,
@@ -190,7 +191,7 @@ impl Bully {
         self.expire(now, out);
     }
 
-    /// Leads no more, if it did. Neither this node nor a client acts in that epoch again, so its voters are free.
+    /// Ends the leadership, if any, and releases the voters. Neither this node nor a client acts in that epoch again.
     pub(super) fn end_leadership(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
         let Some(Leadership { epoch, exit, .. }) = self.leadership.take() else { return };
         let Retirement { successor, resignations } = exit.unwrap_or_default();

@@ -1,8 +1,8 @@
 //! Recovers the promises of a lost disk from the other nodes.
 //!
-//! A node on a replaced disk may have granted an epoch that it no longer remembers. Every epoch that it granted was
-//! first promised by the candidate, so the highest epoch that any other node has seen is an upper bound. The node asks
-//! *all* other nodes, promises that epoch, and then takes part again. Until then it neither votes, follows nor stands.
+//! A node on a replaced disk may have granted an epoch that it has forgotten. Every granted epoch was first promised by
+//! the candidate, so the highest epoch that any other node has seen is an upper bound. The node queries *all* other
+//! nodes, promises that epoch, and then participates again. Until then it does not vote, follow or campaign.
 
 use std::collections::BTreeSet;
 
@@ -16,14 +16,14 @@ use crate::message::{Message, Round, View};
 pub(super) enum Memory {
     /// The node has all its promises.
     Complete,
-    /// The node booted without records, and no peer has said that it had another disk.
+    /// The node booted without records, and no peer has reported that it previously had a different disk.
     Blank,
-    /// The node has lost a disk, and waits for these nodes to answer its canvass.
+    /// The node has lost a disk, and is waiting for the `awaited` nodes to reply to its `Canvass` message.
     Recovering { awaited: BTreeSet<NodeId>, round: Round, ask_at: Timestamp },
 }
 
 impl Bully {
-    /// Returns the nodes that a recovery waits for, if one is in progress.
+    /// Returns the nodes that have not replied yet, or `None` if no recovery is in progress.
     pub(super) fn awaited(&self) -> Option<&BTreeSet<NodeId>> {
         match &self.memory {
             Memory::Recovering { awaited, .. } => Some(awaited),
@@ -60,14 +60,14 @@ impl Bully {
         }
     }
 
-    /// Asks the nodes that have not answered, or ends the recovery.
+    /// Queries the nodes that have not replied yet, or completes the recovery if all have replied.
     pub(super) fn keep_recovering(&mut self, now: Timestamp, out: &mut EffectsOf<Self>) {
         let Memory::Recovering { awaited, round, ask_at } = &mut self.memory else { return };
         if awaited.is_empty() {
             self.memory = Memory::Complete;
-            // Promised to itself, the epoch is granted to no other candidate. Its own ballots use later ones.
+            // Promising the epoch to itself keeps the node from granting it again. Its own ballots use later epochs.
             self.promise(self.seen, self.id, out);
-            // It may have been bound to a leader until the disk was lost.
+            // The node may have been bound to a leader when the disk was lost.
             self.stand_at = now + self.config.timeout();
             self.voter.bind_after_boot(self.stand_at);
         } else if *ask_at <= now {

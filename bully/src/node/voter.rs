@@ -1,4 +1,4 @@
-//! Answering those who stand.
+//! The voter role: replying to candidates.
 
 use cluster::{EffectsOf, Epoch, NodeId, Timestamp};
 
@@ -10,7 +10,7 @@ use crate::promise::{BallotDecision, Bond};
 use super::{Bully, PreferredCandidate};
 
 impl Bully {
-    /// A lower node asks whether this one lives.
+    /// Handles an `Election` message, by which a lower node checks whether this node is alive.
     pub(super) fn on_election(
         &mut self,
         from: NodeId,
@@ -39,7 +39,7 @@ impl Bully {
         }
     }
 
-    /// A candidate asks how things look.
+    /// Handles a pre-vote request.
     pub(super) fn on_canvass(
         &mut self,
         from: NodeId,
@@ -51,7 +51,7 @@ impl Bully {
         out.send(from, Message::Canvassed { epoch: self.seen, round, view });
     }
 
-    /// How things look to this node if `candidate` asks.
+    /// Returns this node's reply to a pre-vote request from `candidate`.
     pub(super) fn view(&mut self, candidate: NodeId, now: Timestamp) -> View {
         if let Some(epoch) = self.elected_epoch() {
             return View::Leads { epoch };
@@ -74,7 +74,7 @@ impl Bully {
         }
     }
 
-    /// A candidate asks for an epoch.
+    /// Handles a vote request.
     pub(super) fn on_ballot(
         &mut self,
         from: NodeId,
@@ -90,7 +90,7 @@ impl Bully {
                 self.leader = None;
             }
         }
-        // Old news: of an epoch that its sender has given up, or of one that it has won since.
+        // The ballot is stale if its sender has since released or won the epoch.
         let over = self.released == Some((from, epoch));
         let won = self.leader.is_some_and(|leader| (leader.id, leader.epoch) == (from, epoch));
         if over || won {
@@ -112,14 +112,13 @@ impl Bully {
             BallotDecision::Outbid => {
                 self.counters.refused += 1;
                 out.send(from, Message::Refuse { epoch: self.voter.promised(), round });
-                // Both ask for the same epoch, and a vote for the lower is lost to the higher.
+                // Both nodes are candidates for the same epoch. The lower yields, which frees its voters.
                 if self.asks_for(epoch) && from > self.id {
                     self.drop_campaign(out);
                     self.stand_at = now + self.config.timeout() + self.jitter();
                 }
             }
-            // A leader and a candidate that asks for votes itself are bound to themselves, except
-            // that the lower of two candidates gives way.
+            // A leader does not vote for others. A candidate in a ballot votes only for a higher candidate.
             BallotDecision::Grant
                 if self.leadership.is_none() && (!self.is_balloting() || from > self.id) =>
             {
@@ -147,7 +146,7 @@ impl Bully {
         out.send(to, Message::Grant { epoch, round });
     }
 
-    /// Whether it is a candidate that asks for the votes of `epoch`.
+    /// Returns `true` if this node is collecting votes for `epoch`.
     fn asks_for(&self, epoch: Epoch) -> bool {
         matches!(
             &self.campaign,

@@ -1,4 +1,4 @@
-//! How a program fits into its machine: its environment, its service manager, its shell.
+//! Tests of the program's integration with environment variables, systemd and the shell.
 
 use std::os::unix::net::UnixDatagram;
 use std::process::{Command, Stdio};
@@ -8,9 +8,9 @@ use crate::dev::listen::listen;
 use crate::dev::wait::{LONG, eventually, first_port};
 use crate::{BULLY, run, tempdir};
 
-/// And both the node and its clients find in the environment which cluster is meant.
+/// Also checks that the node and its clients read the cluster's name and addresses from the environment.
 #[test]
-fn systemd_is_told_that_a_node_is_up_who_leads_and_that_it_stops() {
+fn node_notifies_systemd_of_readiness_leader_and_shutdown() {
     let (port, directory) = (first_port(9_500), tempdir());
     let socket = directory.path().join("notify");
     let manager = UnixDatagram::bind(&socket).expect("a socket");
@@ -32,7 +32,7 @@ fn systemd_is_told_that_a_node_is_up_who_leads_and_that_it_stops() {
         command
     };
     let data = directory.path().join("n1");
-    std::fs::create_dir(&data).expect("it can be made");
+    std::fs::create_dir(&data).expect("mkdir succeeds");
     let data = data.to_str().expect("text");
     let node = program(&["run", "--id", "1", "--data", data]).spawn();
     let mut node = Process(node.expect("it starts"));
@@ -47,7 +47,7 @@ fn systemd_is_told_that_a_node_is_up_who_leads_and_that_it_stops() {
 }
 
 #[test]
-fn shells_and_man_know_the_commands() {
+fn completions_and_man_pages_list_the_commands() {
     let check = |words: &[&str], expected: &str| {
         let (code, said, _) = run(words);
         assert!(code == Some(0) && said.contains(expected), "{expected:?} in {said}");
@@ -60,12 +60,12 @@ fn shells_and_man_know_the_commands() {
 }
 
 #[test]
-fn dev_takes_any_free_ports_if_wished() {
+fn dev_with_port_zero_uses_free_ports() {
     let mut command = Command::new(BULLY);
     command.args(["dev", "--port", "0"]).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut dev = Process(command.spawn().expect("it starts"));
     let said = listen(dev.0.stdout.take().expect("it is piped"));
     eventually("it does not start", || {
-        said.lock().expect("nobody panics").contains("End it with Ctrl-C.").then_some(())
+        said.lock().expect("not poisoned").contains("End it with Ctrl-C.").then_some(())
     });
 }

@@ -1,4 +1,4 @@
-//! The binary `bully`, as its users meet it: real processes.
+//! End-to-end tests of the `bully` binary, with real processes.
 
 #[path = "../../../cluster/tests/support/dev.rs"]
 mod dev;
@@ -18,9 +18,9 @@ use dev::{Dev, Process};
 
 const BULLY: &str = env!("CARGO_BIN_EXE_bully");
 
-/// The highest node leads; when it resigns, another one does, in a later epoch.
+/// The highest node is elected. After it resigns, another node is elected in a later epoch.
 #[test]
-fn who_leads_is_told_and_can_be_told_to_resign() {
+fn leader_prints_the_leader_and_resign_replaces_it() {
     let dev = Dev::start(BULLY, 10_500);
     let epoch = |said: &str| {
         let (_, epoch) = said.trim().split_once(" leads, epoch ")?;
@@ -31,7 +31,7 @@ fn who_leads_is_told_and_can_be_told_to_resign() {
         epoch(&said).filter(|_| said.starts_with("n3 "))
     });
     assert_eq!(dev.said("resign", &["3"]), (Some(0), "n3 leads no more\n".to_owned()));
-    eventually("nobody leads in its place", || {
+    eventually("no successor was elected", || {
         let (_, said) = dev.said("leader", &[]);
         epoch(&said).filter(|&next| next > first)
     });
@@ -43,11 +43,11 @@ fn who_leads_is_told_and_can_be_told_to_resign() {
 }
 
 #[test]
-fn nobody_has_to_take_what_it_prints() {
+fn program_exits_cleanly_when_stdout_is_closed_or_full() {
     unheard::check(BULLY, 1);
 }
 
-/// What it ends with, and what it says on standard output and on standard error.
+/// Runs the binary and returns its exit code, standard output and standard error.
 fn run(words: &[&str]) -> (Option<i32>, String, String) {
     let output =
         Command::new(BULLY).args(words).env_remove("RUST_LOG").stdin(Stdio::null()).output();
@@ -62,9 +62,9 @@ fn start(words: &[&str]) -> Process {
     Process(command.spawn().expect("it starts"))
 }
 
-/// The other spans go with it.
+/// The other durations scale with `--timeout`.
 #[test]
-fn a_short_timeout_asks_for_no_other_setting() {
+fn short_timeout_is_accepted_without_further_options() {
     let (port, directory) = (first_port(12_100), tempdir());
     let (nodes, data) = (format!("1=127.0.0.1:{port}"), directory.path().to_str().expect("text"));
     let node = ["run", "--id", "1", "--cluster", "tests", "--nodes", &nodes, "--data", data];
@@ -73,14 +73,14 @@ fn a_short_timeout_asks_for_no_other_setting() {
     assert_eq!(asked, (Some(0), "n1 leads, epoch 1\n".to_owned(), String::new()));
 }
 
-/// However long it may wait: a leader that hangs is passed over.
+/// `watch` moves on from a hung leader even if its own timeout is very long.
 #[test]
-fn who_takes_over_from_a_leader_that_hangs_is_told() {
+fn watch_reports_the_successor_of_a_hung_leader() {
     let (port, directory) = (first_port(12_200), tempdir());
     let nodes = [1, 2, 3].map(|id| format!("{id}=127.0.0.1:{}", port + id - 1)).join(",");
     let [_first, _second, third] = ["1", "2", "3"].map(|id| {
         let data = directory.path().join(id);
-        std::fs::create_dir(&data).expect("it can be made");
+        std::fs::create_dir(&data).expect("mkdir succeeds");
         let data = data.to_str().expect("text");
         let cluster = ["--cluster", "tests", "--nodes", &nodes];
         start(&[&["run", "--id", id, "--data", data], &cluster[..]].concat())
@@ -89,8 +89,8 @@ fn who_takes_over_from_a_leader_that_hangs_is_told() {
     let mut watch = start(&watch);
     let said = listen(watch.0.stdout.take().expect("it is piped"));
     let says = |leads: &str| {
-        eventually(&format!("it does not say {leads:?}"), || {
-            let said = said.lock().expect("nobody panics");
+        eventually(&format!("watch did not print {leads:?}"), || {
+            let said = said.lock().expect("not poisoned");
             said.lines().next_back()?.starts_with(leads).then_some(())
         });
     };
@@ -101,9 +101,9 @@ fn who_takes_over_from_a_leader_that_hangs_is_told() {
     says("n2 leads, epoch ");
 }
 
-/// Once, though it asks again and again.
+/// The reason is printed only once, although `watch` polls repeatedly.
 #[test]
-fn why_no_leader_is_reached_is_told() {
+fn watch_reports_why_no_leader_is_reachable() {
     let (port, directory) = (first_port(12_500), tempdir());
     let (nodes, data) = (format!("1=127.0.0.1:{port}"), directory.path().to_str().expect("text"));
     let cluster = ["--cluster", "tests", "--nodes", &nodes];
@@ -111,21 +111,21 @@ fn why_no_leader_is_reached_is_told() {
     let mut watch = start(&[&watch[..], &cluster].concat());
     let said = listen(watch.0.stdout.take().expect("it is piped"));
     let says = |words: &str| {
-        eventually(&format!("it does not say {words:?}"), || {
-            said.lock().expect("nobody panics").contains(words).then_some(())
+        eventually(&format!("watch did not print {words:?}"), || {
+            said.lock().expect("not poisoned").contains(words).then_some(())
         });
     };
     says("no node that leads was reached; n1: ");
     let _node = start(&[&["run", "--id", "1", "--data", data], &cluster[..]].concat());
     says("n1 leads, epoch 1\n");
-    let said = said.lock().expect("nobody panics").clone();
-    // It would be another one each time.
+    let said = said.lock().expect("not poisoned").clone();
+    // The elapsed time would make the line differ on every poll.
     assert!(!said.contains(" within "), "{said}");
 }
 
-/// Once, though more than one part of the program has to do with it.
+/// The error is printed only once, although several layers of the program handle it.
 #[test]
-fn an_address_in_use_is_named() {
+fn bind_error_names_the_address_in_use() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("some port is free");
     let (address, directory) = (taken.local_addr().expect("it is bound"), tempdir());
     let (nodes, data) = (format!("1={address}"), directory.path().to_str().expect("text"));
@@ -136,9 +136,9 @@ fn an_address_in_use_is_named() {
     assert_eq!((code, said), (Some(1), expected));
 }
 
-/// The others are not left to themselves.
+/// The nodes that did start are stopped too.
 #[test]
-fn dev_ends_when_a_node_does_not_start() {
+fn dev_exits_when_a_node_fails_to_start() {
     let (port, directory) = (first_port(11_800).to_string(), tempdir());
     std::fs::write(directory.path().join("n2"), "no directory").expect("it is written");
     let data = directory.path().to_str().expect("text");
@@ -150,4 +150,18 @@ fn dev_ends_when_a_node_does_not_start() {
 
 fn tempdir() -> tempfile::TempDir {
     tempfile::tempdir().expect("a directory")
+}
+
+#[test]
+fn client_connects_from_an_address_string() {
+    let (port, directory) = (first_port(12_700), tempdir());
+    let (nodes, data) = (format!("1=127.0.0.1:{port}"), directory.path().to_str().expect("text"));
+    let _node =
+        start(&["run", "--id", "1", "--cluster", "tests", "--nodes", &nodes, "--data", data]);
+    let election = bully::Election::connect_to("tests", &format!(" n{nodes}, ")).expect("valid");
+    let leader = election.with_timeout(dev::wait::LONG).leader().wait().expect("a leader");
+    assert_eq!(leader.node.to_string(), "n1");
+    let error =
+        bully::Election::connect_to("tests", &format!("{nodes},2=nowhere")).expect_err("no port");
+    assert!(error.to_string().contains("\"2=nowhere\", expected ID=HOST:PORT"), "{error}");
 }

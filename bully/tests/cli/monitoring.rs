@@ -1,4 +1,4 @@
-//! Logging, metrics and the spelling of values, which all programs share.
+//! Tests of the logging, metrics and option parsing that all programs share.
 
 use std::fs;
 use std::io::Write;
@@ -13,7 +13,7 @@ use crate::dev::wait::{eventually, first_port};
 use crate::metrics::{get, scrape, value};
 use crate::{BULLY, run, tempdir};
 
-/// Returns the reading end of a stream whose buffer is full, and its writing end.
+/// Returns the read end and the write end of a stream whose buffer is full.
 fn blocked() -> (UnixStream, Stdio) {
     let (reader, mut writer) = UnixStream::pair().expect("a socket pair");
     writer.set_nonblocking(true).expect("a socket");
@@ -22,7 +22,7 @@ fn blocked() -> (UnixStream, Stdio) {
     (reader, OwnedFd::from(writer).into())
 }
 
-/// A cluster of one node.
+/// A single-node cluster.
 struct Single {
     port: u16,
     directory: tempfile::TempDir,
@@ -53,7 +53,7 @@ impl Single {
         process
     }
 
-    /// Makes the thread of the node's connections log a warning.
+    /// Makes the node's network thread log a warning.
     fn provoke_warning(&self) {
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).expect("it listens");
         stream.write_all(b"GET / HTTP/1.1\r\n\r\n").expect("it is sent");
@@ -102,7 +102,7 @@ fn a_node_that_fails_exits_while_standard_error_is_blocked() {
 }
 
 #[test]
-fn lines_that_cannot_be_written_are_counted() {
+fn dropped_log_lines_are_counted() {
     let (single, (reader, stderr)) = (Single::new(8_300), blocked());
     drop(reader);
     let _node = single.start(single.command().stderr(stderr));
@@ -137,7 +137,7 @@ fn dev_runs_and_stops_while_standard_output_is_blocked() {
 }
 
 #[test]
-fn dev_passes_its_log_level_on() {
+fn dev_passes_its_log_level_to_the_nodes() {
     let mut command = Command::new(BULLY);
     command.args(["dev", "--port", "0", "--nodes", "2", "--log", "debug"]).env_remove("RUST_LOG");
     let mut dev =
@@ -152,7 +152,7 @@ fn dev_passes_its_log_level_on() {
             .nth(1)
             .map(String::from)
     });
-    // Only the first refusal is a warning.
+    // Only the first rejected connection is logged as a warning. Later rejections are logged at debug level.
     eventually("no details are logged", || {
         let _ =
             TcpStream::connect(&address).and_then(|mut it| it.write_all(b"GET / HTTP/1.1\r\n\r\n"));
@@ -161,9 +161,9 @@ fn dev_passes_its_log_level_on() {
     terminate(&mut dev);
 }
 
-/// The last line is written before the process exits.
+/// Also checks that the last log line is written before the process exits.
 #[test]
-fn no_spelling_of_a_level_silences_the_log() {
+fn misspelled_log_level_does_not_disable_logging() {
     let single = Single::new(8_500);
     let log = single.directory.path().join("log");
     for (levels, has_info) in
@@ -183,7 +183,7 @@ fn no_spelling_of_a_level_silences_the_log() {
 }
 
 #[test]
-fn values_are_accepted_as_people_type_them() {
+fn option_values_tolerate_whitespace_quotes_and_unit_variants() {
     let single = Single::new(8_600);
     let mut command = single.command();
     command.env("COORD_CLUSTER", "tests\r").env("COORD_TLS_CERT", "");

@@ -1,4 +1,4 @@
-//! Everything goes wrong at once, and the promises hold.
+//! Checks the guarantees under random combinations of faults.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use cluster::{Cluster, Fault, Rng};
 
 use crate::support::{Run, TIMEOUT, any_fault, calm, millis};
 
-/// Random faults for about `faults × timeout / 2`, then peace. Returns the run when peace begins.
+/// Injects random faults for about `faults × timeout / 2`, and returns the run without healing them.
 pub(crate) fn storm(config: Config, nodes: usize, seed: u64, faults: usize) -> Run {
     let mut rng = Rng::from_seed(seed ^ 0xC4A0_5000);
     let mut options = Options::seeded(seed);
-    // Disks from instant to slower than a heartbeat, networks from near to far.
+    // Vary the network latency, and the disk latency from zero to more than a heartbeat interval.
     options.sync = Duration::ZERO..=millis(*rng.pick(&[0, 1, 20, 80]).unwrap());
     options.latency = Duration::from_micros(50)..=millis(*rng.pick(&[1, 5, 20]).unwrap());
     let drift_ppm_max = i32::try_from(config.drift_ppm_max()).unwrap();
@@ -43,7 +43,7 @@ fn check(nodes: usize, seeds: std::ops::Range<u64>) {
         calm(&mut run);
         let (highest, peace) = (u32::try_from(nodes).unwrap(), run.sim.now());
         run.expect_agreement(highest, 1..=highest);
-        // Nobody flaps in peace. The storm's last delayed messages arrive two timeouts into it.
+        // The leader must be stable without faults. Delayed messages still arrive for up to two timeouts.
         run.pass((TIMEOUT * 10).saturating_sub(run.sim.now().since(peace)));
         assert!(run.agree_on(highest, 1..=highest), "seed {seed}");
         let elections = run.elections();
@@ -55,25 +55,26 @@ fn check(nodes: usize, seeds: std::ops::Range<u64>) {
 }
 
 #[test]
-fn three_nodes_are_safe_in_any_storm_and_agree_after_it() {
+fn three_nodes_stay_safe_under_random_faults_and_converge() {
     check(3, 0..600);
 }
 
 #[test]
-fn five_nodes_are_safe_in_any_storm_and_agree_after_it() {
+fn five_nodes_stay_safe_under_random_faults_and_converge() {
     check(5, 10_000..10_400);
 }
 
 #[test]
-fn clusters_of_one_two_four_and_seven_are_safe_in_any_storm_and_agree_after_it() {
+fn other_cluster_sizes_stay_safe_under_random_faults_and_converge() {
     check(1, 2_000..2_020);
     check(2, 3_000..3_080);
     check(4, 4_000..4_080);
     check(7, 5_000..5_050);
 }
 
-/// The first promise that a run breaks in which a node loses its disk in one storm and comes back on an empty one
-/// into the next: at once, or after the others have gone on without it.
+/// Wipes a node's disk between two periods of random faults, and returns the first violation, if any.
+///
+/// The node restarts immediately or, if `others_go_on` is set, after the other nodes have elected a new leader.
 fn broken_by_an_empty_disk(nodes: usize, seed: u64, others_go_on: bool) -> Option<String> {
     let config = Config::default();
     let drift_ppm_max = i32::try_from(config.drift_ppm_max()).unwrap();
@@ -84,11 +85,11 @@ fn broken_by_an_empty_disk(nodes: usize, seed: u64, others_go_on: bool) -> Optio
         calm(&mut run);
         run.inject(Fault::Wipe { node });
         let leads = run.pass_until(TIMEOUT * 10, |run| !run.acting().is_empty());
-        assert!(leads, "seed {seed}: nobody leads");
+        assert!(leads, "seed {seed}: no leader");
         let (leader, elections) = (run.acting()[0], run.elections());
         run.ask(leader, Request::Resign).expect("it leads");
         let followed = run.pass_until(TIMEOUT * 10, |run| run.elections() > elections);
-        assert!(followed, "seed {seed}: nobody leads after {leader}");
+        assert!(followed, "seed {seed}: no leader after {leader}");
     } else {
         run.inject(Fault::Wipe { node });
     }
@@ -103,7 +104,7 @@ fn broken_by_an_empty_disk(nodes: usize, seed: u64, others_go_on: bool) -> Optio
 }
 
 #[test]
-fn a_node_may_come_back_on_an_empty_disk_at_any_time() {
+fn restart_on_an_empty_disk_is_safe_at_any_time() {
     for (nodes, seeds) in [(3, 0..1_000), (5, 1_000..1_500)] {
         for seed in seeds {
             let broken = broken_by_an_empty_disk(nodes, seed, false);
@@ -114,7 +115,7 @@ fn a_node_may_come_back_on_an_empty_disk_at_any_time() {
 }
 
 #[test]
-fn the_same_seed_plays_the_same_storm() {
+fn same_seed_reproduces_the_same_run() {
     let digest = |seed| storm(Config::default(), 5, seed, 40).sim.digest();
     assert_eq!(digest(7), digest(7));
     assert_ne!(digest(7), digest(8));

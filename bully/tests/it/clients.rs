@@ -1,4 +1,4 @@
-//! Clients that ask every node to lead, again and again, and rely on what they are told for as long as they may.
+//! Simulated clients that repeatedly request a lead from every node, and use each lead for its full duration.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,29 +6,29 @@ use std::time::Duration;
 use bully::{Answer, Config, Response, Violation};
 use cluster::{Completion, NodeId, RequestId, Timestamp};
 
-/// How often they ask.
+/// The interval between requests.
 const ASKS_EVERY: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 pub(crate) struct Clients {
-    /// When they ask next.
+    /// The time of the next requests.
     pub(crate) asks_at: Timestamp,
-    /// The nodes that they have asked, and when.
+    /// The target node and send time of each pending request.
     asked: BTreeMap<RequestId, (NodeId, Timestamp)>,
-    /// Until when the clients of each node rely on its lead.
+    /// For each node, the real time until which its clients consider their lead valid.
     leads: BTreeMap<NodeId, Timestamp>,
     drift_ppm: u32,
 }
 
 impl Clients {
-    /// Clients whose clocks are as slow as `config` allows.
+    /// Creates clients whose clocks are as slow as `config` allows.
     pub(crate) fn of(config: &Config) -> Self {
         let drift_ppm = config.drift_ppm_max();
         let (asked, leads) = (BTreeMap::new(), BTreeMap::new());
         Self { asks_at: Timestamp::ZERO, asked, leads, drift_ppm }
     }
 
-    /// They ask each of `members` by `submit`.
+    /// Sends a request to each of `members` through `submit`.
     pub(crate) fn ask(
         &mut self,
         members: &[NodeId],
@@ -39,7 +39,8 @@ impl Clients {
         self.asked.extend(members.iter().map(|&node| (submit(node), (node, now))));
     }
 
-    /// Whether `completion` is theirs, and what it shows to be broken.
+    /// Checks that the lead in `completion` does not overlap another node's lead. Returns `None` if the request was not
+    /// sent by these clients.
     pub(crate) fn hear(
         &mut self,
         completion: &Completion<Response>,

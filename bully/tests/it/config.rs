@@ -1,4 +1,4 @@
-//! Configurations that make no sense are refused before anything starts.
+//! Tests that invalid configurations are rejected before a node starts.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ fn check(config: Config, field: &str, value: &str) {
 }
 
 #[test]
-fn each_field_is_checked_and_named() {
+fn invalid_field_is_rejected_and_named_in_the_error() {
     let config = Config::default;
     check(config().with_heartbeat(Duration::ZERO), "heartbeat", "0ns");
     check(config().with_heartbeat(millis(150)), "heartbeat", "150ms");
@@ -32,7 +32,7 @@ fn each_field_is_checked_and_named() {
 }
 
 #[test]
-fn the_defaults_and_the_borders_are_accepted() {
+fn defaults_and_boundary_values_are_accepted() {
     let members = Members::first(5).unwrap();
     for config in [
         Config::default(),
@@ -48,7 +48,7 @@ fn the_defaults_and_the_borders_are_accepted() {
 }
 
 #[test]
-fn no_lease_outlives_the_bonds_that_it_rests_on() {
+fn lease_expires_before_voter_bonds_under_maximum_drift() {
     for drift_ppm in [0, 1, 200, 50_000, 100_000, 499_999] {
         let config = Config::default().with_drift_ppm_max(drift_ppm);
         let drift = f64::from(drift_ppm) / 1e6;

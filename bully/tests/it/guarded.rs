@@ -1,4 +1,4 @@
-//! The guarded mode, one way of going wrong at a time, each over many seeds.
+//! Tests of guarded mode. Each test runs a single failure scenario over many seeds.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn led(run: &mut Run) {
 }
 
 #[test]
-fn a_new_cluster_elects_the_highest_once() {
+fn new_cluster_elects_the_highest_node_in_one_election() {
     check(|run| {
         led(run);
         run.pass(TIMEOUT * 20);
@@ -29,7 +29,7 @@ fn a_new_cluster_elects_the_highest_once() {
 }
 
 #[test]
-fn whoever_is_asked_says_who_leads() {
+fn every_node_reports_the_leader() {
     check(|run| {
         led(run);
         let epoch = run.epoch_of(5);
@@ -49,7 +49,7 @@ fn whoever_is_asked_says_who_leads() {
 }
 
 #[test]
-fn a_dead_leader_is_replaced_by_the_next_and_leads_again_when_it_returns() {
+fn crashed_leader_is_replaced_and_reelected_after_restart() {
     check(|run| {
         led(run);
         let first = run.epoch_of(5);
@@ -67,7 +67,7 @@ fn a_dead_leader_is_replaced_by_the_next_and_leads_again_when_it_returns() {
 }
 
 #[test]
-fn a_returning_middle_node_disturbs_nobody() {
+fn follower_restart_causes_no_election() {
     check(|run| {
         led(run);
         run.crash(3);
@@ -80,7 +80,7 @@ fn a_returning_middle_node_disturbs_nobody() {
 }
 
 #[test]
-fn two_of_five_elect_nobody_and_three_do() {
+fn election_requires_three_of_five_nodes() {
     check(|run| {
         led(run);
         for node in [5, 4, 3] {
@@ -96,7 +96,7 @@ fn two_of_five_elect_nobody_and_three_do() {
 }
 
 #[test]
-fn a_leader_cut_off_with_a_minority_steps_down_and_the_majority_elects_its_highest() {
+fn leader_in_a_minority_steps_down_and_the_majority_elects_another() {
     check(|run| {
         led(run);
         run.partition(&[&[4, 5], &[1, 2, 3]]);
@@ -111,7 +111,7 @@ fn a_leader_cut_off_with_a_minority_steps_down_and_the_majority_elects_its_highe
 }
 
 #[test]
-fn a_minority_cut_off_from_the_leader_changes_nothing_then_or_later() {
+fn partitioned_minority_does_not_disrupt_the_leader() {
     check(|run| {
         led(run);
         run.partition(&[&[1, 2], &[3, 4, 5]]);
@@ -125,21 +125,21 @@ fn a_minority_cut_off_from_the_leader_changes_nothing_then_or_later() {
 }
 
 #[test]
-fn a_leader_that_hears_nobody_steps_down_for_one_that_does() {
+fn leader_that_cannot_receive_is_replaced() {
     check(|run| {
         led(run);
         run.cut(&[1, 2, 3, 4], &[5]);
         run.expect_agreement(4, 1..=4);
         run.pass(TIMEOUT * 20);
         assert_eq!(run.acting(), [n(4)]);
-        assert_eq!(run.elections(), 2, "the deaf one keeps asking and disturbs nobody");
+        assert_eq!(run.elections(), 2, "n5's retries cause no further election");
         run.heal();
         led(run);
     });
 }
 
 #[test]
-fn a_leader_that_nobody_hears_steps_down_for_one_that_is_heard() {
+fn leader_that_cannot_send_is_replaced() {
     check(|run| {
         led(run);
         run.cut(&[5], &[1, 2, 3, 4]);
@@ -153,7 +153,7 @@ fn a_leader_that_nobody_hears_steps_down_for_one_that_is_heard() {
 }
 
 #[test]
-fn a_returning_highest_that_only_a_minority_hears_cannot_depose_a_leader() {
+fn highest_node_without_a_majority_cannot_depose_the_leader() {
     check(|run| {
         led(run);
         run.partition(&[&[5], &[1, 2, 3]]);
@@ -168,7 +168,7 @@ fn a_returning_highest_that_only_a_minority_hears_cannot_depose_a_leader() {
 }
 
 #[test]
-fn a_bridge_between_two_halves_keeps_one_leader() {
+fn bridge_partition_keeps_a_single_leader() {
     check(|run| {
         led(run);
         run.partition(&[&[4, 5], &[1, 2]]);
@@ -181,7 +181,7 @@ fn a_bridge_between_two_halves_keeps_one_leader() {
 }
 
 #[test]
-fn a_paused_leader_wakes_up_without_its_leadership() {
+fn paused_leader_loses_its_lease() {
     check(|run| {
         led(run);
         run.inject(Fault::Pause { node: n(5) });
@@ -191,7 +191,7 @@ fn a_paused_leader_wakes_up_without_its_leadership() {
             let now = run.sim.clock(n(5));
             run.sim.node(n(5)).unwrap().standing(now)
         };
-        assert_ne!(standing.role, Role::Leader, "its lease ended in its sleep");
+        assert_ne!(standing.role, Role::Leader, "the lease expired during the pause");
         run.inject(Fault::Resume { node: n(5) });
         led(run);
         assert_eq!(run.elections(), 3);
@@ -199,7 +199,7 @@ fn a_paused_leader_wakes_up_without_its_leadership() {
 }
 
 #[test]
-fn after_a_power_loss_the_epochs_go_on() {
+fn epochs_keep_increasing_after_power_loss() {
     check(|run| {
         led(run);
         let before = run.epoch_of(5);
@@ -216,7 +216,7 @@ fn after_a_power_loss_the_epochs_go_on() {
 }
 
 #[test]
-fn a_rolling_restart_ends_with_the_highest() {
+fn highest_node_leads_after_a_rolling_restart() {
     check(|run| {
         led(run);
         for node in 1..=5 {
@@ -231,7 +231,7 @@ fn a_rolling_restart_ends_with_the_highest() {
 }
 
 #[test]
-fn quorum_lost_and_regained() {
+fn leader_steps_down_without_a_quorum_and_returns_with_it() {
     check(|run| {
         led(run);
         run.partition(&[&[1], &[2], &[3], &[4], &[5]]);
@@ -244,13 +244,13 @@ fn quorum_lost_and_regained() {
 }
 
 #[test]
-fn a_candidate_whose_answerer_dies_stands_again() {
+fn candidate_retries_if_the_higher_node_crashes_after_replying() {
     check(|run| {
         led(run);
         run.crash(5);
         let standing = |run: &Run| (1..=4).all(|node| run.role_of(node) == Some(Role::Candidate));
         assert!(run.pass_until(TIMEOUT * 2, standing));
-        // By now n4 has answered the others, and still waits for an answer of n5.
+        // At this point n4 has replied to the lower nodes and is still waiting for a reply from n5.
         run.pass(millis(4));
         run.crash(4);
         run.expect_agreement(3, 1..=3);
@@ -258,7 +258,7 @@ fn a_candidate_whose_answerer_dies_stands_again() {
 }
 
 #[test]
-fn whoever_resigns_leaves_the_lead_to_others_for_a_while() {
+fn resigned_leader_stays_out_of_elections_temporarily() {
     check(|run| {
         led(run);
         assert_eq!(run.ask(n(5), Request::Resign), Ok(Answer::Resigned));
@@ -271,7 +271,7 @@ fn whoever_resigns_leaves_the_lead_to_others_for_a_while() {
 }
 
 #[test]
-fn a_lossy_doubling_reordering_network_is_survived() {
+fn election_tolerates_message_loss_duplication_and_reordering() {
     check(|run| {
         run.links(100_000, 100_000, 300_000, TIMEOUT / 3);
         run.pass(TIMEOUT * 40);
@@ -285,7 +285,7 @@ fn a_lossy_doubling_reordering_network_is_survived() {
 }
 
 #[test]
-fn clocks_that_drift_as_far_as_allowed_change_nothing() {
+fn election_tolerates_maximum_clock_drift() {
     check(|run| {
         for (node, drift_ppm) in [(1, 100_000), (2, -100_000), (3, 100_000), (5, -100_000)] {
             let clock = ClockFault { drift_ppm, jump_nanos: 0 };
@@ -300,7 +300,7 @@ fn clocks_that_drift_as_far_as_allowed_change_nothing() {
 }
 
 #[test]
-fn wall_clocks_decide_nothing() {
+fn wall_clock_jumps_have_no_effect() {
     let events = |seed, jump_nanos| {
         let mut run = Run::new(Config::default(), 5, seed);
         for round in 0..20 {
@@ -324,7 +324,7 @@ fn wall_clocks_decide_nothing() {
 }
 
 #[test]
-fn a_cluster_of_one_leads_itself() {
+fn single_node_elects_itself() {
     check_with(&Config::default(), 1, 0..20, |run| {
         run.expect_agreement(1, [1]);
         let epoch = run.epoch_of(1);
@@ -339,7 +339,7 @@ fn a_cluster_of_one_leads_itself() {
 }
 
 #[test]
-fn booted_voters_are_bound_to_a_leader_they_have_forgotten() {
+fn restarted_voters_wait_out_the_previous_lease() {
     check_with(&Config::default(), 3, 0..60, |run| {
         run.expect_agreement(3, 1..=3);
         run.crash(1);
@@ -347,7 +347,7 @@ fn booted_voters_are_bound_to_a_leader_they_have_forgotten() {
         run.partition(&[&[1, 2], &[3]]);
         run.restart(1);
         run.restart(2);
-        // Until the lease of n3 ends, which rests on words that n1 and n2 forgot, it is alone.
+        // n1 and n2 forgot the acknowledgements behind n3's lease, but must not elect a leader before it expires.
         run.expect_agreement(2, 1..=2);
         assert_eq!(run.acting(), [n(2)]);
     });

@@ -1,4 +1,4 @@
-//! Tests of the whole crate from outside: in virtual time, over many seeds.
+//! Integration tests of the public API, mostly in the simulator over many seeds.
 
 #![allow(clippy::print_stdout)]
 

@@ -1,4 +1,4 @@
-//! Every planted bug is caught, by the test meant for it, and the honest node passes that test.
+//! Checks that each planted bug is detected by a scenario that the correct implementation passes.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use cluster::{ClockFault, Fault, Role};
 use crate::chaos::storm;
 use crate::support::{Run, TIMEOUT, calm, millis, n};
 
-/// What a hunt makes of one seed: what it saw go wrong, if anything.
+/// A scenario that runs with the given seed and returns a description of the failure, if any.
 type Hunt = fn(Config, u64) -> Option<String>;
 
 #[track_caller]
@@ -18,7 +18,7 @@ fn check(mutant: Mutant, config: Config, seeds: u64, hunt: Hunt) {
     let Some((seed, what)) = caught else { panic!("{mutant:?} was not caught in {seeds} seeds") };
     println!("{mutant:?} caught at seed {seed}: {what}");
     for seed in (0..20).chain([seed]) {
-        assert_eq!(hunt(config.clone(), seed), None, "the honest node, at seed {seed}");
+        assert_eq!(hunt(config.clone(), seed), None, "without the bug, at seed {seed}");
     }
 }
 
@@ -26,7 +26,7 @@ fn guarded() -> Config {
     Config::default()
 }
 
-/// Candidates that lose no time: they reach into leases that have not ended.
+/// Returns a configuration in which candidates barely wait, so that they campaign while a faulty lease is still valid.
 fn hasty() -> Config {
     Config::default().with_answer_wait(millis(2))
 }
@@ -61,7 +61,7 @@ fn after_a_partition(config: Config, seed: u64) -> Option<String> {
     (acting != [n(5)]).then(|| format!("{acting:?} act"))
 }
 
-/// The highest returns: does it lead again?
+/// Checks that the highest node regains the leadership after a restart.
 fn on_return(config: Config, seed: u64) -> Option<String> {
     let mut run = Run::new(config, 5, seed);
     run.pass(TIMEOUT * 3);
@@ -71,7 +71,7 @@ fn on_return(config: Config, seed: u64) -> Option<String> {
     agreement(&mut run, 5, 1..=5)
 }
 
-/// The highest returns: do clients of the lower leader act on while it leads?
+/// Checks that clients of the lower leader have stopped acting when the restarted highest node takes over.
 fn by_clients_on_return(config: Config, seed: u64) -> Option<String> {
     let mut run = Run::new(config, 5, seed);
     run.pass(TIMEOUT * 3);
@@ -82,7 +82,7 @@ fn by_clients_on_return(config: Config, seed: u64) -> Option<String> {
     safety(&run)
 }
 
-/// The highest slept while another was elected: does it lead again?
+/// Checks that the highest node regains the leadership after another node was elected while it was paused.
 fn on_waking(config: Config, seed: u64) -> Option<String> {
     let mut run = Run::new(config, 5, seed);
     run.pass(TIMEOUT * 3);
@@ -92,7 +92,7 @@ fn on_waking(config: Config, seed: u64) -> Option<String> {
     agreement(&mut run, 5, 1..=5)
 }
 
-/// The node that answered all candidates dies before it is elected.
+/// Crashes the node that replied to all candidates, before that node is elected.
 fn when_the_answerer_dies(config: Config, seed: u64) -> Option<String> {
     let mut run = Run::new(config, 5, seed);
     run.pass(TIMEOUT * 3);
@@ -105,7 +105,7 @@ fn when_the_answerer_dies(config: Config, seed: u64) -> Option<String> {
     agreement(&mut run, 3, 1..=3)
 }
 
-/// The leader is alone, and the others have just booted.
+/// Isolates the leader and restarts the other nodes.
 fn when_the_voters_boot(config: Config, seed: u64) -> Option<String> {
     let mut run = Run::new(config, 3, seed);
     run.pass(TIMEOUT * 3);
@@ -118,7 +118,7 @@ fn when_the_voters_boot(config: Config, seed: u64) -> Option<String> {
     safety(&run)
 }
 
-/// The leader's clock is slow and its voters' are fast, and then it is alone.
+/// Gives the leader a slow clock and its voters fast clocks, and then isolates the leader.
 fn when_clocks_drift(config: Config, seed: u64) -> Option<String> {
     let mut run = Run::new(config, 3, seed);
     for (node, drift_ppm) in [(1, 100_000), (2, 100_000), (3, -100_000)] {
@@ -131,8 +131,7 @@ fn when_clocks_drift(config: Config, seed: u64) -> Option<String> {
     safety(&run)
 }
 
-/// Nobody hears the leader any more, and what they told it earlier reaches it late, some of it
-/// twice.
+/// Blocks the leader's outgoing messages while delayed and duplicated acknowledgements are still arriving.
 fn when_words_come_late(config: Config, seed: u64) -> Option<String> {
     let mut run = Run::new(config, 3, seed);
     run.pass(TIMEOUT * 3);
@@ -146,87 +145,87 @@ fn when_words_come_late(config: Config, seed: u64) -> Option<String> {
 }
 
 #[test]
-fn coordinator_from_lower_id() {
+fn detects_coordinator_from_lower_id() {
     check(Mutant::CoordinatorFromLowerId, Config::textbook(), 20, on_waking);
 }
 
 #[test]
-fn no_election_after_lost_answer() {
+fn detects_no_election_after_lost_answer() {
     for config in [Config::textbook(), guarded()] {
         check(Mutant::NoElectionAfterLostAnswer, config, 20, when_the_answerer_dies);
     }
 }
 
 #[test]
-fn two_leaders_kept_after_healing() {
+fn detects_two_leaders_kept_after_healing() {
     check(Mutant::TwoLeadersKeptAfterHealing, Config::textbook(), 20, after_a_partition);
 }
 
 #[test]
-fn returned_highest_never_challenges() {
+fn detects_returned_highest_never_challenges() {
     check(Mutant::ReturnedHighestNeverChallenges, guarded(), 20, on_return);
     check(Mutant::ReturnedHighestNeverChallenges, guarded(), 100, after_a_storm);
 }
 
 #[test]
-fn stale_coordinator_believed() {
+fn detects_stale_coordinator_believed() {
     check(Mutant::StaleCoordinatorBelieved, guarded(), 100, in_a_storm);
 }
 
 #[test]
-fn silence_is_victory() {
+fn detects_silence_is_victory() {
     check(Mutant::SilenceIsVictory, guarded(), 20, in_a_storm);
     check(Mutant::SilenceIsVictory, guarded(), 20, after_a_partition);
 }
 
 #[test]
-fn promise_not_durable() {
+fn detects_promise_not_durable() {
     check(Mutant::PromiseNotDurable, guarded(), 20, in_a_storm);
 }
 
 #[test]
-fn epoch_granted_twice() {
+fn detects_epoch_granted_twice() {
     check(Mutant::EpochGrantedTwice, guarded(), 2_000, in_a_storm);
 }
 
 #[test]
-fn lease_from_reply() {
+fn detects_lease_from_reply() {
     check(Mutant::LeaseFromReply, hasty(), 300, when_words_come_late);
 }
 
 #[test]
-fn stale_ack_counts() {
+fn detects_stale_ack_counts() {
     check(Mutant::StaleAckCounts, hasty(), 300, when_words_come_late);
 }
 
 #[test]
-fn forgets_binding_on_boot() {
+fn detects_forgets_binding_on_boot() {
     check(Mutant::ForgetsBindingOnBoot, guarded(), 20, when_the_voters_boot);
 }
 
 #[test]
-fn bound_voter_votes() {
+fn detects_bound_voter_votes() {
     check(Mutant::BoundVoterVotes, guarded(), 300, in_a_storm);
 }
 
 #[test]
-fn drift_forgotten() {
+fn detects_drift_forgotten() {
     check(Mutant::DriftForgotten, hasty(), 100, when_clocks_drift);
 }
 
 #[test]
-fn releases_too_soon() {
+fn detects_releases_too_soon() {
     check(Mutant::ReleasesTooSoon, guarded(), 20, by_clients_on_return);
 }
 
 #[test]
-fn all_of_them_are_hunted_above() {
-    // `harness` hunts those, where clients send every request and each disk is compared with its node.
+fn every_planted_bug_has_a_test() {
+    // `harness` detects these bugs. Its clients send every kind of request, and it compares each disk with its node.
     let elsewhere = [
         Mutant::PromiseToItself,
         Mutant::LastPromiseUnread,
         Mutant::GrantsWhileLeaving,
         Mutant::ResignsAtOnce,
     ];
-    assert_eq!(Mutant::ALL.len(), 14 + elsewhere.len(), "a new mutant needs a hunt");
+    assert_eq!(Mutant::ALL.len(), 14 + elsewhere.len(), "a new planted bug needs a test");
 }

@@ -1,7 +1,7 @@
-//! Property tests: any order of anything.
+//! Property tests over arbitrary orderings of events.
 //!
-//! Here the network is an adversary: it holds every message ever sent, and delivers which it likes,
-//! when it likes, as often as it likes. Clocks run at different rates. Failing cases shrink.
+//! The network is adversarial: it keeps every message ever sent, and can deliver any of them at any time and any number
+//! of times. Clocks run at different rates. Failing cases are shrunk.
 
 use std::collections::BTreeMap;
 
@@ -12,23 +12,22 @@ use proptest::prelude::*;
 
 use crate::support::n;
 
-/// What the adversary does next.
+/// A step of the adversary.
 #[derive(Clone, Debug)]
 enum Move {
-    /// Lets every node that is up hear everything on its way that is younger than a millisecond,
-    /// so that elections get anywhere at all.
+    /// Syncs all disks and delivers every message sent within the last millisecond, so that elections make progress.
     Calm,
-    /// Delivers one of all messages ever sent; counted from the newest.
+    /// Delivers a previously sent message, indexed from the newest.
     Deliver(prop::sample::Index),
-    /// Lets so many milliseconds of true time pass.
+    /// Advances real time by the given number of milliseconds.
     Pass(u64),
-    /// One node's disk finishes its work.
+    /// Syncs a node's disk.
     Sync(usize),
-    /// One node dies; so many of its unsynced records survive.
+    /// Crashes a node. The second field is the number of unsynced records that survive.
     Crash(usize, usize),
-    /// One node boots.
+    /// Boots a node.
     Boot(usize),
-    /// One node is asked to resign.
+    /// Sends `Resign` to a node.
     Resign(usize),
 }
 
@@ -44,12 +43,12 @@ fn moves(nodes: usize) -> impl Strategy<Value = Move> {
     ]
 }
 
-/// A machine, and its clock.
+/// A machine with its own clock.
 #[derive(Default)]
 struct Host {
     machine: Machine<Bully>,
     boots: u64,
-    /// Local nanoseconds in a million of true ones.
+    /// The clock rate, in local nanoseconds per million real nanoseconds.
     rate: u64,
 }
 
@@ -102,7 +101,7 @@ impl Table {
                 }
             }
             Move::Deliver(index) if !self.sent.is_empty() => {
-                // Mostly of late, now and then from long ago.
+                // Prefer recent messages.
                 let back = index.index(self.sent.len()).min(index.index(64));
                 let (_, from, to, body) = self.sent[self.sent.len() - 1 - back];
                 self.deliver(from, to, body);
@@ -220,9 +219,9 @@ fn any_message() -> impl Strategy<Value = Message> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Election safety and no split brain, whatever order messages, disks, crashes and clocks take.
+    /// Checks election safety and the absence of split brain under any order of messages, syncs, crashes and timers.
     #[test]
-    fn no_order_of_messages_breaks_a_promise(
+    fn safety_holds_under_any_message_order(
         (drifts, steps) in prop_oneof![Just(3), Just(5)].prop_flat_map(|nodes| {
             (drifts(nodes), prop::collection::vec(moves(nodes), 1..400))
         }),
@@ -234,9 +233,9 @@ proptest! {
         }
     }
 
-    /// Forged words may stop an election, but they neither crash a node nor take back a promise.
+    /// Forged messages may stall an election, but must not crash a node or lower its promised epoch.
     #[test]
-    fn no_word_makes_a_node_panic_or_go_back(
+    fn arbitrary_messages_cause_no_panic_or_epoch_regression(
         guarded in any::<bool>(),
         id in 1..=4_u32,
         words in prop::collection::vec((0..6_u32, any_message(), 0..200_u64), 1..80),
@@ -251,20 +250,20 @@ proptest! {
             table.sync(host);
             let node = table.hosts[host].machine.node().unwrap();
             let now = table.clock(host);
-            let next = node.deadline().expect("a node always has something to wait for");
-            prop_assert!(next > now.monotonic, "it would be called for ever");
+            let next = node.deadline().expect("a node always has a deadline");
+            prop_assert!(next > now.monotonic, "a past deadline causes a busy loop");
             let before = promised.insert(id, node.promised()).unwrap_or(Epoch::ZERO);
             prop_assert!(node.promised() >= before);
         }
-        // What it wrote is something that it can boot from.
+        // The node must be able to boot from the records that it wrote.
         table.play(&Move::Crash(host, 0));
         table.play(&Move::Boot(host));
     }
 }
 
-/// The adversary above is no straw man: elections do get somewhere under it.
+/// Checks that the property tests above are not vacuous.
 #[test]
-fn the_table_elects_leaders() {
+fn adversarial_network_can_elect_a_leader() {
     let mut table = Table::new(Config::default(), &[0; 3]);
     for _ in 0..200 {
         table.play(&Move::Calm);

@@ -1,4 +1,4 @@
-//! One node in the hands of a test, and what it sends.
+//! A fixture that drives a single node manually and inspects its messages.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(crate) fn r(number: u64) -> Round {
     Round::new(number)
 }
 
-/// A node whose world is the test.
+/// A node whose inputs, clock and disk are controlled by the test.
 pub(crate) struct Solo {
     pub(crate) node: Bully,
     pub(crate) now: Timestamp,
@@ -67,7 +67,7 @@ impl Solo {
         self.turn(Input::Message { from: n(from), body })
     }
 
-    /// What it sends in answer.
+    /// Delivers a message and returns the messages that the node sends in response.
     pub(crate) fn replies(&mut self, from: u32, body: Message) -> Vec<Message> {
         sent(&self.hear(from, body)).into_iter().map(|(_, message)| message).collect()
     }
@@ -91,7 +91,7 @@ impl Solo {
                 None
             }
         });
-        answers.expect("an answer at once")
+        answers.expect("an immediate response")
     }
 
     pub(crate) fn gauge(&self, name: &str) -> u64 {
@@ -102,7 +102,7 @@ impl Solo {
         self.node.standing(now(self.now)).role == Role::Leader
     }
 
-    /// Guarded n3 of three, elected by the word of n2.
+    /// Returns n3 of a three-node cluster in guarded mode, elected with the vote of n2.
     pub(crate) fn leader() -> Self {
         let mut solo = Self::boot(&Config::default(), 3, 3, &[]);
         let asked = solo.turn(Input::Timer);

@@ -1,4 +1,4 @@
-//! A simulated cluster under watch.
+//! A simulated cluster with invariant checks.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub(crate) fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// A cluster, its monitor, and the first promise of each kind that it broke.
+/// A simulated cluster, its monitor, and the first violation of each guarantee.
 pub(crate) struct Run {
     pub(crate) sim: Sim<Bully>,
     pub(crate) events: Vec<Emitted<Event>>,
@@ -47,14 +47,13 @@ impl Run {
         Self { sim, events, monitor, clients, violations, seed }
     }
 
-    /// Lets `span` of true time pass, looking at every node after every step.
+    /// Advances the simulation by `span`, checking every node after every step.
     pub(crate) fn pass(&mut self, span: Duration) {
         let until = self.sim.now() + span;
         while self.poll(until).is_some() {}
     }
 
-    /// Lets time pass until `done` or, at the latest, until `within` has passed. Returns whether
-    /// it is done.
+    /// Advances the simulation until `done` returns `true` or `within` has elapsed. Returns the last result of `done`.
     pub(crate) fn pass_until(
         &mut self,
         within: Duration,
@@ -70,7 +69,7 @@ impl Run {
         done(self)
     }
 
-    /// The next answer to a question of the test; those to the clients are judged here.
+    /// Returns the next response to a request from the test. Responses to the background clients are checked here.
     fn poll(&mut self, until: Timestamp) -> Option<Completion<Response>> {
         loop {
             let next = until.min(self.clients.asks_at);
@@ -114,7 +113,7 @@ impl Run {
         }
     }
 
-    /// Asks `node` and waits for its answer.
+    /// Sends `request` to `node` and waits for the response.
     pub(crate) fn ask(&mut self, node: NodeId, request: Request) -> Response {
         let id = self.sim.submit(node, request);
         let until = self.sim.now() + Duration::from_secs(60);
@@ -161,7 +160,7 @@ impl Run {
         }));
     }
 
-    /// Who acts as leader, in true time.
+    /// Returns the nodes that currently act as leader.
     pub(crate) fn acting(&self) -> Vec<NodeId> {
         let nodes = self.sim.members().iter().copied();
         nodes.filter(|&id| self.sim.peek(id).leads()).collect()
@@ -179,13 +178,13 @@ impl Run {
         self.sim.peek(n(node)).standing().expect("up").epoch
     }
 
-    /// Whether `leader` acts, and each of `nodes` names it.
+    /// Returns `true` if `leader` acts as leader and all `nodes` report it as their leader.
     pub(crate) fn agree_on(&self, leader: u32, nodes: impl IntoIterator<Item = u32>) -> bool {
         self.sim.peek(n(leader)).leads()
             && nodes.into_iter().all(|node| self.leader_of(node) == Some(n(leader)))
     }
 
-    /// Waits until they do, at most ten timeouts.
+    /// Asserts that `agree_on` becomes true within ten timeouts.
     #[track_caller]
     pub(crate) fn expect_agreement(
         &mut self,
@@ -194,7 +193,7 @@ impl Run {
     ) {
         let agreed = self.pass_until(TIMEOUT * 10, |run| run.agree_on(leader, nodes.clone()));
         let named: Vec<_> = nodes.into_iter().map(|node| (n(node), self.leader_of(node))).collect();
-        assert!(agreed, "seed {}: expected n{leader} to lead, named are {named:?}", self.seed);
+        assert!(agreed, "seed {}: expected n{leader} to lead, but got {named:?}", self.seed);
     }
 
     pub(crate) fn broken(&self, guarantee: &str) -> Option<&Violation> {
@@ -210,14 +209,14 @@ impl Run {
         assert!(self.violations.is_empty(), "seed {}: {:#?}", self.seed, self.violations);
     }
 
-    /// How often a node was elected so far.
+    /// Returns the number of elections won so far.
     pub(crate) fn elections(&self) -> usize {
         let elected = |event: &&Emitted<Event>| matches!(event.event, Event::Elected { .. });
         self.events.iter().filter(elected).count()
     }
 }
 
-/// Runs `scenario` for each seed, and expects the run to have kept its promises.
+/// Runs `scenario` for each seed, and asserts that no guarantee was violated.
 #[track_caller]
 pub(crate) fn check(
     config: &Config,
@@ -232,7 +231,7 @@ pub(crate) fn check(
     }
 }
 
-/// The answer of a node that was asked who leads.
+/// Returns the leader named in a response to `Request::Leader`.
 pub(crate) fn named(response: Response) -> Option<NodeId> {
     match response {
         Ok(Answer::Leader { leader, .. }) => leader,
@@ -240,7 +239,7 @@ pub(crate) fn named(response: Response) -> Option<NodeId> {
     }
 }
 
-/// Everything that can go wrong, chosen by `rng`.
+/// Returns a random fault or repair.
 pub(crate) fn any_fault(rng: &mut Rng, members: &[NodeId], drift_ppm_max: i32) -> Fault {
     let node = *rng.pick(members).unwrap();
     let mut shuffled = members.to_vec();
@@ -271,7 +270,7 @@ pub(crate) fn any_fault(rng: &mut Rng, members: &[NodeId], drift_ppm_max: i32) -
     }
 }
 
-/// Ends every fault.
+/// Heals all faults.
 pub(crate) fn calm(run: &mut Run) {
     run.heal();
     run.links(0, 0, 0, Duration::ZERO);

@@ -1,5 +1,5 @@
-//! The textbook mode: Garcia-Molina, "Elections in a Distributed Computing System", 1982, the
-//! bully election algorithm of its appendix. What it does, and the split brain it cannot avoid.
+//! Tests of textbook mode, including the split brain that it cannot avoid. The algorithm is from the appendix of
+//! Garcia-Molina, "Elections in a Distributed Computing System", 1982.
 
 use std::time::Duration;
 
@@ -11,14 +11,14 @@ use crate::support::{Run, TIMEOUT, calm, check as check_with, millis, n};
 
 #[track_caller]
 fn check(scenario: impl Fn(&mut Run)) {
-    // Not `support::check`: this mode makes no promise that a monitor could find broken.
+    // `support::check` would report safety violations, which this mode allows.
     for seed in 0..60 {
         scenario(&mut Run::new(Config::textbook(), 5, seed));
     }
 }
 
 #[test]
-fn the_highest_leads_a_new_cluster() {
+fn new_cluster_elects_the_highest_node() {
     check_with(&Config::textbook(), 5, 0..60, |run| {
         run.expect_agreement(5, 1..=5);
         run.pass(TIMEOUT * 10);
@@ -27,7 +27,7 @@ fn the_highest_leads_a_new_cluster() {
 }
 
 #[test]
-fn silence_from_above_is_victory_down_to_the_last_node() {
+fn highest_survivor_is_elected_even_without_a_majority() {
     check(|run| {
         for dead in [5, 4, 3, 2] {
             run.expect_agreement(dead, 1..=dead);
@@ -41,7 +41,7 @@ fn silence_from_above_is_victory_down_to_the_last_node() {
 }
 
 #[test]
-fn a_node_that_recovers_bullies_its_way_back() {
+fn restarted_highest_node_takes_over() {
     check(|run| {
         run.expect_agreement(5, 1..=5);
         run.crash(5);
@@ -54,7 +54,7 @@ fn a_node_that_recovers_bullies_its_way_back() {
 }
 
 #[test]
-fn a_candidate_whose_answerer_dies_stands_again() {
+fn candidate_retries_if_the_higher_node_crashes_after_replying() {
     check(|run| {
         run.expect_agreement(5, 1..=5);
         run.crash(5);
@@ -67,7 +67,7 @@ fn a_candidate_whose_answerer_dies_stands_again() {
 }
 
 #[test]
-fn a_partition_splits_the_brain_and_healing_mends_it() {
+fn partition_causes_split_brain_until_it_heals() {
     check(|run| {
         run.expect_agreement(5, 1..=5);
         assert_eq!(run.broken("no split brain"), None);
@@ -84,7 +84,7 @@ fn a_partition_splits_the_brain_and_healing_mends_it() {
 }
 
 #[test]
-fn two_sides_of_a_partition_may_elect_for_the_same_epoch() {
+fn both_sides_of_a_partition_can_elect_a_leader_in_the_same_epoch() {
     check(|run| {
         run.partition(&[&[1, 2], &[3, 4, 5]]);
         run.expect_agreement(5, 3..=5);
@@ -97,7 +97,7 @@ fn two_sides_of_a_partition_may_elect_for_the_same_epoch() {
 }
 
 #[test]
-fn a_leader_that_slept_learns_that_it_is_the_past() {
+fn paused_leader_is_reelected_in_a_later_epoch() {
     check(|run| {
         run.expect_agreement(5, 1..=5);
         let before = run.epoch_of(5);
@@ -105,12 +105,12 @@ fn a_leader_that_slept_learns_that_it_is_the_past() {
         run.expect_agreement(4, 1..=4);
         run.inject(Fault::Resume { node: n(5) });
         run.expect_agreement(5, 1..=5);
-        assert!(run.epoch_of(5) > before, "not by its old epoch");
+        assert!(run.epoch_of(5) > before, "n5 leads in a new epoch");
     });
 }
 
 #[test]
-fn after_any_storm_all_agree() {
+fn nodes_converge_after_random_faults() {
     for seed in 0..500 {
         let nodes = [3, 5, 4][seed as usize % 3];
         let mut run = storm(Config::textbook(), nodes, seed, 60);
@@ -124,7 +124,7 @@ fn after_any_storm_all_agree() {
 }
 
 #[test]
-fn whoever_resigns_leaves_the_lead_to_others_for_a_while() {
+fn resigned_leader_stays_out_of_elections_temporarily() {
     check(|run| {
         run.expect_agreement(5, 1..=5);
         assert_eq!(run.ask(n(5), Request::Resign), Ok(Answer::Resigned));

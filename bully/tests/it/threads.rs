@@ -1,4 +1,4 @@
-//! Real threads, real time. Every wait is for a condition, with a deadline.
+//! Tests on real threads in real time. Every wait is for a condition and has a deadline.
 
 use std::time::{Duration, Instant};
 
@@ -35,11 +35,11 @@ fn start() -> (Threads<Bully>, Election) {
 fn a_cluster_of_threads_elects_fails_over_and_shuts_down() {
     let (mut cluster, election) = start();
     await_leader(&election, 5, &[1, 2, 3, 4, 5]);
-    let first = election.leader().wait().expect("somebody leads");
+    let first = election.leader().wait().expect("a leader exists");
     assert_eq!(first.node, n(5));
     cluster.inject(&Fault::Crash { node: n(5) }).unwrap();
-    // While there is no leader it is looked for.
-    let second = election.leader().wait().expect("somebody leads");
+    // The call retries until a new leader is elected.
+    let second = election.leader().wait().expect("a leader exists");
     assert!(second.epoch > first.epoch);
     await_leader(&election, 4, &[1, 2, 3, 4]);
     cluster.inject(&Fault::Restart { node: n(5) }).unwrap();
@@ -57,21 +57,21 @@ fn a_cluster_of_threads_elects_fails_over_and_shuts_down() {
     cluster.shutdown();
 }
 
-/// The leader dies while it is asked, and is asked for meanwhile; then it resigns; then nobody is left, and
-/// a call ends by its deadline.
+/// The leader crashes while calls are pending, and its successor resigns. Finally all nodes are down, and a call times
+/// out.
 #[test]
-fn calls_are_awaited_over_a_change_of_leader() {
+fn async_calls_complete_across_a_leader_change() {
     let (mut cluster, election) = start();
     await_leader(&election, 5, &[1, 2, 3, 4, 5]);
     pollster::block_on(async {
-        let first = election.leader().await.expect("somebody leads");
+        let first = election.leader().await.expect("a leader exists");
         cluster.inject(&Fault::Pause { node: first.node }).unwrap();
         let (asked, sought) = (election.lead(first.node), election.leader());
         drop(election.resign(first.node));
         cluster.inject(&Fault::Crash { node: first.node }).unwrap();
         let lost = asked.await.expect_err("it was stopped");
         assert!(matches!(lost, ElectionError::NoAnswer(CallError::Unknown { .. })), "{lost}");
-        let second = sought.await.expect("another one leads");
+        let second = sought.await.expect("another node leads");
         assert!(second.node != first.node && second.epoch > first.epoch);
         await_leader(&election, 4, &[1, 2, 3, 4]);
         election.resign(n(4)).await.expect("it leads");
@@ -80,15 +80,16 @@ fn calls_are_awaited_over_a_change_of_leader() {
             cluster.inject(&Fault::Crash { node: n(node) }).unwrap();
         }
         let hasty = Election::new(cluster.caller(), Duration::from_millis(50));
-        let nobody = hasty.leader().await.expect_err("nobody is up");
+        let nobody = hasty.leader().await.expect_err("all nodes are down");
         assert!(matches!(nobody, ElectionError::NoAnswer(_)), "{nobody}");
     });
     cluster.shutdown();
 }
 
-/// One node less, then one more, as the README has it. n3, to which the first epoch was promised, is no member then.
+/// Removes a node and then adds another, as `docs/operations.md` describes.
+/// The first epoch stays promised to the removed n3.
 #[test]
-fn epochs_go_on_when_the_list_of_nodes_changes() {
+fn epochs_keep_increasing_across_membership_changes() {
     let directory = tempfile::tempdir().unwrap();
     let mut last = Epoch::ZERO;
     for nodes in [&[1, 2, 3][..], &[1, 2], &[1, 2, 4]] {
@@ -98,7 +99,7 @@ fn epochs_go_on_when_the_list_of_nodes_changes() {
         let cluster = cluster.unwrap();
         let election = Election::new(cluster.caller(), LONG);
         await_leader(&election, nodes[nodes.len() - 1], nodes);
-        let leader = election.leader().wait().expect("somebody leads");
+        let leader = election.leader().wait().expect("a leader exists");
         assert!(leader.epoch > last, "{} after {last}", leader.epoch);
         last = leader.epoch;
         cluster.shutdown();

@@ -1,4 +1,4 @@
-//! One node, word by word: what it answers, what it drops, what it writes down before it speaks.
+//! Message-level tests of a single node: its replies, the messages that it drops, and the records that it persists.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::solo::{START, Solo, ballot, e, heartbeat, now, r, sent};
 use crate::support::{TIMEOUT, millis, n};
 
 #[test]
-fn a_stale_coordinator_is_refused_also_after_a_restart() {
+fn stale_coordinator_is_refused_even_after_a_restart() {
     for config in [Config::default(), Config::textbook()] {
         let mut solo = Solo::boot(&config, 1, 3, &[]);
         solo.hear(3, Message::Coordinator { epoch: e(5), round: r(1) });
@@ -25,7 +25,7 @@ fn a_stale_coordinator_is_refused_also_after_a_restart() {
 }
 
 #[test]
-fn nothing_is_said_before_what_it_promises_is_written() {
+fn promise_is_durable_before_the_reply_is_sent() {
     let mut solo = Solo::boot(&Config::default(), 1, 3, &[]);
     let effects = solo.hear(3, Message::Ballot { epoch: e(1), round: r(1), released: None });
     let record = effects.iter().position(|effect| matches!(effect, Effect::Persist(_)));
@@ -36,7 +36,7 @@ fn nothing_is_said_before_what_it_promises_is_written() {
     for effect in &effects {
         assert!(!matches!(effect, Effect::Send { gate: Gate::Open, .. }));
     }
-    // A follower's acknowledgement too: its epoch is a promise not to go back.
+    // A follower's acknowledgement also waits for the disk, because it promises not to return to an earlier epoch.
     let effects = solo.hear(2, Message::Heartbeat { epoch: e(2), round: r(1) });
     assert!(matches!(
         effects[..],
@@ -50,7 +50,7 @@ fn nothing_is_said_before_what_it_promises_is_written() {
 }
 
 #[test]
-fn an_epoch_is_granted_once_and_a_bound_voter_is_silent() {
+fn epoch_is_granted_once_and_a_bound_voter_does_not_reply() {
     let mut solo = Solo::boot(&Config::default(), 1, 5, &[]);
     let ask = |epoch, round| Message::Ballot { epoch: e(epoch), round: r(round), released: None };
     assert_eq!(solo.replies(4, ask(3, 1)), [Message::Grant { epoch: e(3), round: r(1) }]);
@@ -64,7 +64,7 @@ fn an_epoch_is_granted_once_and_a_bound_voter_is_silent() {
 }
 
 #[test]
-fn a_release_frees_only_those_bound_to_its_sender() {
+fn release_frees_only_voters_bound_to_its_sender() {
     let bound = || {
         let mut solo = Solo::boot(&Config::default(), 1, 5, &[]);
         solo.hear(4, Message::Heartbeat { epoch: e(3), round: r(1) });
@@ -75,7 +75,7 @@ fn a_release_frees_only_those_bound_to_its_sender() {
     let mut freed = bound();
     freed.hear(4, Message::Release { epoch: e(3), successor: Some(n(5)) });
     assert_eq!(freed.replies(5, ask(None)), [grant]);
-    // The challenger brings the word itself.
+    // The challenger can forward the release in its ballot.
     assert_eq!(bound().replies(5, ask(Some(e(3)))), [grant]);
     let mut held = bound();
     held.hear(3, Message::Release { epoch: e(3), successor: None });
@@ -85,14 +85,14 @@ fn a_release_frees_only_those_bound_to_its_sender() {
 }
 
 #[test]
-fn a_leader_acts_for_the_lease_counted_from_what_was_acknowledged() {
+fn lease_starts_when_the_acknowledged_round_was_sent() {
     let lease = Config::default().lease();
     let mut solo = Solo::leader();
     let epoch = solo.node.elected_epoch().unwrap();
     let elected_at = solo.now;
     let sent_at = elected_at + millis(50);
     let round = heartbeat(&solo.wait(millis(50))).unwrap();
-    // The word comes late, twice, and along with words for rounds that never were.
+    // The acknowledgement arrives late and twice, along with acknowledgements of rounds that were never sent.
     solo.now += millis(40);
     for round in [round, round, r(1), Round::new(round.get() + 1_000)] {
         solo.hear(1, Message::Ack { epoch, round });
@@ -104,17 +104,17 @@ fn a_leader_acts_for_the_lease_counted_from_what_was_acknowledged() {
     assert_eq!(solo.ask(Request::Lead), Ok(Answer::Leading { epoch, valid_for }));
     solo.now = sent_at + lease;
     assert!(!solo.acts());
-    // By itself, before it was told anything.
+    // The lease expires without any input to the node.
     assert_eq!(solo.node.standing(now(solo.now)).leader, None);
     assert_eq!(solo.ask(Request::Lead), Err(Error::NotLeader { leader: None }));
-    // A client with a slow clock may still act for a moment.
+    // The epoch is not released yet, because a client with a slow clock may still act briefly.
     assert_eq!(solo.node.elected_epoch(), Some(epoch));
     solo.wait(millis(1));
     assert_eq!(solo.node.elected_epoch(), None);
 }
 
 #[test]
-fn a_leader_lets_its_voters_go_when_the_last_lead_has_ended_that_it_granted() {
+fn resigning_leader_releases_voters_after_the_last_lead_expires() {
     let told = |solo: &mut Solo, request| {
         let Ok(Answer::Leading { valid_for, .. }) = solo.ask(request) else { panic!("it leads") };
         valid_for
@@ -124,13 +124,13 @@ fn a_leader_lets_its_voters_go_when_the_last_lead_has_ended_that_it_granted() {
     let epoch = solo.node.elected_epoch().unwrap();
     let valid_for = told(&mut solo, Request::Lead);
     assert_eq!(valid_for, config.lease());
-    // On the slowest clock it lasts for a timeout of the fastest, and a tick.
+    // On the slowest clock, the lead lasts for one timeout of the fastest clock, plus a tick.
     let ends_at = solo.now + TIMEOUT;
     let resign = Input::Request { id: RequestId::new(0, 2), body: Request::Resign };
     assert!(solo.turn(resign).is_empty());
-    // It leads on, by a lease that is renewed, but grants nothing that lasts longer.
+    // The node remains leader and renews its lease, but grants no lead that expires after `ends_at`.
     while solo.now + millis(50) < ends_at {
-        let round = heartbeat(&solo.wait(millis(50))).expect("it leads on");
+        let round = heartbeat(&solo.wait(millis(50))).expect("still the leader");
         solo.hear(2, Message::Ack { epoch, round });
         let left = told(&mut solo, Request::Lead).as_secs_f64();
         let most = (ends_at.since(solo.now)).as_secs_f64() * 0.9 / 1.1;
@@ -149,7 +149,7 @@ fn a_leader_lets_its_voters_go_when_the_last_lead_has_ended_that_it_granted() {
 }
 
 #[test]
-fn a_leader_lets_go_only_for_a_higher_node_that_it_hears() {
+fn leader_yields_only_to_a_higher_node_that_recently_acked() {
     let mut solo = Solo::boot(&Config::default(), 2, 3, &[]);
     solo.turn(Input::Timer);
     let asked = solo.wait(millis(75));
@@ -162,7 +162,7 @@ fn a_leader_lets_go_only_for_a_higher_node_that_it_hears() {
     let challenge = Message::Challenge { epoch, round: r(5) };
     solo.hear(1, challenge);
     solo.hear(3, challenge);
-    assert!(solo.acts(), "n1 is lower, n3 has not been heard");
+    assert!(solo.acts(), "n1 is lower, and n3 has not acknowledged a round");
     let round = heartbeat(&solo.wait(millis(50))).unwrap();
     solo.hear(3, Message::Ack { epoch, round });
     solo.hear(3, Message::Challenge { epoch: e(0), round: r(6) });
@@ -171,14 +171,14 @@ fn a_leader_lets_go_only_for_a_higher_node_that_it_hears() {
     assert!(!solo.acts());
     let release = Message::Release { epoch, successor: Some(n(3)) };
     assert_eq!(released, [release, release]);
-    assert_eq!(solo.replies(3, challenge), [release], "asked again, it says so again");
+    assert_eq!(solo.replies(3, challenge), [release], "the release is retransmitted");
 }
 
 #[test]
-fn garcia_molina_1982_a_higher_node_answers_and_stands_itself() {
+fn textbook_higher_node_answers_and_campaigns_itself() {
     let mut solo = Solo::boot(&Config::textbook(), 2, 3, &[]);
     solo.turn(Input::Timer);
-    // It stands already and waits for n3; then it wins by silence, and says so when asked.
+    // The node is already a candidate, waiting for n3. It wins on timeout, and then replies as the leader.
     assert_eq!(
         solo.replies(1, Message::Election { epoch: e(0), round: r(4) }),
         [Message::Answer { epoch: e(0), round: r(4) }]
@@ -195,7 +195,7 @@ fn garcia_molina_1982_a_higher_node_answers_and_stands_itself() {
 }
 
 #[test]
-fn garcia_molina_1982_an_answered_candidate_waits_for_the_coordinator_and_then_stands_again() {
+fn textbook_candidate_waits_for_the_coordinator_and_then_retries() {
     let mut solo = Solo::boot(&Config::textbook(), 1, 3, &[]);
     let asked = sent(&solo.turn(Input::Timer));
     let (_, Message::Election { round, .. }) = asked[0] else { panic!("{asked:?}") };
@@ -213,7 +213,7 @@ fn garcia_molina_1982_an_answered_candidate_waits_for_the_coordinator_and_then_s
 }
 
 #[test]
-fn answers_to_an_earlier_question_stop_nobody() {
+fn stale_answers_do_not_stop_a_candidate() {
     let mut solo = Solo::boot(&Config::textbook(), 2, 3, &[]);
     solo.turn(Input::Timer);
     solo.hear(3, Message::Answer { epoch: e(0), round: r(12) });
@@ -223,7 +223,7 @@ fn answers_to_an_earlier_question_stop_nobody() {
 }
 
 #[test]
-fn what_no_member_can_have_meant_is_dropped_and_counted() {
+fn invalid_messages_are_dropped_and_counted() {
     let absurd = Epoch::new(u64::MAX);
     let words = |epoch| {
         [
@@ -255,7 +255,7 @@ fn what_no_member_can_have_meant_is_dropped_and_counted() {
     let epoch = solo.node.elected_epoch().unwrap();
     solo.hear(2, Message::Heartbeat { epoch, round: r(1) });
     assert!(solo.acts());
-    // The words of the guard mean nothing in textbook mode.
+    // Messages of guarded mode are dropped in textbook mode.
     let mut textbook = Solo::boot(&Config::textbook(), 3, 3, &[]);
     textbook.turn(Input::Timer);
     for word in &words(e(1))[6..11] {
@@ -266,7 +266,7 @@ fn what_no_member_can_have_meant_is_dropped_and_counted() {
 }
 
 #[test]
-fn a_disk_that_no_run_wrote_keeps_the_node_down() {
+fn corrupt_records_prevent_boot() {
     let promise = |epoch, to| Record::Promise { epoch: e(epoch), to: n(to) };
     let refused = |disk: &[Record]| {
         let refusal = Solo::try_boot(&Config::default(), 1, 3, disk).err().unwrap();
@@ -279,7 +279,7 @@ fn a_disk_that_no_run_wrote_keeps_the_node_down() {
 }
 
 #[test]
-fn a_voter_that_booted_with_records_is_bound_for_a_timeout() {
+fn restarted_voter_does_not_vote_for_one_timeout() {
     let disk = [Record::Promise { epoch: e(3), to: n(2) }];
     let mut solo = Solo::boot(&Config::default(), 1, 3, &disk);
     let ask = |round| Message::Ballot { epoch: e(4), round: r(round), released: Some(e(3)) };
@@ -292,9 +292,9 @@ fn a_voter_that_booted_with_records_is_bound_for_a_timeout() {
     assert!(solo.replies(3, ask(3)).contains(&Message::Grant { epoch: e(4), round: r(3) }));
 }
 
-/// The last one says it all.
+/// The last promise supersedes all earlier promises.
 #[test]
-fn promises_of_long_ago_leave_the_disk() {
+fn old_promises_are_compacted() {
     let mut solo = Solo::boot(&Config::default(), 1, 3, &[]);
     let mut dropped = 0;
     for number in 1..=2_500 {
@@ -310,7 +310,7 @@ fn promises_of_long_ago_leave_the_disk() {
     assert_eq!(booted.node.promised(), e(2_500));
 }
 
-/// Guarded `id` of five, asking everybody for votes. Returns the epoch it asks for, too.
+/// Returns node `id` of a five-node cluster in guarded mode while it collects votes, and the requested epoch.
 fn balloting(id: u32) -> (Solo, Epoch) {
     let mut solo = Solo::boot(&Config::default(), id, 5, &[]);
     solo.turn(Input::Timer);
@@ -320,13 +320,13 @@ fn balloting(id: u32) -> (Solo, Epoch) {
     let voters: Vec<_> = (1..=5).filter(|&voter| voter != id).take(2).collect();
     assert_eq!(ballot(&solo.hear(voters[0], free)), None, "two of five are no majority");
     solo.hear(voters[0], free);
-    let (epoch, _) = ballot(&solo.hear(voters[1], free)).expect("three of five are one");
+    let (epoch, _) = ballot(&solo.hear(voters[1], free)).expect("three of five are a majority");
     solo.sync();
     (solo, epoch)
 }
 
 #[test]
-fn of_two_candidates_the_lower_gives_way() {
+fn lower_candidate_yields_to_a_higher_candidate() {
     let ask = |epoch| Message::Ballot { epoch, round: r(3), released: None };
     let (mut solo, own) = balloting(3);
     let release = Message::Release { epoch: own, successor: None };
@@ -334,14 +334,14 @@ fn of_two_candidates_the_lower_gives_way() {
     let words = solo.replies(4, ask(own.next()));
     assert!(words.contains(&release));
     assert!(words.contains(&Message::Grant { epoch: own.next(), round: r(3) }));
-    // Grants for what it has let go make it no leader any more.
+    // Grants for the released epoch do not make the node leader.
     for voter in [1, 2, 5] {
         for round in 0..10 {
             solo.hear(voter, Message::Grant { epoch: own, round: r(round) });
         }
     }
     assert_eq!(solo.node.elected_epoch(), None);
-    // The same epoch it cannot grant, having promised it to itself; but it lets its voters go.
+    // The node has promised this epoch to itself, so it cannot grant it. It still releases its voters.
     let (mut solo, own) = balloting(3);
     let refuse = Message::Refuse { epoch: own, round: r(3) };
     assert_eq!(solo.replies(2, ask(own)), [refuse], "lower");
@@ -349,7 +349,7 @@ fn of_two_candidates_the_lower_gives_way() {
 }
 
 #[test]
-fn a_ballot_is_lost_when_a_majority_is_out_of_reach_or_a_later_epoch_is_promised() {
+fn ballot_fails_on_a_later_epoch_or_when_no_majority_is_possible() {
     let round_of = |solo: &mut Solo| ballot(&solo.wait(millis(50))).unwrap().1;
     let release = |epoch| Message::Release { epoch, successor: None };
     let (mut solo, epoch) = balloting(4);
@@ -366,7 +366,7 @@ fn a_ballot_is_lost_when_a_majority_is_out_of_reach_or_a_later_epoch_is_promised
 }
 
 #[test]
-fn a_voter_prefers_the_highest_candidate_of_the_moment() {
+fn voter_briefly_prefers_the_highest_candidate() {
     let mut solo = Solo::boot(&Config::default(), 1, 5, &[]);
     let view = |solo: &mut Solo, from| match solo
         .replies(from, Message::Canvass { epoch: e(0), round: r(1) })[..]
@@ -377,13 +377,13 @@ fn a_voter_prefers_the_highest_candidate_of_the_moment() {
     assert_eq!(view(&mut solo, 3), View::Free);
     assert_eq!(view(&mut solo, 4), View::Free);
     assert_eq!(view(&mut solo, 3), View::Prefers);
-    // Not for ever: n4 may be one that cannot win.
+    // The preference expires, because n4 may be unable to win.
     solo.now += TIMEOUT / 4;
     assert_eq!(view(&mut solo, 3), View::Free);
 }
 
 #[test]
-fn a_challenger_must_be_heard_by_a_majority_and_hear_the_leader() {
+fn challenge_requires_replies_from_a_majority_and_the_leader() {
     let mut solo = Solo::boot(&Config::default(), 5, 5, &[]);
     let heartbeat = |round| Message::Heartbeat { epoch: e(1), round: r(round) };
     solo.hear(3, heartbeat(1));
@@ -399,7 +399,7 @@ fn a_challenger_must_be_heard_by_a_majority_and_hear_the_leader() {
     }
     let challenges = solo.replies(3, canvassed(View::Leads { epoch: e(1) }));
     assert!(matches!(challenges[..], [Message::Challenge { epoch, .. }] if epoch == e(1)));
-    // It follows as long as n3 leads, and asks for votes when n3 lets go, which it passes on.
+    // The challenger follows n3 until n3 steps down. It then requests votes and forwards the release.
     assert_eq!(solo.node.standing(now(solo.now)).leader, Some(n(3)));
     let asked = solo.replies(3, Message::Release { epoch: e(1), successor: Some(n(5)) });
     let released = Some(e(1));
@@ -409,14 +409,14 @@ fn a_challenger_must_be_heard_by_a_majority_and_hear_the_leader() {
 }
 
 #[test]
-fn a_leader_that_a_follower_has_gone_beyond_stands_again() {
+fn leader_campaigns_again_when_a_follower_has_a_later_epoch() {
     let mut solo = Solo::leader();
     let epoch = solo.node.elected_epoch().unwrap();
     let round = heartbeat(&solo.wait(millis(50))).unwrap();
     let beyond = Epoch::new(epoch.get() + 3);
     solo.hear(1, Message::Refuse { epoch: beyond, round: r(1) });
     solo.hear(1, Message::Refuse { epoch, round });
-    assert!(solo.acts(), "an old word, and one about its own epoch");
+    assert!(solo.acts(), "refusals of an unknown round or with the same epoch are ignored");
     let words = solo.replies(1, Message::Refuse { epoch: beyond, round });
     assert!(!solo.acts());
     assert!(words.contains(&Message::Release { epoch, successor: None }));
@@ -427,24 +427,24 @@ fn a_leader_that_a_follower_has_gone_beyond_stands_again() {
 }
 
 #[test]
-fn a_leader_whose_lease_has_ended_is_free_to_vote_at_once() {
+fn leader_with_an_expired_lease_can_vote_immediately() {
     let mut solo = Solo::leader();
     let later = Message::Ballot { epoch: e(9), round: r(1), released: None };
     assert_eq!(solo.replies(2, later), [], "it leads");
     solo.now += Config::default().lease();
-    // Before any timer has told it.
+    // No timer has fired yet.
     let words = solo.replies(2, later);
     assert!(words.contains(&Message::Grant { epoch: e(9), round: r(1) }), "{words:?}");
 }
 
 #[test]
-fn what_arrives_after_a_release_binds_nobody_to_the_past() {
+fn heartbeat_after_a_release_is_ignored() {
     for config in [Config::default(), Config::textbook()] {
         let mut solo = Solo::boot(&config, 1, 3, &[]);
         solo.hear(3, Message::Heartbeat { epoch: e(2), round: r(1) });
         assert_eq!(solo.node.standing(now(solo.now)).leader, Some(n(3)));
         solo.hear(3, Message::Release { epoch: e(2), successor: None });
-        // Sent before the release, and overtaken by it.
+        // This heartbeat was sent before the release but arrives after it.
         let late = Message::Heartbeat { epoch: e(2), round: r(2) };
         assert!(!solo.replies(3, late).contains(&Message::Ack { epoch: e(2), round: r(2) }));
         assert_eq!(solo.node.standing(now(solo.now)).leader, None);
@@ -452,7 +452,7 @@ fn what_arrives_after_a_release_binds_nobody_to_the_past() {
 }
 
 #[test]
-fn a_heartbeat_heard_twice_is_believed_once() {
+fn duplicate_heartbeat_does_not_reset_the_timeout() {
     for config in [Config::default(), Config::textbook()] {
         let mut solo = Solo::boot(&config, 1, 3, &[]);
         solo.hear(3, Message::Heartbeat { epoch: e(2), round: r(5) });
@@ -465,7 +465,7 @@ fn a_heartbeat_heard_twice_is_believed_once() {
 }
 
 #[test]
-fn a_candidate_says_again_what_may_have_been_lost() {
+fn candidate_retransmits_pre_vote_and_vote_requests() {
     let mut solo = Solo::boot(&Config::default(), 5, 5, &[]);
     let asked = sent(&solo.turn(Input::Timer));
     let (_, Message::Canvass { round, .. }) = asked[0] else { panic!("{asked:?}") };
@@ -473,16 +473,16 @@ fn a_candidate_says_again_what_may_have_been_lost() {
     solo.hear(2, Message::Canvassed { epoch: e(0), round, view: View::Booted });
     let again = sent(&solo.wait(millis(50)));
     let to: Vec<NodeId> = again.iter().map(|&(to, _)| to).collect();
-    assert_eq!(to, [n(2), n(3), n(4)], "all but the one that is free");
+    assert_eq!(to, [n(2), n(3), n(4)], "all voters except n1, which is free");
     let effects = solo.hear(2, Message::Canvassed { epoch: e(0), round, view: View::Free });
     let (epoch, first) = ballot(&effects).unwrap();
     solo.sync();
     let (same, second) = ballot(&solo.wait(millis(50))).unwrap();
-    assert!(same == epoch && second > first, "the lease is to count from the one answered");
+    assert!(same == epoch && second > first, "each retransmission has a new round");
     solo.hear(1, Message::Grant { epoch, round: first });
     solo.hear(2, Message::Grant { epoch, round: second });
     assert!(solo.acts());
-    // Two others and itself; the older of the two words counts.
+    // The majority consists of the node and two voters. The older of the two grants determines the lease.
     let ends = START + millis(50) + Config::default().lease();
     solo.now = ends - Duration::from_nanos(1);
     assert!(solo.acts());

@@ -1,4 +1,4 @@
-//! Calls, turn by turn and over the worlds: what is asked of whom, and what the caller is told.
+//! Tests the routing, retries and outcomes of client calls, against a mock cluster and against real runtimes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,13 +15,13 @@ use crate::scribe::{Answer, Ask, Config, Scribe, n};
 const LONG: Duration = Duration::from_secs(20);
 const SHORT: Duration = Duration::from_millis(60);
 
-/// What reaches a node.
+/// A request received by a mock node.
 struct Asked {
     node: NodeId,
     reply: ReplyTo<Answer>,
 }
 
-/// Three nodes, played by the test.
+/// A mock cluster of three nodes, whose replies the test supplies.
 struct Stage {
     caller: Caller<Scribe>,
     asked: Receiver<Asked>,
@@ -29,7 +29,7 @@ struct Stage {
 
 struct Wings {
     members: [NodeId; 3],
-    /// Whoever is known to be out of reach.
+    /// The node that is known to be unreachable, if any.
     gone: Option<NodeId>,
     asked: Sender<Asked>,
 }
@@ -43,7 +43,7 @@ impl Port<Scribe> for Wings {
         if self.gone == Some(node) {
             return reply.complete(Err(NoAnswer::Unreachable));
         }
-        // Once the play is over, whatever is asked is lost.
+        // Requests sent after the test has ended are dropped.
         let _ = self.asked.send(Asked { node, reply });
     }
 
@@ -63,20 +63,20 @@ impl Stage {
         Self { caller: Caller::over(Arc::new(Wings { members, gone, asked: sender })), asked }
     }
 
-    /// What reaches a node next, which must be this one.
+    /// Waits for the next request, and asserts that it was sent to `node`.
     #[track_caller]
     fn next(&self, node: u32) -> ReplyTo<Answer> {
-        let asked = self.asked.recv_timeout(LONG).expect("something is asked");
+        let asked = self.asked.recv_timeout(LONG).expect("a request arrives");
         assert_eq!(asked.node, n(node));
         asked.reply
     }
 
     #[track_caller]
     fn nothing_asked(&self) {
-        assert!(self.asked.try_recv().is_err(), "more is asked");
+        assert!(self.asked.try_recv().is_err(), "unexpected request");
     }
 
-    /// A request that a node may be unable to answer.
+    /// Sends a request that falls back to another node if a node cannot serve it.
     fn ask_who_is_able(&self) -> Call<RoutedReply<Answer>> {
         let heard = |answer: &Answer| match answer {
             Answer::NotHere(_) => RetryDecision::Fallback(()),
@@ -87,7 +87,7 @@ impl Stage {
         Call::run(async move { caller.send(request).await })
     }
 
-    /// A request that may be asked of the next one when one has been silent for a moment.
+    /// Sends a request that is retried on the next node if a node does not reply within `SHORT`.
     fn find(&self, timeout: Duration) -> Call<RoutedReply<Answer>> {
         let caller = self.caller.clone();
         let (silence_max, heard) = (Some(SHORT), RetryDecision::by_redirection::<Scribe>);
@@ -111,7 +111,7 @@ fn unavailable<T: std::fmt::Debug>(outcome: Result<T, CallError>) {
 }
 
 #[test]
-fn a_call_that_is_waited_for_in_vain_goes_on() {
+fn call_continues_after_wait_for_times_out() {
     let stage = Stage::new();
     let mut call = stage.caller.ask(Ask::Lead, LONG);
     let reply = stage.next(1);
@@ -123,7 +123,7 @@ fn a_call_that_is_waited_for_in_vain_goes_on() {
 }
 
 #[test]
-fn who_serves_is_found_and_remembered() {
+fn caller_finds_and_remembers_the_serving_node() {
     let stage = Stage::new();
     let call = stage.caller.ask(Ask::Lead, LONG);
     elsewhere(stage.next(1), Some(3));
@@ -136,9 +136,9 @@ fn who_serves_is_found_and_remembered() {
     assert_eq!(again.wait(), Ok(Answer::Count(2)));
 }
 
-/// Or a node that hangs would cost each call of a client its whole time.
+/// Otherwise every call of a client would time out on the same hung node.
 #[test]
-fn the_next_call_begins_elsewhere_after_silence() {
+fn next_call_starts_at_another_node_after_a_timeout() {
     let stage = Stage::new();
     let call = stage.caller.ask(Ask::Append(1), SHORT);
     let silent = stage.next(1);
@@ -149,25 +149,25 @@ fn the_next_call_begins_elsewhere_after_silence() {
     drop(silent);
 }
 
-/// And however soon its owner gives each call up.
+/// The client must move on from a hung node even if every call is dropped before it times out.
 #[test]
-fn calls_that_are_dropped_leave_a_node_that_hangs() {
+fn dropped_calls_eventually_avoid_a_hung_node() {
     let stage = Stage::new();
     let begun = Instant::now();
     let first_asked = || {
         drop(stage.caller.ask(Ask::Count, LONG));
-        stage.asked.recv_timeout(LONG).expect("something is asked").node
+        stage.asked.recv_timeout(LONG).expect("a request arrives").node
     };
     while first_asked() == n(1) {
-        assert!(begun.elapsed() < LONG, "it is asked for ever");
+        assert!(begun.elapsed() < LONG, "calls keep going to the hung node");
         std::thread::yield_now();
     }
     assert_eq!(first_asked(), n(2));
 }
 
-/// What may have been done is asked again only where that does no harm.
+/// A request that may have been executed is retried only if a retry is safe.
 #[test]
-fn what_may_have_been_done_is_not_asked_again_unless_it_may_be() {
+fn lost_request_is_retried_only_if_retries_are_safe() {
     let stage = Stage::new();
     let call = stage.caller.ask(Ask::Append(1), LONG);
     stage.next(1).complete(Err(NoAnswer::Lost));
@@ -180,15 +180,15 @@ fn what_may_have_been_done_is_not_asked_again_unless_it_may_be() {
     assert_eq!((found.outcome, found.node, found.doubtful), (Ok(Answer::Count(1)), n(2), true));
 }
 
-/// What one node cannot do another may; and what none can is not asked for ever.
+/// A request that a node cannot serve is tried on the other nodes. If no node can serve it, the call ends.
 #[test]
-fn who_is_unable_is_heard_if_nobody_is_able() {
+fn fallback_reply_is_returned_if_no_node_can_serve() {
     let stage = Stage::new();
     let call = stage.ask_who_is_able();
     elsewhere(stage.next(1), None);
     stage.next(2).complete(Ok(Answer::Done));
     assert_eq!(call.wait().outcome, Ok(Answer::Done));
-    // It is remembered who was able.
+    // The next call starts at the node that served the previous call.
     let call = stage.ask_who_is_able();
     elsewhere(stage.next(2), Some(2));
     stage.next(3).complete(Err(NoAnswer::Unreachable));
@@ -196,7 +196,7 @@ fn who_is_unable_is_heard_if_nobody_is_able() {
     let found = call.wait();
     assert_eq!((found.outcome, found.node), (Ok(Answer::NotHere(Some(n(1)))), n(1)));
     stage.nothing_asked();
-    // A doubt is not talked away, and so none is sought.
+    // An unknown outcome is final: a later refusal could not rule out execution, so no other node is tried.
     let call = stage.ask_who_is_able();
     elsewhere(stage.next(2), None);
     stage.next(3).complete(Err(NoAnswer::Lost));
@@ -209,9 +209,9 @@ fn who_is_unable_is_heard_if_nobody_is_able() {
     assert_eq!(call.wait().outcome, Ok(Answer::NotHere(None)));
 }
 
-/// It goes on to the next when one is silent, though nobody looks at it; its late answer is nobody's.
+/// The call moves on from a silent node without being polled, and ignores that node's late reply.
 #[test]
-fn a_call_goes_on_by_itself() {
+fn call_retries_without_being_polled() {
     let stage = Stage::new();
     let call = stage.find(LONG);
     let silent = stage.next(1);
@@ -223,7 +223,7 @@ fn a_call_goes_on_by_itself() {
 }
 
 #[test]
-fn deadlines_are_kept_and_honest() {
+fn timeout_error_reports_whether_the_call_may_have_taken_effect() {
     let stage = Stage::new();
     let begun = Instant::now();
     let call = stage.caller.ask(Ask::Append(1), SHORT);
@@ -243,9 +243,9 @@ fn deadlines_are_kept_and_honest() {
     unknown(stage.caller.call(n(3), Ask::Count, Duration::ZERO).wait());
 }
 
-/// A call that is dropped is not asked again, wherever it is: on its way, and at rest.
+/// A dropped call is not retried, whether it was in flight or in backoff.
 #[test]
-fn a_dropped_call_is_given_up() {
+fn dropped_call_is_not_retried() {
     let stage = Stage::new();
     let call = stage.find(LONG);
     let asked = stage.next(1);
@@ -272,9 +272,9 @@ fn poll<R>(call: &mut Call<R>, waker: &Waker) -> Poll<R> {
     std::pin::Pin::new(call).poll(&mut Context::from_waker(waker))
 }
 
-/// A call that moves from one task to another wakes the one that polled it last, once.
+/// A call that moves between tasks wakes only the last task that polled it, exactly once.
 #[test]
-fn the_last_to_poll_is_woken() {
+fn call_wakes_only_the_latest_waker() {
     let stage = Stage::new();
     let mut call = stage.caller.ask(Ask::Count, LONG);
     let asked = stage.next(1);
@@ -295,9 +295,9 @@ impl Drop for Dropped {
     }
 }
 
-/// What a call came to is dropped with it when nobody takes it, and otherwise not before.
+/// An unclaimed result is dropped with the call. A claimed result outlives the call.
 #[test]
-fn what_nobody_takes_is_dropped_with_the_call() {
+fn unclaimed_result_is_dropped_with_the_call() {
     let dropped = Arc::new(AtomicUsize::new(0));
     let start = || {
         let result = Dropped(Arc::clone(&dropped));
@@ -311,9 +311,9 @@ fn what_nobody_takes_is_dropped_with_the_call() {
     assert_eq!(dropped.load(Ordering::SeqCst), 2);
 }
 
-/// Whoever wakes it while it is polled has it polled once more: no wake-up is lost.
+/// A wake-up during a poll causes another poll, so no wake-up is lost.
 #[test]
-fn a_future_that_wakes_itself_goes_on() {
+fn self_waking_future_is_polled_again() {
     let mut left = 1000;
     let call = Call::run(std::future::poll_fn(move |context| {
         context.waker().wake_by_ref();
@@ -323,28 +323,28 @@ fn a_future_that_wakes_itself_goes_on() {
     assert_eq!(call.wait(), "over");
 }
 
-/// The leader dies while somebody awaits it: another is found, and what is not known is said.
+/// Kills the leader during a call. That call must report an unknown outcome, and later calls must find another node.
 async fn survives_the_leader(caller: &Caller<Scribe>, kill: impl FnOnce(NodeId)) {
     assert_eq!(caller.ask(Ask::Append(1), LONG).await, Ok(Answer::Done));
     let count = |node: &NodeId| caller.call(*node, Ask::Count, LONG).wait();
     let has_it = |node: &NodeId| count(node) == Ok(Answer::Count(1));
-    let leader = caller.members().iter().copied().find(has_it).expect("one took it");
+    let leader = caller.members().iter().copied().find(has_it).expect("a node has the value");
     let lost = caller.call(leader, Ask::Ignore, LONG);
-    // It was taken before this is answered.
+    // Requests are handled in order, so this reply proves that the leader has received `lost`.
     assert!(has_it(&leader));
     kill(leader);
     unknown(lost.await);
-    // Its last words may come before its connection ends.
+    // Calls may still report an unknown outcome until the connection has closed.
     let begun = Instant::now();
     while let Err(CallError::Unknown { .. }) = caller.call(leader, Ask::Count, LONG).await {
-        assert!(begun.elapsed() < LONG, "it is not gone");
+        assert!(begun.elapsed() < LONG, "the leader is still reachable");
     }
     unavailable(caller.call(leader, Ask::Count, LONG).await);
-    assert_eq!(caller.ask(Ask::Append(2), LONG).await, Ok(Answer::Done), "at another");
+    assert_eq!(caller.ask(Ask::Append(2), LONG).await, Ok(Answer::Done), "another node serves");
 }
 
 #[test]
-fn over_threads_a_call_survives_the_leader() {
+fn calls_fail_over_after_a_leader_crash_on_threads() {
     let members = Members::first(3).expect("three nodes");
     let mut cluster =
         Threads::<Scribe>::start(Config::default(), members, Options::default()).expect("valid");
@@ -358,7 +358,7 @@ fn over_threads_a_call_survives_the_leader() {
 
 #[cfg(feature = "tls")]
 #[test]
-fn over_the_net_a_call_survives_the_leader() {
+fn calls_fail_over_after_a_leader_crash_over_tcp() {
     let (mut servers, nodes) = crate::net::servers(3);
     let caller = Caller::over(crate::net::remote(&nodes));
     pollster::block_on(survives_the_leader(&caller, |node| {
@@ -368,7 +368,7 @@ fn over_the_net_a_call_survives_the_leader() {
 
 #[cfg(feature = "tls")]
 #[test]
-fn over_tls_a_call_survives_the_leader() {
+fn calls_fail_over_after_a_leader_crash_over_tls() {
     let (_authority, mut servers, port) = crate::net_tls::servers(3);
     pollster::block_on(survives_the_leader(&Caller::over(port), |node| {
         drop(servers.remove(node.get() as usize - 1));
@@ -376,7 +376,7 @@ fn over_tls_a_call_survives_the_leader() {
 }
 
 #[test]
-fn of_many_requests_each_has_its_own_outcome() {
+fn call_all_returns_an_outcome_per_request() {
     let stage = Stage::new();
     let call = stage.caller.call_all(n(2), vec![Ask::Count, Ask::Lead, Ask::Count], LONG);
     let [first, second, third] = [2, 2, 2].map(|node| stage.next(node));
@@ -390,7 +390,7 @@ fn of_many_requests_each_has_its_own_outcome() {
 }
 
 #[test]
-fn of_many_requests_those_without_an_answer_in_time_are_unknown() {
+fn call_all_reports_timed_out_requests_as_unknown() {
     let stage = Stage::new();
     let call = stage.caller.call_all(n(1), vec![Ask::Lead, Ask::Lead], SHORT);
     let (first, second) = (stage.next(1), stage.next(1));
@@ -398,13 +398,13 @@ fn of_many_requests_those_without_an_answer_in_time_are_unknown() {
     let [unanswered, answered] = call.wait().try_into().expect("two outcomes");
     unknown(unanswered);
     assert_eq!(answered, Ok(Answer::Done));
-    // Too late, and no harm.
+    // A late reply is harmless.
     first.complete(Ok(Answer::Done));
 }
 
-/// A node has them all at once, and one that is down refuses each.
+/// A running node receives the whole batch. A node that is down fails every request.
 #[test]
-fn many_requests_reach_a_node_of_threads() {
+fn call_all_works_on_the_threaded_runtime() {
     let members = Members::first(3).expect("a cluster");
     let mut threads =
         Threads::<Scribe>::start(Config::default(), members, Options::default()).expect("valid");
@@ -412,7 +412,7 @@ fn many_requests_reach_a_node_of_threads() {
     let outcomes = caller.call_all(n(3), vec![Ask::Count; 5], LONG).wait();
     assert_eq!(outcomes.len(), 5);
     assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
-    threads.inject(&Fault::Crash { node: n(3) }).expect("taken");
+    threads.inject(&Fault::Crash { node: n(3) }).expect("supported");
     caller.call_all(n(3), vec![Ask::Count; 5], LONG).wait().into_iter().for_each(unavailable);
     caller.call_all(n(9), vec![Ask::Count], LONG).wait().into_iter().for_each(unavailable);
 }

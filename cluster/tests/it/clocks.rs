@@ -1,4 +1,4 @@
-//! Clocks: rates, jumps, origins, and alarms that ring by them.
+//! Tests clock drift, jumps and origins, and the timers that depend on them.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::scribe::{Ask, done, n, pass, sim};
 
 const WALL: WallTime = WallTime::from_nanos(1_700_000_000_000_000_000);
 
-/// A clock with a history of drifts and jumps, and true time at its end.
+/// Returns a clock with the given history of drifts and jumps, and the true time at the end of that history.
 fn bent(origin: u64, changes: &[(u64, i32, i64)]) -> (Clock, Timestamp) {
     let mut clock = Clock::new(Timestamp::ZERO, Timestamp::from_nanos(origin), WALL);
     let mut at = Timestamp::ZERO;
@@ -27,9 +27,9 @@ fn changes() -> impl Strategy<Value = Vec<(u64, i32, i64)>> {
 }
 
 proptest! {
-    /// `true_time` names the very first nanosecond at which the clock shows a reading.
+    /// `true_time` returns the first nanosecond at which the clock reaches a reading.
     #[test]
-    fn true_time_is_the_first_at_which_the_clock_shows_it(
+    fn true_time_is_the_earliest_time_that_reaches_a_reading(
         origin in 0..3_600_000_000_000_u64,
         changes in changes(),
         ahead in 0..100_000_000_000_u64,
@@ -45,7 +45,7 @@ proptest! {
         }
     }
 
-    /// The monotonic clock never goes back, however it is bent, and the wall clock does not move it.
+    /// Neither a rate change nor a wall-clock jump moves the monotonic clock backwards.
     #[test]
     fn monotonic_never_goes_back(
         origin in 0..3_600_000_000_000_u64,
@@ -58,7 +58,7 @@ proptest! {
         let at = since + Duration::from_nanos(more);
         let before = clock.read(at);
         clock.drift(at, drift);
-        prop_assert_eq!(clock.read(at), before, "a change of rate moves nothing by itself");
+        prop_assert_eq!(clock.read(at), before, "a rate change does not cause a jump");
         clock.jump_wall(at, jump);
         let after = clock.read(at);
         prop_assert_eq!(after.monotonic, before.monotonic);
@@ -68,9 +68,9 @@ proptest! {
         prop_assert!(later.monotonic >= after.monotonic);
     }
 
-    /// A clock that runs `ppm` too fast counts so many millionths more.
+    /// A clock with a drift of `ppm` counts `ppm` extra nanoseconds per million.
     #[test]
-    fn drift_is_a_rate(ppm in -500_000..500_000_i32, passed in 0..1_000_000_000_000_u64) {
+    fn drift_scales_elapsed_time(ppm in -500_000..500_000_i32, passed in 0..1_000_000_000_000_u64) {
         let (clock, _) = bent(0, &[(0, ppm, 0)]);
         let read = clock.read(Timestamp::from_nanos(passed));
         let expected = u128::from(passed) * (1_000_000 + i128::from(ppm)) as u128 / 1_000_000;
@@ -80,9 +80,9 @@ proptest! {
 }
 
 #[test]
-fn clocks_hold_at_the_ends_of_time() {
+fn clock_arithmetic_saturates() {
     let mut clock = Clock::new(Timestamp::ZERO, Timestamp::from_nanos(5), WALL);
-    assert_eq!(clock.true_time(Timestamp::ZERO), Timestamp::ZERO, "shown already");
+    assert_eq!(clock.true_time(Timestamp::ZERO), Timestamp::ZERO, "already reached");
     assert_eq!(clock.read(Timestamp::MAX).monotonic, Timestamp::MAX);
     clock.drift(Timestamp::ZERO, i32::MIN);
     assert_eq!(clock.true_time(Timestamp::MAX), Timestamp::MAX, "never");
@@ -92,10 +92,9 @@ fn clocks_hold_at_the_ends_of_time() {
     assert_eq!(Timestamp::ZERO - Duration::MAX, Timestamp::ZERO);
 }
 
-/// An alarm rings at the first nanosecond of true time at which the node's own clock shows its
-/// deadline, though the clock changes its rate meanwhile.
+/// A timer fires at the first true nanosecond at which the node's clock reaches the deadline, even if the rate changes.
 #[test]
-fn alarms_ring_on_time_by_the_nodes_own_clock() {
+fn timers_fire_on_time_by_the_local_clock() {
     for seed in 0..200 {
         let mut sim = sim(1, seed);
         let mut rng = Rng::from_seed(seed);
@@ -104,7 +103,7 @@ fn alarms_ring_on_time_by_the_nodes_own_clock() {
         for _ in 0..changes {
             let drift_ppm = rng.within(0..=800_000) as i32 - 400_000;
             let clock = ClockFault { drift_ppm, jump_nanos: rng.next() as i64 / 4 };
-            sim.inject(&Fault::Clock { node: n(1), clock }).expect("taken");
+            sim.inject(&Fault::Clock { node: n(1), clock }).expect("supported");
             assert!(pass(&mut sim, rng.within(1..=15)).is_empty());
         }
         let due = sim.node(n(1)).expect("up").due.expect("set");
@@ -113,19 +112,19 @@ fn alarms_ring_on_time_by_the_nodes_own_clock() {
         }
         let (was_due, rang) = sim.node(n(1)).expect("up").rings[0];
         assert_eq!(was_due, due);
-        // A slow clock shows each reading for up to two true nanoseconds, a fast one skips some.
+        // A slow clock shows each reading for up to two true nanoseconds, and a fast clock skips readings.
         assert!(rang.since(due) <= Duration::from_nanos(1), "seed {seed}: {due:?} {rang:?}");
     }
 }
 
 #[test]
-fn wall_jumps_move_no_monotonic_clock() {
+fn wall_clock_jump_does_not_affect_the_monotonic_clock() {
     let mut sim = sim(1, 1);
     pass(&mut sim, 5);
     for jump_nanos in [3_600_000_000_000, -7_200_000_000_000] {
         let before = sim.clock(n(1));
         let clock = ClockFault { drift_ppm: 0, jump_nanos };
-        sim.inject(&Fault::Clock { node: n(1), clock }).expect("taken");
+        sim.inject(&Fault::Clock { node: n(1), clock }).expect("supported");
         let after = sim.clock(n(1));
         assert_eq!(after.monotonic, before.monotonic);
         let moved = after.wall.as_nanos().wrapping_sub(before.wall.as_nanos()) as i64;
@@ -143,8 +142,8 @@ fn each_boot_has_its_own_origin_and_seed() {
             let born = sim.node(node).expect("up");
             origins.push(born.born.monotonic);
             seeds.push(born.seed);
-            sim.inject(&Fault::Crash { node }).expect("taken");
-            sim.inject(&Fault::Restart { node }).expect("taken");
+            sim.inject(&Fault::Crash { node }).expect("supported");
+            sim.inject(&Fault::Restart { node }).expect("supported");
         }
     }
     for list in [&mut seeds, &mut origins.iter().map(|it| it.as_nanos()).collect()] {
@@ -165,9 +164,9 @@ fn a_deadline_in_the_past_does_not_stop_time() {
     assert!((1_000..=11_000).contains(&rings), "{rings} in 10 ms");
 }
 
-/// A node that means "never" by the latest time there is keeps nobody at the end of time.
+/// A deadline of `Timestamp::MAX` means "never", so polling until `Timestamp::MAX` must terminate.
 #[test]
-fn the_end_of_time_is_never() {
+fn maximum_deadline_never_fires() {
     let mut sim = sim(1, 1);
     done(&mut sim, 1, Ask::RingIn(None));
     assert!(sim.poll(Timestamp::MAX).is_none());

@@ -1,4 +1,4 @@
-//! The small words of the contract: members, faults as data, digests, chance.
+//! Tests the basic types: members, serialised faults, digests and the random number generator.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -22,7 +22,7 @@ fn check(members: Result<Members, cluster::InvalidConfig>, expected: &str) {
 }
 
 #[test]
-fn members_are_some_and_distinct_and_not_too_many() {
+fn members_must_be_non_empty_distinct_and_within_the_limit() {
     check(Members::first(3), "[n1, n2, n3]");
     check(Members::new([n(7), n(2)]), "[n2, n7]");
     check(Members::first(0), "members is 0, expected between 1 and 1024 nodes");
@@ -33,11 +33,11 @@ fn members_are_some_and_distinct_and_not_too_many() {
         Members::first(usize::MAX),
         &format!("members is {}, expected between 1 and 1024 nodes", usize::MAX),
     );
-    assert_eq!(Members::first(Members::MAX).expect("just not too many").count(), 1024);
+    assert_eq!(Members::first(Members::MAX).expect("at the limit").count(), 1024);
 }
 
 #[test]
-fn majorities_share_a_node() {
+fn majorities_intersect() {
     for count in 1..=100 {
         let majority = Members::first(count).expect("valid").majority();
         assert!(2 * majority > count && 2 * (majority - 1) <= count, "{count}");
@@ -45,7 +45,7 @@ fn majorities_share_a_node() {
 }
 
 #[test]
-fn members_know_their_places() {
+fn members_are_indexed_in_ascending_order() {
     let members = Members::new([n(30), n(10), n(20)]).expect("valid");
     assert_eq!(members.index_of(n(20)), Some(1));
     assert_eq!(members.index_of(n(11)), None);
@@ -53,7 +53,7 @@ fn members_know_their_places() {
 }
 
 #[test]
-fn names_print_short() {
+fn ids_and_timestamps_print_compactly() {
     let names = format!("{:?} {} {:?} {:?}", n(3), n(4), RequestId::new(3, 17), Epoch::new(9));
     assert_eq!(names, "n3 n4 r3.17 e9");
     assert_eq!(format!("{:?}", Timestamp::from_nanos(1_234_567)), "1.234567ms");
@@ -63,7 +63,7 @@ fn names_print_short() {
 }
 
 #[test]
-fn faults_survive_a_file() {
+fn faults_round_trip_through_json() {
     let node = n(2);
     let faults = [
         (Fault::Crash { node }, r#"{"fault":"crash","node":2}"#),
@@ -118,9 +118,9 @@ fn faults_survive_a_file() {
 }
 
 #[test]
-fn faults_are_checked() {
+fn invalid_faults_are_rejected() {
     let refused = |fault: Fault| {
-        fault.check(&Members::first(2).expect("two")).expect_err("it makes no sense").reason
+        fault.check(&Members::first(2).expect("two")).expect_err("an invalid fault").reason
     };
     let (node, disk) = (n(3), DiskFault::default());
     let stranger = "it names a node that the cluster does not have";
@@ -133,23 +133,23 @@ fn faults_are_checked() {
 }
 
 #[test]
-fn cuts_know_no_strangers() {
+fn cuts_ignore_unknown_nodes() {
     let mut cuts = Cuts::none(3);
     let index_of = |node: NodeId| (node.get() < 3).then_some(node.get() as usize);
     cuts.apply(&Fault::Cut { from: vec![n(0), n(9)], to: vec![n(0), n(2), n(8)] }, index_of);
     let cut: Vec<_> =
         (0..9).map(|link| (link / 3, link % 3)).filter(|&(a, b)| cuts.is_cut(a, b)).collect();
-    assert_eq!(cut, [(0, 2)], "and none from a node to itself");
+    assert_eq!(cut, [(0, 2)], "a link from a node to itself is never cut");
     assert!(cuts.any());
     cuts.apply(&Fault::PowerLoss, index_of);
-    assert!(cuts.any(), "no cut, no healing");
+    assert!(cuts.any(), "a power loss does not heal cuts");
     cuts.apply(&Fault::Heal, index_of);
     assert!(!cuts.any());
 }
 
-/// The bytes that a value comes to, in the order and the width that the digest promises.
+/// Integers are hashed as fixed-width little-endian bytes on every platform.
 #[test]
-fn digests_are_of_little_endian_bytes() {
+fn digest_hashes_integers_as_little_endian_bytes() {
     let mut digest = Digest::new();
     0x0102_u16.hash(&mut digest);
     0x0102_0304_u32.hash(&mut digest);
@@ -179,9 +179,9 @@ fn digests_are_of_little_endian_bytes() {
 }
 
 proptest! {
-    /// However the bytes are cut into writes, and however many they are, the digest is theirs.
+    /// The digest depends only on the concatenated bytes, however they are split into writes.
     #[test]
-    fn digests_do_not_see_the_cuts(writes in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..600), 0..12)) {
+    fn digest_is_independent_of_write_boundaries(writes in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..600), 0..12)) {
         let mut digest = Digest::new();
         let mut all = Vec::new();
         for bytes in &writes {
@@ -192,7 +192,7 @@ proptest! {
     }
 
     #[test]
-    fn chance_stays_within_its_ranges(seed: u64, low: u64, high: u64, bound: u64) {
+    fn rng_output_stays_within_the_requested_range(seed: u64, low: u64, high: u64, bound: u64) {
         let mut rng = Rng::from_seed(seed);
         let drawn = rng.within(low..=high);
         if low <= high {
@@ -209,9 +209,10 @@ proptest! {
     }
 }
 
-/// A seed means the same for ever: the stream is xoshiro256++ from SplitMix64, the ranges are ours.
+/// The output for a seed must never change. The stream is xoshiro256++ seeded by SplitMix64, with this crate's range
+/// sampling.
 #[test]
-fn chance_is_pinned() {
+fn rng_output_is_stable() {
     let mut rng = Rng::from_seed(0);
     assert_eq!(rng.next(), 0x53175D61490B23DF);
     assert_eq!(rng.next(), 0x61DA6F3DC380D507);

@@ -1,4 +1,4 @@
-//! A process may die between any two of its effects.
+//! Tests crashes between any two effects of a batch.
 
 use std::time::Duration;
 
@@ -7,23 +7,23 @@ use cluster::{Cluster, Fault, NoAnswer, NodeState, Timestamp};
 
 use crate::scribe::{Answer, Ask, Config, News, Note, Scribe, configured, done, n, pass, sim};
 
-/// What was seen of a node that had to write, tell two others, and answer.
+/// The observable output of a node that had to write a record, notify two peers and respond.
 #[derive(PartialEq, Eq, Debug)]
 struct Seen {
-    /// What each of the others heard.
+    /// The messages that each peer received.
     notes: [Vec<Note>; 2],
     told: bool,
     answered: Result<Answer, NoAnswer>,
 }
 
-/// Lets n1 of three append 7, armed to die after `effects`.
+/// Appends 7 on n1 of a three-node cluster, with a crash scheduled after `effects` effects.
 fn append_and_die(seed: u64, effects: u32) -> (Sim<Scribe>, Seen) {
     let mut sim = sim(3, seed);
     sim.take_emitted();
-    sim.inject(&Fault::CrashAfter { node: n(1), effects }).expect("taken");
+    sim.inject(&Fault::CrashAfter { node: n(1), effects }).expect("supported");
     sim.submit(n(1), Ask::Append(7));
     let ends = pass(&mut sim, 20);
-    assert_eq!(ends.len(), 1, "a request ends once");
+    assert_eq!(ends.len(), 1, "a request completes exactly once");
     let notes = |node| {
         sim.node(n(node)).expect("up").heard.iter().map(|(_, note)| *note).collect::<Vec<_>>()
     };
@@ -33,10 +33,10 @@ fn append_and_die(seed: u64, effects: u32) -> (Sim<Scribe>, Seen) {
     (sim, seen)
 }
 
-/// Seven effects: the record, a note to each at once, the event; after the sync a note to each, and
-/// the answer.
+/// An append has seven effects. Before the sync: the record, a message to each peer and the event. After the sync:
+/// another message to each peer and the response.
 #[test]
-fn after_every_effect_of_a_batch() {
+fn node_can_crash_after_each_effect_of_a_batch() {
     let (soon, safe) = (Note::Soon(7), Note::Safe(7));
     for seed in 0..50 {
         for effects in 0..=8 {
@@ -58,31 +58,31 @@ fn after_every_effect_of_a_batch() {
                 1..5 => assert!(kept <= 1),
                 _ => assert_eq!(kept, 1, "others know that it is durable"),
             }
-            sim.inject(&Fault::Restart { node: n(1) }).expect("taken");
+            sim.inject(&Fault::Restart { node: n(1) }).expect("supported");
             assert_eq!(sim.node(n(1)).expect("up").written.len(), kept);
             done(&mut sim, 1, Ask::Append(8));
-            assert_eq!(sim.durable(n(1)).len(), kept + 1, "and it lives on");
+            assert_eq!(sim.durable(n(1)).len(), kept + 1, "the node works after the restart");
         }
     }
 }
 
-/// What is written and not synced may survive such a crash, or not.
+/// A record that was written but not synced may or may not survive the crash.
 #[test]
-fn a_record_before_the_crash_is_not_yet_durable() {
+fn unsynced_record_sometimes_survives_a_crash() {
     let kept = |seed| append_and_die(seed, 1).0.durable(n(1)).len();
     let kept: usize = (0..100).map(kept).sum();
     assert!((25..75).contains(&kept), "{kept} of 100");
 }
 
-/// The crash comes at the effect, not at the end of the batch: of two records, one is written.
+/// The crash happens at the given effect, before the batch ends, so only the first of two records is written.
 #[test]
-fn between_two_records() {
+fn node_can_crash_between_two_records() {
     let zero = Duration::ZERO..=Duration::ZERO;
     let mut survived = [0; 3];
     for seed in 0..100 {
         let options = Options { client_latency: zero.clone(), ..Options::seeded(seed) };
         let mut sim = configured(1, Config::default(), options);
-        sim.inject(&Fault::CrashAfter { node: n(1), effects: 1 }).expect("taken");
+        sim.inject(&Fault::CrashAfter { node: n(1), effects: 1 }).expect("supported");
         sim.submit(n(1), Ask::Append(1));
         sim.submit(n(1), Ask::Append(2));
         assert_eq!(sim.step(Timestamp::MAX), Stepped::Node(n(1)));
@@ -94,11 +94,11 @@ fn between_two_records() {
 }
 
 #[test]
-fn it_is_called_off_by_a_restart_and_by_any_other_death() {
+fn scheduled_crash_is_cancelled_by_a_restart_or_another_crash() {
     let mut sim = sim(2, 1);
-    let inject = |sim: &mut Sim<Scribe>, fault| sim.inject(&fault).expect("taken");
+    let inject = |sim: &mut Sim<Scribe>, fault| sim.inject(&fault).expect("supported");
     let node = n(1);
-    // On a node that is down: nothing.
+    // Scheduling a crash on a node that is down has no effect.
     inject(&mut sim, Fault::Crash { node });
     inject(&mut sim, Fault::CrashAfter { node, effects: 0 });
     inject(&mut sim, Fault::Restart { node });
@@ -112,7 +112,7 @@ fn it_is_called_off_by_a_restart_and_by_any_other_death() {
     inject(&mut sim, Fault::CrashAfter { node, effects: 0 });
     inject(&mut sim, Fault::Restart { node });
     done(&mut sim, 1, Ask::Append(3));
-    // Armed again: the last one counts, and a paused node may be armed.
+    // A later schedule replaces an earlier schedule, and a crash can be scheduled on a paused node.
     inject(&mut sim, Fault::Pause { node });
     inject(&mut sim, Fault::CrashAfter { node, effects: 0 });
     inject(&mut sim, Fault::CrashAfter { node, effects: 50 });

@@ -1,4 +1,4 @@
-//! One seed decides everything.
+//! Tests that the seed fully determines a simulated run.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::scribe::{Answer, Ask, Config, Scribe, configured, n};
 
 const NODES: u64 = 3;
 
-/// All that can be seen of a run from outside.
+/// The externally observable results of a run.
 #[derive(PartialEq, Debug)]
 struct Run {
     digest: u64,
@@ -52,7 +52,7 @@ fn any_fault(rng: &mut Rng) -> Fault {
     }
 }
 
-/// As [`any_fault`], with the disks' share.
+/// Like [`any_fault`], but also returns disk faults and scheduled crashes.
 fn any_fault_of_all(rng: &mut Rng) -> Fault {
     let node = any_node(rng);
     match rng.below(14) {
@@ -99,7 +99,7 @@ fn run_with(seed: u64, trace: bool, any_fault: fn(&mut Rng) -> Fault) -> Run {
     let mut completions = Vec::new();
     for _ in 0..200 {
         if rng.chance(150_000) {
-            sim.inject(&any_fault(&mut rng)).expect("the simulation takes every fault");
+            sim.inject(&any_fault(&mut rng)).expect("the simulator supports every fault");
         } else {
             let node = any_node(&mut rng);
             sim.submit(node, any_ask(&mut rng));
@@ -122,7 +122,7 @@ fn run_with(seed: u64, trace: bool, any_fault: fn(&mut Rng) -> Fault) -> Run {
 }
 
 #[test]
-fn the_same_seed_plays_the_same_game() {
+fn same_seed_reproduces_the_run() {
     for seed in 0..200 {
         let first = run(seed, true);
         assert_eq!(first, run(seed, true), "seed {seed}");
@@ -131,7 +131,7 @@ fn the_same_seed_plays_the_same_game() {
 }
 
 #[test]
-fn the_same_seed_plays_the_same_game_with_every_fault() {
+fn same_seed_reproduces_the_run_with_all_fault_kinds() {
     let (mut refused, mut died) = (0, 0);
     for seed in 0..200 {
         let first = run_with(seed, true, any_fault_of_all);
@@ -146,7 +146,7 @@ fn the_same_seed_plays_the_same_game_with_every_fault() {
 }
 
 #[test]
-fn another_seed_plays_another() {
+fn different_seeds_produce_different_digests() {
     let mut digests: Vec<u64> = (0..200).map(|seed| run(seed, false).digest).collect();
     digests.sort_unstable();
     digests.dedup();
@@ -154,17 +154,17 @@ fn another_seed_plays_another() {
 }
 
 #[test]
-fn watching_changes_nothing() {
+fn tracing_does_not_affect_the_run() {
     for seed in 0..20 {
         let watched = run(seed, true);
         assert_eq!(Run { trace: Vec::new(), ..watched }, run(seed, false), "seed {seed}");
     }
 }
 
-/// The same on every machine and in every release. A change of these numbers means that no seed
-/// printed before it replays any more: make it on purpose, and say so.
+/// These digests must be the same on every machine and in every release. If they change, earlier seeds stop reproducing
+/// their runs. Change them only deliberately, and announce the change.
 #[test]
-fn pinned() {
+fn digests_match_pinned_values() {
     assert_eq!(
         format!("{:016x} {}", run(1, false).digest, run(1, false).events),
         "8e8d7bdc53708706 264"
@@ -191,20 +191,20 @@ fn the_digest_covers_inputs_and_faults() {
         })
     };
     let nothing = digest(&|_| {});
-    let healed = digest(&|sim| sim.inject(&Fault::Heal).expect("taken"));
+    let healed = digest(&|sim| sim.inject(&Fault::Heal).expect("supported"));
     let all = [nothing, healed, ask(Ask::Append(1)), ask(Ask::Append(2)), ask(Ask::Count)];
     for (place, one) in all.iter().enumerate() {
         assert!(!all[..place].contains(one), "{place}: {all:x?}");
     }
 }
 
-/// An answer alone leaves its mark, as where a node answers at its leisure and another never does.
+/// A completion must change the digest even if no node input differs.
 #[test]
-fn an_answer_leaves_its_mark() {
+fn the_digest_covers_completions() {
     let run = |answered: bool| {
         let mut sim = configured(1, Config::default(), Options::seeded(1));
         if answered {
-            // No node takes notice of this one: the world itself answers.
+            // n9 is not a member, so the simulator completes the request without involving a node.
             sim.submit(n(9), Ask::Count);
         }
         while sim.poll(Timestamp::from_millis(10)).is_some() {}

@@ -1,4 +1,4 @@
-//! Disks that are slow, stalled, full, torn, rotten, or empty.
+//! Tests simulated disks that are slow, stalled, full, torn, corrupted or wiped.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use cluster::{Cluster, Damage, DiskFault, Fault, NoAnswer, NodeState, Timestamp}
 use crate::scribe::{Answer, Ask, Config, Note, Scribe, configured, done, n, pass, sim};
 
 fn inject(sim: &mut Sim<Scribe>, fault: Fault) {
-    sim.inject(&fault).expect("taken");
+    sim.inject(&fault).expect("supported");
 }
 
 fn disk(sim: &mut Sim<Scribe>, node: u32, disk: DiskFault) {
@@ -32,7 +32,7 @@ const SOUND: DiskFault =
     DiskFault { slow: Duration::ZERO, stalled: false, full: false, torn: false };
 
 #[test]
-fn a_slow_disk_takes_so_much_longer() {
+fn slow_disk_delays_only_gated_effects() {
     for (seed, sync) in (0..50).flat_map(|seed| [(seed, 0), (seed, 100)]) {
         let sync = Duration::ZERO..=Duration::from_micros(sync);
         let mut sim = configured(2, Config::default(), Options { sync, ..Options::seeded(seed) });
@@ -41,8 +41,8 @@ fn a_slow_disk_takes_so_much_longer() {
         let asked = sim.now();
         sim.submit(n(1), Ask::Append(1));
         assert!(pass(&mut sim, 100).is_empty(), "seed {seed}");
-        assert_eq!(heard(&sim, 2), [Note::Soon(1)], "the network goes on");
-        // The process goes on as well: what waits for nothing is answered.
+        assert_eq!(heard(&sim, 2), [Note::Soon(1)], "the network is unaffected");
+        // The node keeps running too, and answers requests that do not depend on the disk.
         sim.submit(n(1), Ask::Count);
         let ends = pass(&mut sim, 20);
         assert!(ends.iter().any(|it| it.outcome == Ok(Answer::Done)), "seed {seed}");
@@ -55,9 +55,9 @@ fn a_slow_disk_takes_so_much_longer() {
     }
 }
 
-/// Group commit is not undone by a slow disk: one sync serves all that was written before it began.
+/// A write whose sync is still in progress is lost, and its request fails with `NoAnswer::Lost`.
 #[test]
-fn a_power_loss_takes_what_a_slow_disk_had_not_synced() {
+fn power_loss_discards_unsynced_writes_on_a_slow_disk() {
     for seed in 0..50 {
         let mut sim = sim(1, seed);
         done(&mut sim, 1, Ask::Append(1));
@@ -73,9 +73,9 @@ fn a_power_loss_takes_what_a_slow_disk_had_not_synced() {
 }
 
 #[test]
-fn while_a_disk_is_stalled_only_what_waits_for_it_waits() {
+fn stalled_disk_blocks_only_gated_effects() {
     for seed in 0..50 {
-        // Of zero: a disk that needs no time stalls as well.
+        // Include a sync time of zero, because an instantaneous disk must stall too.
         let sync = Duration::ZERO..=Duration::from_micros(if seed % 2 == 0 { 0 } else { 300 });
         let mut sim = configured(2, Config::default(), Options { sync, ..Options::seeded(seed) });
         disk(&mut sim, 1, STALLED);
@@ -93,9 +93,9 @@ fn while_a_disk_is_stalled_only_what_waits_for_it_waits() {
     }
 }
 
-/// A disk that stalls while its process is paused tells it when both go on, in either order.
+/// The node learns of the sync after both the disk and the process have resumed, in either order.
 #[test]
-fn a_stalled_disk_under_a_paused_process() {
+fn stalled_sync_completes_after_disk_and_process_resume() {
     for seed in 0..50 {
         let mut sim = sim(1, seed);
         disk(&mut sim, 1, STALLED);
@@ -105,7 +105,7 @@ fn a_stalled_disk_under_a_paused_process() {
         if seed % 2 == 0 {
             disk(&mut sim, 1, SOUND);
             pass(&mut sim, 5);
-            assert_eq!(sim.durable(n(1)), [1], "a disk goes on without its process");
+            assert_eq!(sim.durable(n(1)), [1], "the sync completes during the pause");
             inject(&mut sim, Fault::Resume { node: n(1) });
         } else {
             inject(&mut sim, Fault::Resume { node: n(1) });
@@ -117,9 +117,9 @@ fn a_stalled_disk_under_a_paused_process() {
     }
 }
 
-/// What stalled does not reach into the next life.
+/// A stalled sync does not carry over to the next incarnation.
 #[test]
-fn a_crash_on_a_stalled_disk() {
+fn crash_discards_a_stalled_sync() {
     for seed in 0..50 {
         let mut sim = sim(1, seed);
         disk(&mut sim, 1, STALLED);
@@ -128,7 +128,7 @@ fn a_crash_on_a_stalled_disk() {
         inject(&mut sim, Fault::PowerLoss);
         inject(&mut sim, Fault::Restart { node: n(1) });
         if seed % 2 == 0 {
-            // Nothing is left that could end.
+            // No sync is pending, so healing the disk makes nothing durable.
             disk(&mut sim, 1, SOUND);
             pass(&mut sim, 5);
             assert!(sim.durable(n(1)).is_empty());
@@ -143,14 +143,14 @@ fn a_crash_on_a_stalled_disk() {
     }
 }
 
-/// A sync that the dead process had begun ends on the stalled disk before the next one is there.
+/// The sync of a crashed process becomes due on the stalled disk before the node restarts.
 #[test]
 fn a_sync_does_not_outlive_its_process() {
     for seed in 0..50 {
         let mut sim = sim(1, seed);
         disk(&mut sim, 1, STALLED);
         sim.submit(n(1), Ask::Append(1));
-        // For some seed this is between the write and the end of its sync.
+        // For some seeds, this stops between the write and the end of its sync.
         sim.poll(sim.now() + Duration::from_micros(20 * seed));
         inject(&mut sim, Fault::PowerLoss);
         pass(&mut sim, 5);
@@ -162,7 +162,7 @@ fn a_sync_does_not_outlive_its_process() {
 }
 
 #[test]
-fn a_full_disk_kills_whoever_writes_until_there_is_room() {
+fn write_to_a_full_disk_crashes_the_node() {
     for seed in 0..50 {
         let mut sim = sim(2, seed);
         done(&mut sim, 1, Ask::Append(1));
@@ -173,7 +173,7 @@ fn a_full_disk_kills_whoever_writes_until_there_is_room() {
             assert_eq!(pass(&mut sim, 5)[0].outcome, Err(NoAnswer::Lost), "seed {seed}");
             assert_eq!(sim.state(n(1)), NodeState::Down);
             assert_eq!(sim.durable(n(1)), [1], "nothing of that record is written");
-            assert_eq!(sim.refusal(n(1)), None, "it did not refuse, it died");
+            assert_eq!(sim.refusal(n(1)), None, "a crash is not a boot failure");
             inject(&mut sim, Fault::Restart { node: n(1) });
             assert_eq!(sim.node(n(1)).expect("it boots").written, [1]);
         }
@@ -181,13 +181,13 @@ fn a_full_disk_kills_whoever_writes_until_there_is_room() {
         done(&mut sim, 1, Ask::Append(3));
         assert_eq!(sim.durable(n(1)), [1, 3]);
         let told = heard(&sim, 2);
-        assert!(!told.contains(&Note::Soon(2)), "it stopped at the record: {told:?}");
+        assert!(!told.contains(&Note::Soon(2)), "no effect follows the failed write: {told:?}");
     }
 }
 
-/// A torn record is no record: it is cut off, and counted by nobody.
+/// A torn record is truncated at boot and is excluded from all record counts.
 #[test]
-fn a_torn_tail_is_cut_off() {
+fn torn_tail_is_truncated() {
     let (mut torn, mut whole) = (0, 0);
     for seed in 0..200 {
         let mut sim = sim(1, seed);
@@ -202,14 +202,14 @@ fn a_torn_tail_is_cut_off() {
         let was_torn = sim.is_torn(n(1));
         torn += u32::from(was_torn);
         let kept = sim.durable(n(1)).to_vec();
-        assert!(!(was_torn && kept.len() == 2), "a torn record is not whole");
-        assert!(!(power && kept.len() == 2), "nor does it survive the power's loss");
+        assert!(!(was_torn && kept.len() == 2), "a torn record is not kept");
+        assert!(!(power && kept.len() == 2), "a power loss discards the unsynced record");
         whole += u32::from(kept.len() == 2);
         inject(&mut sim, Fault::Restart { node: n(1) });
         assert_eq!(sim.node(n(1)).expect("it boots").written, kept, "seed {seed}");
         assert!(!sim.is_torn(n(1)));
-        pass(&mut sim, 5); // until the end of the request has come
-        // Records are counted from what was left, or the scribe's own checks fail.
+        pass(&mut sim, 5); // wait for the request to complete
+        // Record counts must start from the surviving records, or the assertions in `Scribe` fail.
         done(&mut sim, 1, Ask::Append(3));
         let all = [&kept[..], &[3]].concat();
         assert_eq!(sim.durable(n(1)), all);
@@ -219,21 +219,21 @@ fn a_torn_tail_is_cut_off() {
     assert!(torn > 40 && whole > 20, "{torn} torn, {whole} whole");
 }
 
-/// What a boot makes of `damage` to the record at `at_ppm` of three.
+/// Writes three records, applies `damage` to the record at `at_ppm`, and returns the result of a reboot.
 fn rotten(at_ppm: u32, damage: Damage) -> Result<Vec<u64>, String> {
     let mut sim = sim(1, 1);
     for value in [10, 11, 12] {
         done(&mut sim, 1, Ask::Append(value));
     }
     inject(&mut sim, Fault::Rot { node: n(1), at_ppm, damage });
-    assert_eq!(sim.node(n(1)).expect("up").written, [10, 11, 12], "who runs does not notice");
+    assert_eq!(sim.node(n(1)).expect("up").written, [10, 11, 12], "a running node is unaffected");
     reboot(&mut sim, 1);
     match sim.refusal(n(1)).map(ToString::to_string) {
         Some(refusal) => {
             assert_eq!(sim.state(n(1)), NodeState::Down);
             assert_eq!(sim.durable(n(1)).len(), 3, "nothing is thrown away");
             inject(&mut sim, Fault::Restart { node: n(1) });
-            assert!(sim.node(n(1)).is_none(), "and again");
+            assert!(sim.node(n(1)).is_none(), "the next boot fails too");
             Err(refusal)
         }
         None => Ok(sim.node(n(1)).expect("up").written.clone()),
@@ -247,7 +247,7 @@ fn check(at_ppm: u32, damage: Damage, expected: Result<&[u64], &str>) {
 }
 
 #[test]
-fn rot_under_sound_records_is_refused_by_name() {
+fn corruption_before_intact_records_fails_the_boot() {
     check(
         0,
         Damage::Flip,
@@ -267,9 +267,9 @@ fn rot_under_sound_records_is_refused_by_name() {
     );
 }
 
-/// The store has no other mark of how far it was durable: see [`Damage`].
+/// The store does not record its durable position separately; see [`Damage`].
 #[test]
-fn rot_of_the_last_record_passes_for_a_torn_write() {
+fn corrupt_last_record_is_treated_as_a_torn_write() {
     check(1_000_000, Damage::Flip, Ok(&[10, 11]));
     check(1_000_000, Damage::Lost, Ok(&[10, 11]));
     check(
@@ -279,9 +279,9 @@ fn rot_of_the_last_record_passes_for_a_torn_write() {
     );
 }
 
-/// Rot at the end that nobody noticed is no longer at the end once more is written.
+/// Corruption of the last record becomes detectable after more records are appended.
 #[test]
-fn rot_is_found_when_records_follow_it() {
+fn corruption_is_detected_once_records_follow_it() {
     let mut sim = sim(1, 1);
     let rot = Fault::Rot { node: n(1), at_ppm: 1_000_000, damage: Damage::Flip };
     inject(&mut sim, rot.clone());
@@ -296,9 +296,9 @@ fn rot_is_found_when_records_follow_it() {
     done(&mut sim, 1, Ask::Append(12));
 }
 
-/// Two records in a row at the end: both are cut.
+/// If the last two records are both damaged, both are truncated.
 #[test]
-fn all_damage_at_the_end_is_cut() {
+fn all_damaged_records_at_the_tail_are_truncated() {
     let mut sim = sim(1, 1);
     for value in [10, 11, 12] {
         done(&mut sim, 1, Ask::Append(value));
@@ -314,7 +314,7 @@ fn all_damage_at_the_end_is_cut() {
 }
 
 #[test]
-fn a_wiped_node_comes_back_with_nothing() {
+fn wiped_node_restarts_with_an_empty_disk() {
     for down in [false, true] {
         let mut sim = sim(2, 1);
         done(&mut sim, 1, Ask::Append(1));
@@ -335,28 +335,28 @@ fn a_wiped_node_comes_back_with_nothing() {
     }
 }
 
-/// What a node lets go is gone but for the last few, counted from its boot; what it holds on to keeps its place,
-/// through damage and crashes.
+/// The disk discards forgotten records, counted from boot, but may keep the last few. The remaining records keep their
+/// order through damage and crashes.
 #[test]
-fn records_that_are_let_go_are_gone() {
+fn forgotten_records_are_discarded() {
     let mut sim = sim(1, 4);
     (1..=20).for_each(|value| done(&mut sim, 1, Ask::Append(value)));
     done(&mut sim, 1, Ask::Forget(19));
     assert_eq!(sim.durable(n(1)), [17, 18, 19, 20]);
     done(&mut sim, 1, Ask::Forget(2));
     done(&mut sim, 1, Ask::Forget(0));
-    assert_eq!(sim.durable(n(1)), [17, 18, 19, 20], "what is gone stays gone");
+    assert_eq!(sim.durable(n(1)), [17, 18, 19, 20], "discarded records do not return");
     reboot(&mut sim, 1);
     pass(&mut sim, 10);
     assert_eq!(sim.node(n(1)).expect("up").written, [17, 18, 19, 20]);
     (21..=32).for_each(|value| done(&mut sim, 1, Ask::Append(value)));
-    // The fifth record since the boot, and with it what was there before.
+    // Keep the fifth record since boot. All older records are discarded, including those from before the boot.
     done(&mut sim, 1, Ask::Forget(5));
     assert_eq!(sim.durable(n(1)), [25, 26, 27, 28, 29, 30, 31, 32]);
     done(&mut sim, 1, Ask::Forget(99));
-    assert_eq!(sim.durable(n(1)), [0u64; 0], "no more than is there");
+    assert_eq!(sim.durable(n(1)), [0u64; 0], "the count is clamped to the existing records");
     done(&mut sim, 1, Ask::Append(33));
-    assert_eq!(sim.node(n(1)).expect("up").durable.0, 13, "the count goes on");
+    assert_eq!(sim.node(n(1)).expect("up").durable.0, 13, "the count continues");
     done(&mut sim, 1, Ask::Append(34));
     inject(&mut sim, Fault::Rot { node: n(1), at_ppm: 0, damage: Damage::Flip });
     reboot(&mut sim, 1);

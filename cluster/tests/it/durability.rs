@@ -1,4 +1,4 @@
-//! What was acknowledged is on the disk, whenever the lights go out.
+//! Tests that acknowledged writes survive a crash or power loss at any point.
 
 use std::time::Duration;
 
@@ -7,8 +7,9 @@ use cluster::{Cluster, Fault, NoAnswer, NodeState, Timestamp};
 
 use crate::scribe::{Answer, Ask, Config, Note, Scribe, configured, done, members, n, pass, sim};
 
-/// What a run acknowledged that its disks do not hold, after a `fault` at the boundary after step
-/// number `boundary`; none if the run has no such boundary.
+/// Injects `fault` after `boundary` steps, and returns the acknowledged writes that are missing from the disks.
+///
+/// Returns `None` if the run has fewer steps.
 fn broken_promises(config: Config, seed: u64, boundary: u64, fault: &Fault) -> Option<Vec<String>> {
     let mut sim = configured(2, config, Options::seeded(seed));
     let mut asked = Vec::new();
@@ -21,18 +22,18 @@ fn broken_promises(config: Config, seed: u64, boundary: u64, fault: &Fault) -> O
             return None;
         }
     }
-    sim.inject(fault).expect("taken");
+    sim.inject(fault).expect("supported");
     let completions = pass(&mut sim, 20);
     let mut broken = Vec::new();
     for completion in &completions {
         let &(_, node, value) =
-            asked.iter().find(|(id, ..)| *id == completion.request).expect("it was asked");
+            asked.iter().find(|(id, ..)| *id == completion.request).expect("a known request");
         if completion.outcome.is_ok() && !sim.durable(node).contains(&value) {
             broken.push(format!("{node} acknowledged {value} to its client"));
         }
     }
     for node in sim.members().to_vec() {
-        sim.inject(&Fault::Restart { node }).expect("taken");
+        sim.inject(&Fault::Restart { node }).expect("supported");
     }
     for teller in sim.members() {
         for hearer in sim.members() {
@@ -49,7 +50,7 @@ fn broken_promises(config: Config, seed: u64, boundary: u64, fault: &Fault) -> O
     Some(broken)
 }
 
-/// Runs every boundary of `seeds` with each `fault`; returns the boundaries tried, and what broke.
+/// Injects each fault at every step boundary of each seed. Returns the number of runs and all violations.
 fn try_all(config: &Config, seeds: u64, faults: &[Fault]) -> (u64, Vec<String>) {
     let (mut tried, mut broken) = (0, Vec::new());
     for seed in 0..seeds {
@@ -67,16 +68,16 @@ fn try_all(config: &Config, seeds: u64, faults: &[Fault]) -> (u64, Vec<String>) 
 }
 
 #[test]
-fn what_was_acknowledged_survives_a_crash_at_every_boundary() {
+fn acknowledged_writes_survive_a_crash_at_every_step() {
     let faults = [Fault::Crash { node: n(1) }, Fault::Crash { node: n(2) }, Fault::PowerLoss];
     let (tried, broken) = try_all(&Config::default(), 40, &faults);
     assert_eq!(broken, Vec::<String>::new());
     assert!(tried > 3_000, "only {tried} boundaries");
 }
 
-/// The test above is able to fail: a node that answers without waiting is caught by it.
+/// Verifies that the previous test can fail, using a node that responds before its write is durable.
 #[test]
-fn an_eager_node_is_caught() {
+fn node_that_responds_before_the_sync_is_caught() {
     let eager = Config { eager: true, ..Config::default() };
     let (_, broken) = try_all(&eager, 3, &[Fault::PowerLoss]);
     assert!(broken.iter().any(|it| it.contains("to its client")), "{broken:?}");
@@ -93,23 +94,23 @@ fn until_dirty(sim: &mut Sim<Scribe>, node: u32) {
 }
 
 #[test]
-fn power_loss_takes_what_was_not_synced_and_nothing_else() {
+fn power_loss_discards_exactly_the_unsynced_records() {
     for seed in 0..100 {
         let mut sim = sim(1, seed);
         done(&mut sim, 1, Ask::Append(1));
         let lost = sim.submit(n(1), Ask::Append(2));
         until_dirty(&mut sim, 1);
-        sim.inject(&Fault::PowerLoss).expect("taken");
+        sim.inject(&Fault::PowerLoss).expect("supported");
         let ends = pass(&mut sim, 10);
         assert_eq!(ends.len(), 1);
         assert_eq!((ends[0].request, &ends[0].outcome), (lost, &Err(NoAnswer::Lost)));
-        sim.inject(&Fault::Restart { node: n(1) }).expect("taken");
+        sim.inject(&Fault::Restart { node: n(1) }).expect("supported");
         assert_eq!(sim.node(n(1)).expect("up").written, [1], "seed {seed}");
     }
 }
 
 #[test]
-fn a_killed_process_loses_any_tail_of_what_was_not_synced() {
+fn process_crash_loses_a_random_suffix_of_unsynced_records() {
     let mut kept = [0; 4];
     for seed in 0..200 {
         let options =
@@ -120,32 +121,32 @@ fn a_killed_process_loses_any_tail_of_what_was_not_synced() {
         }
         until_dirty(&mut sim, 1);
         assert_eq!(sim.node(n(1)).expect("up").written.len(), 3, "one batch");
-        sim.inject(&Fault::Crash { node: n(1) }).expect("taken");
-        sim.inject(&Fault::Restart { node: n(1) }).expect("taken");
+        sim.inject(&Fault::Crash { node: n(1) }).expect("supported");
+        sim.inject(&Fault::Restart { node: n(1) }).expect("supported");
         let written = sim.node(n(1)).expect("up").written.clone();
-        assert_eq!(written, (0..written.len() as u64).collect::<Vec<_>>(), "a first part");
+        assert_eq!(written, (0..written.len() as u64).collect::<Vec<_>>(), "a prefix");
         kept[written.len()] += 1;
     }
     assert!(kept.iter().all(|&times| times > 20), "{kept:?}");
 }
 
-/// A sync under way when its process dies does not reach into the life after.
+/// A sync that is in progress during a crash must not complete later.
 #[test]
-fn a_sync_dies_with_its_process() {
+fn crash_cancels_a_pending_sync() {
     for seed in 0..200 {
         let mut sim = sim(1, seed);
         sim.submit(n(1), Ask::Append(1));
         until_dirty(&mut sim, 1);
-        sim.inject(&Fault::PowerLoss).expect("taken");
+        sim.inject(&Fault::PowerLoss).expect("supported");
         if seed % 2 == 0 {
-            // The sync would have ended while the process is down …
+            // With even seeds, the old sync becomes due while the node is down.
             pass(&mut sim, 5);
             assert!(sim.durable(n(1)).is_empty());
         }
-        sim.inject(&Fault::Restart { node: n(1) }).expect("taken");
+        sim.inject(&Fault::Restart { node: n(1) }).expect("supported");
         sim.submit(n(1), Ask::Append(2));
         until_dirty(&mut sim, 1);
-        // … or in its next life, before that one's own sync.
+        // With odd seeds, the old sync may become due after the restart, before the new sync.
         assert!(sim.durable(n(1)).is_empty(), "seed {seed}");
         let ends = pass(&mut sim, 5);
         assert!(ends.iter().any(|it| it.outcome == Ok(Answer::Done)));
@@ -154,7 +155,7 @@ fn a_sync_dies_with_its_process() {
 }
 
 #[test]
-fn what_waits_for_nothing_overtakes_what_waits_for_the_disk() {
+fn ungated_effects_overtake_gated_effects() {
     let mut before_durable = 0;
     for seed in 0..100 {
         let mut sim = sim(2, seed);
@@ -164,7 +165,7 @@ fn what_waits_for_nothing_overtakes_what_waits_for_the_disk() {
         }
         before_durable += u32::from(sim.durable(n(1)).is_empty());
         pass(&mut sim, 10);
-        // Sent second, as the scribe's code shows.
+        // `Scribe` sends `Soon` after `Safe`, but `Soon` is not gated and arrives first.
         let expected = [(n(1), Note::Soon(7)), (n(1), Note::Safe(7))];
         assert_eq!(sim.node(n(2)).expect("up").heard, expected, "seed {seed}");
     }
@@ -172,7 +173,7 @@ fn what_waits_for_nothing_overtakes_what_waits_for_the_disk() {
 }
 
 #[test]
-fn what_waits_for_the_disk_keeps_its_order() {
+fn gated_effects_keep_their_order() {
     for seed in 0..100 {
         let mut sim = sim(2, seed);
         for value in 0..10 {
@@ -191,7 +192,7 @@ fn what_waits_for_the_disk_keeps_its_order() {
 }
 
 #[test]
-fn a_disk_that_needs_no_time_is_done_at_once() {
+fn zero_sync_time_makes_writes_durable_immediately() {
     let options = Options { sync: Duration::ZERO..=Duration::ZERO, ..Options::seeded(3) };
     let mut sim = configured(2, Config::default(), options);
     let id = sim.submit(n(1), Ask::Append(1));
@@ -199,40 +200,40 @@ fn a_disk_that_needs_no_time_is_done_at_once() {
         sim.step(Timestamp::MAX);
     }
     assert_eq!(sim.durable(n(1)), [1]);
-    assert_eq!(sim.node(n(1)).expect("up").durable.0, 1, "the node has been told");
+    assert_eq!(sim.node(n(1)).expect("up").durable.0, 1, "the node was notified");
     let ends = pass(&mut sim, 5);
     assert_eq!((ends[0].request, &ends[0].outcome), (id, &Ok(Answer::Done)));
     assert_eq!(sim.node(n(2)).expect("up").heard.len(), 2);
 }
 
-/// SIGSTOP stops the process, not the disk: the sync ends, and the acknowledgement waits.
+/// A pause (SIGSTOP) stops the process but not the disk. The sync completes, and the response waits for the resume.
 #[test]
-fn a_paused_process_acknowledges_after_it_goes_on() {
+fn paused_node_acknowledges_after_resuming() {
     for seed in 0..50 {
         let mut sim = sim(2, seed);
         sim.submit(n(1), Ask::Append(1));
         until_dirty(&mut sim, 1);
-        sim.inject(&Fault::Pause { node: n(1) }).expect("taken");
+        sim.inject(&Fault::Pause { node: n(1) }).expect("supported");
         assert!(pass(&mut sim, 50).is_empty(), "seed {seed}");
         assert_eq!(sim.durable(n(1)), [1]);
         assert_eq!(sim.state(n(1)), NodeState::Paused);
-        sim.inject(&Fault::Resume { node: n(1) }).expect("taken");
+        sim.inject(&Fault::Resume { node: n(1) }).expect("supported");
         assert_eq!(pass(&mut sim, 5).len(), 1, "seed {seed}");
-        // … and it goes on writing.
+        // Later writes still work.
         done(&mut sim, 1, Ask::Append(2));
         assert_eq!(sim.durable(n(1)), [1, 2]);
     }
 }
 
 #[test]
-fn a_node_that_finds_poison_on_its_disk_stays_down() {
+fn node_that_rejects_its_records_stays_down() {
     let config = Config { poison: Some(13), ..Config::default() };
     let mut sim = Sim::<Scribe>::new(config, members(1), Options::seeded(1)).expect("valid");
     done(&mut sim, 1, Ask::Append(12));
     done(&mut sim, 1, Ask::Append(13));
     assert_eq!(sim.refusal(n(1)), None);
-    sim.inject(&Fault::Crash { node: n(1) }).expect("taken");
-    sim.inject(&Fault::Restart { node: n(1) }).expect("taken");
+    sim.inject(&Fault::Crash { node: n(1) }).expect("supported");
+    sim.inject(&Fault::Restart { node: n(1) }).expect("supported");
     assert_eq!(sim.state(n(1)), NodeState::Down);
     assert!(sim.node(n(1)).is_none());
     let refusal = sim.refusal(n(1)).expect("it refused").to_string();

@@ -1,4 +1,4 @@
-//! The world of every schedule: what it searches, what it leaves out, what it finds.
+//! Tests the model checker: the states that it visits, the states that it prunes, and the violations that it finds.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -17,14 +17,14 @@ const N1: NodeId = NodeId::new(1);
 const N2: NodeId = NodeId::new(2);
 const BEAT: Duration = Duration::from_millis(10);
 
-/// Writes down each number it is asked to, tells the others, and answers, once it is durable.
+/// A node that persists each requested number. Once the number is durable, the node sends it to all peers and responds.
 #[derive(Clone)]
 struct Clerk {
     config: Config,
     id: NodeId,
     members: Members,
     written: Vec<u8>,
-    /// In the order of arrival.
+    /// The numbers received from peers, in arrival order.
     heard: Vec<u8>,
     due: Timestamp,
     beats: u8,
@@ -32,13 +32,13 @@ struct Clerk {
 
 #[derive(Clone, Debug, Default)]
 struct Config {
-    /// Answers, and tells, before it is durable.
+    /// Whether the node responds and sends before the number is durable.
     eager: bool,
-    /// Its fingerprint leaves out what it has heard, though it answers with it.
+    /// Whether the fingerprint omits the received numbers, although responses depend on them.
     forgetful: bool,
-    /// It has a timer.
+    /// Whether the node has a periodic timer.
     beats: bool,
-    /// It tells nobody.
+    /// Whether the node sends no messages to its peers.
     silent: bool,
 }
 
@@ -132,7 +132,7 @@ impl Explorable for Clerk {
     }
 }
 
-/// What a test asks of every state, remembering every answer and every beat.
+/// A property that runs `look` on every state and `end` on final states. It records all responses and steps.
 #[derive(Clone)]
 struct Check {
     answers: BTreeMap<usize, Vec<u8>>,
@@ -211,44 +211,44 @@ fn check_holds(model: &Model<Clerk>, check: Check) -> Report {
 #[track_caller]
 fn check_breaks(model: &Model<Clerk>, check: Check, steps: &[&str]) {
     let report = explore(model, check);
-    let counterexample = report.counterexample().expect("it breaks");
+    let counterexample = report.counterexample().expect("a counterexample");
     assert_eq!(counterexample.steps, steps);
 }
 
 #[test]
-fn counts_what_can_be_counted_by_hand() {
-    // Asked, synced (answered and sent), arrived: one after the other.
+fn state_counts_match_manual_counts() {
+    // Three sequential steps: the request, the sync (which releases the response and the message), and the delivery.
     let one = model(2, vec![write(7)], Bounds::default());
     let report = check_holds(&one, Check::nothing());
     assert_eq!((report.distinct, report.generated, report.depth, report.ends), (4, 4, 3, 1));
-    // A disk that needs no time saves a step.
+    // An instantaneous disk removes the sync step.
     let instant = Bounds { disk: Disk::Instant, ..Bounds::default() };
     let report = check_holds(&model(2, vec![write(7)], instant), Check::nothing());
     assert_eq!((report.distinct, report.depth), (3, 2));
-    // Three receivers of one number each: every subset of them may have it.
+    // With three receivers, any of the eight subsets may have received the number.
     let report = check_holds(&model(4, vec![write(7)], instant), Check::nothing());
     assert_eq!((report.distinct, report.ends), (1 + 8, 1));
 }
 
 #[test]
-fn interchangeable_nodes_are_taken_for_each_other() {
+fn symmetry_reduction_merges_equivalent_states() {
     let anyone = vec![Ask::anyone(Request::Write(7))];
     let report = check_holds(&model(3, anyone.clone(), Bounds::default()), Check::nothing());
     let named = Bounds { symmetry: false, ..Bounds::default() };
     let all = check_holds(&model(3, anyone, named), Check::nothing());
-    // Asked, synced, then how many of the two others have heard; against: each of three may be
-    // asked, and which of the others have heard.
+    // With symmetry, the states after the sync differ only in the number of peers that have received the message.
+    // Without symmetry, they also differ in the node that got the request and in the set of receivers.
     assert_eq!((report.distinct, all.distinct), (5, 16));
 }
 
 #[test]
-fn what_was_answered_survives_every_crash_unless_it_was_answered_too_soon() {
+fn crash_loses_a_write_only_if_acknowledged_before_the_sync() {
     fn kept(check: &Check, view: &View<'_, Clerk>) -> Result<(), String> {
         let (_, disk) = view.disks().next().expect("n1");
         let lost = check.answers.values().flatten().find(|answer| !disk.contains(answer));
         lost.map_or(Ok(()), |number| Err(format!("{number} was answered and is not on the disk")))
     }
-    /// Between an answer and its sync the disk may lack it; once the node is down it must not.
+    /// The disk may lack an acknowledged number until the sync, but must contain it once the node is down.
     fn kept_when_down(check: &Check, view: &View<'_, Clerk>) -> Result<(), String> {
         if view.nodes().any(|(id, ..)| id == N1) { Ok(()) } else { kept(check, view) }
     }
@@ -264,8 +264,8 @@ fn what_was_answered_survives_every_crash_unless_it_was_answered_too_soon() {
 }
 
 #[test]
-fn of_what_was_not_synced_any_first_part_survives() {
-    /// What the disk of a node that crashed may not hold.
+fn any_prefix_of_unsynced_records_can_survive_a_crash() {
+    /// Fails if n1 has just crashed after both requests and its disk equals `disk`.
     fn never(check: &Check, view: &View<'_, Clerk>, disk: &[u8]) -> Result<(), String> {
         let (_, held) = view.disks().next().expect("n1");
         let asked = |step: &Step| matches!(step, Step::Asked { .. });
@@ -291,12 +291,12 @@ fn of_what_was_not_synced_any_first_part_survives() {
             ["client asks n1: Write(1) (r0)", "client asks n1: Write(2) (r1)", crash.as_str()];
         check_breaks(&clerks, look, &steps);
     }
-    // The second without the first never does.
+    // The second record never survives without the first.
     check_holds(&clerks, Check::always(|check, view| never(check, view, &[2])));
 }
 
 #[test]
-fn links_keep_their_order_only_if_they_are_told_to() {
+fn links_reorder_messages_unless_configured_as_ordered() {
     fn in_order(_: &Check, view: &View<'_, Clerk>) -> Result<(), String> {
         let node = view.nodes().find(|(id, ..)| *id == N2).expect("n2");
         if node.1.heard.is_sorted() { Ok(()) } else { Err(format!("{:?}", node.1.heard)) }
@@ -315,7 +315,7 @@ fn links_keep_their_order_only_if_they_are_told_to() {
 }
 
 #[test]
-fn messages_are_doubled_and_lost_as_often_as_the_bounds_say() {
+fn message_duplication_and_loss_respect_the_bounds() {
     fn once(_: &Check, view: &View<'_, Clerk>) -> Result<(), String> {
         let heard = view.nodes().map(|(_, node, _)| node.heard.len()).max();
         if heard <= Some(1) { Ok(()) } else { Err("twice".into()) }
@@ -343,14 +343,14 @@ fn messages_are_doubled_and_lost_as_often_as_the_bounds_say() {
     let lossy = Bounds { losses: 1, ..bounds };
     let steps = ["client asks n1: Write(7) (r0); r0 is answered [7]", "lost: n2 ← n1: 7"];
     check_breaks(&model(2, script(), lossy), Check::at_the_end(arrived), &steps);
-    // What finds no room is lost too.
+    // A message that exceeds the in-flight limit is lost too.
     let full = Bounds { flight: 0, ..bounds };
     check_breaks(&model(2, script(), full), Check::at_the_end(arrived), &steps[..1]);
 }
 
 #[test]
-fn clocks_that_run_alike_let_no_timer_wait() {
-    /// n1 beats every ten milliseconds, n2 every twenty.
+fn equal_rate_clocks_keep_timers_in_step() {
+    /// The timer of n1 fires every 10 ms, and the timer of n2 every 20 ms.
     fn in_step(_: &Check, view: &View<'_, Clerk>) -> Result<(), String> {
         let beats: Vec<u8> = view.nodes().map(|(_, node, _)| node.beats).collect();
         let ahead = i32::from(beats[0]) - 2 * i32::from(beats[1]);
@@ -367,7 +367,7 @@ fn clocks_that_run_alike_let_no_timer_wait() {
 }
 
 #[test]
-fn time_waits_for_messages_that_may_not_be_late() {
+fn zero_delay_bound_delivers_messages_before_time_advances() {
     fn prompt(_: &Check, view: &View<'_, Clerk>) -> Result<(), String> {
         if view.flying() > 0 && view.nodes().any(|(_, node, _)| node.beats > 0) {
             return Err("it beats, and a message is under way".into());
@@ -388,8 +388,8 @@ fn time_waits_for_messages_that_may_not_be_late() {
 }
 
 #[test]
-fn a_fingerprint_that_leaves_out_what_matters_is_found_out() {
-    // n2 may have heard 1 or 2 first; only its answer shows which.
+fn audit_detects_an_incomplete_fingerprint() {
+    // n2 may have received 1 or 2 first, and only its response reveals the order.
     let script = vec![write(1), write(2).after(0), Ask::of(N2, Request::Heard).after(1)];
     let bounds = Bounds { disk: Disk::Instant, ..Bounds::default() };
     let mut clerks = model(2, script, bounds);
@@ -404,7 +404,7 @@ fn a_fingerprint_that_leaves_out_what_matters_is_found_out() {
 }
 
 #[test]
-fn the_number_of_threads_changes_nothing() {
+fn report_is_independent_of_the_thread_count() {
     let script: Vec<_> = (1..=3).map(|number| Ask::anyone(Request::Write(number))).collect();
     let bounds = Bounds { crashes: 1, disk: Disk::Instant, ..Bounds::default() };
     fn few(check: &Check, _: &View<'_, Clerk>) -> Result<(), String> {
@@ -430,7 +430,7 @@ fn the_number_of_threads_changes_nothing() {
 }
 
 #[test]
-fn a_limit_stops_the_search_and_says_so() {
+fn reaching_a_limit_gives_the_stopped_verdict() {
     let script: Vec<_> = (1..=4).map(write).collect();
     let clerks = model(3, script, Bounds::default());
     let limits = Limits { states: 100, ..Limits::default() };
@@ -442,7 +442,7 @@ fn a_limit_stops_the_search_and_says_so() {
 }
 
 #[test]
-fn a_model_that_names_what_is_not_there_is_refused() {
+fn model_with_unknown_nodes_or_requests_is_rejected() {
     let stranger = NodeId::new(9);
     let refused = |model: Model<Clerk>| {
         model.explore(Check::nothing(), &Limits::default()).unwrap_err().field

@@ -1,4 +1,4 @@
-//! Hosts: pauses, crashes, restarts, and what becomes of requests.
+//! Tests pauses, crashes and restarts of simulated hosts, and their effect on requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,11 +11,11 @@ use crate::scribe::{
 };
 
 fn inject(sim: &mut Sim<Scribe>, fault: Fault) {
-    sim.inject(&fault).expect("taken");
+    sim.inject(&fault).expect("supported");
 }
 
 #[test]
-fn a_paused_node_does_nothing_and_goes_on_where_it_stopped() {
+fn paused_node_handles_held_inputs_after_resuming() {
     for seed in 0..100 {
         let mut sim = sim(2, seed);
         inject(&mut sim, Fault::Pause { node: n(2) });
@@ -33,7 +33,7 @@ fn a_paused_node_does_nothing_and_goes_on_where_it_stopped() {
     }
 }
 
-/// What was held comes before what arrives at the very instant at which the node goes on.
+/// Messages held during a pause are delivered before messages that arrive at the instant of the resume.
 #[test]
 fn order_holds_across_a_resume_at_the_instant_of_an_arrival() {
     let instant = |millis| Duration::from_millis(millis)..=Duration::from_millis(millis);
@@ -42,8 +42,8 @@ fn order_holds_across_a_resume_at_the_instant_of_an_arrival() {
     inject(&mut sim, Fault::Pause { node: n(2) });
     sim.submit(n(1), Ask::Flood { to: n(2), count: 3 });
     pass(&mut sim, 5);
-    // The world's own answers (n9 is nobody) stop the clock where it is wanted: at 6 ms, before n1
-    // is asked, and at 7 ms, before its notes reach n2.
+    // The simulator itself completes requests to the non-member n9, which stops `poll` at chosen times: at 6 ms, before
+    // n1 receives its request, and at 7 ms, before the messages of n1 reach n2.
     sim.submit(n(9), Ask::Count);
     sim.submit(n(1), Ask::Flood { to: n(2), count: 5 });
     for millis in [6, 7] {
@@ -70,7 +70,7 @@ fn a_deadline_that_passed_in_a_pause_is_handled_at_once() {
         let (due, rang) = sim.node(n(1)).expect("up").rings[0];
         assert!(rang.since(due) > Duration::from_millis(990), "seed {seed}");
         pass(&mut sim, 10);
-        assert_eq!(sim.node(n(1)).expect("up").rings.len(), 1, "and only once");
+        assert_eq!(sim.node(n(1)).expect("up").rings.len(), 1, "the timer fires only once");
     }
 }
 
@@ -90,7 +90,7 @@ fn a_request_to_a_node_that_is_down_is_unreachable() {
 }
 
 #[test]
-fn what_was_not_answered_by_a_crash_is_lost() {
+fn crash_fails_pending_requests_as_lost() {
     let mut sim = sim(1, 1);
     let ignored = sim.submit(n(1), Ask::Ignore);
     assert!(pass(&mut sim, 10).is_empty());
@@ -104,19 +104,19 @@ fn what_was_not_answered_by_a_crash_is_lost() {
     ends.sort_by_key(|(id, _)| *id);
     assert_eq!(ends, [(ignored, Err(NoAnswer::Lost)), (held, Err(NoAnswer::Lost))]);
     inject(&mut sim, Fault::Crash { node: n(1) });
-    assert!(pass(&mut sim, 10).is_empty(), "once");
+    assert!(pass(&mut sim, 10).is_empty(), "each request fails only once");
 }
 
 #[test]
-fn only_the_first_answer_counts() {
+fn second_response_to_a_request_is_ignored() {
     let mut sim = sim(1, 1);
     done(&mut sim, 1, Ask::Twice);
     assert!(pass(&mut sim, 10).is_empty());
 }
 
-/// Whatever happens, a request ends once and only once.
+/// Every request completes exactly once under random faults.
 #[test]
-fn every_request_ends_exactly_once() {
+fn every_request_completes_exactly_once() {
     for seed in 0..200 {
         let mut sim = sim(3, seed);
         let mut rng = Rng::from_seed(seed);
@@ -140,28 +140,28 @@ fn every_request_ends_exactly_once() {
             }
             let until = sim.now() + rng.span(Duration::ZERO..=Duration::from_micros(300));
             while let Some(end) = sim.poll(until) {
-                *ends.get_mut(&end.request).expect("it was asked") += 1;
+                *ends.get_mut(&end.request).expect("a known request") += 1;
             }
         }
-        // Until all that was asked has arrived; then nobody is left to answer later.
+        // Wait until all requests have arrived. The power loss then fails all requests that are still pending.
         let mut last = pass(&mut sim, 10);
         inject(&mut sim, Fault::PowerLoss);
         last.extend(pass(&mut sim, 10));
         for end in last {
-            *ends.get_mut(&end.request).expect("it was asked") += 1;
+            *ends.get_mut(&end.request).expect("a known request") += 1;
         }
         assert!(ends.values().all(|&times| times == 1), "seed {seed}: {ends:?}");
     }
 }
 
 #[test]
-fn faults_without_an_object_have_no_effect() {
+fn faults_that_do_not_apply_to_the_node_state_are_ignored() {
     let mut sim = sim(1, 1);
     done(&mut sim, 1, Ask::Append(1));
     let born = sim.node(n(1)).expect("up").born;
     inject(&mut sim, Fault::Restart { node: n(1) });
     inject(&mut sim, Fault::Resume { node: n(1) });
-    assert_eq!(sim.node(n(1)).expect("up").born, born, "it is the same life");
+    assert_eq!(sim.node(n(1)).expect("up").born, born, "the node did not reboot");
     inject(&mut sim, Fault::Pause { node: n(1) });
     inject(&mut sim, Fault::Restart { node: n(1) });
     assert_eq!(sim.state(n(1)), NodeState::Paused);
@@ -175,7 +175,7 @@ fn faults_without_an_object_have_no_effect() {
 }
 
 #[test]
-fn a_message_of_an_earlier_life_reaches_the_later_one() {
+fn message_sent_before_a_restart_is_delivered_afterwards() {
     let zero = Duration::ZERO..=Duration::ZERO;
     let mut sim =
         configured(2, Config::default(), Options { client_latency: zero, ..Options::seeded(1) });
@@ -189,7 +189,7 @@ fn a_message_of_an_earlier_life_reaches_the_later_one() {
 }
 
 #[test]
-fn the_application_is_told_in_order() {
+fn events_are_emitted_in_order() {
     let mut sim = sim(1, 1);
     done(&mut sim, 1, Ask::Append(5));
     inject(&mut sim, Fault::Crash { node: n(1) });
@@ -202,9 +202,9 @@ fn the_application_is_told_in_order() {
     assert!(sim.take_emitted().is_empty());
 }
 
-/// What reaches a node at one instant is one batch, flushed once.
+/// Inputs that reach a node at the same instant form a single batch with a single flush.
 #[test]
-fn one_instant_is_one_batch() {
+fn simultaneous_inputs_form_one_batch() {
     let zero = Duration::ZERO..=Duration::ZERO;
     let mut sim =
         configured(1, Config::default(), Options { client_latency: zero, ..Options::seeded(1) });
@@ -219,7 +219,7 @@ fn one_instant_is_one_batch() {
 }
 
 #[test]
-fn bad_configurations_start_nothing() {
+fn invalid_configuration_is_rejected() {
     let bad = Config { invalid: true, ..Config::default() };
     let refusal = Sim::<Scribe>::new(bad, members(1), Options::seeded(1)).err().expect("invalid");
     assert_eq!(refusal.to_string(), "invalid is true, expected false");

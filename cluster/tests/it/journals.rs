@@ -1,4 +1,4 @@
-//! The journal is a store: on a real disk, and on one that misbehaves.
+//! Tests `Journal` as a store, on a real disk and on a simulated faulty disk.
 
 use std::collections::HashMap;
 
@@ -7,14 +7,14 @@ use cluster::store::{Journal, OpenError, Opened, Store as _, StoreError};
 use tempfile::TempDir;
 use wal::{Files, Options, Restart, SimDirectory, Trouble};
 
-/// Journals in directories of memory that lose sectors, names, and syncs.
+/// Journals in simulated directories that can lose sectors and directory entries, and can fail syncs.
 struct Simulated {
     seed: u64,
     directories: HashMap<u32, SimDirectory>,
     failures: u64,
 }
 
-/// So small that everything happens often.
+/// Returns options with tiny segments, so that segment rotation and compaction happen often.
 fn small() -> Options {
     Journal::<Vec<u8>>::options().segment_bytes(4096).prepare_bytes(1024)
 }
@@ -41,7 +41,7 @@ impl Subject for Simulated {
 
     fn fail_next_sync(&mut self, place: u32) -> bool {
         let directory = &self.directories[&place];
-        // The write, or the sync after it.
+        // Alternate between failing the write and failing the following sync.
         self.failures += 1;
         directory.trouble_at(directory.operations() + 1 + self.failures % 2, Trouble::Error);
         true
@@ -49,11 +49,11 @@ impl Subject for Simulated {
 }
 
 #[test]
-fn it_conforms_on_a_disk_that_forgets() {
+fn journal_conforms_on_a_faulty_simulated_disk() {
     for seed in 0..6 {
         let directories = HashMap::new();
         let mut subject = Simulated { seed, directories, failures: seed };
-        let checked = conformance::check(&mut subject).expect("it keeps its promises");
+        let checked = conformance::check(&mut subject).expect("the journal conforms");
         assert_eq!(checked.failures, 4);
     }
 }
@@ -75,18 +75,18 @@ impl Subject for Real {
 }
 
 #[test]
-fn it_conforms_on_a_real_disk() {
+fn journal_conforms_on_a_real_disk() {
     let subject = &mut Real(TempDir::new().expect("a directory"));
-    let Checked { openings, .. } = conformance::check(subject).expect("it keeps its promises");
+    let Checked { openings, .. } = conformance::check(subject).expect("the journal conforms");
     assert!(openings > 100);
 }
 
-/// A journal of `values`, closed.
+/// Writes `values` to a new journal, syncing after each value, and drops the journal.
 fn written(directory: &SimDirectory, values: &[&str]) {
     let (mut journal, _) = Journal::<String, _>::open_in(directory.clone(), small()).expect("new");
     for &value in values {
-        journal.append(value.to_owned()).expect("taken");
-        journal.sync().expect("a sound disk");
+        journal.append(value.to_owned()).expect("append succeeds");
+        journal.sync().expect("the disk has no faults");
     }
 }
 
@@ -102,7 +102,7 @@ fn refused<T: serde::Serialize + serde::de::DeserializeOwned>(
 }
 
 #[test]
-fn corruption_in_the_middle_is_refused_by_file_and_byte() {
+fn mid_log_corruption_is_reported_with_file_and_offset() {
     let directory = SimDirectory::new(1);
     written(&directory, &["one", "two", "three"]);
     let name = "segment-00000000000000000001";
@@ -117,9 +117,9 @@ fn corruption_in_the_middle_is_refused_by_file_and_byte() {
     assert!(problem.contains("expected"), "{problem}");
 }
 
-/// What a later release wrote, or another program: not guessed at.
+/// Records from a later release or another program are rejected instead of being misinterpreted.
 #[test]
-fn records_that_do_not_read_are_refused_by_number() {
+fn undecodable_record_is_reported_with_its_number() {
     let directory = SimDirectory::new(2);
     written(&directory, &["one", "two"]);
     let (place, problem) = refused::<u8>(&directory);
@@ -128,15 +128,15 @@ fn records_that_do_not_read_are_refused_by_number() {
     let mut files = directory.clone();
     assert!(Files::list(&mut files).expect("it lists").is_empty());
     let (mut log, _) = wal::Wal::open_in(files, small(), |_| {}).expect("new");
-    log.append(&[9, 1]).expect("taken");
-    log.sync().expect("a sound disk");
+    log.append(&[9, 1]).expect("append succeeds");
+    log.sync().expect("the disk has no faults");
     drop(log);
     let (place, problem) = refused::<u8>(&directory);
     assert_eq!((&*place, &*problem), ("record r1", "it has version 9, expected 1"));
 }
 
 #[test]
-fn it_is_open_once_at_a_time() {
+fn open_journal_cannot_be_opened_again() {
     let directory = TempDir::new().expect("a directory");
     let open = || Journal::<u8>::open(directory.path().join("log"));
     let (first, _) = open().expect("new");
@@ -146,7 +146,7 @@ fn it_is_open_once_at_a_time() {
     open().expect("it is free");
 }
 
-/// One that does not fit beside what waits is written after a sync that nobody asked for.
+/// If a record does not fit into the current batch, the journal syncs implicitly and then appends the record.
 #[test]
 fn a_full_batch_is_synced() {
     let directory = SimDirectory::new(4);
@@ -156,18 +156,18 @@ fn a_full_batch_is_synced() {
     for number in 0..5 {
         journal.append(vec![number; 30 << 10]).expect("there is room");
     }
-    journal.sync().expect("a sound disk");
+    journal.sync().expect("the disk has no faults");
     let too_long = journal.append(vec![9; 50 << 10]).expect_err("too long");
     assert!(matches!(&too_long, StoreError::Failed { because } if because.contains("expected")));
     let after = journal.append(vec![9]).expect_err("it failed");
     assert!(matches!(after, StoreError::Poisoned { .. }), "{after:?}");
     drop(journal);
-    assert_eq!(open().expect("sound").1.len(), 5);
+    assert_eq!(open().expect("intact").1.len(), 5);
 }
 
-/// Plain data can be written; what cannot be must not be there in part.
+/// If encoding fails, no part of the record may reach the disk.
 #[test]
-fn a_record_that_cannot_be_encoded_poisons() {
+fn unencodable_record_poisons_the_journal() {
     #[derive(serde::Deserialize)]
     struct Stubborn;
     impl serde::Serialize for Stubborn {
@@ -181,12 +181,13 @@ fn a_record_that_cannot_be_encoded_poisons() {
     assert!(matches!(journal.append(Stubborn), Err(StoreError::Failed { .. })));
     assert!(matches!(journal.sync(), Err(StoreError::Poisoned { .. })));
     drop(journal);
-    assert!(open().expect("sound").1.is_empty());
+    assert!(open().expect("intact").1.is_empty());
 }
 
-/// Types that describe themselves are written, and never read: that is to be known before anything is acknowledged.
+/// Types that need a self-describing format can be written but not read. This must be detected before any
+/// acknowledgement.
 #[test]
-fn a_record_that_could_not_be_read_back_poisons() {
+fn undecodable_record_poisons_the_journal() {
     #[derive(serde::Serialize, serde::Deserialize)]
     #[serde(untagged)]
     enum Vague {
@@ -199,18 +200,18 @@ fn a_record_that_could_not_be_read_back_poisons() {
     assert!(refusal.to_string().contains("read back"), "{refusal}");
     assert!(matches!(journal.sync(), Err(StoreError::Poisoned { .. })));
     drop(journal);
-    assert!(open().expect("sound").1.is_empty());
+    assert!(open().expect("intact").1.is_empty());
 }
 
-/// A map comes back in another order: that is no other record.
+/// A `HashMap` re-encodes in a different order, which must not count as a failed round trip.
 #[test]
-fn a_record_whose_order_is_chance_is_taken() {
+fn record_with_a_hash_map_is_accepted() {
     let directory = SimDirectory::new(7);
     let open = || Journal::<HashMap<u64, u64>, _>::open_in(directory.clone(), small());
     let map: HashMap<_, _> = (0..100).map(|key| (key, key)).collect();
     let (mut journal, _) = open().expect("new");
     journal.append(map.clone()).expect("it can be read back");
-    journal.sync().expect("a sound disk");
+    journal.sync().expect("the disk has no faults");
     drop(journal);
-    assert_eq!(open().expect("sound").1, [map]);
+    assert_eq!(open().expect("intact").1, [map]);
 }

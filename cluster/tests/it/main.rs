@@ -1,5 +1,6 @@
-//! The worlds keep what they promise to nodes and to clients: shown with a node that does nothing
-//! but what it is told (see `scribe`).
+//! Integration tests for the guarantees that the runtimes give to nodes and clients.
+//!
+//! Most tests use a scripted node that only executes the commands in its requests (see `scribe`).
 
 #![allow(clippy::print_stdout)]
 
@@ -11,6 +12,8 @@ mod determinism;
 mod disks;
 mod durability;
 mod explore;
+#[cfg(feature = "journal")]
+mod extended;
 mod hosts;
 #[cfg(feature = "journal")]
 mod journals;
@@ -22,6 +25,8 @@ mod mutants;
 mod net;
 #[cfg(feature = "tls")]
 mod net_admission;
+#[cfg(feature = "tls")]
+mod net_extended;
 #[cfg(feature = "tls")]
 mod net_files;
 #[cfg(feature = "tls")]

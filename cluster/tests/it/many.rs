@@ -1,4 +1,5 @@
-//! Many groups in one node: each sees what it would see alone, and what they share costs once.
+//! Tests many groups in a single node. Each group behaves as if it ran alone, while messages, syncs and timers are
+//! shared.
 
 use std::sync::Arc;
 use std::sync::mpsc::channel;
@@ -30,7 +31,7 @@ pub(crate) fn config(groups: u32) -> Config<scribe::Config> {
     Config::new(GroupId::first(groups).map(|group| (group, scribe::Config::default())))
 }
 
-/// Requests that are asked at one moment arrive at one moment.
+/// Returns options with zero client latency, so that requests submitted together arrive together.
 pub(crate) fn options(seed: u64) -> Options {
     Options { client_latency: Duration::ZERO..=Duration::ZERO, ..Options::seeded(seed) }
 }
@@ -49,9 +50,9 @@ pub(crate) fn scribe(sim: &Sim<Groups>, node: u32, group: u32) -> &Scribe {
     sim.node(n(node)).expect("it is up").group(g(group)).expect("it is configured")
 }
 
-/// The scribe itself refuses counts that are not its own: that go back, or beyond what it wrote.
+/// `Scribe` itself asserts that its durable count never decreases and never exceeds its own writes.
 #[test]
-fn each_group_is_told_of_its_own_records() {
+fn durable_counts_are_tracked_per_group() {
     for seed in 0..50 {
         let mut sim = sim(2, 5, seed);
         for round in 0..20 {
@@ -67,13 +68,17 @@ fn each_group_is_told_of_its_own_records() {
         for group in 1..=5 {
             let scribe = scribe(&sim, 1, group);
             assert_eq!(scribe.written.len(), 20 * group as usize);
-            assert_eq!(scribe.durable.0, 20 * u64::from(group), "of all that it wrote");
+            assert_eq!(
+                scribe.durable.0,
+                20 * u64::from(group),
+                "all records of the group are durable"
+            );
         }
     }
 }
 
 #[test]
-fn messages_of_many_groups_leave_as_one() {
+fn messages_of_many_groups_are_bundled_per_peer() {
     let mut sim = sim(3, 100, 1);
     let (before, _) = sim.messages();
     for group in 1..=100 {
@@ -90,9 +95,9 @@ fn messages_of_many_groups_leave_as_one() {
     }
 }
 
-/// Bundles are as small as is asked, but for a message that is larger alone.
+/// Bundles respect both limits, except that an oversized message is sent in a bundle of its own.
 #[test]
-fn a_bundle_holds_so_many_messages_and_bytes_and_no_more() {
+fn bundles_respect_the_message_and_byte_limits() {
     let size = Scribe::message_size(&Note::Soon(0));
     let by_bytes = |bytes| config(10).with_bundle_bytes_max(bytes);
     for (config, bundles) in [
@@ -114,12 +119,12 @@ fn a_bundle_holds_so_many_messages_and_bytes_and_no_more() {
     assert_eq!(Groups::message_size(&bundle), 2 * size);
 }
 
-/// One group writes, and waits for a slow disk; another has written nothing, and does not.
+/// Group 1 writes and waits for a slow disk. Group 2 has written nothing, so its effects are not delayed.
 #[test]
-fn what_waits_for_the_disk_waits_for_its_own_group() {
+fn gated_effects_wait_only_for_their_own_group() {
     let mut sim = sim(2, 2, 1);
     let slow = DiskFault { slow: 50 * MILLI, ..DiskFault::default() };
-    sim.inject(&Fault::Disk { node: n(1), disk: slow }).expect("taken");
+    sim.inject(&Fault::Disk { node: n(1), disk: slow }).expect("supported");
     let append = sim.submit(n(1), to(1, Ask::Append(7)));
     let flood = sim.submit(n(1), to(2, Ask::Flood { to: n(2), count: 1 }));
     let ended = pass(&mut sim, 20);
@@ -132,7 +137,7 @@ fn what_waits_for_the_disk_waits_for_its_own_group() {
 }
 
 #[test]
-fn an_idle_group_is_not_touched() {
+fn idle_group_is_not_flushed() {
     let mut sim = sim(2, 1000, 1);
     sim.submit(n(1), to(500, Ask::RingIn(Some(100 * MILLI))));
     pass(&mut sim, 10);
@@ -145,16 +150,16 @@ fn an_idle_group_is_not_touched() {
     for group in 1..=1000 {
         let (now, before) = (flushes(&sim, group), before[group as usize - 1]);
         match group {
-            7 => assert!(now >= before + 200, "asked, and told of its records"),
-            500 => assert_eq!(now, before + 1, "when its deadline came"),
+            7 => assert!(now >= before + 200, "flushed for each request and each sync"),
+            500 => assert_eq!(now, before + 1, "flushed once, for its timer"),
             _ => assert_eq!(now, before, "g{group}"),
         }
     }
 }
 
-/// Deadlines within one tick come together, at its end; none comes early.
+/// Deadlines within the same tick fire together at the end of the tick, and never early.
 #[test]
-fn deadlines_that_are_close_together_come_together() {
+fn deadlines_within_a_tick_are_coalesced() {
     for (tick, most) in [(5, 12), (0, 1000)] {
         let config = config(1000).with_tick(tick * MILLI);
         let mut sim = Sim::<Groups>::new(config, members(1), options(3)).expect("valid");
@@ -176,7 +181,7 @@ fn deadlines_that_are_close_together_come_together() {
     }
 }
 
-/// What asks to be called at once, again and again, is; the others too.
+/// A group that keeps setting a past deadline fires repeatedly without starving the other groups.
 #[test]
 fn a_deadline_that_has_passed_is_due_at_once() {
     let mut sim = sim(1, 2, 1);
@@ -189,7 +194,7 @@ fn a_deadline_that_has_passed_is_due_at_once() {
 }
 
 #[test]
-fn a_group_that_is_not_here_is_refused_and_counted() {
+fn unknown_group_fails_requests_and_counts_messages() {
     let mut sim = sim(1, 2, 1);
     sim.submit(n(1), to(3, Ask::Count));
     let ended = pass(&mut sim, 5);
@@ -223,7 +228,8 @@ fn copy(group: u32, value: u64, part: u32, of: u32) -> Record<u64> {
     Record::Copy { record: to(group, value), part, of }
 }
 
-/// What the groups are handed of what the disk held, or what is wrong with it.
+/// Boots two groups from `records`, and checks either the records that each group receives or the position of the
+/// error.
 #[track_caller]
 fn check(records: Vec<Record<u64>>, expected: Result<[&[u64]; 2], usize>) {
     let found = booted(2, records.clone());
@@ -242,31 +248,31 @@ fn check(records: Vec<Record<u64>>, expected: Result<[&[u64]; 2], usize>) {
 }
 
 #[test]
-fn a_boot_finds_what_each_group_needs() {
+fn boot_recovers_the_records_of_each_group() {
     check(vec![], Ok([&[], &[]]));
     check(vec![own(1, 1), own(2, 10), own(1, 2)], Ok([&[1, 2], &[10]]));
-    // Copies stand for what came before them, once all are there.
+    // A complete set of copies replaces the group's earlier records.
     let (a, b) = (copy(1, 5, 1, 2), copy(1, 6, 2, 2));
     check(vec![own(1, 5), own(1, 6), own(2, 10), a.clone(), b.clone()], Ok([&[5, 6], &[10]]));
     check(vec![own(2, 10), a.clone(), b.clone(), own(1, 7)], Ok([&[5, 6, 7], &[10]]));
-    // A crash came between them: the originals are there.
+    // If a crash interrupted the copying, the originals are used.
     check(vec![own(1, 5), own(1, 6), a.clone()], Ok([&[5, 6], &[]]));
     check(vec![own(1, 5), own(1, 6), a.clone(), own(1, 7)], Ok([&[5, 6, 7], &[]]));
     check(vec![own(1, 5), own(1, 6), a.clone(), a.clone(), b.clone()], Ok([&[5, 6], &[]]));
-    // Some were let go since: first those before them, then the first of them.
+    // A prefix was discarded later: first the originals, then the first copy.
     check(vec![b.clone(), own(1, 7)], Ok([&[6, 7], &[]]));
     check(vec![copy(1, 5, 2, 3), own(1, 7)], Ok([&[7], &[]]));
 }
 
 #[test]
-fn a_boot_refuses_what_no_run_can_have_written() {
+fn boot_rejects_impossible_record_sequences() {
     check(vec![own(1, 1), own(3, 1)], Err(1));
     check(vec![own(1, 1), copy(1, 1, 2, 1)], Err(1));
     check(vec![own(1, 1), copy(1, 1, 0, 1)], Err(1));
     check(vec![own(1, 1), copy(1, 1, 2, 2)], Err(1));
     check(vec![own(2, 1), copy(1, 1, 1, 3), copy(1, 3, 3, 3)], Err(2));
     check(vec![own(2, 1), copy(1, 1, 1, 2)], Err(1));
-    // Refused by the group: the place is that on the disk.
+    // If a group rejects a record, the error reports the record's position on the shared disk.
     let its = scribe::Config { poison: Some(6), ..scribe::Config::default() };
     let config = Config::new([(g(1), scribe::Config::default()), (g(2), its)]);
     let records = vec![own(2, 5), own(1, 6), own(2, 6)];
@@ -276,7 +282,7 @@ fn a_boot_refuses_what_no_run_can_have_written() {
     assert_eq!((refusal.position, &*refusal.problem), (2, "g2: poison, expected none"));
 }
 
-/// A group draws the same whoever else is there, and no two draw the same.
+/// Groups have distinct seeds, and a group's seed does not depend on the other groups.
 #[test]
 fn each_group_has_a_seed_of_its_own() {
     let seed =
@@ -286,7 +292,7 @@ fn each_group_has_a_seed_of_its_own() {
 }
 
 #[test]
-fn a_configuration_that_makes_no_sense_is_named() {
+fn configuration_error_names_the_field_and_group() {
     let error = |config| Sim::<Groups>::new(config, members(1), options(1)).err().expect("invalid");
     assert_eq!(error(config(0)).field, "groups");
     assert_eq!(error(config(1).with_bundle_max(0)).field, "bundle_max");
@@ -312,7 +318,7 @@ fn gauges_add_up_and_events_are_tagged() {
 }
 
 #[test]
-fn equal_seeds_play_the_same_game() {
+fn same_seed_reproduces_the_run() {
     let play = |seed| {
         let mut sim = sim(3, 20, seed);
         for round in 0..30 {
@@ -321,8 +327,8 @@ fn equal_seeds_play_the_same_game() {
             }
             pass(&mut sim, 1);
             let node = n(1 + round as u32 % 3);
-            sim.inject(&Fault::Crash { node }).expect("taken");
-            sim.inject(&Fault::Restart { node }).expect("taken");
+            sim.inject(&Fault::Crash { node }).expect("supported");
+            sim.inject(&Fault::Restart { node }).expect("supported");
         }
         sim.digest()
     };
@@ -330,9 +336,9 @@ fn equal_seeds_play_the_same_game() {
     assert_ne!(play(4), play(5));
 }
 
-/// On threads, by a port that knows of one group only.
+/// Uses a `GroupPort` on the threaded runtime.
 #[test]
-fn a_port_leads_to_one_group() {
+fn group_port_routes_requests_to_its_group() {
     let options = threads::Options::default();
     let cluster = Threads::<Groups>::start(config(2), members(2), options).expect("valid");
     let ask = |group, node: NodeId, ask| {

@@ -1,4 +1,4 @@
-//! Many groups on one disk: each finds all that it needs, whenever the process dies.
+//! Tests many groups on a shared disk. Each group must recover the records that it needs after a crash at any point.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -12,53 +12,53 @@ use crate::many::{Groups, config, options, scribe, to};
 use crate::scribe::{Answer, Ask, Note, members, n};
 
 const GROUPS: u32 = 4;
-/// What is in a group's values: the first says which group it is.
+/// The values of group `g` start at `g * STRIDE`, so each value identifies its group.
 const STRIDE: u64 = 1_000_000;
-/// Before a sync ends, as a rule.
+/// A delay that usually ends before a sync completes.
 const SOON: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_micros(500);
 
-/// What a group must find.
+/// A model of the records that a group must recover.
 #[derive(Default)]
 struct Model {
-    /// The last value that it was given.
+    /// The last value submitted to the group.
     last: u64,
-    /// What was acknowledged, ascending.
+    /// The acknowledged values, in ascending order.
     acknowledged: Vec<u64>,
-    /// The values given since the boot, in order; all were acknowledged, but perhaps the last.
+    /// The values submitted since the last boot, in order. All but possibly the last were acknowledged.
     since_boot: Vec<u64>,
-    /// All before this was let go, or is about to be.
+    /// Values below this have been forgotten or are about to be forgotten.
     needed_from: u64,
 }
 
 impl Model {
-    /// Whether `found` is what it may find.
+    /// Checks that `found` is a valid set of recovered records.
     fn judge(&self, group: u32, found: &[u64]) -> Result<(), String> {
         let bad = |what: &str| Err(format!("g{group} {what}: {found:?}"));
         if found.iter().any(|value| value / STRIDE != u64::from(group)) {
-            return bad("finds what is another's");
+            return bad("recovered another group's record");
         }
         if !found.is_sorted_by(|a, b| a < b) {
-            return bad("finds records out of order, or twice");
+            return bad("recovered reordered or duplicate records");
         }
         let first = found.first().copied().unwrap_or(u64::MAX).min(self.needed_from);
         let mut must = self.acknowledged.iter().filter(|&&value| value >= first);
         match must.find(|&value| !found.contains(value)) {
-            Some(lost) => bad(&format!("does not find {lost}")),
+            Some(lost) => bad(&format!("lost {lost}")),
             None => Ok(()),
         }
     }
 }
 
-/// When the process of n1 dies.
+/// The crash schedule of n1.
 #[derive(Clone, Copy, Debug)]
 enum Crash {
-    /// Now and then.
+    /// Crash repeatedly at random.
     Often,
-    /// Once, after so many effects.
+    /// Crash once, after the given number of effects.
     After(u32),
 }
 
-/// Groups on n1 write and let go; those on n2 hear of what is durable.
+/// A run in which the groups on n1 write and forget records, and report durable values to the groups on n2.
 struct Run {
     sim: Sim<Groups>,
     rng: Rng,
@@ -70,19 +70,19 @@ impl Run {
     fn new(seed: u64, config: Config<crate::scribe::Config>, crash: Crash) -> Self {
         let mut sim = Sim::new(config, members(2), options(seed)).expect("valid");
         if let Crash::After(effects) = crash {
-            sim.inject(&Fault::CrashAfter { node: n(1), effects }).expect("taken");
+            sim.inject(&Fault::CrashAfter { node: n(1), effects }).expect("supported");
         }
         let models = (1..=GROUPS).map(|group| (group, Model::default())).collect();
         Self { sim, rng: Rng::from_seed(seed), models, crash }
     }
 
-    /// Whether the process died, or what broke.
+    /// Runs `rounds` rounds. Returns whether n1 crashed, or the first violation.
     fn play(mut self, rounds: u32) -> Result<bool, String> {
         let mut died = false;
         for _ in 0..rounds {
             if matches!(self.crash, Crash::Often) && self.rng.chance(150_000) {
                 let effects = self.rng.below(40) as u32;
-                self.sim.inject(&Fault::CrashAfter { node: n(1), effects }).expect("taken");
+                self.sim.inject(&Fault::CrashAfter { node: n(1), effects }).expect("supported");
             }
             let strikes = matches!(self.crash, Crash::Often) && self.rng.chance(100_000);
             self.round(strikes);
@@ -96,8 +96,9 @@ impl Run {
         Ok(died)
     }
 
-    /// Each group is asked one thing at most. The first is idle most of the time: what it needs gets
-    /// old. If the power `strikes`, it may do so before what they write is durable.
+    /// Sends at most one request to each group. Group 1 is mostly idle, so the records that it needs become old.
+    ///
+    /// If `strikes` is set, a power loss may occur before the writes are durable.
     fn round(&mut self, strikes: bool) {
         let mut asked = BTreeMap::new();
         for (&group, model) in &mut self.models {
@@ -108,7 +109,7 @@ impl Run {
                     Ask::Append(model.last)
                 }
                 3 => {
-                    // A record that is known to be durable.
+                    // Choose a record that is known to be durable.
                     let Some(&value) = model.acknowledged.last() else { continue };
                     let place = model.since_boot.iter().position(|it| *it == value);
                     let Some(place) = place else { continue };
@@ -128,7 +129,7 @@ impl Run {
         while !asked.is_empty() {
             if strike.is_some_and(|at| at <= self.sim.now()) {
                 strike = None;
-                self.sim.inject(&Fault::PowerLoss).expect("taken");
+                self.sim.inject(&Fault::PowerLoss).expect("supported");
             }
             let Some(completion) = self.sim.poll(strike.unwrap_or(until)) else {
                 assert!(self.sim.now() < until, "each request ends");
@@ -142,7 +143,7 @@ impl Run {
         }
     }
 
-    /// What n2 has heard to be durable counts as acknowledged.
+    /// Treats the values that were reported to n2 as durable as acknowledged.
     fn hear(&mut self) -> Result<(), String> {
         let until = self.sim.now() + Duration::from_millis(5);
         while self.sim.poll(until).is_some() {}
@@ -153,7 +154,7 @@ impl Run {
             for (_, note) in &scribe(&self.sim, 2, group).heard {
                 let (Note::Soon(value) | Note::Safe(value) | Note::Numbered(value)) = *note;
                 if value / STRIDE != u64::from(group) {
-                    return Err(format!("g{group} hears of {value}"));
+                    return Err(format!("g{group} received another group's value {value}"));
                 }
                 if matches!(note, Note::Safe(_)) && !model.acknowledged.contains(&value) {
                     model.acknowledged.push(value);
@@ -164,11 +165,11 @@ impl Run {
         Ok(())
     }
 
-    /// The power is lost, and comes back.
+    /// Cuts the power, restarts both nodes and checks the recovered records.
     fn reboot(&mut self) -> Result<(), String> {
-        self.sim.inject(&Fault::PowerLoss).expect("taken");
+        self.sim.inject(&Fault::PowerLoss).expect("supported");
         for node in [n(1), n(2)] {
-            self.sim.inject(&Fault::Restart { node }).expect("taken");
+            self.sim.inject(&Fault::Restart { node }).expect("supported");
         }
         if let Some(refusal) = self.sim.refusal(n(1)) {
             return Err(refusal.to_string());
@@ -182,7 +183,7 @@ impl Run {
 }
 
 #[test]
-fn each_group_finds_what_it_needs_after_any_crash() {
+fn each_group_recovers_its_records_after_random_crashes() {
     let mut died = 0;
     for seed in 0..200 {
         match Run::new(seed, config(GROUPS).with_spare(3), Crash::Often).play(60) {
@@ -193,9 +194,9 @@ fn each_group_finds_what_it_needs_after_any_crash() {
     assert!(died > 150, "{died} of 200 died");
 }
 
-/// After each effect of a run in which groups write, let go and are copied.
+/// Crashes after each effect in turn, in a run in which groups write, forget and copy records.
 #[test]
-fn the_power_fails_after_every_effect() {
+fn each_group_recovers_after_a_crash_at_every_effect() {
     for effects in 0.. {
         let run = Run::new(7, config(GROUPS).with_spare(0), Crash::After(effects));
         match run.play(40) {
@@ -209,9 +210,9 @@ fn the_power_fails_after_every_effect() {
     }
 }
 
-/// A group that holds on to its only record does not make the disk grow; nor does a restart lose it.
+/// An idle group that still needs an old record must not make the log grow, and must not lose that record in a restart.
 #[test]
-fn an_idle_group_does_not_hold_on_to_what_the_others_wrote() {
+fn idle_group_does_not_block_log_compaction() {
     let spare = 50;
     let mut sim =
         Sim::<Groups>::new(config(3).with_spare(spare), members(1), options(1)).expect("valid");
@@ -237,32 +238,32 @@ fn an_idle_group_does_not_hold_on_to_what_the_others_wrote() {
         }
         let gauges = sim.node(n(1)).expect("up").gauges();
         let gauge = |name| gauges.iter().find(|it| it.0 == name).expect("it is there").1;
-        assert!((3..80).contains(&gauge("records copied")), "life {life}: {gauges:?}");
+        assert!((3..80).contains(&gauge("records copied")), "boot {life}: {gauges:?}");
         assert_eq!(gauge("records needed"), 4);
-        sim.inject(&Fault::PowerLoss).expect("taken");
-        sim.inject(&Fault::Restart { node: n(1) }).expect("taken");
+        sim.inject(&Fault::PowerLoss).expect("supported");
+        sim.inject(&Fault::Restart { node: n(1) }).expect("supported");
         assert_eq!(scribe(&sim, 1, 1).written, [11]);
         assert_eq!(scribe(&sim, 1, 2).written, [21, 22]);
     }
-    // Thirteen at most are needed at one time.
+    // At most 13 records are needed at any time.
     assert!(longest <= 2 * 13 + spare as usize + 13, "{longest} records");
 }
 
 #[cfg(feature = "mutants")]
 #[test]
-fn mutants_of_sharing_are_seen() {
+fn planted_bugs_in_disk_sharing_are_detected() {
     use cluster::many::Mutant;
 
     for mutant in Mutant::ALL {
         let broken = |seed| {
             let config = config(GROUPS).with_spare(3).plant(mutant);
             let run = Run::new(seed, config, Crash::Often);
-            // The scribe itself refuses counts that cannot be its own.
+            // `Scribe` panics on an impossible durable count, which also counts as detection.
             let played = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run.play(60)));
-            played.unwrap_or_else(|_| Err("a group was told what cannot be".to_owned())).err()
+            played.unwrap_or_else(|_| Err("a group got an impossible count".to_owned())).err()
         };
         let caught: Vec<_> = (0..50).filter_map(broken).collect();
         println!("{mutant:?}: {} of 50 seeds, such as: {:?}", caught.len(), caught.first());
-        assert!(!caught.is_empty(), "{mutant:?} was not seen");
+        assert!(!caught.is_empty(), "{mutant:?} was not detected");
     }
 }

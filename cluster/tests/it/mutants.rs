@@ -1,4 +1,4 @@
-//! Each bug of the world breaks what the world promises, and is seen to.
+//! Tests that each bug planted in the simulator causes an observable violation of its guarantees.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use cluster::{Cluster, Damage, DiskFault, Fault, Rng};
 
 use crate::scribe::{Ask, Config, Note, Scribe, configured, n};
 
-/// One run of power losses, torn writes and rot.
+/// A run with power losses, torn writes and disk corruption.
 struct Run {
     sim: Sim<Scribe>,
     rng: Rng,
-    /// What n1 told anybody to be durable.
+    /// The values that n1 has reported as durable.
     acknowledged: Vec<u64>,
     rotten: bool,
 }
@@ -23,11 +23,11 @@ impl Run {
         let options = Options { client_latency, ..options };
         let mut sim = configured(2, Config::default(), options);
         let torn = DiskFault { torn: true, ..DiskFault::default() };
-        sim.inject(&Fault::Disk { node: n(1), disk: torn }).expect("taken");
+        sim.inject(&Fault::Disk { node: n(1), disk: torn }).expect("supported");
         Self { sim, rng, acknowledged: Vec::new(), rotten: false }
     }
 
-    /// What breaks, if anything does.
+    /// Executes the run and returns the first violation, if any.
     fn play(mut self) -> Option<String> {
         for value in 0..60 {
             for value in [2 * value, 2 * value + 1] {
@@ -58,18 +58,18 @@ impl Run {
         if self.rng.chance(200_000) && self.sim.durable(n(1)).len() > 2 {
             self.rotten = true;
             let rot = Fault::Rot { node: n(1), at_ppm: 0, damage: Damage::Lost };
-            self.sim.inject(&rot).expect("taken");
+            self.sim.inject(&rot).expect("supported");
         }
-        self.sim.inject(&Fault::PowerLoss).expect("taken");
+        self.sim.inject(&Fault::PowerLoss).expect("supported");
         for node in [n(1), n(2)] {
-            self.sim.inject(&Fault::Restart { node }).expect("taken");
+            self.sim.inject(&Fault::Restart { node }).expect("supported");
         }
         let Some(node) = self.sim.node(n(1)) else {
             let why = self.sim.refusal(n(1));
             return (!self.rotten).then(|| format!("refused without cause: {why:?}"));
         };
         if !before.starts_with(&node.written) {
-            return Some(format!("{:?} is no first part of {before:?}", node.written));
+            return Some(format!("{:?} is not a prefix of {before:?}", node.written));
         }
         let lost = self.acknowledged.iter().find(|value| !node.written.contains(value))?;
         Some(format!("{lost} was acknowledged, and is lost"))
@@ -77,17 +77,17 @@ impl Run {
 }
 
 #[test]
-fn every_bug_of_the_world_is_seen() {
+fn every_planted_simulator_bug_is_detected() {
     for mutant in Mutant::ALL {
         let broken = |seed| Run::new(Options::seeded(seed).plant(mutant)).play();
         let caught: Vec<_> = (0..200).filter_map(broken).collect();
         println!("{mutant:?}: {} of 200 seeds, such as: {:?}", caught.len(), caught.first());
-        assert!(!caught.is_empty(), "{mutant:?} was not seen");
+        assert!(!caught.is_empty(), "{mutant:?} was not detected");
     }
 }
 
 #[test]
-fn a_sound_world_breaks_nothing() {
+fn simulator_without_planted_bugs_causes_no_violation() {
     for seed in 0..500 {
         assert_eq!(Run::new(Options::seeded(seed)).play(), None, "seed {seed}");
     }

@@ -1,4 +1,4 @@
-//! The net world: nodes that are reached by TCP.
+//! Tests the TCP runtime.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -17,10 +17,10 @@ use crate::threads_stores::Disk;
 
 pub(crate) const LONG: Duration = Duration::from_secs(20);
 
-/// What a request came to.
+/// The outcome of a request.
 pub(crate) type Outcome = Result<Answer, NoAnswer>;
 
-/// Collects what requests come to, by their tags.
+/// A sink that sends each outcome and its tag to a channel.
 pub(crate) struct Basket(Sender<(u64, Outcome)>);
 
 impl Basket {
@@ -40,7 +40,7 @@ pub(crate) fn orders() -> ClusterId {
     ClusterId::new("orders").expect("a name")
 }
 
-/// Sockets that listen, for so many nodes.
+/// Binds `count` loopback listeners, and returns them with the node addresses.
 pub(crate) fn doors(count: u32) -> (Vec<TcpListener>, Vec<(NodeId, SocketAddr)>) {
     let doors: Vec<_> = (0..count)
         .map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port"))
@@ -50,12 +50,12 @@ pub(crate) fn doors(count: u32) -> (Vec<TcpListener>, Vec<(NodeId, SocketAddr)>)
     (doors, nodes)
 }
 
-/// So many nodes, on loopback, whose disks are memory.
+/// Starts `count` servers on loopback with in-memory disks.
 pub(crate) fn servers(count: u32) -> (Vec<Server<Scribe>>, Vec<(NodeId, SocketAddr)>) {
     servers_of((0..count).map(|_| Config::default()))
 }
 
-/// The same, each with a configuration of its own.
+/// Like `servers`, but with a separate configuration for each node.
 pub(crate) fn servers_of(
     configs: impl ExactSizeIterator<Item = Config>,
 ) -> (Vec<Server<Scribe>>, Vec<(NodeId, SocketAddr)>) {
@@ -71,7 +71,7 @@ pub(crate) fn remote(nodes: &[(NodeId, SocketAddr)]) -> Arc<Remote<Scribe>> {
     Remote::builder(orders(), nodes.iter().copied()).connect().expect("it starts")
 }
 
-/// What `node` answers.
+/// Sends a request to `node` and waits for the outcome.
 #[track_caller]
 pub(crate) fn ask(port: &dyn Port<Scribe>, node: u32, ask: Ask) -> Outcome {
     let (basket, outcomes) = Basket::new();
@@ -81,7 +81,7 @@ pub(crate) fn ask(port: &dyn Port<Scribe>, node: u32, ask: Ask) -> Outcome {
     outcome
 }
 
-/// Each hears the others, and answers clients; a connection keeps its order.
+/// Nodes receive messages from peers and from themselves, in order, and answer clients.
 #[test]
 fn messages_and_requests_arrive_once_and_in_order() {
     let (servers, nodes) = servers(3);
@@ -90,17 +90,17 @@ fn messages_and_requests_arrive_once_and_in_order() {
     assert_eq!(ask(&*port, 1, Ask::Append(7)), Ok(Answer::Done));
     assert_eq!(ask(&*port, 1, Ask::Flood { to: n(2), count: 10_000 }), Ok(Answer::Done));
     let numbers = Ok(Answer::Heard((0..10_000).collect()));
-    eventually("all are heard", || ask(&*port, 2, Ask::Heard) == numbers);
+    eventually("all messages arrive", || ask(&*port, 2, Ask::Heard) == numbers);
     assert_eq!(ask(&*port, 1, Ask::Flood { to: n(1), count: 3 }), Ok(Answer::Done));
-    eventually("it hears itself", || {
+    eventually("n1 receives its own messages", || {
         ask(&*port, 1, Ask::Heard) == Ok(Answer::Heard(vec![0, 1, 2]))
     });
     servers.into_iter().for_each(Server::shutdown);
 }
 
-/// Many requests are under way on one connection.
+/// Many requests can be in flight on a single connection.
 #[test]
-fn a_client_has_many_requests_under_way() {
+fn client_can_pipeline_many_requests() {
     let (servers, nodes) = servers(1);
     let port = remote(&nodes);
     let (basket, outcomes) = Basket::new();
@@ -120,16 +120,16 @@ fn a_client_has_many_requests_under_way() {
     drop(servers);
 }
 
-/// What is known of a request when its node is gone is what can be known.
+/// A request that is pending when the node stops is `Lost`. A request that is sent afterwards is `Unreachable`.
 #[test]
-fn a_node_that_is_gone_is_unreachable_and_one_that_goes_leaves_doubt() {
+fn stopped_node_loses_pending_requests_and_becomes_unreachable() {
     let (mut servers, nodes) = servers(1);
     let port = remote(&nodes);
     assert_eq!(ask(&*port, 1, Ask::Count), Ok(Answer::Count(0)));
     assert_eq!(ask(&*port, 9, Ask::Count), Err(NoAnswer::Unreachable));
     let (basket, outcomes) = Basket::new();
     port.submit(n(1), Ask::Ignore, ReplyTo::new(basket, 1));
-    assert_eq!(ask(&*port, 1, Ask::Count), Ok(Answer::Count(0)), "it was taken before that");
+    assert_eq!(ask(&*port, 1, Ask::Count), Ok(Answer::Count(0)), "the earlier request has arrived");
     drop(servers.pop());
     assert_eq!(outcomes.recv_timeout(LONG), Ok((1, Err(NoAnswer::Lost))));
     eventually("it is gone", || ask(&*port, 1, Ask::Count) == Err(NoAnswer::Unreachable));
@@ -139,9 +139,9 @@ fn a_node_that_is_gone_is_unreachable_and_one_that_goes_leaves_doubt() {
     server.shutdown();
 }
 
-/// And so it is for whoever holds the server.
+/// `Server::ask` makes the same distinction between unknown outcomes and an unavailable node.
 #[test]
-fn a_server_asks_its_own_node() {
+fn server_sends_requests_to_its_local_node() {
     let server = servers(1).0.remove(0);
     assert_eq!(server.ask(Ask::Append(7), LONG), Ok(Answer::Done));
     let silent = server.ask(Ask::Ignore, Duration::from_millis(1));
@@ -153,28 +153,28 @@ fn a_server_asks_its_own_node() {
     assert!(matches!(refused, Err(CallError::Unavailable { .. })), "{refused:?}");
 }
 
-/// What it took and could not answer in time may have been done.
+/// A request that is still pending at the timeout may have been executed, so it fails as `Lost`.
 #[test]
-fn a_node_that_retires_waits_no_longer_than_it_is_told() {
+fn graceful_shutdown_respects_its_timeout() {
     let (mut servers, nodes) = servers(1);
     let port = remote(&nodes);
     let (basket, outcomes) = Basket::new();
     port.submit(n(1), Ask::Ignore, ReplyTo::new(basket, 1));
-    assert_eq!(ask(&*port, 1, Ask::Count), Ok(Answer::Count(0)), "it was taken before that");
+    assert_eq!(ask(&*port, 1, Ask::Count), Ok(Answer::Count(0)), "the earlier request has arrived");
     servers.remove(0).retire(Duration::from_millis(1), |_| {});
     assert_eq!(outcomes.recv_timeout(LONG), Ok((1, Err(NoAnswer::Lost))));
 }
 
-/// Whatever is on its way to a node that retires, its client knows what became of it.
+/// During a graceful shutdown, every request is either answered or rejected. No outcome is unknown.
 #[test]
-fn a_node_that_retires_leaves_no_doubt() {
+fn graceful_shutdown_leaves_no_outcome_unknown() {
     for _ in 0..20 {
         let (mut servers, nodes) = servers(1);
         let port = remote(&nodes);
         let (basket, outcomes) = Basket::new();
         assert_eq!(ask(&*port, 1, Ask::Append(0)), Ok(Answer::Done));
         let asks = thread::spawn(move || {
-            // One that was turned away is the last.
+            // Stop at the first rejected request.
             (1..).find(|&tag| {
                 port.submit(n(1), Ask::Append(tag), ReplyTo::new(basket.clone(), tag));
                 let outcome = outcomes.recv_timeout(LONG).expect("an outcome").1;
@@ -185,19 +185,19 @@ fn a_node_that_retires_leaves_no_doubt() {
             })
         });
         servers.remove(0).retire(LONG, |_| {});
-        asks.join().expect("none is in doubt");
+        asks.join().expect("no outcome is unknown");
     }
 }
 
-/// How often the node of `server` was told that a peer has ended.
+/// Returns the number of `Input::Ended` notifications that the node of `server` has received.
 pub(crate) fn ended(server: &Server<Scribe>) -> u64 {
     let gauges = server.gauges().expect("it is up");
-    gauges.into_iter().find(|(name, _)| *name == "ended").expect("it counts").1
+    gauges.into_iter().find(|(name, _)| *name == "ended").expect("the gauge exists").1
 }
 
-/// Else what it has to say to a peer that is back, such as its vote, would be lost for as long as it rests.
+/// Otherwise, messages to a restarted peer, such as votes, would be lost until the reconnect backoff expires.
 #[test]
-fn who_is_called_by_a_peer_that_is_back_calls_back_at_once() {
+fn inbound_peer_connection_cancels_the_reconnect_backoff() {
     let (doors, nodes) = doors(2);
     let (rest_min, rest_max) = (Duration::from_secs(3600), Duration::from_secs(3600));
     let limits = Limits { rest_min, rest_max, ..Limits::default() };
@@ -212,31 +212,31 @@ fn who_is_called_by_a_peer_that_is_back_calls_back_at_once() {
     let connected = |servers: &[Server<Scribe>]| servers.iter().all(|it| it.peers().count() == 1);
     eventually("they are connected", || connected(&servers));
     drop(servers.pop());
-    eventually("it rests", || servers[0].peers().count() == 0);
+    eventually("n1 is in backoff", || servers[0].peers().count() == 0);
     servers.push(builder(n(2)).start().expect("the address is free again"));
     eventually("they are connected again", || connected(&servers));
 }
 
-/// A node whose peer's process ends is told so, once, and not before.
+/// A node is notified exactly once when a peer's process exits, and never earlier.
 #[test]
-fn the_end_of_a_process_is_told_to_its_peers() {
+fn peers_are_notified_when_a_process_exits() {
     let (mut servers, nodes) = servers(3);
     eventually("all are connected", || servers.iter().all(|it| it.peers().count() == 2));
     assert!(servers.iter().all(|server| ended(server) == 0));
     drop(servers.pop());
-    eventually("both are told", || servers.iter().all(|server| ended(server) == 1));
-    // It is tried again and again, and of one end nobody is told twice.
+    eventually("both are notified", || servers.iter().all(|server| ended(server) == 1));
+    // Repeated connection attempts must not report the same exit twice.
     let builder = Server::<Scribe>::builder(orders(), n(3), Config::default()).nodes(nodes);
     servers.push(builder.start().expect("the address is free again"));
     eventually("it is back", || servers.iter().all(|it| it.peers().count() == 2));
     assert!(servers[..2].iter().all(|server| ended(server) == 1));
     drop(servers.pop());
-    eventually("both are told again", || servers.iter().all(|server| ended(server) == 2));
+    eventually("both are notified again", || servers.iter().all(|server| ended(server) == 2));
 }
 
-/// Its peers would take a second one for a later life, and refuse the first from then on.
+/// Peers would treat a second server as a newer incarnation, and would refuse the first server afterwards.
 #[test]
-fn a_directory_is_of_one_server_at_a_time() {
+fn data_directory_is_locked_by_one_server() {
     let directory = tempfile::tempdir().expect("a directory");
     let start = || {
         let (mut doors, nodes) = doors(1);
@@ -252,9 +252,9 @@ fn a_directory_is_of_one_server_at_a_time() {
     assert_eq!(start().expect("it is free again").incarnation().get(), life.get() + 1);
 }
 
-/// Both are in the same life, and would take each other's place without end.
+/// Both servers have the same incarnation, so they would otherwise keep replacing each other's connections.
 #[test]
-fn a_node_in_a_copy_of_anothers_directory_is_refused() {
+fn node_with_a_cloned_data_directory_is_refused() {
     let (doors, nodes) = doors(3);
     let mut doors = doors.into_iter();
     let mut start = |id| {
@@ -274,7 +274,7 @@ fn a_node_in_a_copy_of_anothers_directory_is_refused() {
     assert_eq!(second.refused(Reason::Replaced), 0);
 }
 
-/// Lets a disk's syncs go when it is dropped: whoever fails meanwhile must not wait for them.
+/// Unblocks the disk's syncs on drop, so that a failing test does not hang.
 struct Held(Disk);
 
 impl Drop for Held {
@@ -283,7 +283,7 @@ impl Drop for Held {
     }
 }
 
-/// A node alone, on loopback, with this disk.
+/// Starts a single-node server on loopback that uses `disk`.
 fn server_on(disk: &Disk) -> (Server<Scribe>, Vec<(NodeId, SocketAddr)>, TempDir) {
     let (mut doors, nodes) = doors(1);
     let (own, directory) = (disk.clone(), tempfile::tempdir().expect("a directory"));
@@ -293,9 +293,9 @@ fn server_on(disk: &Disk) -> (Server<Scribe>, Vec<(NodeId, SocketAddr)>, TempDir
     (builder.start().expect("it starts"), nodes, directory)
 }
 
-/// The thread of the connections does much for the node, but never waits for its disk.
+/// The network thread often runs the node, but must never block on the node's disk.
 #[test]
-fn a_disk_that_hangs_holds_up_its_node_and_no_connection() {
+fn hung_disk_blocks_the_node_but_not_its_connections() {
     let disk = Disk::default();
     let (server, nodes, _directory) = server_on(&disk);
     let port = remote(&nodes);
@@ -304,18 +304,18 @@ fn a_disk_that_hangs_holds_up_its_node_and_no_connection() {
     let held = Held(disk.clone());
     let (basket, outcomes) = Basket::new();
     port.submit(n(1), Ask::Append(7), ReplyTo::new(basket, 1));
-    eventually("a sync lasts", || disk.is_held_up());
+    eventually("the sync hangs", || disk.is_held_up());
     let others = ClusterId::new("others").expect("a name");
     let stranger = Remote::<Scribe>::builder(others, nodes).connect().expect("it starts");
-    eventually("a stranger is told why", || stranger.refused(Reason::Cluster) > 0);
+    eventually("a client of another cluster is refused", || stranger.refused(Reason::Cluster) > 0);
     drop(held);
     assert_eq!(outcomes.recv_timeout(LONG), Ok((1, Ok(Answer::Done))));
     server.shutdown();
 }
 
-/// A process that is to end does so, whatever its disk does; and while that may still write, nobody else starts there.
+/// Shutdown must finish even if the disk hangs. The directory stays locked while the hung disk may still write.
 #[test]
-fn a_node_whose_disk_hangs_can_be_retired() {
+fn graceful_shutdown_completes_while_the_disk_hangs() {
     let disk = Disk::default();
     let (server, nodes, directory) = server_on(&disk);
     let port = remote(&nodes);
@@ -323,7 +323,7 @@ fn a_node_whose_disk_hangs_can_be_retired() {
     let held = Held(disk.clone());
     let (basket, outcomes) = Basket::new();
     port.submit(n(1), Ask::Append(7), ReplyTo::new(basket, 1));
-    eventually("a sync lasts", || disk.is_held_up());
+    eventually("the sync hangs", || disk.is_held_up());
     let retires = thread::spawn(move || server.retire(Duration::from_millis(1), |_| {}));
     eventually("it has retired", || retires.is_finished());
     assert!(disk.is_held_up());
@@ -340,7 +340,7 @@ fn a_node_whose_disk_hangs_can_be_retired() {
     retires.join().expect("it does not panic");
 }
 
-/// Tells on which thread an answer comes.
+/// A sink that reports the thread on which a request completes.
 struct Where(Sender<ThreadId>);
 
 impl Sink<Answer> for Where {
@@ -349,9 +349,9 @@ impl Sink<Answer> for Where {
     }
 }
 
-/// Whoever asks by a port that helps serves the node, if nobody does, but never waits for its disk.
+/// A caller that uses a helping port runs an idle node on the calling thread, but never blocks on the node's disk.
 #[test]
-fn who_helps_a_node_waits_for_no_thread_and_no_disk() {
+fn helping_port_runs_the_node_inline_without_blocking_on_disk() {
     let disk = Disk::default();
     let (server, _, _directory) = server_on(&disk);
     let port = server.helping_port().expect("it starts");
@@ -368,8 +368,8 @@ fn who_helps_a_node_waits_for_no_thread_and_no_disk() {
         port.submit(n(1), Ask::Append(7), ReplyTo::new(basket, 1));
         asks.send(())
     });
-    assert_eq!(asked.recv_timeout(LONG), Ok(()), "it waits for the disk");
-    eventually("a sync lasts", || disk.is_held_up());
+    assert_eq!(asked.recv_timeout(LONG), Ok(()), "`submit` blocked on the disk");
+    eventually("the sync hangs", || disk.is_held_up());
     drop(held);
     assert_eq!(outcomes.recv_timeout(LONG), Ok((1, Ok(Answer::Done))));
     assert_eq!(asker.join().expect("it does not panic"), Ok(()));

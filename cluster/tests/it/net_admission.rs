@@ -1,4 +1,4 @@
-//! Servers compare their settings and their disks when they connect.
+//! Tests that servers compare their settings and disk identities when they connect.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -43,7 +43,7 @@ fn mark_of_second(directory: &Path) -> Option<String> {
 #[test]
 fn only_the_node_that_differs_from_the_majority_reports_a_mismatch() {
     let hosts = Hosts::new(3);
-    // The values differ only after the part that a declaration carries in full.
+    // The values differ only beyond the prefix that the handshake carries verbatim.
     let start = |id, end: &str| {
         let settings = Settings::new().with("same", 1).with("long", "ä".repeat(500) + end);
         hosts.builder(id).settings(settings).start().expect("it starts")
@@ -57,7 +57,7 @@ fn only_the_node_that_differs_from_the_majority_reports_a_mismatch() {
 }
 
 #[test]
-fn a_founding_setting_is_compared_only_between_empty_disks() {
+fn bootstrap_setting_is_compared_only_between_empty_disks() {
     let (hosts, root) = (Hosts::new(2), tempfile::tempdir().expect("a directory"));
     let start = |id: u32| {
         let builder = hosts.builder(id).directory(root.path().join(id.to_string()));

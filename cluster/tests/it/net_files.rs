@@ -1,4 +1,4 @@
-//! A server where few files may be open.
+//! Tests a server under a low limit on open files.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -12,11 +12,13 @@ use crate::net::{ask, remote, servers};
 use crate::net_hostile::{CLIENT, WELCOME, connect, hello, next_frame};
 use crate::scribe::{Answer, Ask, n};
 
-/// Set in a process that runs one test alone.
+/// The environment variable that marks a child process running a single test.
 const ALONE: &str = "CLUSTER_TEST_ALONE";
 
-/// Whether this process runs one test alone. If not, another one that does runs this test, and passes it: how many
-/// files may be open holds for a whole process.
+/// Returns `true` in a child process that runs only `test`. Otherwise runs `test` in such a child, asserts that it
+/// passes, and returns `false`.
+///
+/// The limit on open files applies to the whole process, so these tests need their own processes.
 #[track_caller]
 fn is_alone(test: &str) -> bool {
     if std::env::var_os(ALONE).is_some() {
@@ -33,18 +35,18 @@ fn is_alone(test: &str) -> bool {
 
 fn let_be_open(files: u64) {
     let (_, hard) = Resource::NOFILE.get().expect("there is a limit");
-    Resource::NOFILE.set(files, hard).expect("it is no more than there may be");
+    Resource::NOFILE.set(files, hard).expect("within the hard limit");
 }
 
-/// A node that finds no file for its journal goes down.
+/// A node would go down if no file descriptor were left for its journal.
 #[test]
-fn clients_leave_files_to_the_node() {
-    if !is_alone("clients_leave_files_to_the_node") {
+fn client_limit_reserves_file_descriptors_for_the_node() {
+    if !is_alone("client_limit_reserves_file_descriptors_for_the_node") {
         return;
     }
     let_be_open(60);
     let (_servers, nodes) = servers(1);
-    // Both ends of each connection are this process's.
+    // Raise the limit again, because this process holds both ends of each connection.
     let_be_open(1000);
     let clients: Vec<_> = (0..30).map(|_| remote(&nodes)).collect();
     for client in &clients {
@@ -57,21 +59,21 @@ fn clients_leave_files_to_the_node() {
 }
 
 #[test]
-fn who_says_nothing_makes_room_when_no_file_is_left() {
-    if !is_alone("who_says_nothing_makes_room_when_no_file_is_left") {
+fn silent_connection_is_evicted_when_file_descriptors_run_out() {
+    if !is_alone("silent_connection_is_evicted_when_file_descriptors_run_out") {
         return;
     }
     let_be_open(100);
     let (servers, nodes) = servers(1);
     let _silent: Vec<_> = (0..3).map(|_| connect(&servers[0])).collect();
     let client = remote(&nodes);
-    // It came after them: they have been let in.
+    // This client connected last, so its reply proves that the silent connections have been accepted.
     assert_eq!(ask(&*client, 1, Ask::Count), Ok(Answer::Count(0)));
     let mut files: Vec<_> = std::iter::from_fn(|| File::open("/dev/null").ok()).collect();
     drop(files.pop().expect("some were left"));
-    // Its own end takes the last one.
+    // The client end of this connection takes the last file descriptor.
     let mut late = connect(&servers[0]);
     late.write_all(&hello("orders", 1, CLIENT)).expect("it is sent");
     assert_eq!(next_frame(&mut late).expect("it is let in").0, WELCOME);
-    assert!(servers[0].refused(Reason::Full) > 0, "nobody has made room");
+    assert!(servers[0].refused(Reason::Full) > 0, "no connection was evicted");
 }

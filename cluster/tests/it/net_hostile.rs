@@ -1,5 +1,5 @@
-//! The net world under whatever may connect to it: it serves on, holds no more than it may, and counts
-//! and says whom it refused.
+//! Tests the TCP runtime against misbehaving clients and peers. The server must keep serving, stay within its memory
+//! limits, and count and explain each refusal.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -24,7 +24,7 @@ pub(crate) const REQUEST: u8 = 5;
 pub(crate) const RESPONSE: u8 = 6;
 pub(crate) const FAREWELL: u8 = 7;
 
-/// A frame as the essay of the module has it, by other code than the one that is tested.
+/// Encodes a frame according to the documented wire format, independently of the code under test.
 pub(crate) fn frame(version: u8, kind: u8, body: &[u8]) -> Vec<u8> {
     let mut frame = vec![0xC7, 0x5E, version, kind];
     frame.extend_from_slice(&u32::try_from(body.len()).expect("short").to_le_bytes());
@@ -38,7 +38,7 @@ pub(crate) fn hello(cluster: &str, to: u8, caller: &[u8]) -> Vec<u8> {
     hello_to([cluster, "scribe"], to, caller)
 }
 
-/// Names a cluster and a pattern. Numbers below 128 are written as themselves.
+/// Encodes a hello frame for a cluster name and a protocol name. Varints below 128 take a single byte.
 fn hello_to(names: [&str; 2], to: u8, caller: &[u8]) -> Vec<u8> {
     let mut body = Vec::new();
     for name in names {
@@ -51,24 +51,24 @@ fn hello_to(names: [&str; 2], to: u8, caller: &[u8]) -> Vec<u8> {
     frame(PROTOCOL, HELLO, &body)
 }
 
-/// The longest body that somebody takes: 2^21 bytes, seven bits after the other.
+/// The advertised maximum frame body size, 2^21 bytes, encoded as a varint.
 const TAKES: [u8; 4] = [0x80, 0x80, 0x80, 1];
 
-/// A welcome of somebody who does, in its first life.
+/// Returns the welcome frame of a node in its first incarnation that advertises `TAKES`.
 pub(crate) fn welcome() -> Vec<u8> {
     frame(PROTOCOL, WELCOME, &[&[1, NONCE][..], &TAKES].concat())
 }
 
 pub(crate) const CLIENT: &[u8] = &[1];
 
-/// Drawn at a start.
+/// A stand-in for the random number that a node chooses at startup.
 const NONCE: u8 = 42;
 
 fn peer(id: u8, life: u8) -> Vec<u8> {
     vec![0, id, life, NONCE]
 }
 
-/// Node 1 of three, of which the others never come up, and its address.
+/// Starts node 1 of a three-node cluster whose other nodes never start. Returns the server and the node addresses.
 pub(crate) fn start(limits: Limits) -> (Server<Scribe>, Nodes) {
     let (mut doors, nodes) = doors(3);
     let builder = Server::<Scribe>::builder(orders(), n(1), Config::default());
@@ -79,11 +79,11 @@ pub(crate) fn start(limits: Limits) -> (Server<Scribe>, Nodes) {
 pub(crate) fn connect(server: &Server<Scribe>) -> TcpStream {
     let stream = TcpStream::connect(server.addr()).expect("it listens");
     stream.set_read_timeout(Some(LONG)).expect("a deadline");
-    stream.set_nodelay(true).expect("what is sent goes at once");
+    stream.set_nodelay(true).expect("TCP_NODELAY is set");
     stream
 }
 
-/// The kind and the body of the next frame; none at the end.
+/// Returns the kind and body of the next frame, or `None` if the connection has closed.
 pub(crate) fn next_frame(stream: &mut TcpStream) -> Option<(u8, Vec<u8>)> {
     let mut header = [0; 16];
     match stream.read_exact(&mut header) {
@@ -91,7 +91,7 @@ pub(crate) fn next_frame(stream: &mut TcpStream) -> Option<(u8, Vec<u8>)> {
         Err(error) => {
             assert!(
                 matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset),
-                "{error}: no end in time"
+                "{error}: the connection did not close in time"
             );
             return None;
         }
@@ -102,8 +102,7 @@ pub(crate) fn next_frame(stream: &mut TcpStream) -> Option<(u8, Vec<u8>)> {
     Some((header[3], body))
 }
 
-/// Sends `bytes`; they are refused for `reason`, by a frame that says so, and counted; and the connection
-/// ends.
+/// Sends `bytes`, and asserts that the server replies with a refusal for `reason`, counts the refusal and disconnects.
 #[track_caller]
 fn check(server: &Server<Scribe>, bytes: &[u8], reason: Reason, said: &str) {
     let before = server.refused(reason);
@@ -121,29 +120,29 @@ fn check(server: &Server<Scribe>, bytes: &[u8], reason: Reason, said: &str) {
     assert_eq!(server.refused(reason), before + 1);
 }
 
-/// It serves a client that means well, and nothing is left of those that did not.
+/// Asserts that the server still serves a well-behaved client and has released all buffered bytes.
 #[track_caller]
 fn serves_on(server: &Server<Scribe>, nodes: &[(NodeId, SocketAddr)]) {
     assert!(matches!(ask(&*remote(nodes), 1, Ask::Count), Ok(Answer::Count(_))));
     let waiting = || server.traffic().into_iter().find(|it| it.0 == "net-waiting-bytes");
-    eventually("nothing waits", || waiting().is_some_and(|it| it.1 == 0));
+    eventually("all buffers are released", || waiting().is_some_and(|it| it.1 == 0));
 }
 
-/// A peer that calls, and ends before it can be called back, was met as well as any: its end is told.
+/// A peer's exit is reported even if the only contact was an inbound connection from that peer.
 #[test]
-fn the_end_of_a_peer_that_never_could_be_called_is_told() {
+fn exit_of_an_inbound_only_peer_is_reported() {
     let (server, _) = start(Limits::default());
     for life in 1..=3 {
         let mut stream = connect(&server);
         stream.write_all(&hello("orders", 1, &peer(2, life))).expect("it is sent");
         assert_eq!(next_frame(&mut stream).expect("a welcome").0, WELCOME);
         drop(stream);
-        eventually("it is told", || ended(&server) == u64::from(life));
+        eventually("the exit is reported", || ended(&server) == u64::from(life));
     }
 }
 
 #[test]
-fn whoever_has_no_business_here_is_told_so() {
+fn invalid_handshakes_are_refused_with_a_reason() {
     let (server, nodes) = start(Limits::default());
     let check = |bytes: &[u8], reason, said| check(&server, bytes, reason, said);
     check(b"GET / HTTP/1.1\r\nHost: orders\r\n\r\n", Reason::Foreign, "no frame");
@@ -169,7 +168,7 @@ fn whoever_has_no_business_here_is_told_so() {
 }
 
 #[test]
-fn who_is_let_in_is_held_to_what_it_said() {
+fn frames_that_violate_the_handshake_are_refused() {
     let (server, nodes) = start(Limits { frame_max: 5000, ..Limits::default() });
     let client = hello("orders", 1, CLIENT);
     let node = hello("orders", 1, &peer(2, 5));
@@ -182,7 +181,7 @@ fn who_is_let_in_is_held_to_what_it_said() {
     check(&client, b"junk", Reason::Foreign, "no frame");
     check(&node, &frame(PROTOCOL, REQUEST, &[1, 1]), Reason::Garbled, "sends no message");
     check(&node, &frame(PROTOCOL, MESSAGE, &[99]), Reason::Garbled, "");
-    // Refused by what it announces, before any of that is there.
+    // The frame is refused based on the length in its header, before any of the body arrives.
     let long = &frame(PROTOCOL, MESSAGE, &[0; 6000])[..16];
     check(&node, long, Reason::TooLong, "6000 bytes, where 5000 is the limit");
     check(&[], &frame(PROTOCOL, HELLO, &[0; 2000])[..16], Reason::TooLong, "1024");
@@ -190,7 +189,7 @@ fn who_is_let_in_is_held_to_what_it_said() {
 }
 
 #[test]
-fn an_earlier_life_is_refused_and_a_later_one_takes_the_place() {
+fn older_incarnation_is_refused_and_newer_replaces_the_connection() {
     let (server, nodes) = start(Limits::default());
     let mut first = connect(&server);
     first.write_all(&hello("orders", 1, &peer(2, 5))).expect("it is sent");
@@ -205,12 +204,12 @@ fn an_earlier_life_is_refused_and_a_later_one_takes_the_place() {
     let note = frame(PROTOCOL, MESSAGE, &[2, 42]);
     second.write_all(&note).expect("it is sent");
     let heard = Ok(Answer::Heard(vec![42]));
-    eventually("it is heard", || ask(&*remote(&nodes), 1, Ask::Heard) == heard);
+    eventually("the message arrives", || ask(&*remote(&nodes), 1, Ask::Heard) == heard);
 }
 
-/// Frames that were begun, and connections that say nothing, are given up after their time.
+/// Connections that send nothing, or only part of a hello, are closed after the handshake timeout.
 #[test]
-fn who_says_nothing_is_told_to_go() {
+fn incomplete_handshake_times_out() {
     let limits = Limits { greeting_timeout: Duration::from_millis(50), ..Limits::default() };
     let (server, nodes) = start(limits);
     let whole = hello("orders", 1, CLIENT);
@@ -220,12 +219,11 @@ fn who_says_nothing_is_told_to_go() {
     serves_on(&server, &nodes);
 }
 
-/// Connections that say nothing are as many as there may be; then the oldest makes room, for those that
-/// do say something too.
+/// At the limit of unidentified connections, the oldest is evicted, so that real clients can still connect.
 #[test]
-fn ten_thousand_silent_connections_keep_nobody_out() {
+fn ten_thousand_silent_connections_do_not_block_clients() {
     let limits = Limits::default();
-    // Both ends of each are this process's.
+    // This process holds both ends of each connection.
     let files = rlimit::increase_nofile_limit(40_000).expect("a limit");
     let count = 10_000.min((files as usize).saturating_sub(2000) / 2);
     assert!(count >= 500, "{files} open files are too few to try anything");
@@ -248,9 +246,9 @@ fn ten_thousand_silent_connections_keep_nobody_out() {
     serves_on(&server, &nodes);
 }
 
-/// There is room for so many clients. Peers find room all the same.
+/// Peers can still connect when the client limit has been reached.
 #[test]
-fn clients_do_not_keep_peers_out() {
+fn client_limit_does_not_apply_to_peers() {
     let (server, _) = start(Limits { clients_max: 2, ..Limits::default() });
     let greet = |hello: &[u8]| {
         let mut stream = connect(&server);
@@ -271,38 +269,38 @@ fn clients_do_not_keep_peers_out() {
     });
 }
 
-/// A server that has room for some five answers to [`HEARD`], of some 100 kB each: "what did you hear".
+/// Starts a server whose responses to [`HEARD`] are about 100 kB each, and whose buffers hold about five of them.
 fn talkative() -> (Server<Scribe>, Nodes, Arc<Remote<Scribe>>) {
     let limits = Limits { memory_max: 1 << 20, frame_max: 1 << 17, ..Limits::default() };
     let (server, nodes) = start(limits);
     let port = remote(&nodes);
     assert_eq!(ask(&*port, 1, Ask::Flood { to: n(1), count: 40_000 }), Ok(Answer::Done));
-    eventually("it hears itself", || match ask(&*port, 1, Ask::Heard) {
+    eventually("n1 receives its own messages", || match ask(&*port, 1, Ask::Heard) {
         Ok(Answer::Heard(numbers)) => numbers.len() == 40_000,
         _ => false,
     });
     (server, nodes, port)
 }
 
-/// It asks, and never reads what it is answered: it is cut off, and what it held is given back.
+/// A client that sends requests but never reads the responses is disconnected, and its buffers are released.
 #[test]
-fn a_client_that_never_reads_is_cut_off() {
+fn client_that_never_reads_is_disconnected() {
     let (server, nodes, _) = talkative();
     let before = server.refused(Reason::Overloaded);
     let mut stream = connect(&server);
     stream.write_all(&hello("orders", 1, CLIENT)).expect("it is sent");
     let heard = frame(PROTOCOL, REQUEST, &[1, HEARD]);
     eventually("it is cut off", || {
-        // What it is still sent when it was cut off is nobody's business.
+        // Writes may fail once the server has disconnected.
         let _ = stream.write_all(&heard);
         server.refused(Reason::Overloaded) > before
     });
     serves_on(&server, &nodes);
 }
 
-/// Nor does it cost another client its connection, which needs room just then.
+/// When another client needs buffer space, the server disconnects the client that does not read.
 #[test]
-fn who_reads_its_answers_is_not_cut_off_for_one_that_does_not() {
+fn client_that_never_reads_does_not_disconnect_other_clients() {
     let (server, _, port) = talkative();
     let before = server.refused(Reason::Overloaded);
     let mut deaf = connect(&server);
@@ -315,14 +313,14 @@ fn who_reads_its_answers_is_not_cut_off_for_one_that_does_not() {
     });
 }
 
-/// It would wait for its welcome in vain.
+/// Without an explicit refusal, the client would wait indefinitely for its welcome.
 #[test]
-fn who_comes_when_there_is_no_room_is_told_so() {
+fn new_client_is_refused_when_buffers_are_full() {
     let (server, _, port) = talkative();
     let here = server.port().expect("it starts");
     let waiting = || {
         let figure = server.traffic().into_iter().find(|it| it.0 == "net-waiting-bytes");
-        figure.expect("it counts").1 as usize
+        figure.expect("the metric exists").1 as usize
     };
     let greet = || {
         let mut stream = connect(&server);
@@ -334,10 +332,10 @@ fn who_comes_when_there_is_no_room_is_told_so() {
     while waiting() < 400_000 {
         deaf.write_all(&frame(PROTOCOL, REQUEST, &[1, HEARD])).expect("it is sent");
         assert_eq!(ask(&*port, 1, Ask::Append(0)), Ok(Answer::Done), "after that");
-        // Which is counted as written before the node does anything else.
+        // This round trip ensures that the previous response has been counted as written.
         assert!(ask(&*here, 1, Ask::Count).is_ok());
     }
-    // Clients have a half of all, and a part of a frame takes the rest of that.
+    // Clients may use half of the memory limit. A partial frame fills the rest of that half.
     let half = 1 << 19;
     let long = frame(PROTOCOL, REQUEST, &[0; 1 << 17]);
     slow.write_all(&long[..half - waiting()]).expect("it is sent");
@@ -345,9 +343,9 @@ fn who_comes_when_there_is_no_room_is_told_so() {
     check(&server, &hello("orders", 1, CLIENT), Reason::Overloaded, "too much waits here");
 }
 
-/// Clients that stop in the middle of long frames take no room for ever: they are cut off for whoever needs it.
+/// Clients that stall in the middle of a large frame are disconnected when another connection needs the memory.
 #[test]
-fn frames_that_are_never_finished_keep_nobody_out() {
+fn unfinished_frames_do_not_block_other_clients() {
     let limits = Limits { memory_max: 1 << 20, frame_max: 1 << 17, ..Limits::default() };
     let (server, nodes) = start(limits);
     let begin = |part: &[u8]| {
@@ -361,7 +359,7 @@ fn frames_that_are_never_finished_keep_nobody_out() {
         eventually("they are cut off", || server.refused(Reason::Overloaded) == count);
     };
     let long = frame(PROTOCOL, REQUEST, &[0; 1 << 17]);
-    // There is room for three such parts.
+    // The memory limit allows three such partial frames.
     let _greedy: Vec<_> = (0..6).map(|_| begin(&long[..1 << 16])).collect();
     cut_off(3);
     assert_eq!(ask(&*remote(&nodes), 1, Ask::Count), Ok(Answer::Count(0)));
@@ -372,10 +370,10 @@ fn frames_that_are_never_finished_keep_nobody_out() {
     assert_eq!(next_frame(&mut modest).expect("an answer").0, RESPONSE);
 }
 
-/// A peer takes its call, and never reads: what waits for it is bounded, the rest is dropped and counted,
-/// and neither the node nor another peer notices.
+/// A peer accepts the connection but never reads. Its send buffer stays bounded, further messages are dropped and
+/// counted, and the node and the other peer are unaffected.
 #[test]
-fn a_peer_that_never_reads_holds_up_nobody() {
+fn peer_that_never_reads_does_not_block_the_node() {
     let (doors, nodes) = doors(3);
     let mut doors = doors.into_iter();
     let [first, deaf, third] = [(); 3].map(|()| doors.next().expect("three"));
@@ -392,30 +390,31 @@ fn a_peer_that_never_reads_holds_up_nobody() {
         let (to_it, caller) = body.split_at(15);
         assert_eq!((kind, to_it), (HELLO, &b"\x06orders\x06scribe\x02"[..]));
         stream.write_all(&welcome()).expect("it is sent");
-        // The third node calls too: it is of no interest.
+        // Ignore connections from the third node.
         if caller[..2] == [0, 1] {
             break stream;
         }
     };
     eventually("all are connected", || first.peers().eq([n(2), n(3)]));
     let port = remote(&nodes);
-    let figure = |name| first.traffic().into_iter().find(|it| it.0 == name).expect("it counts").1;
+    let figure =
+        |name| first.traffic().into_iter().find(|it| it.0 == name).expect("the metric exists").1;
     while figure("net-unsent") == 0 {
         assert_eq!(ask(&*port, 1, Ask::Flood { to: n(2), count: 100_000 }), Ok(Answer::Done));
     }
-    assert!(figure("net-waiting-bytes") < 2 * link_max as u64, "what waits is bounded");
+    assert!(figure("net-waiting-bytes") < 2 * link_max as u64, "the send buffer is bounded");
     assert_eq!(ask(&*port, 1, Ask::Flood { to: n(3), count: 1000 }), Ok(Answer::Done));
     let numbers = Ok(Answer::Heard((0..1000).collect()));
-    eventually("the other hears all", || ask(&*port, 3, Ask::Heard) == numbers);
+    eventually("n3 receives all messages", || ask(&*port, 3, Ask::Heard) == numbers);
     drop(third);
 }
 
-/// The place of [`Ask::Heard`] among its like.
+/// The variant index of [`Ask::Heard`].
 const HEARD: u8 = 9;
 
-/// More requests than there may be are turned away, and nothing is done.
+/// Requests beyond `requests_max` are rejected without being executed.
 #[test]
-fn too_many_requests_are_turned_away() {
+fn requests_beyond_the_limit_are_rejected() {
     let (server, nodes) = start(Limits { requests_max: 3, ..Limits::default() });
     let port =
         Remote::<Scribe>::builder(orders(), nodes.iter().copied()).connect().expect("it starts");
@@ -431,9 +430,9 @@ fn too_many_requests_are_turned_away() {
     assert!((0..3).all(|_| next().1 == Err(NoAnswer::Lost)));
 }
 
-/// What clients wait for may wait for what peers have to say: for that there is room, whatever they ask.
+/// Client requests may depend on peer messages, so clients must never use up the memory that peers need.
 #[test]
-fn requests_under_way_leave_room_for_peers() {
+fn pending_requests_leave_memory_for_peer_messages() {
     let limits = Limits { memory_max: 1 << 14, frame_max: 1 << 10, ..Limits::default() };
     let (server, nodes) = start(limits);
     let mut second = connect(&server);
@@ -444,21 +443,21 @@ fn requests_under_way_leave_room_for_peers() {
     let mut outcome = None;
     eventually("there is no room for more", || {
         port.submit(n(1), Ask::Ignore, ReplyTo::new(basket.clone(), 1));
-        // When this has come to something, so has that, if it was turned away.
+        // Once this request completes, a rejection of the previous request has arrived too.
         let _ = ask(&*port, 1, Ask::Count);
         outcome = outcomes.try_recv().ok();
         outcome.is_some()
     });
-    // Almost a half of what may wait, if the node is slow to take it.
+    // Send almost half of the memory limit, all of which is buffered if the node is slow.
     let note = frame(PROTOCOL, MESSAGE, &[&[2][..], &[0xFF; 9], &[1]].concat());
     let count = (1 << 13) / note.len() - 1;
     second.write_all(&note.repeat(count)).expect("it is sent");
     let heard = ("heard", count as u64);
-    eventually("all is heard", || server.gauges().is_some_and(|it| it.contains(&heard)));
-    assert_eq!(outcome, Some((1, Err(NoAnswer::Unreachable))), "it was told so, and not cut off");
+    eventually("all messages arrive", || server.gauges().is_some_and(|it| it.contains(&heard)));
+    assert_eq!(outcome, Some((1, Err(NoAnswer::Unreachable))), "rejected without a disconnect");
 }
 
-/// Makes it ask for nothing that does harm, such as to panic: a client may.
+/// Restricts a request body to harmless commands. For example, a valid request can make `Scribe` panic.
 fn harmless(body: &mut [u8]) {
     if let [tag, ask, ..] = body {
         *tag %= 128;
@@ -469,10 +468,9 @@ fn harmless(body: &mut [u8]) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
-    /// Whatever is sent, before a greeting or after it, whole frames or not: nothing but that connection
-    /// ends.
+    /// Arbitrary bytes, framed or not, and before or after the handshake, affect only the connection that sent them.
     #[test]
-    fn any_bytes_are_survived(
+    fn server_survives_arbitrary_bytes(
         greeting in prop::sample::select(vec![vec![], hello("orders", 1, CLIENT), hello("orders", 1, &peer(3, 1))]),
         kind in 0u8..8,
         bodies in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 0..6),
@@ -490,7 +488,7 @@ proptest! {
         }
         bodies.iter().for_each(|body| bytes.extend(frame(PROTOCOL, kind, body)));
         bytes.extend(tail);
-        // It may have ended before all was sent.
+        // The server may close the connection before all bytes are sent.
         let _ = stream.write_all(&bytes);
         let _ = stream.shutdown(std::net::Shutdown::Write);
         while next_frame(&mut stream).is_some() {}

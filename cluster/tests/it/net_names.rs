@@ -1,4 +1,4 @@
-//! Nodes that are known by their hosts' names, wherever those are now.
+//! Tests nodes that are addressed by host name, including names whose addresses change.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
@@ -32,9 +32,9 @@ fn answers(port: &Remote<Scribe>, node: u32) -> bool {
     ask(port, node, Ask::Count) == Ok(Answer::Count(0))
 }
 
-/// By the system's own resolver.
+/// Uses the system resolver.
 #[test]
-fn a_node_listens_and_is_found_at_its_name() {
+fn node_listens_and_is_reachable_by_host_name() {
     let (doors, nodes) = doors(2);
     drop(doors);
     let nodes = nodes.iter().map(|(id, at)| (*id, address(&format!("localhost:{}", at.port()))));
@@ -49,7 +49,7 @@ fn a_node_listens_and_is_found_at_its_name() {
     eventually("both answer", || answers(&port, 1) && answers(&port, 2));
 }
 
-/// Where the host is that moves; nowhere at first.
+/// The current address of the moving host. Initially the name does not resolve.
 static HOST: Mutex<Option<SocketAddr>> = Mutex::new(None);
 
 fn moving(_: &str) -> io::Result<Vec<SocketAddr>> {
@@ -57,7 +57,7 @@ fn moving(_: &str) -> io::Result<Vec<SocketAddr>> {
 }
 
 #[test]
-fn a_host_that_moves_is_found_without_a_restart() {
+fn changed_host_address_is_found_without_a_restart() {
     let (mut doors, places) = doors(3);
     let nodes = [(n(1), places[0].1.into()), (n(2), address("n2.example:7001"))];
     let first = server(1, doors.remove(0), &nodes, moving);
@@ -66,7 +66,7 @@ fn a_host_that_moves_is_found_without_a_restart() {
     eventually(obstacle, || port.obstacle(n(2)).is_some_and(|it| it == obstacle));
     for door in doors {
         let at = door.local_addr().expect("it is bound");
-        *HOST.lock().expect("nobody panicked") = Some(at);
+        *HOST.lock().expect("no thread panicked") = Some(at);
         let second = server(2, door, &nodes, moving);
         eventually("its peer finds it", || first.peers().eq([n(2)]));
         eventually("a client finds it", || answers(&port, 2));
@@ -76,13 +76,13 @@ fn a_host_that_moves_is_found_without_a_restart() {
     }
 }
 
-/// Two addresses. Nobody listens at the first of them.
+/// Resolves a name to two addresses. Nothing listens on the first address.
 fn two(name: &str) -> io::Result<Vec<SocketAddr>> {
     let port: u16 = name.trim_start_matches("db:").parse().expect("a port");
     Ok(vec![(Ipv6Addr::LOCALHOST, port).into(), (Ipv4Addr::LOCALHOST, port).into()])
 }
 
-/// The same, in another order each time.
+/// Like `two`, but alternates the order of the addresses.
 fn two_in_turn(name: &str) -> io::Result<Vec<SocketAddr>> {
     static CALLS: AtomicUsize = AtomicUsize::new(0);
     let mut both = two(name)?;
@@ -94,7 +94,7 @@ fn named((id, at): &(NodeId, SocketAddr)) -> (NodeId, Address) {
     (*id, address(&format!("db:{}", at.port())))
 }
 
-/// And only when nobody listens at any of them has its process ended.
+/// A peer's process counts as exited only if all of its addresses refuse connections.
 #[test]
 fn all_addresses_of_a_name_are_tried() {
     let (mut doors, places) = doors(2);
@@ -104,12 +104,12 @@ fn all_addresses_of_a_name_are_tried() {
     eventually("they meet", || first.peers().count() + second.peers().count() == 2);
     assert_eq!(ended(&first), 0);
     second.shutdown();
-    eventually("it is told", || ended(&first) == 1);
+    eventually("the exit is reported", || ended(&first) == 1);
 }
 
-/// What is asked at first waits for the address that answers; and if none does, that is soon known.
+/// The first request waits until an address accepts the connection, and fails quickly if every address refuses.
 #[test]
-fn a_node_is_not_down_because_one_of_its_addresses_is() {
+fn node_is_reachable_if_any_of_its_addresses_works() {
     let (mut doors, places) = doors(2);
     let nodes: Vec<_> = places.iter().map(named).collect();
     let _server = server(1, doors.remove(0), &nodes, two);
@@ -123,14 +123,14 @@ static LOOKUPS: AtomicUsize = AtomicUsize::new(0);
 
 fn stuck(_: &str) -> io::Result<Vec<SocketAddr>> {
     LOOKUPS.fetch_add(1, Ordering::Relaxed);
-    // Nobody ever answers.
+    // The lookup never returns.
     loop {
         std::thread::park();
     }
 }
 
 #[test]
-fn a_name_that_takes_long_to_look_up_holds_up_nobody() {
+fn slow_name_lookup_does_not_block_other_connections() {
     let (mut doors, places) = doors(1);
     let nodes = [(n(1), places[0].1.into()), (n(2), address("n2.example:7001"))];
     let server = server(1, doors.remove(0), &nodes, stuck);
@@ -145,14 +145,14 @@ fn a_name_that_takes_long_to_look_up_holds_up_nobody() {
     let obstacle = port.obstacle(n(2)).expect("it is not reached");
     assert_eq!(obstacle, "at n2.example:7001: to look up the name takes too long");
     drop((port, server));
-    assert!(begun.elapsed() < LONG, "it was waited for");
-    assert!(LOOKUPS.load(Ordering::Relaxed) <= 2, "one of the node, and one of the client");
+    assert!(begun.elapsed() < LONG, "shutdown waited for the lookup");
+    assert!(LOOKUPS.load(Ordering::Relaxed) <= 2, "one lookup each by the node and the client");
 }
 
 #[test]
 fn a_node_whose_own_name_has_no_address_does_not_start() {
     let builder = Server::<Scribe>::builder(orders(), n(1), Config::default());
     let builder = builder.node(n(1), address("n1.example:7001")).resolver(|_| Ok(Vec::new()));
-    let refused = builder.start().expect_err("it is nowhere").to_string();
+    let refused = builder.start().expect_err("the name has no address").to_string();
     assert_eq!(refused, "cannot listen on n1.example:7001: no address has that name");
 }

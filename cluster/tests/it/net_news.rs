@@ -1,4 +1,4 @@
-//! What the operator of a server reads of its connections.
+//! Tests a server's log messages about connections.
 
 use std::io::Write;
 
@@ -6,12 +6,12 @@ use crate::net::servers;
 use crate::net_hostile::{CLIENT, connect, hello, next_frame};
 use crate::news::{listen, told};
 
-/// What servers tell of their connections.
+/// The log target for connection events.
 pub(crate) const NET: &str = "cluster::net";
 
-/// Who is refused comes back, several times a second if it is a peer: that would be all there is to read.
+/// A refused peer retries several times per second, which would flood the log if every refusal were a warning.
 #[test]
-fn who_is_refused_again_and_again_is_news_once() {
+fn repeated_refusal_is_logged_as_a_warning_only_once() {
     listen(NET);
     let (servers, _) = servers(1);
     let stranger = b"GET / HTTP/1.1\r\n\r\n".to_vec();
@@ -22,7 +22,7 @@ fn who_is_refused_again_and_again_is_news_once() {
         stream.write_all(said).expect("it is sent");
         next_frame(&mut stream).expect("a refusal");
         let own = stream.local_addr().expect("it is connected");
-        let line = told(&[&format!(" peer={own} ")]).expect("it is told");
+        let line = told(&[&format!(" peer={own} ")]).expect("it is logged");
         assert!(line.starts_with(level), "{line:?}, expected {level}");
     }
 }

@@ -1,4 +1,4 @@
-//! What a process around a server tells those who watch it.
+//! Tests the health endpoints, metrics and signal handling of a server process.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -19,13 +19,13 @@ pub(crate) fn lookout_of(server: &Server<Scribe>) -> HealthServer {
     HealthServer::start(anywhere, server, || "further 1\n".to_owned()).expect("it starts")
 }
 
-/// What is answered to `question`, if anything is.
+/// Sends `question` to the health server and returns the response, which may be empty.
 fn asked(lookout: &HealthServer, question: &[u8]) -> String {
     let mut stream = TcpStream::connect(lookout.addr()).expect("it listens");
     stream.set_read_timeout(Some(LONG)).expect("a deadline");
     stream.write_all(question).expect("it is sent");
     let mut answer = Vec::new();
-    // One that is cut off has been told all that it will be.
+    // Ignore a connection reset, and keep the bytes received before the reset.
     let _ = stream.read_to_end(&mut answer);
     String::from_utf8(answer).expect("text")
 }
@@ -35,7 +35,7 @@ pub(crate) fn get(lookout: &HealthServer, path: &str) -> String {
 }
 
 #[test]
-fn who_watches_is_told_how_the_node_is() {
+fn health_endpoints_report_the_node_state() {
     let (mut servers, _) = servers(3);
     let lookout = lookout_of(&servers[0]);
     eventually("it reaches a majority", || get(&lookout, "/ready").starts_with("HTTP/1.1 200 "));
@@ -53,15 +53,15 @@ fn who_watches_is_told_how_the_node_is() {
         assert!(metrics.contains(line), "{line:?} in {metrics}");
     }
     servers.truncate(1);
-    eventually("it reaches nobody", || get(&lookout, "/ready").starts_with("HTTP/1.1 503 "));
+    eventually("it reaches no peer", || get(&lookout, "/ready").starts_with("HTTP/1.1 503 "));
     assert!(get(&lookout, "/live").starts_with("HTTP/1.1 200 "));
     servers.clear();
     assert!(get(&lookout, "/live").starts_with("HTTP/1.1 503 "));
 }
 
-/// Whoever updates one node after the other waits for each to be ready. All of these are up, and reach each other.
+/// A rolling upgrade waits for each node to be ready. In this test, all nodes are up and connected.
 #[test]
-fn a_node_that_does_not_count_is_not_ready() {
+fn node_without_a_leader_or_with_a_replaced_disk_is_not_ready() {
     let (equal, follower) = (Config::default(), Some(Role::Follower));
     let cases = [
         (Config { role: follower, leader: Some(n(1)), ..equal.clone() }, true),
@@ -79,8 +79,8 @@ fn a_node_that_does_not_count_is_not_ready() {
     }
 }
 
-/// To read a long log takes a while. Whoever started the node again for it would have it begin anew. So does whoever
-/// gets no answer: probes wait for a second, if nobody has told them otherwise.
+/// Replaying a long log is slow, and a restart caused by a failed liveness probe would start the replay again. Probes
+/// must also be answered quickly, because their default timeout is one second.
 #[test]
 fn a_node_that_boots_is_alive_and_not_ready() {
     let (mut doors, nodes) = doors(1);
@@ -89,13 +89,13 @@ fn a_node_that_boots_is_alive_and_not_ready() {
     let builder = Server::<Scribe>::builder(orders(), n(1), Config::default());
     let builder = builder.nodes(nodes).listener(doors.remove(0));
     let builder = builder.directory_on(directory.path(), move || {
-        // Until the other end is dropped.
+        // Blocks until the sender is dropped.
         let _ = reads.recv();
         Ok((Disk::default(), Vec::new()))
     });
     let server = builder.start().expect("it starts");
     let lookout = lookout_of(&server);
-    // If this fails, it is dropped before the server, which would wait for it.
+    // If the test fails, drop the sender before the server, which would otherwise wait forever.
     let read = read;
     assert!(get(&lookout, "/live").starts_with("HTTP/1.1 200 "));
     assert!(get(&lookout, "/ready").starts_with("HTTP/1.1 503 "));
@@ -111,9 +111,9 @@ fn a_node_that_boots_is_alive_and_not_ready() {
     assert!(get(&lookout, "/live").starts_with("HTTP/1.1 200 "));
 }
 
-/// HAProxy asks by `OPTIONS`, and for `/` unless told otherwise; uptime monitors and `wget --spider` by `HEAD`.
+/// HAProxy sends `OPTIONS /` by default. Uptime monitors and `wget --spider` send `HEAD`.
 #[test]
-fn probes_may_ask_by_head_and_options() {
+fn probes_support_head_and_options_requests() {
     let (mut servers, _) = servers(3);
     let lookout = lookout_of(&servers[0]);
     let told = |question: &str| {
@@ -142,17 +142,17 @@ fn probes_may_ask_by_head_and_options() {
     check("503", "no\n");
 }
 
-/// It gives no answer that it was not asked for, and answers on.
+/// Invalid requests get an error or no response, and the health server keeps working.
 #[test]
-fn whatever_is_asked_it_answers_on() {
+fn health_server_survives_invalid_requests() {
     let (servers, _) = servers(1);
     let lookout = lookout_of(&servers[0]);
     assert!(get(&lookout, "/").starts_with("HTTP/1.1 404 "));
     assert!(asked(&lookout, b"POST /live HTTP/1.1\r\n\r\n").starts_with("HTTP/1.1 405 "));
     assert!(asked(&lookout, b"\r\n\r\n").starts_with("HTTP/1.1 405 "));
     assert!(asked(&lookout, &[0xC7, 0x5E]).starts_with("HTTP/1.1 405 "), "no HTTP at all");
-    assert_eq!(asked(&lookout, b"GET /live"), "", "half a question is waited for, for a while");
-    assert_eq!(asked(&lookout, &[b'x'; 9000]), "", "a question has an end");
+    assert_eq!(asked(&lookout, b"GET /live"), "", "an incomplete request times out");
+    assert_eq!(asked(&lookout, &[b'x'; 9000]), "", "the request size is limited");
     assert!(get(&lookout, "/live").starts_with("HTTP/1.1 200 "));
 }
 
@@ -202,7 +202,7 @@ fn probes_fail_while_the_disk_hangs() {
     eventually("it recovers", || get(&health, "/ready").starts_with("HTTP/1.1 200 "));
 }
 
-/// The node's own thread still responds, but no peer or client is served.
+/// The node's worker thread still responds, but no peer or client is served.
 #[test]
 fn probes_fail_while_the_connection_thread_hangs() {
     struct Unblock;
@@ -248,10 +248,10 @@ fn idle_clients_and_a_hung_scrape_do_not_block_probes() {
 }
 
 #[test]
-fn a_process_hears_that_it_is_to_stop() {
+fn sigterm_triggers_the_stop_signal() {
     let stop = Stop::listen().expect("it listens");
     signal_hook::low_level::raise(signal_hook::consts::SIGTERM).expect("it is sent");
     let waiting = std::thread::spawn(|| stop.wait());
-    eventually("it hears", || waiting.is_finished());
+    eventually("the signal is received", || waiting.is_finished());
     waiting.join().expect("no panic");
 }

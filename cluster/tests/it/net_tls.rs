@@ -1,4 +1,4 @@
-//! Certificates: who may speak at all, and as whom.
+//! Tests mutual TLS: the certificates that are accepted, and the identities that they prove.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -43,7 +43,8 @@ fn remote(nodes: &[(NodeId, SocketAddr)], tls: Tls) -> Arc<Remote<Scribe>> {
     Remote::builder(orders(), nodes.iter().copied()).tls(tls).connect().expect("it starts")
 }
 
-/// So many servers with certificates of their own names, and a client with one of any.
+/// Starts `count` servers with certificates for their node names, and a client with a certificate for an arbitrary
+/// name.
 pub(crate) fn servers(count: u32) -> (Authority, Vec<Server<Scribe>>, Arc<Remote<Scribe>>) {
     let authority = Authority::new();
     let (doors, nodes) = doors(count);
@@ -64,15 +65,15 @@ fn nodes_and_clients_with_certificates_reach_each_other() {
     eventually("both are connected", || servers.iter().all(|it| it.peers().count() == 1));
     assert_eq!(ask(&*port, 1, Ask::Flood { to: n(2), count: 5000 }), Ok(Answer::Done));
     let numbers = Ok(Answer::Heard((0..5000).collect()));
-    eventually("all are heard", || ask(&*port, 2, Ask::Heard) == numbers);
+    eventually("all messages arrive", || ask(&*port, 2, Ask::Heard) == numbers);
 }
 
-/// Each costs the server a signature, whoever sends it. Those who are known do not wait for all of them.
+/// Every TLS handshake costs the server a signature. Authenticated clients must not wait for all pending handshakes.
 #[test]
-fn greetings_of_many_strangers_hold_up_no_client() {
+fn handshake_flood_does_not_block_connected_clients() {
     rlimit::increase_nofile_limit(40_000).expect("a limit");
     let (authority, servers, port) = servers(1);
-    // What a client says first, as one says it that calls here.
+    // Capture a real ClientHello by letting a client connect to a local listener.
     let (doors, nodes) = doors(1);
     let _caller = remote(&nodes, authority.tls("ann"));
     let (mut called, _) = doors[0].accept().expect("it is called");
@@ -98,7 +99,7 @@ fn greetings_of_many_strangers_hold_up_no_client() {
     });
 }
 
-/// Holds up whoever brings it an answer until it is told to go on.
+/// A sink that blocks the delivering thread until the test releases it.
 struct Slow {
     go_on: Mutex<Receiver<()>>,
     outcomes: Sender<Outcome>,
@@ -106,34 +107,34 @@ struct Slow {
 
 impl Sink<Answer> for Slow {
     fn complete(self: Arc<Self>, _: u64, outcome: Outcome) {
-        let _ = self.go_on.lock().expect("nobody panics").recv();
+        let _ = self.go_on.lock().expect("no thread panics").recv();
         let _ = self.outcomes.send(outcome);
     }
 }
 
-/// It closes no connection on which something is still to be written: by the socket, or by what encrypts it.
+/// The server must not close a connection that still has buffered data, either in the socket or in the TLS layer.
 #[test]
-fn a_client_that_reads_slowly_gets_all_answers_of_a_server_that_retires() {
+fn slow_client_receives_all_responses_during_graceful_shutdown() {
     let (_authority, mut servers, port) = servers(1);
     let server = servers.remove(0);
     let numbers = 500_000;
     assert_eq!(ask(&*port, 1, Ask::Flood { to: n(1), count: numbers }), Ok(Answer::Done));
     let all =
         |heard: &Outcome| matches!(heard, Ok(Answer::Heard(it)) if it.len() as u64 == numbers);
-    eventually("all are heard", || all(&ask(&*port, 1, Ask::Heard)));
+    eventually("all messages arrive", || all(&ask(&*port, 1, Ask::Heard)));
     let ((release, go_on), (outcomes, outcome)) = (channel(), channel());
     let slow = Arc::new(Slow { go_on: Mutex::new(go_on), outcomes });
-    // More than sockets hold.
+    // The responses exceed the socket buffers.
     let asked = 20;
     for tag in 0..asked {
         port.submit(n(1), Ask::Heard, ReplyTo::new(slow.clone(), tag));
     }
     port.submit(n(1), Ask::Append(7), ReplyTo::new(slow, asked));
     let count = || server.ask(Ask::Count, LONG);
-    eventually("all are taken", || count() == Ok(Answer::Count(1)));
+    eventually("all requests are handled", || count() == Ok(Answer::Count(1)));
     let address = server.addr();
     let retires = std::thread::spawn(move || server.retire(LONG, |_| {}));
-    eventually("it takes leave", || TcpStream::connect(address).is_err());
+    eventually("the listener closes", || TcpStream::connect(address).is_err());
     drop(release);
     for _ in 0..asked {
         assert!(all(&outcome.recv_timeout(LONG).expect("an outcome")), "an answer is lost");
@@ -142,8 +143,8 @@ fn a_client_that_reads_slowly_gets_all_answers_of_a_server_that_retires() {
     retires.join().expect("it does not panic");
 }
 
-/// `client` with its certificate asks node 1, which has that of `host`: nobody serves it, and the one
-/// that found fault with the other's certificate says so.
+/// Connects `client` to a node 1 that has a certificate for `host`. Asserts that the request fails, and that the
+/// refusal is counted by the server if `at_server` is set, and by the client otherwise.
 #[track_caller]
 fn check_refused(authority: &Authority, host: &str, client: Tls, at_server: bool) {
     let name = format!("server-{host}");
@@ -159,7 +160,7 @@ fn check_refused(authority: &Authority, host: &str, client: Tls, at_server: bool
         };
         count(at_server) > 0
     });
-    // It serves on.
+    // The server still serves valid clients.
     authority.sign("good", "good", 4000);
     if host == "n1.orders" {
         let port = remote(&nodes, authority.tls("good"));
@@ -182,9 +183,9 @@ fn a_certificate_of_another_authority_is_refused() {
     check_refused(&authority, "n1.orders", eve, true);
 }
 
-/// Nor does a client trust whoever answers: it must be the node that was called.
+/// A client also verifies that the server is the node that the client meant to reach.
 #[test]
-fn a_node_must_show_a_certificate_of_its_own_name() {
+fn server_certificate_must_match_the_node_name() {
     let authority = Authority::new();
     authority.sign("ann", "ann", 4000);
     for host in ["n2.orders", "n1.others", "ann"] {
@@ -192,9 +193,9 @@ fn a_node_must_show_a_certificate_of_its_own_name() {
     }
 }
 
-/// A client's certificate does not make it a node.
+/// A client certificate does not authenticate a node.
 #[test]
-fn who_calls_as_a_node_must_show_that_nodes_certificate() {
+fn connecting_peer_must_present_its_node_certificate() {
     let authority = Authority::new();
     for (name, host) in [("n1", "n1.orders"), ("ann", "ann")] {
         authority.sign(name, host, 4000);
@@ -204,13 +205,13 @@ fn who_calls_as_a_node_must_show_that_nodes_certificate() {
     let first = server(doors.next().expect("two"), 1, &nodes, authority.tls("n1"));
     let second = server(doors.next().expect("two"), 2, &nodes, authority.tls("ann"));
     eventually("the impostor is refused", || first.refused(Reason::Certificate) > 0);
-    eventually("and is not called", || second.peers().count() == 0);
+    eventually("the impostor has no peers", || second.peers().count() == 0);
     assert_eq!(first.peers().count(), 0);
 }
 
-/// No certificate could be for its nodes, and nobody would ever connect.
+/// No certificate can be valid for the nodes of such a cluster, so every connection would fail.
 #[test]
-fn a_cluster_whose_name_is_a_number_has_no_tls() {
+fn numeric_cluster_name_is_rejected_with_tls() {
     let authority = Authority::new();
     authority.sign("ann", "ann", 4000);
     for name in ["2024", "0x1f"] {
@@ -220,16 +221,17 @@ fn a_cluster_whose_name_is_a_number_has_no_tls() {
         let server = server.nodes(nodes.iter().copied()).listener(doors.remove(0));
         let server = server.tls(authority.tls("ann")).start().map(drop);
         let remote = Remote::<Scribe>::builder(cluster(), nodes).tls(authority.tls("ann"));
-        let expected = format!("cluster is {name}, expected a name that is no number, for TLS");
+        let expected =
+            format!("cluster is {name}, expected a non-numeric name, which TLS requires");
         for refused in [server, remote.connect().map(drop)] {
-            assert_eq!(refused.expect_err("it is in vain").to_string(), expected);
+            assert_eq!(refused.expect_err("the name is invalid").to_string(), expected);
         }
     }
 }
 
-/// Without TLS at one end, nothing is understood at the other.
+/// A TLS server refuses a plaintext connection as a foreign protocol.
 #[test]
-fn who_speaks_no_tls_is_refused() {
+fn plaintext_connection_is_refused() {
     let authority = Authority::new();
     authority.sign("n1", "n1.orders", 4000);
     let (mut doors, nodes) = doors(1);
@@ -237,12 +239,12 @@ fn who_speaks_no_tls_is_refused() {
     let mut stream = TcpStream::connect(server.addr()).expect("it listens");
     stream.set_read_timeout(Some(LONG)).expect("a deadline");
     stream.write_all(b"GET / HTTP/1.1\r\n\r\n").expect("it is sent");
-    // What TLS says to that is its own business; then it ends.
+    // Ignore any TLS alert, and wait for the connection to close.
     let _ = stream.read_to_end(&mut Vec::new());
     assert_eq!(server.refused(Reason::Foreign), 1);
 }
 
-/// A certificate that has expired is replaced while the server runs, and so is a client's.
+/// The expired certificates of a running server and a running client are replaced on disk.
 #[test]
 fn new_certificates_need_no_restart() {
     let authority = Authority::new();
@@ -258,7 +260,7 @@ fn new_certificates_need_no_restart() {
     eventually("it is served", || ask(&*port, 1, Ask::Count) == Ok(Answer::Count(0)));
 }
 
-/// The metrics describe the certificate in use, whatever the files hold.
+/// The metrics describe the certificate in use, regardless of the current file contents.
 #[test]
 fn a_renewal_is_loaded_as_soon_as_its_files_are_usable() {
     let authority = Authority::new();
@@ -278,7 +280,7 @@ fn a_renewal_is_loaded_as_soon_as_its_files_are_usable() {
         }
     };
     check(2020, 0);
-    // The key becomes usable without a change of its length or modification time, as by `chmod`.
+    // The key becomes usable without a change in length or modification time, as it would after `chmod`.
     authority.sign("n1", "n1.orders", 4000);
     let path = authority.path("n1.key");
     let key = fs::read(&path).expect("a key");
@@ -321,9 +323,9 @@ fn files_that_were_saved_on_windows_work() {
     assert_eq!(ask(&*remote(&nodes, authority.tls("n1")), 1, Ask::Count), Ok(Answer::Count(0)));
 }
 
-/// Else all connections would fail at once one day, and nobody would have been told.
+/// Otherwise all connections would fail without warning on the expiry date.
 #[test]
-fn a_certificate_that_expires_soon_is_news() {
+fn certificate_that_expires_soon_logs_a_warning() {
     news::listen(NET);
     let authority = Authority::new();
     let now = SystemTime::UNIX_EPOCH.elapsed().expect("a clock");
@@ -338,7 +340,7 @@ fn a_certificate_that_expires_soon_is_news() {
     }
 }
 
-/// What everybody could read, and everybody could speak to, is not listened on by accident.
+/// An unencrypted, unauthenticated server must not listen on a public address by accident.
 #[test]
 fn a_plain_server_listens_on_loopback_only() {
     let start = |change: fn(Builder<Scribe>) -> Builder<Scribe>| {
@@ -349,5 +351,5 @@ fn a_plain_server_listens_on_loopback_only() {
     };
     let refused = start(|builder| builder);
     assert!(matches!(refused, Err(StartError::Invalid(invalid)) if invalid.field == "listen"));
-    start(Builder::insecurely).expect("it was told to").shutdown();
+    start(Builder::insecurely).expect("explicitly allowed").shutdown();
 }

@@ -1,4 +1,4 @@
-//! What a client is told of a request that a node does not answer.
+//! Tests the errors that a client receives for unanswered requests.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster::call::Caller;
 use cluster::net::{ClusterId, Limits, PROTOCOL, Reason, Remote};
-use cluster::{NoAnswer, Port, ReplyTo, Sink};
+use cluster::{NoAnswer, NoAnswerKind, Port, ReplyTo, Sink};
 
 use crate::net::{Basket, LONG, Outcome, doors, orders};
 use crate::net_hostile::{
@@ -15,7 +15,7 @@ use crate::net_hostile::{
 };
 use crate::scribe::{Answer, Ask, Scribe, eventually, n};
 
-/// Asks again when it is told what a request has come to, and passes both outcomes on.
+/// A sink that submits a second request from its completion callback, and forwards both outcomes.
 struct Again {
     port: Arc<Remote<Scribe>>,
     basket: Arc<Basket>,
@@ -28,12 +28,12 @@ impl Sink<Answer> for Again {
     }
 }
 
-/// A node takes a request, and its connection ends, by these last bytes: what the client is told of the request.
-/// A client that is told so may ask the same node there and then.
+/// A mock node receives a request, sends `last` and closes the connection. Asserts that the request fails with
+/// `expected`, and that the completion callback can submit another request to the same node.
 #[track_caller]
-fn check_unanswered(last: &[u8], expected: NoAnswer) {
+fn check_unanswered(last: &[u8], expected: NoAnswerKind) {
     let (doors, nodes) = doors(1);
-    // Long enough that the next connection is not being made yet.
+    // Use a long backoff, so that the client does not reconnect during the test.
     let limits = Limits { rest_min: LONG, rest_max: LONG, ..Limits::default() };
     let port = Remote::<Scribe>::builder(orders(), nodes.iter().copied()).limits(limits);
     let port = port.connect().expect("it starts");
@@ -43,28 +43,29 @@ fn check_unanswered(last: &[u8], expected: NoAnswer) {
     let (mut stream, _) = doors[0].accept().expect("it is called");
     assert_eq!(next_frame(&mut stream).map(|it| it.0), Some(HELLO));
     stream.write_all(&welcome()).expect("it is sent");
-    assert_eq!(next_frame(&mut stream), Some((REQUEST, vec![1, 1])), "number 1: how many");
+    assert_eq!(next_frame(&mut stream), Some((REQUEST, vec![1, 1])), "request 1: `Count`");
     stream.write_all(last).expect("it is sent");
     drop(stream);
     let mut told: Vec<_> =
         (0..2).map(|_| outcomes.recv_timeout(LONG).expect("an outcome")).collect();
     told.sort_unstable_by_key(|(tag, _)| *tag);
-    assert_eq!(told, [(1, Err(expected)), (2, Err(NoAnswer::Unreachable))]);
+    let kinds = told.into_iter().map(|(tag, outcome)| (tag, outcome.map_err(NoAnswer::kind)));
+    assert_eq!(Vec::from_iter(kinds), [(1, Err(expected)), (2, Err(NoAnswerKind::Unreachable))]);
 }
 
 #[test]
-fn a_request_is_lost_with_the_connection_that_took_it() {
-    check_unanswered(&[], NoAnswer::Lost);
+fn pending_request_is_lost_when_the_connection_closes() {
+    check_unanswered(&[], NoAnswerKind::Lost);
 }
 
 #[test]
-fn a_request_that_a_node_left_when_it_retired_was_never_taken() {
-    check_unanswered(&frame(PROTOCOL, FAREWELL, &[]), NoAnswer::Unreachable);
+fn pending_request_is_unreachable_after_a_farewell() {
+    check_unanswered(&frame(PROTOCOL, FAREWELL, &[]), NoAnswerKind::Unreachable);
 }
 
-/// From then on it is known that the node may not be reached, and another attempt may take seconds.
+/// After a failed attempt the node is known to be unreachable, and another attempt may take seconds.
 #[test]
-fn a_request_waits_for_the_first_attempt_to_connect_and_for_no_other() {
+fn request_waits_only_for_the_first_connection_attempt() {
     let (doors, nodes) = doors(1);
     let limits = Limits { greeting_timeout: Duration::from_secs(600), ..Limits::default() };
     let port = Remote::<Scribe>::builder(orders(), nodes.iter().copied()).limits(limits);
@@ -87,9 +88,9 @@ fn a_request_waits_for_the_first_attempt_to_connect_and_for_no_other() {
     });
 }
 
-/// It answers what it took, says farewell, and is heard although the client goes on asking.
+/// The server answers the accepted requests and sends a farewell, which arrives even though the client keeps sending.
 #[test]
-fn a_server_that_retires_tells_its_clients() {
+fn graceful_shutdown_sends_a_farewell_to_clients() {
     let (server, _) = start(Limits::default());
     let mut stream = connect(&server);
     stream.write_all(&hello("orders", 1, CLIENT)).expect("it is sent");
@@ -107,9 +108,9 @@ fn a_server_that_retires_tells_its_clients() {
     asks.join().expect("it does not panic");
 }
 
-/// A client that gets no answer learns what is in the way to each node.
+/// The error of a failed call includes the connection error for the node.
 #[test]
-fn a_client_learns_why_nobody_answers() {
+fn call_error_includes_the_connection_error() {
     let (_server, nodes) = start(Limits::default());
     let (here, gone) = (nodes[0].1, nodes[1].1);
     let others = ClusterId::new("others").expect("a name");

@@ -1,4 +1,4 @@
-//! Links: order, loss, duplicates, cuts.
+//! Tests simulated links: ordering, loss, duplication and cuts.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use cluster::{Cluster, Fault, LinkFault, Timestamp};
 
 use crate::scribe::{Ask, Config, Scribe, configured, done, n, numbers, pass, sim};
 
-/// Floods `to` from `from` with `count` notes, and returns the numbers that `to` heard of them.
+/// Sends `count` numbered messages from `from` to `to`, and returns the numbers that arrived.
 #[track_caller]
 fn flood(sim: &mut Sim<Scribe>, from: u32, to: u32, count: u64) -> Vec<u64> {
     let before = numbers(sim, to).len();
@@ -17,7 +17,7 @@ fn flood(sim: &mut Sim<Scribe>, from: u32, to: u32, count: u64) -> Vec<u64> {
 }
 
 fn links(sim: &mut Sim<Scribe>, links: LinkFault) {
-    sim.inject(&Fault::Links(links)).expect("taken");
+    sim.inject(&Fault::Links(links)).expect("supported");
 }
 
 const NONE: [u64; 0] = [];
@@ -27,10 +27,10 @@ fn all(count: u64) -> Vec<u64> {
 }
 
 #[test]
-fn links_keep_their_order_while_nothing_is_wrong() {
+fn links_preserve_order_without_faults() {
     for seed in 0..100 {
         let mut sim = sim(2, seed);
-        // Two floods one after the other, the second while the first is under way.
+        // The second flood starts while the first is still in flight.
         sim.submit(n(1), Ask::Flood { to: n(2), count: 50 });
         sim.submit(n(1), Ask::Flood { to: n(2), count: 50 });
         pass(&mut sim, 10);
@@ -88,7 +88,7 @@ fn lost_messages_are_counted() {
 }
 
 #[test]
-fn doubled_messages_arrive_twice_and_no_more() {
+fn duplicated_messages_arrive_at_most_twice() {
     for (duplicate_ppm, range) in [(1_000_000, 2_000..=2_000), (100_000, 1_050..=1_150)] {
         let mut sim = sim(2, 1);
         links(&mut sim, LinkFault { duplicate_ppm, ..LinkFault::default() });
@@ -102,40 +102,41 @@ fn doubled_messages_arrive_twice_and_no_more() {
 }
 
 #[test]
-fn cuts_add_up_until_healed() {
+fn cuts_accumulate_until_healed() {
     let mut sim = sim(3, 1);
-    sim.inject(&Fault::Cut { from: vec![n(1)], to: vec![n(2)] }).expect("taken");
+    sim.inject(&Fault::Cut { from: vec![n(1)], to: vec![n(2)] }).expect("supported");
     assert_eq!(flood(&mut sim, 1, 2, 3), NONE);
     assert_eq!(flood(&mut sim, 2, 1, 3), all(3), "one way only");
     assert_eq!(flood(&mut sim, 1, 3, 3), all(3));
-    sim.inject(&Fault::Partition { groups: vec![vec![n(1), n(2)], vec![n(3)]] }).expect("taken");
+    sim.inject(&Fault::Partition { groups: vec![vec![n(1), n(2)], vec![n(3)]] })
+        .expect("supported");
     for (from, to) in [(1, 3), (3, 1), (2, 3), (3, 2), (1, 2)] {
         assert_eq!(flood(&mut sim, from, to, 3), NONE, "{from} to {to}");
     }
     assert_eq!(flood(&mut sim, 2, 1, 3), all(3), "within a side");
-    sim.inject(&Fault::Heal).expect("taken");
+    sim.inject(&Fault::Heal).expect("supported");
     for (from, to) in [(1, 3), (3, 1), (2, 3), (3, 2), (1, 2), (2, 1)] {
         assert_eq!(flood(&mut sim, from, to, 3), all(3), "{from} to {to}");
     }
 }
 
 #[test]
-fn what_is_under_way_when_a_link_is_cut_arrives() {
+fn in_flight_messages_arrive_after_a_link_is_cut() {
     let options = Options { client_latency: Duration::ZERO..=Duration::ZERO, ..Options::seeded(1) };
     let mut sim = configured(2, Config::default(), options);
     done(&mut sim, 1, Ask::Flood { to: n(2), count: 3 });
     assert!(numbers(&sim, 2).is_empty());
-    sim.inject(&Fault::Cut { from: vec![n(1)], to: vec![n(2)] }).expect("taken");
+    sim.inject(&Fault::Cut { from: vec![n(1)], to: vec![n(2)] }).expect("supported");
     pass(&mut sim, 10);
     assert_eq!(numbers(&sim, 2), all(3));
 }
 
-/// A node speaks with itself over no link.
+/// Messages from a node to itself do not use a link.
 #[test]
-fn nothing_comes_between_a_node_and_itself() {
+fn link_faults_do_not_affect_messages_to_self() {
     let mut sim = sim(2, 1);
     let everyone = vec![n(1), n(2)];
-    sim.inject(&Fault::Cut { from: everyone.clone(), to: everyone }).expect("taken");
+    sim.inject(&Fault::Cut { from: everyone.clone(), to: everyone }).expect("supported");
     let worst = LinkFault {
         loss_ppm: 1_000_000,
         duplicate_ppm: 1_000_000,
@@ -148,7 +149,7 @@ fn nothing_comes_between_a_node_and_itself() {
 }
 
 #[test]
-fn mail_to_a_stranger_is_dropped() {
+fn message_to_a_non_member_is_dropped() {
     let mut sim = sim(1, 1);
     done(&mut sim, 1, Ask::Flood { to: n(9), count: 3 });
     pass(&mut sim, 10);
@@ -156,7 +157,7 @@ fn mail_to_a_stranger_is_dropped() {
 }
 
 #[test]
-fn a_fault_that_makes_no_sense_is_refused_and_changes_nothing() {
+fn invalid_fault_is_rejected_without_effect() {
     let node = n(9);
     let stranger = "it names a node that the cluster does not have";
     let faults = [
@@ -176,7 +177,7 @@ fn a_fault_that_makes_no_sense_is_refused_and_changes_nothing() {
     for (fault, reason) in faults {
         let mut sim = sim(2, 1);
         let before = sim.digest();
-        let refusal = sim.inject(&fault).expect_err("it makes no sense");
+        let refusal = sim.inject(&fault).expect_err("an invalid fault");
         assert_eq!(refusal.reason, reason, "{fault:?}");
         assert!(refusal.to_string().contains(&format!("{fault:?}")), "{refusal}");
         assert_eq!(sim.digest(), before);
@@ -185,16 +186,16 @@ fn a_fault_that_makes_no_sense_is_refused_and_changes_nothing() {
     }
 }
 
-/// Where they are told of ends at all, and the network lets it through.
+/// Notifications require `tells_ends` and a working link.
 #[test]
-fn nodes_are_told_of_each_others_ends() {
+fn nodes_are_notified_when_a_peer_crashes() {
     for (tells_ends, heard) in [(false, [0, 0]), (true, [1, 0])] {
         let options = Options { tells_ends, ..Options::seeded(1) };
         let mut sim = configured(3, Config::default(), options);
-        sim.inject(&Fault::Cut { from: vec![n(1)], to: vec![n(3)] }).expect("taken");
-        sim.inject(&Fault::Crash { node: n(1) }).expect("taken");
-        // It is down already.
-        sim.inject(&Fault::Crash { node: n(1) }).expect("taken");
+        sim.inject(&Fault::Cut { from: vec![n(1)], to: vec![n(3)] }).expect("supported");
+        sim.inject(&Fault::Crash { node: n(1) }).expect("supported");
+        // Crashing a node that is already down sends no second notification.
+        sim.inject(&Fault::Crash { node: n(1) }).expect("supported");
         pass(&mut sim, 10);
         let told = [2, 3].map(|node| sim.node(n(node)).expect("it is up").ended.len());
         assert_eq!(told, heard);

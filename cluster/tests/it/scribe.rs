@@ -1,4 +1,5 @@
-//! The node of these tests: it writes down what it is given and what it hears.
+//! `Scribe`, the scripted node of these tests. It persists the values that clients submit and records the messages that
+//! it receives.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -17,69 +18,69 @@ pub(crate) struct Scribe {
     members: Members,
     pub(crate) born: Now,
     pub(crate) seed: u64,
-    /// All that is on its disk, as far as it knows.
+    /// All records that the node recovered at boot or has written since.
     pub(crate) written: Vec<u64>,
     pub(crate) heard: Vec<(NodeId, Note)>,
-    /// Of whose ends it was told.
+    /// The peers whose exit was reported to the node.
     pub(crate) ended: Vec<NodeId>,
     pub(crate) durable: PersistCount,
     pub(crate) flushes: u64,
     pub(crate) inputs: u64,
     pub(crate) due: Option<Timestamp>,
-    /// For each ring: when it had been due, and when it came, on its own clock.
+    /// The deadline and the actual firing time of each timer, on the node's clock.
     pub(crate) rings: Vec<(Timestamp, Timestamp)>,
     rings_left: u32,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Config {
-    /// Acknowledges before its record is durable: the bug that gates are there to prevent.
+    /// Whether the node responds before its record is durable, which is the bug that gating prevents.
     pub(crate) eager: bool,
-    /// Who takes [`Ask::Lead`]; the others send there.
+    /// The node that accepts [`Ask::Lead`]. The other nodes redirect to this node.
     pub(crate) leader: Option<NodeId>,
-    /// Each node takes another for the leader.
+    /// Whether each node redirects to another node, which creates a redirect loop.
     pub(crate) confused: bool,
-    /// The part that it plays; none is one of equals.
+    /// The role that the node reports. `None` means `Role::Replica`.
     pub(crate) role: Option<Role>,
-    /// Its cluster knows it by another disk.
+    /// Whether the node reports that its disk was replaced.
     pub(crate) replaced: bool,
-    /// Each node holds a clone as long as it, or its host, lives.
+    /// A reference count for detecting leaks. Each live node and host holds a clone.
     pub(crate) witness: Arc<()>,
-    /// A record that boot refuses.
+    /// A record value that makes the boot fail.
     pub(crate) poison: Option<u64>,
-    /// For how long it computes on each message.
+    /// The time for which the node busy-waits on each message.
     pub(crate) work: Duration,
-    /// Not a configuration.
+    /// Whether `validate` rejects this configuration.
     pub(crate) invalid: bool,
 }
 
 #[derive(Clone, Debug, Hash, Serialize, Deserialize)]
 pub(crate) enum Ask {
-    /// Write it, tell the others at once and again when it is durable, and answer then.
+    /// Persists the value and sends `Soon` to all peers. Once the value is durable, sends `Safe` and responds.
     Append(u64),
-    /// How many records there are.
+    /// Returns the number of records.
     Count,
-    /// Never answered.
+    /// Never gets a response.
     Ignore,
-    /// Answered twice.
+    /// Gets two responses.
     Twice,
-    /// Send `count` numbered notes to `to`.
+    /// Sends `count` numbered messages to `to`.
     Flood {
         to: NodeId,
         count: u64,
     },
-    /// Ring after so long; none for the latest time there is.
+    /// Sets the timer to fire after the given delay. `None` sets the deadline to `Timestamp::MAX`.
     RingIn(Option<Duration>),
-    /// Ring so often, each time as soon as may be.
+    /// Fires the timer the given number of times, each time as soon as possible.
     RingAtOnce(u32),
-    /// What is older than the record that was so many since the boot may go.
+    /// Forgets the records older than the given record number, counted from boot.
     Forget(u64),
-    /// Only for the leader.
+    /// Succeeds on the leader, and returns a redirect on other nodes.
     Lead,
-    /// The numbers heard so far, in order.
+    /// Returns the numbers received so far, in order.
     Heard,
     Panic,
-    /// How many bytes these are.
+    /// Returns the length of the payload.
     Weigh(Vec<u8>),
 }
 
@@ -93,9 +94,9 @@ pub(crate) enum Answer {
 
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Note {
-    /// It will be durable.
+    /// The value has been written but may not be durable yet.
     Soon(u64),
-    /// It is durable.
+    /// The value is durable.
     Safe(u64),
     Numbered(u64),
 }
@@ -106,12 +107,12 @@ pub(crate) enum News {
         records: usize,
     },
     Wrote(u64),
-    /// A numbered note has come.
+    /// A numbered message has arrived.
     Heard(u64),
 }
 
 impl Scribe {
-    /// The numbers it has heard, in order.
+    /// Returns the numbers received so far, in order.
     pub(crate) fn numbers(&self) -> Vec<u64> {
         let number = |note: &Note| match note {
             Note::Numbered(number) => Some(*number),
@@ -296,13 +297,13 @@ pub(crate) fn configured(nodes: usize, config: Config, options: Options) -> Sim<
     Sim::new(config, members(nodes), options).expect("a valid configuration")
 }
 
-/// Lets `millis` milliseconds pass, and returns what was completed.
+/// Advances the simulation by `millis` milliseconds, and returns the completions.
 pub(crate) fn pass(sim: &mut Sim<Scribe>, millis: u64) -> Vec<Completion<Answer>> {
     let until = sim.now() + Duration::from_millis(millis);
     std::iter::from_fn(|| sim.poll(until)).collect()
 }
 
-/// Asks `node`, and lets time pass until the answer is there.
+/// Submits `ask` to `node`, runs the simulation until the response arrives, and asserts that the response is `Done`.
 #[track_caller]
 pub(crate) fn done(sim: &mut Sim<Scribe>, node: u32, ask: Ask) {
     let id = sim.submit(n(node), ask);
@@ -310,7 +311,7 @@ pub(crate) fn done(sim: &mut Sim<Scribe>, node: u32, ask: Ask) {
     assert_eq!((completion.request, completion.outcome), (id, Ok(Answer::Done)));
 }
 
-/// The numbers that `node` has heard, in order.
+/// Returns the numbers that `node` has received, in order.
 pub(crate) fn numbers(sim: &Sim<Scribe>, node: u32) -> Vec<u64> {
     sim.node(n(node)).expect("it is up").numbers()
 }
@@ -320,7 +321,7 @@ pub(crate) fn numbers(sim: &Sim<Scribe>, node: u32) -> Vec<u64> {
 pub(crate) fn eventually(what: impl Debug, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(20);
     while !condition() {
-        assert!(Instant::now() < deadline, "never: {what:?}");
+        assert!(Instant::now() < deadline, "timed out waiting until: {what:?}");
         std::thread::yield_now();
     }
 }

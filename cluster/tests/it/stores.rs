@@ -1,5 +1,4 @@
-//! The suite for stores passes a store that keeps its promises, and catches each of these that does
-//! not.
+//! Tests that the store conformance suite accepts a correct store and detects each of a set of planted bugs.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -8,25 +7,25 @@ use cluster::PersistCount;
 use cluster::store::conformance::{self, Broken, Checked, Promise, Subject};
 use cluster::store::{OpenError, Opened, Store, StoreError};
 
-/// What is wrong with a store.
+/// A bug planted in the mock store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Bug {
     None,
-    /// A sync is done only with the next one.
+    /// A sync takes effect only at the next sync.
     AcksBeforeSync,
     LosesAll,
     LosesLastOfABatch,
     LosesLargeRecords,
-    /// What was not synced when the process died is there but for the first record.
+    /// A crash loses the first unsynced record but keeps the later records.
     TearsHoles,
     Duplicates,
     ReversesBatches,
     Garbles,
-    /// What was never written reads as a record.
+    /// Opening returns a record that was never appended.
     Invents,
     ForgetsOneTooMany,
     ForgetsAll,
-    /// Counts what there was at the opening twice.
+    /// `forget` counts the records that existed at opening twice.
     CountsTwice,
     ForgetsUnasked,
     RetriesAfterFailure,
@@ -37,20 +36,20 @@ enum Bug {
 
 type Record = Vec<u8>;
 
-/// What is on a disk of memory.
+/// The contents of an in-memory disk.
 #[derive(Default)]
 struct Platter {
     records: Vec<Record>,
-    /// How many older ones were dropped.
+    /// The number of old records that were discarded.
     dropped: usize,
-    /// What a store called durable and has not written yet.
+    /// Records that the store has reported as durable but has not written yet.
     late: Vec<Record>,
     fails: bool,
-    /// How many records there were at each opening.
+    /// The total number of records each time the store was opened.
     openings: Vec<usize>,
 }
 
-/// A store on it.
+/// A mock store on a `Platter`.
 struct Shelf {
     bug: Bug,
     platter: Arc<Mutex<Platter>>,
@@ -59,12 +58,12 @@ struct Shelf {
 }
 
 fn failed() -> StoreError {
-    StoreError::Failed { because: "it was to fail".to_owned() }
+    StoreError::Failed { because: "injected failure".to_owned() }
 }
 
 impl Shelf {
     fn platter(&self) -> MutexGuard<'_, Platter> {
-        self.platter.lock().expect("nobody panics while it is locked")
+        self.platter.lock().expect("the lock is not poisoned")
     }
 
     fn sound(&self) -> Result<(), StoreError> {
@@ -140,11 +139,11 @@ impl Drop for Shelf {
     }
 }
 
-/// Shelves of one make.
+/// A conformance subject whose stores all have the same bug.
 struct Shelves {
     bug: Bug,
     platters: HashMap<u32, Arc<Mutex<Platter>>>,
-    /// Whether they can be made to fail.
+    /// Whether sync failures can be injected.
     fail: bool,
 }
 
@@ -154,7 +153,7 @@ impl Subject for Shelves {
 
     fn open(&mut self, place: u32) -> Opened<Shelf, Record> {
         let shared = Arc::clone(self.platters.entry(place).or_default());
-        let mut platter = shared.lock().expect("nobody panics while it is locked");
+        let mut platter = shared.lock().expect("the lock is not poisoned");
         if self.bug == Bug::OpensOnce && !platter.openings.is_empty() {
             return Err(OpenError::Failed { because: "it was open before".to_owned() });
         }
@@ -175,7 +174,7 @@ impl Subject for Shelves {
 
     fn fail_next_sync(&mut self, place: u32) -> bool {
         if let Some(platter) = self.platters.get(&place) {
-            platter.lock().expect("nobody panics while it is locked").fails = self.fail;
+            platter.lock().expect("the lock is not poisoned").fails = self.fail;
         }
         self.fail
     }
@@ -186,12 +185,12 @@ fn run(bug: Bug, fail: bool) -> Result<Checked, Broken> {
 }
 
 #[test]
-fn a_store_that_keeps_its_promises_passes() {
+fn correct_store_passes_the_conformance_suite() {
     let checked = run(Bug::None, true).expect("it is sound");
     assert!(checked.records > 1_000 && checked.openings > 100, "{checked:?}");
     assert_eq!(checked.failures, 4);
-    // What cannot be arranged is not looked at, and that is told.
-    let checked = run(Bug::RetriesAfterFailure, false).expect("nobody looks");
+    // Without failure injection, the poison guarantee is not tested, and `failures` is zero.
+    let checked = run(Bug::RetriesAfterFailure, false).expect("the bug is not exercised");
     assert_eq!(checked.failures, 0);
 }
 
@@ -202,7 +201,7 @@ fn check(bug: Bug, promise: Promise) {
 }
 
 #[test]
-fn each_bug_is_caught_by_the_promise_that_it_breaks() {
+fn each_bug_is_reported_as_the_guarantee_that_it_violates() {
     check(Bug::AcksBeforeSync, Promise::Durability);
     check(Bug::LosesAll, Promise::Durability);
     check(Bug::LosesLastOfABatch, Promise::Durability);
@@ -240,11 +239,11 @@ mod files {
         Journal::open(path).expect("it opens").0
     }
 
-    /// Waits until `journal` has failed, and returns why it refuses to sync.
+    /// Waits until `journal` has failed, and returns the error message of a sync.
     fn failure(mut journal: Journal<Vec<u8>>) -> String {
         let deadline = Instant::now() + LONG;
         while journal.check().is_ok() {
-            assert!(Instant::now() < deadline, "it notices nothing");
+            assert!(Instant::now() < deadline, "the change was not detected");
             std::thread::sleep(std::time::Duration::from_millis(5));
         }
         journal.sync().expect_err("it has failed").to_string()
@@ -277,7 +276,7 @@ mod files {
     }
 
     #[test]
-    fn a_journal_watches_its_new_segments_and_not_those_that_it_has_dropped() {
+    fn journal_watches_new_segments_and_ignores_compacted_segments() {
         let directory = tempfile::tempdir().expect("a directory");
         let (mut journal, mut count) = (open(directory.path()), 0);
         while directory.path().join(SEGMENT).exists() {
@@ -293,7 +292,7 @@ mod files {
     }
 
     #[test]
-    fn new_and_inherited_journals_are_for_their_owner_alone() {
+    fn new_and_existing_journals_get_owner_only_permissions() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("journal");
         for _ in 0..2 {

@@ -1,4 +1,4 @@
-//! Threads: requests and their answers.
+//! Tests requests and responses in the threaded runtime.
 
 use std::time::{Duration, Instant};
 
@@ -8,9 +8,9 @@ use cluster::{Cluster, Fault, NoAnswer, NodeState, Role};
 
 use crate::scribe::{Answer, Ask, Config, News, Scribe, eventually, members, n};
 
-/// Longer than anything takes here.
+/// A timeout that should never expire in these tests.
 pub(crate) const LONG: Duration = Duration::from_secs(20);
-/// Long enough for a wait that is to end in vain.
+/// A timeout for waits that are expected to expire.
 const SHORT: Duration = Duration::from_millis(50);
 
 pub(crate) fn start(nodes: usize, config: Config) -> Threads<Scribe> {
@@ -18,7 +18,7 @@ pub(crate) fn start(nodes: usize, config: Config) -> Threads<Scribe> {
 }
 
 pub(crate) fn inject(cluster: &mut Threads<Scribe>, fault: Fault) {
-    cluster.inject(&fault).expect("taken");
+    cluster.inject(&fault).expect("supported");
 }
 
 pub(crate) fn gauge(cluster: &Threads<Scribe>, node: u32, name: &str) -> u64 {
@@ -50,17 +50,20 @@ fn requests_are_answered() {
 }
 
 #[test]
-fn poll_waits_until_then_and_no_longer() {
+fn poll_returns_at_its_deadline() {
     let mut cluster = start(1, Config::default());
     let until = cluster.now() + SHORT;
     assert!(cluster.poll(until).is_none());
     assert!(cluster.now() >= until);
-    assert!(cluster.poll(cluster::Timestamp::ZERO).is_none(), "at once, for what has passed");
+    assert!(
+        cluster.poll(cluster::Timestamp::ZERO).is_none(),
+        "a past deadline returns immediately"
+    );
     cluster.shutdown();
 }
 
 #[test]
-fn only_the_first_answer_counts() {
+fn second_response_to_a_request_is_ignored() {
     let mut cluster = start(1, Config::default());
     let client = cluster.caller();
     assert_eq!(client.call(n(1), Ask::Twice, LONG).wait(), Ok(Answer::Done));
@@ -71,14 +74,14 @@ fn only_the_first_answer_counts() {
     cluster.shutdown();
 }
 
-/// What waits in the inbox is one batch and one flush, up to the most that a batch may hold.
+/// All inputs in the inbox form a single batch with a single flush, up to `batch_max`.
 #[test]
 fn a_batch_is_flushed_once() {
     for (batch_max, flushes) in [(1024, 1..=10), (1, 100..=110)] {
         let options = Options { batch_max, ..Options::default() };
         let mut cluster =
             Threads::<Scribe>::start(Config::default(), members(2), options).expect("valid");
-        // n1 is stopped, but not its inbox: what is held is handed over in one turn.
+        // A paused node still accepts mail. The held inputs are delivered in a single batch on resume.
         if batch_max > 1 {
             inject(&mut cluster, Fault::Pause { node: n(1) });
         }
@@ -94,7 +97,7 @@ fn a_batch_is_flushed_once() {
         assert!(flushes.contains(&(after - before)), "{before} to {after} at {batch_max}");
         cluster.shutdown();
     }
-    // What a node sends itself in one turn is in its inbox by the next.
+    // Messages that a node sends to itself in a batch are in its inbox before the next batch starts.
     let cluster = start(1, Config::default());
     let before = gauge(&cluster, 1, "flushes");
     let flood = Ask::Flood { to: n(1), count: 500 };
@@ -111,7 +114,7 @@ fn a_batch_is_flushed_once() {
     assert_eq!(refusal.expect("invalid").to_string(), "invalid is true, expected false");
 }
 
-/// Else a node that lags would be silent until it has caught up, and its peers would take it for dead.
+/// Otherwise a lagging node would send nothing until it had caught up, and its peers would consider it dead.
 #[test]
 fn slow_inputs_end_a_batch_before_it_is_full() {
     let cluster = start(1, Config { work: SHORT, ..Config::default() });
@@ -129,15 +132,15 @@ fn ask_follows_redirections() {
     let cluster = start(5, Config { leader: Some(n(4)), ..Config::default() });
     let client = cluster.caller();
     assert_eq!(client.ask(Ask::Lead, LONG).wait(), Ok(Answer::Done));
-    assert_eq!(gauge(&cluster, 1, "inputs"), 1, "asked first");
+    assert_eq!(gauge(&cluster, 1, "inputs"), 1, "n1 is tried first");
     assert_eq!(client.ask(Ask::Lead, LONG).wait(), Ok(Answer::Done));
-    assert_eq!(gauge(&cluster, 1, "inputs"), 1, "but not again");
+    assert_eq!(gauge(&cluster, 1, "inputs"), 1, "n1 is not tried again");
     assert_eq!(gauge(&cluster, 4, "inputs"), 2);
     cluster.shutdown();
 }
 
 #[test]
-fn ask_looks_for_a_node_that_is_up() {
+fn ask_skips_nodes_that_are_down() {
     let mut cluster = start(3, Config { leader: Some(n(3)), ..Config::default() });
     let client = cluster.caller();
     inject(&mut cluster, Fault::Crash { node: n(1) });
@@ -150,9 +153,10 @@ fn unavailable(outcome: Result<Answer, CallError>) {
     assert!(matches!(outcome, Err(CallError::Unavailable { .. })), "{outcome:?}");
 }
 
-/// Nobody leads: asked for a leader until some time is over, a client says that nothing was done.
-/// Returns how long that took. (On a busy machine a node may be so slow that it has to say that it
-/// does not know; then it is asked once more.)
+/// Sends a leader-only request to a cluster without a leader, until a call fails with `Unavailable`. Returns the
+/// elapsed time.
+///
+/// On a busy machine, a slow node can cause an `Unknown` outcome instead. The call is then repeated.
 #[track_caller]
 fn leaderless(client: &Caller<Scribe>) -> Duration {
     let start = Instant::now();
@@ -164,8 +168,8 @@ fn leaderless(client: &Caller<Scribe>) -> Duration {
     start.elapsed()
 }
 
-/// How often a client asks at most that has been at it for so long: twice, then it takes a rest of
-/// 5 ms.
+/// Returns an upper bound on the requests that a client sends in `waited`. A client backs off for 5 ms after two
+/// attempts.
 fn asked_at_most(waited: Duration) -> u64 {
     3 * (2 + waited.as_millis() as u64 / 5)
 }
@@ -176,7 +180,7 @@ fn unknown(outcome: Result<Answer, CallError>) {
 }
 
 #[test]
-fn nobody_took_it_or_nobody_can_say() {
+fn calls_distinguish_unavailable_from_unknown() {
     let mut cluster = start(3, Config { leader: Some(n(3)), ..Config::default() });
     let client = cluster.caller();
     unknown(client.call(n(1), Ask::Ignore, SHORT).wait());
@@ -189,14 +193,14 @@ fn nobody_took_it_or_nobody_can_say() {
     leaderless(&client);
     inject(&mut cluster, Fault::Restart { node: n(3) });
     assert_eq!(client.ask(Ask::Lead, LONG).wait(), Ok(Answer::Done));
-    // No time at all, and all the time there is.
+    // Test the minimum and the maximum timeout.
     unknown(client.call(n(1), Ask::Ignore, Duration::ZERO).wait());
     assert_eq!(client.ask(Ask::Lead, Duration::MAX).wait(), Ok(Answer::Done));
     cluster.shutdown();
 }
 
 #[test]
-fn a_leader_that_is_not_known_or_is_nobody_is_waited_for() {
+fn client_backs_off_if_the_leader_is_unknown_or_not_a_member() {
     for leader in [None, Some(n(9))] {
         let cluster = start(2, Config { leader, ..Config::default() });
         let waited = leaderless(&cluster.caller());
@@ -206,9 +210,9 @@ fn a_leader_that_is_not_known_or_is_nobody_is_waited_for() {
     }
 }
 
-/// Two nodes that take each other for the leader do not make a client run in circles.
+/// Two nodes that redirect to each other must not make a client retry in a tight loop.
 #[test]
-fn a_client_sent_to_and_fro_takes_its_time() {
+fn client_backs_off_in_a_redirect_loop() {
     let cluster = start(2, Config { confused: true, ..Config::default() });
     let waited = leaderless(&cluster.caller());
     let inputs = gauge(&cluster, 1, "inputs") + gauge(&cluster, 2, "inputs");
@@ -217,7 +221,7 @@ fn a_client_sent_to_and_fro_takes_its_time() {
 }
 
 #[test]
-fn many_clients_from_many_threads() {
+fn caller_can_be_shared_by_many_threads() {
     const THREADS: u64 = 8;
     const CALLS: u64 = 250;
     let cluster = start(3, Config::default());
@@ -237,14 +241,14 @@ fn many_clients_from_many_threads() {
     });
     let written: u64 = (1..=3).map(|node| gauge(&cluster, node, "written")).sum();
     assert_eq!(written, THREADS * CALLS);
-    // Each record was told to both others, twice.
+    // Each record causes two messages to each of the two peers.
     let heard = || (1..=3).map(|node| gauge(&cluster, node, "heard")).sum::<u64>();
-    eventually("all is heard", || heard() == 4 * THREADS * CALLS);
+    eventually("all messages arrive", || heard() == 4 * THREADS * CALLS);
     cluster.shutdown();
 }
 
 #[test]
-fn nodes_can_be_looked_at() {
+fn node_state_gauges_and_events_are_observable() {
     let mut cluster = start(2, Config { leader: Some(n(2)), ..Config::default() });
     let events = cluster.subscribe();
     let standing = cluster.state(n(1)).standing().expect("up");
@@ -268,7 +272,7 @@ fn nodes_can_be_looked_at() {
 }
 
 #[test]
-fn a_request_to_nobody_is_unreachable() {
+fn request_to_a_non_member_is_unreachable() {
     let mut cluster = start(1, Config::default());
     let id = cluster.submit(n(9), Ask::Count);
     let end = cluster.poll(cluster.now()).expect("at once");
@@ -276,25 +280,25 @@ fn a_request_to_nobody_is_unreachable() {
     cluster.shutdown();
 }
 
-/// A node sleeps until its deadline, and not longer.
+/// An idle node wakes up at its deadline.
 #[test]
-fn alarms_ring() {
+fn timers_fire_at_their_deadlines() {
     let cluster = start(1, Config::default());
     let client = cluster.caller();
     let asked = Instant::now();
     let span = Duration::from_millis(20);
     assert_eq!(client.call(n(1), Ask::RingIn(Some(span)), LONG).wait(), Ok(Answer::Done));
-    eventually("it rings", || gauge(&cluster, 1, "rings") == 1);
+    eventually("the timer fires", || gauge(&cluster, 1, "rings") == 1);
     assert!(asked.elapsed() >= span);
     assert_eq!(client.call(n(1), Ask::RingIn(None), LONG).wait(), Ok(Answer::Done));
     assert_eq!(client.call(n(1), Ask::RingAtOnce(1_000), LONG).wait(), Ok(Answer::Done));
-    eventually("it rings again and again", || gauge(&cluster, 1, "rings") == 1_001);
+    eventually("the timer fires repeatedly", || gauge(&cluster, 1, "rings") == 1_001);
     cluster.shutdown();
 }
 
-/// What is asked at once is one batch, and each request of it ends once.
+/// The requests of a `submit_all` call form a single batch, and each request completes exactly once.
 #[test]
-fn many_may_be_asked_at_once() {
+fn submit_all_delivers_requests_as_one_batch() {
     let mut cluster = start(2, Config::default());
     let flushes = gauge(&cluster, 1, "flushes");
     let ids = cluster.submit_all(n(1), (0..5_000).map(Ask::Append));
@@ -302,7 +306,7 @@ fn many_may_be_asked_at_once() {
         let end = cluster.poll(cluster.now() + LONG).expect("an answer");
         assert_eq!((end.request, end.outcome), (id, Ok(Answer::Done)));
     }
-    // One for the batch and one because all of it is durable; and those of the gauges.
+    // Allow a flush for the batch, a flush for `Input::Durable`, and the flushes caused by reading the gauges.
     assert!(gauge(&cluster, 1, "flushes") <= flushes + 4);
     assert_eq!(cluster.submit_all(n(1), []), []);
     let nobody = cluster.submit_all(n(9), [Ask::Count, Ask::Count]);

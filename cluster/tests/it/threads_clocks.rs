@@ -1,4 +1,4 @@
-//! Threads: what time it is for a node.
+//! Tests the clock readings that nodes receive in the threaded runtime.
 
 use std::sync::Barrier;
 use std::time::{Duration, Instant};
@@ -12,16 +12,16 @@ use cluster::{
 use crate::scribe::{members, n};
 use crate::threads_calls::LONG;
 
-/// Where a [`Watch`] meets the test, when it is held and to be let go.
+/// Synchronises a [`Watch`] with the test: once when the node blocks, and once to release it.
 static HELD: Barrier = Barrier::new(2);
 
-/// Says what time it is.
+/// A node that responds with the `now` that it was given.
 struct Watch;
 
 #[derive(Clone, Copy, Debug, Hash)]
 enum Ask {
     Time,
-    /// The same, after its thread has stood still for a while.
+    /// Like `Time`, but blocks the node's thread until the test releases it.
     TimeAndHold,
 }
 
@@ -59,9 +59,10 @@ impl Node for Watch {
     }
 }
 
-/// Leases are counted from when a request comes. If that seemed to be before it was sent, two would hold one lock.
+/// Leases are measured from the arrival of a request. If that time could precede the sending, two clients could hold
+/// the same lock.
 #[test]
-fn nothing_is_handled_as_of_before_it_was_sent() {
+fn input_is_never_timestamped_before_it_was_sent() {
     let mut cluster = Threads::<Watch>::start((), members(1), Options::default()).expect("valid");
     cluster.submit(n(1), Ask::TimeAndHold);
     HELD.wait();

@@ -1,4 +1,4 @@
-//! Threads: crashes between effects, and disks that fail, in real time.
+//! Tests crashes between effects, and disk faults, in the threaded runtime.
 
 use std::time::{Duration, Instant};
 
@@ -23,18 +23,18 @@ fn count(cluster: &Threads<Scribe>) -> u64 {
     }
 }
 
-/// Asks n1 to append `value`, and returns what came of it.
+/// Appends `value` on n1, and returns the outcome.
 fn end(cluster: &mut Threads<Scribe>, value: u64) -> Result<Answer, NoAnswer> {
     let id = cluster.submit(n(1), Ask::Append(value));
-    let end = cluster.poll(cluster.now() + LONG).expect("an end");
+    let end = cluster.poll(cluster.now() + LONG).expect("a completion");
     assert_eq!(end.request, id);
     end.outcome
 }
 
-/// Of seven effects: the record, a note to each of two at once and one when it is durable, which is
-/// at once, an event and an answer.
+/// An append has seven effects: the record, two messages to each of two peers, the response and the event. The record
+/// is durable immediately, so no effect is delayed.
 #[test]
-fn after_every_effect_of_a_batch() {
+fn node_can_crash_after_each_effect_of_a_batch() {
     for effects in 0..=7_u32 {
         let mut cluster = start(3, Config::default());
         inject(&mut cluster, Fault::CrashAfter { node: n(1), effects });
@@ -42,7 +42,7 @@ fn after_every_effect_of_a_batch() {
         let expected = if effects >= 6 { Ok(Answer::Done) } else { Err(NoAnswer::Lost) };
         assert_eq!(answered, expected, "{effects} effects");
         assert_eq!(cluster.state(n(1)), NodeState::Down, "{effects} effects");
-        // Its mail was in their inboxes before it died.
+        // The messages reached the peers' inboxes before the node crashed.
         let heard = |node| gauge(&cluster, node, "heard") as u32;
         assert_eq!(heard(2) + heard(3), effects.clamp(1, 5) - 1, "{effects} effects");
         inject(&mut cluster, Fault::Restart { node: n(1) });
@@ -53,7 +53,7 @@ fn after_every_effect_of_a_batch() {
 }
 
 #[test]
-fn a_restart_calls_it_off() {
+fn restart_cancels_a_scheduled_crash() {
     let mut cluster = start(1, Config::default());
     inject(&mut cluster, Fault::CrashAfter { node: n(1), effects: 0 });
     inject(&mut cluster, Fault::Restart { node: n(1) });
@@ -66,31 +66,31 @@ fn a_restart_calls_it_off() {
 }
 
 #[test]
-fn a_slow_disk_takes_so_much_longer_and_the_process_goes_on() {
+fn slow_disk_delays_only_gated_effects() {
     let mut cluster = start(2, Config::default());
     let slow = Duration::from_millis(200);
     disk(&mut cluster, 1, DiskFault { slow, ..DiskFault::default() });
     let asked = Instant::now();
     let id = cluster.submit(n(1), Ask::Append(1));
-    assert_eq!(count(&cluster), 1, "what waits for nothing is answered");
-    eventually("the open note is heard", || gauge(&cluster, 2, "heard") >= 1);
+    assert_eq!(count(&cluster), 1, "an ungated response is not delayed");
+    eventually("the ungated message arrives", || gauge(&cluster, 2, "heard") >= 1);
     let end = cluster.poll(cluster.now() + LONG).expect("an answer");
     assert_eq!((end.request, end.outcome), (id, Ok(Answer::Done)));
     assert!(asked.elapsed() >= slow, "{:?}", asked.elapsed());
-    eventually("the gated note is heard", || gauge(&cluster, 2, "heard") == 2);
+    eventually("the gated message arrives", || gauge(&cluster, 2, "heard") == 2);
     cluster.shutdown();
 }
 
 #[test]
-fn while_a_disk_is_stalled_only_what_waits_for_it_waits() {
+fn stalled_disk_blocks_only_gated_effects() {
     let mut cluster = start(2, Config::default());
     disk(&mut cluster, 1, DiskFault { stalled: true, ..DiskFault::default() });
     cluster.submit(n(1), Ask::Append(1));
     cluster.submit(n(1), Ask::Append(2));
-    eventually("the open notes are heard", || gauge(&cluster, 2, "heard") == 2);
+    eventually("the ungated messages arrive", || gauge(&cluster, 2, "heard") == 2);
     assert!(cluster.poll(cluster.now() + Duration::from_millis(30)).is_none());
     assert_eq!(gauge(&cluster, 2, "heard"), 2);
-    // A paused process is told when it goes on.
+    // A paused node learns of the completed sync when it resumes.
     inject(&mut cluster, Fault::Pause { node: n(1) });
     disk(&mut cluster, 1, DiskFault::default());
     assert!(cluster.poll(cluster.now() + Duration::from_millis(30)).is_none());
@@ -99,20 +99,20 @@ fn while_a_disk_is_stalled_only_what_waits_for_it_waits() {
         let end = cluster.poll(cluster.now() + LONG).expect("an answer");
         assert_eq!(end.outcome, Ok(Answer::Done));
     }
-    eventually("the gated notes are heard", || gauge(&cluster, 2, "heard") == 4);
+    eventually("the gated messages arrive", || gauge(&cluster, 2, "heard") == 4);
     append(&cluster, 3);
     cluster.shutdown();
 }
 
 #[test]
-fn a_power_loss_takes_what_was_not_synced() {
+fn power_loss_discards_unsynced_records() {
     let mut cluster = start(1, Config::default());
     append(&cluster, 1);
     disk(&mut cluster, 1, DiskFault { stalled: true, ..DiskFault::default() });
     let lost = cluster.submit(n(1), Ask::Append(2));
     assert_eq!(count(&cluster), 2, "written, not durable");
     inject(&mut cluster, Fault::PowerLoss);
-    let end = cluster.poll(cluster.now() + LONG).expect("an end");
+    let end = cluster.poll(cluster.now() + LONG).expect("a completion");
     assert_eq!((end.request, end.outcome), (lost, Err(NoAnswer::Lost)));
     disk(&mut cluster, 1, DiskFault::default());
     inject(&mut cluster, Fault::Restart { node: n(1) });
@@ -123,7 +123,7 @@ fn a_power_loss_takes_what_was_not_synced() {
 }
 
 #[test]
-fn a_full_disk_kills_whoever_writes_until_there_is_room() {
+fn write_to_a_full_disk_crashes_the_node() {
     let mut cluster = start(1, Config::default());
     append(&cluster, 1);
     disk(&mut cluster, 1, DiskFault { full: true, ..DiskFault::default() });
@@ -131,7 +131,7 @@ fn a_full_disk_kills_whoever_writes_until_there_is_room() {
         assert_eq!(count(&cluster), 1);
         assert_eq!(end(&mut cluster, 2), Err(NoAnswer::Lost));
         assert_eq!(cluster.state(n(1)), NodeState::Down);
-        let why = cluster.refusal(n(1)).expect("nobody stopped it");
+        let why = cluster.refusal(n(1)).expect("the disk failure is recorded");
         assert!(why.to_string().contains("the disk is full"), "{why}");
         let told = cluster.caller().call(n(1), Ask::Count, LONG).wait().expect_err("it is down");
         assert!(told.to_string().ends_with(&format!("; n1: {why}")), "{told}");
@@ -144,11 +144,11 @@ fn a_full_disk_kills_whoever_writes_until_there_is_room() {
 }
 
 #[test]
-fn rot_is_refused_and_a_wiped_node_comes_back_with_nothing() {
+fn corruption_fails_the_boot_until_the_disk_is_wiped() {
     let mut cluster = start(1, Config::default());
     (1..=3).for_each(|value| append(&cluster, value));
     inject(&mut cluster, Fault::Rot { node: n(1), at_ppm: 500_000, damage: Damage::Lost });
-    assert_eq!(count(&cluster), 3, "who runs does not notice");
+    assert_eq!(count(&cluster), 3, "a running node is unaffected");
     inject(&mut cluster, Fault::Crash { node: n(1) });
     let refusal = cluster.restart(n(1)).err();
     assert_eq!(cluster.state(n(1)), NodeState::Down);
@@ -163,6 +163,6 @@ fn rot_is_refused_and_a_wiped_node_comes_back_with_nothing() {
     append(&cluster, 4);
     assert_eq!(cluster.refusal(n(1)), None);
     inject(&mut cluster, Fault::Wipe { node: n(1) });
-    assert_eq!(cluster.state(n(1)), NodeState::Down, "it died of it");
+    assert_eq!(cluster.state(n(1)), NodeState::Down, "a wipe crashes the node");
     cluster.shutdown();
 }

@@ -1,4 +1,4 @@
-//! Threads: faults of hosts and of links.
+//! Tests host and link faults in the threaded runtime.
 
 use std::time::{Duration, Instant};
 
@@ -8,14 +8,14 @@ use cluster::{ClockFault, Cluster, Fault, LinkFault, NoAnswer, NodeState};
 use crate::scribe::{Answer, Ask, Config, News, Scribe, eventually, n};
 use crate::threads_calls::{LONG, gauge, inject, start};
 
-/// Floods `to` from `from` with `count` notes.
+/// Sends `count` numbered messages from `from` to `to`.
 #[track_caller]
 fn flood(cluster: &Threads<Scribe>, from: u32, to: u32, count: u64) {
     let ask = Ask::Flood { to: n(to), count };
     assert_eq!(cluster.caller().call(n(from), ask, LONG).wait(), Ok(Answer::Done));
 }
 
-/// The numbers that `node` has heard.
+/// Returns the numbers that `node` has received.
 #[track_caller]
 fn numbers(cluster: &Threads<Scribe>, node: u32) -> Vec<u64> {
     match cluster.caller().call(n(node), Ask::Heard, LONG).wait() {
@@ -31,7 +31,7 @@ fn all(count: u64) -> Vec<u64> {
 }
 
 #[test]
-fn a_node_comes_back_from_its_records() {
+fn restarted_node_recovers_its_records() {
     let mut cluster = start(2, Config::default());
     let client = cluster.caller();
     for value in 0..10 {
@@ -43,7 +43,7 @@ fn a_node_comes_back_from_its_records() {
     assert_eq!(cluster.state(n(1)), NodeState::Down);
     let mut ends = Vec::new();
     for _ in 0..2 {
-        let end = cluster.poll(cluster.now() + LONG).expect("an end");
+        let end = cluster.poll(cluster.now() + LONG).expect("a completion");
         ends.push((end.request, end.outcome));
     }
     assert_eq!(ends, [(ignored, Err(NoAnswer::Lost)), (refused, Err(NoAnswer::Unreachable))]);
@@ -62,7 +62,7 @@ fn a_node_comes_back_from_its_records() {
 }
 
 #[test]
-fn a_node_that_finds_poison_on_its_disk_stays_down() {
+fn node_that_rejects_its_records_stays_down() {
     let mut cluster = start(1, Config { poison: Some(13), ..Config::default() });
     assert_eq!(cluster.caller().call(n(1), Ask::Append(13), LONG).wait(), Ok(Answer::Done));
     assert_eq!(cluster.refusal(n(1)), None);
@@ -74,7 +74,7 @@ fn a_node_that_finds_poison_on_its_disk_stays_down() {
 }
 
 #[test]
-fn a_paused_node_goes_on_where_it_stopped() {
+fn paused_node_handles_held_inputs_after_resuming() {
     let mut cluster = start(2, Config::default());
     inject(&mut cluster, Fault::Pause { node: n(2) });
     flood(&cluster, 1, 2, 100);
@@ -84,12 +84,12 @@ fn a_paused_node_goes_on_where_it_stopped() {
     inject(&mut cluster, Fault::Resume { node: n(2) });
     let end = cluster.poll(cluster.now() + LONG).expect("an answer");
     assert_eq!((end.request, end.outcome), (held, Ok(Answer::Heard(all(100)))));
-    // Down, it forgets what it held.
+    // A crash discards the held inputs.
     inject(&mut cluster, Fault::Pause { node: n(2) });
     flood(&cluster, 1, 2, 5);
     let lost = cluster.submit(n(2), Ask::Heard);
     inject(&mut cluster, Fault::Crash { node: n(2) });
-    let end = cluster.poll(cluster.now() + LONG).expect("an end");
+    let end = cluster.poll(cluster.now() + LONG).expect("a completion");
     assert_eq!((end.request, end.outcome), (lost, Err(NoAnswer::Lost)));
     inject(&mut cluster, Fault::Restart { node: n(2) });
     inject(&mut cluster, Fault::Pause { node: n(2) });
@@ -103,27 +103,27 @@ fn a_deadline_that_passed_in_a_pause_is_handled_at_once() {
     let mut cluster = start(1, Config::default());
     let client = cluster.caller();
     let ask = Ask::RingIn(Some(Duration::from_millis(10)));
-    // In one batch or in two, the pause comes before the deadline, or the test shows nothing.
+    // The pause must take effect before the deadline, or the test proves nothing.
     assert_eq!(client.call(n(1), ask, LONG).wait(), Ok(Answer::Done));
     inject(&mut cluster, Fault::Pause { node: n(1) });
     assert!(cluster.poll(cluster.now() + Duration::from_millis(20)).is_none());
     assert!(cluster.gauges(n(1)).is_none());
     inject(&mut cluster, Fault::Resume { node: n(1) });
-    eventually("it rings", || gauge(&cluster, 1, "rings") == 1);
+    eventually("the timer fires", || gauge(&cluster, 1, "rings") == 1);
     cluster.shutdown();
 }
 
 #[test]
-fn links_keep_their_order_while_nothing_is_wrong() {
+fn links_preserve_order_without_faults() {
     let cluster = start(2, Config::default());
     flood(&cluster, 1, 2, 10_000);
-    eventually("all are heard", || gauge(&cluster, 2, "heard") == 10_000);
+    eventually("all messages arrive", || gauge(&cluster, 2, "heard") == 10_000);
     assert_eq!(numbers(&cluster, 2), all(10_000));
     cluster.shutdown();
 }
 
 #[test]
-fn cuts_add_up_until_healed() {
+fn cuts_accumulate_until_healed() {
     let mut cluster = start(3, Config::default());
     inject(&mut cluster, Fault::Cut { from: vec![n(1)], to: vec![n(1), n(2)] });
     inject(&mut cluster, Fault::Partition { groups: vec![vec![n(1), n(2)], vec![n(3)]] });
@@ -132,7 +132,7 @@ fn cuts_add_up_until_healed() {
     }
     flood(&cluster, 2, 1, 3);
     flood(&cluster, 1, 1, 3);
-    // A flood's notes are in the inbox before its answer: what is not there by now never will be.
+    // A flood's messages are delivered before its response, so any missing message has been dropped.
     assert_eq!(numbers(&cluster, 1).len(), 6, "from n2, and from itself");
     assert_eq!((numbers(&cluster, 2), numbers(&cluster, 3)), (vec![], vec![]));
     inject(&mut cluster, Fault::Heal);
@@ -144,7 +144,7 @@ fn cuts_add_up_until_healed() {
 }
 
 #[test]
-fn links_lose_and_double() {
+fn link_faults_drop_and_duplicate_messages() {
     let mut cluster = start(2, Config::default());
     inject(&mut cluster, Fault::Links(LinkFault { loss_ppm: 500_000, ..LinkFault::default() }));
     flood(&cluster, 1, 2, 10_000);
@@ -167,7 +167,7 @@ fn delayed_messages_are_overtaken_and_none_is_lost() {
     let some = LinkFault { delay_ppm: 500_000, delay_max, ..LinkFault::default() };
     inject(&mut cluster, Fault::Links(some));
     flood(&cluster, 1, 2, 100);
-    eventually("all are heard", || numbers(&cluster, 2).len() == 100);
+    eventually("all messages arrive", || numbers(&cluster, 2).len() == 100);
     let mut heard = numbers(&cluster, 2);
     assert!(!heard.is_sorted(), "half of them wait for up to 10 ms");
     heard.sort_unstable();
@@ -175,7 +175,7 @@ fn delayed_messages_are_overtaken_and_none_is_lost() {
     cluster.shutdown();
 }
 
-/// A host wakes for what was held back, though nothing else arrives.
+/// A host wakes up for a delayed message even if no other mail arrives.
 #[test]
 fn delayed_messages_wake_their_host() {
     let mut cluster = start(2, Config::default());
@@ -186,13 +186,13 @@ fn delayed_messages_wake_their_host() {
     flood(&cluster, 1, 2, 10);
     let deadline = Instant::now() + LONG;
     for _ in 0..10 {
-        while !matches!(events.recv_deadline(deadline).expect("news").event, News::Heard(_)) {}
+        while !matches!(events.recv_deadline(deadline).expect("an event").event, News::Heard(_)) {}
     }
     cluster.shutdown();
 }
 
 #[test]
-fn nothing_comes_between_a_node_and_itself() {
+fn link_faults_do_not_affect_messages_to_self() {
     let mut cluster = start(2, Config::default());
     inject(&mut cluster, Fault::Links(LinkFault { loss_ppm: 1_000_000, ..LinkFault::default() }));
     flood(&cluster, 1, 1, 20);
@@ -202,20 +202,20 @@ fn nothing_comes_between_a_node_and_itself() {
 }
 
 #[test]
-fn clocks_drift_and_alarms_with_them() {
+fn clock_drift_affects_timers() {
     let mut cluster = start(1, Config::default());
     let slow = ClockFault { drift_ppm: -500_000, jump_nanos: i64::MIN };
     inject(&mut cluster, Fault::Clock { node: n(1), clock: slow });
     let asked = cluster.now();
     let ask = Ask::RingIn(Some(Duration::from_millis(20)));
     assert_eq!(cluster.caller().call(n(1), ask, LONG).wait(), Ok(Answer::Done));
-    eventually("it rings", || gauge(&cluster, 1, "rings") == 1);
+    eventually("the timer fires", || gauge(&cluster, 1, "rings") == 1);
     assert!(cluster.now().since(asked) >= Duration::from_millis(39), "at half speed");
     cluster.shutdown();
 }
 
 #[test]
-fn a_fault_that_makes_no_sense_is_refused_and_changes_nothing() {
+fn invalid_fault_is_rejected_without_effect() {
     let mut cluster = start(2, Config::default());
     let node = n(9);
     for fault in [
@@ -224,7 +224,7 @@ fn a_fault_that_makes_no_sense_is_refused_and_changes_nothing() {
         Fault::Partition { groups: vec![vec![n(1)], vec![n(2), node]] },
         Fault::Partition { groups: vec![vec![n(1)], vec![n(2), n(1)]] },
     ] {
-        cluster.inject(&fault).expect_err("it makes no sense");
+        cluster.inject(&fault).expect_err("an invalid fault");
     }
     flood(&cluster, 1, 2, 3);
     assert_eq!(numbers(&cluster, 2), all(3));

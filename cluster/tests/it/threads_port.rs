@@ -1,4 +1,4 @@
-//! Threads: the way for clients that are called back.
+//! Tests the callback-based `Port` of the threaded runtime.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
@@ -28,7 +28,7 @@ fn ask(port: &Arc<dyn Port<Scribe>>, node: u32, tag: u64, sink: &Arc<Told>) {
     port.submit(n(node), Ask::Append(tag), ReplyTo::new(sink, tag));
 }
 
-/// From many threads at once, each request is told one end.
+/// Requests submitted concurrently from many threads each receive exactly one outcome.
 #[test]
 fn each_request_is_called_back_once() {
     let cluster = start(3, Config::default());
@@ -47,7 +47,7 @@ fn each_request_is_called_back_once() {
     });
     let mut tags: Vec<u64> = (0..400)
         .map(|_| {
-            let (tag, outcome) = ends.recv_timeout(LONG).expect("an end");
+            let (tag, outcome) = ends.recv_timeout(LONG).expect("an outcome");
             assert_eq!(outcome, Ok(Answer::Done));
             tag
         })
@@ -55,17 +55,17 @@ fn each_request_is_called_back_once() {
     tags.sort_unstable();
     assert_eq!(tags, (0..400).collect::<Vec<_>>());
     cluster.shutdown();
-    assert!(ends.try_recv().is_err(), "and no second one");
+    assert!(ends.try_recv().is_err(), "no request completes twice");
 }
 
-/// Whatever keeps a node from answering, the client is told: it is down, it goes down, there is no
-/// such node, there are no nodes any more.
+/// Covers a node that is down, a non-member, a node that crashes with a pending request, and a cluster that has shut
+/// down.
 #[test]
-fn who_cannot_be_answered_is_told_so() {
+fn unanswerable_requests_complete_with_an_error() {
     let mut cluster = start(3, Config::default());
     let port = cluster.port();
     let (sink, ends) = told();
-    let end = || ends.recv_timeout(LONG).expect("an end");
+    let end = || ends.recv_timeout(LONG).expect("an outcome");
     inject(&mut cluster, Fault::Crash { node: n(1) });
     ask(&port, 1, 1, &sink);
     assert_eq!(end(), (1, Err(NoAnswer::Unreachable)));
@@ -80,9 +80,9 @@ fn who_cannot_be_answered_is_told_so() {
     assert_eq!(end(), (4, Err(NoAnswer::Unreachable)));
 }
 
-/// Whoever loses a request without a word has told its client all the same.
+/// The client receives an outcome even if the request is dropped without a reply.
 #[test]
-fn a_dropped_reply_is_a_lost_one() {
+fn dropped_reply_completes_as_lost() {
     let (sink, ends) = told();
     drop(ReplyTo::new(sink as Arc<dyn Sink<Answer>>, 7));
     assert_eq!(ends.recv_timeout(LONG), Ok((7, Err(NoAnswer::Lost))));

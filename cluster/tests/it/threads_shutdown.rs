@@ -1,4 +1,4 @@
-//! Threads: the end. Every thread is joined, and whoever waits is told.
+//! Tests that shutting down the threaded runtime joins all threads and completes all pending calls.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use cluster::{Cluster, Fault, NoAnswer, NodeState};
 use crate::scribe::{Answer, Ask, Config, n};
 use crate::threads_calls::{LONG, inject, start};
 
-/// A configuration, and what tells how many hold it: hosts and nodes do while they live.
+/// Returns a configuration, and an `Arc` whose reference count includes all live hosts and nodes.
 fn witnessed() -> (Config, Arc<()>) {
     let config = Config::default();
     let witness = Arc::clone(&config.witness);
@@ -39,7 +39,7 @@ fn shutdown_joins_every_thread() {
 }
 
 #[test]
-fn so_does_drop() {
+fn drop_joins_every_thread() {
     for _ in 0..20 {
         let (config, witness) = witnessed();
         let cluster = start(5, config);
@@ -51,7 +51,7 @@ fn so_does_drop() {
 }
 
 #[test]
-fn in_whatever_state_its_nodes_are() {
+fn shutdown_stops_paused_crashed_and_busy_nodes() {
     let (config, witness) = witnessed();
     let mut cluster = start(4, config);
     inject(&mut cluster, Fault::Pause { node: n(1) });
@@ -64,13 +64,13 @@ fn in_whatever_state_its_nodes_are() {
 }
 
 #[test]
-fn who_waits_is_told() {
+fn shutdown_completes_pending_calls() {
     let cluster = start(2, Config::default());
     let client = cluster.caller();
     let start = Instant::now();
     std::thread::scope(|scope| {
         let waits = scope.spawn(move || client.call(n(1), Ask::Ignore, LONG).wait());
-        // Until the request is there: one that finds the inbox closed is another case.
+        // Wait until the node has received the request. A request that finds the inbox closed fails differently.
         while cluster.gauges(n(1)).expect("up").iter().all(|&gauge| gauge != ("inputs", 1)) {
             std::thread::yield_now();
         }
@@ -78,11 +78,11 @@ fn who_waits_is_told() {
         let outcome = waits.join().expect("no panic");
         assert!(matches!(outcome, Err(CallError::Unknown { .. })), "{outcome:?}");
     });
-    assert!(start.elapsed() < LONG, "not by its own deadline");
+    assert!(start.elapsed() < LONG, "the call ended before its timeout");
 }
 
 #[test]
-fn under_load() {
+fn shutdown_succeeds_under_load() {
     for _ in 0..10 {
         let (config, witness) = witnessed();
         let cluster = start(3, config);
@@ -93,7 +93,7 @@ fn under_load() {
                 let (client, stop) = (one.clone(), &stop);
                 scope.spawn(move || {
                     while !stop.load(Ordering::Relaxed) {
-                        // Nothing here may take long but a request lost in the closing door.
+                        // Use a short timeout, because a request that races with the shutdown may never complete.
                         let short = std::time::Duration::from_millis(50);
                         let _ = client.call(n(1 + thread % 3), Ask::Append(1), short).wait();
                     }
@@ -108,7 +108,7 @@ fn under_load() {
 }
 
 #[test]
-fn subscribers_hear_the_end() {
+fn shutdown_closes_subscriptions() {
     let cluster = start(2, Config::default());
     let events = cluster.subscribe();
     cluster.shutdown();
@@ -116,7 +116,7 @@ fn subscribers_hear_the_end() {
 }
 
 #[test]
-fn a_node_that_panics_is_down_and_shutdown_says_why() {
+fn panicked_node_stays_down_and_shutdown_propagates_the_panic() {
     let (config, witness) = witnessed();
     let mut cluster = start(3, config);
     let client = cluster.caller();
@@ -124,9 +124,9 @@ fn a_node_that_panics_is_down_and_shutdown_says_why() {
     let ignored = cluster.submit(n(2), Ask::Ignore);
     let outcome = client.call(n(2), Ask::Panic, LONG).wait();
     assert!(matches!(outcome, Err(CallError::Unknown { .. })), "{outcome:?}");
-    let end = cluster.poll(cluster.now() + LONG).expect("an end");
+    let end = cluster.poll(cluster.now() + LONG).expect("a completion");
     assert_eq!((end.request, end.outcome), (ignored, Err(NoAnswer::Lost)));
-    // It stays down; the others go on.
+    // The node stays down, and the other nodes continue.
     assert_eq!(cluster.state(n(2)), NodeState::Down);
     assert!(cluster.gauges(n(2)).is_none());
     inject(&mut cluster, Fault::Restart { node: n(2) });
@@ -134,14 +134,14 @@ fn a_node_that_panics_is_down_and_shutdown_says_why() {
     let outcome = client.call(n(2), Ask::Count, LONG).wait();
     assert!(matches!(outcome, Err(CallError::Unavailable { .. })), "{outcome:?}");
     assert_eq!(client.call(n(1), Ask::Append(1), LONG).wait(), Ok(Answer::Done));
-    assert!(start.elapsed() < LONG, "nobody waited for a deadline");
-    let panic = catch_unwind(AssertUnwindSafe(|| cluster.shutdown())).expect_err("it tells");
+    assert!(start.elapsed() < LONG, "no call waited for its timeout");
+    let panic = catch_unwind(AssertUnwindSafe(|| cluster.shutdown())).expect_err("shutdown panics");
     assert_eq!(panic.downcast_ref::<&str>(), Some(&"the scribe was told to"));
     nobody_left(&witness);
 }
 
 #[test]
-fn drop_keeps_a_panic_to_itself() {
+fn drop_does_not_propagate_a_node_panic() {
     let (config, witness) = witnessed();
     let cluster = start(2, config);
     let outcome = cluster.caller().call(n(1), Ask::Panic, LONG).wait();

@@ -1,5 +1,5 @@
-//! Threads on stores: one sync a batch, nothing before it that waits for it, and no life after one
-//! that failed.
+//! Tests the threaded runtime with stores. Each batch is synced once, gated effects wait for the sync, and a failed
+//! sync stops the node.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use cluster::{
 use crate::scribe::{Answer, Ask, Config, Scribe, eventually, n};
 use crate::threads_calls::{LONG, gauge, inject};
 
-/// A disk whose syncs last until they are let go.
+/// A mock store whose syncs can be blocked.
 #[derive(Clone, Default)]
 pub(crate) struct Disk(Arc<(Mutex<State>, Condvar)>);
 
@@ -22,7 +22,7 @@ struct State {
     durable: Vec<u64>,
     appended: Vec<u64>,
     forgotten: Vec<u64>,
-    /// Syncs begun, and ended.
+    /// The numbers of started and completed syncs.
     begun: u32,
     ended: u32,
     held: bool,
@@ -32,16 +32,16 @@ struct State {
 
 impl Disk {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.0.lock().expect("nobody panics while it is locked")
+        self.0.0.lock().expect("the lock is not poisoned")
     }
 
-    /// Whether syncs last from now on.
+    /// Blocks or unblocks syncs.
     pub(crate) fn hold(&self, held: bool) {
         self.state().held = held;
         self.0.1.notify_all();
     }
 
-    /// Whether a sync lasts.
+    /// Returns `true` if a sync is in progress.
     pub(crate) fn is_held_up(&self) -> bool {
         let state = self.state();
         state.begun > state.ended
@@ -58,7 +58,7 @@ impl Store<u64> for Disk {
         let mut state = self.state();
         state.begun += 1;
         let free = self.0.1.wait_while(state, |state| state.held);
-        let mut state = free.expect("nobody panics while it is locked");
+        let mut state = free.expect("the lock is not poisoned");
         state.ended += 1;
         if state.fails {
             return Err(StoreError::Failed { because: "it smokes".to_owned() });
@@ -87,7 +87,7 @@ fn start_on<S: Store<u64> + 'static>(
     Threads::start_on(Config::default(), members, Options::default(), open).expect("valid")
 }
 
-/// A cluster whose first node writes to the disk that is returned.
+/// Starts a cluster, and returns it together with the disk of the first node.
 fn start(nodes: usize) -> (Disk, Threads<Scribe>) {
     let disk = Disk::default();
     let first = disk.clone();
@@ -107,7 +107,7 @@ fn append(cluster: &mut Threads<Scribe>, value: u64) -> RequestId {
 
 #[track_caller]
 fn end(cluster: &mut Threads<Scribe>, id: RequestId) -> Result<Answer, NoAnswer> {
-    let end = cluster.poll(cluster.now() + LONG).expect("an end");
+    let end = cluster.poll(cluster.now() + LONG).expect("a completion");
     assert_eq!(end.request, id);
     end.outcome
 }
@@ -121,13 +121,13 @@ fn count(cluster: &Threads<Scribe>) -> u64 {
 }
 
 #[test]
-fn a_batch_is_synced_once_and_what_waits_for_nothing_leaves_before() {
+fn batch_is_synced_once_after_ungated_effects_are_released() {
     let (disk, mut cluster) = start(2);
     disk.hold(true);
     let first = append(&mut cluster, 0);
     eventually("a sync has begun", || disk.state().begun == 1);
-    // The note that waits for nothing; the answer and the other note wait.
-    eventually("it is told", || gauge(&cluster, 2, "heard") == 1);
+    // Only the ungated message arrives. The response and the other message wait for the sync.
+    eventually("the ungated message arrives", || gauge(&cluster, 2, "heard") == 1);
     let ids: Vec<_> = (1..=100).map(|value| append(&mut cluster, value)).collect();
     assert!(cluster.poll(cluster.now()).is_none());
     assert_eq!(disk.state().appended, [0], "the rest is still in the inbox");
@@ -138,12 +138,12 @@ fn a_batch_is_synced_once_and_what_waits_for_nothing_leaves_before() {
     }
     assert_eq!(disk.state().ended, 2, "one for the first, one for the hundred");
     assert_eq!(disk.state().durable, (0..=100).collect::<Vec<_>>());
-    eventually("all is told", || gauge(&cluster, 2, "heard") == 202);
+    eventually("all messages arrive", || gauge(&cluster, 2, "heard") == 202);
     cluster.shutdown();
 }
 
 #[test]
-fn a_store_is_closed_when_its_node_is_stopped_and_not_when_it_dies() {
+fn store_is_closed_on_shutdown_but_not_on_a_crash() {
     let (disk, mut cluster) = start(1);
     inject(&mut cluster, Fault::Crash { node: n(1) });
     assert_eq!(cluster.state(n(1)), NodeState::Down);
@@ -154,9 +154,9 @@ fn a_store_is_closed_when_its_node_is_stopped_and_not_when_it_dies() {
     assert_eq!(disk.state().closed, 1);
 }
 
-/// Nodes are served by whichever thread is free, and a disk that hangs keeps one: there must be one for each.
+/// Any worker can run any node, and a hung disk occupies a worker, so the pool needs a thread for each node.
 #[test]
-fn whose_disk_hangs_keeps_no_other_node_from_anything() {
+fn hung_disks_do_not_block_other_nodes() {
     for free in 1..=3 {
         let disks: [Disk; 3] = Default::default();
         let own = disks.clone();
@@ -176,17 +176,17 @@ fn whose_disk_hangs_keeps_no_other_node_from_anything() {
         }
         let soon = Ask::RingIn(Some(Duration::from_millis(5)));
         assert_eq!(client.call(n(free), soon, LONG).wait(), Ok(Answer::Done));
-        eventually("it rings", || gauge(&cluster, free, "rings") == 1);
+        eventually("the timer fires", || gauge(&cluster, free, "rings") == 1);
         hung.for_each(|node| disks[node as usize - 1].hold(false));
     }
 }
 
 #[test]
-fn a_failed_sync_is_the_end_of_the_node_and_of_what_waited() {
+fn failed_sync_stops_the_node_and_drops_gated_effects() {
     let (disk, mut cluster) = start(2);
     let id = append(&mut cluster, 1);
     assert_eq!(end(&mut cluster, id), Ok(Answer::Done));
-    eventually("both notes are heard", || gauge(&cluster, 2, "heard") == 2);
+    eventually("both messages arrive", || gauge(&cluster, 2, "heard") == 2);
     assert_eq!(cluster.refusal(n(1)), None);
     disk.state().fails = true;
     let id = append(&mut cluster, 2);
@@ -200,12 +200,12 @@ fn a_failed_sync_is_the_end_of_the_node_and_of_what_waited() {
     assert_eq!((count(&cluster), cluster.refusal(n(1))), (1, None));
     let id = append(&mut cluster, 3);
     assert_eq!(end(&mut cluster, id), Ok(Answer::Done));
-    eventually("all is heard but that 2 is safe", || gauge(&cluster, 2, "heard") == 5);
+    eventually("all messages except Safe(2) arrive", || gauge(&cluster, 2, "heard") == 5);
     cluster.shutdown();
 }
 
 #[test]
-fn what_a_node_forgets_its_store_forgets() {
+fn forget_effect_is_passed_to_the_store() {
     let (disk, mut cluster) = start(1);
     for value in 1..=3 {
         let id = append(&mut cluster, value);
@@ -215,12 +215,12 @@ fn what_a_node_forgets_its_store_forgets() {
     let id = cluster.submit(n(1), Ask::Forget(2));
     assert_eq!(end(&mut cluster, id), Ok(Answer::Done));
     assert_eq!(disk.state().forgotten, [2]);
-    // A journal drops its files with a sync, and nothing more may ever be written.
+    // A journal deletes files during a sync, so the host must sync even if nothing more is written.
     eventually("it is synced once more", || disk.state().ended == synced + 1);
     cluster.shutdown();
 }
 
-/// Seven effects, as in memory; here the gated ones come last.
+/// An append has the same seven effects as with an in-memory disk, but here the gated effects come last.
 #[test]
 fn a_process_may_die_between_any_two_effects() {
     for effects in 0..=7 {
@@ -242,24 +242,21 @@ fn a_process_may_die_between_any_two_effects() {
 }
 
 #[test]
-fn what_needs_a_simulated_disk_is_refused_by_reason() {
+fn disk_faults_are_unsupported_with_real_stores() {
     let (_, mut cluster) = start(1);
     let node = n(1);
     for (fault, reason) in [
-        (Fault::PowerLoss, "the power of a real disk stays on; crash the nodes"),
-        (
-            Fault::Disk { node, disk: DiskFault::default() },
-            "a real disk cannot be told to misbehave",
-        ),
+        (Fault::PowerLoss, "real disks cannot lose power; crash the nodes instead"),
+        (Fault::Disk { node, disk: DiskFault::default() }, "disk faults require in-memory disks"),
         (
             Fault::Rot { node, at_ppm: 0, damage: Damage::Lost },
-            "what a store has written is its own to change",
+            "corrupting records requires in-memory disks",
         ),
-        (Fault::Wipe { node }, "what a store has written is its own to remove"),
+        (Fault::Wipe { node }, "wiping a disk requires in-memory disks"),
     ] {
         assert_eq!(cluster.inject(&fault).expect_err("refused").reason, reason);
     }
-    assert_eq!(count(&cluster), 0, "it lives");
+    assert_eq!(count(&cluster), 0, "the node is still up");
     cluster.shutdown();
 }
 
@@ -271,7 +268,7 @@ mod journals {
     use super::*;
 
     #[test]
-    fn what_was_answered_outlives_the_cluster() {
+    fn acknowledged_writes_survive_a_cluster_restart() {
         let directory = TempDir::new().expect("a directory");
         for life in 0..4 {
             let mut cluster = start_on(1, journals_in(directory.path()));
@@ -282,12 +279,12 @@ mod journals {
             inject(&mut cluster, Fault::Restart { node: n(1) });
             let id = append(&mut cluster, 2 * life + 1);
             assert_eq!(end(&mut cluster, id), Ok(Answer::Done));
-            // Dropped as it is.
+            // Drop the cluster without calling `shutdown`.
         }
     }
 
     #[test]
-    fn a_journal_that_is_corrupt_keeps_its_node_down_and_names_file_and_byte() {
+    fn corrupt_journal_keeps_the_node_down_and_reports_the_offset() {
         let directory = TempDir::new().expect("a directory");
         for value in 0..2 {
             let mut cluster = start_on(1, journals_in(directory.path()));
@@ -296,7 +293,7 @@ mod journals {
         }
         let segment = directory.path().join("n1/segment-00000000000000000001");
         let mut bytes = std::fs::read(&segment).expect("the log");
-        // The first batch: after it come others that say it was durable.
+        // Corrupt the first batch. The later batches prove that it was durable.
         bytes[250] ^= 1;
         std::fs::write(&segment, bytes).expect("a file");
         let mut cluster = start_on(1, journals_in(directory.path()));

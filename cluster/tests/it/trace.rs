@@ -1,4 +1,4 @@
-//! A trace tells what happened, in order.
+//! Tests the contents and the order of simulator traces.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ fn instant(micros: u64) -> std::ops::RangeInclusive<Duration> {
     it..=it
 }
 
-/// Two nodes, and a network without chance.
+/// Returns a traced two-node simulation with fixed latencies.
 fn traced() -> Sim<Scribe> {
     let options = Options {
         latency: instant(100),
@@ -30,7 +30,7 @@ fn lines(trace: &[TraceEvent]) -> Vec<String> {
 }
 
 #[test]
-fn a_trace_reads_like_a_transcript() {
+fn trace_prints_one_line_per_event() {
     let mut sim = traced();
     assert_eq!(
         lines(&sim.take_trace()),
@@ -56,7 +56,7 @@ fn a_trace_reads_like_a_transcript() {
             "0.070000ms client <- r0.1 Ok(Done)",
         ]
     );
-    sim.inject(&Fault::Crash { node: n(1) }).expect("taken");
+    sim.inject(&Fault::Crash { node: n(1) }).expect("supported");
     pass(&mut sim, 1);
     assert_eq!(
         lines(&sim.take_trace()),
@@ -73,7 +73,7 @@ fn a_trace_reads_like_a_transcript() {
 }
 
 #[test]
-fn every_message_that_is_handled_was_sent_to_arrive_then() {
+fn handled_messages_match_the_recorded_arrival_times() {
     let mut sim = traced();
     let links = LinkFault {
         loss_ppm: 300_000,
@@ -81,7 +81,7 @@ fn every_message_that_is_handled_was_sent_to_arrive_then() {
         delay_ppm: 300_000,
         delay_max: Duration::from_millis(3),
     };
-    sim.inject(&Fault::Links(links)).expect("taken");
+    sim.inject(&Fault::Links(links)).expect("supported");
     for _ in 0..20 {
         done(&mut sim, 1, Ask::Flood { to: n(2), count: 5 });
     }
@@ -109,7 +109,7 @@ fn every_message_that_is_handled_was_sent_to_arrive_then() {
     assert!(lost > 10 && doubled > 10, "{lost} lost, {doubled} doubled");
 }
 
-/// Messages that were under way when the trace began are told of as sent then.
+/// Messages that are in flight when tracing starts are recorded as sent at that time.
 #[test]
 fn a_trace_may_begin_at_any_time() {
     let mut sim =
@@ -139,17 +139,17 @@ fn a_trace_may_begin_at_any_time() {
 }
 
 #[test]
-fn armed_deaths_and_refusals_are_told() {
+fn trace_records_scheduled_crashes_and_boot_failures() {
     let mut sim = traced();
     done(&mut sim, 1, Ask::Append(1));
     done(&mut sim, 1, Ask::Append(2));
     sim.take_trace();
     let node = n(1);
-    sim.inject(&Fault::Rot { node, at_ppm: 0, damage: Damage::Flip }).expect("taken");
-    sim.inject(&Fault::CrashAfter { node, effects: 1 }).expect("taken");
+    sim.inject(&Fault::Rot { node, at_ppm: 0, damage: Damage::Flip }).expect("supported");
+    sim.inject(&Fault::CrashAfter { node, effects: 1 }).expect("supported");
     sim.submit(node, Ask::Append(3));
     pass(&mut sim, 1);
-    sim.inject(&Fault::Restart { node }).expect("taken");
+    sim.inject(&Fault::Restart { node }).expect("supported");
     let trace = sim.take_trace();
     let kinds: Vec<_> = trace.iter().map(|event| event.what.clone()).collect();
     let why = sim.refusal(node).expect("refused").to_string();
@@ -165,7 +165,7 @@ fn armed_deaths_and_refusals_are_told() {
 }
 
 #[test]
-fn a_trace_is_data() {
+fn trace_serializes_to_json() {
     let mut sim = traced();
     sim.take_trace();
     done(&mut sim, 1, Ask::Append(7));

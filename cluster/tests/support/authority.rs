@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
 
-/// An authority, and where the files are that it signs.
+/// A certificate authority, with a temporary directory for the files that it issues.
 pub(crate) struct Authority {
     directory: tempfile::TempDir,
     issuer: CertifiedIssuer<'static, KeyPair>,
@@ -26,14 +26,15 @@ impl Authority {
         self.directory.path().join(file)
     }
 
-    /// Signs a certificate for `host`, in files named `name`, valid until the end of `year`.
+    /// Issues a certificate for `host` that is valid until the end of `year`, as `<name>.pem` and `<name>.key`.
     pub(crate) fn sign(&self, name: &str, host: &str, year: i32) {
         let mut params = CertificateParams::new(vec![host.to_owned()]).expect("parameters");
         params.not_after = date_time_ymd(year, 12, 31);
         self.issue(name, params);
     }
 
-    /// Like [`sign`](Self::sign), with an intermediate that expires at the end of `year`, before the certificate.
+    /// Like [`sign`](Self::sign), but with an intermediate that expires at the end of `year`, before the certificate
+    /// does.
     #[allow(dead_code, reason = "not every program has tests that need it")]
     pub(crate) fn sign_through_intermediate(&self, name: &str, host: &str, year: i32) {
         let mut params = CertificateParams::new(Vec::new()).expect("parameters");
@@ -50,11 +51,11 @@ impl Authority {
         fs::write(self.path(&format!("{name}.pem")), chain).expect("it is written");
     }
 
-    /// Signs such a certificate, in files named `name`.
+    /// Issues a certificate with `params`, as `<name>.pem` and `<name>.key`.
     pub(crate) fn issue(&self, name: &str, params: CertificateParams) {
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
-        // The key first: whoever looks in between is to find what does not fit together.
+        // Write the key first, so that a concurrent reader sees a mismatched pair and rejects it.
         fs::write(self.path(&format!("{name}.key")), key.serialize_pem()).expect("it is written");
         fs::write(self.path(&format!("{name}.pem")), certificate.pem()).expect("it is written");
     }

@@ -1,4 +1,4 @@
-//! A cluster that a pattern's binary runs for trying out, as the tests of these binaries use it.
+//! Runs a local cluster with the `dev` command of a protocol's binary, for the tests of that binary.
 
 #[path = "listen.rs"]
 pub(crate) mod listen;
@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 
 use wait::{are_free, eventually, first_port};
 
-/// A process that is gone when this is dropped.
+/// A child process that is killed on drop.
 pub(crate) struct Process(pub(crate) Child);
 
 impl Drop for Process {
@@ -20,12 +20,12 @@ impl Drop for Process {
     }
 }
 
-/// `dev` of a binary, three nodes if it is not told otherwise, until the test ends.
+/// A running `dev` cluster, with three nodes by default. The cluster stops when this value is dropped.
 pub(crate) struct Dev {
-    /// Its nodes end with it.
+    /// The `dev` process. The nodes exit when this process exits.
     process: Process,
     nodes: u16,
-    /// The first node's for clients.
+    /// The client port of the first node.
     pub(crate) port: u16,
     program: &'static str,
     log: Arc<Mutex<String>>,
@@ -33,28 +33,29 @@ pub(crate) struct Dev {
 }
 
 impl Dev {
-    /// On ports from `from` on, see [`first_port`]; once it says how to end it, and its `status` finds nothing
-    /// wrong.
+    /// Starts a cluster on free ports at or above `from` (see [`first_port`]).
+    ///
+    /// Returns after `dev` has printed its Ctrl-C hint and the `status` command succeeds.
     #[allow(dead_code, reason = "not every program has tests that need it")]
     #[track_caller]
     pub(crate) fn start(program: &'static str, from: u16) -> Self {
         Self::start_with(program, from, &[])
     }
 
-    /// The same, and its nodes are told this besides.
+    /// Like `start`, but passes the extra arguments `told` to each node.
     #[track_caller]
     pub(crate) fn start_with(program: &'static str, from: u16, told: &[&str]) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         Self::start_on(program, first_port(from), (3, directory), told)
     }
 
-    /// Ends it, and starts so many nodes on the same disks; those that are new have empty ones.
+    /// Stops the cluster and restarts it with `nodes` nodes on the same data directories. New nodes start empty.
     #[allow(dead_code, reason = "not every program has tests that need it")]
     #[track_caller]
     pub(crate) fn again_with(self, nodes: u16) -> Self {
         let Self { process, port, program, directory, .. } = self;
         drop(process);
-        eventually("its nodes do not end", || are_free(port, nodes).then_some(()));
+        eventually("the nodes did not exit", || are_free(port, nodes).then_some(()));
         Self::start_on(program, port, (nodes, directory), &[])
     }
 
@@ -74,24 +75,26 @@ impl Dev {
         let log = listen::listen(child.stdout.take().expect("it is piped"));
         let dev = Self { process: Process(child), nodes, port, program, log, directory };
         dev.says("End it with Ctrl-C.");
-        eventually("it does not serve", || (dev.said("status", &[]).0 == Some(0)).then_some(()));
+        eventually("`status` did not succeed", || {
+            (dev.said("status", &[]).0 == Some(0)).then_some(())
+        });
         dev
     }
 
-    /// Waits until it, or one of its nodes, has said this.
+    /// Waits until the output of `dev` or of any node contains `expected`.
     #[track_caller]
     pub(crate) fn says(&self, expected: &str) {
-        eventually(&format!("it does not say {expected:?}"), || {
-            // Whoever listens lets go when there is no more to hear.
+        eventually(&format!("the output lacks {expected:?}"), || {
+            // The reader thread drops its reference at the end of the output.
             let has_ended = Arc::strong_count(&self.log) == 1;
-            let said = self.log.lock().expect("nobody panics").clone();
+            let said = self.log.lock().expect("no thread panics").clone();
             let says = said.contains(expected);
-            assert!(says || !has_ended, "it has ended, and did not say {expected:?}, but: {said}");
+            assert!(says || !has_ended, "`dev` exited without printing {expected:?}: {said}");
             says.then_some(())
         });
     }
 
-    /// The binary with this command, of this cluster.
+    /// Returns a command that runs the subcommand `name` against this cluster.
     pub(crate) fn command(&self, name: &str, words: &[&str]) -> Command {
         let named = |place| format!("{}=127.0.0.1:{}", place + 1, self.port + 10_000 + place);
         let nodes: Vec<_> = (0..self.nodes).map(named).collect();
@@ -101,7 +104,7 @@ impl Dev {
         command
     }
 
-    /// What it ends with, and what it says.
+    /// Runs a subcommand, and returns its exit code and its combined stdout and stderr.
     pub(crate) fn said(&self, name: &str, words: &[&str]) -> (Option<i32>, String) {
         let mut command = self.command(name, words);
         let output = command.stdout(Stdio::piped()).stderr(Stdio::piped()).output();

@@ -1,4 +1,4 @@
-//! A subscriber to the events of one target, for the whole process.
+//! A process-wide `tracing` subscriber that captures the events of a single target.
 
 use std::fmt;
 use std::sync::{Condvar, Mutex, Once, PoisonError};
@@ -7,12 +7,12 @@ use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Subscriber};
 
-/// Remembers every event and span of its target, as a line of its level and fields.
+/// Records each event and span of the target as a line with the level and the fields.
 struct News(&'static str);
 
 static LINES: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// A thread that logs a line with this text waits until it is cleared.
+/// A thread that logs a line containing this text blocks until the text is cleared.
 static BLOCKING: (Mutex<Option<String>>, Condvar) = (Mutex::new(None), Condvar::new());
 
 /// Blocks the threads that log a line with `part`, as a full pipe would. `None` releases them.
@@ -66,13 +66,15 @@ impl Subscriber for News {
     fn exit(&self, _: &Id) {}
 }
 
-/// From now on [`told`] knows what is told to `target`, the same for the whole process.
+/// Starts capturing the events of `target` for [`told`]. Only the first call in a process has an effect.
 pub(crate) fn listen(target: &'static str) {
     static LISTENS: Once = Once::new();
-    LISTENS.call_once(|| tracing::subscriber::set_global_default(News(target)).expect("the first"));
+    LISTENS.call_once(|| {
+        tracing::subscriber::set_global_default(News(target)).expect("no other subscriber");
+    });
 }
 
-/// The last that was told with all of these words.
+/// Returns the last captured line that contains all of `parts`.
 pub(crate) fn told(parts: &[&str]) -> Option<String> {
     let lines = LINES.lock().unwrap_or_else(PoisonError::into_inner);
     lines.iter().rfind(|line| parts.iter().all(|part| line.contains(part))).cloned()

@@ -1,10 +1,12 @@
-//! What becomes of a command when nobody takes what it prints.
+//! Tests the behaviour of a command whose output cannot be written.
 
 use std::fs::File;
 use std::process::{Command, Stdio};
 
-/// `status` of a pattern's binary, which has a table to print even where it finds no node. It ends as one that
-/// SIGPIPE has ended when nobody reads that, and as one that has `failed` when there is no room for it.
+/// Runs the `status` command, which prints a table even if no node is reachable.
+///
+/// Asserts that the command exits with code 141 (as for SIGPIPE) if the pipe is closed, and with code `failed` if the
+/// output device is full.
 #[track_caller]
 pub(crate) fn check(program: &str, failed: i32) {
     let run = |out: Stdio, err: Stdio| {
@@ -31,6 +33,6 @@ pub(crate) fn check(program: &str, failed: i32) {
     let why = ": cannot write to standard output: No space left on device (os error 28)\n";
     assert!(said.ends_with(why) && said.lines().count() == 1, "{said}");
 
-    // Nor is there for that.
+    // The exit code is the same if stderr is full too.
     assert_eq!(run(full().into(), full().into()), (Some(failed), String::new()));
 }

@@ -1,14 +1,14 @@
-//! What every test of a binary needs: patience, and ports.
+//! Polling and port allocation for the tests of the binaries.
 
 use std::net::{Ipv4Addr, TcpStream};
 use std::time::{Duration, Instant};
 
-/// Longer than anything takes here.
+/// A timeout that should never expire in these tests.
 pub(crate) const LONG: Duration = Duration::from_secs(60);
-/// A moment between two looks.
+/// The polling interval.
 const MOMENT: Duration = Duration::from_millis(5);
 
-/// Looks until there is something to see.
+/// Polls `look` until it returns a value. Panics with the given message after `LONG`.
 #[track_caller]
 pub(crate) fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + LONG;
@@ -21,16 +21,18 @@ pub(crate) fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> 
     }
 }
 
-/// A port, from `from` on, such that those that `dev` needs for three nodes are free. Each test has a
-/// hundred of its own, below 12 700: the system gives the ports from 32 768 on to outgoing connections.
+/// Returns the first base port at or above `from` for which all ports of a three-node `dev` cluster are free.
+///
+/// Each test has its own range of 100 base ports below 12,700. The derived ports then stay below 32,768, where the
+/// system's ephemeral range starts.
 pub(crate) fn first_port(from: u16) -> u16 {
     (from..from + 100).step_by(3).find(|&port| are_free(port, 3)).expect("some ports are free")
 }
 
-/// Whether those are free that `dev` needs for so many nodes.
+/// Returns `true` if all ports that `dev` needs for `nodes` nodes are free.
 pub(crate) fn are_free(port: u16, nodes: u16) -> bool {
-    // Asked by a connection, not by listening there: a process that another test starts at that moment would
-    // inherit the listener, and keep the port in use after this has let go of it.
+    // Probe by connecting instead of listening. A process that another test spawns at that moment would inherit the
+    // listener, and would keep the port in use after the listener is dropped here.
     let free = |port: u16| TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_err();
     (port..port + nodes).all(|port| [0, 10_000, 20_000].iter().all(|stride| free(port + stride)))
 }

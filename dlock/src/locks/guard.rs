@@ -1,4 +1,4 @@
-//! A lock that is kept while work runs.
+//! A guard that renews a lock in the background.
 
 use std::fmt;
 use std::future::{Future as _, poll_fn};
@@ -12,14 +12,14 @@ use cluster::call::{Caller, ConnectionErrors, spawn};
 use super::{Call, Lease, LockError, Locks};
 use crate::{Error, FencingToken, LockNode};
 
-/// How long to rest after a renewal that failed: a node that refuses one does so at once.
+/// The delay after a failed renewal. A node may reject a renewal immediately, so this prevents a busy loop.
 const REST: Duration = Duration::from_millis(50);
 
-/// A lock that is held for as long as this lives, and released when it is dropped: see [`Locks::keep`].
+/// A guard that renews a lock in the background and releases it on drop. Created by [`Locks::keep`].
 ///
-/// The lock can be lost all the same, when the service is out of reach for longer than the lease lasts. So work in
-/// steps looks before each whether there is a [`lease`](Guard::lease), what is awaited is ended when the lock is
-/// [`lost`](Guard::lost), and what the lock protects is shown the [`token`](Guard::token):
+/// The lock can still be lost if the service is unreachable for longer than the lease. Code that works in steps should
+/// check [`lease`](Guard::lease) before each step, and async code should stop when [`lost`](Guard::lost) completes. In
+/// both cases, pass the [`token`](Guard::token) to the protected resource:
 ///
 /// ```text
 /// tokio::select! {
@@ -31,24 +31,24 @@ const REST: Duration = Duration::from_millis(50);
 pub struct Guard {
     locks: Locks,
     hold: Arc<Hold>,
-    /// Goes on until it is dropped, or the lock is lost for certain.
+    /// The renewal task, which runs until it is dropped or the lock is definitely lost.
     renewing: Option<cluster::call::Call<()>>,
-    /// Whether the service may still take it for held.
+    /// Whether the service may still consider the lock held, in which case it must be released on drop.
     open: bool,
 }
 
-/// Why a lock can no longer be relied on.
+/// The reason why a holder cannot rely on its lock any more.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the lock is lost: {why}")]
 pub struct Lost {
-    /// What the last renewal came to; [`Error::NotHolder`] if the guard is gone.
+    /// The error of the last renewal, or [`Error::NotHolder`] if the guard was released or dropped.
     pub why: LockError,
-    /// The service says so, or the guard is gone. Otherwise the service has not been heard of for too long, and may
-    /// say yet that the lock was held all the time.
+    /// Whether the loss is final, because the service confirmed it or the guard is gone. If `false`, the lease ran out
+    /// locally without a successful renewal, and the service may still confirm that the lock was held throughout.
     pub is_certain: bool,
 }
 
-/// What a guard knows, and who waits for its loss.
+/// The state shared by a guard, its renewal task, and the calls that wait for the lock's loss.
 struct Hold {
     ttl: Duration,
     caller: Caller<LockNode>,
@@ -57,40 +57,61 @@ struct Hold {
 
 struct State {
     lease: Lease,
-    /// Why the last renewal failed, unless one has succeeded since.
+    /// The error of the last renewal, if it failed.
     failure: Option<LockError>,
-    /// Why it is over for certain.
+    /// The reason for the loss, once the loss is final.
     end: Option<LockError>,
-    /// The waiters to wake at its end. One that waits no more has dropped its waker.
+    /// The tasks to wake when the loss becomes final. A task that has stopped waiting has dropped its waker.
     waiting: Vec<Weak<Waker>>,
 }
 
+impl Locks {
+    /// Returns a guard that renews `lease` in the background and releases it on drop.
+    ///
+    /// The guard renews the lease for `ttl` each time a third of `ttl` has passed, and keeps retrying during outages.
+    /// `ttl` should be the TTL with which the lock was acquired. The guard needs no async runtime and no thread of its
+    /// own.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(locks: dlock::Locks, lease: dlock::Lease) -> Result<(), dlock::LockError> {
+    /// let guard = locks.keep(lease, std::time::Duration::from_secs(10));
+    /// # Ok(()) }
+    /// ```
+    pub fn keep(&self, lease: Lease, ttl: Duration) -> Guard {
+        Guard::new(self.clone(), lease, ttl)
+    }
+}
+
 impl Guard {
-    pub(super) fn new(locks: Locks, lease: Lease, ttl: Duration) -> Self {
+    fn new(locks: Locks, lease: Lease, ttl: Duration) -> Self {
         let state = State { lease, failure: None, end: None, waiting: Vec::new() };
         let hold = Arc::new(Hold { ttl, caller: locks.caller.clone(), state: Mutex::new(state) });
-        // So that one renewal that fails leaves time for another.
-        let renewing = Arc::clone(&hold).renew(locks.clone().patience(ttl / 3));
+        // Limit each renewal to a third of the TTL, so that a failed renewal leaves time for a retry.
+        let renewing = Arc::clone(&hold).renew(locks.with_timeout(ttl / 3));
         let renewing = Some(cluster::call::Call::run(renewing));
         Self { locks, hold, renewing, open: true }
     }
 
-    /// The grant's number, to show to what the lock protects; the same after every renewal.
+    /// Returns the fencing token to send to the protected resource. Renewals do not change the token.
     pub fn token(&self) -> FencingToken {
         self.hold.state().lease.token
     }
 
-    /// The lease as it was last renewed, while it may be relied on.
+    /// Returns the most recently renewed lease, if it is still valid.
     ///
     /// # Errors
-    /// When the lock is lost. Unless that is [certain](Lost::is_certain), the guard goes on trying to renew it, and
-    /// there may be a lease again: then no other owner has had the lock.
+    /// Fails if the lock is lost. Unless the loss is [certain](Lost::is_certain), the guard keeps trying to renew the
+    /// lease. If a later call succeeds, no other owner has held the lock in the meantime.
     pub fn lease(&self) -> Result<Lease, Lost> {
         self.hold.lease()
     }
 
-    /// Waits until the lock is lost, and returns why; at once if it is. `wait()` for it on a thread of its own, or
-    /// `.await` it beside the work, in any runtime. It may outlive the guard: the guard's end is a loss too.
+    /// Waits until the lock is lost, and returns the reason. Completes immediately if the lock is already lost.
+    ///
+    /// Block on the call with `wait()` on a separate thread, or `.await` it concurrently with the work in any async
+    /// runtime. The call may outlive the guard, and dropping the guard counts as a loss. Dropping the call has no
+    /// effect on the lock.
     pub fn lost(&self) -> cluster::call::Call<Lost> {
         let hold = Arc::clone(&self.hold);
         cluster::call::Call::run(async move {
@@ -103,14 +124,19 @@ impl Guard {
         })
     }
 
-    /// Gives this hold back as [`Locks::release`] does, and says what came of it. If no answer comes, or this call is
-    /// dropped, it goes on as when the guard is dropped.
+    /// Stops renewing and releases this hold, like [`Locks::release`].
+    ///
+    /// If no reply arrives or the call is dropped, the release is retried in the background, as when the guard is
+    /// dropped.
+    ///
+    /// # Errors
+    /// Fails in the same cases as `Locks::release`.
     pub fn release(self) -> Call<()> {
         let mut guard = self;
         guard.stop();
         let under_way = guard.locks.attempts.begin();
         Call::run(async move {
-            // Over after the guard, which may have to go on.
+            // Dropped after the guard, so that `settle` also covers a background release that the guard starts.
             let _under_way = under_way;
             let mut guard = guard;
             let lease = guard.hold.state().lease.clone();
@@ -128,18 +154,18 @@ impl Guard {
     }
 }
 
-/// Releases the lock. That is sent again until it is answered, for as long as the lease lasts by itself; a process
-/// that is about to end waits for it by [`Locks::settle`].
+/// Releases the lock in the background, retrying until the service replies or the lease would have expired anyway. A
+/// process that is about to exit should wait for the release with [`Locks::settle`].
 impl Drop for Guard {
     fn drop(&mut self) {
         self.stop();
         if self.open {
             let lease = self.hold.state().lease.clone();
-            let patience = self.locks.patience.max(self.hold.ttl);
-            let locks = self.locks.clone().patience(patience);
+            let timeout = self.locks.timeout.max(self.hold.ttl);
+            let locks = self.locks.with_timeout(timeout);
             let under_way = locks.attempts.begin();
             spawn(async move {
-                // If it cannot be, it runs out.
+                // If the release fails, the lease expires by itself.
                 let _ = locks.release(&lease).await;
                 drop(under_way);
             });
@@ -171,7 +197,7 @@ impl Hold {
         Err(Lost { why: state.failure.clone().unwrap_or_else(unheard), is_certain: false })
     }
 
-    /// Renews the lease whenever a third of it has passed, until it has ended for certain.
+    /// Renews the lease each time a third of the TTL has passed, until the lock is definitely lost.
     async fn renew(self: Arc<Self>, locks: Locks) {
         loop {
             let lease = self.state().lease.clone();
@@ -186,7 +212,7 @@ impl Hold {
                 Err(why @ LockError::Refused(Error::NotHolder | Error::StaleToken { .. })) => {
                     return self.end(why);
                 }
-                // It is as valid as before: again, while it is, and after that too.
+                // The lease keeps its previous validity. Keep retrying, even after it has run out locally.
                 Err(why) => {
                     self.state().failure = Some(why);
                     self.rest(Instant::now() + REST).await;
@@ -195,7 +221,7 @@ impl Hold {
         }
     }
 
-    /// It is over, unless it was before.
+    /// Marks the loss as final and wakes the waiting tasks. The first reason is kept.
     fn end(&self, why: LockError) {
         let waiting = {
             let mut state = self.state();
@@ -205,7 +231,7 @@ impl Hold {
         waiting.iter().filter_map(Weak::upgrade).for_each(|waker| waker.wake_by_ref());
     }
 
-    /// Returns at `until`, or when it is over.
+    /// Sleeps until the given instant, or until the loss becomes final.
     async fn rest(&self, until: Instant) {
         let mut rest = pin!(self.caller.rest(until));
         let mut own = None;

@@ -1,11 +1,11 @@
-//! What makes the state of a node, for the search of every schedule.
+//! State fingerprints for the model checker.
 //!
-//! The log says what it needs for itself; see the file of the same name in `raft`. On top of that,
-//! left out are the configuration, which never changes; `ticks`, which the node only counts; and of
-//! the table what follows from the rest (its `Hash` says what). That the log calls a timer its only
-//! alarm is not true here, where the table's deadlines share the timer: so alarms are measured.
+//! The Raft log provides its own fingerprint; see the file of the same name in `raft`. This module omits the
+//! configuration, which never changes, the `ticks` counter, and the table's derived state (see its `Hash`
+//! implementation). Raft's deadlines are included with their exact durations, because they share the node's timer with
+//! the table's deadlines.
 //!
-//! Nodes are interchangeable in the log, and the table knows no nodes.
+//! Nodes are symmetric, because Raft treats them alike and the table contains no node ids.
 
 use std::hash::{Hash, Hasher};
 

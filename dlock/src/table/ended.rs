@@ -1,4 +1,4 @@
-//! The attempts that ended without a grant: they must not succeed later.
+//! Tracks the attempts that ended without a grant, so that a late request for them cannot succeed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -6,20 +6,23 @@ use std::hash::{Hash, Hasher};
 use cluster::Digest;
 use serde::{Deserialize, Serialize};
 
-use crate::{AttemptId, Error, LockTable, Owner, Resource};
+use crate::{AttemptId, Error, Owner, Resource};
 
-/// Why an attempt waits no more, and has nothing.
+/// The number of ended attempts that are remembered.
+pub(super) const ENDED_MAX: usize = 4096;
+
+/// The reason why an attempt ended without holding the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum WaitEnd {
-    /// Its time was up, or it was [silent for too long](crate::Config::with_waiter_silence_max).
+    /// The wait reached its deadline, or the client [stopped retrying](crate::Config::with_waiter_silence_max).
     TimedOut,
-    /// Its owner cancelled it.
+    /// The owner cancelled the attempt.
     Cancelled,
 }
 
 impl WaitEnd {
-    /// What the owner is told.
+    /// Returns the error to report to the owner.
     pub(crate) fn error(self) -> Error {
         match self {
             Self::TimedOut => Error::WaitTimedOut,
@@ -30,16 +33,16 @@ impl WaitEnd {
 
 type Key = (Owner, AttemptId, Resource);
 
-/// The last [`LockTable::ENDED_MAX`] of them. Invariant: `order` holds each key of `why` once.
+/// The last [`ENDED_MAX`] ended attempts. Invariant: `order` contains each key of `why` exactly once.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Ended {
     order: VecDeque<Key>,
     why: BTreeMap<Key, WaitEnd>,
-    /// A digest of all that was ever remembered, in order.
+    /// A running digest of all attempts ever recorded, in order.
     history: u64,
 }
 
-/// Over the history, from which the rest follows: monitors hash tables often.
+/// Hashes only the digest, which determines the other fields. This must be cheap, because monitors hash tables often.
 impl Hash for Ended {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.history.hash(state);
@@ -72,7 +75,7 @@ impl Ended {
             return;
         }
         self.order.push_back(key);
-        if self.order.len() > LockTable::ENDED_MAX
+        if self.order.len() > ENDED_MAX
             && let Some(oldest) = self.order.pop_front()
         {
             self.why.remove(&oldest);

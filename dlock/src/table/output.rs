@@ -1,4 +1,4 @@
-//! What goes out of the table.
+//! The lock table's outputs and queries.
 
 use std::time::Duration;
 
@@ -6,79 +6,79 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Arrival, AttemptId, FencingToken, LogTime, Owner, Resource, Response, WaitEnd};
 
-/// What applying a command led to.
+/// The result of applying a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Output {
-    /// The command's stamp.
+    /// The command's timestamp.
     pub at: LogTime,
-    /// What to tell the client.
+    /// The outcome for the client that sent the command.
     pub outcome: Outcome,
-    /// What else changed, in order.
+    /// The command's side effects on other attempts and leases, in order.
     pub changes: Vec<Change>,
 }
 
-/// What to tell the client.
+/// The outcome of a command for the client that sent it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// This, now.
+    /// The response to send immediately.
     Answer(Response),
-    /// Nothing yet: this attempt waits in line, and a [`Change`] will end its wait.
+    /// The attempt is queued. A later [`Change`] ends its wait.
     Queued(Box<(Resource, Owner, AttemptId)>),
-    /// No client asked.
+    /// The command came from the leader itself, so there is no client to respond to.
     Ticked,
 }
 
-/// Something that became of others than the one who asked.
+/// A side effect of a command on a waiter or a lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// A waiter has the lock.
+    /// A waiter was granted the lock.
     Granted {
-        /// Which lock.
+        /// The name of the lock.
         resource: Resource,
-        /// The owner.
+        /// The new holder.
         owner: Owner,
-        /// Which attempt.
+        /// The attempt that was granted.
         attempt: AttemptId,
-        /// Its number.
+        /// The fencing token of the grant.
         token: FencingToken,
-        /// When the acquire that took the lock had come.
+        /// The arrival order of the request that acquired the lock.
         arrival: Arrival,
-        /// What the lease was granted for.
+        /// The TTL with which the lease was granted.
         ttl: Duration,
-        /// How often the owner holds the lock, this time included.
+        /// The number of holds that the owner has, including this hold.
         holds: u32,
-        /// When the lease ends.
+        /// The expiry time of the lease.
         expires_at: LogTime,
     },
-    /// A waiter waits no more, and has nothing.
+    /// A waiter left the queue without being granted the lock.
     WaitEnded {
-        /// Which lock.
+        /// The name of the lock.
         resource: Resource,
         /// The owner of the attempt.
         owner: Owner,
-        /// Which.
+        /// The attempt that ended.
         attempt: AttemptId,
-        /// Why.
+        /// The reason why the wait ended.
         why: WaitEnd,
     },
-    /// A lease ran out.
+    /// A lease expired.
     Expired {
-        /// Of which lock.
+        /// The name of the lock.
         resource: Resource,
-        /// The owner.
+        /// The owner that held the lock.
         owner: Owner,
-        /// Which grant.
+        /// The fencing token of the expired grant.
         token: FencingToken,
     },
 }
 
-/// A question to the table.
+/// A read-only query on the table.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Query {
-    /// Is it locked?
+    /// Queries whether a lock is held.
     IsLocked(Resource),
-    /// All about one lock.
+    /// Queries the state of a lock.
     Info(Resource),
-    /// All locks.
+    /// Lists all held locks.
     List,
 }

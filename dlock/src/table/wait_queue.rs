@@ -1,21 +1,62 @@
-//! The queue for one lock: first come, first served.
+//! The FIFO wait queue of a lock.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
+use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::lock::Waiter;
-use crate::{Arrival, AttemptId, Owner};
+use crate::{Arrival, AttemptId, LogTime, Owner, Resource};
 
-/// The attempts that wait for a lock. Each is found without a look at the others: there may be thousands, and each asks
-/// again and again.
+/// An attempt to acquire a lock.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Waiter {
+    pub(crate) owner: Owner,
+    pub(crate) attempt: AttemptId,
+    /// The arrival order of the attempt's first request.
+    pub(crate) arrival: Arrival,
+    pub(crate) ttl: Duration,
+    /// The time at which the wait times out.
+    pub(crate) deadline: LogTime,
+    /// The state of the inactivity timeout, or `None` if the waiter has none. Snapshots store this field separately.
+    #[serde(skip)]
+    pub(crate) heard: Option<LastAsked>,
+}
+
+/// The time of a waiter's last logged request, and the maximum time until its next request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct LastAsked {
+    pub(crate) at: LogTime,
+    pub(crate) silence_max: Duration,
+}
+
+impl Waiter {
+    /// Returns the time at which the waiter is removed: its deadline or its inactivity timeout, whichever is earlier.
+    pub(crate) fn ends_at(&self) -> LogTime {
+        let silent = self.heard.map(|heard| heard.at.after(heard.silence_max));
+        silent.map_or(self.deadline, |silent| silent.min(self.deadline))
+    }
+
+    /// Returns `true` if a retry at `at` needs no log entry, because the inactivity timeout is distant or irrelevant.
+    pub(crate) fn was_heard_lately(&self, at: LogTime) -> bool {
+        let lately = |heard: LastAsked| at.since(heard.at) < heard.silence_max / 3;
+        self.ends_at() == self.deadline || self.heard.is_some_and(lately)
+    }
+
+    /// Returns this waiter's key in the table's `wait_ends` index.
+    pub(crate) fn end(&self, resource: &Resource) -> (LogTime, Resource, Owner, AttemptId) {
+        (self.ends_at(), resource.clone(), self.owner.clone(), self.attempt)
+    }
+}
+
+/// The attempts that are waiting for a lock, indexed by owner and attempt id. The index is needed because thousands of
+/// waiters may each retry periodically.
 ///
-/// On the disk and to a hash it is the list of the waiters.
+/// The queue is serialized and hashed as a plain list of waiters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WaitQueue {
     waiters: BTreeMap<Arrival, Waiter>,
-    /// Invariant: when each of `waiters` came, and nothing else.
+    /// An index into `waiters`. Invariant: it has exactly one entry per waiter.
     arrivals: BTreeMap<(Owner, AttemptId), Arrival>,
 }
 
@@ -24,7 +65,7 @@ impl WaitQueue {
         self.waiters.len()
     }
 
-    /// First come first.
+    /// Returns the waiters in arrival order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Waiter> {
         self.waiters.values()
     }
@@ -41,7 +82,7 @@ impl WaitQueue {
         self.waiters.get_mut(self.arrivals.get(&(owner.clone(), attempt))?)
     }
 
-    /// Adds one that came after all others.
+    /// Appends a waiter, which must have arrived after all others.
     pub(crate) fn push(&mut self, waiter: Waiter) {
         self.arrivals.insert((waiter.owner.clone(), waiter.attempt), waiter.arrival);
         self.waiters.insert(waiter.arrival, waiter);
@@ -63,7 +104,7 @@ impl WaitQueue {
         Some(waiter)
     }
 
-    /// Takes out the first `max` of this owner's, first come first.
+    /// Removes and returns the first `max` waiters of `owner`, in arrival order.
     pub(crate) fn take_of(&mut self, owner: &Owner, max: usize) -> Vec<Waiter> {
         let attempts = [0, u64::MAX].map(|number| (owner.clone(), AttemptId::new(number)));
         let [first, last] = attempts;

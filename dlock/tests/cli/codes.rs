@@ -1,4 +1,4 @@
-//! What scripts can tell by the exit code: see `docs/exit-codes.md`.
+//! Tests of the exit codes documented in `docs/exit-codes.md`.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -7,13 +7,13 @@ use crate::dev::wait::{eventually, first_port};
 use crate::dev::{Dev, listen};
 use crate::{DLOCK, run};
 
-/// What is wrong is told at once, and by another code than that another has the lock.
+/// Usage and connection errors are reported promptly, with exit codes distinct from that for a held lock.
 #[test]
-fn why_a_lock_is_not_got_is_told() {
+fn lock_failures_have_distinct_exit_codes_and_messages() {
     let dev = Dev::start(DLOCK, 9_200);
     let place = |port| (1..=3).map(move |id| format!("{id}=127.0.0.1:{}", port + id - 1));
     let nodes = place(dev.port + 10_000).collect::<Vec<_>>().join(",");
-    // Where they answer HTTP, and not each other.
+    // The nodes' HTTP ports, which do not speak the cluster protocol.
     let others = place(dev.port + 20_000).collect::<Vec<_>>().join(",");
     let check = |(cluster, nodes): (&str, &str), words: &[&str], expected: i32, says: &str| {
         let asked = Instant::now();
@@ -24,7 +24,7 @@ fn why_a_lock_is_not_got_is_told() {
         let said = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(expected), "{said}");
         assert!(said.contains(says), "{says:?} in {said}");
-        // It would wait in line for half a minute.
+        // The command must fail well before the default wait of 30 seconds.
         assert!(asked.elapsed() < Duration::from_secs(15), "it took {:?}", asked.elapsed());
     };
     let here = ("dev", &*nodes);
@@ -36,9 +36,9 @@ fn why_a_lock_is_not_got_is_told() {
     check(("dev", "1=127.0.0.1:1"), &["--wait", "100ms"], 69, "Connection refused");
 }
 
-/// Nobody leads without a majority: that is what is in the way, though a node answers.
+/// Without a majority there is no leader. The error must report this, although a node is reachable.
 #[test]
-fn that_there_is_no_leader_is_told() {
+fn missing_leader_is_reported() {
     let directory = tempfile::tempdir().expect("a directory");
     let port = first_port(9_400);
     let nodes = format!("1=127.0.0.1:{port},2=127.0.0.1:1");
@@ -49,16 +49,16 @@ fn that_there_is_no_leader_is_told() {
         let output = command.args(words).stdin(Stdio::null()).output().expect("it starts");
         (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
-    // Nodes answer, and the answer is no.
+    // Exit code 75 shows that the node is up and reports no leader.
     eventually("it does not answer", || (ask("status", &[]).0 == Some(75)).then_some(()));
     let (code, said) = ask("locks", &[]);
     assert_eq!(code, Some(69), "{said}");
     assert!(said.contains("know no leader; n2: at 127.0.0.1:1: Connection refused"), "{said}");
 }
 
-/// Whatever the command itself ends with.
+/// The exit code is 76 even if the command succeeds.
 #[test]
-fn a_lock_that_was_lost_is_told() {
+fn lost_lock_exits_with_76() {
     let dev = Dev::start(DLOCK, 9_300);
     let words = ["--ttl", "1s", "--timeout", "1s", "sky", "--", "cat"];
     let mut command = dev.command("lock", &words);
@@ -68,7 +68,7 @@ fn a_lock_that_was_lost_is_told() {
     eventually("it is not locked", || dev.said("locks", &[]).1.contains("sky").then_some(()));
     drop(dev);
     eventually("it is not lost", || {
-        said.lock().expect("nobody panics").contains("sky is lost").then_some(())
+        said.lock().expect("not poisoned").contains("sky is lost").then_some(())
     });
     drop(holder.stdin.take());
     assert_eq!(holder.wait().expect("it ends").code(), Some(76));

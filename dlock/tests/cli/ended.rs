@@ -1,4 +1,4 @@
-//! What becomes of the command when `dlock` itself is ended or stopped.
+//! Tests of the command's fate when `dlock` itself is killed or stopped.
 
 use std::io::{ErrorKind, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -7,7 +7,7 @@ use crate::dev::Dev;
 use crate::dev::wait::eventually;
 use crate::{DLOCK, tell};
 
-/// A command under the lock `sky`, and what it has started, which both read this pipe.
+/// A `dlock lock` process on the lock `sky`. Its command and the command's descendants all read from `input`.
 struct Family {
     locker: Child,
     input: ChildStdin,
@@ -21,8 +21,8 @@ impl Family {
         let input = locker.stdin.take().expect("it is piped");
         eventually("it is not locked", || dev.said("locks", &[]).1.contains("sky").then_some(()));
         let family = Self { locker, input };
-        // By the time that the command has started another, the watchdog knows of it.
-        eventually("it starts no other", || {
+        // Once the command has spawned a child, the watchdog is certain to know the command's process id.
+        eventually("the command spawns no child", || {
             let begun = |id: &String| {
                 let listed = std::fs::read_to_string(format!("/proc/{id}/task/{id}/children"));
                 listed.is_ok_and(|listed| !listed.is_empty())
@@ -32,46 +32,46 @@ impl Family {
         family
     }
 
-    /// Of `dlock`: the command, and the one that watches it.
+    /// Returns the children of `dlock`: the command and the watchdog.
     fn children(&self) -> Vec<String> {
         let id = self.locker.id();
         let listed = std::fs::read_to_string(format!("/proc/{id}/task/{id}/children"));
         listed.unwrap_or_default().split_whitespace().map(ToOwned::to_owned).collect()
     }
 
-    /// Waits until no process of the command is left.
+    /// Waits until all of the command's processes have exited.
     #[track_caller]
     fn is_gone(&mut self) {
-        eventually("the command runs on", || {
+        eventually("the command is still running", || {
             let written = self.input.write_all(b"\n");
             written.is_err_and(|error| error.kind() == ErrorKind::BrokenPipe).then_some(())
         });
     }
 }
 
-/// Nothing can catch SIGKILL, which the OOM killer sends; SIGABRT stands for a crash. Whoever is next gets the lock when
-/// it runs out, which is later.
+/// SIGKILL stands for the OOM killer and SIGABRT for a crash. The command must be dead before the lease expires and the
+/// next client gets the lock.
 #[test]
-fn a_command_does_not_outlive_its_dlock() {
+fn command_is_killed_when_dlock_dies() {
     let dev = Dev::start(DLOCK, 9_000);
     for name in ["KILL", "ABRT"] {
         let mut family = Family::start(&dev, &[]);
         tell(&family.locker, name);
         family.is_gone();
         let held = dev.said("locks", &[]).1;
-        assert!(held.contains("sky"), "the lock came free before the command had ended: {held}");
+        assert!(held.contains("sky"), "the lock was freed before the command exited: {held}");
         assert!(!family.locker.wait().expect("it ends").success());
         assert_eq!(dev.said("lock", &["sky", "--", "true"]).0, Some(0));
     }
 }
 
-/// It renews nothing then, and cannot end the command itself.
+/// A stopped `dlock` can neither renew the lock nor kill the command, so the watchdog has to kill it.
 #[test]
-fn a_command_ends_when_its_dlock_is_stopped_for_too_long_if_wished() {
+fn end_when_lost_kills_the_command_while_dlock_is_stopped() {
     let dev = Dev::start(DLOCK, 9_100);
     let mut family = Family::start(&dev, &["--end-when-lost"]);
     tell(&family.locker, "STOP");
-    eventually("the command runs on", || {
+    eventually("the command is still running", || {
         let has_ended = |id: &String| {
             let status = std::fs::read_to_string(format!("/proc/{id}/status"));
             status.is_ok_and(|status| status.contains("State:\tZ"))
@@ -83,9 +83,9 @@ fn a_command_ends_when_its_dlock_is_stopped_for_too_long_if_wished() {
     family.is_gone();
 }
 
-/// `dlock` tells the process that becomes the command to go on once the watchdog knows of it.
+/// The command waits for a start signal, which `dlock` sends only after the watchdog knows the process id.
 #[test]
-fn a_command_does_not_begin_without_its_dlock() {
+fn command_does_not_run_without_the_start_signal() {
     let said_when_told = |told: &[u8]| {
         let mut waits = Command::new(DLOCK);
         waits

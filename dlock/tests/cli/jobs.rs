@@ -1,4 +1,4 @@
-//! The lock outlasts every process of the job.
+//! Tests that the lock is held until every process of the job has exited.
 
 use std::fs;
 use std::io::Write;
@@ -9,9 +9,9 @@ use crate::dev::wait::eventually;
 use crate::dev::{Dev, Process};
 use crate::{DLOCK, heeding_signals, program, tell};
 
-/// A step of a job. It writes its id to `step`, and runs until that file is removed.
+/// A script for a step of a job. It writes its process id to the file `step`, and runs until that file is removed.
 const STEP: &str = "echo $$ > step.new; mv step.new step; while [ -e step ]; do sleep 0.02; done";
-/// Exits with 1 if the step is running.
+/// A script that exits with 1 if the step is running.
 const CHECK: &str = "! grep -qs '^State:.[^Z]' /proc/$(cat step)/status";
 
 /// A `dlock lock` whose script starts [`STEP`] as `sh step.sh`.
@@ -22,7 +22,7 @@ struct Job<'a> {
 }
 
 impl<'a> Job<'a> {
-    /// Starts `script`, and waits for its step. The step begins with `prelude`.
+    /// Starts `script` and waits until its step is running. `prelude` is prepended to the step's script.
     fn start(dev: &'a Dev, options: &[&str], script: &str, prelude: &str) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         fs::write(directory.path().join("step.sh"), format!("{prelude}\n{STEP}")).expect("written");
@@ -40,7 +40,7 @@ impl<'a> Job<'a> {
         eventually(&format!("there is no file {file}"), exists);
     }
 
-    /// Waits in line for the lock, and checks that the step has ended when the lock is granted.
+    /// Waits for the lock, and checks that the step has exited by the time the lock is granted.
     #[track_caller]
     fn check_next_runs_alone(&self) {
         let mut next = self.dev.command("lock", &["--wait", "60s", "sky", "--", "sh", "-c", CHECK]);
@@ -55,7 +55,7 @@ impl<'a> Job<'a> {
 }
 
 #[test]
-fn a_step_ends_before_the_lock_is_released_whichever_signal_ends_the_script() {
+fn child_exits_before_release_for_any_signal_that_ends_the_script() {
     let dev = Dev::start(DLOCK, 8_000);
     for (signal, code) in [("TERM", 143), ("INT", 130), ("HUP", 129), ("USR1", 138)] {
         for script in ["sh step.sh; true", "setsid sh step.sh & wait"] {
@@ -68,7 +68,7 @@ fn a_step_ends_before_the_lock_is_released_whichever_signal_ends_the_script() {
 }
 
 #[test]
-fn a_step_keeps_the_lock_while_it_cleans_up() {
+fn lock_is_held_while_a_child_process_cleans_up() {
     let dev = Dev::start(DLOCK, 8_100);
     let mut job = Job::start(&dev, &["--grace", "10m"], "sh step.sh; true", "trap ': > told' TERM");
     tell(&job.locker.0, "TERM");
@@ -88,7 +88,7 @@ fn a_job_that_ignores_sigterm_is_killed_after_the_grace_period() {
 }
 
 #[test]
-fn a_daemon_that_the_script_leaves_behind_ends_before_the_lock_is_released() {
+fn leftover_daemon_is_terminated_before_the_lock_is_released() {
     let dev = Dev::start(DLOCK, 8_300);
     let script = "(env -i setsid sh step.sh &); until [ -e step ]; do sleep 0.02; done; exit 3";
     for prelude in ["", "trap '' TERM"] {
@@ -111,7 +111,7 @@ fn a_command_that_handles_sighup_keeps_running() {
 }
 
 #[test]
-fn a_step_in_another_session_is_killed_when_dlock_cannot_keep_the_lock() {
+fn child_in_another_session_is_killed_when_dlock_dies_or_stops() {
     let dev = Dev::start(DLOCK, 8_500);
     let orphan = "(setsid sh step.sh &); sleep 60";
     let child = "setsid sh step.sh; true";
@@ -127,7 +127,7 @@ fn a_step_in_another_session_is_killed_when_dlock_cannot_keep_the_lock() {
     }
 }
 
-/// Returns the exit code of `dlock lock` for `script`, when `launcher` executes it.
+/// Returns the exit code of `dlock lock` running `script`, when `dlock` is started through `launcher`.
 fn code_through(launcher: &[&str], dev: &Dev, script: &str) -> Option<i32> {
     let locker = dev.command("lock", &["--grace", "10m", "sky", "--", "sh", "-c", script]);
     let mut command = Command::new(launcher[0]);
@@ -137,7 +137,7 @@ fn code_through(launcher: &[&str], dev: &Dev, script: &str) -> Option<i32> {
 }
 
 #[test]
-fn the_exit_status_is_reported_whatever_signal_state_is_inherited() {
+fn exit_status_is_reported_despite_ignored_or_blocked_signals() {
     let dev = Dev::start(DLOCK, 8_600);
     let stopped = "kill -s TERM $PPID; while kill -0 $PPID; do sleep 0.02; done";
     for option in ["--ignore-signal=CHLD", "--block-signal"] {
@@ -151,7 +151,7 @@ fn the_exit_status_is_reported_whatever_signal_state_is_inherited() {
     }
 }
 
-/// A shell that executes `dlock` passes on its children, such as a `tee` for the output.
+/// When a shell calls `exec` on `dlock`, `dlock` inherits the shell's children, such as a `tee` for the output.
 #[test]
 fn a_child_that_dlock_inherits_is_not_part_of_the_job() {
     let dev = Dev::start(DLOCK, 8_700);
@@ -159,7 +159,7 @@ fn a_child_that_dlock_inherits_is_not_part_of_the_job() {
     assert_eq!(code_through(&launcher, &dev, "exit 7"), Some(7));
 }
 
-/// The orphan is a child of `dlock`, as it would be of PID 1, and its entry in `/proc` lasts until it is reaped.
+/// `dlock` adopts the orphan, as PID 1 would. The orphan's entry in `/proc` remains until `dlock` reaps it.
 #[test]
 fn orphans_are_reaped_while_the_command_runs() {
     let dev = Dev::start(DLOCK, 8_800);
@@ -189,7 +189,7 @@ fn an_interactive_command_survives_ctrl_c_and_reads_its_terminal() {
     let mut keyboard = terminal.0.stdin.take().expect("it is piped");
     let wait_for = |file| eventually(file, || directory.path().join(file).exists().then_some(()));
     wait_for("begun");
-    // The shell handles a signal that arrives just before `read` only after the next one.
+    // Repeat Ctrl-C, because the shell defers a signal that arrives just before `read` until the next signal.
     eventually("Ctrl-C does not arrive", || {
         keyboard.write_all(b"\x03").expect("it is read");
         directory.path().join("interrupted").exists().then_some(())

@@ -1,4 +1,4 @@
-//! What `dlock lock` does when its service is gone, or was.
+//! Tests of `dlock lock` during and after an outage of the lock service.
 
 use std::io::{ErrorKind, Write};
 use std::process::{Command, Stdio};
@@ -7,10 +7,10 @@ use crate::dev::wait::{eventually, first_port};
 use crate::dev::{Dev, listen};
 use crate::{DLOCK, lasts, run};
 
-/// A lock is renewed as long as the command runs, for much longer than it lasts by itself; and when its cluster is
-/// gone, the command is ended if that was wished, and what it has started too.
+/// The lock is renewed well beyond its TTL while the command runs. When the cluster stops, `--end-when-lost` kills the
+/// command and its descendants.
 #[test]
-fn a_lock_is_kept_while_the_command_runs_and_ends_it_when_lost() {
+fn lock_is_renewed_and_its_loss_kills_the_command() {
     let dev = Dev::start(DLOCK, 10_200);
     let words = ["--ttl", "1s", "--timeout", "1s", "--end-when-lost", "sky", "--"];
     let mut command = dev.command("lock", &words);
@@ -21,21 +21,20 @@ fn a_lock_is_kept_while_the_command_runs_and_ends_it_when_lost() {
     drop(dev);
     let ended = eventually("it does not end", || holder.try_wait().expect("a child"));
     assert_eq!(ended.code(), Some(76));
-    // Other systems kill only the command itself.
+    // On other platforms, only the command itself is killed.
     if !cfg!(target_os = "linux") {
         return;
     }
     let mut input = holder.stdin.take().expect("it is piped");
-    eventually("somebody still reads", || {
+    eventually("a process still reads the pipe", || {
         let written = input.write_all(b"\n");
         written.is_err_and(|error| error.kind() == ErrorKind::BrokenPipe).then_some(())
     });
 }
 
-/// A service that was away for longer than the lock lasts by itself gives it to nobody before its holder could
-/// renew it, and its holder does.
+/// Log time stops during an outage, so the holder can still renew the lock after an outage longer than the TTL.
 #[test]
-fn a_lock_is_kept_after_its_service_was_away() {
+fn lock_is_regained_after_a_service_outage() {
     let directory = tempfile::tempdir().expect("a directory");
     let nodes = format!("1=127.0.0.1:{}", first_port(12_300));
     let service = run(1, &nodes, directory.path());
@@ -45,8 +44,8 @@ fn a_lock_is_kept_after_its_service_was_away() {
     let mut holder = command.stderr(Stdio::piped()).spawn().expect("it starts");
     let said = listen::listen(holder.stderr.take().expect("it is piped"));
     let says = |words: &str| {
-        eventually(&format!("it does not say {words:?}"), || {
-            said.lock().expect("nobody panics").contains(words).then_some(())
+        eventually(&format!("dlock did not print {words:?}"), || {
+            said.lock().expect("not poisoned").contains(words).then_some(())
         });
     };
     says("begun");
@@ -57,5 +56,5 @@ fn a_lock_is_kept_after_its_service_was_away() {
     says("sky is not lost");
     drop(holder.stdin.take());
     assert!(holder.wait().expect("it ends").success());
-    assert!(!said.lock().expect("nobody panics").contains("not given back"));
+    assert!(!said.lock().expect("not poisoned").contains("cannot release"));
 }

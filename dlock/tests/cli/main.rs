@@ -1,4 +1,4 @@
-//! The binary `dlock`, as its users meet it: real processes.
+//! End-to-end tests of the `dlock` binary, with real processes.
 
 #[path = "../../../cluster/tests/support/dev.rs"]
 mod dev;
@@ -25,29 +25,29 @@ use dev::{Dev, Process};
 
 const DLOCK: &str = env!("CARGO_BIN_EXE_dlock");
 
-/// The node `id` of `nodes`, by itself.
+/// Starts node `id` of the cluster `nodes` as a separate process.
 fn run(id: u16, nodes: &str, data: &Path) -> Process {
-    std::fs::create_dir_all(data).expect("it can be made");
+    std::fs::create_dir_all(data).expect("mkdir succeeds");
     let mut command = Command::new(DLOCK);
     command.args(["run", "--id", &id.to_string(), "--cluster", "dev", "--nodes", nodes, "--data"]);
     command.arg(data).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     Process(command.spawn().expect("it starts"))
 }
 
-/// `command` as it runs from a terminal, though this test was started in the background or by `nohup`, which has
-/// everything started from there ignore signals.
+/// Wraps `command` so that it runs with default signal dispositions, as from a terminal. A test started in the
+/// background or under `nohup` would otherwise pass on ignored signals.
 fn heeding_signals(command: &Command) -> Command {
     let mut plain = Command::new("env");
-    // Only GNU's `env` has this option.
+    // Only GNU `env` has this option.
     plain.args(cfg!(target_os = "linux").then_some("--default-signal=HUP,INT,QUIT"));
     plain.arg(command.get_program()).args(command.get_args());
     plain.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     plain
 }
 
-/// The command is shown its token, which grows, and `dlock` ends as it does.
+/// The command receives an increasing fencing token, and `dlock` exits with the command's exit code.
 #[test]
-fn a_command_runs_under_a_lock_with_a_token() {
+fn command_receives_the_lock_name_and_fencing_token() {
     let dev = Dev::start(DLOCK, 10_000);
     let show = ["sky", "--", "sh", "-c", "echo $DLOCK_RESOURCE $DLOCK_TOKEN; exit 3"];
     let token = || {
@@ -59,15 +59,15 @@ fn a_command_runs_under_a_lock_with_a_token() {
     let first = token();
     assert!(token() > first);
     let (_, held) = dev.said("locks", &[]);
-    assert_eq!(held.lines().count(), 1, "none is left: {held}");
+    assert_eq!(held.lines().count(), 1, "no lock should be held: {held}");
     for node in ["n1", "n2", "n3"] {
         dev.says(&format!(" has a leader node={node} leader=n"));
     }
 }
 
-/// That is another matter than a lock that is not got, and the lock is given back.
+/// The exit codes differ from that of a failed acquire, and the lock is released.
 #[test]
-fn a_command_that_cannot_be_started_is_told_as_a_shell_does() {
+fn failure_to_start_the_command_exits_with_126_or_127() {
     let dev = Dev::start(DLOCK, 12_400);
     for (command, code) in [("/no/such/command", 127), ("/", 126)] {
         let words = ["--ttl", "10m", "--wait", "0s", "sky", "--", command];
@@ -77,10 +77,9 @@ fn a_command_that_cannot_be_started_is_told_as_a_shell_does() {
     }
 }
 
-/// Two commands under one lock do not run at once, whatever their holders are called; whoever does not wait is told
-/// who holds it.
+/// Two commands exclude each other even with the same `--owner`. With `--wait 0s`, the error names the holder.
 #[test]
-fn one_at_a_time_holds_a_lock() {
+fn lock_excludes_a_second_command() {
     let dev = Dev::start(DLOCK, 10_100);
     let mut holder = dev.command("lock", &["--owner", "first", "sky", "--", "cat"]);
     let mut holder = holder.stdin(Stdio::piped()).spawn().expect("it starts");
@@ -92,38 +91,38 @@ fn one_at_a_time_holds_a_lock() {
         assert!(said.contains("cannot lock sky"), "{said}");
         assert_eq!(said.contains("held by first"), wait == "0s", "{said}");
     }
-    // Its input ends, and so does the command, and the lock.
+    // Closing the input ends the command, which releases the lock.
     drop(holder.stdin.take());
     assert!(holder.wait().expect("it ends").success());
     assert_eq!(dev.said("lock", &["--wait", "50ms", "sky", "--", "true"]).0, Some(0));
 }
 
-/// The lock `sky` is held for so long that one of a second has been renewed.
+/// Asserts that the lock `sky` stays held for three seconds, which requires renewals if its TTL is one second.
 #[track_caller]
 fn lasts(dev: &Dev) {
     let since = Instant::now();
-    eventually("it does not last", || {
+    eventually("the lock did not last", || {
         let (_, held) = dev.said("locks", &[]);
         assert!(held.contains("sky"), "it was lost after {:?}", since.elapsed());
         (since.elapsed() > Duration::from_secs(3)).then_some(())
     });
 }
 
-/// Sends that signal to `child`, and to nobody else.
+/// Sends the signal `name` to `child` only, not to its process group.
 #[track_caller]
 fn tell(child: &Child, name: &str) {
     let sent = Command::new("kill").args(["-s", name, &child.id().to_string()]).status();
     assert!(sent.expect("kill starts").success());
 }
 
-/// A command under the lock `sky` that cleans up when it is told to end, until it is let go.
+/// A command that holds the lock `sky`. After a signal, it simulates cleanup until `let_go` is called.
 struct Tidy {
     locker: Child,
     directory: tempfile::TempDir,
 }
 
 impl Tidy {
-    /// It writes down what happens to it. When the directory goes, it ends in any case.
+    /// The script logs its progress to a file, and also exits if the directory is removed.
     const SCRIPT: &str = "trap 'told=1' TERM INT HUP USR1 USR2 ALRM; echo begun >> log
         while [ -e log ] && [ -z \"$told\" ]; do sleep 0.01; done; echo told >> log
         while [ -e log ] && ! [ -e go ]; do sleep 0.01; done; echo ended >> log; exit 7";
@@ -141,24 +140,24 @@ impl Tidy {
         std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()
     }
 
-    /// Waits until that is all that is written down, while the lock is kept.
+    /// Waits until the log equals `expected`, asserting that `dlock` keeps running.
     #[track_caller]
     fn writes(&mut self, expected: &str) {
         eventually(&format!("it does not write {expected:?}"), || {
             let ended = self.locker.try_wait().expect("a child");
-            assert_eq!(ended, None, "before its command, which wrote {:?}", self.log());
+            assert_eq!(ended, None, "dlock exited early; the log is {:?}", self.log());
             (self.log() == expected).then_some(())
         });
     }
 
-    /// Tells `dlock`, and nobody else.
+    /// Sends a signal to `dlock` only, and waits until the command has received it.
     #[track_caller]
     fn signal(&mut self, name: &str) {
         tell(&self.locker, name);
         self.writes("begun\ntold\n");
     }
 
-    /// Lets the command end, and `dlock` as it does.
+    /// Lets the command finish, and checks that `dlock` exits with the command's exit code.
     #[track_caller]
     fn let_go(&mut self) {
         std::fs::write(self.directory.path().join("go"), "").expect("it is written");
@@ -167,14 +166,14 @@ impl Tidy {
     }
 }
 
-/// And leaves nobody in line who is not there any more.
+/// The interrupted client also leaves the wait queue.
 #[test]
-fn a_signal_ends_the_wait_for_a_lock() {
+fn signal_cancels_the_wait_for_a_lock() {
     let dev = Dev::start(DLOCK, 12_000);
     let mut holder = Tidy::start(&dev, "10m");
     let waiting = |count: &str| {
         let looks = || dev.said("locks", &[]).1.trim_end().ends_with(count).then_some(());
-        eventually(&format!("not {count} wait"), looks);
+        eventually(&format!("expected {count} waiters"), looks);
     };
     for (name, code) in [("INT", 130), ("TERM", 143)] {
         let words = ["--wait", "10m", "sky", "--", "true"];
@@ -189,10 +188,9 @@ fn a_signal_ends_the_wait_for_a_lock() {
     holder.let_go();
 }
 
-/// Who is next in line gets the lock when the command of a `dlock` that was told to end has cleaned up: not
-/// before, and long before the lock would have run out.
+/// The next waiter gets the lock only after the signalled command has cleaned up, but long before the TTL expires.
 #[test]
-fn a_signal_is_for_the_command_and_the_lock_is_given_back_when_it_has_ended() {
+fn signal_is_forwarded_and_the_lock_is_released_after_exit() {
     let dev = Dev::start(DLOCK, 10_300);
     for name in ["TERM", "INT", "HUP", "USR1", "USR2", "ALRM"] {
         let mut first = Tidy::start(&dev, "10m");
@@ -200,7 +198,7 @@ fn a_signal_is_for_the_command_and_the_lock_is_given_back_when_it_has_ended() {
         let second = dev.command("lock", &words).current_dir(&first.directory).spawn();
         let mut second = second.expect("it starts");
         let waits = || dev.said("locks", &[]).1.trim_end().ends_with('1').then_some(());
-        eventually("nobody waits", waits);
+        eventually("no waiter is queued", waits);
         first.signal(name);
         first.let_go();
         let ended = eventually("it is not locked again", || second.try_wait().expect("a child"));
@@ -209,9 +207,9 @@ fn a_signal_is_for_the_command_and_the_lock_is_given_back_when_it_has_ended() {
     }
 }
 
-/// For as long as the grace period lasts.
+/// The lock is renewed throughout the grace period.
 #[test]
-fn a_lock_is_kept_while_a_command_that_was_told_to_end_cleans_up() {
+fn lock_is_renewed_while_the_command_cleans_up() {
     let dev = Dev::start(DLOCK, 11_500);
     let mut holder = Tidy::start(&dev, "1s");
     holder.signal("TERM");
@@ -219,8 +217,7 @@ fn a_lock_is_kept_while_a_command_that_was_told_to_end_cleans_up() {
     holder.let_go();
 }
 
-/// Ctrl-C reaches the command from the terminal, and not once more from `dlock`, which passes on what comes
-/// after it.
+/// The terminal delivers Ctrl-C to the command, so `dlock` must not forward it. A later SIGTERM is still forwarded.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_command_gets_ctrl_c_once() {
@@ -231,7 +228,7 @@ fn a_command_gets_ctrl_c_once() {
     }
     let dev = Dev::start(DLOCK, 11_600);
     let directory = tempfile::tempdir().expect("a directory");
-    // Whoever started the command is `dlock`.
+    // The command's parent, `$PPID`, is `dlock`.
     let tells =
         "trap 'echo INT >> log; kill -s TERM $PPID' INT; trap 'echo TERM >> log; exit 7' TERM
         echo begun >> log; while [ -e log ]; do sleep 0.01; done";
@@ -240,7 +237,7 @@ fn a_command_gets_ctrl_c_once() {
     let words = std::iter::once(locker.get_program()).chain(locker.get_args());
     let words: Vec<_> = words.map(|word| word.to_str().expect("text")).collect();
     let mut terminal = Command::new("script");
-    // No shell may stay in between: Ctrl-C would end it, and what it ends with would be told.
+    // Use `exec`, because Ctrl-C would kill an intermediate shell, whose exit code would then be reported.
     let words = format!("exec env --default-signal=INT {}", words.join(" "));
     terminal.args(["-qec", &words, "/dev/null"]).current_dir(&directory);
     let mut terminal =
@@ -253,9 +250,9 @@ fn a_command_gets_ctrl_c_once() {
     assert_eq!((ended.code(), log().as_str()), (Some(7), "begun\nINT\nTERM\n"));
 }
 
-/// As one that runs without `dlock` does.
+/// An ignored SIGHUP is inherited by the command, as it would be without `dlock`.
 #[test]
-fn a_command_under_nohup_outlives_its_terminal() {
+fn command_under_nohup_ignores_sighup() {
     let dev = Dev::start(DLOCK, 11_900);
     let locker = dev.command("lock", &["sky", "--", "sh", "-c", "kill -s HUP $$; exit 7"]);
     let ends = |how: &str| {
@@ -269,6 +266,24 @@ fn a_command_under_nohup_outlives_its_terminal() {
 }
 
 #[test]
-fn nobody_has_to_take_what_it_prints() {
+fn program_exits_cleanly_when_stdout_is_closed_or_full() {
     unheard::check(DLOCK, 75);
+}
+
+#[test]
+fn clients_connect_from_an_address_string_as_separate_owners() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let nodes = format!("1=127.0.0.1:{}", dev::wait::first_port(12_800));
+    let _node = run(1, &nodes, directory.path());
+    let connect = || {
+        dlock::Locks::connect_to("dev", &nodes, "worker")
+            .expect("valid")
+            .with_timeout(dev::wait::LONG)
+    };
+    connect().try_acquire("sky", Some(Duration::from_secs(60))).wait().expect("the lock is free");
+    let error = connect().try_acquire("sky", None).wait().expect_err("the lock is held");
+    assert!(
+        error.is_without_effect() && error.to_string().starts_with("held by worker"),
+        "{error}"
+    );
 }

@@ -1,4 +1,4 @@
-//! Who takes part: nodes that are added, and what is left to do when a majority is lost.
+//! Tests of membership changes, and of recovery after a majority is lost.
 
 use std::process::{Command, Stdio};
 
@@ -6,16 +6,16 @@ use crate::dev::Process;
 use crate::dev::wait::{eventually, first_port};
 use crate::{DLOCK, run};
 
-/// Up to three nodes, in directories that go away.
+/// A cluster of up to three nodes in temporary directories.
 struct Service {
     directory: tempfile::TempDir,
     port: u16,
-    /// How many there are, as everybody is told.
+    /// The length of the member list that is passed to nodes and clients.
     count: u16,
 }
 
 impl Service {
-    /// On ports from `from` on, see [`first_port`].
+    /// Creates a cluster on free ports starting at `from`. See [`first_port`].
     fn new(from: u16, count: u16) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         Self { directory, port: first_port(from), count }
@@ -37,7 +37,7 @@ impl Service {
         command
     }
 
-    /// What a command says, once it is content.
+    /// Retries a subcommand until it succeeds, and returns its standard output.
     #[track_caller]
     fn says(&self, name: &str, words: &[&str]) -> String {
         eventually(&format!("{name} {words:?} fails"), || {
@@ -46,21 +46,21 @@ impl Service {
         })
     }
 
-    /// The token of a lock that is got now, and given back.
+    /// Acquires and releases a lock, and returns its fencing token.
     #[track_caller]
     fn token(&self) -> u64 {
         let said = self.says("lock", &["sea", "--", "sh", "-c", "echo $DLOCK_TOKEN"]);
         said.trim().parse().unwrap_or_else(|_| panic!("a token in {said:?}"))
     }
 
-    /// Locks `sky` for longer than any test runs, for a holder that dies.
+    /// Locks `sky` with a TTL longer than any test, and then kills the holder.
     fn lock_sky(&self) {
         let mut command = self.command("lock", &["--ttl", "30m", "sky", "--", "cat"]);
         let _holder = Process(command.stdin(Stdio::piped()).spawn().expect("it starts"));
         eventually("it is not locked", || self.sky());
     }
 
-    /// Who has locked `sky`, and with which token.
+    /// Returns the owner and token of the lock `sky`, if it is held.
     #[track_caller]
     fn sky(&self) -> Option<[String; 2]> {
         let held = self.says("locks", &[]);
@@ -69,9 +69,9 @@ impl Service {
     }
 }
 
-/// One node becomes three. They count: two of them go on without the first, with what it had locked.
+/// Grows a cluster from one node to three. The two new voters then keep serving its locks without the first node.
 #[test]
-fn nodes_are_added_to_a_service() {
+fn readmit_adds_new_nodes_as_voters() {
     let mut service = Service::new(12_600, 1);
     let alone = service.start(1);
     service.lock_sky();
@@ -89,14 +89,14 @@ fn nodes_are_added_to_a_service() {
     assert!(service.token() > token);
 }
 
-/// Two of three are gone for good. The third goes on by itself, with all locks and greater tokens, and another one
-/// joins it.
+/// Two of three nodes are permanently lost. The survivor keeps all locks and issues greater tokens, and another node
+/// then joins it.
 #[test]
-fn a_node_goes_on_when_the_others_are_lost_for_good() {
+fn recover_restores_the_service_from_a_single_survivor() {
     let service = Service::new(12_500, 3);
     let [first, second, third] = [1, 2, 3].map(|id| service.start(id));
     service.token();
-    // With two left, each has all that is acknowledged.
+    // With only two nodes up, each of them has every committed entry.
     drop(third);
     service.lock_sky();
     let (sky, token) = (service.sky(), service.token());
@@ -108,14 +108,14 @@ fn a_node_goes_on_when_the_others_are_lost_for_good() {
         let said = [&output.stdout[..], &output.stderr[..]].concat();
         (output.status.success(), String::from_utf8_lossy(&said).into_owned())
     };
-    let (done, said) = recover("1", &["--go-on-with", "1"]);
+    let (done, said) = recover("1", &["--survivors", "1"]);
     assert!(!done && said.contains("locked, expected nobody else"), "{said}");
     drop((first, second));
     let (done, said) = recover("2", &["--go-on-with", "2"]);
     assert!(!done && said.contains("is that of n1, expected that of n2"), "{said}");
     let (done, said) = recover("1", &[]);
-    assert!(done && !said.contains("from now on"), "it was only looked at: {said}");
-    let (done, said) = recover("1", &["--go-on-with", "1"]);
+    assert!(done && !said.contains("from now on"), "expected a dry run: {said}");
+    let (done, said) = recover("1", &["--survivors", "1"]);
     assert!(done && said.contains("from now on with voters=(1:"), "{said}");
     let _first = service.start(1);
     assert_eq!(service.sky(), sky);
@@ -126,9 +126,9 @@ fn a_node_goes_on_when_the_others_are_lost_for_good() {
     assert_eq!(service.sky(), sky);
 }
 
-/// Each command begins at a random node, so twelve of them begin at the hung one at least once in 99 runs of 100.
+/// Each command starts at a random node, so at least one of twelve starts at the hung node with 99 % probability.
 #[test]
-fn a_hung_member_does_not_hold_up_its_removal() {
+fn hung_member_does_not_block_its_own_removal() {
     let service = Service::new(7_900, 3);
     let nodes = [1, 2, 3].map(|id| service.start(id));
     service.token();

@@ -1,4 +1,4 @@
-//! Settings that make no sense are refused, by name, with what was expected.
+//! Tests that invalid settings are rejected with an error that names the field and the valid range.
 
 use cluster::{Members, Node};
 use dlock::{Config, LockNode};
@@ -26,7 +26,7 @@ fn a_ttl_of_zero_is_refused() {
 }
 
 #[test]
-fn ttls_out_of_order_are_refused() {
+fn inconsistent_ttl_bounds_are_refused() {
     let config = Config::default().with_ttl_min(ms(500)).with_ttl_max(ms(400));
     check(config, "ttl_max is 400ms, expected at least ttl_min (500ms)");
     let config = Config::default().with_ttl_max(ms(20_000));
@@ -34,12 +34,12 @@ fn ttls_out_of_order_are_refused() {
 }
 
 #[test]
-fn a_lock_that_none_may_hold_is_refused() {
+fn holds_max_of_zero_is_refused() {
     check(Config::default().with_holds_max(0), "holds_max is 0, expected 1 to 4294967295");
 }
 
 #[test]
-fn the_logs_settings_are_checked_too() {
+fn raft_settings_are_validated() {
     let members = Members::first(3).expect("three nodes");
     let refused = LockNode::validate(&Config::default().with_heartbeat(ms(0)), &members);
     assert_eq!(refused.expect_err("no heartbeat").field, "heartbeat");

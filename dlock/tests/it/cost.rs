@@ -1,4 +1,4 @@
-//! What a request costs does not depend on how many locks are held. Work is counted, not timed.
+//! Tests that the cost of a request does not grow with the number of held locks. Work is counted, not timed.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use cluster::sim::{Options, Sim};
 use cluster::{Cluster, Members, Node};
 use dlock::{AttemptId, Config, LockNode, Request};
 
-/// How many locks the node wrote down in its snapshots for each of 10,000 requests, with `held` locks.
+/// Returns the average number of locks written to snapshots per request, over 10,000 requests with `held` locks.
 fn written_per_request(held: u64) -> u64 {
     const REQUESTS: u64 = 10_000;
     let config = Config::default().with_snapshot_every(100);
@@ -21,7 +21,7 @@ fn written_per_request(held: u64) -> u64 {
         let ttl = Some(Duration::from_secs(3_600));
         let owner = "ann".into();
         sim.submit(node, Request::TryAcquire { resource, owner, attempt, ttl });
-        // Many are under way, as with many clients.
+        // Keep 100 requests in flight, as many concurrent clients would.
         if number % 100 == 0 {
             for _ in 0..100 {
                 let answer = sim.poll(sim.now() + Duration::from_secs(1)).expect("an answer");
@@ -40,9 +40,9 @@ fn written_per_request(held: u64) -> u64 {
 }
 
 #[test]
-fn a_request_costs_no_more_with_many_locks() {
+fn snapshot_cost_per_request_does_not_grow_with_the_lock_count() {
     let (few, many) = (written_per_request(1_000), written_per_request(100_000));
-    // With few, each snapshot is small, and taken as often as it was asked for.
+    // With few locks, snapshots are small and are taken at the configured interval.
     assert!(
         many <= few,
         "{many} locks written for each request, and {few} with a hundredth of them"

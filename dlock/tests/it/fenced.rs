@@ -1,11 +1,11 @@
-//! What a lock protects, as its own guard.
+//! Tests of `FencedResource`.
 
 use dlock::{Fenced, FencedResource, FencingToken};
 use raft::{Image, Part, Snapshot};
 
-/// Or a replica that starts from a snapshot would let a stale holder in.
+/// Otherwise a replica restored from a snapshot would accept a stale token.
 #[test]
-fn the_newest_token_is_part_of_a_machines_image() {
+fn snapshot_preserves_the_highest_token() {
     let (old, new) = (FencingToken::new(7), FencingToken::new(8));
     let mut machine = vec![FencedResource::new(100), FencedResource::default()];
     *machine[0].access(new).expect("the first") += 10;
@@ -14,7 +14,7 @@ fn the_newest_token_is_part_of_a_machines_image() {
         bytes.extend(more);
     }
     let mut restored: Vec<FencedResource<i32>> = Vec::new();
-    Image::restore(&mut restored, &bytes).expect("it is whole");
+    Image::restore(&mut restored, &bytes).expect("a valid snapshot");
     assert_eq!(restored, machine);
     assert_eq!(restored[0].access(old), Err(Fenced { offered: old, newest: new }));
 }

@@ -1,4 +1,4 @@
-//! Locks that are kept, on threads and in real time.
+//! Tests of `Guard`, on threads and in real time.
 
 #[allow(dead_code, reason = "the ports are for processes")]
 #[path = "../../../cluster/tests/support/wait.rs"]
@@ -14,14 +14,14 @@ use wait::eventually;
 use crate::support::ms;
 use crate::threads::start;
 
-/// Longer than anything takes: what is free before was released.
+/// A TTL longer than any test, so that a free lock must have been released and cannot have expired.
 const LONG: Duration = Duration::from_secs(120);
 
-/// Keeps `r`. Calls are retried for `patience`.
+/// Acquires the lock `r` and returns a guard for it. Later calls time out after `patience`.
 fn keep(cluster: &Threads<LockNode>, ttl: Duration, patience: Duration) -> (Locks, Guard) {
     let locks = Locks::new(cluster.caller(), "ann");
     let lease = locks.acquire("r", Some(ttl), wait::LONG).wait().expect("free");
-    let locks = locks.patience(patience);
+    let locks = locks.with_timeout(patience);
     let guard = locks.keep(lease, ttl);
     (locks, guard)
 }
@@ -36,8 +36,8 @@ fn inject(cluster: &mut Threads<LockNode>, fault: fn(NodeId) -> Fault) {
 fn a_guard_renews_its_lock_and_releases_it() {
     let cluster = start();
     let (locks, guard) = keep(&cluster, ms(6_000), wait::LONG);
-    // Three thirds: it would have run out.
-    eventually("it does not last", || {
+    // After more than three renewals, the original lease would have expired.
+    eventually("the lock is not renewed", || {
         let held = locks.info("r").wait().expect("an answer").expect("locked");
         assert_eq!(held.token, guard.token());
         (held.renewals > 3).then_some(())
@@ -48,7 +48,7 @@ fn a_guard_renews_its_lock_and_releases_it() {
     cluster.shutdown();
 }
 
-/// As by a `?` on the way, and though nobody takes the release for longer than calls are retried.
+/// The guard is dropped, as on an early return, during an outage that exceeds the client's call timeout.
 #[test]
 fn a_guard_that_is_dropped_releases_its_lock_even_after_an_outage() {
     let mut cluster = start();
@@ -56,18 +56,18 @@ fn a_guard_that_is_dropped_releases_its_lock_even_after_an_outage() {
     inject(&mut cluster, |node| Fault::Crash { node });
     let lost = guard.lost();
     drop(guard);
-    assert!(lost.wait().is_certain, "whoever works on is told");
-    locks.is_locked("r").wait().expect_err("nobody is there");
+    assert!(lost.wait().is_certain, "dropping the guard is a final loss");
+    locks.is_locked("r").wait().expect_err("all nodes are down");
     inject(&mut cluster, |node| Fault::Restart { node });
     locks.settle().wait();
-    let locks = locks.patience(wait::LONG);
+    let locks = locks.with_timeout(wait::LONG);
     assert_eq!(locks.is_locked("r").wait(), Ok(false));
     cluster.shutdown();
 }
 
-/// The service was away for longer than the lease lasts, and has given the lock to nobody.
+/// The outage is longer than the lease, but the service has not granted the lock to another owner.
 #[test]
-fn a_lock_that_is_lost_in_an_outage_is_got_back() {
+fn guard_regains_its_lock_after_an_outage() {
     let mut cluster = start();
     let (locks, guard) = keep(&cluster, ms(6_000), wait::LONG);
     inject(&mut cluster, |node| Fault::Crash { node });
@@ -81,9 +81,9 @@ fn a_lock_that_is_lost_in_an_outage_is_got_back() {
     cluster.shutdown();
 }
 
-/// At the next renewal, and not when the lease that he knows of would have run out.
+/// The loss is reported at the next renewal, before the lease would have expired locally.
 #[test]
-fn who_awaits_the_loss_of_a_lock_is_told_why() {
+fn lost_reports_the_reason_at_the_next_renewal() {
     let cluster = start();
     let (locks, guard) = keep(&cluster, ms(6_000), wait::LONG);
     let (lost, lease) = (guard.lost(), guard.lease().expect("held"));

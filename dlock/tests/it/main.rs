@@ -1,5 +1,5 @@
-//! Tests of the lock service: the table by hand and against a model, the service in virtual time
-//! under faults, and on threads.
+//! Integration tests: the lock table against transcripts and a model, and the service in the simulator under faults and
+//! on threads.
 
 #![allow(clippy::print_stdout)]
 

@@ -1,4 +1,4 @@
-//! The table against a model so simple that it is plainly right: lists, searched from end to end.
+//! Compares the lock table with a simple reference model that uses linear search over lists.
 
 use std::time::Duration;
 
@@ -11,14 +11,14 @@ use proptest::prelude::*;
 const WAITERS_MAX: usize = 3;
 const HOLDS_MAX: usize = 3;
 
-/// A lock service that nobody would deploy.
+/// The reference model, written for clarity instead of speed.
 #[derive(Default)]
 struct Model {
     time: u64,
     tokens: u64,
     arrivals: u64,
     held: Vec<Held>,
-    /// In the order of arrival, all resources together.
+    /// The waiters for all resources, in arrival order.
     line: Vec<Waits>,
     over: Vec<(Resource, Owner, AttemptId, WaitEnd)>,
 }
@@ -42,7 +42,7 @@ struct Waits {
     arrival: u64,
     ttl: u64,
     deadline: u64,
-    /// When it asked last, and how long it may be silent.
+    /// The time of the waiter's last request, and its inactivity timeout.
     heard: Option<(u64, u64)>,
 }
 
@@ -135,7 +135,7 @@ impl Model {
         }
     }
 
-    /// `resource` is free: who is next?
+    /// Grants the freed `resource` to the next waiter, if any.
     fn next(&mut self, resource: &Resource, changes: &mut Vec<Change>) {
         let Some(first) = self.line.iter().find(|waits| waits.resource == *resource).cloned()
         else {
@@ -175,7 +175,7 @@ impl Model {
         }
     }
 
-    /// None: it waits.
+    /// Calls `acquire`, and converts `None` into `Outcome::Queued`.
     fn take(
         &mut self,
         at: u64,
@@ -207,7 +207,7 @@ impl Model {
         {
             return Some(Ok(self.granted(at, place, hold as u32 + 1)));
         }
-        // The last word on an attempt is the one that counts.
+        // The most recent outcome of an attempt takes precedence.
         let over =
             self.over.iter().rev().find(|(r, o, a, _)| (r, o, *a) == (&resource, &owner, attempt));
         if let Some((.., why)) = over {
@@ -330,7 +330,7 @@ impl Model {
     }
 }
 
-/// A command in which tokens are named by how many grants ago they were issued.
+/// A generated command, which refers to a token by the number of grants since it was issued.
 #[derive(Clone, Debug)]
 struct Step {
     passes: u64,
@@ -352,7 +352,7 @@ fn step() -> impl Strategy<Value = Step> {
     (numbers, waits, others).prop_map(|(numbers, (wait, silence_max), others)| {
         let (passes, verb, resource, owner, attempt) = numbers;
         let (ttl, tokens_ago, by_attempt) = others;
-        // Often no time passes at all.
+        // Give many consecutive commands the same timestamp.
         let passes = passes.saturating_sub(5);
         Step {
             passes,
@@ -405,10 +405,10 @@ fn without_ttl(outcome: Outcome) -> Outcome {
     }
 }
 
-/// Drives a table of `config` and the model alike.
+/// Applies the same steps to a table with `config` and to the model.
 ///
 /// # Errors
-/// Where they differ first.
+/// Returns the first difference.
 fn compare(config: Config, steps: &[Step]) -> Result<(), String> {
     let mut table = config.with_waiters_max(WAITERS_MAX).with_holds_max(HOLDS_MAX).table();
     let mut model = Model::default();
@@ -436,12 +436,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn the_table_does_what_the_model_does(steps in prop::collection::vec(step(), 1..80)) {
+    fn lock_table_matches_the_reference_model(steps in prop::collection::vec(step(), 1..80)) {
         compare(Config::default(), &steps).map_err(TestCaseError::fail)?;
     }
 }
 
-/// The same, for whoever wants to know whether it holds of `config`: an example where it does not.
+/// Runs the comparison for `config` with a fixed seed, and returns a counterexample if there is a difference.
 #[cfg(feature = "mutants")]
 pub(crate) fn difference(config: &Config) -> Option<String> {
     use proptest::test_runner::{Config as Cases, RngAlgorithm, TestError, TestRng, TestRunner};

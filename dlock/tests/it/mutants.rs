@@ -1,22 +1,21 @@
-//! Every planted bug is caught by the judge that is there for it.
+//! Tests that each planted bug is detected by the checks that target it.
 
 use dlock::{Config, Mutant};
 
 use crate::support::Verdict;
 use crate::{model, scenarios, swarm};
 
-/// Who must catch a bug.
+/// A check that must detect a bug.
 enum Judge {
-    /// The table against the model.
+    /// The comparison of the table with the reference model.
     Model,
-    /// The scenario of this name.
+    /// The scenario with the given name.
     Scenario(&'static str),
-    /// What clients are told under faults, and the monitor.
+    /// The randomized fault test, which checks client histories and the invariants.
     Swarm,
 }
 
-/// Every judge that must catch `mutant`. Bugs of the table must be seen in the table and from
-/// outside.
+/// Returns every check that must detect `mutant`. A bug in the table must be detected both by the model and by clients.
 fn judges(mutant: Mutant) -> Vec<Judge> {
     use Judge::{Model, Scenario, Swarm};
     match mutant {
@@ -36,12 +35,13 @@ fn judges(mutant: Mutant) -> Vec<Judge> {
         Mutant::LeasesLostOnFailover => vec![Swarm, Scenario("a failover keeps leases")],
         Mutant::GhostWaiters => vec![Model, Swarm, Scenario("a wait that ended never holds")],
         Mutant::LocalReads => vec![Scenario("a deposed leader answers no reads")],
-        // `harness` catches them, where clients send every request and each checkpoint is compared with its node.
+        // `harness` detects these bugs. Its clients send every kind of request, and it compares each checkpoint with
+        // its node.
         Mutant::SnapshotForgetsToken
         | Mutant::SnapshotForgetsEnded
         | Mutant::RenewalShortens
         | Mutant::LeaseInherited => Vec::new(),
-        // No bug.
+        // A harmless change.
         Mutant::TicksTwice => Vec::new(),
         Mutant::NeverTicks => {
             vec![Swarm, Scenario("leases end without anyone asking"), Scenario(DEAD_HOLDER)]
@@ -53,7 +53,7 @@ const DEAD_HOLDER: &str = "a dead holder's lock goes to who waits";
 const SEEDS: u64 = 60;
 
 impl Judge {
-    /// What it says against a service of `config`, at the first seed at which it does.
+    /// Runs the check with `config`, and returns the failure at the first seed that fails.
     fn says(&self, config: &Config) -> Option<String> {
         let over_seeds = |judge: &dyn Fn(u64) -> Verdict| {
             (0..SEEDS).find_map(|seed| judge(seed).err().map(|why| format!("seed {seed}: {why}")))
@@ -90,9 +90,8 @@ fn every_planted_bug_is_caught() {
     }
 }
 
-/// The same judges find nothing where nothing is planted.
 #[test]
-fn nothing_is_caught_where_nothing_is_planted() {
+fn checks_pass_without_planted_bugs() {
     let config = Config::default();
     assert_eq!(Judge::Model.says(&config), None);
     assert_eq!(Judge::Swarm.says(&config), None);

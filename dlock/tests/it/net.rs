@@ -1,4 +1,4 @@
-//! The service as processes have it: over TCP, with certificates.
+//! Tests of the service over TCP with TLS.
 
 #[path = "../../../cluster/tests/support/authority.rs"]
 mod authority;
@@ -46,48 +46,48 @@ fn connect(authority: &Authority, nodes: Vec<(NodeId, SocketAddr)>) -> Arc<Remot
     remote.connect().expect("it starts")
 }
 
-/// The leader is gone while two await a lock: one gets it at the next leader, and the other, who has no time
-/// for that, is told that it did not.
+/// The leader stops while a client is waiting, and the next leader grants the lock. After all nodes have stopped, a
+/// call with a short timeout fails.
 #[test]
-fn an_await_survives_the_leader() {
+fn async_acquire_survives_a_leader_failure() {
     let authority = Authority::new();
     let (mut servers, nodes) = start(&authority);
     let caller = Caller::over(connect(&authority, nodes));
     let locks = |owner: &str| Locks::new(caller.clone(), owner);
-    let (ann, bob) = (locks("ann").patience(LONG), locks("bob").patience(LONG));
+    let (ann, bob) = (locks("ann").with_timeout(LONG), locks("bob").with_timeout(LONG));
     pollster::block_on(async {
         let lease = ann.try_acquire("r", Some(LONG)).await.expect("free");
         let waiting = bob.acquire("r", None, LONG);
         let deadline = Instant::now() + LONG;
         while ann.info("r").await.expect("an answer").expect("locked").waiters == 0 {
-            assert!(Instant::now() < deadline, "bob does not stand in line");
+            assert!(Instant::now() < deadline, "bob is not queued");
         }
-        let leader = servers.iter().position(|server| server.state().leads()).expect("one leads");
+        let leader = servers.iter().position(|server| server.state().leads()).expect("a leader");
         drop(servers.remove(leader));
         ann.release(&lease).await.expect("held");
         let second = waiting.await.expect("granted");
         assert!(second.token > lease.token);
         drop(servers);
         let begun = Instant::now();
-        let hasty = ann.patience(ms(50));
-        let refused = hasty.is_locked("r").await.expect_err("nobody is there");
+        let hasty = ann.with_timeout(ms(50));
+        let refused = hasty.is_locked("r").await.expect_err("all nodes are down");
         let honest = matches!(refused, LockError::Unavailable { .. } | LockError::Unknown { .. });
         assert!(honest && begun.elapsed() < LONG, "{refused}");
     });
 }
 
-/// Before it retires, so that nobody needs to miss it first. Whoever waits in line there does not hold it up.
+/// The transfer avoids an election timeout. A client that is waiting at the leader must not delay the shutdown.
 #[cfg(feature = "net")]
 #[test]
-fn a_server_that_leads_hands_over() {
+fn leader_transfers_leadership_on_graceful_shutdown() {
     let authority = Authority::new();
     let (mut servers, nodes) = start(&authority);
     let caller = Caller::over(connect(&authority, nodes));
-    let [ann, bob] = ["ann", "bob"].map(|name| Locks::new(caller.clone(), name).patience(LONG));
+    let [ann, bob] = ["ann", "bob"].map(|name| Locks::new(caller.clone(), name).with_timeout(LONG));
     let lease = ann.try_acquire("r", Some(10 * LONG)).wait().expect("free");
     let waiting = bob.acquire("r", None, 10 * LONG);
     while ann.info("r").wait().expect("an answer").expect("locked").waiters == 0 {}
-    let leader = servers.iter().position(|server| server.state().leads()).expect("one leads");
+    let leader = servers.iter().position(|server| server.state().leads()).expect("a leader");
     let begun = Instant::now();
     servers.remove(leader).retire(LONG, |leader| {
         dlock::hand_over(leader);
@@ -98,20 +98,20 @@ fn a_server_that_leads_hands_over() {
     assert!(waiting.wait().expect("its turn").token > lease.token);
 }
 
-/// Who has little time to stand in line still gets a lock that is free, though the first node that is asked is not
-/// heard of.
+/// An acquire with a zero wait still gets a free lock if the first node that it tries is unresponsive.
 #[test]
-fn a_short_wait_outlives_a_silent_node() {
+fn acquire_with_zero_wait_tolerates_an_unresponsive_node() {
     let authority = Authority::new();
     let (mut servers, mut nodes) = start(&authority);
-    let bob = Locks::new(Caller::over(connect(&authority, nodes.clone())), "bob").patience(LONG);
-    bob.is_locked("r").wait().expect("all have met");
-    // Nobody may send ann to it.
+    let bob =
+        Locks::new(Caller::over(connect(&authority, nodes.clone())), "bob").with_timeout(LONG);
+    bob.is_locked("r").wait().expect("the cluster is up");
+    // Stop the node first, so that no other node redirects ann to it.
     drop(servers.remove(0));
-    bob.is_locked("r").wait().expect("another one leads");
+    bob.is_locked("r").wait().expect("another node leads");
     let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
     nodes[0].1 = silent.local_addr().expect("it is bound");
     let caller = Caller::over(connect(&authority, nodes));
-    let ann = Locks::new(caller, "ann").patience(LONG).silence_max(ms(500));
+    let ann = Locks::new(caller, "ann").with_timeout(LONG).silence_max(ms(500));
     ann.acquire("r", Some(LONG), ms(0)).wait().expect("free");
 }

@@ -1,5 +1,5 @@
-//! What must hold, scenario by scenario, each over many seeds. Each returns a verdict rather than
-//! panic, so that the planted bugs can be tried on it too.
+//! Scenario tests, each run over many seeds. A scenario returns a result instead of panicking, so that it can also be
+//! run with planted bugs.
 
 use cluster::{Cluster, Fault};
 use dlock::{Config, Error, Reply, Request};
@@ -8,7 +8,7 @@ use crate::support::{
     Verdict, World, cancel, expect, granted, ms, release, release_hold, renew, take, wait_for,
 };
 
-/// A scenario, by name.
+/// A scenario and its name.
 pub(crate) type Scenario = (&'static str, fn(&Config, u64) -> Verdict);
 
 pub(crate) const ALL: [Scenario; 11] = [
@@ -25,7 +25,7 @@ pub(crate) const ALL: [Scenario; 11] = [
     ("a deposed leader answers no reads", deposed_reads),
 ];
 
-/// Runs `scenario` over `seeds`.
+/// Runs the scenario `name` with `seeds` different seeds.
 #[track_caller]
 fn check(name: &str, seeds: u64) {
     let (_, scenario) = ALL.iter().find(|(known, _)| *known == name).expect("a scenario");
@@ -43,20 +43,20 @@ macro_rules! scenarios {
 }
 
 scenarios! {
-    waiters_are_served_first_come_first: "first come, first served";
-    leases_end_without_anyone_asking: "leases end without anyone asking";
+    waiters_are_served_in_arrival_order: "first come, first served";
+    leases_expire_without_client_requests: "leases end without anyone asking";
     an_idle_service_writes_nothing: "an idle service writes nothing";
-    a_dead_holders_lock_goes_to_who_waits: "a dead holder's lock goes to who waits";
+    dead_holders_lock_passes_to_the_first_waiter: "a dead holder's lock goes to who waits";
     a_failover_keeps_leases: "a failover keeps leases";
     tokens_grow_across_release_expiry_restart_and_failover: "tokens grow across everything";
     retries_are_idempotent: "a retry gets what the first sending got";
-    a_wait_that_ended_never_holds: "a wait that ended never holds";
-    a_cancelled_attempt_never_holds: "a cancelled attempt never holds";
+    timed_out_waiter_is_never_granted: "a wait that ended never holds";
+    cancelled_attempt_is_never_granted: "a cancelled attempt never holds";
     release_and_renewal_are_verified: "release and renewal are verified";
     a_deposed_leader_answers_no_reads: "a deposed leader answers no reads";
 }
 
-/// Five wait in line, served on release, in the order in which the leader took them.
+/// Five waiters are granted the lock in the order in which the leader received their requests.
 fn first_come_first_served(config: &Config, seed: u64) -> Verdict {
     let mut world = World::new(config, 3, seed);
     let leader = world.await_leader()?;
@@ -66,7 +66,7 @@ fn first_come_first_served(config: &Config, seed: u64) -> Verdict {
         let owner = format!("waiter-{number}");
         let id = world.submit(leader, wait_for("r", &owner, 1, 5_000, 20_000));
         line.push((owner, id));
-        // Further apart than any two requests can differ on their way.
+        // Space the requests by more than the latency jitter, so that they cannot be reordered.
         world.run_for(ms(2))?;
     }
     let mut holder = "holder".to_owned();
@@ -106,12 +106,12 @@ fn idle_writes_nothing(config: &Config, seed: u64) -> Verdict {
     world.run_for(ms(30_000))?;
     expect(length(&world) == before, || format!("{before:?} grew to {:?}", length(&world)))?;
     world.run_for(ms(31_000))?;
-    // One tick, for the one thing that was due.
+    // The expiry of the lease adds exactly one tick.
     let after = before.map(|index| index.next());
     expect(length(&world) == after, || format!("{:?} instead of {after:?}", length(&world)))
 }
 
-/// The holder is never heard of again: the first in line has the lock within its TTL.
+/// The holder sends no further requests. The first waiter gets the lock within the holder's TTL.
 fn dead_holder(config: &Config, seed: u64) -> Verdict {
     let mut world = World::new(config, 3, seed);
     let leader = world.await_leader()?;
@@ -121,14 +121,14 @@ fn dead_holder(config: &Config, seed: u64) -> Verdict {
     let id = world.submit(leader, request.clone());
     let grant = granted(&request, world.answer(id, ms(800 + 50))?)?;
     expect(grant.token > first.token, || format!("{grant:?} after {first:?}"))?;
-    // Counted from the sending: the wait and the lease, and no more.
+    // The validity starts when the request was sent, so it covers the wait plus the TTL at most.
     let waited = world.now().since(sent);
     expect(grant.valid_for <= waited + ms(1_000) && grant.valid_for > ms(1_000), || {
         format!("{grant:?} after {waited:?}")
     })
 }
 
-/// The leader dies; the lease goes on for as long as promised at least, and ends all the same.
+/// After the leader crashes, the lease lasts at least as long as promised, and still expires eventually.
 fn failover_keeps_leases(config: &Config, seed: u64) -> Verdict {
     let mut world = World::new(config, 3, seed);
     let leader = world.await_leader()?;
@@ -146,12 +146,12 @@ fn failover_keeps_leases(config: &Config, seed: u64) -> Verdict {
         })?;
         world.run_for(ms(200))?;
     }
-    // Log time stood still between the last command and the election: at most that much longer.
+    // Log time stopped between the last command and the election, which extends the lease by at most that gap.
     world.run_for(ms(3_000))?;
     expect(!world.is_locked("r")?, || "still locked, a TTL after the failover".to_owned())
 }
 
-/// Each grant has a greater token than the one before, whatever happened between.
+/// Each grant has a greater token than the previous grant, across releases, expiries, failovers and power loss.
 fn tokens_grow(config: &Config, seed: u64) -> Verdict {
     let mut world = World::new(config, 3, seed);
     let mut last = dlock::FencingToken::ZERO;
@@ -187,7 +187,7 @@ fn tokens_grow(config: &Config, seed: u64) -> Verdict {
     Ok(())
 }
 
-/// Who has lost the answer asks the new leader again, and has one hold, or one place in line.
+/// A client that retries at the new leader after a lost reply still has a single hold or a single queue position.
 fn retries(config: &Config, seed: u64) -> Verdict {
     let mut world = World::new(config, 3, seed);
     let leader = world.await_leader()?;
@@ -205,7 +205,7 @@ fn retries(config: &Config, seed: u64) -> Verdict {
         expect(matches!(lost, Some(Err(_))), || format!("{id:?}: {lost:?}"))?;
     }
     let leader = world.await_leader()?;
-    // In the other order: the places in line are those of the first sending.
+    // Retry in reverse order. The original requests determine the queue positions.
     let cat = world.submit(leader, wait_for("r", "cat", 1, 1_000, 10_000));
     world.run_for(ms(5))?;
     let bob = world.submit(leader, wait_for("r", "bob", 1, 1_000, 10_000));
@@ -218,12 +218,12 @@ fn retries(config: &Config, seed: u64) -> Verdict {
     let bob = granted(&Request::List, world.answer(bob, ms(1_000))?)?;
     let cat = granted(&Request::List, world.answer(cat, ms(3_000))?)?;
     expect(first.token < bob.token && bob.token < cat.token, || format!("{bob:?}, {cat:?}"))?;
-    // Whoever frees it twice frees it once.
+    // A repeated release has no further effect.
     let twice = world.ask(release_hold("r", "ann", first.token, 1))?;
     expect(twice == Err(Error::NotHolder), || format!("{twice:?}"))
 }
 
-/// The wait ends, the lock comes free later: who waited does not get it.
+/// A waiter that has timed out is not granted the lock when it is freed later.
 fn ghosts(config: &Config, seed: u64) -> Verdict {
     let mut world = World::new(config, 3, seed);
     let leader = world.await_leader()?;
@@ -231,7 +231,7 @@ fn ghosts(config: &Config, seed: u64) -> Verdict {
     let bob = world.submit(leader, wait_for("r", "bob", 1, 1_000, 300));
     let timed_out = world.answer(bob, ms(300 + 50))?;
     expect(timed_out == Err(Error::WaitTimedOut), || format!("{timed_out:?}"))?;
-    // Also across a change of leader: its deadline is in the table.
+    // The wait also times out across a leader change, because its deadline is replicated.
     let cat = world.submit(leader, wait_for("r", "cat", 1, 1_000, 400));
     world.run_for(ms(20))?;
     world.inject(Fault::Crash { node: leader });
@@ -239,12 +239,12 @@ fn ghosts(config: &Config, seed: u64) -> Verdict {
     world.await_leader()?;
     world.run_for(ms(500))?;
     world.ask(release_hold("r", "ann", first.token, 1))?.map_err(|error| error.to_string())?;
-    expect(!world.is_locked("r")?, || "somebody who has gone was let in".to_owned())?;
+    expect(!world.is_locked("r")?, || "a timed-out waiter got the lock".to_owned())?;
     let late = world.ask(wait_for("r", "bob", 1, 1_000, 300))?;
     expect(late == Err(Error::WaitTimedOut), || format!("{late:?}"))
 }
 
-/// A cancelled attempt, waiting, holding or not yet arrived, has nothing and gets nothing.
+/// A cancelled attempt never holds the lock afterwards, whether it was waiting, holding or had not yet arrived.
 fn cancelled(config: &Config, seed: u64) -> Verdict {
     let mut world = World::new(config, 3, seed);
     let leader = world.await_leader()?;
@@ -265,7 +265,7 @@ fn cancelled(config: &Config, seed: u64) -> Verdict {
     expect(dan == Err(Error::Cancelled), || format!("dan: {dan:?}"))
 }
 
-/// By owner and token, and only while the lease lasts.
+/// Releases and renewals require the correct owner and token, and an unexpired lease.
 fn verified(config: &Config, seed: u64) -> Verdict {
     let mut world = World::new(config, 3, seed);
     let first = world.grant(take("r", "ann", 1, 300))?;
@@ -292,7 +292,7 @@ fn verified(config: &Config, seed: u64) -> Verdict {
     expect(stale == Err(Error::StaleToken { current }), || format!("{stale:?}"))
 }
 
-/// The leader is cut off, and does not know it. What it would say is not what is.
+/// A partitioned leader that does not yet know that it was deposed must not serve stale reads.
 fn deposed_reads(config: &Config, seed: u64) -> Verdict {
     let mut world = World::new(config, 3, seed);
     let old = world.await_leader()?;
@@ -310,7 +310,7 @@ fn deposed_reads(config: &Config, seed: u64) -> Verdict {
     world.run_for(ms(500))?;
     for (place, id) in asked.into_iter().enumerate() {
         if let Some(completion) = world.take_answer(id) {
-            // Once it has stepped down, it does not know what becomes of a command.
+            // After stepping down, the node cannot know the outcome of a write.
             let refused = match completion.outcome {
                 Ok(Err(Error::NotLeader { .. })) => true,
                 Ok(Err(Error::Unknown)) => place == 2,

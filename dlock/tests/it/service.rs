@@ -1,11 +1,11 @@
-//! The service as clients see it, in virtual time.
+//! Tests of the service from a client's perspective, in the simulator.
 
 use cluster::{Cluster, Fault, NodeId, Timestamp};
 use dlock::{AttemptId, Config, Error, FencingToken, LockInfo, Reply, Request};
 
 use crate::support::{World, granted, ms, release, renew, take, wait_for};
 
-/// Asks for each of `requests` of a fresh service, and compares the answers.
+/// Sends each request to a new cluster in order, and compares the responses with the expected responses.
 #[track_caller]
 fn check(requests: Vec<(Request, Result<Reply, Error>)>) {
     let mut world = World::new(&Config::default(), 3, 1);
@@ -32,26 +32,26 @@ fn ttls_out_of_bounds_are_refused_without_effect() {
 }
 
 #[test]
-fn a_request_without_a_ttl_gets_the_configured_one() {
+fn request_without_a_ttl_gets_the_default_ttl() {
     let mut world = World::new(&Config::default().with_ttl_default(ms(700)), 3, 1);
     let attempt = AttemptId::new(1);
     let (resource, owner) = ("r".into(), "ann".into());
     let request = Request::TryAcquire { resource, owner, attempt, ttl: None };
     assert_eq!(world.grant(request).expect("free").ttl, ms(700));
-    world.run_for(ms(720)).expect("holds");
+    world.run_for(ms(720)).expect("no violation");
     assert!(!world.is_locked("r").expect("an answer"));
 }
 
 #[test]
-fn info_and_list_show_who_holds_what() {
+fn info_and_list_report_the_held_locks() {
     let mut world = World::new(&Config::default(), 3, 1);
     let door = world.grant(take("door", "ann", 1, 10_000)).expect("free");
     world.grant(take("door", "ann", 2, 10_000)).expect("re-entered");
     world.grant(take("room", "bob", 1, 20_000)).expect("free");
     world.ask(renew("door", "ann", door.token, 15_000)).expect("an answer").expect("renewed");
-    let leader = world.leader().expect("one");
+    let leader = world.leader().expect("a leader");
     world.submit(leader, wait_for("door", "cat", 1, 1_000, 60_000));
-    world.run_for(ms(1_000)).expect("holds");
+    world.run_for(ms(1_000)).expect("no violation");
     let info = world.info("door").expect("an answer").expect("locked");
     let LockInfo { held_for, remaining, .. } = info;
     assert!(held_for >= ms(1_000) && held_for < ms(1_100), "{held_for:?}");
@@ -74,10 +74,10 @@ fn info_and_list_show_who_holds_what() {
 }
 
 #[test]
-fn a_single_node_serves() {
+fn single_node_cluster_grants_locks() {
     let mut world = World::new(&Config::default(), 1, 1);
     let first = world.grant(take("r", "ann", 1, 1_000)).expect("free");
-    let leader = world.leader().expect("one");
+    let leader = world.leader().expect("a leader");
     let waiting = world.submit(leader, wait_for("r", "bob", 1, 1_000, 5_000));
     let second = world.answer(waiting, ms(1_100)).expect("an answer");
     let second = granted(&Request::List, second).expect("free by then");
@@ -89,10 +89,10 @@ fn a_single_node_serves() {
 }
 
 #[test]
-fn a_follower_says_who_leads() {
+fn follower_redirects_to_the_leader() {
     let mut world = World::new(&Config::default(), 3, 1);
-    let leader = world.await_leader().expect("one");
-    world.run_for(ms(200)).expect("holds");
+    let leader = world.await_leader().expect("a leader");
+    world.run_for(ms(200)).expect("no violation");
     let follower = world.followers(leader)[0];
     for request in [take("r", "ann", 1, 1_000), Request::List, Request::HandOver] {
         let id = world.submit(follower, request);
@@ -101,14 +101,14 @@ fn a_follower_says_who_leads() {
     }
 }
 
-/// Locks stay as they are, and whoever waits in line is sent on at once, and keeps his place.
+/// The locks are unchanged. A waiting client is released immediately, and keeps its queue position when it retries.
 #[test]
-fn a_leader_hands_over_with_all_that_is_locked() {
+fn leadership_transfer_preserves_locks_and_queues() {
     let mut world = World::new(&Config::default(), 3, 1);
-    let old = world.await_leader().expect("one");
+    let old = world.await_leader().expect("a leader");
     let held = world.grant(take("r", "ann", 1, 10_000)).expect("free");
     let waiting = world.submit(old, wait_for("r", "bob", 1, 1_000, 60_000));
-    world.run_for(ms(100)).expect("holds");
+    world.run_for(ms(100)).expect("no violation");
     let asked = world.submit(old, Request::HandOver);
     let answer = world.answer(asked, ms(100)).expect("an answer");
     let Ok(Reply::HandedOver { to }) = answer else { panic!("{answer:?}") };
@@ -118,7 +118,7 @@ fn a_leader_hands_over_with_all_that_is_locked() {
     assert_eq!(world.leader(), Some(to));
     let [_later, waiting] = ["cat", "bob"].map(|name| {
         let asked = world.submit(to, wait_for("r", name, 1, 1_000, 60_000));
-        world.run_for(ms(100)).expect("holds");
+        world.run_for(ms(100)).expect("no violation");
         asked
     });
     world.ask(release("r", "ann", held.token)).expect("an answer").expect("it was held");
@@ -127,7 +127,7 @@ fn a_leader_hands_over_with_all_that_is_locked() {
 }
 
 #[test]
-fn a_leader_that_is_alone_cannot_hand_over_nor_be_removed() {
+fn single_node_cannot_hand_over_or_be_removed() {
     let mut world = World::new(&Config::default(), 1, 1);
     let refused = world.ask(Request::HandOver).expect("an answer");
     assert_eq!(refused, Err(Error::NotHandedOver));
@@ -135,13 +135,13 @@ fn a_leader_that_is_alone_cannot_hand_over_nor_be_removed() {
     assert_eq!(refused, Err(Error::NotRemoved));
 }
 
-/// Else a service of three would survive no further failure, for good.
+/// Without readmission, a three-node cluster could never tolerate another failure.
 #[test]
 fn a_node_that_lost_its_disk_is_readmitted() {
     let mut world = World::new(&Config::default(), 3, 1);
-    let leader = world.await_leader().expect("one");
+    let leader = world.await_leader().expect("a leader");
     let held = world.grant(take("r", "ann", 1, 60_000)).expect("free");
-    let [wiped, other] = world.followers(leader)[..] else { panic!("two follow") };
+    let [wiped, other] = world.followers(leader)[..] else { panic!("two followers") };
     for fault in [Fault::Wipe { node: wiped }, Fault::Restart { node: wiped }] {
         world.inject(fault);
     }
@@ -149,20 +149,20 @@ fn a_node_that_lost_its_disk_is_readmitted() {
     assert_eq!(stranger, Err(Error::NotReadmitted));
     let readmitted = world.ask(Request::Readmit { node: wiped }).expect("an answer");
     assert_eq!(readmitted, Ok(Reply::MembersChanged));
-    // It is one of the two that are left.
+    // The readmitted node is needed for a majority after this crash.
     world.inject(Fault::Crash { node: other });
     let next = world.grant(take("q", "bob", 1, 1_000)).expect("free");
     assert!(next.token > held.token);
     assert_eq!(world.info("r").expect("an answer").map(|info| info.token), Some(held.token));
 }
 
-/// So that those which are gone for good are not missed: of five, three go one after the other.
+/// Three of five nodes fail one after another. The cluster stays available because each is removed in turn.
 #[test]
-fn a_service_shrinks_by_the_nodes_that_are_removed() {
+fn removing_failed_nodes_shrinks_the_quorum() {
     let mut world = World::new(&Config::default(), 5, 1);
     let held = world.grant(take("r", "ann", 1, 60_000)).expect("free");
     for _ in 0..3 {
-        let node = world.await_leader().expect("one");
+        let node = world.await_leader().expect("a leader");
         world.inject(Fault::Crash { node });
         let removed = world.ask(Request::Remove { node }).expect("an answer");
         assert_eq!(removed, Ok(Reply::MembersChanged));
@@ -170,15 +170,15 @@ fn a_service_shrinks_by_the_nodes_that_are_removed() {
     assert_eq!(world.info("r").expect("an answer").map(|info| info.token), Some(held.token));
 }
 
-/// Whoever waits asks again each second, which would otherwise fill the log.
+/// Waiters retry every second, which would otherwise fill the log.
 #[test]
-fn who_asks_again_while_he_waits_costs_no_entry() {
+fn early_retry_by_a_waiter_adds_no_log_entry() {
     let mut world = World::new(&Config::default(), 3, 1);
-    let leader = world.await_leader().expect("one");
+    let leader = world.await_leader().expect("a leader");
     let held = world.grant(take("r", "ann", 1, 60_000)).expect("free");
     let ask = |world: &mut World| {
         let asked = world.submit(leader, wait_for("r", "bob", 1, 1_000, 60_000));
-        world.run_for(ms(100)).expect("holds");
+        world.run_for(ms(100)).expect("no violation");
         (asked, world.log_end(leader))
     };
     let (_, first) = ask(&mut world);
@@ -189,20 +189,20 @@ fn who_asks_again_while_he_waits_costs_no_entry() {
     assert!(next.expect("its turn").token > held.token);
 }
 
-/// As a crash loop leaves them. One of them may get the lock before it is missed, for its TTL; were they all served,
-/// the last one would wait for twenty.
+/// Simulates the twenty dead waiters that a crash loop leaves behind. They may block the lock for the inactivity
+/// timeout plus one TTL, but not for twenty TTLs.
 #[test]
-fn the_dead_in_line_are_not_served_one_after_the_other() {
+fn dead_waiters_do_not_hold_the_lock_for_a_ttl_each() {
     for ttl in [2_000, 30_000] {
         let config = Config::default().with_waiter_silence_max(ms(6_000));
         let mut world = World::new(&config, 3, 1);
-        let leader = world.await_leader().expect("one");
+        let leader = world.await_leader().expect("a leader");
         let held = world.grant(take("r", "ann", 1, 60_000)).expect("free");
         for number in 0..20 {
             let dead = format!("dead-{number}");
             world.submit(leader, wait_for("r", &dead, 1, ttl, 600_000));
         }
-        world.run_for(ms(100)).expect("holds");
+        world.run_for(ms(100)).expect("no violation");
         world.ask(release("r", "ann", held.token)).expect("an answer").expect("it was held");
         let released = world.now();
         let most = ms(6_000 + ttl);
@@ -217,12 +217,11 @@ fn the_dead_in_line_are_not_served_one_after_the_other() {
     }
 }
 
-/// Whoever asks again and again keeps his place for as long as he likes, across leaders too; and it costs the log
-/// little.
+/// A waiter that keeps retrying keeps its position indefinitely, even across leader changes, and adds few log entries.
 #[test]
-fn who_goes_on_asking_keeps_his_place() {
+fn retrying_waiter_keeps_its_queue_position() {
     let mut world = World::new(&Config::default(), 3, 1);
-    let mut leader = world.await_leader().expect("one");
+    let mut leader = world.await_leader().expect("a leader");
     let held = world.grant(take("r", "ann", 1, 600_000)).expect("free");
     let mut asked = Vec::new();
     let begun = world.log_end(leader).get();
@@ -231,12 +230,12 @@ fn who_goes_on_asking_keeps_his_place() {
             world.inject(Fault::Crash { node: leader });
             leader = world.await_leader().expect("another");
         }
-        // Not in the order in which they came.
+        // Retry in the reverse of the arrival order.
         let names = if second == 0 { ["bob", "cat"] } else { ["cat", "bob"] };
         asked.clear();
         for name in names {
             asked.push((name, world.submit(leader, wait_for("r", name, 1, 1_000, 600_000))));
-            world.run_for(ms(500)).expect("holds");
+            world.run_for(ms(500)).expect("no violation");
         }
     }
     let written = world.log_end(leader).get() - begun;
@@ -252,30 +251,30 @@ fn who_goes_on_asking_keeps_his_place() {
     }
 }
 
-/// What ends a lease is a command. A leader that stood still as it ended finds a repeated request before it looks at
-/// the time.
+/// Only a command can expire a lease. A leader that was paused across the expiry handles the retry before its timer,
+/// and must still propose the tick.
 #[test]
-fn who_asks_again_as_a_lease_ends_does_not_keep_it_alive() {
+fn retry_by_a_waiter_does_not_delay_lease_expiry() {
     let mut world = World::new(&Config::default(), 3, 1);
-    let leader = world.await_leader().expect("one");
+    let leader = world.await_leader().expect("a leader");
     world.grant(take("r", "ann", 1, 1_000)).expect("free");
     let wait = || wait_for("r", "bob", 1, 1_000, 60_000);
     world.submit(leader, wait());
-    world.run_for(ms(930)).expect("holds");
+    world.run_for(ms(930)).expect("no violation");
     world.inject(Fault::Pause { node: leader });
     let asked = world.submit(leader, wait());
-    world.run_for(ms(100)).expect("holds");
+    world.run_for(ms(100)).expect("no violation");
     world.inject(Fault::Resume { node: leader });
     let next = granted(&Request::List, world.answer(asked, ms(100)).expect("an answer"));
     next.expect("the lease has ended");
 }
 
-/// A leader without a majority promises nothing, however long it takes itself for one.
+/// A leader without a majority grants no lock, however long it believes that it is the leader.
 #[test]
-fn a_cut_off_leader_grants_nothing() {
+fn partitioned_leader_grants_no_lock() {
     for seed in 0..20 {
         let mut world = World::new(&Config::default(), 3, seed);
-        let old = world.await_leader().expect("one");
+        let old = world.await_leader().expect("a leader");
         let others = world.followers(old);
         world.inject(Fault::Partition { groups: vec![vec![old], others] });
         let lost = world.submit(old, take("r", "ann", 1, 60_000));
@@ -290,38 +289,37 @@ fn a_cut_off_leader_grants_nothing() {
     }
 }
 
-/// The leader stands still past the end of a lease; what it does on waking, it does in the log, or
-/// not at all (a stalled old leader must not revoke live leases: etcd #15247).
+/// The leader is paused past the original expiry of a lease. After resuming, it can act only through the log, so it
+/// cannot revoke the renewed lease (see etcd #15247).
 #[test]
-fn a_leader_that_wakes_up_late_ends_no_lease_of_its_successors() {
+fn resumed_stale_leader_does_not_expire_a_renewed_lease() {
     for seed in 0..20 {
         let mut world = World::new(&Config::default(), 3, seed);
-        let old = world.await_leader().expect("one");
+        let old = world.await_leader().expect("a leader");
         let lease = world.grant(take("r", "ann", 1, 1_000)).expect("free");
         world.inject(Fault::Pause { node: old });
-        world.run_for(ms(600)).expect("holds");
+        world.run_for(ms(600)).expect("no violation");
         let renewed = world.ask(renew("r", "ann", lease.token, 5_000)).expect("an answer");
         renewed.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
-        world.run_for(ms(1_000)).expect("holds");
+        world.run_for(ms(1_000)).expect("no violation");
         world.inject(Fault::Resume { node: old });
-        world.run_for(ms(1_000)).expect("holds");
+        world.run_for(ms(1_000)).expect("no violation");
         assert!(world.is_locked("r").expect("an answer"), "seed {seed}");
         assert!(!world.expired.contains_key(&lease.token), "seed {seed}");
     }
 }
 
-/// What a node's wall clock shows decides nothing.
 #[test]
-fn wall_clock_jumps_change_nothing() {
+fn wall_clock_jumps_have_no_effect() {
     let digest = |jump_nanos| {
         let mut world = World::new(&Config::default(), 3, 1);
-        world.await_leader().expect("one");
+        world.await_leader().expect("a leader");
         let lease = world.grant(take("r", "ann", 1, 1_000)).expect("free");
         for node in world.sim.members().to_vec() {
             let clock = cluster::ClockFault { drift_ppm: 0, jump_nanos };
             world.inject(Fault::Clock { node, clock });
         }
-        world.run_for(ms(1_200)).expect("holds");
+        world.run_for(ms(1_200)).expect("no violation");
         let ended: Option<Timestamp> = world.expired.get(&lease.token).copied();
         (ended, world.now())
     };
@@ -329,16 +327,16 @@ fn wall_clock_jumps_change_nothing() {
     assert_eq!(digest(0), digest(-3_600_000_000_000));
 }
 
-/// Whoever waits long asks again and again. What he no longer listens for does not pile up.
+/// A long wait is retried many times. The superseded requests must not accumulate on the leader.
 #[test]
-fn of_the_sendings_that_wait_the_latest_two_are_kept() {
+fn only_the_two_latest_requests_of_a_waiter_stay_pending() {
     let mut world = World::new(&Config::default(), 3, 1);
-    let leader = world.await_leader().expect("one");
+    let leader = world.await_leader().expect("a leader");
     world.grant(take("r", "ann", 1, 5_000)).expect("free");
     let sent: Vec<_> = (0..5)
         .map(|_| {
             let sent = world.submit(leader, wait_for("r", "bob", 1, 1_000, 5_000));
-            world.run_for(ms(100)).expect("holds");
+            world.run_for(ms(100)).expect("no violation");
             sent
         })
         .collect();
@@ -348,23 +346,23 @@ fn of_the_sendings_that_wait_the_latest_two_are_kept() {
     assert!(world.answer(sent[3], ms(1)).is_err(), "it waits");
 }
 
-/// Both the node's own answer and the retry's are one grant.
+/// The original request and the retry both receive the same grant.
 #[test]
-fn a_retry_that_waits_beside_the_first_sending_is_answered_too() {
+fn original_request_and_retry_both_receive_the_grant() {
     let mut world = World::new(&Config::default(), 3, 1);
-    let leader = world.await_leader().expect("one");
+    let leader = world.await_leader().expect("a leader");
     let first = world.grant(take("r", "ann", 1, 5_000)).expect("free");
     let one = world.submit(leader, wait_for("r", "bob", 1, 1_000, 5_000));
-    world.run_for(ms(100)).expect("holds");
+    world.run_for(ms(100)).expect("no violation");
     let two = world.submit(leader, wait_for("r", "bob", 1, 1_000, 5_000));
-    world.run_for(ms(100)).expect("holds");
+    world.run_for(ms(100)).expect("no violation");
     world.ask(release("r", "ann", first.token)).expect("an answer").expect("released");
     let answer = |world: &mut World, id| {
         granted(&Request::List, world.answer(id, ms(100)).expect("an answer")).expect("a grant")
     };
     let (one, two) = (answer(&mut world, one), answer(&mut world, two));
     assert_eq!((one.token, one.holds), (two.token, two.holds));
-    // Each counts from its own sending.
+    // Each validity is measured from its own request.
     let apart = one.valid_for - two.valid_for;
     assert!(apart > ms(99) && apart < ms(102), "{apart:?}");
 }

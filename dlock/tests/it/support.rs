@@ -1,4 +1,4 @@
-//! A lock service in virtual time, watched at every step.
+//! A simulated lock service whose invariants are checked after every step.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,27 +15,27 @@ pub(crate) fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// What happened is wrong, and how.
+/// The result of a check, with a description of the failure.
 pub(crate) type Verdict = Result<(), String>;
 
-/// Fails with `what` unless `holds`.
+/// Returns the message from `what` as an error unless `holds` is `true`.
 pub(crate) fn expect(holds: bool, what: impl FnOnce() -> String) -> Verdict {
     if holds { Ok(()) } else { Err(what()) }
 }
 
-/// The simulated service, its monitor, and its answers.
+/// A simulated cluster, its monitor, and the responses received.
 pub(crate) struct World {
     pub(crate) sim: Sim<LockNode>,
     monitor: Monitor,
-    /// What the monitor found first.
+    /// The first violation that the monitor found.
     violation: Option<String>,
-    /// What has been answered and not been taken.
+    /// The responses that the test has not consumed yet.
     answers: BTreeMap<RequestId, Completion<Response>>,
-    /// The leases that ran out, and when the first node applied that.
+    /// The expired leases, with the time at which the first node applied each expiry.
     pub(crate) expired: BTreeMap<FencingToken, Timestamp>,
 }
 
-// Running.
+// Running the simulation.
 impl World {
     pub(crate) fn new(config: &Config, nodes: usize, seed: u64) -> Self {
         let members = Members::first(nodes).expect("a sensible number of nodes");
@@ -53,7 +53,7 @@ impl World {
         self.sim.now()
     }
 
-    /// Lets time pass, looking after every step.
+    /// Advances the simulation by `span`, checking the invariants after every step.
     pub(crate) fn run_for(&mut self, span: Duration) -> Verdict {
         let Self { sim, monitor, violation, .. } = self;
         let until = sim.now() + span;
@@ -85,7 +85,7 @@ impl World {
         }
     }
 
-    /// Lets time pass until `is_so`, for at most `span`; looks every millisecond.
+    /// Advances the simulation in steps of 1 ms until `is_so` returns `true`. Fails after `span`.
     pub(crate) fn run_until(
         &mut self,
         span: Duration,
@@ -101,20 +101,20 @@ impl World {
     }
 
     pub(crate) fn inject(&mut self, fault: Fault) {
-        self.sim.inject(&fault).expect("the simulation takes every fault");
+        self.sim.inject(&fault).expect("the simulator supports every fault");
     }
 }
 
-// Looking.
+// Inspecting nodes.
 impl World {
-    /// The node that leads in the latest term, if one does.
+    /// Returns the leader with the highest term, if any.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let leads = |id: &NodeId| self.sim.peek(*id).leads();
         let leaders = self.sim.members().iter().copied().filter(leads);
         leaders.max_by_key(|&id| self.sim.node(id).map(|node| node.raft().term()))
     }
 
-    /// Waits for a leader that has committed something of its own.
+    /// Waits for a leader that has committed an entry in its own term.
     pub(crate) fn await_leader(&mut self) -> Result<NodeId, String> {
         self.run_until(ms(10_000), "a leader", |world| {
             world.leader().and_then(|id| world.sim.node(id)).is_some_and(|node| {
@@ -125,7 +125,7 @@ impl World {
         Ok(self.leader().expect("just seen"))
     }
 
-    /// Where the log of `node` ends.
+    /// Returns the last log index of `node`.
     pub(crate) fn log_end(&self, node: NodeId) -> raft::LogIndex {
         self.sim.node(node).expect("it is up").raft().last_index()
     }
@@ -135,18 +135,18 @@ impl World {
     }
 }
 
-// Asking.
+// Sending requests.
 impl World {
     pub(crate) fn submit(&mut self, node: NodeId, request: Request) -> RequestId {
         self.sim.submit(node, request)
     }
 
-    /// The answer to `request`, if it has come.
+    /// Removes and returns the response to `request`, if it has arrived.
     pub(crate) fn take_answer(&mut self, request: RequestId) -> Option<Completion<Response>> {
         self.answers.remove(&request)
     }
 
-    /// Waits for the answer of the node itself.
+    /// Waits at most `span` for the response to `request`, without retrying.
     pub(crate) fn answer(
         &mut self,
         request: RequestId,
@@ -158,7 +158,7 @@ impl World {
         completion.outcome.map_err(|lost| format!("{what}: {lost}"))
     }
 
-    /// Asks whoever leads until somebody answers. The request must be one that can be repeated.
+    /// Sends `request` to the leader, retrying until it gets a definite response. The request must be safe to repeat.
     pub(crate) fn ask(&mut self, request: Request) -> Result<Response, String> {
         let until = self.now() + ms(20_000);
         while self.now() < until {
@@ -176,7 +176,7 @@ impl World {
             }
             self.run_for(ms(5))?;
         }
-        Err(format!("nobody answers {request:?}"))
+        Err(format!("no response to {request:?}"))
     }
 
     pub(crate) fn grant(&mut self, request: Request) -> Result<Grant, String> {
@@ -198,7 +198,7 @@ impl World {
     }
 }
 
-/// The grant in `response`, or a complaint.
+/// Returns the grant in `response`, or an error that describes the unexpected response.
 pub(crate) fn granted(request: &Request, response: Response) -> Result<Grant, String> {
     match response {
         Ok(Reply::Acquired(grant)) => Ok(grant),
@@ -206,7 +206,7 @@ pub(crate) fn granted(request: &Request, response: Response) -> Result<Grant, St
     }
 }
 
-// Requests, in short.
+// Shorthand constructors for requests.
 pub(crate) fn take(resource: &str, owner: &str, attempt: u64, ttl: u64) -> Request {
     let (resource, owner) = (resource.into(), owner.into());
     Request::TryAcquire { resource, owner, attempt: AttemptId::new(attempt), ttl: Some(ms(ttl)) }

@@ -1,5 +1,5 @@
-//! Clients that lock, stall, retry and misbehave, under faults chosen by seed, and what must hold of
-//! what they were told.
+//! A randomized test in which clients lock, stall, retry and misbehave under faults. A checker verifies the replies
+//! that the clients receive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,25 +15,25 @@ const RESOURCES: [&str; 2] = ["door", "room"];
 const TTL_MAX: u64 = 800;
 const SLICE: Duration = Duration::from_millis(5);
 
-/// Runs the swarm of `seed` on a service of `config`.
+/// Runs the randomized test with the given configuration and seed.
 #[cfg(feature = "mutants")]
 pub(crate) fn swarm(config: &Config, seed: u64) -> Verdict {
     Swarm::new(config, seed).run().map(|_| ())
 }
 
 #[test]
-fn what_clients_are_told_holds_under_faults() {
+fn client_histories_are_consistent_under_random_faults() {
     let mut grants = 0;
     for seed in 0..60 {
         let run = Swarm::new(&Config::default(), seed).run();
         grants += run.unwrap_or_else(|problem| panic!("seed {seed}: {problem}")).grants;
     }
-    // Faults do not bring the service to a halt, or this test would see nothing.
+    // The test would be vacuous if the faults prevented all progress.
     assert!(grants > 60 * 10, "only {grants} grants");
 }
 
 #[test]
-fn one_seed_is_one_run() {
+fn same_seed_reproduces_the_same_run() {
     let run = |seed| Swarm::new(&Config::default(), seed).run().expect("holds");
     assert_eq!(run(3).digest, run(3).digest);
     assert_ne!(run(3).digest, run(4).digest);
@@ -96,10 +96,10 @@ impl Swarm {
         Ok(())
     }
 
-    /// All is well again and nobody asks for anything: every lock comes free, without anyone
-    /// asking, every replica agrees, and the service serves.
+    /// Checks that, without faults or requests, every lock expires, the replicas converge, and new locks can be
+    /// acquired.
     fn quiet(&mut self) -> Verdict {
-        // The longest wait, the longest TTL, an election, and as much time again as may not count.
+        // Wait twice the longest wait plus TTL, because log time may have stalled, plus an election.
         self.world.run_for(ms(2 * (1_500 + TTL_MAX) + 1_000))?;
         let mut seen = BTreeSet::new();
         for &id in self.world.sim.members() {
@@ -119,13 +119,13 @@ impl Swarm {
     }
 }
 
-// What goes wrong.
+// Fault injection.
 impl Swarm {
     fn any_node(&mut self) -> NodeId {
         any(&mut self.rng, self.world.sim.members())
     }
 
-    /// The leader, half of the time.
+    /// Returns the leader half of the time, and otherwise a random node.
     fn victim(&mut self) -> NodeId {
         let leader = self.world.leader().filter(|_| self.rng.chance(500_000));
         leader.unwrap_or_else(|| self.any_node())
@@ -185,7 +185,7 @@ impl Swarm {
     }
 }
 
-// What clients do.
+// Client behaviour.
 impl Swarm {
     fn act(&mut self, number: usize) {
         let now = self.world.now();
@@ -207,7 +207,7 @@ impl Swarm {
         client.asked = Some(Asked { id, request, first: now, sent: now, again });
     }
 
-    /// Takes the answer, if it is there.
+    /// Processes the response to the client's pending request, if it has arrived.
     fn listen(&mut self, number: usize) -> Verdict {
         let now = self.world.now();
         let client = &mut self.clients[number];
@@ -235,28 +235,28 @@ impl Swarm {
     }
 }
 
-/// A client does one thing at a time, over and over until it is answered.
+/// A client with at most one pending request, which it retries until it gets a response.
 struct Client {
     owner: String,
-    /// Whom it takes for the leader.
+    /// The node that the client believes to be the leader.
     node: NodeId,
     attempts: u64,
     asked: Option<Asked>,
-    /// When it does the next thing.
+    /// The time of the client's next request.
     next: Timestamp,
     holds: Option<Holds>,
-    /// What it had before, and may try to use again.
+    /// A lock that the client held earlier and may wrongly try to use again.
     had: Option<Holds>,
 }
 
 struct Asked {
     id: RequestId,
     request: Request,
-    /// When it was sent first.
+    /// The time of the first transmission.
     first: Timestamp,
-    /// When it was sent last.
+    /// The time of the latest transmission.
     sent: Timestamp,
-    /// When to send it again, to another node.
+    /// The time of the next retry, which goes to a random node.
     again: Timestamp,
 }
 
@@ -288,7 +288,7 @@ impl Client {
         };
         let (resource, token) = (holds.resource.clone(), holds.token);
         match dice {
-            // It is gone, and will not be heard of again under this grant.
+            // Abandon the lock without releasing it, as a crashed holder would.
             0..10 => {
                 judge.relies_no_more(token, now);
                 self.had = self.holds.take();
@@ -315,7 +315,7 @@ impl Client {
         let resource = *rng.pick(&RESOURCES).expect("there are some");
         let attempt = self.attempts;
         match (dice, &self.had) {
-            // Meddles with what may be another's.
+            // Try to release or renew a lock that another owner may hold.
             (0..8, _) => {
                 let stolen = Request::Release {
                     resource: resource.into(),
@@ -329,7 +329,7 @@ impl Client {
                     stolen
                 }
             }
-            // Uses what it had, as if it still had it.
+            // Try to renew a lock that the client held earlier.
             (8..14, Some(had)) => renew(&had.resource, &owner, had.token, ttl),
             (14..20, _) => cancel(resource, &owner, attempt),
             (8..50, _) => {
@@ -359,7 +359,7 @@ impl Client {
     }
 }
 
-/// Which lock an acquire is for, and by which attempt.
+/// Returns the resource and attempt id of an acquire request.
 fn wished(request: &Request) -> Option<(&Resource, AttemptId)> {
     match request {
         Request::TryAcquire { resource, attempt, .. }
@@ -376,11 +376,11 @@ fn wished(request: &Request) -> Option<(&Resource, AttemptId)> {
     }
 }
 
-/// Remembers what clients were told, and finds contradictions.
+/// A checker that records the clients' replies and detects contradictions.
 #[derive(Default)]
 struct Judge {
     grants: BTreeMap<FencingToken, Granted>,
-    /// When each lock was given back for good.
+    /// The time at which each grant's last hold was released.
     released: BTreeMap<FencingToken, Timestamp>,
 }
 
@@ -388,9 +388,9 @@ struct Granted {
     resource: Resource,
     owner: Owner,
     attempts: BTreeSet<AttemptId>,
-    /// When a client heard of it first.
+    /// The time at which a client first received the grant.
     from: Timestamp,
-    /// Until when its owner relies on it.
+    /// The time until which the owner relies on the grant.
     until: Timestamp,
 }
 
@@ -405,7 +405,7 @@ impl Judge {
         }
     }
 
-    /// `owner` was told `reply` at `at`.
+    /// Records and checks the `reply` that `owner` received at `at`.
     fn told(
         &mut self,
         owner: &str,
@@ -417,7 +417,7 @@ impl Judge {
         let owner = Owner::from(owner);
         match (&asked.request, reply) {
             (request, Reply::Acquired(grant)) => {
-                let (resource, attempt) = wished(request).ok_or("granted unasked")?;
+                let (resource, attempt) = wished(request).ok_or("a grant without an acquire")?;
                 self.is_not_over(grant.token, asked.first, expired)?;
                 self.granted(resource, &owner, attempt, *grant, asked, at)
             }
@@ -432,7 +432,7 @@ impl Judge {
             (Request::Renew { resource, token, .. }, Reply::Renewed { valid_for, .. }) => {
                 self.is_holders(resource, &owner, *token)?;
                 self.is_not_over(*token, asked.first, expired)?;
-                // Only a client that still relies on it relies on it for longer.
+                // A renewal extends the interval only if the client still relies on the grant.
                 if let Some(grant) = self.grants.get_mut(token)
                     && grant.until >= at
                 {
@@ -475,7 +475,7 @@ impl Judge {
         self.is_holders(resource, owner, token)
     }
 
-    /// A token is for one resource and one owner.
+    /// Checks that a token belongs to a single resource and owner.
     fn is_holders(&self, resource: &Resource, owner: &Owner, token: FencingToken) -> Verdict {
         match self.grants.get(&token) {
             Some(known) if (&known.resource, &known.owner) != (resource, owner) => Err(format!(
@@ -486,7 +486,7 @@ impl Judge {
         }
     }
 
-    /// What was released, or ran out, before `asked` does not come back.
+    /// Checks that the grant was neither released nor expired before the request was sent at `asked`.
     fn is_not_over(
         &self,
         token: FencingToken,
@@ -500,7 +500,7 @@ impl Judge {
         }
     }
 
-    /// At no moment do two owners rely on one lock.
+    /// Checks that two owners never rely on the same lock at the same time.
     fn exclusion(&self) -> Verdict {
         for resource in RESOURCES {
             let of_it = |granted: &&Granted| granted.resource.as_str() == resource;

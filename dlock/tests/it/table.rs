@@ -1,6 +1,6 @@
-//! The table by hand: transcripts of commands and of what came of them.
+//! Transcript tests of the lock table: sequences of commands with their expected results.
 //!
-//! A line is `@time command -> outcome; change; change`. Times and spans are milliseconds.
+//! Each line has the form `@time command -> outcome; change; change`. Times and durations are in milliseconds.
 
 use std::fmt::Write as _;
 use std::hash::{Hash, Hasher};
@@ -12,7 +12,7 @@ use dlock::{
 };
 use raft::{Part, Snapshot};
 
-/// Plays the commands of `transcript` on an empty table, and compares what comes of them.
+/// Applies the commands in `transcript` to an empty table, and compares the results with the transcript.
 #[track_caller]
 fn check(transcript: &str) {
     check_with(Config::default(), transcript);
@@ -145,7 +145,7 @@ fn print(output: &Output) -> String {
 }
 
 #[test]
-fn a_free_lock_is_taken_and_a_held_one_is_not() {
+fn acquire_succeeds_only_on_a_free_lock() {
     check(
         "@0 take r ann #1 ttl=10 -> f1 x1 for 10
          @4 take r bob #1 ttl=10 -> held by ann 6
@@ -156,7 +156,7 @@ fn a_free_lock_is_taken_and_a_held_one_is_not() {
 }
 
 #[test]
-fn release_asks_for_owner_and_token() {
+fn release_requires_the_owner_and_token() {
     check(
         "@0 take r ann #1 ttl=10 -> f1 x1 for 10
          @1 free r bob f=1 -> NotHolder
@@ -180,7 +180,7 @@ fn a_stale_release_does_not_free_a_newer_lease_of_the_same_owner() {
 }
 
 #[test]
-fn a_lease_ends_by_the_stamp_of_any_command() {
+fn timestamp_of_any_command_expires_leases() {
     check(
         "@0 take r ann #1 ttl=10 -> f1 x1 for 10
          @9 tick -> -
@@ -190,7 +190,7 @@ fn a_lease_ends_by_the_stamp_of_any_command() {
 }
 
 #[test]
-fn time_does_not_go_back() {
+fn log_time_never_decreases() {
     check(
         "@0 take r ann #1 ttl=10 -> f1 x1 for 10
          @10 tick -> -; r ann f1 expired
@@ -200,7 +200,7 @@ fn time_does_not_go_back() {
 }
 
 #[test]
-fn renewal_extends_and_counts_and_never_shortens() {
+fn renewal_is_counted_and_never_shortens_the_lease() {
     check(
         "@0 take r ann #1 ttl=10 -> f1 x1 for 10
          @8 renew r ann f=1 ttl=10 -> renewed 1 for 10
@@ -237,7 +237,7 @@ fn waiters_are_served_in_order_on_release_and_expiry() {
 }
 
 #[test]
-fn a_wait_ends_at_its_deadline_and_its_attempt_never_holds() {
+fn wait_times_out_at_its_deadline_and_is_never_granted() {
     check(
         "@0 take r ann #1 ttl=100 -> f1 x1 for 100
          @1 take r bob #1 wait=10 -> queued
@@ -251,7 +251,7 @@ fn a_wait_ends_at_its_deadline_and_its_attempt_never_holds() {
 }
 
 #[test]
-fn who_is_silent_for_too_long_loses_its_place() {
+fn inactive_waiter_is_removed_from_the_queue() {
     check(
         "@0 take r ann #1 ttl=90 -> f1 x1 for 90
          @1 take r bob #1 wait=40 silent=10 -> queued
@@ -271,7 +271,7 @@ fn who_is_silent_for_too_long_loses_its_place() {
 }
 
 #[test]
-fn who_has_gone_is_not_served_even_if_the_lease_ended_first() {
+fn timed_out_waiter_is_skipped_even_if_the_lease_expired_first() {
     check(
         "@0 take r ann #1 ttl=10 -> f1 x1 for 10
          @1 take r bob #1 wait=19 -> queued
@@ -291,7 +291,7 @@ fn a_zero_wait_does_not_queue() {
 }
 
 #[test]
-fn reentry_counts_keeps_the_token_and_extends() {
+fn reentrant_acquire_adds_a_hold_and_keeps_the_token() {
     check(
         "@0 take r ann #1 ttl=10 -> f1 x1 for 10
          @5 take r ann #2 ttl=10 -> f1 x2 for 10
@@ -306,7 +306,7 @@ fn reentry_counts_keeps_the_token_and_extends() {
 }
 
 #[test]
-fn a_retry_gets_what_the_first_sending_got() {
+fn retry_returns_the_original_result() {
     check(
         "@0 take r ann #1 ttl=10 -> f1 x1 for 10
          @3 take r ann #1 ttl=10 -> f1 x1 for 7
@@ -323,7 +323,7 @@ fn a_retry_gets_what_the_first_sending_got() {
 }
 
 #[test]
-fn an_owners_other_waiters_come_in_with_the_first() {
+fn waiters_of_the_same_owner_are_granted_together() {
     check(
         "@0 take r ann #1 -> f1 x1 for 10
          @1 take r bob #1 ttl=10 wait=50 -> queued
@@ -336,7 +336,7 @@ fn an_owners_other_waiters_come_in_with_the_first() {
 }
 
 #[test]
-fn a_cancelled_attempt_holds_nothing_before_or_after() {
+fn cancelled_attempt_never_holds_the_lock() {
     check(
         "@0 take r ann #1 -> f1 x1 for 10
          @1 take r bob #1 wait=50 -> queued
@@ -366,10 +366,10 @@ fn queues_and_holds_are_bounded() {
     );
 }
 
-/// An attempt waited although its owner had the lock, since that held it as often as it may. Whoever listens to its
-/// first sending is told when a later one is let in.
+/// An attempt stays queued because its owner has reached the hold limit. When a retry is granted, the grant is also
+/// reported to the original request.
 #[test]
-fn a_waiter_that_asks_again_is_let_in_with_all_its_sendings() {
+fn grant_to_a_retry_is_also_reported_to_the_queued_request() {
     check_with(
         Config::default().with_holds_max(1),
         "@0 take r ann #1 -> f1 x1 for 10
@@ -392,7 +392,7 @@ fn a_waiter_that_asks_again_is_let_in_with_all_its_sendings() {
 }
 
 #[test]
-fn absurd_commands_do_no_harm() {
+fn extreme_values_do_not_break_the_table() {
     check(
         "@0 take r ann #1 ttl=0 -> f1 x1 for 0
          @0 take r ann #2 ttl=18446744073709551615 wait=18446744073709551615 -> f1 x2 for 18446744073709
@@ -404,7 +404,7 @@ fn absurd_commands_do_no_harm() {
 }
 
 #[test]
-fn the_memory_of_ended_attempts_is_bounded() {
+fn history_of_ended_attempts_is_bounded() {
     let mut table = Config::default().table();
     let take = |number, wait| Action::Acquire {
         resource: "r".into(),
@@ -429,9 +429,9 @@ fn the_memory_of_ended_attempts_is_bounded() {
     assert!(matches!(forgotten, Outcome::Answer(Ok(Reply::Acquired(_)))), "{forgotten:?}");
 }
 
-/// What a snapshot brings back is the same table, limits and all.
+/// The restored table equals the original, including its limits and inactivity timeouts.
 #[test]
-fn a_snapshot_holds_all_that_replicas_agree_on() {
+fn snapshot_restores_all_replicated_state() {
     let digest = |table: &LockTable| {
         let mut hasher = std::hash::DefaultHasher::new();
         table.hash(&mut hasher);
@@ -453,7 +453,7 @@ fn a_snapshot_holds_all_that_replicas_agree_on() {
         }
         let mut restored = Config::default().table();
         assert_ne!(digest(&restored), digest(&table));
-        TableSnapshot::restore(&mut restored, &bytes).expect("it is whole");
+        TableSnapshot::restore(&mut restored, &bytes).expect("a valid snapshot");
         assert_eq!(digest(&restored), digest(&table));
         assert_eq!(restored.next_deadline(), table.next_deadline());
     }

@@ -1,4 +1,4 @@
-//! The service on threads, in real time: what blocks, wakes up; what is shut down, ends.
+//! Tests of the `Locks` client against a cluster on threads, in real time.
 
 use std::time::{Duration, Instant};
 
@@ -22,7 +22,7 @@ fn start_with(config: Config) -> Threads<LockNode> {
         .expect("valid")
 }
 
-/// Waits for a leader, for at most ten seconds.
+/// Waits at most ten seconds for a leader.
 fn leader(cluster: &mut Threads<LockNode>) -> NodeId {
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
@@ -35,13 +35,13 @@ fn leader(cluster: &mut Threads<LockNode>) -> NodeId {
     }
 }
 
-/// Waits until so many stand in line for `r`, which is locked.
+/// Waits until the held lock `r` has `count` waiters.
 #[track_caller]
 fn await_waiters(locks: &Locks, count: usize) {
     await_info(locks, |info| info.waiters == count);
 }
 
-/// Waits until it is so of the lock on `r`, which is held.
+/// Waits until the state of the held lock `r` satisfies `is_so`.
 #[track_caller]
 fn await_info(locks: &Locks, is_so: impl Fn(&LockInfo) -> bool) {
     let deadline = Instant::now() + Duration::from_secs(10);
@@ -54,10 +54,9 @@ fn await_info(locks: &Locks, is_so: impl Fn(&LockInfo) -> bool) {
     }
 }
 
-/// What the log comes to must not depend on how the nodes that replay it are configured: a token could be issued
-/// twice.
+/// Replaying the log must not depend on the node's configuration. Otherwise a token could be issued twice.
 #[test]
-fn other_limits_change_nothing_that_was_granted() {
+fn restart_with_different_limits_preserves_grants() {
     let directory = tempfile::tempdir().expect("a directory");
     let start = |waiters_max| {
         let config = Config::default().with_ttl_default(ms(60_000)).with_waiters_max(waiters_max);
@@ -89,14 +88,14 @@ fn other_limits_change_nothing_that_was_granted() {
 }
 
 #[test]
-fn locks_are_taken_renewed_and_given_back() {
+fn locks_can_be_acquired_renewed_and_released() {
     let cluster = start();
     let ann = Locks::new(cluster.caller(), "ann");
     let bob = Locks::new(cluster.caller(), "bob");
     let sent = Instant::now();
     let mut lease = ann.try_acquire("r", None).wait().expect("free");
     assert!(lease.is_valid(Instant::now()));
-    assert!(lease.valid_until <= Instant::now() + ms(20_000), "counted from the sending");
+    assert!(lease.valid_until <= Instant::now() + ms(20_000), "measured from the request");
     assert!(lease.valid_until > sent + ms(19_900));
     let held = bob.try_acquire("r", None).wait().expect_err("held");
     assert!(matches!(held, LockError::Refused(Error::Held { .. })), "{held}");
@@ -114,7 +113,7 @@ fn locks_are_taken_renewed_and_given_back() {
 }
 
 #[test]
-fn who_waits_is_woken_by_the_release() {
+fn release_wakes_a_waiter() {
     let cluster = start();
     let ann = Locks::new(cluster.caller(), "ann");
     let lease = ann.try_acquire("r", None).wait().expect("free");
@@ -129,7 +128,7 @@ fn who_waits_is_woken_by_the_release() {
 }
 
 #[test]
-fn who_waits_in_vain_is_told_so_and_leaves_the_line() {
+fn timed_out_waiter_gets_an_error_and_leaves_the_queue() {
     let cluster = start();
     let ann = Locks::new(cluster.caller(), "ann");
     let lease = ann.try_acquire("r", None).wait().expect("free");
@@ -144,9 +143,9 @@ fn who_waits_in_vain_is_told_so_and_leaves_the_line() {
     cluster.shutdown();
 }
 
-/// Though its nodes may be silent for longer than a waiter.
+/// The client keeps retrying even if its `silence_max` exceeds the service's inactivity timeout.
 #[test]
-fn a_long_wait_keeps_its_place() {
+fn long_wait_keeps_its_queue_position() {
     let silence_max = ms(4_000);
     let cluster = start_with(config().with_waiter_silence_max(silence_max));
     let [ann, bob, cat] = ["ann", "bob", "cat"].map(|name| Locks::new(cluster.caller(), name));
@@ -165,9 +164,9 @@ fn a_long_wait_keeps_its_place() {
     cluster.shutdown();
 }
 
-/// Here whoever waits is taken for dead at once.
+/// With an inactivity timeout of 1 ms, every waiter is removed almost immediately.
 #[test]
-fn a_call_that_lost_its_place_goes_on_from_the_end_of_the_line() {
+fn acquire_rejoins_the_queue_after_an_inactivity_timeout() {
     let mut cluster = start_with(config().with_waiter_silence_max(ms(1)));
     let [ann, bob] = ["ann", "bob"].map(|name| Locks::new(cluster.caller(), name));
     let lease = ann.try_acquire("r", None).wait().expect("free");
@@ -179,17 +178,17 @@ fn a_call_that_lost_its_place_goes_on_from_the_end_of_the_line() {
     };
     let deadline = Instant::now() + Duration::from_secs(10);
     while ticks() < 3 {
-        assert!(Instant::now() < deadline, "it keeps its place");
+        assert!(Instant::now() < deadline, "the waiter was not removed");
         std::thread::yield_now();
     }
     ann.release(&lease).wait().expect("held");
-    assert!(waiting.wait().expect("its time is not up").token > lease.token);
+    assert!(waiting.wait().expect("granted before the timeout").token > lease.token);
     cluster.shutdown();
 }
 
-/// The leader dies while somebody waits. The wait goes on in the same place, at the next leader.
+/// The leader crashes while a client is waiting. The client keeps its queue position at the next leader.
 #[test]
-fn a_wait_survives_the_leader() {
+fn wait_survives_a_leader_crash() {
     let mut cluster = start();
     let dead = leader(&mut cluster);
     let ann = Locks::new(cluster.caller(), "ann");
@@ -204,7 +203,7 @@ fn a_wait_survives_the_leader() {
     cluster.shutdown();
 }
 
-/// Whoever gives up, in line or once the lock is his, leaves nothing behind.
+/// Dropping the call leaves no queue entry and no hold, whether or not the lock was already granted.
 #[test]
 fn an_acquire_that_is_dropped_is_cancelled() {
     let cluster = start();
@@ -230,14 +229,14 @@ fn an_acquire_that_is_dropped_is_cancelled() {
     cluster.shutdown();
 }
 
-/// Attempts of one handle and its clones are different ones: each is a hold of its own.
+/// A handle and its clones use distinct attempt ids, so each acquire is a separate hold.
 #[test]
-fn clones_hold_beside_each_other() {
+fn clones_acquire_separate_holds_with_the_same_token() {
     let cluster = start();
     let one = Locks::new(cluster.caller(), "ann");
     let other = one.clone();
     let calls = [one.try_acquire("r", None), other.try_acquire("r", None)];
-    let leases = calls.map(|call| call.wait().expect("the owner's own"));
+    let leases = calls.map(|call| call.wait().expect("reentrant"));
     assert_eq!(leases[0].token, leases[1].token);
     assert_eq!(leases.iter().map(|lease| lease.holds).max(), Some(2));
     one.release(&leases[0]).wait().expect("held");
@@ -247,20 +246,21 @@ fn clones_hold_beside_each_other() {
     cluster.shutdown();
 }
 
-/// As replicas of one program do, who are all called the same. Whoever names the very owner finds what it holds.
+/// Replicas of a program use the same name but exclude each other. `Locks::sharing` with the exact owner name shares
+/// that owner's locks.
 #[test]
-fn handles_of_one_name_keep_each_other_out() {
+fn handles_with_the_same_name_exclude_each_other() {
     let cluster = start();
     let [one, other] = [(); 2].map(|()| Locks::new(cluster.caller(), "worker"));
     let lease = one.try_acquire("r", None).wait().expect("free");
     let held = other.try_acquire("r", None).wait().expect_err("held");
     assert!(matches!(held, LockError::Refused(Error::Held { .. })), "{held}");
     let restarted = Locks::sharing(cluster.caller(), one.owner().clone());
-    let found = restarted.try_acquire("r", None).wait().expect("the owner's own");
+    let found = restarted.try_acquire("r", None).wait().expect("reentrant");
     assert_eq!((found.token, found.holds), (lease.token, 2));
     restarted.release(&found).wait().expect("held");
     assert!(other.is_locked("r").wait().expect("an answer"), "as before the restart");
-    let found = [(); 2].map(|()| restarted.try_acquire("r", None).wait().expect("the owner's own"));
+    let found = [(); 2].map(|()| restarted.try_acquire("r", None).wait().expect("reentrant"));
     restarted.release_all(&found[0]).wait().expect("held");
     assert!(!other.is_locked("r").wait().expect("an answer"));
     assert_eq!(restarted.release_all(&found[0]).wait(), Err(Error::NotHolder.into()));
@@ -274,9 +274,9 @@ fn without_a_majority_nothing_is_granted() {
     for node in [1, 2, 3] {
         cluster.inject(&Fault::Crash { node: NodeId::new(node) }).expect("can be stopped");
     }
-    let ann = Locks::new(cluster.caller(), "ann").patience(ms(400));
-    let error = ann.try_acquire("r", None).wait().expect_err("nobody is there");
-    // Unknown only if a thread that should have said that its node is down was not scheduled.
+    let ann = Locks::new(cluster.caller(), "ann").with_timeout(ms(400));
+    let error = ann.try_acquire("r", None).wait().expect_err("all nodes are down");
+    // `Unknown` occurs only if the thread that reports a node as down was not scheduled in time.
     let nothing = matches!(error, LockError::Unavailable { .. } | LockError::Unknown { .. });
     assert!(nothing, "{error}");
     cluster.shutdown();

@@ -1,4 +1,4 @@
-//! Clients with a connection each, all on one thread. They speak RESP, or what else a [`Wire`] can.
+//! A single-threaded load generator with one connection per client. It speaks RESP or any other [`Wire`] protocol.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::SocketAddr;
@@ -13,39 +13,38 @@ use crate::measured::{Measured, Stopwatch};
 use crate::process::PATIENCE;
 use crate::served::{Ask, Plan, VALUE, Work, name};
 
-/// The longest answer that is expected, and room to spare.
+/// The size of the response buffer, which exceeds the longest expected response.
 const ANSWER: usize = VALUE + 1024;
 
-/// What goes over a connection.
+/// A wire protocol.
 pub(crate) trait Wire {
-    /// The bytes of a request.
+    /// Appends the encoded request to `to`.
     fn write(&mut self, ask: Ask, to: &mut Vec<u8>);
-    /// What was `said` so far to `ask`.
+    /// Classifies the bytes in `said`, which have been received so far in response to `ask`.
     fn read(&self, ask: Ask, said: &[u8]) -> Said;
 }
 
-/// How far an answer is.
+/// The state of a partly or fully received response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Said {
     Part,
     Whole,
-    /// It is another than expected.
+    /// The response is not the expected response.
     Wrong,
 }
 
-/// The protocol of Redis.
+/// The Redis protocol.
 pub(crate) struct RespWire;
 
-/// One client.
 struct Client {
     stream: TcpStream,
-    /// What was asked, and when; none when it has nothing left to ask.
+    /// The outstanding request and its send time, if any.
     asked: Option<(Ask, Instant)>,
     answer: [u8; ANSWER],
     filled: usize,
 }
 
-/// Has so many clients do that work for that long: each asks one of `doors`, and each door has as many.
+/// Runs `work` with `clients` clients for `span`. The clients are spread evenly over the addresses in `doors`.
 pub(crate) fn drive(
     wire: &mut impl Wire,
     doors: &[SocketAddr],
@@ -88,7 +87,7 @@ pub(crate) fn drive(
 
 impl Client {
     fn connect(addr: SocketAddr, place: Token, poll: &Poll) -> anyhow::Result<Self> {
-        let stream = std::net::TcpStream::connect(addr).context("a client connects")?;
+        let stream = std::net::TcpStream::connect(addr).context("cannot connect a client")?;
         stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
         let mut stream = TcpStream::from_std(stream);
@@ -96,7 +95,7 @@ impl Client {
         Ok(Self { stream, asked: None, answer: [0; ANSWER], filled: 0 })
     }
 
-    /// Asks what is next. False if there is nothing.
+    /// Sends the next request. Returns `false` if the plan is exhausted.
     fn ask(
         &mut self,
         wire: &mut impl Wire,
@@ -107,21 +106,21 @@ impl Client {
         request.clear();
         wire.write(ask, request);
         self.asked = Some((ask, Instant::now()));
-        // There is room for it in the socket: nothing else is under way.
-        self.stream.write_all(request).context("a request is sent")?;
+        // The write cannot block, because no other request is outstanding on this socket.
+        self.stream.write_all(request).context("cannot send a request")?;
         Ok(true)
     }
 
-    /// Reads what there is. When that ends an answer, the time at which it was asked for.
+    /// Reads the available bytes. If they complete a response, returns the send time of the request.
     fn read(&mut self, wire: &impl Wire) -> anyhow::Result<Option<Instant>> {
         loop {
             match self.stream.read(&mut self.answer[self.filled..]) {
-                Ok(0) => bail!("a server closed a connection, or said too much"),
+                Ok(0) => bail!("a server closed a connection, or its response is too long"),
                 Ok(read) => self.filled += read,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
                 Err(error) => return Err(error.into()),
             }
-            let Some((ask, asked)) = self.asked else { bail!("an answer that nobody asked for") };
+            let Some((ask, asked)) = self.asked else { bail!("unsolicited response") };
             let said = &self.answer[..self.filled];
             match wire.read(ask, said) {
                 Said::Part => {}
@@ -156,7 +155,7 @@ impl Wire for RespWire {
     fn read(&self, ask: Ask, said: &[u8]) -> Said {
         let whole = match ask {
             Ask::Put(_) => said == b"+OK\r\n",
-            // "$256", the value, and two ends of lines.
+            // The response consists of "$256", the value and two line endings.
             Ask::Get(_) => said.starts_with(b"$256\r\n") && said.len() == VALUE + 8,
         };
         match whole {
@@ -167,7 +166,7 @@ impl Wire for RespWire {
     }
 }
 
-/// Waits so long for something to happen; a signal is nothing, nor is a debugger that looks in.
+/// Waits up to `patience` for events, and retries if a signal or a debugger interrupts the wait.
 fn wait(poll: &mut Poll, events: &mut Events, patience: Duration) -> std::io::Result<()> {
     let until = Instant::now() + patience;
     loop {
@@ -178,8 +177,8 @@ fn wait(poll: &mut Poll, events: &mut Events, patience: Duration) -> std::io::Re
     }
 }
 
-/// What the server at `addr` answers to `request`, once `whole` finds it so; none if it is not reached, or
-/// says no such thing in time.
+/// Sends `request` to `addr`, and returns the response once `whole` accepts it. Returns `None` if the server is
+/// unreachable or sends no such response in time.
 pub(crate) fn say(
     addr: SocketAddr,
     request: &[u8],
@@ -201,8 +200,8 @@ pub(crate) fn say(
     }
 }
 
-/// Does `kill`, and then asks each of `servers` to write, again and again, until one says that it has: how
-/// long that took, from the beginning of `kill`.
+/// Calls `kill`, then repeatedly sends writes to all `servers`. Returns the time from the start of `kill` to the first
+/// acknowledgement.
 pub(crate) fn outage(
     servers: &[SocketAddr],
     kill: impl FnOnce() -> anyhow::Result<()>,
@@ -223,7 +222,7 @@ pub(crate) fn outage(
         while let Some(rest) = again.checked_duration_since(Instant::now()) {
             wait(&mut poll, &mut events, rest)?;
             for event in &events {
-                // One that refuses says nothing of the others.
+                // Ignore errors, because another server may still succeed.
                 if matches!(clients[event.token().0].read(&RespWire), Ok(Some(_))) {
                     return Ok(begun.elapsed());
                 }

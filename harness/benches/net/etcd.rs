@@ -1,4 +1,4 @@
-//! Three members of etcd, as it is installed.
+//! Runs a three-member cluster of the installed etcd.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -16,11 +16,11 @@ use crate::nodes::{NODES, Nodes, Speech};
 use crate::process::{Process, addresses};
 use crate::served::{Served, Work};
 
-const SYNC: &str = "its default: fdatasync of its log once a batch, on two of three members before it is \
+const SYNC: &str = "its default: fdatasync of its log once per batch, on two of three members before it is \
                     acknowledged";
-/// How often a leader says that it is there, and after how long others stand for election: the defaults.
+/// The default heartbeat interval and election timeout of etcd.
 const DEFAULT: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)];
-/// The same, as short as its "Tuning" page lets a network without delay have them.
+/// The shortest heartbeat interval and election timeout that etcd's "Tuning" page allows on a network without delay.
 const TUNED: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(100)];
 
 pub(crate) fn rows() -> Result<Vec<Row>, Absent> {
@@ -41,7 +41,7 @@ pub(crate) fn rows() -> Result<Vec<Row>, Absent> {
     Ok(vec![default, tuned])
 }
 
-/// By gRPC; who leads is asked by the clients of the suite's adapter.
+/// The etcd protocol. The load uses gRPC, and the clients of the suite's adapter query the leader.
 struct Members(Vec<Client>);
 
 fn start(directory: &Path, timeouts: [Duration; 2]) -> anyhow::Result<Box<dyn Served>> {

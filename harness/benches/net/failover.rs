@@ -1,4 +1,4 @@
-//! How long there is no service after the leader was killed.
+//! Measures the downtime after the leader is killed.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use crate::place::{self, Place};
 use crate::process;
 use crate::table;
 
-/// How often survivors are asked.
+/// The interval at which writes are sent to the surviving nodes.
 pub(crate) const EVERY: Duration = Duration::from_millis(5);
 
-/// So many crashes of the leader of each of `rows`, one row after the other.
+/// Kills the leader `crashes` times for each of `rows` in turn, and prints the downtimes.
 pub(crate) fn measure(rows: &[Row], crashes: usize, place: &Place) -> anyhow::Result<()> {
     println!("failover: {crashes} crashes each");
     let mut table = table::new(["failover", "median ms", "least – most", "mean"]);

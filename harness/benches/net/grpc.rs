@@ -1,7 +1,7 @@
-//! Clients that speak gRPC to etcd, all on one thread.
+//! A single-threaded gRPC load generator for etcd.
 //!
-//! gRPC is a POST by HTTP/2 whose body is a message of Protocol Buffers behind five bytes; of both so
-//! little is needed here that it is written down by hand, which takes the least time from the servers.
+//! A gRPC call is an HTTP/2 POST whose body is a five-byte header followed by a protobuf message. The small subset that
+//! is needed here is encoded by hand, which leaves the most CPU time to the servers.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -21,11 +21,11 @@ use crate::measured::{Measured, Stopwatch};
 use crate::process::PATIENCE;
 use crate::served::{Ask, Plan, VALUE, Work, name};
 
-/// So many connections at most, which clients share, as `benchmark --conns=100 --clients=1000` of etcd's
-/// page "Performance" has it.
+/// The maximum number of connections, which the clients share. This follows `benchmark --conns=100 --clients=1000` on
+/// etcd's "Performance" page.
 const CONNECTIONS_MAX: usize = 100;
 
-/// What all clients of one run share.
+/// The state that all clients of one run share.
 struct Run {
     work: Work,
     plan: RefCell<Plan>,
@@ -37,7 +37,7 @@ fn runtime() -> anyhow::Result<Runtime> {
     Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?)
 }
 
-/// Has so many clients of the member at `addr` do that work for that long.
+/// Runs `work` with `clients` clients against the member at `addr` for `span`.
 pub(crate) fn drive(
     addr: SocketAddr,
     servers: Vec<u32>,
@@ -63,7 +63,7 @@ pub(crate) fn drive(
         while let Some(ended) = tasks.join_next().await {
             ended??;
         }
-        let run = Rc::into_inner(run).context("all clients have ended")?;
+        let run = Rc::into_inner(run).context("a client is still running")?;
         Ok(run.watch.into_inner().stop())
     };
     LocalSet::new().block_on(&runtime()?, all)
@@ -84,21 +84,21 @@ async fn client(mut connection: SendRequest<Bytes>, run: Rc<Run>) -> anyhow::Res
     Ok(())
 }
 
-/// A connection, which a task of its own keeps going.
+/// Opens a connection and spawns a task to drive it.
 async fn connect(addr: SocketAddr) -> anyhow::Result<SendRequest<Bytes>> {
-    /// Enough for all answers that are under way: nobody waits for permission to send.
+    /// The flow control window. It fits all outstanding responses, so the server never waits to send.
     const WINDOW: u32 = 16 << 20;
     let stream = TcpStream::connect(addr).await?;
     stream.set_nodelay(true)?;
     let mut builder = h2::client::Builder::new();
     builder.initial_window_size(WINDOW).initial_connection_window_size(WINDOW);
     let (sender, connection) = builder.handshake(stream).await?;
-    // Its end is seen by whoever asks by it.
+    // A connection error is reported to the requests that use the connection.
     tokio::task::spawn_local(async move { drop(connection.await) });
     Ok(sender)
 }
 
-/// Asks, and waits until that was done.
+/// Sends a request and waits for a successful response.
 async fn ask(connection: &mut SendRequest<Bytes>, ask: Ask) -> anyhow::Result<()> {
     let (path, body) = encoded(ask);
     let request = Request::post(format!("http://etcd{path}"))
@@ -115,7 +115,7 @@ async fn ask(connection: &mut SendRequest<Bytes>, ask: Ask) -> anyhow::Result<()
         length += piece.len();
         body.flow_control().release_capacity(piece.len())?;
     }
-    let trailers = body.trailers().await?.context("an answer without an end")?;
+    let trailers = body.trailers().await?.context("the response has no trailers")?;
     if trailers.get("grpc-status").is_none_or(|status| status != "0") {
         bail!("{ask:?} was answered with {trailers:?}");
     }
@@ -125,8 +125,8 @@ async fn ask(connection: &mut SendRequest<Bytes>, ask: Ask) -> anyhow::Result<()
     Ok(())
 }
 
-/// Where to ask, and what: `PutRequest { key = 1, value = 2 }`, and `RangeRequest { key = 1 }`, which is
-/// linearizable unless it says otherwise.
+/// Returns the path and the body for `ask`. The body is either `PutRequest { key = 1, value = 2 }` or
+/// `RangeRequest { key = 1 }`. Range requests are linearizable by default.
 fn encoded(ask: Ask) -> (&'static str, Bytes) {
     let mut message = Vec::new();
     let path = match ask {
@@ -140,14 +140,14 @@ fn encoded(ask: Ask) -> (&'static str, Bytes) {
             "/etcdserverpb.KV/Range"
         }
     };
-    // Not compressed, and how long it is.
+    // The gRPC header: a zero compression flag and the message length.
     let mut body = vec![0];
-    body.extend_from_slice(&u32::try_from(message.len()).expect("it is short").to_be_bytes());
+    body.extend_from_slice(&u32::try_from(message.len()).expect("under 4 GiB").to_be_bytes());
     body.extend(message);
     (path, body.into())
 }
 
-/// Adds a field of bytes, fewer than 2^14 of them.
+/// Appends a length-delimited protobuf field. `bytes` must be shorter than 2^14 bytes.
 fn field(number: u8, bytes: &[u8], to: &mut Vec<u8>) {
     to.push(number << 3 | 2);
     if bytes.len() < 0x80 {
@@ -158,8 +158,8 @@ fn field(number: u8, bytes: &[u8], to: &mut Vec<u8>) {
     to.extend_from_slice(bytes);
 }
 
-/// Does `kill`, and then asks each of `members` to write, again and again, until one says that it has: how
-/// long that took, from the beginning of `kill`.
+/// Calls `kill`, then repeatedly sends writes to all `members`. Returns the time from the start of `kill` to the first
+/// acknowledgement.
 pub(crate) fn outage(
     members: &[SocketAddr],
     kill: impl FnOnce() -> anyhow::Result<()>,
@@ -177,7 +177,7 @@ pub(crate) fn outage(
                 asked.spawn_local(async move { ask(&mut connection, Ask::Put(0)).await });
             }
             let again = tokio::time::Instant::now() + EVERY;
-            // One that refuses says nothing of the others.
+            // Ignore errors, because another member may still succeed.
             while let Ok(Some(answered)) = tokio::time::timeout_at(again, asked.join_next()).await {
                 if matches!(answered, Ok(Ok(()))) {
                     return Ok(begun.elapsed());

@@ -1,27 +1,28 @@
-//! The key-value server of `raft` beside openraft, etcd and Redis, at the same work: processes on loopback,
-//! values of 256 bytes, every write on the disks of a majority before it is acknowledged, all disks the same
-//! one. openraft, which is a library, has what ours has around it (`open_raft.rs`).
+//! Compares the `raft` key-value server with openraft, etcd and Redis under the same workload.
 //!
-//! A client keeps one request outstanding. RESP clients, which all but etcd have, have a connection each and
-//! are served by one and the same loop, on one thread (`clients.rs`); etcd's speak gRPC over a bare HTTP/2
-//! library, on one thread too, and share connections as etcd's own `benchmark` tool has them do
-//! (`grpc.rs`). All clients ask the leader. The time of the first fifth of a run does not count.
+//! The servers run as processes on loopback and share one disk. Values have 256 bytes, and each write is durable on a
+//! majority before it is acknowledged. openraft is a library, so it is wrapped in the same server components as `raft`
+//! (`open_raft.rs`).
 //!
-//! Runs alternate, so that what the machine does in the meantime hits all alike; tables give the median of
-//! the rounds and the spread. A row's servers are started anew for each kind of work and each round, and
-//! alone on the machine while they are measured. Redis is one process that syncs each batch of writes, and
-//! replicates nothing: the floor, no rival.
+//! Each client keeps one request outstanding and sends it to the leader. All systems except etcd use RESP clients,
+//! which have one connection each and share a single-threaded event loop (`clients.rs`). The etcd clients also run on
+//! one thread. They speak gRPC over a bare HTTP/2 library, and share connections like etcd's `benchmark` tool
+//! (`grpc.rs`). The first fifth of each run is an unmeasured warm-up.
 //!
-//! Names say after how long without a leader there is an election: one to two times that, on all sides.
-//! Throughput is measured with what etcd has by default. Shorter timeouts change nothing of it but what
-//! elections cost that a busy machine brings about.
+//! The systems take turns, so that background load affects all of them equally. The tables show the median and the
+//! range over the rounds. Fresh servers are started for each workload and round, and only one system runs at a time.
+//! Redis is a baseline rather than a competitor: it is a single process that syncs each batch of writes and does not
+//! replicate.
 //!
-//! "Failover" is the time from the kill -9 of the leader to the next acknowledgement of a write that was
-//! asked after it. Every survivor is asked every few milliseconds, whatever became of what it was asked
-//! before.
+//! Each row's name includes the minimum election timeout. In all systems, an election starts after one to two times
+//! that duration. Throughput is measured with etcd's default timeout. A shorter timeout would only add the cost of
+//! spurious elections on a busy machine.
 //!
-//! Arguments: `--test` for one quick round; words filter: `puts`, `gets`, `mixed`, `failover`, and `ours`,
-//! `openraft`, `etcd`, `redis`. Without the feature `rivals` only ours runs.
+//! "Failover" is the time from the `kill -9` of the leader to the first acknowledgement of a write that was sent after
+//! it. A new write is sent to every survivor every few milliseconds, regardless of the outcome of earlier writes.
+//!
+//! Pass `--test` for one quick round. Other arguments select workloads (`puts`, `gets`, `mixed`, `failover`) or systems
+//! (`ours`, `openraft`, `etcd`, `redis`). Without the `rivals` feature, only `raft` is measured.
 
 #![allow(clippy::print_stdout)]
 
@@ -64,7 +65,7 @@ fn rows() -> anyhow::Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// These, and after them the rivals that are installed.
+/// Appends the rows of the installed reference implementations to `rows`.
 #[cfg(feature = "rivals")]
 fn beside_rivals(mut rows: Vec<Row>) -> anyhow::Result<Vec<Row>> {
     rows.extend(open_raft::rows());
@@ -87,7 +88,7 @@ fn main() -> anyhow::Result<()> {
         return Ok(());
     }
     let extent = if args.iter().any(|arg| arg == "--test") { QUICK } else { WHOLE };
-    // Cargo passes `--bench`; what is no option is a filter, as in the other benches.
+    // Cargo passes `--bench`. Any argument that is not an option is a filter, as in the other benchmarks.
     let filters: Vec<&String> = args.iter().filter(|arg| !arg.starts_with("--")).collect();
     let (kinds, names): (Vec<&String>, Vec<&String>) =
         filters.into_iter().partition(|filter| KINDS.contains(&filter.as_str()));
@@ -97,7 +98,7 @@ fn main() -> anyhow::Result<()> {
     let mut rows = rows()?;
     rows.retain(|row| wanted(&names, row.name));
     process::raise_limits()?;
-    let place = Place::new().context("a directory on the disk")?;
+    let place = Place::new().context("cannot create a directory on disk")?;
     println!("{place}; load average {}", process::load());
     for row in &rows {
         println!("{}: {}", row.name, row.sync);
@@ -114,5 +115,5 @@ fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The kinds of work, as filters name them.
+/// The workload names that are accepted as filters.
 const KINDS: [&str; 4] = ["puts", "gets", "mixed", "failover"];

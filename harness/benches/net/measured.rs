@@ -1,43 +1,43 @@
-//! What a run measured.
+//! Measures the throughput, latency and resource use of a run.
 
 use std::time::{Duration, Instant};
 
 use crate::process;
 
-/// One run.
+/// The results of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Measured {
-    /// Requests answered a second.
+    /// The throughput, in requests per second.
     pub(crate) rate: f64,
-    /// From the request to its answer: of each thousand, 500, 990 and 999 took no longer.
+    /// The median latency. The next two fields are the 99th and 99.9th percentiles.
     pub(crate) p50: Duration,
     pub(crate) p99: Duration,
     pub(crate) p999: Duration,
-    /// Processor time of all servers a request.
+    /// The CPU time of all servers per request.
     pub(crate) cpu_servers: Duration,
-    /// That of the clients.
+    /// The CPU time of the clients per request.
     pub(crate) cpu_clients: Duration,
-    /// What the servers hold in memory in the end, in bytes.
+    /// The total resident memory of the servers at the end of the run, in bytes.
     pub(crate) resident: u64,
 }
 
-/// Measures a run while it goes on.
+/// Collects measurements during a run.
 pub(crate) struct Stopwatch {
     servers: Vec<u32>,
     begun: Instant,
     span: Duration,
-    /// When what counts began, and what processor time servers and clients had used by then.
+    /// The end of the warm-up, and the CPU time that the servers and the clients had used by then.
     warm: Option<(Instant, Duration, Duration)>,
     took: Vec<Duration>,
 }
 
 impl Stopwatch {
-    /// The time of a run of `span` on the processes `servers` begins now.
+    /// Starts timing a run of length `span` against the processes in `servers`.
     pub(crate) fn start(servers: Vec<u32>, span: Duration) -> Self {
         Self { servers, begun: Instant::now(), span, warm: None, took: Vec::new() }
     }
 
-    /// A request took so long, and was answered just `now`.
+    /// Records a request that was sent at `asked` and answered at `now`.
     pub(crate) fn answered(&mut self, asked: Instant, now: Instant) {
         if self.warm.is_none() && now - self.begun >= self.span / 5 {
             self.warm = Some((now, process::cpu_of(&self.servers), process::cpu_here()));
@@ -47,12 +47,12 @@ impl Stopwatch {
         }
     }
 
-    /// Whether its time is over.
+    /// Returns `true` if the run's duration has elapsed.
     pub(crate) fn over(&self, now: Instant) -> bool {
         now - self.begun >= self.span
     }
 
-    /// What came of it.
+    /// Stops timing and returns the results.
     pub(crate) fn stop(mut self) -> Measured {
         let now = Instant::now();
         let (since, servers, clients) = self.warm.unwrap_or((now, Duration::ZERO, Duration::ZERO));

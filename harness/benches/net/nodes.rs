@@ -1,4 +1,4 @@
-//! Three nodes that clients reach, each at an address of its own, of which one leads.
+//! A cluster of three nodes with one leader. Each node has its own client address.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use crate::served::{Served, Work};
 
 pub(crate) const NODES: usize = 3;
 
-/// How clients speak to nodes.
+/// The protocol that clients use to access the nodes.
 pub(crate) trait Speech {
-    /// The place of the leader, if every node names it now.
+    /// Returns the index of the leader, if all nodes currently agree on it.
     fn leader(&self, doors: &[SocketAddr; NODES]) -> Option<usize>;
 
-    /// Has so many clients of `leader` do that work for that long; `servers` are the processes of all.
+    /// Runs `work` with `clients` clients against `leader` for `span`. `servers` contains the process ids of all nodes.
     fn drive(
         &self,
         leader: SocketAddr,
@@ -25,7 +25,7 @@ pub(crate) trait Speech {
         span: Duration,
     ) -> anyhow::Result<Measured>;
 
-    /// How long it takes from the beginning of `kill` until one of `survivors` acknowledges a write.
+    /// Returns the time from the start of `kill` until any of the `survivors` acknowledges a write.
     fn outage(
         &self,
         survivors: &[SocketAddr],
@@ -33,16 +33,16 @@ pub(crate) trait Speech {
     ) -> anyhow::Result<Duration>;
 }
 
-/// A cluster of such nodes.
+/// A cluster whose clients use the protocol `S`.
 pub(crate) struct Nodes<S> {
     processes: Vec<Process>,
-    /// Where each listens to clients.
+    /// The client address of each node.
     doors: [SocketAddr; NODES],
     speech: S,
 }
 
 impl<S: Speech> Nodes<S> {
-    /// These, once they follow one of them.
+    /// Creates the cluster from running processes, and waits until they agree on a leader.
     pub(crate) fn settled(
         processes: Vec<Process>,
         doors: [SocketAddr; NODES],
@@ -53,7 +53,7 @@ impl<S: Speech> Nodes<S> {
         Ok(nodes)
     }
 
-    /// The place of the leader, once every node names it.
+    /// Waits until all nodes agree on a leader, and returns the leader's index.
     fn leader(&self) -> anyhow::Result<usize> {
         wait_for("all nodes to name one leader", || self.speech.leader(&self.doors))
     }
@@ -77,7 +77,7 @@ impl<S: Speech> Served for Nodes<S> {
     }
 }
 
-/// As with Redis. The nodes are called n1 and so on, and say in `INFO` who leads.
+/// The Redis protocol. The nodes are named n1, n2 and n3, and report the leader in `INFO`.
 pub(crate) struct Resp;
 
 impl Speech for Resp {
@@ -110,7 +110,7 @@ impl Speech for Resp {
     }
 }
 
-/// Whether it is an answer to its end: a length, and so many bytes.
+/// Returns `true` if `said` is a complete RESP bulk string.
 fn is_whole(said: &str) -> bool {
     let answer = said.strip_prefix('$').and_then(|said| said.split_once("\r\n"));
     answer.is_some_and(|(len, text)| text.strip_suffix("\r\n").map(str::len) == len.parse().ok())

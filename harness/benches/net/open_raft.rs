@@ -1,22 +1,21 @@
-//! openraft, as three processes of this very program. A library has no server of its own, so it gets what
-//! ours has around it: only what replicates is another.
+//! Runs openraft as three child processes of this program. The library has no server, so it is wrapped in the same
+//! components as `raft`. Only the replication differs.
 //!
 //! ```text
-//!  Redis clients ─▶ front.rs ─▶ openraft ─▶ log.rs (disk), links.rs (other nodes) ─▶ map.rs
+//!  Redis clients ─▶ front.rs ─▶ openraft ─▶ log.rs (disk), links.rs (other nodes)
 //! ```
-//! Clients are served by the crate `resp`, which gathers what they ask: their writes go into one entry, and
-//! their reads wait for one confirmation that the leader leads still. openraft 0.9 needs that more than
-//! others do. It waits for the disk after each entry that a client writes, and sends it to the followers
-//! only then: with an entry for every write, 64 clients wrote less than a fifth as much. A front made of
-//! tokio's tasks would spare a lone client some changes of threads, which was about a tenth of its time.
+//! The `resp` crate serves the clients and batches their commands. The writes of a batch form one entry, and the reads
+//! share one leadership check. openraft 0.9 depends heavily on this batching, because it waits for the disk after each
+//! client entry before sending the entry to the followers. With one entry per write, 64 clients reach less than a fifth
+//! of the throughput. A frontend built on tokio tasks would save a single client some thread switches, which take about
+//! a tenth of its latency.
 //!
-//! The log is on a journal as ours is, and is kept whole, in memory too, so what it holds there in the end
-//! says little.
+//! The log uses the same write-ahead log as `raft`. It is never compacted and is also kept in memory, so the final
+//! memory use is not meaningful.
 
 mod front;
 mod links;
 mod log;
-mod map;
 mod server;
 
 use std::ffi::OsString;
@@ -29,9 +28,9 @@ use crate::served::Served;
 
 pub(crate) use server::served;
 
-/// How a process is told to be a node.
+/// The command-line argument that makes this program run as an openraft node.
 const ARGUMENT: &str = "--serve-openraft";
-const SYNC: &str = "a synced write to a journal once an entry, which holds a batch, on two of three nodes before \
+const SYNC: &str = "a synced write to a journal once per entry, which holds a batch, on two of three nodes before \
                     it is acknowledged";
 
 pub(crate) fn rows() -> Vec<Row> {
@@ -51,7 +50,7 @@ pub(crate) fn rows() -> Vec<Row> {
     vec![long, short]
 }
 
-/// Starts nodes that elect after one to two times so many milliseconds without a leader.
+/// Starts a cluster with an effective election timeout of one to two times `patience` milliseconds.
 fn start(directory: &Path, patience: u64) -> anyhow::Result<Box<dyn Served>> {
     let [links, doors] = addresses::<NODES, 2>()?;
     let program = std::env::current_exe()?;

@@ -1,4 +1,4 @@
-//! The binary `raft`: three nodes, each behind a port for Redis clients.
+//! Runs three nodes of the `raft` binary, each with a port for Redis clients.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use crate::process::{Process, addresses, built};
 use crate::served::Served;
 
 const SYNC: &str =
-    "a synced write to a journal once a batch, on two of three nodes before it is acknowledged";
+    "a synced write to a journal once per batch, on two of three nodes before it is acknowledged";
 
 pub(crate) fn rows() -> anyhow::Result<Vec<Row>> {
     program()?;

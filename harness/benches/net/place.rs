@@ -1,11 +1,12 @@
-//! Where the servers' directories are.
+//! The location of the servers' data directories.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-/// A directory on a real disk: the build's own, since the system's temporary ones may be memory.
+/// A directory on a real disk. It is under the build directory, because the system's temporary directory may be in
+/// memory.
 pub(crate) struct Place {
     parent: PathBuf,
     system: String,
@@ -16,11 +17,11 @@ impl Place {
         let parent = PathBuf::from(env!("CARGO_TARGET_TMPDIR"));
         std::fs::create_dir_all(&parent)?;
         let system = file_system(&parent.canonicalize()?);
-        anyhow::ensure!(system != "tmpfs", "{} is memory, and no disk", parent.display());
+        anyhow::ensure!(system != "tmpfs", "{} is in memory, not on a disk", parent.display());
         Ok(Self { parent, system })
     }
 
-    /// A new directory, which goes away with what is returned.
+    /// Creates a directory that is deleted when the returned value is dropped.
     pub(crate) fn fresh(&self, name: &str) -> anyhow::Result<TempDir> {
         Ok(tempfile::Builder::new().prefix(&format!("net-{name}-")).tempdir_in(&self.parent)?)
     }
@@ -32,19 +33,19 @@ impl fmt::Display for Place {
     }
 }
 
-/// Does `measure`; should it fail, the error says what the servers whose logs are in `directory` said last.
+/// Runs `measure`. If it fails, appends the last lines of each server log in `directory` to the error.
 pub(crate) fn telling_why<T>(
     directory: &Path,
     measure: impl FnOnce() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    /// How many lines of each.
+    /// The number of lines to include per log.
     const LINES: usize = 20;
     measure().map_err(|error| {
         let files = std::fs::read_dir(directory).into_iter().flatten().flatten();
         let mut logs: Vec<PathBuf> = files.map(|file| file.path()).collect();
         logs.retain(|path| path.extension().is_some_and(|it| it == "log"));
         logs.sort();
-        let mut said = format!("{error:#}\nWhat the servers said last:");
+        let mut said = format!("{error:#}\nLast lines of the server logs:");
         for log in logs {
             let text = std::fs::read(&log).unwrap_or_default();
             let text = String::from_utf8_lossy(&text);
@@ -57,7 +58,7 @@ pub(crate) fn telling_why<T>(
     })
 }
 
-/// The kind of file system that holds `path`.
+/// Returns the type of the file system that contains `path`.
 fn file_system(path: &Path) -> String {
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();
     let mounts = mounts.lines().filter_map(|line| {

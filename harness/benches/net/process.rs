@@ -1,4 +1,4 @@
-//! Processes, and what the system says of them.
+//! Starts server processes and reads their resource use.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -12,10 +12,10 @@ use anyhow::Context;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
-/// How long servers may take to start, and to serve again.
+/// The timeout for servers to start or to recover.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A process of a server. Dropped, it is killed.
+/// A server process, which is killed on drop.
 pub(crate) struct Process {
     child: Child,
     program: PathBuf,
@@ -24,7 +24,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts it; what it says goes to the file `log`.
+    /// Starts `program` and appends its output to the file `log`.
     pub(crate) fn start(program: &Path, args: &[OsString], log: &Path) -> anyhow::Result<Self> {
         let said = File::options().create(true).append(true).open(log)?;
         let mut command = Command::new(program);
@@ -39,14 +39,14 @@ impl Process {
         self.child.id()
     }
 
-    /// kill -9.
+    /// Kills the process with SIGKILL and waits for it to exit.
     pub(crate) fn kill(&mut self) -> anyhow::Result<()> {
         self.child.kill()?;
         self.child.wait()?;
         Ok(())
     }
 
-    /// Starts it again, as it was started.
+    /// Restarts the process with the same arguments.
     pub(crate) fn restart(&mut self) -> anyhow::Result<()> {
         *self = Self::start(&self.program.clone(), &self.args.clone(), &self.log.clone())?;
         Ok(())
@@ -55,13 +55,14 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have died by itself.
+        // The process may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Where the binary of `package` is: where the variable says; without that it is built first, as this bench is.
+/// Returns the path of the binary of `package` from the environment variable `variable`. If the variable is unset,
+/// builds the binary with the same profile as this benchmark.
 pub(crate) fn built(
     known: &'static OnceLock<PathBuf>,
     package: &str,
@@ -76,7 +77,7 @@ pub(crate) fn built(
         };
         let _ = known.set(program);
     }
-    Ok(known.get().expect("it was set"))
+    Ok(known.get().expect("set above"))
 }
 
 fn build(package: &str) -> anyhow::Result<PathBuf> {
@@ -94,7 +95,7 @@ fn build(package: &str) -> anyhow::Result<PathBuf> {
     built.next_back().context("cargo names no executable")
 }
 
-/// Waits until `ready` finds what it looks for.
+/// Polls `ready` until it returns a value or the timeout expires.
 pub(crate) fn wait_for<T>(what: &str, mut ready: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -106,8 +107,8 @@ pub(crate) fn wait_for<T>(what: &str, mut ready: impl FnMut() -> Option<T>) -> a
     }
 }
 
-/// Addresses on loopback where nobody listens: `M` for each of `N` servers. All are asked for at once: the
-/// system may give one again as soon as it is free.
+/// Returns `M` free loopback addresses for each of `N` servers. All ports are bound at the same time, because the
+/// system may reuse a port as soon as it is released.
 pub(crate) fn addresses<const N: usize, const M: usize>() -> anyhow::Result<[[SocketAddr; N]; M]> {
     let bind = |_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
     let doors: Vec<TcpListener> = (0..N * M).map(bind).collect::<std::io::Result<_>>()?;
@@ -116,32 +117,32 @@ pub(crate) fn addresses<const N: usize, const M: usize>() -> anyhow::Result<[[So
     Ok(std::array::from_fn(|kind| std::array::from_fn(|server| free[kind * N + server])))
 }
 
-/// The processor time that this process has used.
+/// Returns the CPU time that this process has used.
 pub(crate) fn cpu_here() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     let nanos = time.tv_sec * 1_000_000_000 + time.tv_nsec;
-    Duration::from_nanos(u64::try_from(nanos).expect("it starts at zero"))
+    Duration::from_nanos(u64::try_from(nanos).expect("CPU time is not negative"))
 }
 
-/// The processor time that these processes have used together, to some hundredths of a second.
+/// Returns the total CPU time of `processes`, accurate to a few hundredths of a second.
 pub(crate) fn cpu_of(processes: &[u32]) -> Duration {
-    /// proc(5): in hundredths of a second, on every system of today.
+    /// The unit of times in proc(5), which is 10 ms on all current systems.
     const TICK: Duration = Duration::from_millis(10);
     let ticks = |id: &u32| -> Option<u32> {
         let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
-        // The name may hold anything, but ends with the last parenthesis; the third field follows.
+        // The command name may contain any character, so split at the last parenthesis. The third field follows.
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
         Some(fields.get(11)?.parse::<u32>().ok()? + fields.get(12)?.parse::<u32>().ok()?)
     };
     processes.iter().filter_map(ticks).map(|ticks| TICK * ticks).sum()
 }
 
-/// How many bytes that process holds in memory; 0 if it is gone.
+/// Returns the resident memory of process `id` in bytes, or zero if the process has exited.
 pub(crate) fn resident(id: u32) -> u64 {
     memory(id, "VmRSS:")
 }
 
-/// The most that it has ever held.
+/// Returns the peak resident memory of process `id` in bytes.
 #[allow(dead_code, reason = "the bench `quorum` shares this file")]
 pub(crate) fn resident_max(id: u32) -> u64 {
     memory(id, "VmHWM:")
@@ -154,14 +155,14 @@ fn memory(id: u32, name: &str) -> u64 {
     kib.unwrap_or(0) * 1024
 }
 
-/// Lets this process, and those that it starts, open as many files as it may.
+/// Raises the open file limit of this process and its children to the hard limit.
 pub(crate) fn raise_limits() -> anyhow::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?;
     Ok(())
 }
 
-/// How busy the machine was in the last minutes.
+/// Returns the system's load averages.
 pub(crate) fn load() -> String {
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     load.split_whitespace().take(3).collect::<Vec<_>>().join(" ")

@@ -1,4 +1,4 @@
-//! Redis, one process.
+//! Runs a single Redis process.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ pub(crate) fn rows() -> Result<Vec<Row>, Absent> {
     find("redis-server").ok_or(Absent { program: "redis-server", package: "redis-server" })?;
     Ok(vec![Row {
         name: "redis, one node",
-        sync: "appendonly yes, appendfsync always: fdatasync once a round of its loop, one disk",
+        sync: "appendonly yes, appendfsync always: fdatasync once per event loop iteration, one disk",
         works: true,
         fails_over: false,
         start,
@@ -35,7 +35,7 @@ fn start(directory: &Path) -> anyhow::Result<Box<dyn Served>> {
     let [[door]] = addresses::<1, 1>()?;
     let words = ["--bind", "127.0.0.1", "--appendonly", "yes", "--appendfsync", "always"];
     let mut args: Vec<OsString> = words.map(Into::into).to_vec();
-    // Its snapshots are no part of the work.
+    // Disable RDB snapshots, which are not part of the workload.
     args.extend(["--save", "", "--port", &door.port().to_string(), "--dir"].map(Into::into));
     args.push(directory.into());
     let Some(program) = find("redis-server") else { bail!("redis-server is gone") };

@@ -1,4 +1,4 @@
-//! Services that do the same work by turns.
+//! Runs the same workload against several services in alternating rounds.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,19 +10,19 @@ use crate::place::{self, Place};
 use crate::served::{Served, Work};
 use crate::table;
 
-/// One row of each table.
+/// A service under test, which is one row in each table.
 pub(crate) struct Row {
     pub(crate) name: &'static str,
-    /// What is durable when a write is acknowledged, and by which setting.
+    /// A description of the durability of an acknowledged write, and of the setting that provides it.
     pub(crate) sync: &'static str,
-    /// Whether its throughput is measured.
+    /// Whether throughput is measured.
     pub(crate) works: bool,
-    /// Whether it has a leader to lose, and others.
+    /// Whether failover is measured, which requires a leader and followers.
     pub(crate) fails_over: bool,
     pub(crate) start: fn(&Path) -> anyhow::Result<Box<dyn Served>>,
 }
 
-/// How much is measured.
+/// The size of the benchmark.
 pub(crate) struct Extent {
     pub(crate) rounds: usize,
     pub(crate) span: Duration,
@@ -30,7 +30,7 @@ pub(crate) struct Extent {
     pub(crate) crashes: usize,
 }
 
-/// One kind of work, with so many clients in turn.
+/// Measures one workload with each number of clients in `extent`, and prints the tables.
 pub(crate) fn measure(
     kind: &str,
     work: Work,

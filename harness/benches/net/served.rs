@@ -1,4 +1,4 @@
-//! What is measured, as the bench sees it.
+//! The workloads, and the interface of a service under test.
 
 use std::time::Duration;
 
@@ -6,42 +6,42 @@ use crate::measured::Measured;
 
 /// The length of a value, in bytes.
 pub(crate) const VALUE: usize = 256;
-/// How many keys there are.
+/// The number of keys.
 pub(crate) const KEYS: u64 = 1_000;
 
-/// What clients do.
+/// A client workload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Work {
-    /// Write every key once, however long it takes.
+    /// Writes every key once, without a time limit.
     Fill,
-    /// Write keys at random.
+    /// Writes random keys.
     Puts,
-    /// Read keys at random, linearizably.
+    /// Reads random keys, linearizably.
     Gets,
-    /// Either, by turns.
+    /// Alternates between writes and reads.
     Mixed,
 }
 
-/// A service whose processes run. Dropped, they are killed.
+/// A running service. Its processes are killed on drop.
 pub(crate) trait Served {
-    /// Has so many clients do that work for that long.
+    /// Runs `work` with `clients` clients for `span`.
     fn drive(&mut self, work: Work, clients: usize, span: Duration) -> anyhow::Result<Measured>;
 
-    /// Kills the leader (-9), and tells how long it took until another acknowledged a write. When it
-    /// returns, all run again, and agree who leads.
+    /// Kills the leader with SIGKILL, and returns the time until another node acknowledged a write. On return, all
+    /// nodes are running again and agree on a leader.
     fn fail_over(&mut self) -> anyhow::Result<Duration> {
-        anyhow::bail!("it has no leader to lose")
+        anyhow::bail!("this service has no leader")
     }
 }
 
-/// What one client asks next.
+/// A client request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ask {
     Put(u64),
     Get(u64),
 }
 
-/// What clients ask, one after the other.
+/// Generates the sequence of requests for a workload.
 pub(crate) struct Plan {
     work: Work,
     asked: u64,
@@ -52,11 +52,11 @@ impl Plan {
         Self { work, asked: 0 }
     }
 
-    /// The next one; none if all that is to be done was asked.
+    /// Returns the next request, or `None` if the workload is complete.
     pub(crate) fn next(&mut self) -> Option<Ask> {
         let number = self.asked;
         self.asked += 1;
-        // Keys in an order that looks like none: by multiples of an odd number.
+        // Scatter the keys with a multiplicative hash.
         let key = number.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
         let key = key % KEYS;
         match self.work {
@@ -70,7 +70,7 @@ impl Plan {
     }
 }
 
-/// A key's name.
+/// Returns the name of key number `key`.
 pub(crate) fn name(key: u64) -> String {
     format!("key-{key:012}")
 }

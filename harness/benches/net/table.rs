@@ -1,4 +1,4 @@
-//! What is printed.
+//! Prints the result tables.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use comfy_table::{CellAlignment, Table};
 
 use crate::measured::Measured;
 
-/// A table whose first column holds names, and whose others hold numbers.
+/// Creates a table with names in the first column and right-aligned numbers in the other columns.
 pub(crate) fn new<'a>(header: impl IntoIterator<Item = &'a str>) -> Table {
     let mut table = Table::new();
     table.load_style(UTF8_FULL_CONDENSED);
@@ -18,7 +18,8 @@ pub(crate) fn new<'a>(header: impl IntoIterator<Item = &'a str>) -> Table {
     table
 }
 
-/// One row a service: medians of its runs, and how those of ours compare with them, if ours runs.
+/// Prints one row per service with the medians of its runs, and their ratio to the first "ours" row if there is such a
+/// row.
 pub(crate) fn print<'a>(title: &str, rows: impl Iterator<Item = (&'a str, Vec<Measured>)>) {
     let mut table = new([
         title,

@@ -1,4 +1,4 @@
-//! Memory limits that the kernel enforces. They count a process's page cache too, as those of a container do.
+//! Kernel-enforced memory limits. As in a container, the limits include a process's page cache.
 
 use std::ffi::OsString;
 use std::fs;
@@ -8,14 +8,14 @@ use anyhow::Context;
 
 use crate::process::Process;
 
-/// The files that take the limit, in version 2 of cgroups and in version 1.
+/// The names of the limit file in cgroups v2 and v1.
 const LIMIT_FILES: [&str; 2] = ["memory.max", "memory.limit_in_bytes"];
 
 /// A cgroup for one process. Drop the process first: the kernel removes only an empty cgroup.
 pub(crate) struct Cgroup(PathBuf);
 
 impl Cgroup {
-    /// Makes the cgroup `name` in the cgroup `parent`, with `bytes_max` of memory.
+    /// Creates the cgroup `name` under `parent`, with a memory limit of `bytes_max`.
     pub(crate) fn new(parent: &Path, name: &str, bytes_max: u64) -> anyhow::Result<Self> {
         let path = parent.join(format!("{name}-{}", std::process::id()));
         fs::create_dir(&path).with_context(|| format!("cannot make {}", path.display()))?;
@@ -29,7 +29,8 @@ impl Cgroup {
         Ok(cgroup)
     }
 
-    /// Starts `program` in it. A shell joins first, because memory that a process has before it joins is not counted.
+    /// Starts `program` in this cgroup. A shell joins the cgroup first, because memory that a process allocates before
+    /// joining is not counted.
     pub(crate) fn start(
         &self,
         program: &Path,

@@ -1,4 +1,4 @@
-//! Three nodes of which any serves: clients are spread over all.
+//! A leaderless cluster of three nodes. Clients are spread over all nodes.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::served::{Served, Work};
 
 pub(crate) struct Equals<W> {
     pub(crate) processes: Vec<Process>,
-    /// Where each listens to clients.
+    /// The client address of each node.
     pub(crate) doors: [SocketAddr; NODES],
     pub(crate) wire: W,
 }

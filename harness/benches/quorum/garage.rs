@@ -1,8 +1,9 @@
-//! Three nodes of Garage, as it is installed, spoken to by its K2V API: each key is a partition with one item.
+//! Runs three nodes of the installed Garage, and accesses them through the K2V API. Each key is a partition with one
+//! item.
 //!
-//! Requests are signed as for Amazon's services ([Signature Version 4]), bodies are not: that is the least work for both
-//! sides. A signature holds for some minutes, so a client could keep those of its reads; it signs each request, as clients
-//! do.
+//! Requests are signed with AWS [Signature Version 4]. Bodies are unsigned, which minimizes the work on both sides. A
+//! signature stays valid for several minutes and could be cached for reads, but this client signs every request, as
+//! real clients do.
 //!
 //! [Signature Version 4]: https://docs.aws.amazon.com/AmazonS3/latest/API/sig-v4-header-based-auth.html
 
@@ -57,7 +58,7 @@ fn start(directory: &Path) -> anyhow::Result<Equals<K2v>> {
             admin[place],
         );
         std::fs::write(config(place), text)?;
-        // It would write a line for each request.
+        // By default, Garage logs a line for each request.
         let args = [
             OsString::from("RUST_LOG=warn"),
             program.clone().into(),
@@ -103,9 +104,9 @@ fn start(directory: &Path) -> anyhow::Result<Equals<K2v>> {
     Ok(Equals { processes, doors, wire })
 }
 
-/// HTTP with signatures.
+/// The K2V protocol: HTTP with signed requests.
 struct K2v {
-    /// Now, as Amazon writes it, and the day.
+    /// The signing time in the AWS format. The first eight characters are the date.
     time: String,
     key: Key,
     puts: u64,
@@ -113,7 +114,7 @@ struct K2v {
 
 impl K2v {
     fn new() -> anyhow::Result<Self> {
-        // The time of the run: a signature holds for longer.
+        // One timestamp suffices, because a signature stays valid for longer than a run.
         let output = Command::new("date").args(["-u", "+%Y%m%dT%H%M%SZ"]).output()?;
         let time = String::from_utf8(output.stdout)?.trim().to_owned();
         let mut key = format!("AWS4{SECRET}").into_bytes();
@@ -132,7 +133,7 @@ impl Wire for K2v {
     fn write(&mut self, ask: Ask, to: &mut Vec<u8>) {
         let time = &self.time;
         let (method, path) = match ask {
-            // Those that are read are written once.
+            // Write each key that is later read only once.
             Ask::Put(key) if self.puts < KEYS => ("PUT", name(key)),
             Ask::Put(_) => ("PUT", format!("more-{}", self.puts)),
             Ask::Get(key) => ("GET", name(key)),
@@ -157,7 +158,7 @@ impl Wire for K2v {
              authorization: AWS4-HMAC-SHA256 Credential={KEY_ID}/{scope}, SignedHeaders={signed}, \
              Signature={signature}\r\n\r\n"
         )
-        .expect("memory takes it");
+        .expect("writing to a Vec cannot fail");
         to.resize(to.len() + length, b'v');
     }
 

@@ -1,31 +1,31 @@
-//! The program `quorum` beside Garage and etcd, at the same work: three processes each on loopback, 1,000 keys with
-//! values of 256 bytes, every write on the disks of two nodes before it is acknowledged, all disks the same one.
+//! Compares the `quorum` program with Garage and etcd under the same workload.
 //!
-//! | | asked by | a write is acknowledged | a read is |
+//! Each system runs as three processes on loopback that share one disk. There are 1,000 keys with values of 256 bytes.
+//! Each write is durable on two nodes before it is acknowledged.
+//!
+//! | | protocol | a write is acknowledged | reads |
 //! |---|---|---|---|
-//! | ours | RESP, at all nodes | once two of three have it on their disks | linearizable: R = W = 2 |
-//! | Garage | its K2V API (HTTP/1.1), at all nodes | the same, with `metadata_fsync` | of two of three nodes |
-//! | etcd | gRPC, at the leader | once a majority has it on its disks | linearizable |
+//! | ours | RESP, to all nodes | once it is durable on two of three nodes | linearizable: R = W = 2 |
+//! | Garage | K2V API (HTTP/1.1), to all nodes | the same, with `metadata_fsync` | from two of three nodes |
+//! | etcd | gRPC, to the leader | once it is durable on a majority | linearizable |
 //!
-//! A client keeps one request outstanding. All clients of a service run on one thread. Those of etcd are those of the bench
-//! `net`, which shares its loop and its tables. K2V keeps what was written without knowledge of each other side by side,
-//! and would hand a reader all of it: so clients of Garage write another key each time, which is the least that it can be
-//! asked.
+//! Each client keeps one request outstanding, and all clients of a service run on one thread. The etcd clients, the
+//! event loop and the tables are shared with the `net` benchmark. K2V keeps concurrent writes as siblings and returns
+//! all of them to a reader. The Garage clients therefore write a new key each time, which is the cheapest workload for
+//! Garage.
 //!
-//! Runs alternate, so that what the machine does in the meantime hits all alike; tables give the median of the rounds and
-//! the spread. A row's servers are started anew for each kind of work and each round, and alone on the machine while they
-//! are measured.
+//! The systems take turns, so that background load affects all of them equally. The tables show the median and the
+//! range over the rounds. Fresh servers are started for each workload and round, and only one system runs at a time.
 //!
-//! `memory` compares the library, with its nodes on threads of this process and disks of memory, with the least that three
-//! copies cost: a map for each, in shards, that threads write and read without a message.
+//! `memory` runs the library on threads of this process, with in-memory disks. It is compared with a lower bound on the
+//! cost of three copies: three sharded maps that threads access directly.
 //!
-//! `space` fills a store with a million keys, and with ten: what a node takes in memory and on disk, how long it takes to
-//! start again, and how long until a node has all again whose disk was lost. It takes minutes, and runs only when it is
-//! named. If `QUORUM_CGROUP` names a cgroup's directory, the bench makes a cgroup in it for each node, and the kernel holds
-//! the node to 512 MB, its page cache included.
+//! `space` fills stores with one million and ten million keys. It measures a node's memory and disk use, its restart
+//! time, and the time to rebuild a lost disk. It takes minutes and runs only if named explicitly. If `QUORUM_CGROUP` is
+//! set to the directory of a cgroup, each node runs in a child cgroup with a limit of 512 MB, including the page cache.
 //!
-//! Arguments: `--test` for one quick round; words filter: `puts`, `gets`, `mixed`, `memory`, `space`, and `ours`, `garage`,
-//! `etcd`. Without the feature `rivals` only ours runs.
+//! Pass `--test` for one quick round. Other arguments select workloads (`puts`, `gets`, `mixed`, `memory`, `space`) or
+//! systems (`ours`, `garage`, `etcd`). Without the `rivals` feature, only `quorum` is measured.
 
 #![allow(clippy::print_stdout)]
 
@@ -37,7 +37,7 @@ mod memory;
 mod ours;
 mod space;
 
-// What the bench `net` has; not all of it is needed here.
+// Modules shared with the `net` benchmark. Parts of them are unused here.
 #[allow(dead_code)]
 #[path = "../net/clients.rs"]
 mod clients;
@@ -84,7 +84,7 @@ const WHOLE: Extent =
 const QUICK: Extent =
     Extent { rounds: 1, span: Duration::from_millis(200), counts: &[1, 64], crashes: 0 };
 
-/// The kinds of work, as filters name them.
+/// The workload names that are accepted as filters.
 const KINDS: [&str; 5] = ["puts", "gets", "mixed", "memory", "space"];
 
 fn rows() -> Vec<Row> {
@@ -94,7 +94,7 @@ fn rows() -> Vec<Row> {
     rows
 }
 
-/// These, and after them the rivals that are installed.
+/// Appends the rows of the installed reference implementations to `rows`.
 #[cfg(feature = "rivals")]
 fn beside_rivals(mut rows: Vec<Row>) -> Vec<Row> {
     match garage::row() {
@@ -112,7 +112,7 @@ fn main() -> anyhow::Result<()> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let is_quick = args.iter().any(|arg| arg == "--test");
     let extent = if is_quick { QUICK } else { WHOLE };
-    // Cargo passes `--bench`; what is no option is a filter, as in the other benches.
+    // Cargo passes `--bench`. Any argument that is not an option is a filter, as in the other benchmarks.
     let filters = args.iter().filter(|arg| !arg.starts_with("--"));
     let (kinds, names): (Vec<&String>, Vec<&String>) =
         filters.partition(|filter| KINDS.contains(&filter.as_str()));
@@ -120,7 +120,7 @@ fn main() -> anyhow::Result<()> {
     let mut rows = rows();
     rows.retain(|row| names.is_empty() || names.iter().any(|name| row.name.contains(*name)));
     process::raise_limits()?;
-    let place = Place::new().context("a directory on the disk")?;
+    let place = Place::new().context("cannot create a directory on disk")?;
     println!("{place}; load average {}", process::load());
     for row in &rows {
         println!("{}: {}", row.name, row.sync);

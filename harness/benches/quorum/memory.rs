@@ -1,4 +1,4 @@
-//! The library in one process, beside the least that three copies cost.
+//! Compares the library in one process with a lower bound on the cost of three copies.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -14,10 +14,10 @@ use crate::rounds::Extent;
 use crate::served::{VALUE, name};
 use crate::table;
 
-/// How many threads write, or read.
+/// The number of client threads.
 const THREADS: u64 = 2;
 const KEYS: u64 = 100_000;
-/// How many requests each thread has under way.
+/// The number of outstanding requests per thread.
 const UNDER_WAY: u64 = 1024;
 const SHARDS: usize = 64;
 const COPIES: usize = 3;
@@ -45,7 +45,8 @@ pub(crate) fn measure(extent: &Extent) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Has each thread do `work` again and again, which returns how much it has done. Returns how much that is a second.
+/// Calls `work` repeatedly on each thread for `span`, and returns the operations per second. `work` returns the number
+/// of operations that it performed.
 fn rate(span: Duration, work: impl Fn(u64) -> u64 + Sync) -> f64 {
     let begun = Instant::now();
     let thread = |thread| {
@@ -58,18 +59,18 @@ fn rate(span: Duration, work: impl Fn(u64) -> u64 + Sync) -> f64 {
     let done: u64 = thread::scope(|scope| {
         let threads = (0..THREADS).map(|number| scope.spawn(move || thread(number)));
         let threads: Vec<_> = threads.collect();
-        threads.into_iter().map(|thread| thread.join().expect("none panics")).sum()
+        threads.into_iter().map(|thread| thread.join().expect("no thread panics")).sum()
     });
     done as f64 / begun.elapsed().as_secs_f64()
 }
 
-/// Keys in an order that looks like none.
+/// Returns a batch of pseudo-random key indexes.
 fn some(from: u64) -> impl Iterator<Item = usize> {
     let place = |number: u64| (number.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32) % KEYS;
     (from..from + UNDER_WAY).map(move |number| place(number) as usize)
 }
 
-/// The least: maps that threads share.
+/// Measures the lower bound: sharded maps that the threads access directly.
 fn of_maps(kind: Kind, span: Duration) -> f64 {
     type Shard = Mutex<HashMap<Key, Bytes>>;
     let keys: Vec<Key> = (0..KEYS).map(|key| name(key).into()).collect();
@@ -97,10 +98,10 @@ fn of_maps(kind: Kind, span: Duration) -> f64 {
     })
 }
 
-/// Three nodes on threads, which send each other messages.
+/// Measures three nodes that run on threads and exchange messages.
 fn of_nodes(kind: Kind, span: Duration) -> anyhow::Result<f64> {
     let members = Members::first(COPIES)?;
-    // As the program has it.
+    // The same configuration as in the `quorum` program.
     let config = Config::default().with_speculative_reads(true);
     let nodes: Threads<Replica> = Threads::start(config, members, Options::default())?;
     let store = Store::new(nodes.caller(), Duration::from_secs(10));
@@ -114,7 +115,7 @@ fn of_nodes(kind: Kind, span: Duration) -> anyhow::Result<f64> {
         let node = store.members()[nth as usize % COPIES];
         let replies = store.ask_node_all(node, places.map(request).collect()).wait();
         let done = replies.len() as u64;
-        assert!(replies.iter().all(Result::is_ok), "all is well");
+        assert!(replies.iter().all(Result::is_ok), "a request failed");
         done
     };
     for from in (0..keys.len()).step_by(1_000) {

@@ -1,4 +1,4 @@
-//! The binary `quorum`: three nodes, each behind a port for Redis clients.
+//! Runs three nodes of the `quorum` binary, each with a port for Redis clients.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use crate::rounds::Row;
 pub(crate) fn row() -> Row {
     Row {
         name: "ours",
-        sync: "a synced write to a journal once a batch, on two of three nodes before it is acknowledged",
+        sync: "a synced write to a journal once per batch, on two of three nodes before it is acknowledged",
         works: true,
         fails_over: false,
         start: |directory| Ok(Box::new(start(directory, &[], &[])?)),
@@ -27,12 +27,13 @@ fn program() -> anyhow::Result<&'static Path> {
     built(&BUILT, "quorum", "QUORUM_PROGRAM")
 }
 
-/// The directory of the node at this place.
+/// Returns the data directory of the node with index `place`.
 pub(crate) fn data(directory: &Path, place: usize) -> PathBuf {
     directory.join((place + 1).to_string())
 }
 
-/// Three nodes that serve, told `more` besides, each in its one of `cgroups` if there are any.
+/// Starts three nodes with the additional arguments `more`, and waits until they serve requests. If `cgroups` is not
+/// empty, each node runs in the cgroup with its index.
 pub(crate) fn start(
     directory: &Path,
     more: &[&str],
@@ -62,7 +63,7 @@ pub(crate) fn start(
     Ok(Equals { processes, doors, wire: RespWire })
 }
 
-/// Returns once the node writes what it is asked to.
+/// Waits until the node at `door` acknowledges a write.
 pub(crate) fn wait_until_served(door: SocketAddr) -> anyhow::Result<()> {
     let said = |said: &str| said.ends_with("\r\n");
     let set = || clients::say(door, b"SET up yes\r\n", said).filter(|said| said == "+OK\r\n");

@@ -1,4 +1,4 @@
-//! What a store takes that holds much, and how it does then.
+//! Measures the resource use and performance of a store with many keys.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -21,22 +21,22 @@ use crate::process;
 use crate::served::{Ask, VALUE};
 use crate::table;
 
-/// What a node may use for its data, in MiB.
+/// The memory budget for a node's data, in MiB.
 const MEMORY: &str = "320";
-/// What a node in a cgroup may use in all, in bytes.
+/// The total memory limit for a node in a cgroup, in bytes.
 const MEMORY_LIMIT: u64 = 512_000_000;
-/// How many requests a cost is measured by.
+/// The number of requests per sample.
 const SAMPLE: u64 = 200_000;
-/// How often it is measured; the median counts.
+/// The number of samples, of which the median is reported.
 const ROUNDS: u64 = 5;
-/// How long a node may take for anything.
+/// The timeout for any operation of a node.
 const PATIENCE: Duration = Duration::from_secs(1_800);
 
 pub(crate) fn measure(counts: &[u64], place: &Place) -> anyhow::Result<()> {
     let parent = std::env::var_os("QUORUM_CGROUP").map(PathBuf::from);
     let mut stores = Vec::new();
     for &count in counts {
-        println!("{count} keys are written");
+        println!("writing {count} keys");
         let directory = place.fresh(&format!("space-{count}"))?;
         let cgroups = parent.as_deref().map_or(Ok(Vec::new()), |parent| cgroups(parent, count))?;
         let path = directory.path();
@@ -57,7 +57,7 @@ pub(crate) fn measure(counts: &[u64], place: &Place) -> anyhow::Result<()> {
     ]);
     for mut store in stores {
         let Filled { ref mut nodes, ref directory, count, rate, .. } = store;
-        println!("{count} keys: a node restarts, all are listed, and a lost disk is filled again");
+        println!("{count} keys: restarting a node, listing all keys, and rebuilding a lost disk");
         let path = directory.path();
         let ids = nodes.processes.iter().map(process::Process::id);
         let memory = ids.map(process::resident_max).max().unwrap_or_default();
@@ -70,38 +70,39 @@ pub(crate) fn measure(counts: &[u64], place: &Place) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// One for each node of the store with `count` keys.
+/// Creates a cgroup for each node of the store with `count` keys.
 fn cgroups(parent: &Path, count: u64) -> anyhow::Result<Vec<Cgroup>> {
     let cgroup = |id| Cgroup::new(parent, &format!("quorum-{count}-n{id}"), MEMORY_LIMIT);
     (1..=NODES).map(cgroup).collect::<anyhow::Result<_>>().context("QUORUM_CGROUP")
 }
 
-/// What the system's page cache has of a store's files when a sample begins. A request costs more for each block that it
-/// lacks, so two stores compare only in the same state.
+/// The state of the page cache at the start of a sample. Each cache miss makes a request slower, so two stores are
+/// comparable only in the same state.
 #[derive(Clone, Copy, Debug)]
 enum Cache {
-    /// All of them, if the machine has the memory.
+    /// All files of the store are cached, if the machine has enough memory.
     Warm,
-    /// Nothing.
+    /// No file of the store is cached.
     Cold,
-    /// What fits into each node's [`MEMORY_LIMIT`].
+    /// The cache is bounded by each node's [`MEMORY_LIMIT`].
     Limited,
 }
 
-/// What the requests of one sample took.
+/// The cost of the requests in one sample.
 #[derive(Clone, Copy)]
 struct Cost {
-    /// The processor time of all nodes for a request, in microseconds.
+    /// The CPU time of all nodes per request, in microseconds.
     cpu: f64,
-    /// Thousands of requests a second.
+    /// The throughput, in thousands of requests per second.
     rate: f64,
 }
 
-/// Prints the median cost of a put and of a get in each store. The stores take turns, so that noise hits all alike.
+/// Prints the median cost of a put and of a get for each store. The stores take turns, so that noise affects them
+/// equally.
 fn print_costs(stores: &[Filled], cache: Cache) -> anyhow::Result<()> {
     let mut samples = vec![[Vec::new(), Vec::new()]; stores.len()];
     for round in 0..ROUNDS {
-        println!("requests are timed, cache {cache:?}: round {} of {ROUNDS}", round + 1);
+        println!("timing requests, cache {cache:?}: round {} of {ROUNDS}", round + 1);
         let nth = 2 * (cache as u64 * ROUNDS + round);
         for (store, [puts, gets]) in stores.iter().zip(&mut samples) {
             puts.push(store.cost(Ask::Put, nth, cache)?);
@@ -120,19 +121,19 @@ fn print_costs(stores: &[Filled], cache: Cache) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A store with so many keys.
+/// A store that has been filled with `count` keys.
 struct Filled {
     nodes: Equals<RespWire>,
-    /// After `nodes`, so that they are empty when they are dropped.
+    /// Declared after `nodes`, so that the cgroups are empty when they are dropped.
     _cgroups: Vec<Cgroup>,
     directory: TempDir,
     count: u64,
-    /// Thousands of keys a second, while it was filled.
+    /// The throughput while filling the store, in thousands of keys per second.
     rate: f64,
 }
 
 impl Filled {
-    /// What sample number `nth` of random keys takes, pipelined on one connection.
+    /// Measures sample number `nth`, which consists of requests for random keys, pipelined on one connection.
     fn cost(&self, ask: fn(u64) -> Ask, nth: u64, cache: Cache) -> anyhow::Result<Cost> {
         each_file(self.directory.path(), &mut |mut file| match cache {
             Cache::Warm => io::copy(&mut file, &mut io::sink()).map(drop),
@@ -150,20 +151,20 @@ impl Filled {
     }
 }
 
-/// Nodes that hold `count` keys, and how many thousands of them were written a second.
+/// Starts a store and writes `count` keys. Returns the nodes and the throughput in thousands of keys per second.
 fn fill(
     directory: &Path,
     count: u64,
     cgroups: &[Cgroup],
 ) -> anyhow::Result<(Equals<RespWire>, f64)> {
-    // All three share a disk, and are sent more than it takes: a write may have to wait.
+    // The load saturates the disk that the three nodes share, so writes need a long timeout.
     let nodes = ours::start(directory, &["--table", MEMORY, "--timeout", "10s"], cgroups)?;
     let begun = Instant::now();
     ask_all(nodes.doors[0], (0..count).map(Ask::Put))?;
     Ok((nodes, count as f64 / begun.elapsed().as_secs_f64() / 1e3))
 }
 
-/// How long it takes to restart a node, to list all keys, and to refill a lost disk, in seconds.
+/// Returns the times in seconds to restart a node, to list all keys, and to rebuild a lost disk.
 fn recover(
     nodes: &mut Equals<RespWire>,
     directory: &Path,
@@ -183,7 +184,7 @@ fn recover(
     let begun = Instant::now();
     let listed = count_keys(doors[0])?;
     let list = begun.elapsed().as_secs_f64();
-    // One more than were written: that which showed that the nodes serve.
+    // The additional key was written by the readiness check.
     anyhow::ensure!(listed == count + 1, "{listed} keys, expected {}", count + 1);
 
     let last = &mut nodes.processes[2];
@@ -193,15 +194,15 @@ fn recover(
     let begun = Instant::now();
     last.restart()?;
     while clients::say(doors[2], b"INFO\r\n", |said| said.contains("whole:1")).is_none() {
-        anyhow::ensure!(begun.elapsed() < PATIENCE, "not whole within {PATIENCE:?}");
+        anyhow::ensure!(begun.elapsed() < PATIENCE, "not rebuilt within {PATIENCE:?}");
     }
     let repair = begun.elapsed().as_secs_f64();
     Ok([format!("{start:.2}"), format!("{list:.1}"), format!("{repair:.0}")])
 }
 
-/// Asks all of these on one connection, without waiting for answers, and returns once all are there.
+/// Pipelines all `asks` on one connection, and waits for all responses.
 fn ask_all(door: SocketAddr, asks: impl Iterator<Item = Ask> + Clone + Send) -> anyhow::Result<()> {
-    /// How much is written at a time.
+    /// The number of bytes per write.
     const PIECE: usize = 64 << 10;
     let mut stream = TcpStream::connect(door)?;
     stream.set_read_timeout(Some(PATIENCE))?;
@@ -240,11 +241,11 @@ fn ask_all(door: SocketAddr, asks: impl Iterator<Item = Ask> + Clone + Send) -> 
             }
             begin += length;
         }
-        writing.join().expect("it does not panic").context("requests are sent")
+        writing.join().expect("the writer does not panic").context("cannot send requests")
     })
 }
 
-/// How many keys a client finds by `SCAN`.
+/// Counts the keys with `SCAN`.
 fn count_keys(door: SocketAddr) -> anyhow::Result<u64> {
     let stream = TcpStream::connect(door)?;
     stream.set_read_timeout(Some(PATIENCE))?;
@@ -255,9 +256,9 @@ fn count_keys(door: SocketAddr) -> anyhow::Result<u64> {
         (&stream).write_all(format!("SCAN {cursor}\r\n").as_bytes())?;
         let first = line()?;
         anyhow::ensure!(first == "*2", "SCAN was answered with {first:?}");
-        // A string takes two lines: its length, and its text.
+        // A bulk string has two lines: the length and the content.
         cursor = line().and_then(|_| line())?;
-        let keys: u64 = line()?.trim_start_matches('*').parse().context("a count of keys")?;
+        let keys: u64 = line()?.trim_start_matches('*').parse().context("invalid key count")?;
         (0..2 * keys).try_for_each(|_| line().map(drop))?;
         count += keys;
         if cursor == "0" {
@@ -266,14 +267,14 @@ fn count_keys(door: SocketAddr) -> anyhow::Result<u64> {
     }
 }
 
-/// How much the files in a directory take on the disk.
+/// Returns the disk space that the files in `directory` use, in bytes.
 fn bytes_in(directory: &Path) -> io::Result<u64> {
     let mut all = 0;
     each_file(directory, &mut |file| file.metadata().map(|it| all += it.blocks() * 512))?;
     Ok(all)
 }
 
-/// Opens each file in a directory and below it, but for those that a node deletes meanwhile.
+/// Recursively opens and visits each file in `directory`. Skips files that a node deletes concurrently.
 fn each_file(directory: &Path, visit: &mut dyn FnMut(File) -> io::Result<()>) -> io::Result<()> {
     for entry in std::fs::read_dir(directory)? {
         let path = entry?.path();

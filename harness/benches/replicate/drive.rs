@@ -1,4 +1,4 @@
-//! The two loops that drive every library alike.
+//! The two loops that drive the libraries: all replicas on one thread, and one thread per replica.
 
 use std::collections::VecDeque;
 use std::thread::{self, JoinHandle};
@@ -8,48 +8,48 @@ use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, TryRecvError, unbounded};
 use rustix::time::{ClockId, clock_gettime};
 
-/// How many replicas there are.
+/// The number of replicas.
 pub(crate) const REPLICAS: usize = 3;
-/// How many bytes a command has.
+/// The size of a command in bytes.
 pub(crate) const COMMAND: usize = 256;
-/// How often a loop ticks its replicas.
+/// The interval at which a loop ticks its replicas.
 const TICK: Duration = Duration::from_millis(10);
 
-/// One replica, by its library's own interface.
+/// An adapter that drives a replica through its library's own API.
 pub(crate) trait Replica: Send + 'static {
     type Message: Send + 'static;
     const NAME: &'static str;
 
-    /// The replica at `place` of [`REPLICAS`].
+    /// Creates the replica with index `place`, which is less than [`REPLICAS`].
     fn new(place: usize) -> Self;
-    /// Whether it takes commands.
+    /// Returns `true` if this replica is the leader and accepts commands.
     fn leads(&self) -> bool;
-    /// Appends `command` to the log. Only called where it leads.
+    /// Appends `command` to the log. Only called on the leader.
     fn propose(&mut self, command: Bytes);
     fn receive(&mut self, from: usize, message: Self::Message);
-    /// [`TICK`] has passed.
+    /// Advances the replica's clock by [`TICK`].
     fn tick(&mut self);
-    /// Ends a batch: hands every message that is to be sent to `send`, with the place of its
-    /// receiver, and returns how many commands that were proposed here have been applied since the
-    /// last call.
+    /// Ends a batch and passes each outgoing message to `send`, with the index of its receiver.
+    ///
+    /// Returns the number of commands proposed at this replica that have been applied since the last call.
     fn flush(&mut self, send: &mut dyn FnMut(usize, Self::Message)) -> usize;
 }
 
-/// What a run measured.
+/// The results of a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Measured {
-    /// Commands acknowledged a second.
+    /// Acknowledged commands per second.
     pub(crate) rate: f64,
-    /// From the proposal to the acknowledgement: of each thousand, 500, 990 and 999 took no longer.
+    /// The median latency from proposal to acknowledgement. The 99th and 99.9th percentiles follow.
     pub(crate) p50: Duration,
     pub(crate) p99: Duration,
     pub(crate) p999: Duration,
-    /// Processor time of the whole process a command, the client's included.
+    /// The CPU time per command for the whole process, including the client.
     pub(crate) cpu: Duration,
 }
 
 impl Measured {
-    /// From how many commands `took` how long, acknowledged in `elapsed` with `cpu`.
+    /// Computes the results from pairs of a latency and a command count, the wall time and the CPU time.
     pub(crate) fn of(took: &mut [(Duration, usize)], elapsed: Duration, cpu: Duration) -> Self {
         took.sort_unstable();
         let done: usize = took.iter().map(|&(_, count)| count).sum();
@@ -71,30 +71,30 @@ impl Measured {
     }
 }
 
-/// The processor time that this process has used.
+/// Returns the CPU time that this process has used.
 pub(crate) fn cpu_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     let nanos = time.tv_sec * 1_000_000_000 + time.tv_nsec;
-    Duration::from_nanos(u64::try_from(nanos).expect("it starts at zero"))
+    Duration::from_nanos(u64::try_from(nanos).expect("CPU time is not negative"))
 }
 
-/// A client that keeps commands outstanding, and times them. They are answered in order.
+/// A client that keeps a fixed number of commands outstanding and measures their latency. Replies arrive in order.
 pub(crate) struct Client {
     outstanding: usize,
-    /// When those that are outstanding were proposed: this many at a time.
+    /// The proposal time and size of each outstanding batch of commands.
     asked: VecDeque<(Instant, usize)>,
     open: usize,
-    /// How many took how long.
+    /// Pairs of a latency and the number of commands with that latency.
     took: Vec<(Duration, usize)>,
     pattern: u8,
-    /// When what counts began: the first tenth of the time does not.
+    /// The start of the run. The first tenth of the run is a warm-up and is not measured.
     begun: Instant,
     warm_at: Option<(Instant, Duration)>,
     span: Duration,
 }
 
 impl Client {
-    /// Its time begins now.
+    /// Creates a client and starts the run's clock.
     pub(crate) fn new(outstanding: usize, span: Duration) -> Self {
         Self {
             outstanding,
@@ -108,7 +108,7 @@ impl Client {
         }
     }
 
-    /// How many commands may be proposed now; they count as proposed.
+    /// Returns the number of commands to propose, and records them as outstanding.
     pub(crate) fn top_up(&mut self, now: Instant) -> usize {
         let count = self.outstanding - self.open;
         if count > 0 {
@@ -118,7 +118,7 @@ impl Client {
         count
     }
 
-    /// Whether anything is proposed and not answered.
+    /// Returns `true` if any command is outstanding.
     pub(crate) fn is_waiting(&self) -> bool {
         self.open > 0
     }
@@ -131,7 +131,7 @@ impl Client {
     pub(crate) fn answered(&mut self, now: Instant, mut count: usize) {
         self.open -= count;
         while count > 0 {
-            let (asked, left) = self.asked.front_mut().expect("only what was asked is answered");
+            let (asked, left) = self.asked.front_mut().expect("every reply matches a proposal");
             let part = count.min(*left);
             self.took.push((now - *asked, part));
             *left -= part;
@@ -142,7 +142,8 @@ impl Client {
         }
     }
 
-    /// What was measured, once the time is over and something was: a disk may stand still for all of it.
+    /// Returns the results once the time is up and at least one command has been measured. The second condition matters
+    /// because a disk can stall for the entire run.
     pub(crate) fn over(&mut self, now: Instant) -> Option<Measured> {
         if self.warm_at.is_none() && now - self.begun >= self.span / 10 {
             self.warm_at = Some((now, cpu_time()));
@@ -154,11 +155,11 @@ impl Client {
     }
 }
 
-/// All replicas of one library, on this thread.
+/// All replicas of a library, running on the current thread.
 struct Together<R: Replica> {
     replicas: Vec<R>,
     inboxes: Vec<Vec<(usize, R::Message)>>,
-    /// Who has something to do that is in no inbox.
+    /// For each replica, whether a tick or a proposal has given it work that is not in its inbox.
     stirred: [bool; REPLICAS],
 }
 
@@ -183,8 +184,8 @@ impl<R: Replica> Together<R> {
         self.stirred[leader] = true;
     }
 
-    /// Each replica that has something to do does it, once. `done` hears how many commands have been
-    /// applied where they were proposed.
+    /// Runs one batch on each replica that has pending work. Calls `done` with the number of commands applied at the
+    /// replica that proposed them.
     fn round(&mut self, mut done: impl FnMut(usize)) {
         for place in 0..REPLICAS {
             if !std::mem::take(&mut self.stirred[place]) && self.inboxes[place].is_empty() {
@@ -194,7 +195,7 @@ impl<R: Replica> Together<R> {
             self.inboxes[place]
                 .drain(..)
                 .for_each(|(from, message)| replica.receive(from, message));
-            // Put together in its place: messages are large, and each further copy costs all libraries.
+            // Construct the element in place: messages are large, and every extra copy slows down all libraries.
             let mut send = |to: usize, message| {
                 self.inboxes[to].extend(std::iter::once_with(|| (place, message)));
             };
@@ -213,7 +214,7 @@ pub(crate) fn on_one_thread<R: Replica>(outstanding: usize, span: Duration) -> M
     loop {
         let now = Instant::now();
         let leader = together.leader();
-        // Until there is a leader, time is virtual: ticks as fast as they come.
+        // Until a leader is elected, tick on every iteration instead of waiting for real time.
         if leader.is_none() || now - ticked >= TICK {
             ticked = now;
             together.tick();
@@ -235,8 +236,8 @@ pub(crate) fn on_one_thread<R: Replica>(outstanding: usize, span: Duration) -> M
     }
 }
 
-/// Has so many commands replicated on this thread, `outstanding` at a time, and then `check` done while
-/// all replicas still hold what they hold.
+/// For each number in `counts`, replicates that many commands on this thread, `outstanding` at a time, and then calls
+/// `check` while the replicas are still alive.
 pub(crate) fn replicated<R: Replica>(
     outstanding: usize,
     counts: &[usize],
@@ -263,28 +264,28 @@ pub(crate) fn replicated<R: Replica>(
     }
 }
 
-/// What a replica's thread takes in.
+/// An input to a replica's thread.
 enum Input<M> {
     Message(usize, M),
-    /// All that the client asks at one time.
+    /// A batch of commands from the client.
     Commands(Vec<Bytes>),
     Stop,
 }
 
-/// What the client hears.
+/// A notification from a replica to the client.
 enum Heard {
-    /// The replica at that place leads.
+    /// The replica with this index has become the leader.
     Leads(usize),
     Answered(usize),
 }
 
-/// What is measured, again and again.
+/// A system that can be measured repeatedly.
 pub(crate) trait Running {
-    /// Has `outstanding` commands replicated at a time, for `span`. None is under way when it returns.
+    /// Replicates commands for `span`, `outstanding` at a time. No command is in flight when this returns.
     fn run(&mut self, outstanding: usize, span: Duration) -> Measured;
 }
 
-/// What starts afresh for each run, and stops after it.
+/// A system that is started before each run and stopped afterwards.
 pub(crate) struct Afresh(pub(crate) fn(outstanding: usize, span: Duration) -> Measured);
 
 impl Running for Afresh {
@@ -293,7 +294,7 @@ impl Running for Afresh {
     }
 }
 
-/// All replicas of one library, a thread each.
+/// All replicas of a library, each on its own thread.
 pub(crate) struct Apart<R: Replica> {
     replicas: Vec<Sender<Input<R::Message>>>,
     threads: Vec<JoinHandle<()>>,
@@ -301,11 +302,11 @@ pub(crate) struct Apart<R: Replica> {
     leader: usize,
 }
 
-/// Longer than anything takes.
+/// A timeout that no healthy run reaches.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 impl<R: Replica> Apart<R> {
-    /// Returns once one of them leads.
+    /// Starts the replicas and waits until a leader is elected.
     pub(crate) fn start() -> Self {
         let (replicas, inboxes): (Vec<_>, Vec<_>) = (0..REPLICAS).map(|_| unbounded()).unzip();
         let (tell, heard) = unbounded();
@@ -316,26 +317,26 @@ impl<R: Replica> Apart<R> {
         let threads = inboxes.into_iter().enumerate().map(thread).collect();
         let leader = match heard.recv_timeout(PATIENCE) {
             Ok(Heard::Leads(leader)) => leader,
-            Ok(Heard::Answered(_)) => unreachable!("nothing was asked"),
+            Ok(Heard::Answered(_)) => unreachable!("no command was proposed"),
             Err(_) => panic!("no leader within {PATIENCE:?}"),
         };
         Self { replicas, threads, heard, leader }
     }
 
-    /// Waits for answers, and counts them.
+    /// Waits for replies and records them in `client`.
     fn listen(&self, client: &mut Client) {
         let first = next(&self.heard, Instant::now() + PATIENCE).expect("commands are answered");
         for heard in std::iter::once(first).chain(self.heard.try_iter()) {
             match heard {
                 Heard::Answered(count) => client.answered(Instant::now(), count),
-                Heard::Leads(other) => panic!("{other} leads now: the run is void"),
+                Heard::Leads(other) => panic!("{other} became leader: the run is invalid"),
             }
         }
     }
 }
 
 impl<R: Replica> Running for Apart<R> {
-    /// This thread is the client's.
+    /// Runs the client on the current thread.
     fn run(&mut self, outstanding: usize, span: Duration) -> Measured {
         let mut client = Client::new(outstanding, span);
         loop {
@@ -359,7 +360,7 @@ impl<R: Replica> Running for Apart<R> {
 impl<R: Replica> Drop for Apart<R> {
     fn drop(&mut self) {
         for replica in &self.replicas {
-            // One that has panicked has stopped.
+            // The send fails if the replica has panicked, in which case it has already stopped.
             let _ = replica.send(Input::Stop);
         }
         for thread in self.threads.drain(..) {
@@ -369,11 +370,13 @@ impl<R: Replica> Drop for Apart<R> {
     }
 }
 
-/// How often a thread of these loops looks for more before it sleeps: the same for all. (Ours as shipped does it by
-/// its own default, half as often; the others were no quicker on a disk with that.)
+/// The number of times that a thread polls its channel before it blocks, the same for all libraries.
+///
+/// Our "as shipped" variant uses its own default, which is half of this. That value did not make the other libraries
+/// faster on disk.
 const SPINS: usize = 64;
 
-/// What is there, waiting up to `until` for the first.
+/// Returns the next item from `inbox`, or `None` if no item arrives by `until`.
 fn next<T>(inbox: &Receiver<T>, until: Instant) -> Option<T> {
     for _ in 0..SPINS {
         match inbox.try_recv() {
@@ -410,7 +413,7 @@ fn serve<R: Replica>(
             tick_at = now + TICK;
             replica.tick();
         }
-        // A peer that has stopped wants nothing.
+        // Messages to a stopped peer are dropped.
         let mut send = |to: usize, message| {
             let _ = peers[to].send(Input::Message(place, message));
         };

@@ -1,31 +1,33 @@
-//! Raft and its rivals at the same work: three replicas in one process, commands of 256 bytes, the
-//! log in memory, a state machine that drops the command.
+//! Compares our Raft with other consensus libraries on the same workload: three replicas in one process, 256-byte
+//! commands, an in-memory log, and a state machine that discards each command.
 //!
-//! Every library is driven by the same two loops (`drive.rs`): all replicas on one thread, and a
-//! thread a replica. A loop hands a replica everything that waits for it, then lets it flush once, and
-//! leaves alone whom nothing waits for; messages are moved, never encoded. Each library batches as well
-//! as it can: see its own file. One client keeps a stated number of commands outstanding. Only openraft,
-//! which is made of tasks, is driven in a way of its own (`open_raft.rs`), among those that have
-//! threads; and "as shipped" is ours as whoever depends on it runs it, on the threads of its own world, each
-//! of which serves whichever replica has something to do. Runs alternate, so that what the machine does in
-//! the meantime hits all alike; the tables give the medians of the rounds, and where those of endlessly many
-//! rounds may lie.
+//! The same two loops (`drive.rs`) drive every library: all replicas on one thread, and one thread per replica. A loop
+//! delivers all pending inputs to a replica and then flushes it once. Idle replicas are skipped. Messages are moved,
+//! never encoded. Each library batches as well as it can, as described in its own file. A single client keeps a given
+//! number of commands outstanding.
 //!
-//! "On disk" is the same work with every replica's log on the real disk, synced before anything that
-//! depends on it is said, and in a file that has its size: the plain one is written full of zeroes
-//! before the time begins, and ours are in use for a while by then. Nearly all of the time is the disk's, and
-//! that changes from one moment to the next: so there are many rounds, between which replicas stay up.
-//! The rival has two rows there: on a file as one would write it, and on one that was first written in small
-//! pieces, which Linux syncs sooner. Part of what ours gains on both is the log's merit, not raft's: it writes past
-//! the page cache.
-//! One command at a time stands beside what the disk itself takes: three threads that each append 4 KiB to such
-//! a file and sync, at the same time.
+//! Two multi-threaded rows are driven differently. openraft consists of async tasks and has its own driver
+//! (`open_raft.rs`). "As shipped" is our library as users run it, on the `threads` runtime, where any worker thread
+//! runs any replica that has work.
 //!
-//! At the end of each loop all numbers outstanding stand in one table of ratios, and in a picture, whose
-//! place is printed. "memory" is what an entry takes (`memory.rs`).
+//! The libraries take turns, so that background load affects all of them equally. The tables show the median over all
+//! rounds and a confidence interval for it.
 //!
-//! Arguments: `--test` for one quick round; a word that the title of a loop holds; numbers of commands
-//! outstanding. Without the feature `rivals` only ours runs.
+//! "On disk" is the same workload with each replica's log on the real disk, synced before any message that depends on
+//! it is sent. The files already have their full size: the plain log file is filled with zeroes beforehand, and our
+//! WALs are warmed up. Disk latency dominates and varies from moment to moment, so there are many rounds, and the
+//! replicas stay up between them.
+//!
+//! The reference implementation has two rows on disk. One uses a file zeroed in large writes. The other uses a file
+//! zeroed in small writes, which Linux syncs faster. Part of our lead over both is due to the WAL, which bypasses the
+//! page cache, and not to Raft. With one command outstanding, a baseline row measures the disk alone: three threads
+//! concurrently append 4 KiB to such a file and sync it.
+//!
+//! After each loop, the benchmark prints a table of ratios for all numbers of outstanding commands, and the path of a
+//! chart. "memory" measures the memory used per log entry (`memory.rs`).
+//!
+//! Arguments: `--test` runs one quick round, a word selects the loops whose title contains it, and numbers select the
+//! counts of outstanding commands. Without the `rivals` feature, only our library runs.
 
 #![allow(clippy::print_stdout)]
 
@@ -50,11 +52,11 @@ use ours::OnJournals;
 use plain::Appends;
 use table::Row;
 
-/// One library, in one of the loops.
+/// A library as measured in a loop. It produces a row of the result tables.
 struct Rower {
     name: &'static str,
-    /// The place, in its loop, of the row of ours that it is compared with: the core with a core, and what serves
-    /// clients too with what does.
+    /// The index of our row to compare with. A bare protocol core is compared with our core, and a library that also
+    /// serves clients with our full runtime.
     beside: usize,
     start: fn() -> Box<dyn Running>,
 }
@@ -81,7 +83,7 @@ fn on_file<const ZEROES: usize>() -> Rower {
     Rower { name: raft_rs::OnFile::<ZEROES>::NAME, beside: 0, start }
 }
 
-/// Who takes part in one of the loops, and with how many commands outstanding.
+/// A benchmark loop: the libraries to measure and the numbers of outstanding commands.
 struct Loop {
     title: &'static str,
     rowers: Vec<Rower>,
@@ -89,19 +91,19 @@ struct Loop {
     rounds: Rounds,
 }
 
-/// How often each takes its turn, and how long that is.
+/// The number of rounds per library, and the length of each round.
 #[derive(Clone, Copy)]
 struct Rounds {
     count: usize,
     span: Duration,
 }
 
-/// So many that it does not matter which of them the machine spoils, which may halve what a round does.
+/// Enough rounds that the median is unaffected by background load, which can halve the throughput of a round.
 const IN_MEMORY: Rounds = Rounds { count: 15, span: Duration::from_millis(400) };
 const ON_DISK: Rounds = Rounds { count: 25, ..IN_MEMORY };
-/// Two syncs after each other are most of the time then, for every library: what sets them apart is small.
+/// With one command outstanding, two consecutive syncs dominate for every library, so the differences are small.
 const ONE_ON_DISK: Rounds = Rounds { count: 75, ..IN_MEMORY };
-/// Whether it runs at all.
+/// A smoke test.
 const QUICK: Rounds = Rounds { count: 1, span: Duration::from_millis(10) };
 
 fn loops() -> Vec<Loop> {
@@ -191,8 +193,8 @@ fn main() -> anyhow::Result<()> {
         return Ok(());
     }
     let quick = args.iter().any(|arg| arg == "--test");
-    // Cargo passes `--bench`; numbers say how many outstanding; anything else that is no option is a filter, as in
-    // the other benches.
+    // Cargo passes `--bench`. Numbers are counts of outstanding commands. Any other argument that is not an option is a
+    // filter, as in the other benchmarks.
     let numbers: Vec<usize> = args.iter().filter_map(|arg| arg.parse().ok()).collect();
     let filter = args.iter().find(|arg| !arg.starts_with("--") && arg.parse::<usize>().is_err());
     let wanted = |title: &str| filter.is_none_or(|filter| title.contains(filter.as_str()));

@@ -1,6 +1,8 @@
-//! How much memory an entry takes: the growth of a process of its own, in which three replicas take so
-//! many commands as no library drops yet. What is counted is what the system gave: the commands, which
-//! replicas in one process may share, the entries around them, and what the allocator adds.
+//! Measures the memory used per log entry.
+//!
+//! Three replicas run in a child process and replicate few enough commands that no library compacts its log. The result
+//! is the growth of the resident set. It includes the commands (which replicas in one process may share), the entries
+//! that wrap them, and allocator overhead.
 
 use std::process::Command;
 
@@ -8,18 +10,17 @@ use anyhow::{Context, bail, ensure};
 
 use crate::drive::{Replica, replicated};
 
-/// How many commands come before it is counted.
+/// The number of warm-up commands.
 const BEFORE: usize = 1_920;
-/// How many are counted: fewer than any library here keeps.
+/// The number of measured commands, which is less than any of the libraries retains.
 const COUNTED: usize = 28_800;
-/// How the process of its own is called. The name of the library follows, and how many are outstanding.
+/// The flag that selects the child mode. It is followed by the library's name and the number of outstanding commands.
 const ARGUMENT: &str = "--memory-of";
 
-/// What one library's process does: tells how many bytes its entries took.
+/// A library whose memory use is measured in a child process.
 pub(crate) struct Holder {
     pub(crate) name: &'static str,
-    /// Has commands replicated, so many at a time: so many, and so many more, and calls back after each
-    /// lot.
+    /// For each number in `counts`, replicates that many commands, `outstanding` at a time, and then calls `check`.
     pub(crate) replicate: fn(outstanding: usize, counts: &[usize], check: &mut dyn FnMut()),
 }
 
@@ -34,7 +35,7 @@ impl Holder {
     }
 }
 
-/// Does what the process of its own is there for, if this is one.
+/// If `args` select the child mode, runs the measurement, prints the result and returns `true`.
 pub(crate) fn served(args: &[String], holders: &[Holder]) -> anyhow::Result<bool> {
     let [argument, name, outstanding] = args else { return Ok(false) };
     if argument != ARGUMENT {
@@ -45,12 +46,12 @@ pub(crate) fn served(args: &[String], holders: &[Holder]) -> anyhow::Result<bool
     let counts = [BEFORE, COUNTED];
     (holder.replicate)(outstanding.parse()?, &counts, &mut || seen.push(resident()));
     let seen = seen.into_iter().collect::<anyhow::Result<Vec<u64>>>()?;
-    let [before, after] = seen[..] else { bail!("not two lots but {}", seen.len()) };
+    let [before, after] = seen[..] else { bail!("expected two samples, got {}", seen.len()) };
     println!("{}", after.saturating_sub(before) / COUNTED as u64);
     Ok(true)
 }
 
-/// How many bytes an entry takes in all three replicas together.
+/// Returns the bytes used per entry, summed over the three replicas.
 pub(crate) fn measure(holder: &Holder, outstanding: usize) -> anyhow::Result<u64> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args([ARGUMENT, holder.name, &outstanding.to_string()]);
@@ -59,7 +60,7 @@ pub(crate) fn measure(holder: &Holder, outstanding: usize) -> anyhow::Result<u64
     Ok(String::from_utf8(output.stdout)?.trim().parse()?)
 }
 
-/// How many bytes of this process are in memory.
+/// Returns the resident set size of this process in bytes.
 fn resident() -> anyhow::Result<u64> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));

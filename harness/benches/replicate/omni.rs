@@ -1,5 +1,7 @@
-//! omnipaxos, by its state machine: its own storage in memory, trimmed as it grows, and what was proposed in a
-//! batch in one piece, as another replica would forward it: its own batches wait until they are full.
+//! Adapter for omnipaxos, using its in-memory storage, which is trimmed as it grows.
+//!
+//! The proposals of a batch are submitted in a single message, as if another replica had forwarded them. The library's
+//! own batching is not used, because it waits until a batch is full.
 
 use bytes::Bytes;
 use omnipaxos::messages::Message;
@@ -18,7 +20,7 @@ impl Entry for Command {
     type Snapshot = NoSnapshot;
 }
 
-/// After how many decided entries the leader trims them.
+/// The number of decided entries after which the leader trims the log.
 const TRIM: usize = 65_536;
 
 pub(crate) struct Omni {
@@ -45,12 +47,12 @@ impl Replica for Omni {
                 pid: place as u64 + 1,
                 election_tick_timeout: 10,
                 resend_message_tick_timeout: 50,
-                // The first replica stands first.
+                // Make the first replica win the election.
                 leader_priority: u32::from(place == 0),
                 ..ServerConfig::default()
             },
         };
-        let paxos = config.build(MemoryStorage::default()).expect("a sound configuration");
+        let paxos = config.build(MemoryStorage::default()).expect("a valid configuration");
         let (proposed, messages) = (Vec::new(), Vec::new());
         Self { place, paxos, proposed, applied: 0, trimmed: 0, messages }
     }
@@ -92,7 +94,7 @@ impl Replica for Omni {
         let decided = self.paxos.get_decided_idx();
         let fresh = decided - self.applied;
         self.applied = decided;
-        // What the machine would be given is read, as it is by whoever applies it.
+        // Read the decided entries, as an application would to apply them.
         if fresh > 0 {
             let entries = self.paxos.read_decided_suffix(decided - fresh).unwrap_or_default();
             assert_eq!(entries.len(), fresh);
@@ -104,7 +106,7 @@ impl Replica for Omni {
         }
         let leads = self.leads();
         if leads && decided - self.trimmed > TRIM {
-            // Refused while a follower is behind: then later.
+            // Trimming fails while a follower is behind. A later flush retries it.
             if self.paxos.trim(Some(decided - TRIM / 2)).is_ok() {
                 self.trimmed = decided - TRIM / 2;
             }

@@ -1,5 +1,5 @@
-//! Ours, by its core, and as it is shipped, in the threads world. What is persisted is durable at
-//! once, since the log is in memory.
+//! Adapters for our Raft: the bare protocol core, and the library as shipped, on the `threads` runtime. With the
+//! in-memory log, a persisted record is durable immediately.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use crate::drive::{Client, Measured, REPLICAS, Replica, Running};
 
-/// A machine that drops every command.
+/// A state machine that discards every command.
 #[derive(Clone, Serialize, Deserialize)]
 struct Nothing;
 
@@ -38,20 +38,20 @@ impl StateMachine for Nothing {
 
 type Out = Effects<Message<Bytes>, Record<Bytes>, (), ()>;
 
-/// How many entries are kept once compacted, and how many more come before the next time: as the
-/// others do.
+/// The number of entries retained after a compaction, and the number between compactions. It matches the other
+/// libraries.
 const KEPT: u64 = 32_768;
 
 pub(crate) struct Ours {
     raft: Raft<Nothing>,
     out: Out,
-    /// How much it was told to be durable: with each batch, what the one before persisted.
+    /// The number of records reported to the node as durable. Each flush reports the records of the previous batch.
     durable: PersistCount,
     now: Now,
     asked: u64,
 }
 
-/// The replica at `place`.
+/// Returns the id of the replica with index `place`.
 fn id(place: usize) -> NodeId {
     NodeId::new(place as u32 + 1)
 }
@@ -61,7 +61,7 @@ impl Replica for Ours {
     const NAME: &'static str = "raft (ours)";
 
     fn new(place: usize) -> Self {
-        // Long enough that a busy machine deposes nobody; the first replica stands first.
+        // The timeouts are long enough that a busy host causes no election. The first replica times out first.
         let least = Duration::from_millis(if place == 0 { 200 } else { 2_000 });
         let config = Config::new(Nothing)
             .trusting_disks()
@@ -70,9 +70,9 @@ impl Replica for Ours {
             .with_snapshot_every(KEPT)
             .with_keep_behind(KEPT);
         let now = Now { monotonic: Timestamp::from_millis(1_000), wall: WallTime::from_nanos(0) };
-        let members = Members::first(REPLICAS).expect("there are some");
+        let members = Members::first(REPLICAS).expect("`REPLICAS` is not zero");
         let boot = Boot { id: id(place), members, now, seed: place as u64, records: Vec::new() };
-        let raft = Raft::boot_core(&config, boot).expect("an empty disk is sound");
+        let raft = Raft::boot_core(&config, boot).expect("an empty disk is valid");
         Self { raft, out: Effects::new(), durable: PersistCount::default(), now, asked: 0 }
     }
 
@@ -83,7 +83,7 @@ impl Replica for Ours {
     fn propose(&mut self, command: Bytes) {
         self.asked += 1;
         let request = RequestId::new(0, self.asked);
-        self.raft.propose(self.now, Some(request), command).expect("it leads, with room");
+        self.raft.propose(self.now, Some(request), command).expect("the leader has capacity");
     }
 
     fn receive(&mut self, from: usize, message: Message<Bytes>) {
@@ -108,15 +108,15 @@ impl Replica for Ours {
             match effect {
                 Effect::Send { to, message, .. } => send(to.get() as usize - 1, message),
                 Effect::Persist(_) | Effect::Forget { .. } => {}
-                Effect::Respond { .. } | Effect::Emit(()) => unreachable!("not by the core"),
+                Effect::Respond { .. } | Effect::Emit(()) => unreachable!("not a core effect"),
             }
         }
         let mut done = 0;
         for settled in self.raft.drain_completed() {
             match settled {
                 Completed::Applied { request, .. } => done += usize::from(request.is_some()),
-                Completed::Failed { error, .. } => panic!("the run is void: {error}"),
-                other => unreachable!("nothing but commands was asked: {other:?}"),
+                Completed::Failed { error, .. } => panic!("the run is invalid: {error}"),
+                other => unreachable!("only commands were submitted: {other:?}"),
             }
         }
         self.raft.take_events();
@@ -124,8 +124,8 @@ impl Replica for Ours {
     }
 }
 
-/// The threads world, which is what a user of the crate runs: clients' channels, deadlines, faults
-/// and all.
+/// Measures the `threads` runtime as a user of the crate runs it, including client channels, deadlines and fault
+/// injection.
 pub(crate) fn as_shipped(outstanding: usize, span: Duration) -> Measured {
     let cluster = Threads::start(config(), members(), Options::default());
     let mut cluster = cluster.expect("the defaults are valid");
@@ -134,16 +134,16 @@ pub(crate) fn as_shipped(outstanding: usize, span: Duration) -> Measured {
     measured
 }
 
-/// The same, with its log on the disk: a journal a node.
+/// The `threads` runtime with an on-disk WAL for each node.
 pub(crate) struct OnJournals {
     cluster: Threads<Raft<Nothing>>,
-    /// Where the journals are: gone after them.
+    /// The directory of the WALs. Declared last so that it is removed after the cluster stops.
     _directory: TempDir,
 }
 
 impl OnJournals {
-    /// Before anything is measured it is in use for a while, so that old segments are written over as the
-    /// other's file is.
+    /// Starts the cluster and warms it up, so that the measured writes overwrite old segments, just as the reference
+    /// implementation overwrites its file.
     pub(crate) fn start() -> Self {
         let directory = TempDir::new().expect("there is room for a directory");
         let open = journals_in(directory.path());
@@ -161,14 +161,14 @@ impl Running for OnJournals {
     }
 }
 
-/// How long journals are in use before anything is measured.
+/// The warm-up time for the WALs.
 const USE: Duration = Duration::from_millis(1_200);
 
 fn members() -> Members {
-    Members::first(REPLICAS).expect("there are some")
+    Members::first(REPLICAS).expect("`REPLICAS` is not zero")
 }
 
-/// The defaults, but for elections: long enough that a busy machine deposes nobody.
+/// Returns the default configuration, with an election timeout long enough that a busy host causes no election.
 fn config() -> Config<Nothing> {
     Config::new(Nothing).with_election_timeout(PATIENCE..=PATIENCE * 2)
 }
@@ -187,7 +187,7 @@ fn serve(cluster: &mut Threads<Raft<Nothing>>, outstanding: usize, span: Duratio
     loop {
         let now = Instant::now();
         if let Some(measured) = client.over(now) {
-            // What is still under way is no business of whoever asks next.
+            // Drain the outstanding commands so that they do not affect the next run.
             while client.is_waiting() {
                 let done = usize::from(cluster.poll(Timestamp::MAX).is_some());
                 client.answered(now, done);
@@ -199,10 +199,10 @@ fn serve(cluster: &mut Threads<Raft<Nothing>>, outstanding: usize, span: Duratio
         let mut until = Timestamp::MAX;
         let mut done = 0;
         while let Some(completion) = cluster.poll(until) {
-            let answer = completion.outcome.expect("nobody goes down");
-            answer.expect("the leader leads on");
+            let answer = completion.outcome.expect("no node crashes");
+            answer.expect("the leader is stable");
             done += 1;
-            // What else is there already.
+            // Collect the completions that are already available, without blocking.
             until = Timestamp::ZERO;
         }
         client.answered(Instant::now(), done);

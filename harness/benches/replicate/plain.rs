@@ -1,5 +1,5 @@
-//! A log file as simple as can be: no checksums, no recovery. What is written over has zeroes or older
-//! records in it, so that a sync changes no metadata.
+//! A minimal log file without checksums or recovery. Writes only overwrite zeroes or older records, so a sync changes
+//! no file metadata.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use crate::drive::{Client, Measured, REPLICAS, Running};
 
-/// How long the file is; it begins anew at its end.
+/// The size of the file. Writes wrap around at the end.
 const LEN: u64 = 64 << 20;
-/// How zeroes are written by who thinks nothing of it.
+/// The write size that a naive implementation uses to zero the file.
 #[cfg(feature = "rivals")]
 pub(crate) const MEBIBYTE: usize = 1 << 20;
-/// How they are written by who knows that Linux keeps what was first written at once as one piece in its memory, and
-/// goes through all of it when a part is written again and synced.
+/// A tuned write size for zeroing the file. Linux caches the data of a large write as a single unit, and walks the
+/// entire unit when part of it is overwritten and synced.
 pub(crate) const SMALL: usize = 32 << 10;
 
 pub(crate) struct PlainLog {
@@ -25,19 +25,19 @@ pub(crate) struct PlainLog {
 }
 
 impl PlainLog {
-    /// One whose zeroes were written so many bytes at a time: Linux syncs small batches the sooner the fewer
-    /// that were.
+    /// Creates a log file and zeroes it in writes of `zeroes` bytes. The smaller these writes, the faster Linux later
+    /// syncs small batches.
     pub(crate) fn new(zeroes: usize) -> Self {
         let file = tempfile::tempfile().expect("there is room for a file");
         let zeroes = vec![0; zeroes];
         for at in (0..LEN).step_by(zeroes.len()) {
             file.write_all_at(&zeroes, at).expect("there is room for a log");
         }
-        file.sync_all().expect("a sound disk");
+        file.sync_all().expect("the sync succeeds");
         Self { file, at: 0, waiting: Vec::new() }
     }
 
-    /// Adds a record, in memory.
+    /// Appends a record to the write buffer.
     pub(crate) fn push(&mut self, parts: &[&[u8]]) {
         let len = parts.iter().map(|part| part.len()).sum::<usize>() as u32;
         self.waiting.extend_from_slice(&len.to_le_bytes());
@@ -46,20 +46,20 @@ impl PlainLog {
         }
     }
 
-    /// Makes what waits durable.
+    /// Writes the buffered records and syncs the file.
     pub(crate) fn sync(&mut self) {
         if self.at + self.waiting.len() as u64 > LEN {
             self.at = 0;
         }
-        self.file.write_all_at(&self.waiting, self.at).expect("it has its length");
-        self.file.sync_data().expect("a sound disk");
+        self.file.write_all_at(&self.waiting, self.at).expect("the file is preallocated");
+        self.file.sync_data().expect("the sync succeeds");
         self.at += self.waiting.len() as u64;
         self.waiting.clear();
     }
 }
 
-/// What the disk itself takes: each of three threads appends 4 KiB and syncs, again and again, with one
-/// append outstanding, whatever it is told.
+/// A baseline for the disk alone. Each of three threads repeatedly appends 4 KiB and syncs. Each has one append
+/// outstanding, regardless of the requested number.
 pub(crate) struct Appends([PlainLog; REPLICAS]);
 
 impl Appends {

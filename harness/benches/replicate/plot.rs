@@ -1,4 +1,4 @@
-//! What was measured, as a picture: a file for each loop, throughput beside latency.
+//! Charts of the results: one SVG file per loop, with throughput and latency side by side.
 
 use std::fs;
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ const COLOURS: [RGBColor; 5] = [
     RGBColor(150, 60, 160),
 ];
 
-/// Draws the medians of `rows` over how many were outstanding, both axes logarithmic. Returns where.
+/// Plots the medians of `rows` against the number of outstanding commands on log-log axes. Returns the file's path.
 pub(crate) fn draw(title: &str, counts: &[usize], rows: &[Row]) -> anyhow::Result<PathBuf> {
     let directory = PathBuf::from(env!("CARGO_TARGET_TMPDIR"));
     fs::create_dir_all(&directory)?;
@@ -47,7 +47,7 @@ fn panel(
     rows: &[Row],
     value: impl Fn(&Row, usize) -> f64,
 ) -> anyhow::Result<()> {
-    // Where nothing was answered there is no point: no logarithm has a place for it.
+    // Skip runs without any reply, because a logarithmic axis cannot show zero.
     let points = |row: &Row| -> Vec<(f64, f64)> {
         let all = counts.iter().enumerate().map(|(at, &count)| (count as f64, value(row, at)));
         all.filter(|&(_, value)| value.is_finite() && value > 0.0).collect()

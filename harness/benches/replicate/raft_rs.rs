@@ -1,5 +1,6 @@
-//! tikv's `raft`, by its `RawNode`: its own storage in memory, compacted as it grows, and what was
-//! proposed in a batch in one message. On a disk, it writes a plain log file.
+//! Adapter for tikv's `raft`, using `RawNode` and its in-memory storage, which is compacted as it grows.
+//!
+//! The proposals of a batch are submitted in a single message. The on-disk variant also writes a plain log file.
 
 use bytes::Bytes;
 use tikv_raft::eraftpb::{Entry, EntryType, Message, MessageType};
@@ -9,12 +10,12 @@ use tikv_raft::{Config, RawNode, Ready, StateRole};
 use crate::drive::{REPLICAS, Replica};
 use crate::plain::{MEBIBYTE, PlainLog};
 
-/// After how many applied entries they are compacted.
+/// The number of applied entries after which the log is compacted.
 const COMPACT: u64 = 65_536;
 
 pub(crate) struct RaftRs {
     place: usize,
-    /// Where entries and hard states go before they are acknowledged, if anywhere but memory.
+    /// The file to which entries and hard states are written before they are acknowledged. `None` in memory-only runs.
     file: Option<PlainLog>,
     raw: RawNode<MemStorage>,
     proposed: Vec<Entry>,
@@ -28,19 +29,19 @@ impl Replica for RaftRs {
     fn new(place: usize) -> Self {
         let config = Config {
             id: place as u64 + 1,
-            // The first replica stands first.
+            // The first replica times out first.
             election_tick: if place == 0 { 20 } else { 200 },
             heartbeat_tick: 10,
             max_size_per_msg: 1 << 20,
             max_inflight_msgs: 256,
-            // As TiKV has it: followers learn of a commit with the next entries.
+            // As in TiKV, followers learn the commit index from the next append.
             skip_bcast_commit: true,
             ..Config::default()
         };
         let storage =
             MemStorage::new_with_conf_state(((1..=REPLICAS as u64).collect::<Vec<_>>(), vec![]));
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let raw = RawNode::new(&config, storage, &logger).expect("a sound configuration");
+        let raw = RawNode::new(&config, storage, &logger).expect("a valid configuration");
         Self { place, file: None, raw, proposed: Vec::new(), compacted: 0 }
     }
 
@@ -53,7 +54,7 @@ impl Replica for RaftRs {
     }
 
     fn receive(&mut self, _: usize, message: Message) {
-        // What comes of an old term is refused, and nothing else is sent here.
+        // In this benchmark, only messages from an old term can be rejected.
         let _ = self.raw.step(message);
     }
 
@@ -66,7 +67,7 @@ impl Replica for RaftRs {
             let mut message = Message { from: self.place as u64 + 1, ..Message::default() };
             message.set_msg_type(MessageType::MsgPropose);
             message.set_entries(std::mem::take(&mut self.proposed).into());
-            self.raw.step(message).expect("it leads, with room");
+            self.raw.step(message).expect("the leader has capacity");
         }
         let mut done = 0;
         while self.raw.has_ready() {
@@ -80,7 +81,7 @@ impl Replica for RaftRs {
             done += self.applied(&ready.take_committed_entries());
             {
                 let mut storage = self.raw.mut_store().wl();
-                storage.append(ready.entries()).expect("a log in memory takes what comes");
+                storage.append(ready.entries()).expect("an in-memory append succeeds");
                 if let Some(hard) = ready.hs() {
                     storage.set_hardstate(hard.clone());
                 }
@@ -97,13 +98,13 @@ impl Replica for RaftRs {
         let applied = self.raw.raft.raft_log.applied;
         if applied > self.compacted + COMPACT {
             self.compacted = applied - COMPACT / 2;
-            self.raw.mut_store().wl().compact(self.compacted).expect("it is applied");
+            self.raw.mut_store().wl().compact(self.compacted).expect("the index is applied");
         }
         done
     }
 }
 
-/// Writes to `file` what must be durable before anything else happens: at once, with one sync.
+/// Writes the entries and the hard state of `ready` to `file`, with a single sync if they must be durable.
 fn write(file: &mut PlainLog, ready: &Ready) {
     for entry in ready.entries() {
         file.push(&[&entry.term.to_le_bytes(), &entry.index.to_le_bytes(), &entry.data]);
@@ -117,7 +118,7 @@ fn write(file: &mut PlainLog, ready: &Ready) {
     }
 }
 
-/// The same on a plain log file, whose zeroes were written so many bytes at a time.
+/// `RaftRs` with a plain log file that was zeroed in writes of `ZEROES` bytes.
 pub(crate) struct OnFile<const ZEROES: usize>(RaftRs);
 
 impl<const ZEROES: usize> Replica for OnFile<ZEROES> {
@@ -153,7 +154,7 @@ impl<const ZEROES: usize> Replica for OnFile<ZEROES> {
 }
 
 impl RaftRs {
-    /// How many of `entries` are commands that were proposed here.
+    /// Returns the number of `entries` that are commands proposed at this replica.
     fn applied(&mut self, entries: &[Entry]) -> usize {
         if self.raw.raft.state != StateRole::Leader {
             return 0;

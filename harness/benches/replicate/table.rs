@@ -1,4 +1,4 @@
-//! What is printed.
+//! The result tables.
 
 use std::time::Duration;
 
@@ -7,17 +7,17 @@ use comfy_table::{CellAlignment, Table};
 
 use crate::drive::Measured;
 
-/// What one library did in one of the loops.
+/// The results of a library in a loop.
 pub(crate) struct Row {
     pub(crate) name: &'static str,
-    /// The place of the row of ours that does as much.
+    /// The index of our row that does comparable work.
     pub(crate) beside: usize,
-    /// For each number of outstanding commands, each round's.
+    /// The results, indexed by the number of outstanding commands and then by round.
     pub(crate) runs: Vec<Vec<Measured>>,
 }
 
-/// One row a library, with `at` of the numbers outstanding: medians of its runs, and of how many times theirs
-/// ours did in the same rounds.
+/// Prints a row per library for the outstanding count with index `at`. A row has the medians of the library's runs, and
+/// the median ratio of our throughput to the library's in the same round.
 pub(crate) fn print(outstanding: usize, rows: &[Row], at: usize) {
     let mut table = table([
         &format!("{outstanding} outstanding"),
@@ -50,16 +50,16 @@ pub(crate) fn print(outstanding: usize, rows: &[Row], at: usize) {
     println!("{table}");
 }
 
-/// With as many digits as tell two of them apart.
+/// Formats a rate with enough digits to distinguish similar rates.
 fn thousands(rate: f64) -> String {
     if rate < 10.0 { format!("{rate:.2}") } else { format!("{rate:.0}") }
 }
 
-/// How one did by another, round by round: what a round finds the machine like, it finds alike for both.
+/// The ratio between two libraries, computed per round so that both ran under the same machine conditions.
 struct Ratio {
     median: f64,
-    /// Where the median of endlessly many rounds lies, about 19 times in 20 if there are five or more: between
-    /// these two ranks of those measured, whatever the distribution.
+    /// The lower bound of a confidence interval for the median, at about 95 % given five or more rounds. The bounds are
+    /// order statistics, so they hold for any distribution.
     least: f64,
     most: f64,
 }
@@ -75,10 +75,10 @@ impl Ratio {
     }
 }
 
-/// How ours, the first of `rows` or what stands beside another, compares with the others, all numbers
-/// outstanding in one table: its
-/// throughput by theirs, with where the true median may lie, and their p99 by its. More than one is better,
-/// each time.
+/// Prints a table that compares our library with the others for all numbers of outstanding commands.
+///
+/// A cell shows our throughput divided by theirs, with a confidence interval, and their p99 latency divided by ours. In
+/// both cases a value above 1 favours our library. Each row's `beside` selects our row.
 pub(crate) fn ratios(counts: &[usize], rows: &[Row]) {
     let Some((ours, others)) = rows.split_first().filter(|(_, others)| !others.is_empty()) else {
         return;
@@ -102,7 +102,7 @@ pub(crate) fn ratios(counts: &[usize], rows: &[Row]) {
     println!("{table}");
 }
 
-/// How many bytes an entry takes, by library and number outstanding.
+/// Prints the bytes used per entry, by library and number of outstanding commands.
 pub(crate) fn memory(counts: &[usize], rows: &[(&'static str, Vec<u64>)]) {
     let counts = counts.iter().map(|count| format!("{count} outstanding"));
     let head = "bytes an entry, three replicas".to_owned();
@@ -124,7 +124,7 @@ fn table<T: Into<comfy_table::Cell>>(head: impl IntoIterator<Item = T>) -> Table
     table
 }
 
-/// The median of what these runs have of it.
+/// Returns the median of `value` over `runs`.
 pub(crate) fn median_of(runs: &[Measured], value: impl Fn(&Measured) -> f64) -> f64 {
     median(&sorted(runs.iter().map(value)))
 }

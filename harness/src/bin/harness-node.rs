@@ -1,4 +1,4 @@
-//! A node of any implementation of ours, as the tests of this crate start it: see
+//! The node binary that this crate's tests start. It can run any implementation in this workspace; see
 //! [`become_node`](harness::processes::become_node).
 
 use std::process::ExitCode;
@@ -7,6 +7,6 @@ use cluster::command::complain;
 
 fn main() -> ExitCode {
     harness::processes::become_node();
-    complain!("this is started by tests, and told by its environment which node to be");
+    complain!("this program is started by tests and configured through environment variables");
     ExitCode::from(2)
 }

@@ -1,10 +1,10 @@
-//! Of what each node leaves out of its fingerprint, nothing shows: states that were merged go on
-//! alike.
+//! Checks that the state omitted from a node's fingerprint is unobservable: states that the search merged must behave
+//! identically afterwards.
 
 use cluster::explore::{Audit, Limits, Verdict};
 use harness::search::runs;
 
-/// Compares merged states of a run, side by side at random.
+/// Samples pairs of merged states from a run and compares them along the same random steps.
 #[track_caller]
 fn check(pattern: &str, name: &str) {
     let audit = Audit { one_in: 8, pairs: 600, steps: 10 };
@@ -20,7 +20,7 @@ fn check(pattern: &str, name: &str) {
 }
 
 #[test]
-fn raft_with_free_clocks() {
+fn raft_merged_states_agree_with_independent_clocks() {
     check("raft", "replication");
     check("raft", "reads");
     check("raft", "figure 8");
@@ -29,7 +29,7 @@ fn raft_with_free_clocks() {
 }
 
 #[test]
-fn raft_beyond_the_paper() {
+fn raft_merged_states_agree_with_protocol_extensions() {
     check("raft", "pre-vote");
     check("raft", "transfer");
     check("raft", "reads, follower");
@@ -39,37 +39,37 @@ fn raft_beyond_the_paper() {
 }
 
 #[test]
-fn raft_while_who_takes_part_changes() {
+fn raft_merged_states_agree_during_membership_changes() {
     check("raft", "joint consensus");
     check("raft", "replacement");
     check("raft", "removal");
 }
 
 #[test]
-fn raft_with_clocks_alike() {
+fn raft_merged_states_agree_with_synchronized_clocks() {
     check("raft", "calm");
 }
 
 #[test]
-fn bully_with_free_clocks() {
+fn bully_merged_states_agree_with_independent_clocks() {
     check("bully", "crash");
     check("bully", "ballots");
 }
 
 #[test]
-fn bully_with_clocks_alike() {
+fn bully_merged_states_agree_with_synchronized_clocks() {
     check("bully", "late");
     check("bully", "returned");
 }
 
 #[test]
-fn dlock() {
+fn dlock_merged_states_agree() {
     check("dlock", "service, failover");
     check("dlock", "service, reads");
 }
 
 #[test]
-fn quorum() {
+fn quorum_merged_states_agree() {
     check("quorum", "reborn");
     check("quorum", "twice");
     check("quorum", "hinted");

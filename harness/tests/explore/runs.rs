@@ -1,4 +1,4 @@
-//! The named runs come out as they must.
+//! Checks that each named run has its expected verdict.
 
 use cluster::explore::{Limits, Report};
 use harness::search::{Run, runs};
@@ -8,7 +8,7 @@ fn named(pattern: &str, name: &str) -> Run {
     runs.next().expect("a run of that name")
 }
 
-/// Searches, prints what a table would show, and demands what was expected.
+/// Explores `run`, prints its statistics and asserts the expected verdict.
 #[track_caller]
 fn check(run: Run) -> Report {
     let report = run.explore(&Limits::default());
@@ -37,7 +37,7 @@ macro_rules! runs {
             }
         )*
 
-        /// No run is left out here.
+        /// Fails if a run has no test in this file.
         #[test]
         fn all_runs_are_tested() {
             let tested = [$(($pattern, $name),)*];
@@ -106,11 +106,11 @@ fn raft_replication_has_more_than_a_million_states() {
     assert!(report.distinct > 1_000_000, "{} distinct states", report.distinct);
 }
 
-/// With write-back no schedule shows a new value and then the old one; without it, ten steps do.
+/// With write-back, no schedule reads a new value and then the old value. Without it, a ten-step schedule does.
 #[test]
 fn quorum_reads_without_write_back_see_a_new_value_and_then_the_old_one() {
     let report = check(named("quorum", "readers, no write-back"));
-    let counterexample = report.counterexample().expect("it breaks");
+    let counterexample = report.counterexample().expect("a counterexample is found");
     assert_eq!(counterexample.steps.len(), 10, "{counterexample}");
     let answers: Vec<&str> = counterexample
         .steps

@@ -1,4 +1,4 @@
-//! What is left behind: nothing.
+//! Checks that a cluster leaves no processes, files, namespaces or mounts behind.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -10,10 +10,10 @@ use harness::processes::Kind;
 use crate::probe::DIR;
 use crate::{kinds, start, until};
 
-/// In the environment of an owner: on what its cluster is to stand.
+/// The environment variable that selects the kind of cluster that an owner process starts.
 const OWNS: &str = "HOSTS_OWNS";
 
-/// The processes that live in directories below `dir`.
+/// Returns the probe processes whose data directory is below `dir`.
 fn inhabitants(dir: &Path) -> Vec<PathBuf> {
     let lives = format!("{DIR}={}/", dir.display());
     let processes = fs::read_dir("/proc").expect("there is a /proc").filter_map(Result::ok);
@@ -25,10 +25,10 @@ fn inhabitants(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_cluster_that_is_dropped_leaves_nothing() {
+fn dropped_cluster_leaves_no_processes_or_files() {
     for kind in kinds() {
         let cluster = start(kind, 2, true);
-        let dir = cluster.specs()[0].dir.parent().expect("it lies in one").to_owned();
+        let dir = cluster.specs()[0].dir.parent().expect("it has a parent").to_owned();
         assert_eq!(inhabitants(&dir).len(), 2, "{kind}");
         assert!(dir.exists());
         drop(cluster);
@@ -38,13 +38,13 @@ fn a_cluster_that_is_dropped_leaves_nothing() {
 }
 
 #[test]
-fn namespaces_have_no_names_and_mounts_are_not_seen() {
+fn namespaces_and_mounts_are_invisible_to_the_host() {
     if crate::namespaces().is_none() {
         return;
     }
     let seen = || {
         let names = fs::read_dir("/run/netns").map_or(0, Iterator::count);
-        let links = fs::read_dir("/sys/class/net").expect("there is one").count();
+        let links = fs::read_dir("/sys/class/net").expect("sysfs is mounted").count();
         (names, links)
     };
     let before = seen();
@@ -54,20 +54,20 @@ fn namespaces_have_no_names_and_mounts_are_not_seen() {
     assert!(!mounts.contains(&cluster.specs()[0].dir.display().to_string()), "{mounts}");
 }
 
-/// The other life of this binary: starts a cluster, says where, and waits to be killed. As a test it
-/// does nothing.
+/// The entry point of an owner process: starts a cluster, prints its directory and waits to be killed. Does nothing
+/// when run as an ordinary test.
 #[test]
 fn own() {
     let Some(kind) = std::env::var_os(OWNS) else { return };
     let kind = if kind == "namespaces" { Kind::Namespaces } else { Kind::Loopback };
     let cluster = start(kind, 2, true);
-    println!("\nat {}", cluster.specs()[0].dir.parent().expect("it lies in one").display());
+    println!("\nat {}", cluster.specs()[0].dir.parent().expect("it has a parent").display());
     loop {
         std::thread::park();
     }
 }
 
-/// An owner, and where its cluster lives.
+/// Spawns a process that owns a cluster. Returns the process and the cluster's directory.
 #[track_caller]
 fn owner(kind: Kind) -> (Child, PathBuf) {
     let mut child = Command::new(std::env::current_exe().expect("a test runs from a file"))
@@ -78,28 +78,28 @@ fn owner(kind: Kind) -> (Child, PathBuf) {
         .expect("it starts");
     let lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
     let at = |line: std::io::Result<String>| line.ok()?.strip_prefix("at ").map(PathBuf::from);
-    let dir = lines.into_iter().find_map(at).expect("it says where");
+    let dir = lines.into_iter().find_map(at).expect("the owner prints its directory");
     (child, dir)
 }
 
 #[track_caller]
 fn kill(mut owner: Child) {
-    owner.kill().expect("it lives");
+    owner.kill().expect("the owner is running");
     owner.wait().expect("it is a child");
 }
 
-/// kill -9 of the owner: the nodes die with it, and the next owner removes what they wrote.
+/// After `kill -9` of the owner, its nodes die too, and the next owner removes their files.
 #[test]
-fn an_owner_that_is_killed_leaves_nothing_that_stays() {
+fn cluster_of_a_killed_owner_is_cleaned_up() {
     for kind in kinds() {
         let (first, dir) = owner(kind);
         assert_eq!(inhabitants(&dir).len(), 2, "{kind}");
         kill(first);
         until("its nodes die", || inhabitants(&dir).is_empty().then_some(()));
         let (second, other) = owner(kind);
-        assert!(!dir.exists(), "{kind}: the second owner sweeps");
+        assert!(!dir.exists(), "{kind}: the second owner must clean up");
         kill(second);
         until("its nodes die", || inhabitants(&other).is_empty().then_some(()));
-        fs::remove_dir_all(&other).expect("nobody else removes it");
+        fs::remove_dir_all(&other).expect("the directory still exists");
     }
 }

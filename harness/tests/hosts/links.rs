@@ -1,4 +1,4 @@
-//! What becomes of what nodes send each other.
+//! Tests of network faults between nodes.
 
 use std::time::{Duration, Instant};
 
@@ -9,25 +9,25 @@ use harness::processes::{Cluster, Kind};
 use crate::probe::{Line, Probe};
 use crate::{ask, kinds, n, namespaces, start, until};
 
-/// What has not come for so long does not come.
+/// The time without new packets after which no more are expected.
 const QUIET: Duration = Duration::from_millis(600);
 
-/// What `node` answers to `words`.
+/// Sends the command `words` to `node` and returns the reply.
 #[track_caller]
 fn say(cluster: &Cluster<Probe>, node: NodeId, words: &str) -> String {
     let spec = cluster.specs().iter().find(|spec| spec.id == node).expect("it is a member");
     let line = Line(spec.clients);
-    let said = cluster.visit(|| line.say(words)).expect("clients are where nodes are");
+    let said = cluster.visit(|| line.say(words)).expect("the nodes' network is reachable");
     said.unwrap_or_else(|error| panic!("{words}: {error}"))
 }
 
-/// Lets `from` tell `to` a word.
+/// Makes `from` send `word` to `to` over TCP.
 #[track_caller]
 fn tell(cluster: &Cluster<Probe>, from: u32, to: u32, word: &str) {
     assert_eq!(say(cluster, n(from), &format!("tell n{to} {word}")), "told", "{from} to {to}");
 }
 
-/// Whether `node` has heard `word`.
+/// Returns `true` if `node` has received `word`.
 fn has_heard(cluster: &Cluster<Probe>, node: u32, word: &str) -> bool {
     say(cluster, n(node), "words").contains(&format!("\"{word}\""))
 }
@@ -37,8 +37,8 @@ fn hears(cluster: &Cluster<Probe>, node: u32, word: &str) {
     until(&format!("{node} hears {word}"), || has_heard(cluster, node, word).then_some(()));
 }
 
-/// The numbers that reach `to`, in order of arrival, of so many datagrams that `from` sends: until
-/// there are `enough`, or nothing more comes.
+/// Makes `from` send `count` numbered datagrams to `to`, and returns the numbers in order of arrival. Stops waiting
+/// once `enough` have arrived or the link is quiet.
 #[track_caller]
 fn burst(cluster: &Cluster<Probe>, from: u32, to: u32, count: u32, enough: usize) -> Vec<u32> {
     let mut numbers: Vec<u32> = Vec::new();
@@ -48,7 +48,7 @@ fn burst(cluster: &Cluster<Probe>, from: u32, to: u32, count: u32, enough: usize
         numbers.extend(&new);
         (numbers.len(), new.is_empty())
     };
-    // Not more at once than a socket holds.
+    // Send in chunks that fit into the socket buffer.
     for first in (0..count).step_by(100) {
         let end = count.min(first + 100);
         assert_eq!(say(cluster, n(from), &format!("burst n{to} {first} {end}")), "sent");
@@ -70,12 +70,12 @@ fn burst(cluster: &Cluster<Probe>, from: u32, to: u32, count: u32, enough: usize
 
 #[track_caller]
 fn inject(cluster: &mut Cluster<Probe>, fault: &Fault) {
-    cluster.inject(fault).expect("it can be done");
+    cluster.inject(fault).expect("the fault is supported");
 }
 
-/// Every link of three nodes is tried both ways, under every fault that cuts.
+/// Probes every link between three nodes in both directions, under each kind of partition.
 #[test]
-fn what_is_cut_is_cut_and_what_is_not_is_not() {
+fn partitions_block_exactly_the_given_links() {
     let Some(kind) = namespaces() else { return };
     let mut cluster = start(kind, 3, false);
     let cut = |from: &[u32], to: &[u32]| Fault::Cut {
@@ -103,12 +103,12 @@ fn what_is_cut_is_cut_and_what_is_not_is_not() {
     }
 }
 
-/// What is sent over a connection while its way is cut arrives when it is not, and not before.
+/// Data sent on a connection during a cut arrives after the cut heals, and not before.
 #[test]
-fn what_is_sent_into_a_cut_arrives_after_it() {
+fn data_sent_during_a_cut_arrives_after_healing() {
     for kind in kinds() {
         let mut cluster = start(kind, 2, false);
-        // So that both have a connection.
+        // Establish a connection in each direction.
         for (from, to) in [(1, 2), (2, 1)] {
             tell(&cluster, from, to, "before");
             hears(&cluster, to, "before");
@@ -118,7 +118,7 @@ fn what_is_sent_into_a_cut_arrives_after_it() {
         tell(&cluster, 2, 1, "back");
         hears(&cluster, 1, "back");
         assert!(!has_heard(&cluster, 2, "into"), "{kind}");
-        // Clients are not touched.
+        // Clients are not affected by the cut.
         let read = ask(&mut cluster, n(2), Op::read(1), crate::PATIENCE);
         assert_eq!(read.map(|it| it.outcome), Some(Ok(Ok(Outcome::Value(None)))), "{kind}");
         inject(&mut cluster, &Fault::Heal);
@@ -127,21 +127,21 @@ fn what_is_sent_into_a_cut_arrives_after_it() {
 }
 
 #[test]
-fn loss_takes_its_share_of_packets() {
+fn loss_drops_the_configured_share_of_packets() {
     let Some(kind) = namespaces() else { return };
     let mut cluster = start(kind, 2, false);
     let links = LinkFault { loss_ppm: 300_000, ..LinkFault::default() };
     inject(&mut cluster, &Fault::Links(links));
     let came = burst(&cluster, 1, 2, 2_000, usize::MAX).len();
-    // Seven standard deviations to either side.
-    assert!((1_255..=1_545).contains(&came), "{came} of 2000 came, where 3 in 10 are lost");
+    // The range is seven standard deviations on either side of the mean.
+    assert!((1_255..=1_545).contains(&came), "{came} of 2000 arrived at 30 % loss");
     inject(&mut cluster, &Fault::Links(LinkFault::default()));
     assert_eq!(burst(&cluster, 1, 2, 100, 100).len(), 100);
 }
 
-/// Where every packet is lost, one in twenty calls is refused all the same; the others are not heard.
+/// At 100 % packet loss, one connection attempt in twenty is refused. The others time out.
 #[test]
-fn loss_resets_connections_now_and_then() {
+fn loss_occasionally_resets_connections() {
     let Some(kind) = namespaces() else { return };
     let mut cluster = start(kind, 2, false);
     let links = LinkFault { loss_ppm: 1_000_000, ..LinkFault::default() };
@@ -154,18 +154,14 @@ fn loss_resets_connections_now_and_then() {
 }
 
 #[test]
-fn duplicates_come_twice_the_second_late() {
+fn duplicated_packets_arrive_again_after_a_delay() {
     let Some(kind) = namespaces() else { return };
     let mut cluster = start(kind, 2, false);
     let delay_max = Duration::from_millis(40);
     let links = LinkFault { duplicate_ppm: 300_000, delay_max, ..LinkFault::default() };
     inject(&mut cluster, &Fault::Links(links));
     let came = burst(&cluster, 1, 2, 2_000, usize::MAX);
-    assert!(
-        (2_455..=2_745).contains(&came.len()),
-        "{} came, where 3 in 10 are doubled",
-        came.len()
-    );
+    assert!((2_455..=2_745).contains(&came.len()), "{} arrived at 30 % duplication", came.len());
     let first = |number: u32| came.iter().position(|&it| it == number).expect("none is lost");
     let late = (0..1_990).filter(|&number| {
         let again = came.iter().rposition(|&it| it == number).expect("none is lost");
@@ -175,29 +171,29 @@ fn duplicates_come_twice_the_second_late() {
 }
 
 #[test]
-fn held_packets_are_overtaken_and_none_is_lost() {
+fn delayed_packets_are_reordered_but_not_lost() {
     let Some(kind) = namespaces() else { return };
     let mut cluster = start(kind, 2, false);
-    assert!(burst(&cluster, 1, 2, 500, 500).is_sorted(), "sound links keep the order");
+    assert!(burst(&cluster, 1, 2, 500, 500).is_sorted(), "healthy links keep the order");
     let delay_max = Duration::from_millis(60);
     let links = LinkFault { delay_ppm: 330_000, delay_max, ..LinkFault::default() };
     inject(&mut cluster, &Fault::Links(links));
     let mut came = burst(&cluster, 1, 2, 1_000, usize::MAX);
     let overtaken = came.windows(2).filter(|pair| pair[0] > pair[1]).count();
-    assert!(overtaken > 100, "{overtaken} of 1000 were overtaken, where one in three is held");
+    assert!(overtaken > 100, "{overtaken} of 1000 were reordered with a third delayed");
     came.sort_unstable();
     assert_eq!(came, Vec::from_iter(0..1_000));
     inject(&mut cluster, &Fault::Links(LinkFault::default()));
-    assert!(burst(&cluster, 1, 2, 500, 500).is_sorted(), "sound links keep the order");
+    assert!(burst(&cluster, 1, 2, 500, 500).is_sorted(), "healthy links keep the order");
 }
 
 #[test]
-fn a_narrow_link_is_slow() {
+fn bandwidth_limit_slows_transfers() {
     let Some(kind) = namespaces() else { return };
     let cluster = start(kind, 2, false);
-    let millis = || say(&cluster, n(1), "bytes n2 400000").parse::<u64>().expect("it came");
+    let millis = || say(&cluster, n(1), "bytes n2 400000").parse::<u64>().expect("a duration");
     millis();
-    // 3.2 megabits take 0.8 s, but for a burst.
+    // 3.2 Mbit take 0.8 s at this rate, less the initial burst.
     cluster.narrow(Some(4_000)).expect("the kernel has tbf");
     let narrow = millis();
     assert!((600..=5_000).contains(&narrow), "{narrow} ms");
@@ -206,7 +202,7 @@ fn a_narrow_link_is_slow() {
     assert!(wide * 2 < narrow, "{wide} ms, {narrow} ms when narrow");
 }
 
-/// Delays work on loopback, too: pieces come late, in order.
+/// Delays also work on loopback, where data arrives late but in order.
 #[test]
 fn relays_delay_and_keep_the_order() {
     let mut cluster = start(Kind::Loopback, 2, false);
@@ -216,7 +212,7 @@ fn relays_delay_and_keep_the_order() {
     hears(&cluster, 2, "w");
     inject(&mut cluster, &Fault::Links(links));
     let begin = Instant::now();
-    // Each waits for the one before it, so all of them for half a second on average.
+    // The words are sent one after another, so the delays add up to half a second on average.
     for number in 0..20 {
         tell(&cluster, 1, 2, &format!("w{number}"));
         hears(&cluster, 2, &format!("w{number}"));
@@ -227,14 +223,14 @@ fn relays_delay_and_keep_the_order() {
     assert_eq!(words, Vec::from_iter(sent));
 }
 
-/// What a relay of connections cannot do it does not pretend to do.
+/// A TCP relay cannot drop or duplicate packets, so it rejects these faults instead of ignoring them.
 #[test]
 fn relays_refuse_loss_and_duplicates() {
     let mut cluster = start(Kind::Loopback, 2, false);
     let loss = LinkFault { loss_ppm: 1, ..LinkFault::default() };
     let twice = LinkFault { duplicate_ppm: 1, ..LinkFault::default() };
     for links in [loss, twice] {
-        let refused = cluster.inject(&Fault::Links(links)).expect_err("it cannot");
+        let refused = cluster.inject(&Fault::Links(links)).expect_err("unsupported on loopback");
         assert!(refused.reason.contains("relay"), "{refused}");
     }
 }

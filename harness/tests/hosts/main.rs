@@ -1,12 +1,11 @@
-//! Tests of the hosts: that what is said to be cut is cut, that what is killed dies, and that nothing
-//! is left behind.
+//! Tests of the hosts that run nodes as processes: partitions block traffic, killed nodes die, and nothing is left
+//! behind.
 //!
-//! Whoever lives on these hosts is this test binary itself, started again as a [`probe`]; or nodes of our
-//! own ([`residents`]).
+//! The nodes are either this test binary, restarted as a [`probe`], or our own implementations ([`residents`]).
 
 #![allow(clippy::print_stderr, clippy::print_stdout)]
 
-#[cfg(target_os = "linux")] // it reads /proc
+#[cfg(target_os = "linux")] // reads /proc
 mod left;
 mod links;
 mod probe;
@@ -23,10 +22,10 @@ use harness::processes::{Cluster, Kind, available};
 
 use probe::Probe;
 
-/// How long anything may take that is to happen.
+/// The timeout for any expected event.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The kinds of ground that are to be tested here; a line for each that is not there and need not be.
+/// Returns the kinds of host to test on this machine. Prints a notice for an optional kind that is unavailable.
 #[track_caller]
 fn kinds() -> Vec<Kind> {
     let mut kinds = vec![Kind::Loopback];
@@ -34,12 +33,13 @@ fn kinds() -> Vec<Kind> {
     kinds
 }
 
-/// Namespaces; none, and a line, if they cannot be made and need not be.
+/// Returns `Kind::Namespaces` if namespaces are available. Otherwise prints a notice and returns `None`, or panics if
+/// `CI_REQUIRE_ENGINES` is set.
 #[track_caller]
 fn namespaces() -> Option<Kind> {
     let Err(why) = available() else { return Some(Kind::Namespaces) };
     assert!(std::env::var_os("CI_REQUIRE_ENGINES").is_none(), "{why}");
-    // Not by `eprintln!`, which a test that passes keeps to itself.
+    // Avoid `eprintln!`, whose output is captured when the test passes.
     let _ = writeln!(std::io::stderr(), "skipped: {why}");
     None
 }
@@ -54,7 +54,7 @@ fn n(number: u32) -> NodeId {
     NodeId::new(number)
 }
 
-/// Waits until `look` finds something.
+/// Polls `look` until it returns a value. Panics on timeout.
 #[track_caller]
 fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let give_up = Instant::now() + PATIENCE;
@@ -67,7 +67,7 @@ fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// What comes of asking `node`; none if nothing does within `patience`.
+/// Submits `op` to `node` and returns its completion, or `None` after the timeout `patience`.
 fn ask(
     cluster: &mut Cluster<Probe>,
     node: NodeId,

@@ -1,4 +1,4 @@
-//! A node that knows no protocol: it keeps registers in files, and tells what reaches it.
+//! A node without a protocol. It stores registers in files and reports the traffic that it receives.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -15,18 +15,18 @@ use cluster::{Epoch, NoAnswer, NodeId, Role};
 use harness::operations::{Answer, Op, Outcome, Refusal};
 use harness::processes::{Client, Launch, NodeFaults, NodeSpec, NodeView, ProcessDriver};
 
-/// In the environment of a probe: where it lives.
+/// The environment variables that pass a probe its addresses and its directory.
 const PEERS: &str = "PROBE_PEERS";
 const CLIENTS: &str = "PROBE_CLIENTS";
 const CALLS: &str = "PROBE_CALLS";
 pub(crate) const DIR: &str = "PROBE_DIR";
-/// How long one line of talk may take.
+/// The timeout for connecting to a probe.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// How long a call may take that is to fail now and then.
+/// The connect timeout for attempts that are expected to fail.
 const GLANCE: Duration = Duration::from_millis(50);
 
-/// This binary, as an inhabitant.
+/// A process driver that runs this test binary as a node.
 pub(crate) struct Probe {
     program: PathBuf,
 }
@@ -61,11 +61,11 @@ impl ProcessDriver for Probe {
     }
 }
 
-/// Speaks to a probe, a line at a time.
+/// A client for the probe's line-based protocol.
 pub(crate) struct Line(pub(crate) SocketAddr);
 
 impl Line {
-    /// What the probe answers.
+    /// Sends a command and returns the probe's reply.
     pub(crate) fn say(&self, words: &str) -> std::io::Result<String> {
         say(self.0, words)
     }
@@ -73,7 +73,7 @@ impl Line {
 
 fn say(to: SocketAddr, words: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&to, PATIENCE)?;
-    // Bursts and downloads take their time.
+    // Bursts and downloads need a longer timeout.
     stream.set_read_timeout(Some(PATIENCE * 20))?;
     writeln!(stream, "{words}")?;
     let mut answer = String::new();
@@ -89,7 +89,7 @@ impl Client for Line {
         let words = match op {
             Op::Read { key, .. } => format!("read {key}"),
             Op::Write { key, value, .. } => format!("write {key} {value}"),
-            other => panic!("nobody asks a probe for {other:?}"),
+            other => panic!("probes do not support {other:?}"),
         };
         match self.say(&words) {
             Ok(value) if value == "none" => Ok(Ok(Outcome::Value(None))),
@@ -105,28 +105,28 @@ impl Client for Line {
     }
 
     fn look(&self) -> Option<NodeView> {
-        // Its port is its name.
+        // A probe's name is derived from its client address.
         let name = self.say("name").ok()?.parse().ok()?;
         Some(NodeView { name, role: Role::Replica, epoch: Epoch::ZERO, leader: None })
     }
 }
 
-/// What a probe has and knows.
+/// The state of a running probe.
 struct Life {
     clients: SocketAddr,
     dir: PathBuf,
-    /// Where it calls whom.
+    /// The address of each peer, by name.
     calls: BTreeMap<String, SocketAddr>,
     socket: UdpSocket,
-    /// Numbers of datagrams, in the order in which they came.
+    /// The numbers of the received datagrams, in order of arrival.
     datagrams: Mutex<Vec<u32>>,
-    /// Lines that came over connections.
+    /// The lines received from peers over TCP.
     words: Mutex<Vec<String>>,
-    /// The one connection to each other node that it has told something.
+    /// The open connection to each peer to which this probe has sent a line.
     told: Mutex<BTreeMap<String, TcpStream>>,
 }
 
-/// The other life of this binary: it ends when it is killed. As a test it does nothing.
+/// The entry point of a probe process, which runs until it is killed. Does nothing when run as an ordinary test.
 #[test]
 fn live() {
     let var = |name: &str| std::env::var(name).ok();
@@ -138,7 +138,7 @@ fn live() {
     };
     let life = Life {
         clients,
-        dir: PathBuf::from(var(DIR).expect("it is told where to live")),
+        dir: PathBuf::from(var(DIR).expect("the directory is set")),
         calls: var(CALLS).iter().flat_map(|calls| calls.split(',')).filter_map(call).collect(),
         socket: UdpSocket::bind(peers).expect("its address is free"),
         datagrams: Mutex::default(),
@@ -172,11 +172,11 @@ impl Life {
     fn hear_datagrams(&self) {
         let mut bytes = [0; 4];
         while self.socket.recv(&mut bytes).is_ok() {
-            self.datagrams.lock().expect("nobody panics").push(u32::from_be_bytes(bytes));
+            self.datagrams.lock().expect("not poisoned").push(u32::from_be_bytes(bytes));
         }
     }
 
-    /// Keeps every line but one that asks for bytes, which it gets.
+    /// Serves a peer's connection. Replies to `bytes N` with N bytes, and records all other lines.
     fn serve_peer(&self, mut stream: &TcpStream) {
         for line in BufReader::new(stream).lines() {
             let Ok(line) = line else { return };
@@ -188,7 +188,7 @@ impl Life {
                         return;
                     }
                 }
-                None => self.words.lock().expect("nobody panics").push(line),
+                None => self.words.lock().expect("not poisoned").push(line),
             }
         }
     }
@@ -196,7 +196,7 @@ impl Life {
     fn obey(&self, line: &str) -> String {
         let words: Vec<&str> = line.split(' ').collect();
         match words.as_slice() {
-            // Its ports are its own, or else its address is.
+            // Either the port or the IP address is unique, so the name combines both.
             ["name"] => match self.clients.ip() {
                 IpAddr::V4(ip) => u64::from(ip.to_bits()) << 16 | u64::from(self.clients.port()),
                 IpAddr::V6(_) => 0,
@@ -207,7 +207,7 @@ impl Life {
             }
             ["write", key, value] => {
                 if let Err(error) = fs::write(self.dir.join(key), value) {
-                    // As whoever cannot write what it would go on from.
+                    // Exit, like a real node that cannot persist its state.
                     eprintln!("cannot write: {error}");
                     std::process::exit(1);
                 }
@@ -226,7 +226,7 @@ impl Life {
                 Ok(_) => "connected".to_owned(),
                 Err(error) => format!("{:?}", error.kind()),
             },
-            ["words"] => format!("{:?}", self.words.lock().expect("nobody panics")),
+            ["words"] => format!("{:?}", self.words.lock().expect("not poisoned")),
             ["bytes", from, count] => {
                 let begin = Instant::now();
                 match say(self.calls[*from], &format!("bytes {count}")) {
@@ -238,7 +238,7 @@ impl Life {
         }
     }
 
-    /// Sends numbered datagrams, not faster than anybody can take them.
+    /// Sends numbered datagrams, paced so that the receiver keeps up.
     fn burst(&self, to: &str, numbers: Range<u32>) -> String {
         for number in numbers {
             self.socket.send_to(&number.to_be_bytes(), self.calls[to]).expect("the link is up");
@@ -249,9 +249,9 @@ impl Life {
         "sent".to_owned()
     }
 
-    /// Sends a line over the one connection to `to`.
+    /// Sends a line to `to`, reusing the connection if there is one.
     fn tell(&self, to: &str, word: &str) -> String {
-        let mut told = self.told.lock().expect("nobody panics");
+        let mut told = self.told.lock().expect("not poisoned");
         let line = |mut stream: &TcpStream| writeln!(stream, "{word}");
         let sent = match told.get(to) {
             Some(stream) => line(stream),

@@ -1,4 +1,4 @@
-//! What becomes of the processes.
+//! Tests of process and disk faults.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ fn write(cluster: &mut Cluster<Probe>, node: NodeId, value: u64) {
 
 #[track_caller]
 fn reads(cluster: &mut Cluster<Probe>, node: NodeId, value: Option<u64>) {
-    // One that has just been started may not listen yet.
+    // A node that has just started may not be listening yet.
     let read = until("it reads", || {
         let read = ask(cluster, node, Op::read(1), PATIENCE)?;
         (read.outcome != Err(NoAnswer::Unreachable)).then_some(read.outcome)
@@ -28,7 +28,7 @@ fn reads(cluster: &mut Cluster<Probe>, node: NodeId, value: Option<u64>) {
 }
 
 #[test]
-fn the_killed_are_down_and_come_back_with_their_files() {
+fn killed_node_is_down_and_restarts_with_its_files() {
     for kind in kinds() {
         let mut cluster = start(kind, 2, false);
         let node = n(2);
@@ -48,7 +48,7 @@ fn the_killed_are_down_and_come_back_with_their_files() {
 }
 
 #[test]
-fn the_stopped_stand_still_until_they_go_on() {
+fn paused_node_does_not_reply_until_resumed() {
     for kind in kinds() {
         let mut cluster = start(kind, 1, false);
         let node = n(1);
@@ -57,25 +57,25 @@ fn the_stopped_stand_still_until_they_go_on() {
         assert_eq!(cluster.state(node), NodeState::Paused);
         let late = ask(&mut cluster, node, Op::read(1), Duration::from_millis(300));
         assert!(late.is_none(), "{kind}: {late:?}");
-        cluster.inject(&Fault::Resume { node }).expect("it can go on");
+        cluster.inject(&Fault::Resume { node }).expect("it can be resumed");
         reads(&mut cluster, node, Some(7));
     }
 }
 
-/// One that was stopped and killed is not stopped any more.
+/// Killing a paused node clears the pause.
 #[test]
-fn the_killed_are_not_stopped_when_they_come_back() {
+fn node_killed_while_paused_restarts_unpaused() {
     let mut cluster = start(Kind::Loopback, 1, false);
     let node = n(1);
     for fault in [Fault::Pause { node }, Fault::Crash { node }, Fault::Restart { node }] {
-        cluster.inject(&fault).expect("it can be done");
+        cluster.inject(&fault).expect("the fault is supported");
     }
     reads(&mut cluster, node, None);
     assert!(matches!(cluster.state(node), NodeState::Up(_)));
 }
 
 #[test]
-fn the_wiped_remember_nothing() {
+fn wiped_node_loses_its_files() {
     for small_disks in [false, true] {
         for kind in kinds() {
             let mut cluster = start(kind, 2, small_disks);
@@ -90,17 +90,17 @@ fn the_wiped_remember_nothing() {
     }
 }
 
-/// A full disk takes nothing more, and gives back what it has; a disk that has room again takes more.
+/// A full disk rejects writes but still serves reads. Writes succeed again once space is freed.
 #[test]
-fn a_full_disk_is_full_until_it_has_room() {
+fn full_disk_rejects_writes_until_space_is_freed() {
     let Some(kind) = namespaces() else { return };
     let mut cluster = start(kind, 2, true);
     let (node, other) = (n(1), n(2));
     write(&mut cluster, node, 7);
     let disk = |full| Fault::Disk { node, disk: DiskFault { full, ..DiskFault::default() } };
     cluster.inject(&disk(true)).expect("it can be filled");
-    // One page is left if it was empty; a file cannot take less.
-    until("it dies of it", || {
+    // An empty disk can have one page left, the minimum size of a file, so keep writing until the node dies.
+    until("the node dies of the full disk", || {
         let op = Op::Write { key: 2, value: 1, ticket: None };
         let op = if cluster.state(node) == NodeState::Down { None } else { Some(op) };
         match op {
@@ -113,14 +113,14 @@ fn a_full_disk_is_full_until_it_has_room() {
     write(&mut cluster, other, 9);
     cluster.inject(&Fault::Restart { node }).expect("it can be started");
     reads(&mut cluster, node, Some(7));
-    cluster.inject(&disk(false)).expect("it can have room");
+    cluster.inject(&disk(false)).expect("space can be freed");
     write(&mut cluster, node, 8);
     reads(&mut cluster, node, Some(8));
 }
 
-/// Nothing that cannot be done is passed over.
+/// An unsupported fault is rejected instead of being ignored.
 #[test]
-fn what_cannot_be_done_is_refused() {
+fn unsupported_faults_are_rejected() {
     for kind in kinds() {
         let mut cluster = start(kind, 1, false);
         let node = n(1);
@@ -130,16 +130,16 @@ fn what_cannot_be_done_is_refused() {
             disk(DiskFault { slow: Duration::from_millis(1), ..sound }),
             disk(DiskFault { stalled: true, ..sound }),
             disk(DiskFault { torn: true, ..sound }),
-            // It was not asked for small disks.
+            // This fault requires small disks, which this cluster does not have.
             disk(DiskFault { full: true, ..sound }),
             Fault::Clock { node, clock: ClockFault { drift_ppm: 1, jump_nanos: 0 } },
             Fault::CrashAfter { node, effects: 1 },
             Fault::Rot { node, at_ppm: 0, damage: Damage::Flip },
         ] {
-            cluster.inject(&fault).expect_err("a process has no such thing");
+            cluster.inject(&fault).expect_err("the fault is unsupported");
         }
         for fault in [disk(sound), Fault::Clock { node, clock: ClockFault::default() }] {
-            cluster.inject(&fault).expect("nothing is wrong");
+            cluster.inject(&fault).expect("clearing a fault is supported");
         }
         reads(&mut cluster, node, None);
     }

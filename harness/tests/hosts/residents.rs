@@ -1,5 +1,5 @@
-//! Our own patterns as processes: what they are told to do to themselves happens, and what is kept is
-//! kept.
+//! Runs our own patterns as processes. Checks that faults injected inside a node take effect and that durable data
+//! survives.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use harness::system::SystemUnderTest;
 
 use crate::{PATIENCE, n, until};
 
-/// The implementation of that name, whose processes are those of this crate.
+/// Returns the named implementation, configured to run this crate's `harness-node` binary.
 #[track_caller]
 fn resident(name: &str) -> Implementation {
-    let known = implementations::named(name).expect("it is one of ours");
+    let known = implementations::named(name).expect("it is registered");
     let start = Arc::clone(&known.start);
     let program = PathBuf::from(env!("CARGO_BIN_EXE_harness-node"));
     let start = move |setting: &Setting| {
@@ -39,13 +39,13 @@ fn disk(node: NodeId, disk: DiskFault) -> Fault {
     Fault::Disk { node, disk }
 }
 
-/// Who leads.
+/// Waits for a leader and returns it.
 #[track_caller]
 fn leader(subject: &mut dyn SystemUnderTest) -> NodeId {
-    until("somebody leads", || [n(1), n(2), n(3)].into_iter().find(|&id| subject.state(id).leads()))
+    until("a node leads", || [n(1), n(2), n(3)].into_iter().find(|&id| subject.state(id).leads()))
 }
 
-/// Asks one node after the other until one has done it.
+/// Tries the write on each node in turn until it succeeds.
 #[track_caller]
 fn write(subject: &mut dyn SystemUnderTest, value: u64) {
     let mut turns = [n(1), n(2), n(3)].into_iter().cycle();
@@ -60,7 +60,7 @@ fn write(subject: &mut dyn SystemUnderTest, value: u64) {
 }
 
 #[test]
-fn a_node_dies_after_so_many_effects_and_its_process_with_it() {
+fn crash_after_effects_kills_the_process() {
     let mut subject = three("raft");
     let node = leader(&mut *subject);
     subject.inject(&Fault::CrashAfter { node, effects: 2 }).expect("it is armed");
@@ -71,44 +71,45 @@ fn a_node_dies_after_so_many_effects_and_its_process_with_it() {
 }
 
 #[test]
-fn a_restart_calls_off_a_death_to_come() {
+fn restart_cancels_an_armed_crash() {
     let mut subject = three("quorum");
     let node = n(1);
     subject.inject(&Fault::CrashAfter { node, effects: 200 }).expect("it is armed");
-    subject.inject(&Fault::Restart { node }).expect("it is called off");
-    // Each takes some of them.
+    subject.inject(&Fault::Restart { node }).expect("the crash is cancelled");
+    // Each write causes at least one effect, so an armed crash would fire.
     for value in 1..=200 {
         write(&mut *subject, value);
     }
     assert!(matches!(subject.state(node), NodeState::Up(_)));
 }
 
-/// A leader whose disk hangs is deposed; it follows when its disk goes on. A restart does not cure it.
+/// A leader whose disk stalls is deposed, and becomes a follower once the disk recovers. A restart does not clear the
+/// stall.
 #[test]
-fn a_disk_that_hangs_hangs_its_node() {
+fn stalled_disk_blocks_its_node() {
     let mut subject = three("raft");
     let node = leader(&mut *subject);
     let stalled = DiskFault { stalled: true, ..DiskFault::default() };
     subject.inject(&disk(node, stalled)).expect("it hangs");
-    // It notices when it writes.
+    // The node only blocks once it writes.
     subject.submit(node, Op::Write { key: 1, value: 1, ticket: None });
     let others: Vec<NodeId> = [n(1), n(2), n(3)].into_iter().filter(|&id| id != node).collect();
     until("another leads", || others.iter().find(|&&id| subject.state(id).leads()).map(drop));
     for fault in [Fault::Crash { node }, Fault::Restart { node }] {
-        subject.inject(&fault).expect("it can be done");
+        subject.inject(&fault).expect("the fault is supported");
     }
     let hangs = |subject: &mut dyn SystemUnderTest| {
         let standing = subject.state(node).standing();
         standing.is_none_or(|standing| standing.leader.is_none())
     };
     assert!(hangs(&mut *subject));
-    subject.inject(&disk(node, DiskFault::default())).expect("it goes on");
+    subject.inject(&disk(node, DiskFault::default())).expect("the stall is cleared");
     until("it follows", || (!hangs(&mut *subject)).then_some(()));
 }
 
-/// What is damaged on a disk keeps its node down, and the log says why.
+/// A node with a corrupted disk stays down, and its log names the damaged file.
 #[test]
-fn a_node_whose_disk_has_rotted_does_not_start() {
+fn node_with_a_corrupted_disk_does_not_start() {
     let mut subject = three("raft");
     for value in 1..=10 {
         write(&mut *subject, value);
@@ -119,7 +120,7 @@ fn a_node_whose_disk_has_rotted_does_not_start() {
         Fault::Crash { node },
         Fault::Restart { node },
     ] {
-        subject.inject(&fault).expect("it can be done");
+        subject.inject(&fault).expect("the fault is supported");
     }
     assert_eq!(subject.state(node), NodeState::Down);
     let said = subject.said().into_iter().find(|(id, _)| *id == node).expect("it is a member").1;
@@ -127,9 +128,9 @@ fn a_node_whose_disk_has_rotted_does_not_start() {
     write(&mut *subject, 11);
 }
 
-/// A node whose clock is an hour ahead wrote last, whoever else did, and however often it restarts.
+/// A write through a node whose clock is an hour ahead wins over later writes. The clock offset survives a restart.
 #[test]
-fn a_wall_clock_that_jumped_decides_who_wrote_last() {
+fn node_with_a_fast_wall_clock_wins_write_conflicts() {
     let mut subject = three("quorum-clock");
     let node = n(1);
     let hour = 3_600_000_000_000;
@@ -137,7 +138,7 @@ fn a_wall_clock_that_jumped_decides_who_wrote_last() {
     for fault in
         [Fault::Clock { node, clock: ahead }, Fault::Crash { node }, Fault::Restart { node }]
     {
-        subject.inject(&fault).expect("it can be done");
+        subject.inject(&fault).expect("the fault is supported");
     }
     let mut ask = |node, op: Op| {
         until("it is answered", || {
@@ -152,11 +153,11 @@ fn a_wall_clock_that_jumped_decides_who_wrote_last() {
     assert_eq!(ask(n(3), Op::read(1)), Outcome::Value(Some(1)));
 }
 
-/// A run in which each of three nodes is told to stop and started again, under load.
+/// Runs a rolling restart under load: each of three nodes is shut down gracefully and started again.
 #[track_caller]
 fn restarted_one_by_one(name: &str) -> Report {
     let implementation = resident(name);
-    let steady = Scenario::named("steady").expect("it is one");
+    let steady = Scenario::named("steady").expect("it exists");
     let span = Duration::from_secs(5);
     let options = Options { world: World::Net, seed: 1, nodes: Some(3), span, trace: true };
     let steps = (1..=3).flat_map(|number| {
@@ -173,7 +174,7 @@ fn restarted_one_by_one(name: &str) -> Report {
     run_case(&implementation, &case, true).expect("it runs")
 }
 
-/// The report of such a run, in which no claim broke.
+/// Runs a rolling restart, asserts that no claim was violated, and returns the report.
 #[track_caller]
 fn check_claims(name: &str) -> Report {
     let mut report = restarted_one_by_one(name);
@@ -190,56 +191,56 @@ fn check_no_request_fails(name: &str) {
 }
 
 #[test]
-fn no_election_fails_while_nodes_are_restarted_one_by_one() {
+fn bully_serves_every_request_during_a_rolling_restart() {
     check_no_request_fails("bully");
 }
 
 #[test]
-fn no_write_or_read_fails_while_nodes_are_restarted_one_by_one() {
+fn raft_serves_every_request_during_a_rolling_restart() {
     check_no_request_fails("raft");
 }
 
 #[test]
-fn no_lock_fails_while_nodes_are_restarted_one_by_one() {
+fn dlock_serves_every_request_during_a_rolling_restart() {
     check_no_request_fails("dlock");
 }
 
 #[test]
-fn no_quorum_fails_while_nodes_are_restarted_one_by_one() {
+fn quorum_serves_every_request_during_a_rolling_restart() {
     check_no_request_fails("quorum");
 }
 
-/// A crash that comes just before it is called off is one: the node is started again.
+/// If an armed crash fires just before a restart would cancel it, the restart must start the node again.
 #[test]
-fn whoever_is_restarted_while_it_dies_runs_again() {
+fn node_restarted_while_crashing_runs_again() {
     let mut subject = three("raft");
     let runs = |state: NodeState| state.standing().is_some_and(|it| it.epoch > Epoch::ZERO);
     for turn in 0..9 {
         let node = n(turn % 3 + 1);
         until("it runs", || runs(subject.state(node)).then_some(()));
-        subject.inject(&Fault::CrashAfter { node, effects: 1 }).expect("it can be told to die");
-        // The process ends a moment after its node.
+        subject.inject(&Fault::CrashAfter { node, effects: 1 }).expect("the crash is armed");
+        // The process exits shortly after its node has crashed.
         until("it dies", || (!runs(subject.state(node))).then_some(()));
         let restarted = subject.inject(&Fault::Restart { node });
         restarted.unwrap_or_else(|refused| panic!("turn {turn}: {refused}"));
         until("it runs again", || match subject.state(node) {
-            NodeState::Down => panic!("turn {turn}: nobody started it"),
+            NodeState::Down => panic!("turn {turn}: the node was not restarted"),
             state => runs(state).then_some(()),
         });
     }
 }
 
-/// Processes that die at once leave their own cell without a verdict, and no other.
+/// Processes that exit at startup leave only their own cell of the result matrix without a verdict.
 #[test]
-fn a_cluster_that_does_not_come_up_fails_its_cell_alone() {
-    let raft = implementations::named("raft").expect("it is one of ours");
+fn cluster_that_fails_to_start_fails_only_its_own_cell() {
+    let raft = implementations::named("raft").expect("it is registered");
     let start = Arc::clone(&raft.start);
     let stillborn = move |setting: &Setting| {
         start(&Setting { program: Some(PathBuf::from("/bin/false")), ..setting.clone() })
     };
-    // The second is beyond what anybody claims to survive: it must have been tried all the same.
+    // No implementation claims to survive the second scenario, but the run must still take place.
     let scenarios =
-        ["steady", "last-record-rot"].map(|name| Scenario::named(name).expect("it is one"));
+        ["steady", "last-record-rot"].map(|name| Scenario::named(name).expect("it exists"));
     let span = Duration::from_secs(1);
     let selection = Selection {
         implementations: vec![Implementation { start: Arc::new(stillborn), ..raft }],
@@ -251,7 +252,7 @@ fn a_cluster_that_does_not_come_up_fails_its_cell_alone() {
         span_real: span,
         span_net: span,
     };
-    let cells = suite::judge(&selection, &|| {}).expect("nothing is wrong with its configuration");
+    let cells = suite::judge(&selection, &|| {}).expect("the configuration is valid");
     let [steady, beyond, unborn @ ..] = &cells[..] else { panic!("{cells:?}") };
     for cell in [steady, beyond] {
         assert!(matches!(cell.verdict, Verdict::Judged { .. }), "{cell:?}");
@@ -264,8 +265,7 @@ fn a_cluster_that_does_not_come_up_fails_its_cell_alone() {
     }
 }
 
-/// A disk that says it has synced what it has not loses, when the power goes, what was acknowledged; and
-/// a disk that does not say so does not.
+/// A disk that reports a sync too early loses acknowledged writes on power loss. A correct disk does not.
 #[cfg(feature = "mutants")]
 #[test]
 fn mutants_a_disk_that_syncs_too_soon_is_caught() {
@@ -281,7 +281,7 @@ fn mutants_a_disk_that_syncs_too_soon_is_caught() {
         start(&setting)
     };
     let lying = Implementation { start: Arc::new(lying), ..sound.clone() };
-    let power_loss = Scenario::named("power-loss").expect("it is one");
+    let power_loss = Scenario::named("power-loss").expect("it exists");
     let span = Duration::from_secs(3);
     let options = Options { world: World::Net, seed: 1, nodes: Some(3), span, trace: false };
     let broken = |implementation: &Implementation| {
@@ -289,7 +289,7 @@ fn mutants_a_disk_that_syncs_too_soon_is_caught() {
     };
     assert_eq!(broken(&sound), Vec::new());
     let shown = broken(&lying);
-    // Who reads first sees it, or whoever looks in the end.
+    // Either a client's read or the final durability check detects the loss.
     let lost = [Guarantee::Durability, Guarantee::Linearizability];
     assert!(shown.iter().any(|violation| lost.contains(&violation.guarantee)), "{shown:?}");
 }

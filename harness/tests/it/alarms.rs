@@ -1,4 +1,4 @@
-//! The suite raises no alarm for a documented wait or a busy machine.
+//! Checks that the suite reports no false failure for a documented wait or a busy machine.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -32,7 +32,8 @@ fn a_rebuild_that_waits_for_a_missing_node_breaks_no_claim() {
     }
 }
 
-/// Judges a cluster of threads that fails to start `failures` times. Returns its cell and the notes about retries.
+/// Runs the suite on a `threads` cluster that fails to start `failures` times. Returns the result cell and the notes
+/// about retries.
 fn judged_after(failures: u32) -> (Cell, Vec<String>) {
     let bully = implementations::named("bully").expect("it is registered");
     let (start, starts) = (Arc::clone(&bully.start), AtomicU32::new(0));
@@ -61,7 +62,7 @@ fn judged_after(failures: u32) -> (Cell, Vec<String>) {
 }
 
 #[test]
-fn a_real_time_run_that_proved_nothing_is_retried() {
+fn vacuous_real_time_run_is_retried() {
     let (cell, notes) = judged_after(1);
     assert!(!cell.failed(), "{:?}", cell.verdict);
     assert!(notes[0].starts_with("retrying bully × steady × threads: no cluster"), "{notes:?}");
@@ -69,7 +70,7 @@ fn a_real_time_run_that_proved_nothing_is_retried() {
 }
 
 #[test]
-fn a_run_that_never_proves_anything_fails_after_three_attempts() {
+fn vacuous_run_fails_after_three_attempts() {
     let (cell, notes) = judged_after(3);
     assert_eq!(notes.len(), 2);
     let Verdict::Vacuous { why, .. } = &cell.verdict else { panic!("{:?}", cell.verdict) };

@@ -1,4 +1,4 @@
-//! Cases: written to a file and read back, cut down, and refused with the place of the mistake.
+//! Tests of case files: round trips, shrinking, and errors that point at the faulty line.
 
 use std::time::Duration;
 
@@ -18,9 +18,9 @@ fn options(seed: u64) -> Options {
     Options { world: World::Sim, seed, nodes: None, span, trace: false }
 }
 
-/// Every case that the suite draws survives being written down: it plays the same game.
+/// Every case that the suite generates is unchanged by a round trip through TOML.
 #[test]
-fn what_is_drawn_can_be_written_and_read() {
+fn generated_cases_round_trip_through_toml() {
     let raft = implementations::named("raft").expect("it is registered");
     for scenario in scenario::ALL {
         for seed in 0..20 {
@@ -33,7 +33,7 @@ fn what_is_drawn_can_be_written_and_read() {
     }
 }
 
-/// TOML's own numbers end at half of the seeds.
+/// TOML integers are signed, so they cover only half of the `u64` seeds.
 #[test]
 fn every_seed_can_be_written() {
     let raft = implementations::named("raft").expect("it is registered");
@@ -44,9 +44,9 @@ fn every_seed_can_be_written() {
     }
 }
 
-/// Whoever sees a run fail can see what its seed drew.
+/// A user who sees a run fail needs to see the parameters and faults that its seed generated.
 #[test]
-fn a_case_tells_what_was_drawn() {
+fn case_display_lists_its_parameters_and_steps() {
     let text = r#"
         nodes = 3
         clients = 2
@@ -72,7 +72,10 @@ fn a_case_tells_what_was_drawn() {
     assert!(speeds.starts_with("a message takes 100µs..=2ms, "), "{speeds}");
     assert_eq!(links, "    0.500 s  links  loss-ppm = 120000, delay-max = \"30ms\"");
     assert_eq!(crash, "    1.000 s  crash-after  node = \"leader\", effects = 3");
-    assert_eq!(end, "    2.000 s  all is repaired, and it must serve and agree again");
+    assert_eq!(
+        end,
+        "    2.000 s  all faults are repaired, and the cluster must serve and agree again"
+    );
     let seeds = [1, 2].map(|seed| {
         let swarm = scenario::Scenario::named("swarm").expect("it exists");
         let raft = implementations::named("raft").expect("it is registered");
@@ -92,7 +95,7 @@ fn a_case_from_a_file_replays_to_the_same_event_log() {
     assert_eq!(digest(&case), digest(&read));
 }
 
-/// A failing run shrinks to a tenth of its events at most, and its file breaks the same guarantee.
+/// A failing run shrinks to at most a tenth of its events, and the saved case violates the same guarantee.
 #[test]
 fn a_failing_run_shrinks_to_a_tenth_and_still_fails_the_same_way() {
     let partial = implementations::named("quorum-partial").expect("it is registered");
@@ -111,7 +114,7 @@ fn a_failing_run_shrinks_to_a_tenth_and_still_fails_the_same_way() {
     assert!(fails(&read));
 }
 
-/// Shrinks the one run that `step` makes of five nodes: fewer must be left, and the file must be read.
+/// Shrinks a five-node case with the single `step`. Asserts that the result has fewer nodes and that its file parses.
 #[track_caller]
 fn check_shrunk_is_read(implementation: &str, broken: Guarantee, step: &str) {
     let text = format!("nodes = 5\nspan = \"4s\"\n[[step]]\nat = \"500ms\"\n{step}");
@@ -124,9 +127,9 @@ fn check_shrunk_is_read(implementation: &str, broken: Guarantee, step: &str) {
     assert_eq!(read.steps, shrunk.steps);
 }
 
-/// What named more nodes than are left names all that are left.
+/// A step's node count is clamped to the number of nodes that remain.
 #[test]
-fn a_run_cut_down_to_fewer_nodes_can_be_read_back() {
+fn case_shrunk_to_fewer_nodes_can_be_read_back() {
     let apart = "do = \"isolate-followers\"\ncount = 4";
     check_shrunk_is_read("bully-textbook", Guarantee::NoSplitBrain, apart);
     let back = "do = \"clock\"\nnode = \"any\"\ncount = 5\njump-ms = -60000";
@@ -134,7 +137,7 @@ fn a_run_cut_down_to_fewer_nodes_can_be_read_back() {
 }
 
 #[test]
-fn a_broken_claim_is_cut_down_to_before_what_is_not_claimed() {
+fn shrinking_prefers_violations_of_claimed_guarantees() {
     let raft = implementations::named("raft").expect("it is registered");
     let steady = scenario::Scenario::named("steady").expect("it exists");
     let case = Case::draw(&raft, &steady, &options(1));
@@ -144,14 +147,14 @@ fn a_broken_claim_is_cut_down_to_before_what_is_not_claimed() {
     assert_eq!(gravest(&raft, &case, &both), Some(&claimed));
     assert_eq!(gravest(&raft, &case, &both[..1]), Some(&open));
     assert_eq!(gravest(&raft, &case, &[]), None);
-    // Where nothing is claimed, none is worse than the other.
+    // If no claim applies, all violations rank equally and the first is chosen.
     let beyond = Case { beyond: Some("it is too much".to_owned()), ..case };
     assert_eq!(gravest(&raft, &beyond, &both), Some(&open));
 }
 
-/// What is not claimed to be survived is still so when it is read from a file.
+/// A case whose faults exceed the fault model keeps that marker when it is read from a file.
 #[test]
-fn a_run_beyond_all_claims_stays_so_in_its_file() {
+fn beyond_marker_survives_a_round_trip() {
     let bully = implementations::named("bully-textbook").expect("it is registered");
     let raft = implementations::named("raft").expect("it is registered");
     let wiped = scenario::Scenario::named("wiped-node").expect("it exists");
@@ -164,7 +167,7 @@ fn a_run_beyond_all_claims_stays_so_in_its_file() {
 }
 
 #[test]
-fn what_does_not_fail_cannot_be_shrunk() {
+fn passing_case_cannot_be_shrunk() {
     let quorum = implementations::named("quorum").expect("it is registered");
     let steady = scenario::Scenario::named("steady").expect("it exists");
     let case = Case::draw(&quorum, &steady, &options(1));
@@ -172,7 +175,7 @@ fn what_does_not_fail_cannot_be_shrunk() {
 }
 
 #[test]
-fn a_file_says_what_happens() {
+fn steps_are_parsed_and_sorted_by_time() {
     let text = r#"
         nodes = 3
         [[step]]
@@ -216,7 +219,7 @@ fn check_step(fields: &str, line: usize, parts: &[&str]) {
 }
 
 #[test]
-fn a_mistake_is_named_with_its_line_and_what_was_expected() {
+fn parse_errors_name_the_line_and_the_expected_value() {
     check_bad("nodes = 0", 1, &["`nodes` is 0", "1 to 64"]);
     check_bad("nodes = 3\nclients = 1000", 2, &["`clients` is 1000", "1 to 64"]);
     check_bad("\nnods = 3", 2, &["unknown field `nods`", "nodes"]);
@@ -270,7 +273,7 @@ fn a_mistake_is_named_with_its_line_and_what_was_expected() {
     }
     check_step("at = \"1s\"\ndo = \"pause-client\"", 3, &["`pause-client` needs `for`"]);
     let many = "[[step]]\nat = \"1s\"\ndo = \"heal\"\n".repeat(10_001);
-    check_bad(&many, 30_001, &["more than 10000"]);
+    check_bad(&many, 30_001, &["at most 10000"]);
     check_bad("[timing]\nsync = [\"2ms\", \"1ms\"]", 2, &["`sync` must be [low, high]"]);
     check_bad("nodes = 3\n[[step", 2, &[]);
 }
@@ -279,13 +282,13 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn no_text_panics_the_reader(text in "\\PC*") {
+    fn parser_does_not_panic_on_arbitrary_text(text in "\\PC*") {
         let _ = Case::from_toml(&text);
     }
 
-    /// Files that are nearly right: one drawn case, with a few bytes changed.
+    /// Parses nearly valid files: a generated case with a few characters changed.
     #[test]
-    fn no_damaged_file_panics_the_reader(seed in 0_u64..1_000, cuts in prop::collection::vec((0_usize..4_000, "\\PC?"), 1..4)) {
+    fn parser_does_not_panic_on_damaged_files(seed in 0_u64..1_000, cuts in prop::collection::vec((0_usize..4_000, "\\PC?"), 1..4)) {
         let raft = implementations::named("raft").expect("it is registered");
         let mut rng = Rng::from_seed(seed);
         let scenario = rng.pick(scenario::ALL).expect("there are several");

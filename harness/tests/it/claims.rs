@@ -1,5 +1,5 @@
-//! What is claimed holds, and what is not claimed is shown broken: a slice of the conformance run,
-//! and the counterexamples that the guide tells of.
+//! Checks that claimed guarantees hold and that disclaimed guarantees have counterexamples. Covers a slice of the
+//! conformance run and the counterexamples in the guide.
 
 use std::time::Duration;
 
@@ -24,9 +24,9 @@ fn selection(world: World, seeds: u64) -> Selection {
     }
 }
 
-/// Every claim of every implementation, with seeds that the conformance run does not use.
+/// Checks every claim of every implementation, with seeds that the conformance run does not use.
 #[test]
-fn every_claim_holds_in_every_scenario_of_the_simulated_world() {
+fn every_claim_holds_in_every_simulated_scenario() {
     let cells = suite::judge(&selection(World::Sim, 5), &|| {}).expect("the defaults are valid");
     for cell in &cells {
         assert!(!cell.failed(), "{} × {}: {:?}", cell.implementation, cell.scenario, cell.verdict);
@@ -34,10 +34,10 @@ fn every_claim_holds_in_every_scenario_of_the_simulated_world() {
     assert_eq!(cells.len(), implementations::all().len() * scenario::ALL.len());
 }
 
-/// Seeds that once broke a claim, or a judge: a grant that reached its client late was taken for a
-/// token out of order; replicas were compared while hints were still on their way.
+/// Regression seeds for two false alarms: a grant that reached its client late was reported as an out-of-order token,
+/// and replicas were compared while hints were still in flight.
 #[test]
-fn seeds_that_once_failed_hold() {
+fn regression_seeds_pass() {
     for (implementation, scenario, seed) in
         [("dlock", "swarm", 312), ("quorum-partial", "swarm", 5_554)]
     {
@@ -45,7 +45,7 @@ fn seeds_that_once_failed_hold() {
         let scenario = Scenario::named(scenario).expect("it exists");
         let span = Duration::from_secs(4);
         let options = Options { world: World::Sim, seed, nodes: None, span, trace: false };
-        // Under another name the run draws no settings, as when these seeds failed.
+        // Under another scenario name the run uses no randomized settings, which reproduces the original failures.
         let case = Case {
             scenario: "as found".to_owned(),
             ..Case::draw(&implementation, &scenario, &options)
@@ -59,14 +59,14 @@ fn seeds_that_once_failed_hold() {
 }
 
 #[test]
-fn every_claim_holds_in_the_threads_world() {
+fn every_claim_holds_on_threads() {
     let cells = suite::judge(&selection(World::Threads, 1), &|| {}).expect("they are valid");
     for cell in &cells {
         assert!(!cell.failed(), "{} × {}: {:?}", cell.implementation, cell.scenario, cell.verdict);
     }
 }
 
-/// The least seed below `seeds` that shows `guarantee` broken.
+/// Asserts that `guarantee` is disclaimed and that some seed below `seeds` violates it.
 #[track_caller]
 fn counterexample(implementation: &str, scenario: &str, guarantee: Guarantee, seeds: u64) {
     let implementation = implementations::named(implementation).expect("it is registered");
@@ -87,17 +87,17 @@ fn textbook_bully_has_two_leaders_under_partition() {
 }
 
 #[test]
-fn a_deposed_raft_leader_does_not_know_it() {
+fn deposed_raft_leader_still_considers_itself_leader() {
     counterexample("raft", "minority-partition", Guarantee::NoSplitBrain, 50);
 }
 
 #[test]
-fn quorums_that_do_not_overlap_read_stale() {
+fn non_overlapping_quorums_return_stale_reads() {
     counterexample("quorum-partial", "steady", Guarantee::Linearizability, 50);
 }
 
 #[test]
-fn quorums_that_do_not_overlap_keep_none_of_the_weaker_promises() {
+fn non_overlapping_quorums_violate_the_weaker_guarantees() {
     counterexample("quorum-partial", "steady", Guarantee::RegularReads, 50);
     counterexample("quorum-partial", "slow-links", Guarantee::ReadYourWrites, 50);
     counterexample("quorum-partial", "leader-crash", Guarantee::MonotonicReads, 50);
@@ -110,13 +110,13 @@ fn a_writer_with_a_slow_clock_does_not_see_its_write() {
 }
 
 #[test]
-fn reads_that_do_not_write_back_go_back() {
+fn reads_without_write_back_are_not_monotonic() {
     counterexample("quorum-regular", "reordering-network", Guarantee::MonotonicReads, 50);
     counterexample("quorum-regular", "slow-links", Guarantee::Linearizability, 100);
 }
 
 #[test]
-fn wall_clocks_without_write_back_show_a_write_and_hide_it_again() {
+fn wall_clock_reads_without_write_back_are_not_monotonic() {
     // A value that was not written back may be gone from the next read's quorum.
     counterexample("quorum-clock", "ring-partition", Guarantee::MonotonicReads, 50);
 }
@@ -132,7 +132,7 @@ fn a_paused_holder_breaks_mutual_exclusion() {
 }
 
 #[test]
-fn a_scenario_of_locks_makes_no_sense_without_locks() {
+fn lock_scenario_is_rejected_without_locks() {
     let raft = implementations::named("raft").expect("it is registered");
     let scenario = Scenario::named("lock-holder-pause").expect("it exists");
     let span = Duration::from_secs(1);
@@ -142,7 +142,7 @@ fn a_scenario_of_locks_makes_no_sense_without_locks() {
 }
 
 #[test]
-fn a_scenario_of_voters_makes_no_sense_where_they_are_fixed() {
+fn membership_scenario_is_rejected_with_fixed_voters() {
     let dlock = implementations::named("dlock").expect("it is registered");
     let scenario = Scenario::named("membership-change").expect("it exists");
     let span = Duration::from_secs(1);
@@ -152,7 +152,7 @@ fn a_scenario_of_voters_makes_no_sense_where_they_are_fixed() {
 }
 
 #[test]
-fn a_cluster_of_no_nodes_is_refused_by_name() {
+fn empty_cluster_is_rejected_with_the_setting_name() {
     let raft = implementations::named("raft").expect("it is registered");
     let scenario = Scenario::named("steady").expect("it exists");
     let span = Duration::from_secs(1);
@@ -163,7 +163,7 @@ fn a_cluster_of_no_nodes_is_refused_by_name() {
 
 #[test]
 fn a_broken_claim_fails_its_cell_and_names_its_replay() {
-    // Textbook bully, made to claim what it cannot keep.
+    // Make textbook bully claim a guarantee that it does not provide.
     let mut textbook = implementations::named("bully-textbook").expect("it is registered");
     textbook.claims = &[Guarantee::NoSplitBrain];
     textbook.disclaims = &[];
@@ -188,7 +188,7 @@ fn a_broken_claim_fails_its_cell_and_names_its_replay() {
     );
 }
 
-/// Twenty runs of one scenario, and what is told of them.
+/// Runs a scenario with twenty seeds. Returns the result cells and the printed tables.
 fn judged(implementation: &str, scenario: &str) -> (Vec<Cell>, String) {
     let implementations = vec![implementations::named(implementation).expect("it is registered")];
     let scenarios = vec![Scenario::named(scenario).expect("it exists")];
@@ -198,9 +198,10 @@ fn judged(implementation: &str, scenario: &str) -> (Vec<Cell>, String) {
     (cells, text)
 }
 
-/// Where most disks are gone nobody is served: no run is counted as one in which service came back.
+/// A cluster that has lost most of its disks serves no requests. Such runs must not count as evidence for availability
+/// or durability.
 #[test]
-fn what_a_run_did_not_ask_about_did_not_hold_in_it() {
+fn unchecked_guarantee_is_not_counted_as_holding() {
     let (cells, text) = judged("raft", "majority-rot");
     let [cell] = &cells[..] else { panic!("one implementation, one scenario: {cells:?}") };
     let asked = cell.at_stake(Guarantee::Availability);
@@ -212,14 +213,14 @@ fn what_a_run_did_not_ask_about_did_not_hold_in_it() {
     assert!(row.contains(&word), "{row}");
 }
 
-/// Nothing is claimed of a cluster whose nodes forget what they promised, whatever held there.
+/// Nothing is claimed for a cluster whose nodes forget their promises, even if no violation occurred.
 #[test]
-fn what_is_beyond_all_claims_did_not_hold() {
+fn scenario_beyond_the_fault_model_is_not_reported_as_holding() {
     let (_, text) = judged("bully-textbook", "wiped-node");
     assert!(text.contains("beyond") && !text.contains("holds"), "{text}");
 }
 
-/// The judge of availability has teeth: a raft that takes seconds to elect serves too late.
+/// Shows that the availability checker can fail: a Raft cluster whose elections take seconds recovers too late.
 #[test]
 fn a_slow_election_breaks_availability() {
     let (low, high) = (Duration::from_millis(2_500), Duration::from_millis(3_000));

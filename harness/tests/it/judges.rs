@@ -1,5 +1,4 @@
-//! Histories made by hand: each judge must see the breach, and must not see one where there is
-//! none.
+//! Tests the checkers on hand-written histories. Each checker must report real violations and accept valid histories.
 
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use harness::checkers::judge::judge;
 use harness::implementations;
 use harness::operations::{Membership, Op, Outcome, ReadPath, Refusal};
 
-/// What the judges of `implementation` find broken in `history`.
+/// Asserts that the checkers of `implementation` find exactly the `expected` violations in `history`.
 #[track_caller]
 fn check(implementation: &str, history: &History, expected: &[Guarantee]) {
     let implementation = implementations::named(implementation).expect("it is registered");
@@ -48,7 +47,7 @@ fn calls(calls: Vec<Call>) -> History {
 }
 
 #[test]
-fn successive_leaders_are_no_split_brain() {
+fn successive_leaders_are_not_a_split_brain() {
     let history = vec![led(1, 1, (0, 1)), led(2, 2, (2, 3)), led(2, 2, (4, 5))];
     check("bully", &calls(history), &[]);
 }
@@ -66,23 +65,23 @@ fn an_old_leader_that_acts_after_a_new_one_is_a_split_brain() {
 }
 
 #[test]
-fn an_old_leader_whose_answer_overlaps_the_new_one_is_no_proof() {
+fn concurrent_replies_of_old_and_new_leader_are_allowed() {
     let history = vec![led(2, 2, (0, 5)), led(1, 1, (4, 6))];
     check("bully", &calls(history), &[]);
 }
 
-/// `node` leads `epoch`, and lets its client act as leader for so many milliseconds.
+/// Returns a call in which `node`, as leader of `epoch`, grants its client a lease of `valid_for` milliseconds.
 fn lent(node: u32, epoch: u64, times: (u64, u64), valid_for: u64) -> Call {
     let (epoch, valid_for) = (Epoch::new(epoch), Duration::from_millis(valid_for));
     call(node - 1, Op::Lead, times, End::Done(Outcome::Lead { epoch, valid_for }))
 }
 
 #[test]
-fn leads_of_two_nodes_must_not_overlap() {
+fn leader_leases_of_two_nodes_must_not_overlap() {
     let leads = |second| vec![lent(1, 1, (0, 2), 90), lent(1, 1, (50, 52), 50), second];
     check("bully", &calls(leads(lent(2, 2, (95, 100), 90))), &[]);
     check("bully", &calls(leads(lent(2, 2, (95, 99), 90))), &[Guarantee::LeaseExclusion]);
-    // Its answer came too late to act by it.
+    // This lease had already expired when the reply arrived.
     check("bully", &calls(leads(lent(2, 2, (80, 99), 19))), &[]);
 }
 
@@ -92,7 +91,7 @@ fn a_read_of_the_last_write_is_fine() {
 }
 
 #[test]
-fn a_client_that_goes_back_in_time_breaks_the_weaker_promises_too() {
+fn stale_read_by_the_writer_also_breaks_the_weaker_guarantees() {
     let weaker = [Guarantee::RegularReads, Guarantee::MonotonicReads, Guarantee::ReadYourWrites];
     let broken = [&[Guarantee::Linearizability], &weaker[..]].concat();
     let history = vec![
@@ -105,7 +104,7 @@ fn a_client_that_goes_back_in_time_breaks_the_weaker_promises_too() {
 }
 
 #[test]
-fn two_clients_that_see_writes_in_different_orders_break_linearizability_alone() {
+fn new_old_inversion_across_clients_breaks_only_linearizability() {
     let history = vec![
         wrote(0, 1, (0, 1)),
         wrote(0, 2, (2, 9)),
@@ -127,7 +126,7 @@ fn a_read_that_misses_a_finished_write_is_not_linearizable() {
 }
 
 #[test]
-fn an_acknowledged_write_that_is_gone_at_the_end_was_not_durable() {
+fn lost_acknowledged_write_breaks_durability() {
     let history = History {
         healed: Some(at(10)),
         ..calls(vec![wrote(0, 1, (0, 1)), wrote(0, 2, (2, 3)), read(1, Some(1), (11, 12))])
@@ -155,7 +154,7 @@ fn a_refused_write_that_is_seen_is_not_linearizable() {
 }
 
 #[test]
-fn a_call_that_fails_while_service_is_due_breaks_availability() {
+fn failed_call_in_a_service_window_breaks_availability() {
     let serving = vec![NodeId::new(1), NodeId::new(2), NodeId::new(3)];
     let windows = vec![Window { from: at(10), until: at(50), serving }];
     let failed = |process, times| {
@@ -164,15 +163,15 @@ fn a_call_that_fails_while_service_is_due_breaks_availability() {
     };
     let with = |call| History { windows: windows.clone(), ..calls(vec![call]) };
     check("raft", &with(failed(0, (20, 30))), &[Guarantee::Availability]);
-    // Too early; too late; at a node of which nothing was due.
+    // These calls start before the window, end after it, or go to a node that is not required to serve.
     check("raft", &with(failed(0, (5, 30))), &[]);
     check("raft", &with(failed(0, (20, 60))), &[]);
     check("raft", &with(failed(3, (20, 30))), &[]);
 }
 
-/// Of a node that has a vote, a read at it is due; of one that is out, or may be by then, none.
+/// A voter must serve follower reads. A node that has been removed, or may have been, is not required to.
 #[test]
-fn reads_at_any_node_are_due_of_those_that_vote() {
+fn only_voters_must_serve_follower_reads() {
     let serving = (1..=4).map(NodeId::new).collect();
     let windows = vec![Window { from: at(10), until: at(90), serving }];
     let vote = |voters: &[u32], times| {
@@ -188,7 +187,7 @@ fn reads_at_any_node_are_due_of_those_that_vote() {
     let (all, others) = (&[1, 2, 3, 4], &[1, 2, 3]);
     check("raft", &with(vec![vote(all, (11, 15)), failed((20, 30))]), broken);
     check("raft", &with(vec![vote(others, (11, 15)), failed((20, 30))]), &[]);
-    // Taken out, and put in: while the read goes on, or before it.
+    // The node is removed during the read, added back during the read, or added back before the read.
     check("raft", &with(vec![failed((20, 30)), vote(others, (25, 35))]), &[]);
     let back = |times| vec![vote(others, (11, 12)), vote(all, times), failed((20, 30))];
     check("raft", &with(back((13, 25))), &[]);
@@ -214,12 +213,12 @@ fn holds(holds: Vec<Hold>) -> History {
 }
 
 #[test]
-fn one_holder_after_the_other_is_fine() {
+fn successive_lock_holders_are_allowed() {
     check("dlock", &holds(vec![hold(0, 1, 0, 90, 10), hold(1, 2, 11, 90, 20)]), &[]);
 }
 
 #[test]
-fn two_who_believe_to_hold_a_lock_break_mutual_exclusion() {
+fn overlapping_lock_holders_break_mutual_exclusion() {
     let history = holds(vec![hold(0, 1, 0, 5, 30), hold(1, 2, 10, 90, 20)]);
     check("dlock", &history, &[Guarantee::MutualExclusion]);
 }
@@ -230,24 +229,24 @@ fn two_valid_leases_break_lease_exclusion_too() {
     check("dlock", &history, &[Guarantee::MutualExclusion, Guarantee::LeaseExclusion]);
 }
 
-/// A look at lock 0, by somebody else.
+/// Returns a call in which another client inspects lock 0.
 fn looked(token: Option<u64>, times: (u64, u64)) -> Call {
     call(9, Op::Inspect { lock: 0 }, times, End::Done(Outcome::Holder { token }))
 }
 
 #[test]
-fn a_lock_that_is_called_free_while_a_lease_is_valid_was_looked_at_in_the_past() {
+fn stale_inspection_during_a_valid_lease_breaks_linearizability() {
     let with = |look| History { calls: vec![look], ..holds(vec![hold(0, 7, 10, 50, 90)]) };
     check("dlock", &with(looked(None, (20, 30))), &[Guarantee::Linearizability]);
     check("dlock", &with(looked(Some(7), (20, 30))), &[]);
     check("dlock", &with(looked(Some(6), (20, 30))), &[Guarantee::Linearizability]);
-    // It may have been free before, or have come free since.
+    // These calls overlap the time before the grant or after the lease, when the lock may have been free.
     check("dlock", &with(looked(None, (9, 30))), &[]);
     check("dlock", &with(looked(None, (20, 51))), &[]);
 }
 
 #[test]
-fn who_renews_a_valid_lease_is_its_holder() {
+fn rejected_renewal_of_a_valid_lease_breaks_linearizability() {
     let renewed = |until| {
         let op = Op::Renew { lock: 0, owner: 0, token: 7, ttl: Duration::from_millis(40) };
         let call = call(0, op, (20, until), End::Refused(Refusal::NotHolder));
@@ -258,7 +257,7 @@ fn who_renews_a_valid_lease_is_its_holder() {
 }
 
 #[test]
-fn an_attempt_that_did_nothing_leaves_no_doubt_of_who_holds_what() {
+fn extra_hold_after_a_rejected_acquire_breaks_exactly_once() {
     let (lock, owner) = (0, 0);
     let take = |times, end| {
         let (ttl, wait) = (Duration::from_millis(40), Duration::ZERO);
@@ -317,7 +316,7 @@ fn a_valid_holder_refused_by_the_resource_breaks_fencing() {
 }
 
 #[test]
-fn a_resource_that_takes_two_clients_under_one_token_breaks_fencing() {
+fn two_clients_accepted_with_one_token_break_fencing() {
     let access =
         |owner| Access { at: at(1), lock: 0, owner, token: 1, accepted: true, lease_valid: true };
     let history = History { accesses: vec![access(0), access(1)], ..History::default() };

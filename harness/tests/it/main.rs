@@ -1,4 +1,4 @@
-//! Tests of the judge: that it sees what is broken, and only that.
+//! Tests of the failure suite itself: it must report real violations and nothing else.
 
 mod alarms;
 mod cases;
@@ -10,6 +10,6 @@ mod replay;
 mod scenarios;
 mod settings;
 
-/// As in `cargo xtask conformance`: the simulator allocates all the time.
+/// The allocator of `cargo xtask conformance`. The simulator allocates heavily.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -1,7 +1,7 @@
-//! The judge is judged: protocol bugs are planted, one at a time, and the suite must catch each.
+//! Tests the checkers by planting protocol bugs one at a time. The suite must catch each bug.
 //!
-//! `cargo xtask mutants` does this for every bug and from several first seeds; here, for a few of each
-//! pattern, as a test.
+//! `cargo xtask mutants` does this for every bug and from several starting seeds. These tests cover a few bugs per
+//! pattern.
 
 use harness::checkers::guarantee::Guarantee;
 use harness::implementation::World;
@@ -61,9 +61,9 @@ planted! {
     world_keeps_torn_tails: "world" "KeepsTornTails" "torn-write";
 }
 
-/// Of each pattern that grants something for a time, a bug that lets two have it at once.
+/// For each pattern that grants leases, plants a bug that allows two holders at once.
 #[test]
-fn leases_that_overlap_are_seen() {
+fn overlapping_leases_are_detected() {
     for (place, name, scenario) in [
         ("bully", "ReleasesTooSoon", "leader-crash"),
         ("dlock", "LeasesLostOnFailover", "crash-cascade"),
@@ -74,9 +74,9 @@ fn leases_that_overlap_are_seen() {
     }
 }
 
-/// A node that cannot come up says why, without a trace.
+/// The violation includes the reason why a node failed to start, even when tracing is off.
 #[test]
-fn a_refusal_to_start_names_its_reason() {
+fn startup_failure_reports_its_reason() {
     let is_it = |planted: &Planted| planted.name == "CheckpointForgetsTail";
     let planted = all().into_iter().find(is_it).expect("the bug exists");
     let scenario = Scenario::named("shortened-logs").expect("the scenario exists");
@@ -86,11 +86,11 @@ fn a_refusal_to_start_names_its_reason() {
         let report = run(&planted.implementation, &scenario, &options).expect("it can be run");
         report.violations.into_iter().find(|it| it.guarantee == Guarantee::Availability)
     });
-    let what = refusal.expect("a log without its end cannot go on").what;
+    let what = refusal.expect("a node with a truncated log fails to start").what;
     assert!(what.contains("record") && what.contains("entries from"), "{what}");
 }
 
-/// What breaks nothing is not taken for a bug.
+/// A planted change that violates no guarantee must not be reported as a bug.
 #[test]
 fn harmless_changes_are_not_flagged() {
     let changes = harmless();

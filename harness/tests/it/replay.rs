@@ -1,4 +1,4 @@
-//! The same seed plays the same run, to the byte.
+//! Checks that the same seed reproduces the same run exactly.
 
 use std::time::Duration;
 

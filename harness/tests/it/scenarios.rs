@@ -1,4 +1,4 @@
-//! Scenarios do what they say, and no run that shows nothing passes.
+//! Checks that scenarios inject the faults that they describe, and that a vacuous run does not pass.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,7 +23,7 @@ fn names_are_unique_and_found() {
 }
 
 #[test]
-fn moves_fall_within_their_span_and_are_decided_by_the_seed() {
+fn steps_are_deterministic_and_within_the_span() {
     let span = Duration::from_secs(10);
     for scenario in scenario::ALL {
         for seed in 0..50 {
@@ -48,23 +48,23 @@ fn every_scenario_but_the_steady_one_injects_faults() {
         };
         let span = Duration::from_secs(3);
         let options = Options { world: World::Sim, seed: 3, nodes: None, span, trace: false };
-        let report = run(implementation, scenario, &options).expect("it can take everything");
+        let report = run(implementation, scenario, &options).expect("all faults are supported");
         assert!(report.faults >= scenario.faults_min.max(1), "{}: {report:?}", scenario.name);
         assert_eq!(report.vacuous, None, "{}", scenario.name);
     }
 }
 
-/// A cluster that never serves proves nothing, and says so.
+/// A run in which the cluster never serves a request proves nothing and must be reported as vacuous.
 #[test]
 fn a_run_without_service_is_vacuous() {
     let raft = implementations::named("raft").expect("it is registered");
-    // Every node is dead before the run begins, and the director, who did not do it, revives none.
+    // All nodes crash before the run begins. The scenario runner did not crash them, so it does not restart them.
     let scenario = Scenario::named("steady").expect("it exists");
     let never = harness::implementation::Implementation {
         start: std::sync::Arc::new(|setting| {
             let raft = implementations::named("raft").expect("it is registered");
             let mut subject = (raft.start)(setting)?;
-            subject.inject(&cluster::Fault::PowerLoss).expect("it takes every fault");
+            subject.inject(&cluster::Fault::PowerLoss).expect("all faults are supported");
             Ok(subject)
         }),
         ..raft
@@ -74,15 +74,15 @@ fn a_run_without_service_is_vacuous() {
     let report = run(&never, &scenario, &options).expect("it can be run");
     let why = report.vacuous.expect("nothing was served");
     assert!(why.contains("only 0 calls were served"), "{why}");
-    // What a client waits for is where to begin.
+    // The violation names the pending request of a client, as a starting point for debugging.
     let late = report.violations.iter().find(|it| it.guarantee == Guarantee::Availability);
     let what = &late.expect("service is due after the repair").what;
     assert!(what.contains("client 3 asks n") && what.contains("was told"), "{what}");
 }
 
-/// Else scenarios of members would show nothing of members, nor reads by lease anything of leases.
+/// Otherwise the membership scenarios would not test membership changes, and lease reads would go untested.
 #[test]
-fn voters_change_and_reads_go_every_way() {
+fn membership_scenario_changes_voters_and_uses_every_read_path() {
     let raft = implementations::named("raft").expect("it is registered");
     let scenario = Scenario::named("membership-change").expect("it exists");
     let span = Duration::from_secs(6);
@@ -100,16 +100,16 @@ fn voters_change_and_reads_go_every_way() {
         }
     }
     assert!(memberships.len() >= 4, "few memberships: {memberships:?}");
-    assert!(memberships.iter().any(|voters| voters.len() == 5), "nobody comes back");
+    assert!(memberships.iter().any(|voters| voters.len() == 5), "no voter was added back");
     assert_eq!(paths.len(), raft.reads.len(), "only {paths:?}");
     let last = history.calls.iter().rev().find(|call| matches!(call.op, Op::Change(_)));
     let last = last.expect("there was an operator");
     assert!(last.served() && last.invoked >= history.healed.expect("it was repaired"));
 }
 
-/// What no client asks, nobody judges. Each pattern's catalogue has a place for every request that there is.
+/// A request that no client sends is never checked. Each pattern has a coverage point for every kind of request.
 #[test]
-fn every_request_is_asked() {
+fn every_kind_of_request_is_exercised() {
     let scenario = Scenario::named("every-request").expect("it exists");
     for name in ["bully", "raft", "dlock", "quorum"] {
         let implementation = implementations::named(name).expect("it is registered");
@@ -128,19 +128,23 @@ fn every_request_is_asked() {
     }
 }
 
-/// Seeds on which a fault was found that is mended now, each with what it was.
+/// Regression seeds for fixed bugs.
 #[test]
-fn what_was_mended_stays_mended() {
-    // A voter that stood, and was taken out before it heard that it lost, deposed the leader when it was
-    // put in again.
-    // Anti-entropy abandoned each comparison before the answer of another datacentre could arrive.
+fn seeds_of_fixed_bugs_pass() {
+    // raft: a candidate that was removed before it learned that it had lost deposed the leader when it was added back.
+    // quorum: anti-entropy abandoned each comparison before the reply from another datacentre could arrive.
     let found = [("raft", "membership-swarm", 6_423), ("quorum-datacentres", "swarm", 23)];
     for (name, scenario, seed) in found {
         let implementation = implementations::named(name).expect("it is registered");
         let scenario = Scenario::named(scenario).expect("it exists");
         let span = harness::suite::SPAN;
         let options = Options { world: World::Sim, seed, nodes: None, span, trace: false };
-        let report = run(&implementation, &scenario, &options).expect("it can be run");
+        let mut case = scenario::case::Case::draw(&implementation, &scenario, &options);
+        if case.operator {
+            // This seed failed with the default settings, which a case with another name keeps.
+            case.scenario = "membership-swarm with default settings".to_owned();
+        }
+        let report = harness::run::run_case(&implementation, &case, false).expect("it can be run");
         assert_eq!(report.vacuous, None, "{name}, seed {seed}");
         let claimed = |broken: &&Violation| implementation.claims.contains(&broken.guarantee);
         let broken = report.violations.iter().find(claimed);
@@ -149,7 +153,7 @@ fn what_was_mended_stays_mended() {
 }
 
 #[test]
-fn a_scenario_with_nothing_to_break_says_so() {
+fn scenario_is_rejected_with_too_few_nodes() {
     let raft = implementations::named("raft").expect("it is registered");
     let cascade = Scenario::named("crash-cascade").expect("it exists");
     let span = Duration::from_secs(1);
@@ -158,9 +162,9 @@ fn a_scenario_with_nothing_to_break_says_so() {
     assert_eq!(refused, NoRun::TooFewNodes { scenario: "crash-cascade", nodes: 1 });
 }
 
-/// Of those who vote a majority must keep its disks, also while an operator has one of them out.
+/// A majority of the voters must keep their disks, even while an operator has removed a voter.
 #[test]
-fn no_scenario_wipes_more_disks_than_raft_claims_to_lose() {
+fn no_scenario_wipes_more_disks_than_raft_tolerates() {
     let raft = implementations::named("raft").expect("it is registered");
     let is_claimed = |broken: &Violation| raft.claims.contains(&broken.guarantee);
     for (name, least) in [("wiped-node", 3), ("membership-wipe", 4)] {

@@ -1,4 +1,4 @@
-//! The swarm draws every setting.
+//! Checks that the `swarm` scenario randomizes every configuration setting.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ const CONFIGS: [(&str, &str); 4] = [
     ("quorum", include_str!("../../../quorum/src/config.rs")),
 ];
 
-/// Settings that are not drawn under their own names, and what covers them instead.
+/// Settings that are not randomized under their own names, each with a note on how it is covered instead.
 const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("bully", "mode", "bully-textbook"),
     ("raft", "witnesses", "raft-witness"),
@@ -41,7 +41,7 @@ fn settings_in(source: &str) -> BTreeSet<&str> {
     names.map(|name| name.trim_start_matches("without_").trim_start_matches("with_")).collect()
 }
 
-/// Returns the settings that the ordinary run of `swarm` draws for the implementations of `pattern`.
+/// Returns the settings that a default run of `swarm` randomizes for the implementations of `pattern`.
 fn drawn(pattern: &str) -> BTreeSet<&'static str> {
     let swarm = Scenario::named("swarm").expect("it exists");
     let mut names = BTreeSet::new();
@@ -58,14 +58,14 @@ fn drawn(pattern: &str) -> BTreeSet<&'static str> {
 }
 
 #[test]
-fn the_swarm_draws_every_setting() {
+fn swarm_randomizes_every_setting() {
     for (pattern, source) in CONFIGS {
         let mut covered = drawn(pattern);
         let exceptions = EXCEPTIONS.iter().filter(|(of, ..)| *of == pattern);
         covered.extend(exceptions.map(|(_, name, _)| name));
         let settings = settings_in(source);
         let missing: Vec<_> = settings.difference(&covered).collect();
-        assert!(missing.is_empty(), "draw {missing:?} in harness/src/settings/{pattern}.rs");
+        assert!(missing.is_empty(), "draw {missing:?} in failures/src/settings/{pattern}.rs");
         let unknown: Vec<_> = covered.difference(&settings).collect();
         assert!(unknown.is_empty(), "{pattern} has no settings {unknown:?}");
     }

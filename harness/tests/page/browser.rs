@@ -1,4 +1,4 @@
-//! A Chromium without a window, driven by the DevTools protocol over a pipe.
+//! A headless Chromium, driven by the DevTools protocol over a pipe.
 //!
 //! <https://chromedevtools.github.io/devtools-protocol/>
 
@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-/// How long anything may take that a browser is asked for.
+/// The timeout for any browser operation.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Where Chromium may be, in the order of trial.
+/// The names of the Chromium executable, in order of preference.
 const NAMES: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 
-/// The browser with one page open.
+/// A running browser with a single page.
 pub(crate) struct Browser {
     child: Child,
     commands: ChildStdin,
@@ -24,14 +24,14 @@ pub(crate) struct Browser {
     session: Option<String>,
     count: u64,
     profile: PathBuf,
-    /// What the page complained of: exceptions, and errors on its console.
+    /// The page's uncaught exceptions and console errors.
     pub(crate) complaints: Vec<String>,
-    /// What the page asked the network for, itself not counted.
+    /// The URLs that the page requested, excluding its own file.
     pub(crate) requests: Vec<String>,
     loaded: bool,
 }
 
-/// Light or dark, as the system would prefer it.
+/// The emulated system colour scheme.
 #[derive(Clone, Copy)]
 pub(crate) enum Scheme {
     Light,
@@ -39,21 +39,22 @@ pub(crate) enum Scheme {
 }
 
 impl Browser {
-    /// Starts Chromium, if there is one.
+    /// Starts Chromium, or returns `None` if it is not installed.
     ///
     /// # Panics
-    /// When there is none, and `CI_REQUIRE_ENGINES` says that there must be.
+    ///
+    /// Panics if Chromium is missing and `CI_REQUIRE_ENGINES` is set.
     pub(crate) fn start(name: &str) -> Option<Self> {
         let Some(program) = find() else {
             let required = std::env::var_os("CI_REQUIRE_ENGINES").is_some();
             assert!(!required, "Chromium not found, and CI_REQUIRE_ENGINES is set");
-            // Not by `println!`, which a test that passes keeps to itself.
+            // Avoid `println!`, whose output is captured when the test passes.
             let _ =
                 writeln!(std::io::stderr(), "skipped: the page `{name}` in a browser: no Chromium");
             return None;
         };
         let profile = scratch().join(format!("profile-{name}-{}", std::process::id()));
-        // The protocol speaks on descriptors 3 and 4, which only a shell can name without `unsafe`.
+        // The protocol uses file descriptors 3 and 4. A shell sets them up, which avoids `unsafe`.
         let mut child = Command::new("sh")
             .args(["-c", r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null 2>&1"#])
             .arg(program)
@@ -114,13 +115,12 @@ impl Browser {
         }
     }
 
-    /// Opens a file, as [`Browser::visit`] does.
+    /// Opens a local file with [`Browser::visit`].
     pub(crate) fn open(&mut self, file: &Path, scheme: Scheme) {
         self.visit(&format!("file://{}", file.display()), scheme);
     }
 
-    /// Opens the page at `url`, as a system that prefers `scheme` and no motion would, and waits until the page
-    /// says that it is ready.
+    /// Opens `url` with the colour scheme `scheme` and reduced motion, and waits for the page to load.
     pub(crate) fn visit(&mut self, url: &str, scheme: Scheme) {
         let value = match scheme {
             Scheme::Light => "light",
@@ -140,7 +140,7 @@ impl Browser {
         }
     }
 
-    /// Gives the page so much room.
+    /// Sets the size of the viewport.
     pub(crate) fn resize(&mut self, width: u32, height: u32) {
         let size =
             json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false });
@@ -157,12 +157,12 @@ impl Browser {
                 "never true: {condition}; complaints: {:?}",
                 self.complaints
             );
-            // One frame of the page, not a guess at how long it takes.
+            // Wait for one animation frame instead of sleeping for a guessed time.
             self.evaluate("new Promise((done) => requestAnimationFrame(() => done(0)))");
         }
     }
 
-    /// What `script` comes to.
+    /// Evaluates `script` and returns the result.
     #[track_caller]
     pub(crate) fn evaluate(&mut self, script: &str) -> Value {
         let wanted = json!({ "expression": script, "returnByValue": true, "awaitPromise": true });
@@ -171,7 +171,7 @@ impl Browser {
         answer["result"]["value"].clone()
     }
 
-    /// The number that `script` comes to.
+    /// Evaluates `script` and returns the result as a number.
     #[track_caller]
     pub(crate) fn number(&mut self, script: &str) -> f64 {
         let value = self.evaluate(script);
@@ -179,14 +179,14 @@ impl Browser {
         number.unwrap_or_else(|| panic!("{script} is {value}, not a number"))
     }
 
-    /// The text that `script` comes to.
+    /// Evaluates `script` and returns the result as a string.
     #[track_caller]
     pub(crate) fn text(&mut self, script: &str) -> String {
         let value = self.evaluate(script);
         value.as_str().unwrap_or_else(|| panic!("{script} is {value}, not a text")).to_owned()
     }
 
-    /// Presses a key and lets it go, as a keyboard does.
+    /// Presses and releases a key.
     pub(crate) fn press(&mut self, key: &str, shift: bool) {
         let text = match key {
             "Enter" => "\r",
@@ -221,7 +221,7 @@ impl Browser {
         );
     }
 
-    /// Turns the wheel at a place.
+    /// Scrolls the mouse wheel at the given position.
     pub(crate) fn wheel(&mut self, (x, y): (f64, f64), delta: f64) {
         let wheel = json!({ "type": "mouseWheel", "x": x, "y": y, "deltaX": 0, "deltaY": delta });
         self.call("Input.dispatchMouseEvent", wheel);
@@ -249,7 +249,7 @@ impl Browser {
         }
     }
 
-    /// The next thing that the browser says.
+    /// Receives the next message from the browser, and records page loads, errors and requests.
     #[track_caller]
     fn hear(&mut self, give_up: Instant) -> Value {
         let left = give_up.saturating_duration_since(Instant::now());
@@ -281,21 +281,21 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // The shell became Chromium, so this ends it and with it all that it started.
+        // The shell has `exec`ed Chromium, so this kills the browser, and its child processes exit with it.
         let _ = self.child.kill();
         let _ = self.child.wait();
         let _ = std::fs::remove_dir_all(&self.profile);
     }
 }
 
-/// Where tests may write.
+/// Returns the directory for temporary test files.
 pub(crate) fn scratch() -> PathBuf {
     let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR"));
     std::fs::create_dir_all(&dir).expect("the target directory can be written");
     dir
 }
 
-/// Writes a page where the browser can open it.
+/// Writes `html` to a temporary file and returns its path.
 pub(crate) fn page(name: &str, html: &str) -> PathBuf {
     let file = scratch().join(name);
     std::fs::write(&file, html).expect("the target directory can be written");

@@ -1,4 +1,4 @@
-//! Pages in a browser: they draw, they scrub, they explain.
+//! Browser tests of the report pages: rendering, timeline navigation and explanations.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,7 @@ use crate::browser::{self, Browser, Scheme};
 use crate::fixtures::{large, shared_lock, split_brain, stale_read};
 use crate::text::index;
 
-/// What the diagram says of itself.
+/// Scripts that read the diagram's state from its data attributes.
 const CURSOR: &str = "document.getElementById('diagram').dataset.cursor";
 const DRAWN: &str = "document.getElementById('diagram').dataset.drawn";
 const SCANNED: &str = "document.getElementById('diagram').dataset.scanned";
@@ -20,7 +20,7 @@ const CHOSEN: &str = "document.getElementById('diagram').dataset.chosen ?? ''";
 const FRAME: &str =
     "new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(() => done(0))))";
 
-/// How many colours the diagram shows: a blank one shows one.
+/// A script that counts the colours in the diagram. A blank diagram has a single colour.
 const COLOURS: &str = "(() => {
     const canvas = document.getElementById('diagram');
     const { data } = canvas.getContext('2d').getImageData(0, 0, canvas.width, canvas.height);
@@ -31,7 +31,7 @@ const COLOURS: &str = "(() => {
     return seen.size;
 })()";
 
-/// Opens the page of `recording`, and waits until it has drawn.
+/// Opens the page for `recording` and waits until the diagram is drawn.
 fn open(browser: &mut Browser, name: &str, recording: &Recording, scheme: Scheme) -> PathBuf {
     let file = browser::page(name, &page::failure(recording));
     await_drawn(browser, &file, scheme);
@@ -44,7 +44,7 @@ fn await_drawn(browser: &mut Browser, file: &Path, scheme: Scheme) {
     browser.wait_for(&format!("Number({DRAWN}) > 0 && {CURSOR} !== undefined"));
 }
 
-/// Opens the page at `file`, and looks whether it draws anything.
+/// Opens the page at `file` and asserts that the diagram is not blank.
 #[cfg(feature = "mutants")]
 #[track_caller]
 pub(crate) fn check_draws(browser: &mut Browser, file: &Path, scheme: Scheme) {
@@ -54,11 +54,11 @@ pub(crate) fn check_draws(browser: &mut Browser, file: &Path, scheme: Scheme) {
 
 #[track_caller]
 pub(crate) fn check_is_quiet(browser: &Browser) {
-    assert_eq!(browser.complaints, [""; 0], "the page complained");
-    assert_eq!(browser.requests, [""; 0], "the page asked the network");
+    assert_eq!(browser.complaints, [""; 0], "the page logged errors");
+    assert_eq!(browser.requests, [""; 0], "the page made network requests");
 }
 
-/// Presses a key, waits for the frame that it leads to, and says where the cursor is then.
+/// Presses a key, waits for the next frame, and returns the cursor position.
 fn after_key(browser: &mut Browser, key: &str, shift: bool) -> f64 {
     browser.press(key, shift);
     browser.evaluate(FRAME);
@@ -85,7 +85,7 @@ fn a_stale_read_shows_its_contradiction_and_links_it_to_the_diagram() {
     let stuck = browser.text("document.querySelector('#linear .core > li.stuck').textContent");
     assert!(stuck.contains('✕') && stuck.contains("nothing explains it"), "{stuck}");
 
-    // Each of them leads to its place in the diagram, and tells what it was.
+    // Clicking an operation selects it in the diagram and shows its description.
     for &operation in &found.core {
         let button =
             format!("document.querySelector('#linear .core [data-operation=\"{operation}\"]')");
@@ -130,7 +130,7 @@ fn a_split_brain_is_scrubbed_by_keyboard_and_pointer() {
     browser.press("0", false);
     browser.wait_for(&format!("{SPAN} === {end}"));
 
-    // The lane of the second node, and what is nearest to the cursor in it.
+    // Move down to a node's lane and select the item nearest to the cursor.
     for _ in 0..4 {
         browser.press("ArrowDown", false);
     }
@@ -142,7 +142,7 @@ fn a_split_brain_is_scrubbed_by_keyboard_and_pointer() {
     check_is_quiet(&browser);
 }
 
-/// Drags over the diagram, and turns the wheel.
+/// Tests dragging and wheel zoom on the diagram.
 fn pointer(browser: &mut Browser, end: f64) {
     browser.evaluate("document.getElementById('diagram').scrollIntoView({ block: 'center' })");
     let side = |name: &str, browser: &mut Browser| {
@@ -164,7 +164,7 @@ fn pointer(browser: &mut Browser, end: f64) {
 }
 
 #[test]
-fn light_and_dark_differ_and_follow_the_system_until_the_reader_chooses() {
+fn theme_follows_the_system_until_the_user_toggles_it() {
     let recording = split_brain();
     let Some(mut browser) = Browser::start("dark") else { return };
     let ground = "getComputedStyle(document.body).backgroundColor";
@@ -190,7 +190,7 @@ fn two_holders_of_a_lock_are_drawn() {
 }
 
 #[test]
-fn a_run_without_a_trace_shows_what_clients_saw() {
+fn run_without_a_trace_shows_the_client_history() {
     let mut recording = stale_read();
     recording.states.clear();
     recording.messages.clear();
@@ -204,32 +204,32 @@ fn a_run_without_a_trace_shows_what_clients_saw() {
     check_is_quiet(&browser);
 }
 
-/// The most that one frame may draw, however much happens in view.
+/// The maximum number of items drawn per frame, regardless of the number of events in view.
 const DRAWN_MAX: f64 = 12_000.0;
 
 #[test]
-fn a_hundred_thousand_messages_are_drawn_by_the_window() {
+fn large_recording_draws_only_the_visible_window() {
     let recording = large(100_000);
     let Some(mut browser) = Browser::start("large") else { return };
     open(&mut browser, "large.html", &recording, Scheme::Light);
     let narrow = browser.number(DRAWN);
     let scanned = browser.number(SCANNED);
-    assert!(narrow > 50.0 && scanned < 5_000.0, "{narrow} drawn of {scanned} looked at");
+    assert!(narrow > 50.0 && scanned < 5_000.0, "{narrow} drawn of {scanned} scanned");
     browser.evaluate("document.getElementById('diagram').focus()");
     browser.press("0", false);
     browser.wait_for(&format!("{SPAN} === 60000000000"));
     let wide = browser.number(DRAWN);
     assert!(wide < DRAWN_MAX, "{wide} drawn");
     let note = browser.text("document.getElementById('note').textContent");
-    assert!(note.contains("is drawn"), "what is left out is told: {note:?}");
+    assert!(note.contains("is drawn"), "the note must mention omitted items: {note:?}");
 
-    // The list has a row for every event, and only those in sight exist.
+    // The list has a row for every event, but only the visible rows are in the DOM.
     let rows = browser.number("document.getElementById('list').dataset.rows");
     assert!(rows > 200_000.0, "{rows} rows");
     let rendered = browser.number("document.getElementById('list').children[0].children.length");
     assert!(rendered < 60.0, "{rendered} rows exist");
 
-    // Scrubbing draws nothing again but the cursor.
+    // Moving the cursor does not redraw the diagram.
     browser.evaluate("document.getElementById('diagram').dataset.drawn = 'kept'");
     after_key(&mut browser, "ArrowLeft", false);
     assert_eq!(browser.evaluate(DRAWN), Value::from("kept"));

@@ -1,4 +1,4 @@
-//! What other tools can read.
+//! Tests of the export formats for other tools: EDN and ShiViz.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use harness::report::export;
 use crate::fixtures::{Traced, broken, traced};
 
 #[test]
-fn a_history_survives_the_way_through_edn() {
+fn history_keeps_its_verdict_when_exported_as_edn() {
     let Traced { report, .. } = broken("quorum-partial", "steady", Guarantee::Linearizability);
     let edn = export::edn(&report.history);
     let judged = recorded::judge(edn.as_bytes(), None, ModelName::Kv, Limits::default());
@@ -33,14 +33,14 @@ fn elections_and_locks_are_well_formed_edn() {
         let Traced { report, .. } = traced(implementation, scenario);
         let edn = export::edn(&report.history);
         let judged = recorded::judge(edn.as_bytes(), None, ModelName::Kv, Limits::default());
-        // Read whole, and only then found to be of no map: the error names a function, not a form.
-        let error = judged.expect_err("no map").to_string();
+        // The file parses but is not a key-value history, so the error names a function and is not a syntax error.
+        let error = judged.expect_err("not a key-value history").to_string();
         assert!(error.contains("found :"), "{error}");
         assert!(edn.contains(f), "{implementation}");
     }
 }
 
-/// The clock in a line `n3 {"n1":4,"n3":9}`.
+/// Parses the host and the vector clock from a line such as `n3 {"n1":4,"n3":9}`.
 fn clock(line: &str) -> (String, BTreeMap<String, u64>) {
     let (host, clock) = line.split_once(' ').expect("a host and a clock");
     (host.to_owned(), serde_json::from_str(clock).expect("a clock is JSON"))
@@ -51,7 +51,7 @@ fn dominates(one: &BTreeMap<String, u64>, other: &BTreeMap<String, u64>) -> bool
 }
 
 #[test]
-fn shiviz_clocks_count_each_host_one_by_one_and_a_receipt_knows_all_that_its_sender_knew() {
+fn shiviz_export_has_valid_vector_clocks() {
     let Traced { report, .. } = traced("raft", "duplicating-network");
     let log = export::shiviz(&report.trace);
     let mut lines = log.lines();
@@ -72,10 +72,10 @@ fn shiviz_clocks_count_each_host_one_by_one_and_a_receipt_knows_all_that_its_sen
                 sent.insert(message.trim_end_matches(','), clock);
             }
             [_, _, "<-", message, "from", ..] => {
-                // What was sent before the trace began is not in it.
+                // Messages sent before the trace began have no send event.
                 if let Some(carried) = sent.get(message) {
                     receipts += 1;
-                    assert!(dominates(&clock, carried), "{pair:?} knows less than {carried:?}");
+                    assert!(dominates(&clock, carried), "{pair:?} does not dominate {carried:?}");
                 }
             }
             _ => {}

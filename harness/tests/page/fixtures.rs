@@ -1,4 +1,4 @@
-//! Recordings to make pages of.
+//! Recordings from which the tests generate pages.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use harness::scenario::Scenario;
 use harness::scenario::case::{Case, Options};
 use harness::suite;
 
-/// A traced run, and what it was of.
+/// The report of a traced run, together with the run's inputs.
 pub(crate) struct Traced {
     pub(crate) implementation: Implementation,
     pub(crate) scenario: Scenario,
@@ -22,12 +22,12 @@ pub(crate) struct Traced {
     pub(crate) report: Report,
 }
 
-/// The run of the least seed, with a trace.
+/// Returns the traced run of the first seed.
 pub(crate) fn traced(implementation: &str, scenario: &str) -> Traced {
     first(implementation, scenario, |_| true)
 }
 
-/// The run of the least seed that breaks `guarantee`, with a trace.
+/// Returns the traced run of the first seed that violates `guarantee`.
 pub(crate) fn broken(implementation: &str, scenario: &str, guarantee: Guarantee) -> Traced {
     first(implementation, scenario, |report| {
         report.violations.iter().any(|violation| violation.guarantee == guarantee)
@@ -46,7 +46,7 @@ fn first(implementation: &str, scenario: &str, is_it: impl Fn(&Report) -> bool) 
             Traced { implementation: implementation.clone(), scenario, case, report }
         })
         .find(|traced| is_it(&traced.report))
-        .expect("some seed is like that")
+        .expect("some seed matches")
 }
 
 fn recorded(traced: &Traced) -> Recording {
@@ -64,7 +64,7 @@ fn recorded(traced: &Traced) -> Recording {
     Recording::of(about, report)
 }
 
-/// A reader sees a value that had been overwritten before it asked.
+/// Returns a recording in which a read returns a value that was overwritten before the read began.
 pub(crate) fn stale_read() -> Recording {
     let guarantee = Guarantee::Linearizability;
     let traced = broken("quorum-partial", "steady", guarantee);
@@ -74,13 +74,13 @@ pub(crate) fn stale_read() -> Recording {
     )
 }
 
-/// Two nodes act as leader at once, on either side of a partition.
+/// Returns a recording with a leader on each side of a partition.
 pub(crate) fn split_brain() -> Recording {
     let guarantee = Guarantee::NoSplitBrain;
     recorded(&broken("bully-textbook", "minority-partition", guarantee)).on(guarantee)
 }
 
-/// Two clients believe to hold one lock.
+/// Returns a recording in which two clients believe that they hold the same lock.
 pub(crate) fn shared_lock() -> Recording {
     let guarantee = Guarantee::MutualExclusion;
     recorded(&broken("dlock", "lock-holder-pause", guarantee)).on(guarantee)
@@ -121,7 +121,7 @@ fn large_operations() -> Vec<Operation> {
     operations.collect()
 }
 
-/// A run of so many messages, made by hand: five nodes, eight clients, a minute.
+/// Returns a synthetic one-minute recording with five nodes, eight clients and the given number of messages.
 pub(crate) fn large(messages: u64) -> Recording {
     let end = 60_000_000_000;
     let sent = |index: u64| index * (end - 10_000_000) / messages;

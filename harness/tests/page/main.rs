@@ -1,8 +1,7 @@
-//! The pages that explain a run: what they show, and whether a browser can be used on them by eye,
-//! by hand and by keyboard.
+//! Tests of the HTML pages that explain a run: their content, and their use with a mouse and a keyboard.
 //!
-//! What needs a browser drives Debian's Chromium by the DevTools protocol. Where there is none it
-//! says so and passes, unless `CI_REQUIRE_ENGINES` is set.
+//! The browser tests drive Debian's Chromium through the DevTools protocol. Without Chromium they print a notice and
+//! pass, unless `CI_REQUIRE_ENGINES` is set.
 
 mod browser;
 mod drive;

@@ -1,4 +1,4 @@
-//! A planted bug, from the seed that shows it to a page that a browser opens.
+//! An end-to-end test of a planted bug, from the failing seed to the report page in a browser.
 
 use std::fs;
 use std::path::Path;
@@ -15,8 +15,8 @@ use harness::suite::{self, Selection, Verdict};
 use crate::browser::{Browser, Scheme};
 use crate::drive::{check_draws, check_is_quiet};
 
-/// The suite finds the bug, its report has a page for it, the page opens and shows the violation, and
-/// what it was cut down to has a tenth of the events and breaks the same guarantee again.
+/// The suite finds the bug and writes a page that shows the violation. The shrunk case has at most a tenth of the
+/// events and violates the same guarantee.
 #[test]
 fn a_planted_bug_has_a_page_and_a_small_scenario_that_replays() {
     let is_it = |planted: &Planted| planted.place == "raft" && planted.name == "ReadsWithoutQuorum";
@@ -71,7 +71,7 @@ fn a_planted_bug_has_a_page_and_a_small_scenario_that_replays() {
     let drawn = Case::draw(&planted, scenario, &options);
     assert!(events(&small) * 10 <= events(&drawn), "{text}");
     assert_eq!(small.breaks, Some(found.guarantee));
-    // Without the bug, the same schedule does not break it.
+    // Without the bug, the same schedule does not violate the guarantee.
     let sound = harness::implementations::named("raft").expect("it is registered");
     let report = run_case(&sound, &small, false).expect("it can be run");
     assert!(report.violations.iter().all(|it| it.guarantee != found.guarantee), "{text}");

@@ -1,4 +1,4 @@
-//! The playground: what it answers, its lessons, and its page in a browser.
+//! Tests of the playground's request handler and its lessons.
 
 use harness::implementations;
 use harness::play::{LESSONS, Lesson, Playground};
@@ -36,16 +36,16 @@ fn play(playground: &mut Playground, file: &str, seen: (u64, usize), until: &Val
     ask(playground, &json!({ "ask": "play", "file": file, "seen": seen, "until": until }))
 }
 
-/// The hash that the file of the run up to `at` comes to, by the suite's own code.
+/// Saves the run up to `at` as a case file, replays the file with the suite, and returns the run's hash.
 fn replayed(playground: &mut Playground, file: &str, at: u64, repaired: bool) -> String {
     let end = json!({ "at": at, "repaired": repaired });
     let saved = ask(playground, &json!({ "ask": "save", "file": file, "end": end }));
     let case = Case::from_toml(saved["file"].as_str().expect("a file")).expect("it can be read");
-    format!("{:016x}", run(&case).digest.expect("the simulated world has one"))
+    format!("{:016x}", run(&case).digest.expect("simulated runs have a digest"))
 }
 
 #[test]
-fn a_run_in_pieces_is_the_run_of_its_file() {
+fn incremental_run_matches_the_replay_of_its_file() {
     let mut playground = Playground::default();
     let file = format!("{FILE}{CRASH}");
     let mut seen = (0, 0);
@@ -62,7 +62,7 @@ fn a_run_in_pieces_is_the_run_of_its_file() {
 }
 
 #[test]
-fn another_turn_from_an_earlier_moment_is_as_if_there_had_been_no_first() {
+fn branching_from_an_earlier_time_discards_the_first_branch() {
     let (mut one, mut other) = (Playground::default(), Playground::default());
     let (crashed, bare) = (format!("{FILE}{CRASH}"), FILE.to_owned());
     play(&mut one, &crashed, (0, 0), &json!({ "time": 2_000_000_000_u64 }));
@@ -73,7 +73,7 @@ fn another_turn_from_an_earlier_moment_is_as_if_there_had_been_no_first() {
 }
 
 #[test]
-fn what_cannot_be_played_is_named() {
+fn invalid_requests_are_rejected_with_a_reason() {
     let mut playground = Playground::default();
     let mut check = |file: &str, expected: &str| {
         let answer = ask(&mut playground, &json!({ "ask": "open", "file": file }));

@@ -1,4 +1,4 @@
-//! The playground in a browser: by keyboard, by pointer, in light and dark, on small screens and large.
+//! Browser tests of the playground: keyboard and pointer input, both colour schemes, and small and large screens.
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -12,7 +12,7 @@ use harness::scenario::case::Case;
 
 use crate::browser::{Browser, Scheme};
 
-/// The page in a browser, if there is one.
+/// Starts a playground server and opens its page. Returns `None` if no browser is installed.
 fn start(name: &str, address: &str, scheme: Scheme) -> Option<Browser> {
     let mut browser = Browser::start(name)?;
     let server = Server::bind(0).expect("a port is free");
@@ -24,24 +24,24 @@ fn start(name: &str, address: &str, scheme: Scheme) -> Option<Browser> {
     Some(browser)
 }
 
-/// What the page says of node number `node`.
+/// Returns a script that selects the element of node number `node`.
 fn node(node: usize) -> String {
     format!("document.querySelector('.node[data-place=\"{}\"]')", node - 1)
 }
 
-/// How many nodes have this role.
+/// Returns a script that counts the nodes with `role`.
 fn with_role(role: &str) -> String {
     format!("document.querySelectorAll('.node[data-role={role}]').length")
 }
 
-/// Lets time pass quickly enough for a test.
+/// Raises the simulation speed so that the test finishes quickly.
 fn hurry(browser: &mut Browser) {
     for _ in 0..3 {
         browser.press("+", false);
     }
 }
 
-/// Chooses one of several in the list `id`.
+/// Selects `value` in the drop-down list `id`.
 fn choose(browser: &mut Browser, id: &str, value: &str) {
     browser.evaluate(&format!(
         "(() => {{
@@ -54,11 +54,11 @@ fn choose(browser: &mut Browser, id: &str, value: &str) {
 
 #[track_caller]
 fn check_is_content(browser: &Browser) {
-    assert_eq!(browser.complaints, [""; 0], "the page complained");
+    assert_eq!(browser.complaints, [""; 0], "the page logged errors");
 }
 
 #[test]
-fn a_crashed_leader_is_followed_by_another_and_comes_back() {
+fn crashed_leader_is_replaced_and_rejoins() {
     let Some(mut browser) = start("play-crash", "", Scheme::Light) else { return };
     hurry(&mut browser);
     browser.wait_for(&format!("{} === 1", with_role("leader")));
@@ -72,12 +72,12 @@ fn a_crashed_leader_is_followed_by_another_and_comes_back() {
 }
 
 #[test]
-fn a_split_brain_is_named_and_its_file_replays_to_the_same_hash() {
+fn split_brain_is_reported_and_its_file_replays_to_the_same_hash() {
     let Some(mut browser) = start("play-split", "#lesson=two-leaders", Scheme::Dark) else {
         return;
     };
     hurry(&mut browser);
-    // Nodes 3 to 5 are cut from 1 and 2; the last link by drawing from one to the other.
+    // Cut nodes 3 to 5 off from nodes 1 and 2. The last link is cut by dragging between its nodes.
     for node in ["3", "4", "5"] {
         browser.press(node, false);
         browser.press("1", true);
@@ -102,7 +102,7 @@ fn a_split_brain_is_named_and_its_file_replays_to_the_same_hash() {
     browser.wait_for(&format!("!({broken})"));
     assert_ne!(check_saved(&mut browser), first, "an earlier moment has another hash");
 
-    // Another turn: without its leader one side cannot have two.
+    // Branch from the earlier time and crash one side's leader, which prevents the split brain.
     browser.press("5", false);
     browser.press("c", false);
     browser.wait_for(&format!("{}.dataset.role === 'down'", node(5)));
@@ -110,7 +110,7 @@ fn a_split_brain_is_named_and_its_file_replays_to_the_same_hash() {
     check_is_content(&browser);
 }
 
-/// Saves what is shown, and returns its hash, which the suite must come to as well.
+/// Saves the displayed run, asserts that the suite replays it to the same hash, and returns the hash.
 #[track_caller]
 fn check_saved(browser: &mut Browser) -> String {
     browser.evaluate("delete document.getElementById('told').dataset.hash");
@@ -126,7 +126,7 @@ fn check_saved(browser: &mut Browser) -> String {
     shown
 }
 
-/// The middle of node number `number`.
+/// Returns the screen position of the centre of node `number`.
 fn center(browser: &mut Browser, number: usize) -> (f64, f64) {
     let card = node(number);
     let mut side = |name: &str| browser.number(&format!("{card}.getBoundingClientRect().{name}"));
@@ -134,7 +134,7 @@ fn center(browser: &mut Browser, number: usize) -> (f64, f64) {
 }
 
 #[test]
-fn a_link_brings_back_what_was_done() {
+fn shared_link_restores_the_steps() {
     let Some(mut browser) = start("play-link", "", Scheme::Light) else { return };
     browser.press("w", false);
     browser.wait_for(&format!("{} === 1", with_role("down")));
@@ -164,9 +164,9 @@ fn nothing_is_cut_off_or_covered_on_small_and_large_screens() {
     check_is_content(&browser);
 }
 
-/// What `cargo xtask play --static` has written is in the folder that `PLAYGROUND_DIR` names, if it was asked for.
+/// Runs only if `PLAYGROUND_DIR` names the output directory of `cargo xtask play --static`.
 #[test]
-fn without_a_server_the_page_comes_to_the_same_hash() {
+fn static_playground_computes_the_same_hash() {
     let Some(dir) = std::env::var_os("PLAYGROUND_DIR").map(PathBuf::from) else {
         let _ =
             writeln!(io::stderr(), "skipped: the playground without a server: no PLAYGROUND_DIR");
@@ -185,7 +185,7 @@ fn without_a_server_the_page_comes_to_the_same_hash() {
     check_is_content(&browser);
 }
 
-/// What any web host does: sends the file that is asked for.
+/// Serves the requested file, like a static web server.
 fn send_file(dir: &Path, mut reader: TcpStream) {
     let mut asked = String::new();
     let _ = BufReader::new(&reader).read_line(&mut asked);
@@ -196,7 +196,7 @@ fn send_file(dir: &Path, mut reader: TcpStream) {
         Some("js") => "text/javascript",
         _ => "application/wasm",
     };
-    let body = fs::read(dir.join(name)).expect("the page asks for what is there");
+    let body = fs::read(dir.join(name)).expect("the requested file exists");
     let head = format!(
         "HTTP/1.1 200 OK\r\nContent-Type: {kind}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
         body.len()
@@ -204,7 +204,7 @@ fn send_file(dir: &Path, mut reader: TcpStream) {
     let _ = reader.write_all(&[head.into_bytes(), body].concat());
 }
 
-/// The nodes that lie over each other, or out of their box.
+/// A script that lists the nodes that overlap each other or extend outside their container.
 const OVERLAPS: &str = "(() => {
     const box = document.getElementById('ring-box').getBoundingClientRect();
     const cards = [...document.querySelectorAll('.node')].map((card) => card.getBoundingClientRect());

@@ -1,4 +1,4 @@
-//! What pages say, without a browser.
+//! Tests of the pages' content that need no browser.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,7 +20,7 @@ use harness::suite::{Cell, Finding, Totals, Verdict};
 use crate::fixtures::{Traced, broken, large, split_brain, stale_read};
 
 #[test]
-fn a_stale_read_is_told_in_a_sentence_and_a_least_contradiction() {
+fn stale_read_has_a_summary_and_a_minimal_contradiction() {
     let recording = stale_read();
     let finding = &recording.findings[0];
     assert_eq!(finding.guarantee, Guarantee::Linearizability);
@@ -33,9 +33,9 @@ fn a_stale_read_is_told_in_a_sentence_and_a_least_contradiction() {
 }
 
 #[test]
-fn a_split_brain_shows_two_leaders_at_its_moment() {
+fn split_brain_shows_two_leaders_at_the_time_of_the_violation() {
     let recording = split_brain();
-    let at = recording.findings[0].at.expect("the judge says when");
+    let at = recording.findings[0].at.expect("the checker reports a time");
     let leads = |node| {
         let mut own = recording.states.iter().filter(|state| state.node == node && state.at <= at);
         let last = own.next_back();
@@ -51,7 +51,7 @@ fn a_split_brain_shows_two_leaders_at_its_moment() {
 }
 
 #[test]
-fn a_page_asks_for_nothing_and_its_data_cannot_end_its_script() {
+fn page_is_self_contained_and_escapes_its_data() {
     let mut recording = split_brain();
     recording.messages[0].text = "</script><script>alert(1)</script><!-- \u{2028}".to_owned();
     recording.summary = "<b>bold & \"quoted\"</b>".to_owned();
@@ -96,9 +96,9 @@ fn cell(scenario: &'static str, verdict: Verdict) -> Cell {
     }
 }
 
-/// Nothing breaks in this scenario: a second run would have nothing to tell.
+/// A real-time run cannot be replayed. This scenario has no violation, so only the stored report can supply it.
 #[test]
-fn a_finding_in_real_time_is_told_by_the_run_that_showed_it() {
+fn real_time_finding_is_reported_from_the_original_run() {
     let implementation = harness::implementations::named("bully-textbook").expect("known");
     let scenario = Scenario::named("steady").expect("it exists");
     let (world, span) = (World::Sim, Duration::from_secs(1));
@@ -118,7 +118,7 @@ fn a_finding_in_real_time_is_told_by_the_run_that_showed_it() {
     assert_eq!(dossier.recording.findings[0].detail, what);
 }
 
-/// Where the command is pasted: in the folder that the report's own path starts from.
+/// The replay command must work in the directory to which the report's path is relative.
 #[test]
 fn the_page_of_a_shrunk_run_names_the_file_that_replays_it() {
     let Traced { implementation, scenario, case, .. } =
@@ -132,7 +132,7 @@ fn the_page_of_a_shrunk_run_names_the_file_that_replays_it() {
     let dossier =
         FailureReport::of(&implementation, &scenario, &cell, &finding, &dir).expect("it replays");
     dossier.write_shrunk().expect("it can be written");
-    let page = dossier.recording.shrunk_page.expect("it was cut down");
+    let page = dossier.recording.shrunk_page.expect("it was shrunk");
     let page = fs::read_to_string(dir.join(page)).expect("it is there");
     let (_, file) = page.split_once("cargo xtask conformance --scenario-file ").expect("a command");
     let (file, _) = file.split_once('<').expect("it ends");
@@ -140,7 +140,7 @@ fn the_page_of_a_shrunk_run_names_the_file_that_replays_it() {
     assert_eq!(Case::from_toml(&text).expect("it is a case").breaks, Some(finding.guarantee));
 }
 
-/// Cells of every verdict, and the tables beside them.
+/// Returns an index page with a cell for every kind of verdict, and with coverage and planted-bug tables.
 pub(crate) fn index(pages: &[String]) -> String {
     let finding = |guarantee, what: &str| Finding { guarantee, seed: 1, what: what.to_owned() };
     let broken = vec![finding(Guarantee::Availability, "nobody <served>")];
@@ -182,7 +182,7 @@ pub(crate) fn index(pages: &[String]) -> String {
 }
 
 #[test]
-fn the_index_says_every_verdict_in_words_and_links_what_has_a_page() {
+fn index_spells_out_every_verdict_and_links_existing_pages() {
     let name = page::file_name(
         "bully-textbook",
         "minority-partition",
@@ -201,7 +201,7 @@ fn the_index_says_every_verdict_in_words_and_links_what_has_a_page() {
     assert!(!index.contains("http://") && !index.contains("https://"));
 }
 
-/// Where no scenario can be taken, no claim has held.
+/// If no scenario could be run, the index must not report that the claims held.
 #[test]
 fn an_index_without_runs_claims_nothing() {
     let verdict = Verdict::CannotTake { why: "it has no disk".to_owned() };

@@ -1,5 +1,5 @@
-//! Tests of the rivals' adapters: that a rival serves, and that what the suite says of it is its own
-//! doing and not the adapter's.
+//! Tests of the adapters for the reference implementations. They check that each implementation serves requests, so
+//! that a finding of the suite can be attributed to the implementation and not to its adapter.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use harness::run::{Options, Report, run};
 use harness::scenario::Scenario;
 use harness::system::SystemUnderTest;
 
-/// The rivals that are nodes, and so run in the simulated world.
+/// The reference implementations that implement `Node` and can therefore run in the simulator.
 const NODES: [&str; 2] = ["raft-rs", "omnipaxos"];
 
-/// The others, and the world of each.
+/// The reference implementations that only run in real time, each with its runtime.
 const REAL_TIME: [(&str, World); 2] = [("openraft", World::Threads), ("etcd", World::Net)];
 
 #[track_caller]
@@ -24,24 +24,25 @@ fn rival(name: &str) -> Implementation {
     rivals::named(name).unwrap_or_else(|| panic!("{name} is not there"))
 }
 
-/// The rival `name`; none, and a line, if it is not installed and need not be.
+/// Returns the reference implementation `name`. If it is not installed, prints a notice and returns `None`, or panics
+/// if `CI_REQUIRE_ENGINES` is set.
 #[track_caller]
 fn installed(name: &str) -> Option<Implementation> {
     let absent = rivals::absent().into_iter().find(|(absent, _)| *absent == name);
     let Some((_, why)) = absent else { return Some(rival(name)) };
     assert!(std::env::var_os("CI_REQUIRE_ENGINES").is_none(), "{name}: {why}");
-    // Not by `eprintln!`, which a test that passes keeps to itself.
+    // Avoid `eprintln!`, whose output is captured when the test passes.
     let _ = writeln!(std::io::stderr(), "skipped: {name}: {why}");
     None
 }
 
-/// One run, in which every claim must hold.
+/// Runs `scenario` once and asserts that every claim holds.
 #[track_caller]
 fn check(rival: &Implementation, scenario: &str, world: World, seed: u64) -> Report {
     let scenario = Scenario::named(scenario).expect("it exists");
     let span = Duration::from_millis(if world == World::Sim { 3_000 } else { 1_000 });
     let options = Options { world, seed, nodes: None, span, trace: false };
-    let report = run(rival, &scenario, &options).expect("it can take everything");
+    let report = run(rival, &scenario, &options).expect("all faults are supported");
     let broken: Vec<_> =
         report.violations.iter().filter(|it| rival.claims.contains(&it.guarantee)).collect();
     assert!(broken.is_empty(), "{} × {}, seed {seed}: {broken:?}", rival.name, scenario.name);
@@ -49,7 +50,7 @@ fn check(rival: &Implementation, scenario: &str, world: World, seed: u64) -> Rep
     report
 }
 
-/// Asks one node after the other until one of them does it.
+/// Tries `op` on each node in turn until it succeeds.
 #[track_caller]
 fn until_done(subject: &mut dyn SystemUnderTest, op: &Op) -> Outcome {
     let give_up = subject.now() + Duration::from_secs(30);
@@ -74,7 +75,7 @@ fn until_done(subject: &mut dyn SystemUnderTest, op: &Op) -> Outcome {
 }
 
 #[test]
-fn names_are_those_that_are_listed() {
+fn names_match_the_declared_list() {
     let present = rivals::all().into_iter().map(|rival| rival.name);
     let absent = rivals::absent().into_iter().map(|(name, _)| name);
     let mut names = Vec::from_iter(present.chain(absent));
@@ -86,7 +87,7 @@ fn names_are_those_that_are_listed() {
 }
 
 #[test]
-fn a_seed_replays_a_rival() {
+fn reference_implementations_are_deterministic() {
     for name in NODES {
         let rival = rival(name);
         let digest = |seed| check(&rival, "swarm", World::Sim, seed).digest;
@@ -98,7 +99,7 @@ fn a_seed_replays_a_rival() {
 }
 
 #[test]
-fn rivals_survive_their_leader_and_the_power() {
+fn reference_implementations_survive_crashes_and_network_faults() {
     for name in NODES {
         let rival = rival(name);
         for scenario in ["leader-crash", "power-loss", "one-way-partition", "reordering-network"] {
@@ -111,7 +112,7 @@ fn rivals_survive_their_leader_and_the_power() {
 }
 
 #[test]
-fn openraft_survives_its_leader_a_pause_and_the_power() {
+fn openraft_survives_leader_crash_pause_and_power_loss() {
     let openraft = rival("openraft");
     for scenario in ["leader-crash", "pause-resume", "power-loss", "duplicating-network"] {
         check(&openraft, scenario, World::Threads, 1);
@@ -119,16 +120,16 @@ fn openraft_survives_its_leader_a_pause_and_the_power() {
 }
 
 #[test]
-fn etcd_survives_its_leader_a_pause_and_a_majority() {
+fn etcd_survives_leader_crash_pause_and_quorum_loss() {
     let Some(etcd) = installed("etcd") else { return };
     for scenario in ["leader-crash", "pause-resume", "quorum-lost"] {
         check(&etcd, scenario, World::Net, 1);
     }
 }
 
-/// What only hosts of its own can do to a process.
+/// These faults require a separate network namespace and disk for each process.
 #[test]
-fn etcd_survives_its_links_and_its_disk() {
+fn etcd_survives_network_and_disk_faults() {
     let Some(etcd) = installed("etcd") else { return };
     if let Err(why) = processes::available() {
         assert!(std::env::var_os("CI_REQUIRE_ENGINES").is_none(), "{why}");
@@ -140,9 +141,9 @@ fn etcd_survives_its_links_and_its_disk() {
     }
 }
 
-/// All die at once and come back; for etcd that is less than the loss of power.
+/// All nodes are killed at once and restarted. For etcd this is weaker than a real power loss.
 #[test]
-fn what_real_time_rivals_acknowledge_survives_them_all() {
+fn acknowledged_writes_survive_a_crash_of_all_nodes() {
     for (name, world) in REAL_TIME {
         let Some(rival) = installed(name) else { continue };
         let mut subject = (rival.start)(&Setting::new(world, 3, 1)).expect("it starts");
@@ -159,10 +160,10 @@ fn what_real_time_rivals_acknowledge_survives_them_all() {
     }
 }
 
-/// The disk is slow and clients are near: whoever acknowledges what is not durable on a majority
-/// has told it before the power goes.
+/// With a slow disk and no client latency, an acknowledgement sent before the write is durable on a majority would
+/// reach the client before the power loss.
 #[test]
-fn what_is_acknowledged_is_durable_by_then() {
+fn writes_are_durable_before_they_are_acknowledged() {
     let millis = Duration::from_millis;
     for name in NODES {
         let rival = rival(name);
@@ -174,9 +175,9 @@ fn what_is_acknowledged_is_durable_by_then() {
             for value in 1..=10 {
                 let written = until_done(&mut *subject, &Op::Write { key: 1, value, ticket: None });
                 assert_eq!(written, Outcome::Written);
-                subject.inject(&Fault::PowerLoss).expect("it takes every fault");
+                subject.inject(&Fault::PowerLoss).expect("all faults are supported");
                 for node in subject.members().to_vec() {
-                    subject.inject(&Fault::Restart { node }).expect("it takes every fault");
+                    subject.inject(&Fault::Restart { node }).expect("all faults are supported");
                 }
                 let read = until_done(&mut *subject, &Op::read(1));
                 assert_eq!(read, Outcome::Value(Some(value)), "{name}, seed {seed}");
@@ -185,23 +186,23 @@ fn what_is_acknowledged_is_durable_by_then() {
     }
 }
 
-/// Why the adapter leaves `batch_append` off. If this fails, the library is mended.
+/// Documents why the adapter disables `batch_append`. If this test fails, the library has fixed the bug.
 #[test]
-fn batch_append_of_raft_rs_acknowledges_entries_that_are_not_there() {
+fn raft_rs_batch_append_acknowledges_missing_entries() {
     let rival = rivals::raft_rs::with(rivals::raft_rs::Config::default().with_batch_append());
     let scenario = Scenario::named("reordering-network").expect("it exists");
     let span = Duration::from_secs(6);
     let dies = |seed| {
         let options = Options { world: World::Sim, seed, nodes: None, span, trace: false };
-        let report = run(&rival, &scenario, &options).expect("it can take everything");
+        let report = run(&rival, &scenario, &options).expect("all faults are supported");
         report.violations.iter().any(|it| it.what.contains("is out of range [last_index"))
     };
     assert!((1..=50).any(dies), "no node panicked");
 }
 
-/// A node that stands still does nothing: no answer comes from it until it goes on.
+/// A paused node does not reply until it is resumed.
 #[test]
-fn a_paused_rival_stands_still() {
+fn paused_node_does_not_reply() {
     for (name, world) in REAL_TIME {
         let Some(rival) = installed(name) else { continue };
         let mut subject = (rival.start)(&Setting::new(world, 3, 1)).expect("it starts");
@@ -214,14 +215,14 @@ fn a_paused_rival_stands_still() {
         while let Some(completion) = subject.poll(until) {
             assert_ne!(completion.request, request, "{name}: {completion:?}");
         }
-        subject.inject(&Fault::Resume { node }).expect("it can go on");
+        subject.inject(&Fault::Resume { node }).expect("it can be resumed");
         assert_eq!(until_done(&mut *subject, &Op::read(1)), Outcome::Value(Some(1)));
     }
 }
 
-/// Who is down refuses at once, and says that nothing was done.
+/// A request to a crashed node fails immediately, with an error that guarantees that it was not executed.
 #[test]
-fn a_dead_rival_is_unreachable() {
+fn crashed_node_is_unreachable() {
     for (name, world) in REAL_TIME {
         let Some(rival) = installed(name) else { continue };
         let mut subject = (rival.start)(&Setting::new(world, 3, 1)).expect("it starts");
@@ -236,7 +237,7 @@ fn a_dead_rival_is_unreachable() {
     }
 }
 
-/// A follower says where to go, and does nothing.
+/// A follower rejects a write and redirects the client to the leader.
 #[test]
 fn followers_point_to_the_leader() {
     for (name, world) in
@@ -245,7 +246,7 @@ fn followers_point_to_the_leader() {
         let rival = rival(name);
         let mut subject = (rival.start)(&Setting::new(world, 3, 1)).expect("it starts");
         until_done(&mut *subject, &Op::Write { key: 1, value: 1, ticket: None });
-        // Time for the followers to hear of the first heartbeat.
+        // Give the followers time to receive the first heartbeat.
         let settled = subject.now() + Duration::from_millis(500);
         while subject.poll(settled).is_some() {}
         let members = subject.members().to_vec();

@@ -1,4 +1,4 @@
-//! Which configurations make no sense.
+//! Validation of a configuration.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use crate::layout::datacentre;
 use crate::level::Needed;
 
 impl Config {
-    /// Whether this makes sense for a cluster of `members`.
+    /// Checks that this configuration is valid for a cluster of `members`.
     ///
     /// # Errors
-    /// Names the first field that does not, what it held and what was expected.
+    /// Returns the first invalid field, with its value and the expected range.
     pub fn check(&self, members: &Members) -> Result<(), InvalidConfig> {
         if !self.datacentres.is_empty() {
             datacentre::check(&self.datacentres, members)?;
@@ -26,7 +26,7 @@ impl Config {
         range("hint_replay_batch", self.hint_replay_batch, 1, usize::MAX, "anything")?;
         range("operations_max", self.operations_max, 1, usize::MAX, "anything")?;
         let (bytes, bytes_max) = (self.entry_bytes_max, Self::ENTRY_BYTES_MAX);
-        range("entry_bytes_max", bytes, 0, bytes_max, "what a record of a journal holds")?;
+        range("entry_bytes_max", bytes, 0, bytes_max, "the capacity of a log record")?;
         range("stale_bytes_max", self.stale_bytes_max, 1 << 10, usize::MAX, "anything")?;
         positive("timeout", self.timeout)?;
         positive("resend_interval", self.resend_interval)?;
@@ -41,7 +41,8 @@ impl Config {
 
     /// Returns the settings that must be equal on all nodes for their quorums to intersect.
     ///
-    /// The member list and the zones are not among them. They change one node at a time, and keys follow the layout.
+    /// The member list and the zones are excluded. They change one node at a time, and key placement depends on the
+    /// layout instead.
     pub(crate) fn settings(&self) -> Settings {
         let replication = match &self.datacentres[..] {
             [] => self.replication.to_string(),
@@ -85,7 +86,7 @@ fn range(
     Err(InvalidConfig::new(field, value, expected))
 }
 
-/// Below a microsecond a node would do nothing but look at its clock.
+/// Checks that `span` is at least a microsecond. With a shorter interval, a node would spend all its time on timers.
 fn positive(field: &'static str, span: Duration) -> Result<(), InvalidConfig> {
     if span >= Duration::from_micros(1) {
         return Ok(());

@@ -1,33 +1,12 @@
-//! What a store may claim for its configuration.
+//! The consistency guarantees that follow from a configuration.
 
-use serde::{Deserialize, Serialize};
-
-use super::{Config, Repair, Versioning};
+use crate::config::{Config, Guarantee, Repair, Versioning};
 use crate::keyspace::Keyspace;
 use crate::level::Level;
 use crate::mutants::Bug;
 
-/// What a reply promises, weakest first. Each reply carries one.
-///
-/// It holds among all requests to the same key that carry the same or a stronger one; a write with
-/// a weaker one is, to the stronger, a write that takes effect at some time or never.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Guarantee {
-    /// Once faults have stopped, all replicas of the key come to hold the same version, with repair
-    /// on: by hints, reads, or anti-entropy. Until then a read may return anything that was
-    /// written, and an acknowledged write may lose to an earlier one.
-    Convergent,
-    /// And: a read returns the last write that was complete when it began, or a write that ran beside it or has an
-    /// unknown end. Two reads may see such a write and then not.
-    Regular,
-    /// And: the key is one atomic register; every request takes effect at one moment between its
-    /// start and its reply.
-    Linearizable,
-}
-
 impl Config {
-    /// What requests at the store's own quorums are promised.
+    /// Returns the guarantee of requests at the store's default levels.
     ///
     /// | R + W | versioning | repair | guarantee |
     /// |---|---|---|---|
@@ -36,8 +15,8 @@ impl Config {
     /// | > N | tagged | background, off | [`Regular`](Guarantee::Regular) |
     /// | > N | tagged | write-back | [`Linearizable`](Guarantee::Linearizable) |
     ///
-    /// With levels, R + W > N stands for this: any replicas that are enough to read, at whichever node, and any that are
-    /// enough to write have one in common.
+    /// With named levels, R + W > N means that every read quorum intersects every write quorum, regardless of which
+    /// nodes coordinate the requests.
     pub fn guarantee(&self) -> Guarantee {
         if !self.spread().meet_everywhere(self.read_level, self.write_level) {
             return Guarantee::Convergent;
@@ -49,12 +28,12 @@ impl Config {
         }
     }
 
-    /// The most that requests in `keyspace` are promised, whatever their level.
+    /// Returns the strongest guarantee that a request in `keyspace` can get at any level.
     pub fn best_guarantee(&self, keyspace: Keyspace) -> Guarantee {
         let do_writes_overlap =
             || self.spread().meet_everywhere(self.write_level, self.write_level);
         match keyspace {
-            // A write that is stamped twice shows twice.
+            // A restamped write can appear to take effect twice, so the key is not linearizable.
             Keyspace::Latest if do_writes_overlap() => Guarantee::Regular,
             Keyspace::Latest => Guarantee::Convergent,
             Keyspace::Siblings if self.planted.has(Bug::SiblingReadsClaimLinearizable) => {
@@ -66,27 +45,29 @@ impl Config {
         }
     }
 
-    /// What a read of `quorum` replies is promised: what the store is, unless it asks fewer
-    /// replicas than the store's R.
+    /// Returns the guarantee of a read from `quorum` replicas. This is the store's guarantee if `quorum` is at least
+    /// the store's R, and `Convergent` otherwise.
     ///
-    /// Fewer would do where R + W is more than N + 1, but only against writes of W. Two requests
-    /// that each ask for less need not meet.
+    /// If R + W > N + 1, a smaller read quorum would still intersect writes at W. It would not necessarily intersect a
+    /// write that also uses a smaller quorum.
     pub fn read_guarantee(&self, quorum: usize) -> Guarantee {
         self.read_guarantee_at(Level::Replicas(quorum))
     }
 
-    /// What a write to `quorum` replicas is promised: what the store is, unless it asks fewer
-    /// replicas than the store's W.
+    /// Returns the guarantee of a write to `quorum` replicas. This is the store's guarantee if `quorum` is at least the
+    /// store's W, and `Convergent` otherwise.
     pub fn write_guarantee(&self, quorum: usize) -> Guarantee {
         self.write_guarantee_at(Level::Replicas(quorum))
     }
 
-    /// What a read at `level` is promised: what the store is, if it has all answers that the store's own level needs.
+    /// Returns the guarantee of a read at `level`. This is the store's guarantee if every quorum at `level` also
+    /// satisfies the default read level, and `Convergent` otherwise.
     pub fn read_guarantee_at(&self, level: Level) -> Guarantee {
         self.guarantee_at(level, self.read_level)
     }
 
-    /// What a write at `level` is promised: what the store is, if it has all answers that the store's own level needs.
+    /// Returns the guarantee of a write at `level`. This is the store's guarantee if every quorum at `level` also
+    /// satisfies the default write level, and `Convergent` otherwise.
     pub fn write_guarantee_at(&self, level: Level) -> Guarantee {
         self.guarantee_at(level, self.write_level)
     }

@@ -1,111 +1,48 @@
-//! One request under way: what it has heard, and what it waits for.
+//! The state of a pending request: the replies received so far and the replies still required.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
+use cluster::explore::{Fingerprint, Frame};
 use cluster::{Now, RequestId, Timestamp};
 
 use crate::config::Guarantee;
-use crate::coordinator::speculation::Speculation;
-use crate::keyspace::siblings::{self, Addition};
+use crate::keyspace::siblings;
+use crate::keyspace::siblings::Addition;
 use crate::layout::ring::Place;
-use crate::level::Needed;
+use crate::level::{Needed, Tally};
 use crate::version::{Entry, Key, OpId, Value, Version};
 
-/// Which replicas of a key have answered, each counted once.
-///
-/// Replicas are named by their place in the key's list, of which there are at most 65: the
-/// [`REPLICATION_MAX`](crate::Config::REPLICATION_MAX), and one that a mutant adds.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash)]
-pub(crate) struct Tally {
-    seen: u128,
-    counted: u128,
-    count: usize,
-}
-
-impl Tally {
-    /// Counts replica number `slot`, unless it has been counted.
-    pub(crate) fn add(&mut self, slot: usize) {
-        if !self.has(slot) {
-            self.add_again(slot);
-        }
-    }
-
-    /// Counts it even if it has been counted: what a mutant does.
-    pub(crate) fn add_again(&mut self, slot: usize) {
-        self.seen |= 1 << slot;
-        self.counted |= 1 << slot;
-        self.count += 1;
-    }
-
-    /// Replica number `slot` has answered, but does not count.
-    pub(crate) fn hear(&mut self, slot: usize) {
-        self.seen |= 1 << slot;
-    }
-
-    pub(crate) fn has(self, slot: usize) -> bool {
-        self.seen & (1 << slot) != 0
-    }
-
-    fn is_counted(self, slot: usize) -> bool {
-        self.counted & (1 << slot) != 0
-    }
-
-    pub(crate) fn count(self) -> usize {
-        self.count
-    }
-
-    /// Those of so many replicas that do not count.
-    pub(crate) fn others(self, replicas: usize) -> Self {
-        let mut others = Self::default();
-        (0..replicas).filter(|&slot| !self.is_counted(slot)).for_each(|slot| others.add(slot));
-        others
-    }
-
-    /// The replicas with these numbers, numbered anew in this order.
-    pub(crate) fn of(self, slots: impl Iterator<Item = usize>) -> Self {
-        let mut tally = Self::default();
-        let counted = slots.enumerate().filter(|&(_, slot)| self.is_counted(slot));
-        counted.for_each(|(place, _)| tally.add(place));
-        tally
-    }
-
-    /// How many of the replicas with these numbers count.
-    pub(crate) fn count_in(self, slots: Range<usize>) -> usize {
-        slots.filter(|&slot| self.is_counted(slot)).count()
-    }
-}
-
-/// What the replies to a read have shown so far.
+/// The replies that a read has received so far.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Replies {
-    /// By place in the key's list.
+    /// The version that each replica returned, indexed by slot.
     versions: Vec<Option<Version>>,
     pub(crate) replied: Tally,
-    /// The greatest of all.
+    /// The newest entry among the replies. For a key with siblings, this is the merge of all replies.
     pub(crate) best: Entry,
 }
 
 impl Replies {
-    /// None of so many replicas, but for those that have `replied`.
+    /// Creates an empty set of replies for `replicas` slots. No reply is expected from the slots in `replied`.
     pub(crate) fn new(replicas: usize, replied: Tally) -> Self {
         Self { versions: vec![None; replicas], replied, best: Entry::NEVER }
     }
 
-    /// Those of so many replicas that have `replied` hold `entry`.
+    /// Creates a set of replies in which every replica counted in `replied` returned `entry`.
     fn alike(replicas: usize, replied: Tally, entry: Entry) -> Self {
         let held = |slot| replied.is_counted(slot).then_some(entry.version);
         Self { versions: (0..replicas).map(held).collect(), replied, best: entry }
     }
 
-    /// What any of so many replicas still answers comes too late.
+    /// Discards the recorded versions and stops waiting for further replies.
     fn is_over(&mut self, replicas: usize) {
         (self.versions, self.replied) = (vec![None; replicas], Tally::default());
         (0..replicas).for_each(|slot| self.replied.hear(slot));
     }
 
-    /// Notes what replica number `slot` holds.
+    /// Records that replica number `slot` holds `entry`.
     pub(crate) fn add(&mut self, slot: usize, key: &Key, entry: Entry) {
         let version = &mut self.versions[slot];
         *version = (*version).max(Some(entry.version));
@@ -117,8 +54,8 @@ impl Replies {
         };
     }
 
-    /// The replicas that hold `version` or a greater one.
-    pub(crate) fn carriers(&self, version: Version) -> Tally {
+    /// Returns the replicas that hold `version` or a newer version.
+    pub(super) fn carriers(&self, version: Version) -> Tally {
         let mut carriers = Tally::default();
         for (slot, held) in self.versions.iter().enumerate() {
             if held.is_some_and(|held| held >= version) {
@@ -128,91 +65,91 @@ impl Replies {
         carriers
     }
 
-    /// The replicas that answered, and lack the best.
-    pub(crate) fn stale(&self) -> impl Iterator<Item = usize> + '_ {
+    /// Returns the slots of the replicas that replied with a version older than `best`.
+    pub(super) fn stale(&self) -> impl Iterator<Item = usize> + '_ {
         let lacks = |held: &Option<Version>| held.is_some_and(|held| held < self.best.version);
         self.versions.iter().enumerate().filter(move |(_, held)| lacks(held)).map(|(slot, _)| slot)
     }
 }
 
-/// How far an operation has come.
+/// The current phase of an operation.
 #[derive(Clone, Debug, Hash)]
 pub(crate) enum Phase {
-    /// A write asks for the largest version.
+    /// A write is querying the replicas for the highest version.
     Query {
-        /// Which answers it needs.
+        /// The quorum that must reply to the query.
         needed: Needed,
         replied: Tally,
-        /// The largest counter so far.
+        /// The highest counter received so far.
         counter: u64,
-        /// What to write then.
+        /// The value to write after the query.
         value: Option<Value>,
-        /// Which acknowledgements it will need.
+        /// The quorum that must acknowledge the write.
         write_quorum: Needed,
     },
-    /// A write to a key of siblings asks what there is.
+    /// A write to a key with siblings is reading the key's current state.
     Gather {
-        /// Which answers it needs.
+        /// The quorum that must reply to the read.
         needed: Needed,
         replies: Replies,
         addition: Addition,
-        /// Which acknowledgements it will need.
+        /// The quorum that must acknowledge the write.
         write_quorum: Needed,
     },
-    /// A write to a key in `latest` asks the replicas for their time.
+    /// A write to a last-write-wins key is reading the replicas' clocks.
     Clocks {
-        /// Whose clocks must agree with the coordinator's, and which acknowledgements it will need.
+        /// The quorum whose clocks must agree with the coordinator's clock. This is also the write quorum.
         needed: Needed,
         agreed: Tally,
-        /// What to write then.
+        /// The value to write once the clocks agree.
         value: Option<Value>,
     },
-    /// A write stores.
+    /// A write is waiting for the replicas to store and acknowledge the entry.
     Store { needed: Needed, entry: Entry, acked: Tally, stamp: Stamp },
-    /// A read asks, or has been answered and listens to stragglers.
+    /// A read is waiting for a quorum, or has replied to the client and is waiting for stragglers.
     Read {
-        /// Which answers it needs.
+        /// The quorum that must reply to the read.
         needed: Needed,
-        /// Which replicas must carry what it returns; none if that does not matter.
+        /// The quorum that must hold the version before the read returns it, or `None` if the read does not write back.
         carriers_needed: Option<Needed>,
         replies: Replies,
     },
-    /// Several reads ask, or have been answered and listen to stragglers. All replicas that have answered hold the same;
-    /// a read of which they do not goes on alone.
+    /// A batch of reads is waiting for a quorum or for stragglers. All replies so far agree on every read in the batch.
+    /// A read whose replies differ leaves the batch and continues as a separate operation.
     ReadMany {
-        /// Which answers they need; the replicas that give them are enough to carry what is returned.
+        /// The quorum that must reply. Any such quorum also satisfies `carriers_needed`.
         needed: Needed,
-        /// As of a single [`Read`](Self::Read).
+        /// The same as in a single [`Read`](Self::Read).
         carriers_needed: Option<Needed>,
         replied: Tally,
-        /// The numbers after that of the operation are theirs.
+        /// The reads in the batch. They use the operation numbers that follow the number of the batch.
         reads: Vec<Shared>,
-        /// The places of those that go on alone.
+        /// The indices of the reads that have left the batch.
         alone: BTreeSet<usize>,
     },
-    /// A read writes back what it will return, or has returned it and listens to stragglers.
+    /// A read is writing back the entry that it will return, or has returned the entry and is waiting for stragglers.
     WriteBack { needed: Needed, entry: Entry, acked: Tally, replies: Replies },
 }
 
-/// Whether a write keeps the version with which it is being stored.
+/// Whether the version of a write can still change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub(crate) enum Stamp {
     Final,
-    /// Only if no replica holds a later one: see [`latest`](crate::keyspace::latest).
+    /// The write is restamped if a replica holds a later timestamp. See [`latest`](crate::keyspace::latest).
     Tentative {
-        /// The greatest counter that replicas have named.
+        /// The highest superseding counter that a replica has reported.
         superseded_by: Option<u64>,
     },
 }
 
 impl Phase {
-    /// A write that no replica has acknowledged yet.
+    /// Returns the phase of a write that no replica has acknowledged yet.
     pub(crate) fn store(needed: Needed, entry: Entry, stamp: Stamp) -> Self {
         Self::Store { needed, entry, acked: Tally::default(), stamp }
     }
 
-    /// Forgets which of so many replicas have answered, but for those that count as heard where that is needed.
-    pub(crate) fn begin_anew(&mut self, replicas: usize, unheard: impl Fn(Needed) -> Tally) {
+    /// Discards the replies received so far. `unheard` returns the initial tally for a quorum.
+    pub(crate) fn restart(&mut self, replicas: usize, unheard: impl Fn(Needed) -> Tally) {
         match self {
             Self::Query { needed, replied, .. }
             | Self::ReadMany { needed, replied, .. }
@@ -231,44 +168,44 @@ impl Phase {
     }
 }
 
-/// A request that shares its messages with others.
+/// A request in a batch, which shares its messages with the other requests in the batch.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Shared {
-    /// The client to answer.
+    /// The client request to respond to.
     pub(crate) request: RequestId,
     pub(crate) key: Key,
-    /// What to write; its version is zero until the largest one is known. Or what was read.
+    /// The entry to write, or the entry that was read. A write has version zero until the version query completes.
     pub(crate) entry: Entry,
 }
 
-/// A request under way, or one that is answered and waits for its stragglers.
+/// A request in progress, or a request that has been answered and is waiting for stragglers.
 #[derive(Clone, Debug)]
 pub(crate) struct Operation {
-    /// The client to answer; none once that is done.
+    /// The client request to respond to, or `None` once the response has been sent.
     pub(crate) request: Option<RequestId>,
     pub(crate) key: Key,
-    /// What is written with it, to the same replicas; only where it writes.
+    /// The other writes in the batch, which go to the same replicas. Empty for reads.
     pub(crate) also: Vec<Shared>,
     pub(crate) place: Place,
     pub(crate) guarantee: Guarantee,
     pub(crate) phase: Phase,
-    /// Its number when it began; [another](crate::Replica::begin_anew) may have taken its place.
+    /// The original operation number. A [restarted](super::Coordinator::restart) operation runs under a new number.
     pub(crate) began: u64,
-    /// When it ends, whatever it has come to.
+    /// The time at which the operation ends, regardless of its progress.
     pub(crate) deadline: Timestamp,
-    /// For how long those who were asked last may take to answer, before they are asked again.
+    /// The current resend timeout.
     pub(crate) patience: Duration,
-    /// When to look after it next.
+    /// The time at which the operation's timer should fire next.
     pub(crate) wake: Timestamp,
-    /// For when its alarm is set, if it is.
+    /// The time for which the timer is registered in `Operations::alarms`, if it is registered.
     pub(crate) alarm: Option<Timestamp>,
-    /// Of a speculative read.
+    /// The additional state of a speculative read.
     pub(crate) speculation: Option<Speculation>,
 }
 
 impl Operation {
-    /// What it writes with `entry`, which is that of its key.
-    pub(crate) fn written<'a>(
+    /// Returns all writes of the operation: `entry` for its own key, followed by the rest of the batch.
+    pub(super) fn written<'a>(
         &'a self,
         entry: &'a Entry,
     ) -> impl Iterator<Item = (&'a Key, &'a Entry)> {
@@ -276,13 +213,13 @@ impl Operation {
         std::iter::once((&self.key, entry)).chain(also)
     }
 
-    /// The same, for a message.
+    /// Like `written`, but returns owned entries for a message.
     pub(crate) fn entries(&self, entry: &Entry) -> Vec<(Key, Entry)> {
         self.written(entry).map(|(key, entry)| (key.clone(), entry.clone())).collect()
     }
 
-    /// Goes on to store `value` as `version`. The writes that share its messages get the same counter, and the next
-    /// operation numbers.
+    /// Enters the `Store` phase to write `value` as `version`. The other writes in the batch get the same counter and
+    /// the following operation numbers.
     pub(crate) fn store(
         &mut self,
         version: Version,
@@ -297,16 +234,16 @@ impl Operation {
         self.phase = Phase::store(needed, Entry { version, value }, stamp);
     }
 
-    /// How many requests share its messages; the numbers after its own are theirs.
-    pub(crate) fn sharing(&self) -> usize {
+    /// Returns the number of batched requests. They use the operation numbers that follow this operation's number.
+    pub(super) fn sharing(&self) -> usize {
         match &self.phase {
             Phase::ReadMany { reads, .. } => reads.len(),
             _ => self.also.len(),
         }
     }
 
-    /// Whether replica number `slot` has said all that the operation wants from it.
-    pub(crate) fn has_heard(&self, slot: usize) -> bool {
+    /// Returns `true` if the operation expects no further reply from replica number `slot`.
+    pub(super) fn has_heard(&self, slot: usize) -> bool {
         match &self.phase {
             Phase::Query { .. } | Phase::Clocks { .. } | Phase::Gather { .. } => false,
             Phase::Store { acked, .. } => acked.has(slot),
@@ -318,8 +255,8 @@ impl Operation {
         }
     }
 
-    /// The reads that share its messages.
-    pub(crate) fn reads(&self) -> impl Iterator<Item = &Shared> {
+    /// Returns the reads that are still part of the batch.
+    pub(super) fn reads(&self) -> impl Iterator<Item = &Shared> {
         let shared = match &self.phase {
             Phase::ReadMany { reads, alone, .. } => Some((reads, alone)),
             _ => None,
@@ -330,8 +267,9 @@ impl Operation {
         })
     }
 
-    /// Has read number `place` of several go on alone, unless it does. `replicas` is how many there are.
-    pub(crate) fn leave(&mut self, place: usize, replicas: usize) -> Option<Self> {
+    /// Splits the read at index `place` off the batch and returns it as a separate operation. Returns `None` if the
+    /// read has already left. `replicas` is the number of replicas of the key.
+    pub(super) fn leave(&mut self, place: usize, replicas: usize) -> Option<Self> {
         let Phase::ReadMany { needed, carriers_needed, replied, reads, alone } = &mut self.phase
         else {
             return None;
@@ -346,8 +284,9 @@ impl Operation {
         Some(Self { request, key, also: Vec::new(), phase, alarm: None, ..*self })
     }
 
-    /// Leaves it its own key, and returns an operation for each write that shared its messages.
-    pub(crate) fn part(&mut self) -> Vec<Self> {
+    /// Splits a write batch. This operation keeps its own key, and each other write is returned as a separate
+    /// operation.
+    pub(super) fn part(&mut self) -> Vec<Self> {
         let part = |Shared { request, key, entry }| {
             let phase = match self.phase {
                 Phase::Query { needed, write_quorum, .. } => {
@@ -358,7 +297,7 @@ impl Operation {
                     Phase::Clocks { needed, agreed: Tally::default(), value: entry.value }
                 }
                 Phase::Store { needed, stamp, .. } => Phase::store(needed, entry, stamp),
-                // No write shares the messages of these.
+                // These phases never have batched writes.
                 Phase::Read { .. }
                 | Phase::ReadMany { .. }
                 | Phase::WriteBack { .. }
@@ -370,39 +309,41 @@ impl Operation {
         std::mem::take(&mut self.also).into_iter().filter_map(part).collect()
     }
 
-    /// Replicas have just been asked, and have so long to answer.
+    /// Sets the timer to fire after `patience`, or at the deadline if that is earlier. Called after sending to the
+    /// replicas.
     pub(crate) fn wait(&mut self, now: Now, patience: Duration) {
         self.patience = patience;
         self.wake = self.deadline.min(now.monotonic + patience);
     }
 }
 
-/// All operations that a node coordinates, by count, with their alarms.
+/// All operations that a node coordinates, indexed by operation number, with their timers.
 ///
-/// Most answers change neither when an operation is looked after next, nor where it is in memory.
+/// Operations are boxed and timers are updated only when they change, so most replies neither move an operation in
+/// memory nor touch `alarms`.
 ///
-/// Invariant: `alarms` has one element for each operation, at its `alarm`, which is its `wake` while it is not taken
-/// out.
+/// Invariant: `alarms` has one element per operation, at the operation's `alarm`. `alarm` equals `wake` unless the
+/// operation has been taken out.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Operations {
     under_way: BTreeMap<u64, Box<Operation>>,
-    /// How many requests share the messages of others.
+    /// The total number of batched requests in the operations.
     sharing: usize,
     alarms: BTreeSet<(Timestamp, u64)>,
 }
 
 impl Operations {
-    /// How many there are, counting each request.
+    /// Returns the number of operations, including each batched request.
     pub(crate) fn len(&self) -> usize {
         self.under_way.len() + self.sharing
     }
 
-    /// All of them, by count.
+    /// Returns all operations, ordered by operation number.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &Operation)> {
         self.under_way.iter().map(|(&count, operation)| (count, &**operation))
     }
 
-    /// Takes an operation out, to work on it. The caller puts it back, or ends it.
+    /// Removes an operation for processing. The caller must pass it to `put` or `end` afterwards.
     pub(crate) fn take(&mut self, count: u64) -> Option<Box<Operation>> {
         let taken = self.under_way.remove(&count)?;
         self.sharing -= taken.sharing();
@@ -419,20 +360,45 @@ impl Operations {
         self.under_way.insert(count, operation);
     }
 
-    /// An operation that was taken out is over, or goes on by another count.
+    /// Cancels the timer of a removed operation that has ended or that continues under a new number.
     pub(crate) fn end(&mut self, count: u64, operation: &mut Operation) {
         if let Some(at) = operation.alarm.take() {
             self.alarms.remove(&(at, count));
         }
     }
 
-    /// When the next one is to be looked after.
+    /// Returns the time at which the next timer fires.
     pub(crate) fn next_wake(&self) -> Option<Timestamp> {
         self.alarms.first().map(|&(at, _)| at)
     }
 
-    /// The next one that is due at `now`.
-    pub(crate) fn next_due(&self, now: Timestamp) -> Option<u64> {
+    /// Returns the number of the next operation whose timer is due at `now`.
+    pub(super) fn next_due(&self, now: Timestamp) -> Option<u64> {
         self.alarms.first().filter(|&&(at, _)| at <= now).map(|&(_, count)| count)
+    }
+}
+
+/// The state of a speculative read: the spare replicas that it skipped, and the time at which it queried the others.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Speculation {
+    pub(crate) spare: Tally,
+    pub(crate) asked: Timestamp,
+    /// The time at which the spare replicas were queried, if they were.
+    pub(crate) spare_asked: Option<Timestamp>,
+}
+
+impl Operation {
+    /// Returns `true` if this is a speculative read that has not queried the spare replica `slot` so far.
+    #[inline]
+    pub(super) fn spares(&self, slot: usize) -> bool {
+        self.speculation.is_some_and(|it| it.spare_asked.is_none() && it.spare.has(slot))
+    }
+
+    pub(super) fn fingerprint(&self, frame: &Frame<'_>, into: &mut Fingerprint) {
+        (self.request, &self.key, &self.also, self.guarantee, &self.phase, self.began).hash(into);
+        (frame.until(self.deadline), self.patience).hash(into);
+        // The times at which replicas were queried follow from `deadline` and `wake`.
+        self.speculation.map(|it| (it.spare, it.spare_asked.is_some())).hash(into);
+        into.write_u64(frame.until(self.wake));
     }
 }

@@ -1,48 +1,43 @@
-//! Keys that keep what is written at the same time.
+//! Keys that keep concurrent writes as siblings.
 //!
-//! A register keeps the last write: of two people who put something into one cart, one loses it. Such a key keeps both, as
-//! *siblings*, until a later write takes the place of what its client has read:
+//! A register keeps only the last write: if two people add items to the same cart, one item is lost. A key in this
+//! keyspace keeps both values as *siblings*, until a later write replaces the values that its client has read:
 //!
 //! ```text
 //!  Ann reads  {}            writes  bread          ─▶ {bread}
 //!  Bob reads  {}            writes  milk           ─▶ {bread, milk}    neither had seen the other
 //!  Ann reads  {bread, milk} writes  "bread, milk"  ─▶ {"bread, milk"}  in the place of both
 //! ```
-//! A reader gets the values with a *context* that says which writes it has seen, and hands that in with its own write. So no
-//! acknowledged write is lost, without a clock and without consensus.
 //!
-//! # How
-//! Each write has a *dot*: its writer, which is one life of a coordinator, and a number that grows with each of its writes. A
-//! replica holds the values that nothing has replaced, each with its dot, and of each writer the greatest number that it knows
-//! of. Of two such states it makes one: a value is gone if one of them knows its dot and no longer has it (dotted version
-//! vector sets: Preguiça et al., "Dotted Version Vectors", 2010).
+//! A read returns the values with a *context* that identifies the writes the reader has seen. The reader passes the
+//! context with its next write. No acknowledged write is lost, and neither clocks nor consensus are needed.
 //!
-//! So a state must know all writes of a writer up to that number. It does, since a coordinator adds each write to what a read
-//! quorum holds, and to its own writes that a read quorum could miss: it keeps those in memory. When they are too many, it
-//! forgets them and goes on as another writer.
+//! # Algorithm
+//! Each write has a *dot*: its writer, which is one incarnation of a coordinator, and a counter that increases with
+//! each of that writer's writes. A replica stores the values that have not been replaced, each with its dot, and the
+//! highest known counter of each writer. When two states are merged, a value is removed if one state knows the value's
+//! dot but does not contain the value (dotted version vector sets: Preguiça et al., "Dotted Version Vectors", 2010).
 //!
-//! # A key like any other
-//! Hints, repair, comparisons and emptied disks go by versions. The [version](Version) of a state has the sum of these
-//! numbers as its counter, so what is made of two states is newer than both; and a digest of them, so no two states have the
-//! same.
+//! A state must therefore know all of a writer's writes up to that counter. To ensure this, the coordinator adds each
+//! write to the state of a read quorum, merged with those of its own writes that a read quorum could miss. The
+//! coordinator keeps these writes in memory. If they exceed a limit, it discards them and continues as a new writer.
+//!
+//! # Versions
+//! Hints, read repair, anti-entropy and rebuilds all compare versions. The counter in the [version](Version) of a state
+//! is the sum of the writers' counters, so a merged state is newer than both inputs. The version also contains a digest
+//! of the counters, so different states have different versions.
 
-use std::collections::BTreeMap;
-
-use cluster::{NodeId, Now, RequestId, encoding};
+use cluster::{NodeId, Now, encoding};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::coordinator::operation::{Operation, Phase, Replies, Stamp, Tally};
-use crate::error::Error;
-use crate::expiry::{Expiry, lasts, stored};
-use crate::layout::ring::Place;
-use crate::level::Level;
-use crate::mutants::Mutant;
-use crate::node::{ENTRY_HEAD, Out, Replica};
-use crate::version::{Entry, Incarnation, Key, OpId, Value, Version, size};
+use crate::expiry::lasts;
+use crate::version::{Entry, Incarnation, OpId, Value, Version, stored};
 
-/// Which writes a reader has seen: hand it in with what takes their place. The default has seen none. It is of one
-/// key: with another, it may replace values that its reader never saw.
+/// The causal context of a read: the set of writes that the reader has seen. Pass it with the write that replaces them.
+///
+/// The default context contains no writes. A context belongs to one key. Used with another key, it may replace values
+/// that the reader never saw.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Hash, Serialize, Deserialize)]
 pub struct Context {
     seen: Known,
@@ -50,8 +45,8 @@ pub struct Context {
 }
 
 impl Context {
-    /// Stands for all that the coordinator of the write finds, unread: the write replaces every write that was complete
-    /// before it began.
+    /// Returns a context that covers every value that the coordinator finds, without a prior read. The write then
+    /// replaces every write that completed before it began.
     pub fn all() -> Self {
         Self { is_all: true, ..Self::default() }
     }
@@ -61,7 +56,7 @@ impl Context {
     }
 }
 
-/// A version vector: of each writer the last write that is known, ascending by writer.
+/// A version vector: the last known write of each writer, sorted by writer.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 struct Known(Vec<Dot>);
@@ -87,25 +82,25 @@ impl Known {
     }
 }
 
-/// More writes than any writer makes: a context that names such a dot is damaged.
+/// An upper bound on a writer's counter. A context with a higher counter is corrupt.
 const COUNT_MAX: u64 = 1 << 48;
 
-/// A coordinator in one of its lives: what it had under way in another it has forgotten.
+/// One incarnation of a coordinator. A coordinator does not remember the pending writes of earlier incarnations.
 type Writer = (NodeId, Incarnation);
-/// Which write of it.
+/// The id of a write: the writer and its counter.
 type Dot = (Writer, u64);
 
-/// What a [key of siblings](Key::siblings) holds.
+/// The contents of a [key with siblings](crate::Key::siblings).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Siblings {
-    /// The values that no write has replaced; more than one if they were written at the same time.
+    /// The values that no write has replaced. There are several values if they were written concurrently.
     pub values: Vec<Value>,
-    /// For the write that takes their place.
+    /// The context to pass with a write that replaces these values.
     pub context: Context,
 }
 
 impl TryFrom<&Value> for Siblings {
-    /// What is wrong with it.
+    /// A description of the decoding error.
     type Error = String;
 
     fn try_from(value: &Value) -> Result<Self, String> {
@@ -115,21 +110,21 @@ impl TryFrom<&Value> for Siblings {
     }
 }
 
-/// A write that waits until it is known what there is.
+/// A write that is waiting for the current state of its key.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Addition {
     pub(crate) value: Option<Value>,
     pub(crate) replaces: Context,
 }
 
-/// What a replica holds of such a key, as the value of its entry.
+/// A replica's state for a key with siblings, which is stored as the value of the key's entry.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 struct State {
     known: Known,
     values: Vec<Dotted>,
 }
 
-/// A value, and which write it is of.
+/// A value with the dot of the write that created it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Dotted {
     dot: Dot,
@@ -154,7 +149,7 @@ impl State {
             return Entry::NEVER;
         }
         let mut known = Vec::new();
-        encoding::append(&self.known, &mut known).expect("numbers have an encoding");
+        encoding::append(&self.known, &mut known).expect("dots are always serializable");
         let (one, other) = (xxh3_64(&known), xxh3_64_with_seed(&known, 1));
         let sum = self.known.0.iter().fold(0, |sum: u64, &(_, count)| sum.saturating_add(count));
         let op = OpId { incarnation: Incarnation::new(other as u32), count: one };
@@ -166,7 +161,7 @@ impl State {
         self.values.iter().any(|it| it.dot == dot)
     }
 
-    /// What both of them know.
+    /// Merges two states, dropping the values that either state has replaced.
     fn merge(mut self, other: Self) -> Self {
         self.values.retain(|it| other.has(it.dot) || !other.known.has(it.dot));
         let is_new = |it: &Dotted| !self.has(it.dot) && !self.known.has(it.dot);
@@ -177,13 +172,14 @@ impl State {
         self
     }
 
-    /// Adds a write of this writer, with this count at least.
+    /// Applies a write by `writer`, with a counter of at least `count`.
     fn add(&mut self, addition: Addition, (writer, count): Dot) {
         self.values.retain(|it| !addition.replaces.covers(it.dot));
-        // The client may have read what this state has not heard of yet.
+        // The client may have read writes that this state does not know yet.
         let seen = addition.replaces.seen.0.into_iter().filter(|&(_, count)| count <= COUNT_MAX);
         seen.for_each(|dot| self.known.add(dot));
-        // A damaged context may have named a later write of this writer, or a lost disk that drew the same incarnation.
+        // The state may already know a higher counter for this writer, from a corrupt context or from a lost disk that
+        // had the same random incarnation.
         let known = self.known.place(writer).map_or(0, |place| self.known.0[place].1);
         let dot = (writer, count.max(known.saturating_add(1)));
         self.known.add(dot);
@@ -194,13 +190,13 @@ impl State {
     }
 }
 
-/// What is to be held where there are both.
+/// Merges the states in two entries of the same key.
 pub(crate) fn merge(one: &Entry, other: &Entry) -> Entry {
     let (older, newer) = if one.version < other.version { (one, other) } else { (other, one) };
     if older.version == newer.version || older.version.is_zero() {
         return newer.clone();
     }
-    // As a rule the newer one has followed the older.
+    // Usually the newer state descends from the older state, so no merge is needed.
     let (older_state, newer_state) = (State::of(older), State::of(newer));
     match newer_state.known.has_all(&older_state.known) {
         true => newer.clone(),
@@ -208,7 +204,14 @@ pub(crate) fn merge(one: &Entry, other: &Entry) -> Entry {
     }
 }
 
-/// What a reader is told of `entry`.
+/// Applies the write `dot` to the state that a quorum has `read`, merged with the coordinator's `own` last write.
+pub(crate) fn apply(read: &Entry, own: Option<&Entry>, addition: Addition, dot: Dot) -> Entry {
+    let mut state = own.into_iter().map(State::of).fold(State::of(read), State::merge);
+    state.add(addition, dot);
+    state.into_entry()
+}
+
+/// Returns the entry that readers see, without the expired values.
 pub(crate) fn shown(entry: &Entry, now: Now) -> Entry {
     let mut state = State::of(entry);
     if entry.value.is_some() && state.values.iter().all(|it| it.lasts(now)) {
@@ -218,132 +221,7 @@ pub(crate) fn shown(entry: &Entry, now: Now) -> Entry {
     Entry { version: entry.version, value: Some(Value::encoded(&state)) }
 }
 
-/// Whether a reader would find any value.
+/// Returns `true` if `entry` has at least one unexpired value.
 pub(crate) fn has_any(entry: &Entry, now: Now) -> bool {
     State::of(entry).values.iter().any(|it| it.lasts(now))
-}
-
-/// A coordinator's writes that a read quorum could miss.
-#[derive(Clone, Debug, Default, Hash)]
-pub(crate) struct OwnWrites {
-    by_key: BTreeMap<Key, Own>,
-    /// Invariant: the size of their last states.
-    bytes: usize,
-}
-
-/// Those of one key.
-#[derive(Clone, Debug, Hash)]
-struct Own {
-    /// The state that the last one stores, which knows them all.
-    last: Entry,
-    /// Whether every read quorum finds that.
-    is_found: bool,
-    under_way: usize,
-}
-
-/// How large they may be together, beside those under way.
-const OWN_BYTES_MAX: usize = 32 << 20;
-
-fn own_size(state: &Entry) -> usize {
-    state.value.as_ref().map_or(0, |value| value.as_bytes().len())
-}
-
-// Writing.
-impl Replica {
-    /// Begins a write that takes the place of what its client has seen.
-    pub(crate) fn begin_addition(
-        &mut self,
-        now: Now,
-        (request, key): (RequestId, Key),
-        (value, until): (Option<Value>, Option<Expiry>),
-        replaces: Context,
-        level: Option<Level>,
-        out: &mut Out,
-    ) {
-        // What is kept beside the values takes room, too.
-        let limit = self.config.entry_bytes_max().saturating_sub(ENTRY_HEAD);
-        let bytes = size(&key, value.as_ref());
-        if bytes > limit {
-            return out.respond_now(request, Err(Error::TooLarge { bytes, limit }));
-        }
-        let (write_quorum, guarantee) = self.quorums.write(level, &self.config);
-        let needed = self.quorums.query(write_quorum);
-        let place = self.placement.place(&key);
-        if let Err(error) = self.admit(place, level, [write_quorum, needed].into_iter()) {
-            return out.respond_now(request, Err(error));
-        }
-        let replies = Replies::new(self.placement.at(place).len(), self.unheard(place, needed));
-        let value = value.map(|value| value.lasting(until));
-        let addition = Addition { value, replaces };
-        let phase = Phase::Gather { needed, replies, addition, write_quorum };
-        let none = Own { last: Entry::NEVER, is_found: true, under_way: 0 };
-        self.siblings.by_key.entry(key.clone()).or_insert(none).under_way += 1;
-        let guarantee = guarantee.min(self.quorums.best_of(key.keyspace()));
-        self.begin(now, (request, key, Vec::new()), guarantee, phase, out);
-    }
-
-    /// It is known what there is: adds the write to that, and has it stored.
-    ///
-    /// # Errors
-    /// When the key would have more siblings than an entry holds.
-    pub(crate) fn add(&mut self, operation: &mut Operation) -> Result<(), Error> {
-        let Phase::Gather { replies, addition, write_quorum, .. } = &operation.phase else {
-            return Ok(());
-        };
-        let (needed, addition) = (*write_quorum, addition.clone());
-        let own = self.siblings.by_key.get(&operation.key).map(|own| State::of(&own.last));
-        let own = own.filter(|_| !self.config.planted.is(Mutant::ForgetsOwnSiblings));
-        let mut state = own.into_iter().fold(State::of(&replies.best), State::merge);
-        let count = self.new_op().count;
-        state.add(addition, ((self.id, self.incarnation), count));
-        let entry = state.into_entry();
-        let (bytes, limit) = (entry.size(&operation.key), self.config.entry_bytes_max());
-        if bytes > limit || !entry.version.is_credible() {
-            return Err(Error::TooLarge { bytes, limit });
-        }
-        if let Some(own) = self.siblings.by_key.get_mut(&operation.key) {
-            self.siblings.bytes = self.siblings.bytes + own_size(&entry) - own_size(&own.last);
-            (own.last, own.is_found) = (entry.clone(), false);
-        }
-        operation.phase = Phase::store(needed, entry, Stamp::Final);
-        Ok(())
-    }
-
-    /// An operation is over. The coordinator forgets its writes of that key, if the next one will find them anyway.
-    pub(crate) fn end_addition(&mut self, operation: &Operation, out: &mut Out) {
-        let found = match &operation.phase {
-            _ if !operation.key.has_siblings() => return,
-            Phase::Store { entry, acked, .. } => {
-                self.is_found(operation.place, *acked).then_some(entry.version)
-            }
-            Phase::Gather { .. } => None,
-            _ => return,
-        };
-        let Some(own) = self.siblings.by_key.get_mut(&operation.key) else { return };
-        own.under_way -= 1;
-        own.is_found |= found == Some(own.last.version);
-        if own.under_way > 0 {
-            return;
-        }
-        if own.is_found {
-            self.siblings.bytes -= own_size(&own.last);
-            self.siblings.by_key.remove(&operation.key);
-        } else if self.siblings.by_key.len() > self.config.operations_max().saturating_mul(2)
-            || self.siblings.bytes > OWN_BYTES_MAX
-        {
-            self.siblings.by_key.retain(|_, own| own.under_way > 0);
-            self.siblings.bytes =
-                self.siblings.by_key.values().map(|own| own_size(&own.last)).sum();
-            self.on_outlived(self.incarnation, out);
-        }
-    }
-
-    /// Whether each later write of this node finds what these replicas have `acked`, at any level and by any layout.
-    fn is_found(&self, place: Place, acked: Tally) -> bool {
-        let others = acked.others(self.placement.at(place).len());
-        let local = self.quorums.query(self.quorums.write(Some(Level::LocalOne), &self.config).0);
-        self.is_met(place, acked, self.quorums.write)
-            && !self.is_met(place, others, self.quorums.read)
-            && !self.is_met(place, others, local)
-    }
 }

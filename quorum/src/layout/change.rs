@@ -1,4 +1,4 @@
-//! Changing the layout while the store serves.
+//! Online layout changes.
 //!
 //! ```text
 //!       layout 1              both layouts               layout 2
@@ -6,79 +6,88 @@
 //!   quorums of 1       │  quorums of 1 and of 2  │  quorums of 2
 //!                   decided               outcome agreed
 //! ```
-//! 1. *It is decided.* The next layout is the value of a [cell](crate::Key::cell), which is written once. So two operators
-//!    cannot begin two changes, and what one has begun goes on without the node that was asked.
-//! 2. *Both count.* A node that hears of it writes it to its disk. From then on its requests need the quorums of both
-//!    layouts, also those that are under way. It answers no node that goes by the old one alone, but tells it of the new one.
-//! 3. *The new nodes are filled.* Each fetches the keys that it gains, from so many of the old nodes that the others are no
-//!    quorum.
-//! 4. *Only the new one counts,* once all its nodes are filled and the [outcome](super::outcome) is agreed. Nodes drop the
-//!    keys that they have lost, and only then take part in the next change.
 //!
-//! # Why that is enough
-//! Nodes at neighbouring stages have quorums that meet: with those of layout 1, those of both do; and so they do with those
-//! of layout 2. What must not happen is that one node still goes by layout 1 alone, and another by layout 2 alone. For the
-//! one it takes a quorum of old nodes that have not heard of the change, and the other has waited until there is none.
+//! 1. *The change is decided.* The next layout is stored in a write-once [cell](crate::Key::cell). Two operators
+//!    therefore cannot start different changes, and a change continues even if the node that started it fails.
+//! 2. *Both layouts apply.* A node that learns of the change writes it to disk. From then on the node's requests,
+//!    including those in progress, need quorums in both layouts. The node does not serve a peer that uses only the old
+//!    layout, and sends that peer the new layout instead.
+//! 3. *The new nodes are filled.* Each node fetches the keys that it gains from enough old nodes that the remaining old
+//!    nodes cannot form a quorum.
+//! 4. *Only the new layout applies* once all its nodes are filled and the [outcome](super::outcome) is agreed. Nodes
+//!    drop the keys that have moved away before they take part in the next change.
 //!
-//! A write that was complete by layout 1 alone was on the disks of a write quorum before these nodes heard of the change.
-//! A node that is filled has asked one of them after that. The same holds of what a majority has promised for a cell.
+//! # Correctness
+//! Quorums at adjacent stages intersect: a joint quorum intersects every quorum of layout 1 and every quorum of
+//! layout 2. The protocol must only prevent one node from using layout 1 alone while another uses layout 2 alone. The first
+//! node would need a quorum of old nodes that do not know of the change, and the second node has waited until no such
+//! quorum exists.
+//!
+//! A write that completed under layout 1 alone was durable on a write quorum before those replicas learned of the
+//! change. A filled node has fetched from at least one of those replicas since then. The same argument covers a ballot
+//! that a majority has promised for a cell.
 
 use std::collections::BTreeMap;
 
-use cluster::{NodeId, Now, PersistCount, RequestId};
+use cluster::{NodeId, PersistCount, RequestId};
 
-use super::conflict::Conflicts;
-use super::fill::Filling;
-use super::{Layout, Layouts, Placement, Stage};
+use crate::env::{Common, Env};
+use crate::layout::{Layout, Layouts, Stage};
 use crate::message::Message;
-use crate::node::{Out, Replica};
 use crate::repair::rebuild::Source;
-use crate::storage::record::Record;
+use crate::replica::LocalReplica;
 use crate::version::{Incarnation, Key, OpId};
 
-/// How many keys a node looks at with each probe, to drop those that it has lost.
+/// The number of keys per probe interval that a node scans to drop the keys that have moved away.
 const TIDIED: usize = 8192;
 
-/// What a node knows of a change of the layout.
+/// The layout role: the progress of a layout change, and the layouts that the peers have reported.
 #[derive(Clone, Debug, Default, Hash)]
-pub(crate) struct Relayout {
-    /// Whether the layout is on its disk: until then it is what the configuration says of a new store.
-    pub(crate) is_recorded: bool,
-    /// The record of the last change: once it is durable, the others are told.
-    recorded: PersistCount,
-    /// How far the others are, as they have told.
+pub(crate) struct LayoutManager {
+    /// The progress that each peer last reported.
     told: BTreeMap<NodeId, Told>,
     pub(super) filling: Filling,
     tidying: Tidying,
-    /// The next layout, once that is known.
+    /// The next layout, once this node has learned the decision.
     pub(super) decided: Option<Layout>,
     /// The layout that ends the current change, once it is agreed.
     pub(super) outcome: Option<Layout>,
-    /// Requests that are answered when the change ends, each with the layout that it asks for.
+    /// The requests that are answered when the change ends, each with the requested layout.
     pub(super) waiting: Vec<(RequestId, Layout)>,
     /// The peers that have a different layout under this node's layout number.
-    pub(super) conflicts: Conflicts,
+    pub(super) conflicts: BTreeMap<NodeId, Layout>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 struct Told {
-    /// In which of its lives: the next one may be on another disk.
+    /// The peer's incarnation at the time of the report. A later incarnation may have a different disk.
     incarnation: Incarnation,
     stage: Stage,
     is_filled: bool,
 }
 
-/// Dropping the keys that the node has lost.
+/// A node's progress in fetching the keys that it gains.
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) enum Filling {
+    #[default]
+    None,
+    /// The fetch is in progress from these nodes of the current layout.
+    Some(BTreeMap<NodeId, Source>),
+    /// The fetch is complete once this record is durable.
+    All(PersistCount),
+}
+
+/// The progress of dropping the keys that have moved to other nodes.
 #[derive(Clone, Debug, Default, Hash)]
 enum Tidying {
     #[default]
     Done,
-    /// It has come to this key.
+    /// The scan continues after this key, or from the start if the key is `None`.
     After(Option<Key>),
 }
 
 impl Tidying {
-    /// What there is to do when a node begins to go by `layouts`.
+    /// Returns the initial state for a node that has just adopted `layouts`.
     fn begun(layouts: &Layouts) -> Self {
         match layouts.next.is_none() && layouts.newest() > 1 {
             true => Self::After(None),
@@ -87,216 +96,140 @@ impl Tidying {
     }
 }
 
-impl Relayout {
-    pub(crate) fn new(is_recorded: bool, layouts: &Layouts) -> Self {
-        // The log and the table may still have what was lost.
-        Self { is_recorded, tidying: Tidying::begun(layouts), ..Self::default() }
+impl LayoutManager {
+    pub(crate) fn new(layouts: &Layouts) -> Self {
+        // The log and the on-disk storage may still contain keys that have moved away.
+        Self { tidying: Tidying::begun(layouts), ..Self::default() }
     }
 
-    /// Whether the others have been told of the layout, as far as the disk has come.
-    #[inline]
-    pub(crate) fn is_told(&self, durable: PersistCount) -> bool {
-        self.recorded <= durable
-    }
-
-    /// Whether it still drops what it has lost.
+    /// Returns `true` if the node is still dropping keys that have moved away.
     pub(super) fn is_tidying(&self) -> bool {
         matches!(self.tidying, Tidying::After(_))
     }
 }
 
-// Going by a layout.
-impl Replica {
-    /// Whether a change is under way, or still leaves something to drop.
-    pub(crate) fn is_layout_changing(&self) -> bool {
-        self.layouts.next.is_some() || self.relayout.is_tidying()
+// Adopting a layout.
+impl LayoutManager {
+    /// Returns `true` if a change is in progress, or if the node is still dropping keys from the last change.
+    pub(crate) fn is_layout_changing(&self, env: &Common) -> bool {
+        env.layouts.next.is_some() || self.is_tidying()
     }
 
-    /// Whether `key` belongs here: to this node, and not to a change that is complete.
-    #[inline]
-    pub(crate) fn keeps(&self, key: &Key) -> bool {
-        self.places(key, self.id)
+    /// Resets the progress of the change after the node has adopted new layouts, and announces them.
+    pub(crate) fn on_adopted(&mut self, env: &mut Env) {
+        self.filling = Filling::None;
+        self.tidying = Tidying::begun(&env.layouts);
+        self.broadcast_layouts(env);
     }
 
-    /// Whether `key` belongs to `node`.
-    #[inline]
-    pub(crate) fn places(&self, key: &Key, node: NodeId) -> bool {
-        let current = self.layouts.current.number;
-        let is_over = current > 1 && key.layout_number().is_some_and(|number| number <= current);
-        self.placement.has(key, node) && !is_over
-    }
-
-    /// Goes by `layouts` from now on, and begins anew what is under way.
-    pub(crate) fn go_by(&mut self, now: Now, layouts: Layouts, out: &mut Out) {
-        let placement = match layouts.check(&self.members, &self.config) {
-            Ok(()) => Placement::new(&layouts).ok(),
-            Err(_) => None,
-        };
-        let Some(placement) = placement else {
-            self.counts.dropped += 1;
-            return;
-        };
-        // Their stragglers get hints, as long as it is known who they are.
-        self.end_answered(out);
-        self.cells.cancel(&Key::of_outcome(self.layouts.newest()));
-        let over = self.layouts.current.number + 1..=layouts.current.number;
-        (self.layouts, self.placement) = (layouts, placement);
-        let persisted = self.record_layouts(out);
-        self.relayout.recorded = persisted;
-        for key in over.flat_map(|number| [Key::of_layout(number), Key::of_outcome(number)]) {
-            self.storage.remove(&key, persisted);
-        }
-        self.forget_lost(out);
-        self.anti_entropy.stop();
-        self.tombstones.stop();
-        self.relayout.filling = Filling::None;
-        self.relayout.tidying = Tidying::begun(&self.layouts);
-        // Before the requests that go by it.
-        self.tell_all_layouts(out);
-        self.begin_anew(now, None, out);
-        self.batch_anew();
-        self.answer_waiting(out);
-        self.fill(out);
-    }
-
-    /// A node that comes up tells the others at once: until then they do not answer it.
-    pub(crate) fn tell_all_layouts(&self, out: &mut Out) {
-        for node in self.members.others(self.id) {
-            self.tell_layouts(node, false, out);
-        }
-    }
-
-    pub(crate) fn record_layouts(&mut self, out: &mut Out) -> PersistCount {
-        self.relayout.is_recorded = true;
-        self.write(Record::Layouts(Box::new(self.layouts.clone())), out)
-    }
-
-    /// Forgets hints for nodes that have lost the key, and promises of cells that this node has lost.
-    pub(crate) fn forget_lost(&mut self, out: &mut Out) {
-        let lost = self.hints.iter().filter(|(to, key, _)| !self.places(key, *to));
-        let lost: Vec<_> = lost.map(|(to, key, entry)| (to, key.clone(), entry.version)).collect();
-        for (to, key, version) in lost {
-            self.forget_hint(to, &key, version, out);
-        }
-        let promised = self.cells.promised(None).filter(|key| !self.keeps(key));
-        self.drop_lost(promised.cloned().collect(), out);
-    }
-
-    fn drop_lost(&mut self, keys: Vec<Key>, out: &mut Out) {
-        if keys.is_empty() {
-            return;
-        }
-        let persisted = self.write(self.tombstones.collected.record(keys.clone()), out);
-        for key in &keys {
-            self.cells.forget_promise(key);
-            self.storage.remove(key, persisted);
+    /// Sends this node's layouts to all peers. A node does this at boot, because peers do not serve it until they know
+    /// its layouts.
+    pub(crate) fn broadcast_layouts(&self, env: &mut Env) {
+        for node in env.members.others(env.id).collect::<Vec<_>>() {
+            self.send_layouts(env, node, false);
         }
     }
 }
 
-// Telling each other.
-impl Replica {
-    /// Whether `node` may have begun `op` by an older layout alone: then it must not count an answer.
+// Exchanging layouts with peers.
+impl LayoutManager {
+    /// Returns `true` if `node` may have started `op` under an older layout alone. Such an operation must not get a
+    /// reply that counts towards its quorum.
     #[inline]
-    pub(crate) fn may_be_behind(&self, node: NodeId, op: OpId) -> bool {
-        let newest = self.layouts.newest();
-        newest > 1 && node != self.id && {
-            let told = self.relayout.told.get(&node);
+    pub(crate) fn may_be_behind(&self, env: &Common, node: NodeId, op: OpId) -> bool {
+        let newest = env.layouts.newest();
+        newest > 1 && node != env.id && {
+            let told = self.told.get(&node);
             let is_ahead =
                 |told: &Told| told.stage.newest() >= newest && told.incarnation == op.incarnation;
             !told.is_some_and(is_ahead)
         }
     }
 
-    /// Returns whether `node` has reported this node's stage, or a later one, in the incarnation that began `op`.
-    pub(crate) fn has_caught_up(&self, node: NodeId, op: OpId) -> bool {
+    /// Returns `true` if `node` has reported this node's stage, or a later stage, in the incarnation that began `op`.
+    pub(super) fn has_caught_up(&self, env: &Common, node: NodeId, op: OpId) -> bool {
         let is_current =
-            |told: &Told| told.stage >= self.layouts.stage() && told.incarnation == op.incarnation;
-        self.layouts.newest() == 1 || self.relayout.told.get(&node).is_some_and(is_current)
+            |told: &Told| told.stage >= env.layouts.stage() && told.incarnation == op.incarnation;
+        env.layouts.newest() == 1 || self.told.get(&node).is_some_and(is_current)
     }
 
-    /// Tells `node` how far this one is, once that is on the disk.
-    pub(crate) fn tell_layouts(&self, node: NodeId, asks: bool, out: &mut Out) {
-        let (incarnation, is_filled) = (self.incarnation, self.is_filled());
-        let layouts = Box::new(self.layouts.clone());
-        out.send(node, Message::Layouts { incarnation, layouts, is_filled, asks });
+    /// Sends this node's layouts and fill status to `node`, once they are durable. If `asks` is set, `node` replies
+    /// with its own.
+    pub(crate) fn send_layouts(&self, env: &mut Env, node: NodeId, asks: bool) {
+        let (incarnation, is_filled) = (env.incarnation, self.is_filled(env));
+        let layouts = Box::new(env.layouts.clone());
+        env.out.send(node, Message::Layouts { incarnation, layouts, is_filled, asks });
     }
 
+    /// Returns `true` if the `layouts` of `from` must be ignored, because this node has no stored layout or a
+    /// conflicting one. Replies with this node's layouts if the conflicting peer `asks` for them.
+    pub(crate) fn rejects(
+        &mut self,
+        env: &mut Env,
+        from: NodeId,
+        layouts: &Layouts,
+        asks: bool,
+    ) -> bool {
+        let is_conflict = env.is_recorded && self.note_conflict(env, from, layouts);
+        if is_conflict && asks {
+            self.send_layouts(env, from, false);
+        }
+        is_conflict || !env.is_recorded
+    }
+
+    /// Records a peer's progress, and returns the layouts to adopt if the peer is ahead. If the peer has completed one
+    /// change and started another, the result only completes the first change.
     pub(crate) fn on_layouts(
         &mut self,
-        now: Now,
+        env: &mut Env,
         (from, incarnation): (NodeId, Incarnation),
         layouts: Layouts,
         (is_filled, asks): (bool, bool),
-        out: &mut Out,
-    ) {
-        if !self.relayout.is_recorded {
-            return;
-        }
-        if self.note_conflict(from, &layouts) {
-            if asks {
-                self.tell_layouts(from, false, out);
+    ) -> Option<Layouts> {
+        let (theirs, own) = (layouts.stage(), env.layouts.stage());
+        self.told.insert(from, Told { incarnation, stage: theirs, is_filled });
+        if theirs <= own {
+            if theirs < own || asks {
+                self.send_layouts(env, from, false);
             }
-            return;
+            return None;
         }
-        let (theirs, own) = (layouts.stage(), self.layouts.stage());
-        self.relayout.told.insert(from, Told { incarnation, stage: theirs, is_filled });
-        if theirs > own {
-            self.catch_up(now, layouts, out);
-        } else if theirs < own || asks {
-            self.tell_layouts(from, false, out);
+        if layouts.current.number > env.layouts.current.number {
+            return Some(Layouts { next: None, ..layouts });
         }
-        self.settle(now, out);
+        (!self.is_tidying()).then_some(layouts)
     }
 
-    /// Goes as far as another node is; in two steps, if there are two.
-    fn catch_up(&mut self, now: Now, layouts: Layouts, out: &mut Out) {
-        let Layouts { current, next } = layouts;
-        if current.number > self.layouts.current.number {
-            self.go_by(now, Layouts { current, next: None }, out);
-        } else if !self.relayout.is_tidying() {
-            self.go_by(now, Layouts { current, next }, out);
-        }
-    }
-
-    /// With each probe: does what a change still needs.
-    pub(crate) fn relayout_goes_on(&mut self, now: Now, out: &mut Out) {
-        if !self.relayout.is_recorded {
-            return;
-        }
-        // The node that was asked may be gone, with what it alone knew to be decided.
-        let cell = Key::of_layout(self.layouts.current.number + 1);
-        if self.layouts.next.is_none() && self.shown(&cell).value.is_some() {
-            self.mend_cell(now, cell, out);
-        }
-        self.compare_layouts(out);
-        if self.layouts.newest() == 1 {
-            return;
-        }
-        self.tidy(out);
-        if let Some(sources) = self.relayout.sources() {
+    /// Compares layouts, drops keys that have moved away and fetches gained keys. Called once per probe interval.
+    pub(crate) fn tick(&mut self, env: &mut Env, replica: &mut LocalReplica) {
+        self.compare_layouts(env);
+        self.tidy(env, replica);
+        if let Some(sources) = self.sources() {
             sources.values_mut().for_each(Source::time_passes);
         }
-        self.fill(out);
-        self.settle(now, out);
-        let unfilled = self.layouts.next.as_ref().map(|next| self.unfilled(next));
+        self.fill(env);
+    }
+
+    /// Requests the layouts of the peers that are behind or not yet filled.
+    pub(crate) fn poll_peers(&self, env: &mut Env) {
+        let unfilled = env.layouts.next.as_ref().map(|next| self.unfilled(env, next));
         let is_asked = |&node: &NodeId| {
-            let told = self.relayout.told.get(&node);
-            told.is_none_or(|told| told.stage < self.layouts.stage())
+            let told = self.told.get(&node);
+            told.is_none_or(|told| told.stage < env.layouts.stage())
                 || unfilled.iter().flatten().any(|&it| it == node)
         };
-        for node in self.members.others(self.id).filter(is_asked).collect::<Vec<_>>() {
-            self.tell_layouts(node, true, out);
+        for node in env.members.others(env.id).filter(is_asked).collect::<Vec<_>>() {
+            self.send_layouts(env, node, true);
         }
     }
 
-    /// The nodes of `next` that are not known to have all that they are to hold.
-    pub(super) fn unfilled(&self, next: &Layout) -> Vec<NodeId> {
-        let stage = self.layouts.stage();
-        let is_filled = |node: &NodeId| match *node == self.id {
-            true => self.is_filled(),
+    /// Returns the nodes of `next` that are not known to have fetched all their data.
+    pub(super) fn unfilled(&self, env: &Common, next: &Layout) -> Vec<NodeId> {
+        let stage = env.layouts.stage();
+        let is_filled = |node: &NodeId| match *node == env.id {
+            true => self.is_filled(env),
             false => {
-                let told = self.relayout.told.get(node);
+                let told = self.told.get(node);
                 told.is_some_and(|told| told.stage == stage && told.is_filled)
             }
         };
@@ -305,18 +238,18 @@ impl Replica {
 }
 
 // Dropping keys that moved to other nodes.
-impl Replica {
-    /// With each probe: drops some of the keys that this node has lost. They are out of date soon, and must not be there
-    /// when it gets them again.
-    fn tidy(&mut self, out: &mut Out) {
-        let Tidying::After(last) = &self.relayout.tidying else { return };
-        let some = self.storage.after(last.as_ref()).take(TIDIED);
+impl LayoutManager {
+    /// Drops a batch of the keys that have moved to other nodes. Called once per probe interval. The local copies soon
+    /// become stale, and must be gone before a later change moves the keys back.
+    fn tidy(&mut self, env: &mut Env, replica: &mut LocalReplica) {
+        let Tidying::After(last) = &self.tidying else { return };
+        let some = replica.storage().after(last.as_ref()).take(TIDIED);
         let some: Vec<Key> = some.map(|(key, _)| key).collect();
-        let lost: Vec<Key> = some.iter().filter(|key| !self.keeps(key)).cloned().collect();
-        self.relayout.tidying = match some.len() < TIDIED {
+        let lost: Vec<Key> = some.iter().filter(|key| !env.keeps(key)).cloned().collect();
+        self.tidying = match some.len() < TIDIED {
             true => Tidying::Done,
             false => Tidying::After(some.last().cloned()),
         };
-        self.drop_lost(lost, out);
+        replica.drop_lost(env, lost);
     }
 }

@@ -1,16 +1,16 @@
-//! Where the nodes are.
+//! Datacentres and zones.
 
 use cluster::{InvalidConfig, Members, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// The nodes of one place, close to each other and far from all others, and how many of them hold each key.
+/// A group of nodes that are close to each other and far from all other nodes, with its own replication factor.
 ///
 /// ```
 /// use quorum::cluster::NodeId;
 /// use quorum::{Config, Datacentre, Level};
 ///
 /// let [a, b, c, d, e, f] = [1, 2, 3, 4, 5, 6].map(NodeId::new);
-/// // Two machines of one rack fail together: no key has two replicas there while another rack is free.
+/// // `a` and `b` share a rack. A key gets two replicas there only if every other rack already has a replica.
 /// let washington = Datacentre::with_zones("washington", [vec![a, b], vec![c], vec![d]]);
 /// let config = Config::default()
 ///     .with_datacentres([washington, Datacentre::new("frankfurt", [e, f]).with_replication(2)])
@@ -25,15 +25,16 @@ pub struct Datacentre {
 }
 
 impl Datacentre {
-    /// How many nodes of a datacentre hold each key, unless it says otherwise.
+    /// The default number of replicas of each key in a datacentre.
     pub const REPLICATION: usize = 3;
 
-    /// A datacentre in which each node fails by itself.
+    /// Creates a datacentre whose nodes fail independently, so each node is its own zone.
     pub fn new(name: impl Into<String>, nodes: impl IntoIterator<Item = NodeId>) -> Self {
         Self::with_zones(name, nodes.into_iter().map(|node| [node]))
     }
 
-    /// A datacentre in which the nodes of a zone may fail together: those of a rack, or of a building.
+    /// Creates a datacentre from zones. A zone is a group of nodes that may fail together, such as a rack or a
+    /// building.
     pub fn with_zones(
         name: impl Into<String>,
         zones: impl IntoIterator<Item = impl IntoIterator<Item = NodeId>>,
@@ -42,29 +43,29 @@ impl Datacentre {
         Self { name: name.into(), zones, replication: Self::REPLICATION }
     }
 
-    /// How many of its nodes hold each key.
+    /// Sets the number of replicas of each key in this datacentre.
     #[must_use]
     pub fn with_replication(mut self, replication: usize) -> Self {
         self.replication = replication;
         self
     }
 
-    /// What it is called.
+    /// Returns the name of the datacentre.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// How many of its nodes hold each key.
+    /// Returns the number of replicas of each key in this datacentre.
     pub fn replication(&self) -> usize {
         self.replication
     }
 
-    /// Its nodes, zone by zone.
+    /// Returns the nodes of the datacentre, zone by zone.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.zones.iter().flatten().copied()
     }
 
-    /// The same with those of its nodes that are among `nodes`.
+    /// Returns a copy of the datacentre that is restricted to `nodes`.
     pub(crate) fn of_these(&self, nodes: &Members) -> Self {
         let of_these = |zone: &Vec<NodeId>| {
             zone.iter().copied().filter(|&node| nodes.contains(node)).collect::<Vec<_>>()
@@ -73,7 +74,7 @@ impl Datacentre {
         Self { name: self.name.clone(), zones, replication: self.replication }
     }
 
-    /// Formats its zones in ascending order, as `n1+n2, n3`.
+    /// Formats the zones in ascending order, as `n1+n2, n3`.
     pub(crate) fn describe_zones(&self) -> String {
         let mut zones = self.zones.clone();
         zones.iter_mut().for_each(|zone| zone.sort_unstable());
@@ -83,18 +84,19 @@ impl Datacentre {
         zones.iter().map(zone).collect::<Vec<_>>().join(", ")
     }
 
-    /// How many zones have nodes.
+    /// Returns the number of non-empty zones.
     pub(crate) fn zones(&self) -> usize {
         self.zones.iter().filter(|zone| !zone.is_empty()).count()
     }
 
-    /// In which of its zones `node` is, if it is here.
+    /// Returns the index of the zone that contains `node`, or `None` if the node is not in this datacentre.
     pub(crate) fn zone_of(&self, node: NodeId) -> Option<usize> {
         self.zones.iter().position(|zone| zone.contains(&node))
     }
 }
 
-/// That each of `members` is in one of `datacentres`, and in no other.
+/// Checks that the datacentres have unique names and valid replication factors, and that each member is in exactly one
+/// datacentre.
 pub(crate) fn check(datacentres: &[Datacentre], members: &Members) -> Result<(), InvalidConfig> {
     let invalid = |value: String, expected: &str| {
         Err(InvalidConfig::new("datacentres", value, expected.to_owned()))
@@ -102,11 +104,11 @@ pub(crate) fn check(datacentres: &[Datacentre], members: &Members) -> Result<(),
     for (place, datacentre) in datacentres.iter().enumerate() {
         let Datacentre { name, replication, .. } = datacentre;
         if name.is_empty() || datacentres[..place].iter().any(|other| other.name == *name) {
-            return invalid(format!("{name:?}"), "a name for each, and no name twice");
+            return invalid(format!("{name:?}"), "a unique, non-empty name for each");
         }
         let nodes = datacentre.nodes().count();
         if !(1..=nodes).contains(replication) {
-            let expected = format!("between 1 and {nodes}, its nodes");
+            let expected = format!("between 1 and {nodes}, its number of nodes");
             return invalid(format!("{replication} replicas in {name}"), &expected);
         }
         if let Some(stranger) = datacentre.nodes().find(|&node| !members.contains(node)) {

@@ -2,28 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use cluster::{NodeId, PersistCount};
+use cluster::NodeId;
 
-use super::Relayout;
+use crate::env::{Common, Env};
+use crate::layout::Layout;
+use crate::layout::change::{Filling, LayoutManager};
 use crate::level::Level;
 use crate::message::Message;
 use crate::mutants::Bug;
-use crate::node::{Out, Replica};
 use crate::repair::rebuild::Source;
-use crate::version::OpId;
+use crate::replica::LocalReplica;
+use crate::replica::scan::FetchedPage;
+use crate::version::{Key, OpId};
 
-/// How much a node has fetched of the keys that it gains.
-#[derive(Clone, Debug, Default, Hash)]
-pub(super) enum Filling {
-    #[default]
-    None,
-    /// The fetch is in progress from these nodes of the current layout.
-    Some(BTreeMap<NodeId, Source>),
-    /// The fetch is complete once this record is durable.
-    All(PersistCount),
-}
-
-impl Relayout {
+impl LayoutManager {
     /// Returns the nodes that are being fetched from, if a fetch is in progress.
     pub(crate) fn sources(&mut self) -> Option<&mut BTreeMap<NodeId, Source>> {
         match &mut self.filling {
@@ -31,61 +23,105 @@ impl Relayout {
             Filling::None | Filling::All(_) => None,
         }
     }
-}
 
-impl Replica {
-    pub(super) fn is_filled(&self) -> bool {
-        matches!(self.relayout.filling, Filling::All(last) if last <= self.durable)
+    pub(super) fn is_filled(&self, env: &Common) -> bool {
+        matches!(self.filling, Filling::All(last) if last <= env.durable)
     }
 
-    /// Asks the old nodes for what is next.
-    pub(crate) fn fill(&mut self, out: &mut Out) {
-        let Some(next) = self.layouts.next.as_ref().filter(|next| next.contains(self.id)) else {
+    /// Requests the next pages of gained keys from the nodes of the current layout.
+    pub(crate) fn fill(&mut self, env: &mut Env) {
+        let Some(next) = env.layouts.next.as_ref().filter(|next| next.contains(env.id)) else {
             return;
         };
-        if !self.is_whole() {
+        if !env.is_whole() {
             return;
         }
         let layout = Some(next.number);
-        if matches!(self.relayout.filling, Filling::None) {
-            let old = self.layouts.current.nodes().into_iter();
-            let old = old.filter(|&node| node != self.id && self.members.contains(node));
-            self.relayout.filling = Filling::Some(old.map(|it| (it, Source::new())).collect());
-            self.end_filling(out);
+        if matches!(self.filling, Filling::None) {
+            let old = env.layouts.current.nodes().into_iter();
+            let old = old.filter(|&node| node != env.id && env.members.contains(node));
+            self.filling = Filling::Some(old.map(|it| (it, Source::new())).collect());
+            self.end_filling(env);
         }
-        let (incarnation, op_count) = (self.incarnation, &mut self.op_count);
-        for (&node, source) in self.relayout.sources().into_iter().flatten() {
-            let new_op = || {
-                *op_count += 1;
-                OpId { incarnation, count: *op_count }
-            };
-            if let Some((op, after)) = source.next_page(new_op) {
-                out.send(node, Message::Fetch { op, after, layout });
+        for (&node, source) in self.sources().into_iter().flatten() {
+            if let Some((op, after)) = source.next_page(|| env.new_op()) {
+                env.out.send(node, Message::Fetch { op, after, layout });
             }
         }
     }
 
+    /// Handles the reply to the page request `op`.
+    pub(crate) fn on_gained_page(
+        &mut self,
+        env: &mut Env,
+        replica: &mut LocalReplica,
+        from: NodeId,
+        op: OpId,
+        page: FetchedPage,
+    ) {
+        let source = self.sources().and_then(|sources| sources.get_mut(&from));
+        let Some(source) = source.filter(|source| source.is_asked(op)) else {
+            env.counts.late += 1;
+            return;
+        };
+        let Some(upto) = replica.store_page(env, page) else { return };
+        source.advance(upto);
+        self.end_filling(env);
+        self.fill(env);
+    }
+
     /// Ends the fetch once the replicas that have not sent all their keys cannot form a quorum of any key.
-    pub(crate) fn end_filling(&mut self, out: &mut Out) {
-        let Filling::Some(sources) = &self.relayout.filling else { return };
+    fn end_filling(&mut self, env: &mut Env) {
+        let Filling::Some(sources) = &self.filling else { return };
         let is_pending = |node| sources.get(&node).is_some_and(|source| !source.is_done());
-        // An unlisted replica is never asked, but it may hold one of the copies of an acknowledged write.
+        // An unlisted replica is never queried, but it may hold a copy of an acknowledged write.
         let is_unheard = |node| {
-            if self.config.planted.has(Bug::CountsUnlistedReplicas) {
+            if env.config.planted.has(Bug::CountsUnlistedReplicas) {
                 return is_pending(node);
             }
-            is_pending(node) || !self.members.contains(node)
+            is_pending(node) || !env.members.contains(node)
         };
         let may_miss_writes = |replicas: &[NodeId]| {
-            self.is_quorum(replicas, self.config.write_level(), is_unheard)
-                || self.is_quorum(replicas, Level::Quorum, is_unheard)
+            env.is_quorum(replicas, env.config.write_level(), is_unheard)
+                || env.is_quorum(replicas, Level::Quorum, is_unheard)
         };
         // These replicas may not know of the change, and may still serve reads by the current layout alone.
         let may_serve_reads =
-            |replicas: &[NodeId]| self.is_quorum(replicas, self.config.read_level(), is_pending);
-        let mut lists = self.placement.current().lists();
+            |replicas: &[NodeId]| env.is_quorum(replicas, env.config.read_level(), is_pending);
+        let mut lists = env.placement.current().lists();
         if !lists.any(|replicas| may_miss_writes(replicas) || may_serve_reads(replicas)) {
-            self.relayout.filling = Filling::All(out.persisted());
+            self.filling = Filling::All(env.out.persisted());
         }
+    }
+
+    /// Replies with the next page of the entries for which `from` is a replica. If `layout` is set, the page contains
+    /// only the keys that `from` gains in that layout.
+    pub(crate) fn on_fetch(
+        &mut self,
+        env: &mut Env,
+        replica: &LocalReplica,
+        from: NodeId,
+        op: OpId,
+        (after, layout): (Option<&Key>, Option<u64>),
+    ) {
+        if layout.is_none() && !self.has_caught_up(env, from, op) {
+            // This node may have dropped keys that the sender still expects from it.
+            return self.send_layouts(env, from, true);
+        }
+        let is_next = layout.is_some() && layout == env.layouts.next.as_ref().map(Layout::number);
+        let (entries, is_last) = match layout {
+            None if env.is_whole() => {
+                replica.page(env, after, |key| env.keeps(key) && env.places(key, from))
+            }
+            None => (Vec::new(), true),
+            Some(_) if is_next && env.is_whole() => replica.page(env, after, |key| {
+                let is_held = env.placement.current().replicas(key).contains(&env.id);
+                is_held && env.placement.gains(from, key)
+            }),
+            // This node is at a different layout stage or is rebuilding, so its data may be incomplete.
+            Some(_) => return self.send_layouts(env, from, true),
+        };
+        let collected = replica.collected().clone();
+        env.out.send_now(from, Message::Page { op, entries, is_last, collected });
     }
 }

@@ -2,18 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use cluster::{Members, NodeId, Now, RequestId, encoding};
+use cluster::{Members, NodeId, RequestId, encoding};
 
-use super::{Layout, LayoutStatus, list};
+use crate::env::{Common, Env};
 use crate::error::Error;
-use crate::keyspace::cell::{Change, Proposal};
-use crate::node::{Out, Replica};
+use crate::keyspace::cell::Change;
+use crate::layout::change::LayoutManager;
+use crate::layout::{Layout, LayoutStatus, list};
 use crate::request::Reply;
-use crate::version::{Key, Value, Version};
+use crate::version::{Key, Value};
 
-/// What a request for a layout leads to.
+/// The action that a layout request results in.
 enum Plan {
-    /// The store has that layout already.
+    /// The store already has the requested layout.
     Keep,
     /// A change to this layout begins.
     Begin(Layout),
@@ -21,75 +22,86 @@ enum Plan {
     Abort,
 }
 
-impl Replica {
+/// The proposal that a layout request needs.
+pub(crate) enum Motion {
+    /// The change that writes the next layout to this cell.
+    Begin(Key, Change),
+    /// The outcome that aborts the change in progress.
+    Abort,
+}
+
+impl LayoutManager {
+    /// Responds to a layout request, or returns the proposal that must be decided first.
     pub(crate) fn on_layout_request(
         &mut self,
-        now: Now,
+        env: &mut Env,
         request: RequestId,
         (nodes, weights): (Option<Vec<NodeId>>, &BTreeMap<NodeId, u32>),
         is_preview: bool,
-        out: &mut Out,
-    ) {
-        let status = match nodes.map(|nodes| self.plan(nodes, weights)) {
-            None => self.layout_status(),
-            Some(Err(reason)) => self.refusal(reason),
-            Some(Ok(Plan::Begin(next))) if is_preview => self.status_with(Some(&next)),
+    ) -> Option<Motion> {
+        let status = match nodes.map(|nodes| self.plan(env, nodes, weights)) {
+            None => self.layout_status(env),
+            Some(Err(reason)) => self.refusal(env, reason),
+            Some(Ok(Plan::Begin(next))) if is_preview => self.status_with(env, Some(&next)),
             Some(Ok(Plan::Keep | Plan::Abort)) if is_preview => {
-                self.status_with(Some(&self.layouts.current))
+                self.status_with(env, Some(&env.layouts.current))
             }
-            Some(Ok(Plan::Keep)) => self.layout_status(),
+            Some(Ok(Plan::Keep)) => self.layout_status(env),
             Some(Ok(Plan::Begin(next))) => {
-                let key = Key::of_layout(next.number);
-                return self.begin_change(now, request, key, next.write_once(), None, out);
+                return Some(Motion::Begin(Key::of_layout(next.number), next.write_once()));
             }
             Some(Ok(Plan::Abort)) => {
-                self.relayout.waiting.push((request, self.layouts.current.renumbered()));
-                return self.settle(now, out);
+                self.waiting.push((request, env.layouts.current.renumbered()));
+                return Some(Motion::Abort);
             }
         };
-        self.respond_status(request, &status, out);
+        self.respond_status(env, request, &status);
+        None
     }
 
-    /// Decides how `nodes` come to hold the data.
+    /// Determines the action that makes `nodes` hold the data.
     ///
     /// # Errors
-    /// Says why they cannot.
-    fn plan(&self, nodes: Vec<NodeId>, weights: &BTreeMap<NodeId, u32>) -> Result<Plan, String> {
+    /// Returns the reason if the request must be refused.
+    fn plan(
+        &self,
+        env: &mut Common,
+        nodes: Vec<NodeId>,
+        weights: &BTreeMap<NodeId, u32>,
+    ) -> Result<Plan, String> {
         let nodes = Members::new(nodes).map_err(|invalid| invalid.to_string())?;
-        let current = &self.layouts.current;
-        if let Some(next) = &self.layouts.next {
+        let current = &env.layouts.current;
+        if let Some(next) = &env.layouts.next {
             let names_current = nodes.as_slice() == current.nodes()
                 && weights.iter().all(|(&node, &weight)| current.weight(node) == weight);
             // A change that only moves nodes between zones has the nodes and the weights of the current layout.
             let names_next = next.nodes() == current.nodes()
-                && current.next(&nodes, weights, &self.config).is_ok_and(|it| it.is_like(next));
+                && current.next(&nodes, weights, &env.config).is_ok_and(|it| it.is_like(next));
             if names_current && !names_next {
                 return Ok(Plan::Abort);
             }
             return Err(format!(
-                "the last change is under way, and waits for {:?}: to abort it, ask for the current layout ({})",
-                self.unfilled(next),
+                "a change is in progress and is waiting for {:?}: to abort it, ask for the current layout ({})",
+                self.unfilled(env, next),
                 list(&current.nodes()),
             ));
         }
-        if let Some(stranger) = nodes.iter().find(|&node| !self.members.contains(node)) {
-            return Err(format!("{stranger} is none of the nodes that {} was told of", self.id));
+        if let Some(stranger) = nodes.iter().find(|&node| !env.members.contains(node)) {
+            return Err(format!("{stranger} is not in the node list of {}", env.id));
         }
-        let next = current.next(&nodes, weights, &self.config)?;
+        let next = current.next(&nodes, weights, &env.config)?;
         next.ring().map_err(|invalid| invalid.to_string())?;
         if next.is_like(current) {
             return Ok(Plan::Keep);
         }
-        if self.relayout.is_tidying() {
-            let drops = "still drops what it had before the last change: try again in a moment";
-            return Err(format!("{} {drops}", self.id));
+        if self.is_tidying() {
+            let drops = "is still dropping keys from the last change: try again in a moment";
+            return Err(format!("{} {drops}", env.id));
         }
-        self.check_unlisted(None)?;
-        if let Some(silent) = nodes.iter().find(|&node| !self.counts_on(node)) {
-            let expected = "is not up, or still fetches what its disk has lost";
-            return Err(format!(
-                "{silent} {expected}: a change is complete when all have their data"
-            ));
+        env.check_unlisted(None)?;
+        if let Some(silent) = nodes.iter().find(|&node| !env.counts_on(node)) {
+            let expected = "is not up, or is still rebuilding a lost disk";
+            return Err(format!("{silent} {expected}: a change needs all nodes of the new layout"));
         }
         Ok(Plan::Begin(next))
     }
@@ -97,15 +109,16 @@ impl Replica {
     /// Receives the result of a read or a write of a cell that holds a layout.
     pub(crate) fn on_decided(
         &mut self,
-        proposal: &mut Proposal,
+        env: &mut Env,
+        key: &Key,
+        change: &Change,
+        request: Option<RequestId>,
         answer: Result<Reply, Error>,
-        out: &mut Out,
     ) {
         let decode = |value: &Option<Value>| -> Option<Layout> {
             encoding::read(value.as_ref()?.as_bytes()).ok()
         };
-        let request = proposal.request.take();
-        let proposed = match &proposal.change {
+        let proposed = match change {
             Change::Write { value, .. } => decode(value),
             Change::Read => None,
         };
@@ -114,60 +127,61 @@ impl Replica {
             Ok(Reply::Value { value, .. }) => decode(value),
             Ok(Reply::Status(_)) | Err(_) => None,
         };
-        if proposal.key().is_of_outcome() {
+        if key.is_of_outcome() {
             // After a timeout, the next probe proposes again.
-            self.relayout.outcome = chosen.or(self.relayout.outcome.take());
+            self.outcome = chosen.or(self.outcome.take());
             return;
         }
-        self.relayout.decided = chosen.clone();
+        self.decided = chosen.clone();
         let Some(request) = request else { return };
         match (answer, chosen) {
-            (Err(error), _) => out.respond_now(request, Err(error)),
+            (Err(error), _) => env.out.respond_now(request, Err(error)),
             // A client that retries finds its own layout in the cell.
             (Ok(_), Some(chosen)) if Some(&chosen) == proposed.as_ref() => {
-                self.relayout.waiting.push((request, chosen));
-                self.answer_waiting(out);
+                self.waiting.push((request, chosen));
+                self.answer_waiting(env);
             }
             (Ok(_), _) => {
-                let status = self.refusal("another change was begun at the same time".into());
-                self.respond_status(request, &status, out);
+                let status = self.refusal(env, "another change was started concurrently".into());
+                self.respond_status(env, request, &status);
             }
         }
     }
 
     /// Answers the requests whose change has ended.
-    pub(super) fn answer_waiting(&mut self, out: &mut Out) {
-        let number = self.layouts.current.number;
-        let ended = self.relayout.waiting.extract_if(.., |(_, layout)| layout.number <= number);
+    pub(crate) fn answer_waiting(&mut self, env: &mut Env) {
+        let number = env.layouts.current.number;
+        let ended = self.waiting.extract_if(.., |(_, layout)| layout.number <= number);
         for (request, layout) in ended.collect::<Vec<_>>() {
-            let status = match layout.is_like(&self.layouts.current) {
-                true => self.layout_status(),
-                false => self.refusal(format!(
-                    "the change ended with the data on {}",
-                    list(&self.layouts.current.nodes())
-                )),
+            let status = match layout.is_like(&env.layouts.current) {
+                true => self.layout_status(env),
+                false => self.refusal(
+                    env,
+                    format!(
+                        "the change ended with the data on {}",
+                        list(&env.layouts.current.nodes())
+                    ),
+                ),
             };
-            self.respond_status(request, &status, out);
+            self.respond_status(env, request, &status);
         }
     }
 
-    pub(crate) fn layout_status(&self) -> LayoutStatus {
-        let next = self.layouts.next.as_ref();
-        let waits_for = next.map(|next| self.unfilled(next)).unwrap_or_default();
-        LayoutStatus { is_changing: next.is_some(), waits_for, ..self.status_with(next) }
+    fn layout_status(&self, env: &Common) -> LayoutStatus {
+        let next = env.layouts.next.as_ref();
+        let waits_for = next.map(|next| self.unfilled(env, next)).unwrap_or_default();
+        LayoutStatus { is_changing: next.is_some(), waits_for, ..self.status_with(env, next) }
     }
 
-    fn refusal(&self, reason: String) -> LayoutStatus {
-        LayoutStatus { refused: Some(reason), ..self.layout_status() }
+    fn refusal(&self, env: &Common, reason: String) -> LayoutStatus {
+        LayoutStatus { refused: Some(reason), ..self.layout_status(env) }
     }
 
-    fn status_with(&self, next: Option<&Layout>) -> LayoutStatus {
-        LayoutStatus::new(&self.layouts.current, next).expect("both have rings")
+    fn status_with(&self, env: &Common, next: Option<&Layout>) -> LayoutStatus {
+        LayoutStatus::new(&env.layouts.current, next).expect("both layouts have valid rings")
     }
 
-    fn respond_status(&self, request: RequestId, status: &LayoutStatus, out: &mut Out) {
-        let (value, version) = (Some(Value::encoded(status)), Version::ZERO);
-        let guarantee = self.config.guarantee();
-        out.respond(request, Ok(Reply::Value { value, version, guarantee }));
+    fn respond_status(&self, env: &mut Env, request: RequestId, status: &LayoutStatus) {
+        env.out.respond(request, Ok(Reply::encoded(status, env.config.guarantee())));
     }
 }

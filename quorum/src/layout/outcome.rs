@@ -1,19 +1,18 @@
-//! Agrees on how a [layout change](super::change) ends: it completes, or it is aborted.
+//! Agrees on the outcome of a [layout change](super::change): the change either completes or is aborted.
 //!
-//! One node may see that all new nodes are filled while an operator asks another to abort. The outcome is therefore the
-//! value of a [cell](crate::Key::cell) that is written once. The value is the layout to use from then on: the next layout,
-//! or the current one under the next number. Only the current layout's replicas vote on it, so a change can be aborted
-//! when all joining nodes are down.
+//! One node may see that all new nodes are filled while another node receives an abort request. The outcome is
+//! therefore stored in a write-once [cell](crate::Key::cell). The value is the layout to use from then on: the next
+//! layout, or the current layout under the next number. Only the current layout's replicas vote on the outcome, so a
+//! change can be aborted when all joining nodes are down.
 //!
-//! An abort loses nothing. During a change every write reaches a quorum of the current layout, and no node uses the next
-//! layout alone before the outcome is agreed.
+//! An abort loses no data. During a change every write reaches a quorum of the current layout, and no node uses the
+//! next layout alone before the outcome is agreed.
 
-use cluster::{Now, RequestId};
-
-use super::{Layout, Layouts};
+use crate::env::Common;
 use crate::keyspace::cell::{Change, Condition};
+use crate::layout::change::LayoutManager;
+use crate::layout::{Layout, Layouts};
 use crate::mutants::Mutant;
-use crate::node::{Out, Replica};
 use crate::version::{Key, Value};
 
 impl Layout {
@@ -24,33 +23,30 @@ impl Layout {
     }
 }
 
-impl Replica {
-    /// Proposes an outcome if an operator waits for an abort, or if all nodes of the next layout are filled.
-    pub(super) fn settle(&mut self, now: Now, out: &mut Out) {
-        let Some(next) = &self.layouts.next else { return };
+impl LayoutManager {
+    /// Returns the outcome to propose if an operator waits for an abort, or if all nodes of the next layout are filled.
+    pub(crate) fn due_outcome(&self, env: &Common) -> Option<(Key, Change)> {
+        let next = env.layouts.next.as_ref()?;
         let is_abort = |layout: &&Layout| layout.number == next.number && *layout != next;
-        let abort = self.relayout.waiting.iter().map(|(_, layout)| layout).find(is_abort);
-        let is_complete =
-            || self.unfilled(next).is_empty() || self.config.planted.is(Mutant::SettlesUnfilled);
-        let Some(outcome) = abort.or_else(|| is_complete().then_some(next)) else { return };
-        if self.is_named() {
-            let (key, change) = (Key::of_outcome(next.number), outcome.write_once());
-            // `on_decided` receives the result and responds to no request, so any id will do.
-            self.begin_own_change(now, RequestId::new(0, 0), key, change, out);
-        }
+        let abort = self.waiting.iter().map(|(_, layout)| layout).find(is_abort);
+        let is_complete = || {
+            self.unfilled(env, next).is_empty() || env.config.planted.is(Mutant::SettlesUnfilled)
+        };
+        let outcome = abort.or_else(|| is_complete().then_some(next))?;
+        env.is_named().then(|| (Key::of_outcome(next.number), outcome.write_once()))
     }
 
-    /// Begins or ends a change, if this node's own proposal has revealed a decision.
-    pub(crate) fn begin_decided(&mut self, now: Now, out: &mut Out) {
-        let following = self.layouts.current.number + 1;
-        if let Some(current) = self.relayout.outcome.take().filter(|it| it.number == following) {
-            self.go_by(now, Layouts { current, next: None }, out);
-        }
-        let Some(next) = self.relayout.decided.take() else { return };
-        let current = self.layouts.current.clone();
-        let is_next = self.layouts.next.is_none() && next.number == current.number + 1;
-        if is_next && !self.relayout.is_tidying() {
-            self.go_by(now, Layouts { current, next: Some(next) }, out);
-        }
+    /// Returns the layouts that end the change, if this node's own proposal has revealed the outcome.
+    pub(crate) fn take_outcome(&mut self, env: &Common) -> Option<Layouts> {
+        let current = self.outcome.take()?;
+        (current.number == env.layouts.current.number + 1)
+            .then_some(Layouts { current, next: None })
+    }
+
+    /// Returns the layouts that begin a change, if this node's own proposal has revealed the decision.
+    pub(crate) fn take_decided(&mut self, env: &Common) -> Option<Layouts> {
+        let (next, current) = (self.decided.take()?, env.layouts.current.clone());
+        let is_next = env.layouts.next.is_none() && next.number == current.number + 1;
+        (is_next && !self.is_tidying()).then_some(Layouts { current, next: Some(next) })
     }
 }

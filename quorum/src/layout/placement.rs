@@ -1,38 +1,37 @@
-//! Where keys are, also while the layout changes.
+//! Maps keys to replicas, including during a layout change.
 
 use std::sync::Arc;
 
 use cluster::{InvalidConfig, NodeId};
 
-use super::Layouts;
-use crate::coordinator::operation::Tally;
+use crate::layout::Layouts;
 use crate::layout::ring::{Place, Points, Ring};
-use crate::level::{Needed, Spread};
+use crate::level::{Needed, Spread, Tally};
 use crate::version::Key;
 
-/// Which nodes hold which keys: while the layout changes, those of both layouts.
+/// The mapping from keys to replicas. During a layout change, a key has the replicas of both layouts.
 #[derive(Clone, Debug)]
 pub(crate) struct Placement {
     current: Arc<Ring>,
     change: Option<Change>,
 }
 
-/// Both layouts.
+/// The combined placement during a layout change.
 #[derive(Clone, Debug)]
 struct Change {
     next: Arc<Ring>,
     /// The points of both rings.
     points: Points,
-    /// For each, the replicas of both.
+    /// The replicas in both layouts for each point in `points`.
     places: Vec<Joint>,
 }
 
-/// The replicas of a key by two layouts.
+/// The replicas of a key in the current and the next layout.
 #[derive(Clone, Debug)]
 struct Joint {
-    /// Those of the current one, and those that only the next one has.
+    /// The replicas in the current layout, followed by the replicas that are only in the next layout.
     nodes: Vec<NodeId>,
-    /// Where in `nodes` those of the next one are, in its order.
+    /// The indices in `nodes` of the next layout's replicas, in that layout's order.
     next: Vec<usize>,
 }
 
@@ -57,12 +56,12 @@ impl Placement {
         Ok(Self { current, change: Some(Change { next, points, places }) })
     }
 
-    /// The ring of the current layout.
+    /// Returns the ring of the current layout.
     pub(crate) fn current(&self) -> &Ring {
         &self.current
     }
 
-    /// Whether `node` has to fetch `key`: only the next layout has it there.
+    /// Returns `true` if `node` must fetch `key`, because the node is a replica of the key only in the next layout.
     pub(crate) fn gains(&self, node: NodeId, key: &Key) -> bool {
         let next = self.change.as_ref().map(|change| change.next.replicas(key));
         next.is_some_and(|next| next.contains(&node)) && !self.current.replicas(key).contains(&node)
@@ -76,7 +75,8 @@ impl Placement {
         }
     }
 
-    /// The replicas of the keys at `place`: in the order of the current layout, and after them those that are to come.
+    /// Returns the replicas of the keys at `place`: first those of the current layout, in order, then those that the
+    /// next layout adds.
     #[inline]
     pub(crate) fn at(&self, place: Place) -> &[NodeId] {
         match &self.change {
@@ -85,7 +85,7 @@ impl Placement {
         }
     }
 
-    /// Whether `node` is a replica of `key`, by either layout.
+    /// Returns `true` if `node` is a replica of `key` in either layout.
     #[inline]
     pub(crate) fn has(&self, key: &Key, node: NodeId) -> bool {
         self.current.has(key, node) || self.change.as_ref().is_some_and(|it| it.next.has(key, node))
@@ -95,7 +95,7 @@ impl Placement {
         self.at(self.place(key))
     }
 
-    /// Whether what is enough for the keys at one place is enough for those at the other.
+    /// Returns `true` if the keys at both ring positions have the same quorums.
     pub(crate) fn are_alike(&self, one: Place, other: Place) -> bool {
         if self.change.is_some() {
             return one == other;
@@ -103,19 +103,19 @@ impl Placement {
         if self.current.is_full() {
             return true;
         }
-        // In any order: within a datacentre none is more than another.
+        // The order is irrelevant, because the replicas within a datacentre are interchangeable.
         let (one, other) = (self.at(one), self.at(other));
         one.iter().all(|node| other.contains(node))
     }
 
-    /// All places, with their replicas.
+    /// Returns all ring positions with their replicas.
     pub(crate) fn places(&self) -> impl Iterator<Item = (Place, &[NodeId])> {
         let count = self.change.as_ref().map_or(self.current.points().len(), |it| it.places.len());
         (0..count).map(Place).map(|place| (place, self.at(place)))
     }
 
-    /// How many replicas of the keys at `place` count towards `needed`, and how many must. While the layout changes, that is
-    /// of the layout where more are missing.
+    /// Returns the number of replicas in `tally` that count towards `needed` at `place`, and the number required.
+    /// During a layout change, returns the numbers for the layout that is further from its quorum.
     #[inline]
     pub(crate) fn progress(
         &self,
@@ -132,7 +132,8 @@ impl Placement {
         if missing(in_next) > missing(in_current) { in_next } else { in_current }
     }
 
-    /// No answer yet from replicas at `place`, where `needed` are: other datacentres count as heard, so they are not asked.
+    /// Returns the initial tally for a request at `place`. For a local quorum, replicas in other datacentres are marked
+    /// as having replied, so that they are not queried.
     pub(crate) fn unheard(&self, spread: &Spread, place: Place, needed: Needed) -> Tally {
         let mut tally = spread.unheard(needed);
         if let Some(change) = &self.change {
@@ -153,7 +154,7 @@ mod tests {
     use crate::layout::Layout;
     use crate::level::Level;
 
-    /// Against every set of answers: enough for both layouts is what is enough for each.
+    /// Checks every subset of replicas: a subset is a joint quorum exactly if it is a quorum in each layout.
     #[test]
     fn a_change_needs_the_quorums_of_both_layouts() {
         let config = Config::default().with_virtual_nodes(4);

@@ -1,9 +1,9 @@
-//! Which nodes hold which keys.
+//! The consistent-hash ring, which maps keys to nodes.
 //!
-//! Think of a clock face. Every node paints itself on it many times over, at places that a hash of
-//! its name decides; a key's hash is a place too, and its replicas are the first N different nodes
-//! met clockwise from there. A node that joins takes over the stretches before its own marks and
-//! nothing else moves (Karger et al., "Consistent Hashing and Random Trees", 1997, section 4).
+//! Each node has many points on a circle, at positions derived from a hash of its id. The hash of a key is also a
+//! position on the circle, and the key's replicas are the first N distinct nodes clockwise from there. A joining node
+//! takes over the arcs that precede its points, and no other keys move (Karger et al., "Consistent Hashing and Random
+//! Trees", 1997, section 4).
 
 use cluster::{InvalidConfig, Members, NodeId};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -11,36 +11,36 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::layout::datacentre::Datacentre;
 use crate::version::Key;
 
-/// Keeps the hashes of nodes apart from those of keys.
+/// The hash seed for node points, which makes them independent of key hashes.
 const NODE_SEED: u64 = 0x7175_6f72_756d_0001;
 
 /// A consistent-hash ring with virtual nodes.
 ///
 /// Guarantees:
-/// 1. every key has exactly N replicas, all different nodes, in an order of preference;
-/// 2. the same members, N and number of virtual nodes give the same replicas on every machine;
-/// 3. when a node joins, a key's list changes only by that node entering it and the last leaving
-///    it, and the other way round when a node leaves.
+/// 1. Every key has exactly N replicas on distinct nodes, in order of preference.
+/// 2. The same members, N and number of virtual nodes produce the same replicas on every machine.
+/// 3. When a node joins, a key's replica list changes only by gaining that node and losing its last node. The reverse
+///    happens when a node leaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ring {
-    /// Where the virtual nodes are.
+    /// The positions of the virtual nodes.
     points: Points,
-    /// For each point, the N nodes met from there on.
+    /// The concatenated replica lists: for each point, the first N distinct nodes clockwise from that point.
     lists: Vec<NodeId>,
     replication: usize,
     is_full: bool,
 }
 
-/// A key's place on a [`Ring`], found once and kept while an operation runs.
+/// A key's position on a [`Ring`], as the index of a point. An operation computes the position once and keeps it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Place(pub(crate) usize);
 
-/// Points on a ring, with an index: each request looks for its key among them several times.
+/// The points of a ring, with a lookup index, because each request looks up its key several times.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Points {
-    /// Ascending; at least one.
+    /// The points in ascending order. Never empty.
     all: Vec<u64>,
-    /// For each of some equal arcs of the ring, how many points come before it.
+    /// The lookup index. The ring is divided into equal arcs, and each element is the number of points before that arc.
     before: Vec<u32>,
 }
 
@@ -59,7 +59,7 @@ impl Points {
         &self.all
     }
 
-    /// The place of `key`: the first point from its hash on.
+    /// Returns the position of `key`: the first point at or after the key's hash.
     #[inline]
     pub(crate) fn place(&self, key: &Key) -> Place {
         self.from(xxh3_64(key.as_str().as_bytes()))
@@ -73,17 +73,17 @@ impl Points {
     }
 }
 
-/// In which of so many equal arcs `point` is.
+/// Returns the index of the arc that contains `point`, when the ring is divided into `arcs` equal arcs.
 #[inline]
 fn arc_of(point: u64, arcs: usize) -> usize {
     ((u128::from(point) * arcs as u128) >> 64) as usize
 }
 
 impl Ring {
-    /// A ring of `members` with so many points each, and so many replicas of each key.
+    /// Creates a ring of `members`, with `virtual_nodes` points per node and `replication` replicas per key.
     ///
     /// # Errors
-    /// When either number is zero, or there are to be more replicas than nodes.
+    /// Fails if either number is zero, or if `replication` exceeds the number of nodes.
     pub fn new(
         members: &Members,
         virtual_nodes: usize,
@@ -93,11 +93,12 @@ impl Ring {
         Self::across(members, virtual_nodes, &[everywhere])
     }
 
-    /// The same across `datacentres`: a key's list has the replicas of the first, then those of the second, and so on.
-    /// Two are in one zone only where no other zone of their datacentre is free.
+    /// Creates a ring that spans `datacentres`. A key's replica list contains the replicas in the first datacentre,
+    /// then those in the second, and so on. Two replicas share a zone only if every zone of their datacentre already
+    /// has a replica.
     ///
     /// # Errors
-    /// When a number is zero, or a datacentre is to have more replicas than nodes.
+    /// Fails if `virtual_nodes` or a replication factor is zero, or if a datacentre has more replicas than nodes.
     pub fn across(
         members: &Members,
         virtual_nodes: usize,
@@ -106,8 +107,8 @@ impl Ring {
         Self::weighted(members, |_| virtual_nodes, datacentres)
     }
 
-    /// The same, where each node has its own number of points. Its first points are the same whatever that is, so a new
-    /// weight moves only the keys that this node gains or loses.
+    /// Like `across`, with a separate number of points for each node. The positions of a node's points do not depend on
+    /// that number, so changing a weight moves only the keys that this node gains or loses.
     pub(crate) fn weighted(
         members: &Members,
         points: impl Fn(NodeId) -> usize,
@@ -126,7 +127,7 @@ impl Ring {
                 return Err(InvalidConfig::new("replication", replication, expected));
             }
         }
-        // Nodes by their place among the members: which datacentre and zone each is in is found once.
+        // Look up each node's datacentre and zone once. The code below refers to nodes by member index.
         let home = |node| {
             let zones = datacentres.iter().map(|datacentre| datacentre.zone_of(node));
             zones.enumerate().find_map(|(datacentre, zone)| Some((datacentre, zone?)))
@@ -153,12 +154,12 @@ impl Ring {
         Ok(Self { points, lists, replication, is_full: replication == nodes.len() })
     }
 
-    /// The replicas of `key`, in order of preference. No allocation.
+    /// Returns the replicas of `key`, in order of preference. Does not allocate.
     pub fn replicas(&self, key: &Key) -> &[NodeId] {
         self.at(self.place(key))
     }
 
-    /// Whether each of its nodes holds every key.
+    /// Returns `true` if every node holds every key.
     pub(crate) fn is_full(&self) -> bool {
         self.is_full
     }
@@ -169,34 +170,34 @@ impl Ring {
         self.at(if self.is_full { Place(0) } else { self.place(key) }).contains(&node)
     }
 
-    /// Where `key` is.
+    /// Returns the ring position of `key`.
     #[inline]
     pub(crate) fn place(&self, key: &Key) -> Place {
         self.points.place(key)
     }
 
-    /// Where the virtual nodes are, ascending.
+    /// Returns the positions of the virtual nodes, in ascending order.
     pub(crate) fn points(&self) -> &[u64] {
         self.points.as_slice()
     }
 
-    /// The replicas of the keys that end at `point`, which is on this ring or another.
+    /// Returns the replicas of the keys in the arc that ends at `point`. The point may belong to another ring.
     pub(crate) fn from(&self, point: u64) -> &[NodeId] {
         self.at(self.points.from(point))
     }
 
-    /// How much of all keys `node` holds: from 0 to 1.
+    /// Returns the fraction of all keys that `node` holds, from 0 to 1.
     pub fn share(&self, node: NodeId) -> f64 {
         part_of_all(self.points(), |point| self.from(point).contains(&node))
     }
 
-    /// How much of all keys `node` holds on this ring, and not on the one `before`.
+    /// Returns the fraction of all keys that `node` holds on this ring but not on the ring `before`.
     pub(crate) fn gained(&self, before: &Self, node: NodeId) -> f64 {
         let is_gained = |at| self.from(at).contains(&node) && !before.from(at).contains(&node);
         part_of_all(self.points_with(before).as_slice(), is_gained)
     }
 
-    /// The points of both rings.
+    /// Returns the union of the points of both rings.
     pub(crate) fn points_with(&self, other: &Self) -> Points {
         let mut points = [self.points(), other.points()].concat();
         points.sort_unstable();
@@ -204,20 +205,20 @@ impl Ring {
         Points::new(points)
     }
 
-    /// The replicas of all places.
+    /// Returns the replica list of every ring position.
     pub(crate) fn lists(&self) -> impl Iterator<Item = &[NodeId]> {
         self.lists.chunks(self.replication)
     }
 
-    /// The replicas of the keys at `place`.
+    /// Returns the replicas of the keys at `place`.
     pub(crate) fn at(&self, place: Place) -> &[NodeId] {
         &self.lists[place.0 * self.replication..][..self.replication]
     }
 }
 
-/// How much of all keys are in the stretches that end at some of `points`: from 0 to 1.
+/// Returns the fraction of the ring covered by the arcs whose end point satisfies `counts`.
 fn part_of_all(points: &[u64], counts: impl Fn(u64) -> bool) -> f64 {
-    // A single point has everything, and no distance from itself.
+    // A single point covers the whole ring, although its distance to itself is zero.
     if let [only] = points {
         return f64::from(counts(*only));
     }
@@ -227,21 +228,22 @@ fn part_of_all(points: &[u64], counts: impl Fn(u64) -> bool) -> f64 {
     lengths.sum::<u128>() as f64 / 2_f64.powi(64)
 }
 
-/// The places of a node's datacentre, and of its zone there.
+/// The index of a node's datacentre, and the index of the node's zone within that datacentre.
 type Home = (usize, usize);
 
-/// The replicas of a key in one datacentre, while they are chosen.
+/// Reusable buffers for choosing the replicas of a key in one datacentre.
 #[derive(Default)]
 struct Choice {
-    /// Of different zones, as long as there are any.
+    /// The first node found in each zone.
     chosen: Vec<NodeId>,
     zones: Vec<usize>,
-    /// Those that share a zone with one that is chosen.
+    /// The nodes that share a zone with a chosen node. They are used if there are too few zones.
     others: Vec<NodeId>,
 }
 
 impl Choice {
-    /// `met` are the nodes of `datacentre` on the ring from the key's place on, with their zones.
+    /// Chooses the replicas in `datacentre`. `met` yields the datacentre's nodes with their zones, clockwise from the
+    /// key's position.
     fn of(
         &mut self,
         met: impl Iterator<Item = (NodeId, usize)>,
@@ -270,7 +272,7 @@ impl Choice {
     }
 }
 
-/// Where virtual node number `count` of `node` is.
+/// Returns the position of virtual node number `count` of `node`.
 fn point(node: NodeId, count: usize) -> u64 {
     let mut name = [0; 12];
     name[..4].copy_from_slice(&node.get().to_le_bytes());
@@ -286,7 +288,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_index_finds_what_a_search_finds(
+        fn indexed_lookup_matches_binary_search(
             points in prop::collection::btree_set(prop_oneof![any::<u64>(), 0..3u64, u64::MAX - 2..], 1..40),
             hash in any::<u64>(),
         ) {

@@ -1,27 +1,24 @@
 //! Handles replicas that are in the layout but missing from the member list.
 //!
-//! An operator leaves a lost machine out of the member list before the layout stops naming it. Such an *unlisted* replica
-//! cannot be asked for its data, so its copies count as lost. A layout change or a rebuild must not proceed if the lost
+//! An operator may remove a lost machine from the member list before removing it from the layout. Such an *unlisted*
+//! replica cannot be queried, so its copies count as lost. A layout change or a rebuild must not proceed if the lost
 //! copies could be all the copies of an acknowledged write.
 
 use cluster::NodeId;
 
-use super::list;
-use crate::coordinator::operation::Tally;
-use crate::level::Level;
-use crate::node::Replica;
+use crate::env::Common;
+use crate::layout::list;
+use crate::level::{Level, Tally};
 
-impl Replica {
-    /// Returns whether the `replicas` of a key for which `is_counted` holds meet `level` for some coordinator.
-    pub(super) fn is_quorum(
+impl Common {
+    /// Returns `true` if the `replicas` that satisfy `is_counted` form a quorum at `level` for some coordinator.
+    pub(crate) fn is_quorum(
         &self,
         replicas: &[NodeId],
         level: Level,
         is_counted: impl Fn(NodeId) -> bool,
     ) -> bool {
-        let mut tally = Tally::default();
-        let counted = replicas.iter().enumerate().filter(|&(_, &node)| is_counted(node));
-        counted.for_each(|(slot, _)| tally.add(slot));
+        let tally = Tally::matching(replicas, is_counted);
         let spread = &self.quorums.spread;
         spread.everywhere(level).any(|needed| spread.is_met(tally, needed))
     }
@@ -29,7 +26,7 @@ impl Replica {
     /// Checks that no acknowledged write can have all its copies on unlisted replicas and on the `emptied` node.
     ///
     /// # Errors
-    /// Names the unlisted replicas and the remedy.
+    /// Returns a message that lists the unlisted replicas and the remedy.
     pub(crate) fn check_unlisted(&self, emptied: Option<NodeId>) -> Result<(), String> {
         let mut unlisted = self.layouts.current.nodes();
         unlisted.retain(|&node| !self.members.contains(node));

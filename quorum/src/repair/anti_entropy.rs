@@ -1,96 +1,104 @@
-//! Comparing what replicas hold, some keys at a time.
+//! Anti-entropy: the incremental comparison of replicas in the background.
 //!
-//! A replica gets what it missed as a hint, or when the key is read. But a node may lose its hints, and clients may never
-//! read the key. So each node goes through its keys, again and again, and asks the other replicas whether they hold the
-//! same:
+//! A replica receives a missed write through a hint or through read repair. However, hints can be lost, and clients may
+//! never read the key. Each node therefore scans its keys continuously and compares them with the other replicas:
 //!
 //! ```text
-//!  n1 ── Compare: up to f 71, up to m 38 ──▶ n2      a number is the digest of some keys with their versions
+//!  n1 ── Compare: up to f 71, up to m 38 ──▶ n2      each number is the digest of a range's keys and versions
 //!     ◀── Compared: the same; g v5, h v2 ───
 //!     ── Store: h v4 ──▶
 //! ```
-//! It sends what is newer. What the other one has newer, that one sends when it goes through its own keys. And where all
-//! replicas hold the same, their [tombstones](crate::repair::tombstones) may go.
+//!
+//! The scanning node sends the entries for which it has a newer version. The peer sends its own newer entries during
+//! its own scan. If all replicas agree on a key range, the [tombstones](crate::repair::tombstones) in that range can be
+//! dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash;
 
+use cluster::NodeId;
 use cluster::explore::Fingerprint;
-use cluster::{NodeId, Now};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::config::Repair;
+use crate::coordinator::hints::Hints;
+use crate::env::Env;
 use crate::keyspace::Keyspace;
 use crate::message::Message;
 use crate::mutants::{Mutant, Planted};
-use crate::node::{Out, Replica};
+use crate::repair::horizon::Horizon;
+use crate::repair::tombstones::Collector;
+use crate::replica::LocalReplica;
 use crate::storage::found::{Found, Header};
 use crate::version::{Key, OpId, Version};
 
-/// How many keys a node goes through at a time.
+/// The maximum number of keys in one step.
 const KEYS: usize = 2048;
-/// How many of them have a digest together: if it differs, the other node names its own.
+/// The number of keys covered by one digest. If the digest differs, the peer lists its keys in that range.
 const PART_KEYS: usize = 64;
-/// About how many bytes of keys a message names at most.
+/// The approximate maximum total size of the keys in one message.
 const KEY_BYTES: usize = 1 << 20;
-/// How many keys the other node looks at for that, at most: it may hold many that the first one lacks.
+/// The maximum number of keys that a peer scans for one comparison. The peer may hold many keys that the sender lacks.
 const LOOKED_AT: usize = 4 * KEYS;
-/// About how many bytes are sent to a replica that lacks them, at a time, and how many keys.
+/// The approximate maximum number of bytes sent to a stale replica in one step. `SENT_KEYS` limits the number of keys.
 const SENT_BYTES: usize = 1 << 20;
 const SENT_KEYS: usize = 1024;
 
-/// How far a node has come.
+/// The progress of a node's anti-entropy scan.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AntiEntropy {
-    /// The last key of those that were compared; none before the first.
+    /// The last key that was compared, or `None` at the start of a scan.
     after: Option<Key>,
     step: Option<Step>,
-    /// With which probe the next step begins.
+    /// The number of probe intervals until the next step.
     due_in: u32,
-    /// How many changes the storage had seen when the last step began: what is newer may be on its way to all.
+    /// The storage revision at the end of the previous step. Newer writes are not sent, because they may still be in
+    /// transit to the other replicas.
     settled: u64,
 }
 
-/// Some keys that are being compared.
+/// The comparison of one batch of keys.
 #[derive(Clone, Debug, Hash)]
 struct Step {
     op: OpId,
     parts: Vec<Part>,
     asked: BTreeSet<NodeId>,
     awaited: BTreeSet<NodeId>,
-    /// The cells that are read so that replicas hold them alike: once each, for readers of one cell outbid each other.
+    /// The cells for which this step has started a repair read. Each cell is read once, because concurrent reads would
+    /// preempt each other.
     cells: BTreeSet<Key>,
-    /// Whether a replica lacks more than it was sent.
+    /// Whether a replica lacks more entries than this step could send.
     has_more: bool,
 }
 
 #[derive(Clone, Debug, Hash)]
 struct Part {
-    /// The last key.
+    /// The last key in the range.
     upto: Key,
     tombstones: Vec<(Key, Version)>,
-    /// Whether a node has answered that it holds something else.
+    /// Whether any peer failed to confirm that its digest for the range matches.
     differs: bool,
 }
 
 impl AntiEntropy {
-    /// The operation that is under way, if one is.
+    /// Returns the operation id of the step in progress, if any.
     pub(crate) fn op(&self) -> Option<OpId> {
         self.step.as_ref().map(|step| step.op)
     }
 
-    /// Gives up the step that is under way.
+    /// Abandons the step in progress.
     pub(crate) fn stop(&mut self) {
         self.step = None;
     }
 
-    /// What makes its state, for the search of every schedule.
+    /// Hashes the state for the model checker.
     pub(crate) fn fingerprint(&self, into: &mut Fingerprint) {
         (&self.after, &self.step, self.due_in).hash(into);
     }
 }
 
-/// Of one key with its version, and whether it has a value. Those of several are added up.
+/// Returns the digest of a key, its version and whether it has a value. The digest of a range is the sum of the digests
+/// of its keys.
 fn digest(key: &Key, header: Header, planted: &Planted) -> u64 {
     if planted.is(Mutant::ComparesKeys) {
         return xxh3_64(key.as_str().as_bytes());
@@ -105,27 +113,41 @@ fn digest(key: &Key, header: Header, planted: &Planted) -> u64 {
     xxh3_64_with_seed(key.as_str().as_bytes(), xxh3_64(&bytes))
 }
 
-// The node that goes through its keys.
-impl Replica {
-    /// With each probe: begins the next step when it is due. If a node has not answered the last one, that is over.
-    pub(crate) fn compare(&mut self, now: Now, out: &mut Out) {
-        let is_possible = self.is_whole() && self.is_named() && !self.is_layout_changing();
-        if self.config.repair() == Repair::Off || !is_possible {
+// The scanning node's side.
+impl AntiEntropy {
+    /// Starts the next step when it is due, ending the previous step even if replies are outstanding. Called once per
+    /// probe interval.
+    pub(super) fn compare(
+        &mut self,
+        env: &mut Env,
+        replica: &mut LocalReplica,
+        hints: &Hints,
+        collector: &mut Collector,
+        horizon: &mut Horizon,
+    ) {
+        let is_possible = env.is_whole() && env.is_named();
+        if env.config.repair() == Repair::Off || !is_possible {
             return;
         }
-        self.anti_entropy.due_in = self.anti_entropy.due_in.saturating_sub(1);
-        if self.anti_entropy.due_in == 0 && !self.tombstones.are_collected() {
-            self.end_step(out);
-            self.begin_step(now, out);
+        self.due_in = self.due_in.saturating_sub(1);
+        if self.due_in == 0 && !collector.is_collecting() {
+            self.end_step(env, replica, collector);
+            self.begin_step(env, replica, hints, horizon);
         }
     }
 
-    fn begin_step(&mut self, now: Now, out: &mut Out) {
-        let (horizon, mut expired, mut has_expired) = (self.horizon.at(now), Vec::new(), false);
-        let after = self.anti_entropy.after.clone();
+    fn begin_step(
+        &mut self,
+        env: &mut Env,
+        replica: &mut LocalReplica,
+        hints: &Hints,
+        horizon: &mut Horizon,
+    ) {
+        let (upto, mut expired, mut has_expired) = (horizon.at(env.now), Vec::new(), false);
+        let after = self.after.clone();
         let (mut parts, mut digests) = (Vec::<Part>::new(), BTreeMap::<NodeId, Vec<u64>>::new());
         let mut bytes = 0;
-        let some = self.storage.after(after.as_ref()).take(KEYS).take_while(|(key, _)| {
+        let some = replica.storage().after(after.as_ref()).take(KEYS).take_while(|(key, _)| {
             let has_room = bytes < KEY_BYTES;
             bytes += key.as_str().len();
             has_room
@@ -138,66 +160,70 @@ impl Replica {
             parts[nth].upto = key.clone();
             let may_go = match key.keyspace() {
                 Keyspace::Cell => false,
-                // All later writes of any key would have to exceed its stamp.
-                Keyspace::Latest => !self.is_from_the_future(now, found.header.version.counter()),
+                // Keep a tombstone with a future timestamp. Once it is dropped, later writes to any key would have to
+                // exceed that timestamp.
+                Keyspace::Latest => {
+                    !env.is_from_the_future(env.now, found.header.version.counter())
+                }
                 Keyspace::Register | Keyspace::Siblings => true,
             };
             if found.header.is_tombstone() && may_go {
                 parts[nth].tombstones.push((key.clone(), found.header.version));
             }
-            if let Some(until) = found.header.expiry.filter(|until| until.is_over(now.wall)) {
+            if let Some(until) = found.header.expiry.filter(|until| until.is_over(env.now.wall)) {
                 has_expired = true;
-                if Some(until) <= horizon {
+                if Some(until) <= upto {
                     expired.push(key.clone());
                 }
             }
-            let digest = digest(&key, found.header, &self.config.planted);
-            for &node in self.placement.replicas(&key).iter().filter(|&&node| node != self.id) {
+            let digest = digest(&key, found.header, &env.config.planted);
+            for &node in env.placement.replicas(&key).iter().filter(|&&node| node != env.id) {
                 let of_node = digests.entry(node).or_default();
                 of_node.resize(parts.len(), 0);
                 of_node[nth] = of_node[nth].wrapping_add(digest);
             }
         }
-        if has_expired && self.storage.spilled().is_some() {
-            self.horizon.found_on_disk();
+        if has_expired && replica.storage().spilled().is_some() {
+            horizon.found_on_disk();
         }
-        self.drop_values(expired, out);
-        // To those that are away nothing is to be said, and others are told by hints what they missed.
-        digests.retain(|&node, _| self.counts_on(node) && !self.hints.any_for(node));
-        let op = self.new_op();
+        replica.drop_values(env, expired);
+        // Skip the peers that are suspected or rebuilding, and the peers that pending hints will update.
+        digests.retain(|&node, _| env.counts_on(node) && !hints.any_for(node));
+        let op = env.new_op();
         let asked: BTreeSet<NodeId> = digests.keys().copied().collect();
         for (node, mut digests) in digests {
             digests.resize(parts.len(), 0);
             let parts = parts.iter().map(|part| part.upto.clone()).zip(digests).collect();
-            out.send_now(node, Message::Compare { op, after: after.clone(), parts });
+            env.out.send_now(node, Message::Compare { op, after: after.clone(), parts });
         }
         let (awaited, cells) = (asked.clone(), BTreeSet::new());
         let step = Step { op, parts, asked, awaited, cells, has_more: false };
-        self.anti_entropy.step = Some(step);
-        self.anti_entropy.due_in = self.config.anti_entropy_probes();
+        self.step = Some(step);
+        self.due_in = env.config.anti_entropy_probes();
     }
 
-    /// Sends `from` what it lacks of the keys that it was asked for.
+    /// Handles the reply to `Compare` by sending `from` the entries that it lacks. Returns the cells that need a repair
+    /// read, and whether all peers have replied.
     pub(crate) fn on_compared(
         &mut self,
-        now: Now,
+        env: &mut Env,
+        replica: &LocalReplica,
         from: NodeId,
         op: OpId,
         held: &[Option<Vec<(Key, Version)>>],
-        out: &mut Out,
-    ) {
+    ) -> (Vec<Key>, bool) {
         let is_awaited = |step: &mut Step| step.op == op && step.awaited.remove(&from);
-        let Some(mut step) = self.anti_entropy.step.take_if(is_awaited) else {
-            self.counts.late += 1;
-            return;
+        let Some(mut step) = self.step.take_if(is_awaited) else {
+            env.counts.late += 1;
+            return (Vec::new(), false);
         };
-        let (mut room, mut after) = (SENT_BYTES, self.anti_entropy.after.as_ref());
+        let (mut room, mut after) = (SENT_BYTES, self.after.as_ref());
         let mut cells = Vec::new();
         for (nth, part) in step.parts.iter_mut().enumerate() {
             let held = held.get(nth);
             part.differs |= held != Some(&None);
             if let Some(Some(held)) = held {
-                let newer = self.newer(now, from, (after, &part.upto), held);
+                let newer = self.newer(env, replica, from, (after, &part.upto), held);
                 for (key, header) in newer {
                     if room == 0 {
                         step.has_more = true;
@@ -210,33 +236,31 @@ impl Replica {
                         }
                         continue;
                     }
-                    self.counts.repairs += 1;
-                    let entry = self.raw_entry(&key);
-                    out.send_now(from, Message::Store { op, key, entry });
+                    env.counts.repairs += 1;
+                    let entry = replica.raw_entry(&key);
+                    env.out.send_now(from, Message::Store { op, key, entry });
                 }
             }
             after = Some(&part.upto);
         }
-        cells.into_iter().for_each(|key| self.mend_cell(now, key, out));
         let is_over = step.awaited.is_empty();
-        self.anti_entropy.step = Some(step);
-        if is_over {
-            self.end_step(out);
-        }
+        self.step = Some(step);
+        (cells, is_over)
     }
 
-    /// Returns the entries between two keys that `node` lacks, given the versions that it has `held`.
+    /// Returns the entries between two keys that `node` lacks, given the versions that the node reported in `held`.
     fn newer(
         &self,
-        now: Now,
+        env: &Env,
+        replica: &LocalReplica,
         node: NodeId,
         (after, upto): (Option<&Key>, &Key),
         held: &[(Key, Version)],
     ) -> Vec<(Key, Header)> {
         let held: BTreeMap<&Key, Version> = held.iter().map(|(key, it)| (key, *it)).collect();
-        let between = self.storage.after(after).take_while(|(key, _)| key <= upto);
-        let shared = between.filter(|(key, _)| self.placement.has(key, node));
-        let is_settled = |found: &Found<'_>| found.revision <= self.anti_entropy.settled;
+        let between = replica.storage().after(after).take_while(|(key, _)| key <= upto);
+        let shared = between.filter(|(key, _)| env.placement.has(key, node));
+        let is_settled = |found: &Found<'_>| found.revision <= self.settled;
         let shared: Vec<_> = shared.map(|(key, it)| (key, it.header, is_settled(&it))).collect();
         // If the digests differ although all versions are equal, one of the replicas has dropped a value as expired.
         let may_lack_values = shared.len() == held.len()
@@ -244,57 +268,61 @@ impl Replica {
                 *is_settled && held.get(key) == Some(&header.version)
             });
         let is_lacking = |(key, header, is_settled): &(Key, Header, bool)| match may_lack_values {
-            true => header.expiry.is_some_and(|until| !until.is_over(now.wall)),
+            true => header.expiry.is_some_and(|until| !until.is_over(env.now.wall)),
             false => *is_settled && held.get(key).is_none_or(|&held| held < header.version),
         };
         shared.into_iter().filter(is_lacking).map(|(key, header, _)| (key, header)).collect()
     }
 
-    /// Goes on to the next keys, unless a replica lacks more of these.
-    fn end_step(&mut self, out: &mut Out) {
-        let Some(step) = self.anti_entropy.step.take() else { return };
-        self.anti_entropy.settled = self.storage.revision();
+    /// Ends the step and advances to the next keys, unless a replica still lacks entries from this step. Starts
+    /// collecting the tombstones that all replicas hold.
+    pub(super) fn end_step(
+        &mut self,
+        env: &mut Env,
+        replica: &LocalReplica,
+        collector: &mut Collector,
+    ) {
+        let Some(step) = self.step.take() else { return };
+        self.settled = replica.storage().revision();
         if step.has_more {
-            self.anti_entropy.due_in = 1;
+            self.due_in = 1;
             return;
         }
-        self.anti_entropy.after = step.parts.last().map(|part| part.upto.clone());
+        self.after = step.parts.last().map(|part| part.upto.clone());
         if !step.awaited.is_empty() {
             return;
         }
         let is_everywhere = |(key, version): &(Key, Version)| {
-            let mut others = self.placement.replicas(key).iter().filter(|&&node| node != self.id);
+            let mut others = env.placement.replicas(key).iter().filter(|&&node| node != env.id);
             let is_held = |found: Found<'_>| {
-                found.header.version == *version && found.persisted <= self.durable
+                found.header.version == *version && found.persisted <= env.durable
             };
             others.all(|node| step.asked.contains(node))
-                && self.storage.find(key).is_some_and(is_held)
+                && replica.storage().find(key).is_some_and(is_held)
         };
         let alike = step.parts.iter().filter(|part| !part.differs);
         let tombstones = alike.flat_map(|part| &part.tombstones).filter(|it| is_everywhere(it));
         let tombstones: Vec<_> = tombstones.cloned().collect();
         if !tombstones.is_empty() {
-            self.anti_entropy.due_in = 1;
-            self.begin_collection(tombstones, out);
+            self.due_in = 1;
+            collector.begin_collection(env, tombstones);
         }
     }
 }
 
-// The others.
-impl Replica {
-    /// Answers for each part what it holds of the keys that are also of `from`, or that it is the same.
+// The peer's side.
+impl LocalReplica {
+    /// Compares the digest of each range over the keys that this node shares with `from`. Replies with this node's keys
+    /// and versions for the ranges that differ.
     pub(crate) fn on_compare(
         &self,
+        env: &mut Env,
         from: NodeId,
         op: OpId,
         after: Option<&Key>,
         parts: &[(Key, u64)],
-        out: &mut Out,
     ) {
-        if !self.is_whole() || self.is_layout_changing() {
-            return;
-        }
-        let mut entries = self.storage.after(after).peekable();
+        let mut entries = self.storage().after(after).peekable();
         let (mut looked_at, mut bytes) = (0, 0);
         let mut answer = Vec::with_capacity(parts.len());
         'parts: for (upto, theirs) in parts {
@@ -305,10 +333,10 @@ impl Replica {
                 if looked_at > LOOKED_AT {
                     break 'parts;
                 }
-                if self.placement.has(&key, from) {
-                    own = own.wrapping_add(digest(&key, found.header, &self.config.planted));
-                    is_safe &= found.persisted <= self.durable;
-                    // What it does not name it is sent, and knows already.
+                if env.placement.has(&key, from) {
+                    own = own.wrapping_add(digest(&key, found.header, &env.config.planted));
+                    is_safe &= found.persisted <= env.durable;
+                    // Omitting a key is safe: the sender then resends an entry that this node already has.
                     if bytes < KEY_BYTES {
                         bytes += key.as_str().len();
                         held.push((key, found.header.version));
@@ -319,6 +347,6 @@ impl Replica {
             bytes = if differs { bytes } else { before };
             answer.push(differs.then_some(held));
         }
-        out.send_now(from, Message::Compared { op, parts: answer });
+        env.out.send_now(from, Message::Compared { op, parts: answer });
     }
 }

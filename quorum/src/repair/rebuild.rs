@@ -1,95 +1,101 @@
-//! Filling an empty disk from the other nodes.
+//! Rebuilding an empty disk from the other nodes.
 //!
-//! What a node has acknowledged is worth the disk that keeps it. A node that comes up on an empty disk may have had
-//! another one, with writes that it and one other node acknowledged, and a third missed. If it counted, it and the
-//! third would make a read quorum that knows of none of them. So it first asks every other node:
+//! A node that boots with an empty disk may have lost writes that it acknowledged earlier. Suppose that this node and a
+//! second replica acknowledged a write, and the third replica missed it. If the empty node counted towards quorums, it
+//! could form a read quorum with the third replica that misses the write. The node therefore first runs this protocol
+//! with every peer:
 //!
 //! ```text
 //!  n1 (empty)               each other node
-//!     │ ── Emptied ──────▶   asks anew what n1 has a part in, and counts none of its older answers
+//!     │ ── Emptied ──────▶   restarts the operations that involve n1, and discards n1's earlier replies
 //!     │ ◀────── Noted ──
-//!     │                     once all have noted it:
+//!     │                     once all peers have replied:
 //!     │ ── Fetch ────────▶
-//!     │ ◀─────── Page ──    the next of n1's keys, until there are no more
+//!     │ ◀─────── Page ──    the next page of n1's keys, repeated until the last page
 //!     ▼
-//!  it is whole, and counts
+//!  n1 is rebuilt and counts towards quorums
 //! ```
-//! Until then it answers no read and no question for a version. What it is told to store it stores, and says that this
-//! does not count.
 //!
-//! # A new store
-//! All its disks are empty: its nodes tell each other, and count at once. If one is silent, the others go by this:
-//! fewer than W replicas of a key lack what they had at any time, because they have lost their disks or have not been
-//! up yet. So where W are empty, there never was anything.
+//! Until the rebuild completes, the node does not reply to reads or version queries. It stores incoming writes, but its
+//! acknowledgements count towards no quorum.
 //!
-//! Each empty node derives the first layout from its own member list, and sends it with `Noted`. A node ignores the answer
-//! of an empty node with a different layout, so nodes with different lists do not found a store together.
+//! # Bootstrapping a new store
+//! In a new store all disks are empty. The nodes report this to each other and count towards quorums immediately. If a
+//! node is unresponsive, the others rely on the fault model: at any time, fewer than W replicas of a key lack their
+//! data because they lost their disks or have not started yet. If W replicas are empty, the store has therefore never
+//! held data.
 //!
-//! # Why that is enough
-//! Say that a write was complete with the help of the lost disk. Then one of the others, which is whole, has
-//! acknowledged it too, and its coordinator has counted both answers. If it had done so when it noted that the disk was
-//! emptied, the other had the write before it was asked for the first page, and that page or a later one has it. If
-//! not, it has asked anew since, and counted no answer of the lost disk.
+//! Each empty node derives the first layout from its own member list, and sends it with `Noted`. A node ignores the
+//! reply of an empty node with a different layout, so nodes with different lists do not bootstrap a store together.
+//!
+//! # Correctness
+//! Suppose that the quorum of a write included the lost disk. Then another replica, which still has its data, also
+//! acknowledged the write, and the coordinator counted both acknowledgements. If the coordinator had counted both
+//! before it handled `Emptied`, the other replica had the write before the first `Fetch`, so one of its pages contains
+//! the write. Otherwise the coordinator restarted the operation, and counted no acknowledgement from the lost disk.
 
 use std::collections::BTreeMap;
 
-use cluster::{Members, NodeId, Now, PersistCount};
+use cluster::{Members, NodeId, PersistCount};
 
-use crate::coordinator::operation::Tally;
+use crate::env::{Common, Env};
 use crate::layout::ring::Ring;
 use crate::layout::{Layout, Layouts};
+use crate::level::Tally;
 use crate::message::Message;
-use crate::mutants::{Bug, Mutant};
-use crate::node::{Out, Replica};
-use crate::repair::tombstones::Collected;
-use crate::storage::found::Found;
+use crate::mutants::Bug;
+use crate::replica::LocalReplica;
+use crate::replica::scan::FetchedPage;
 use crate::storage::record::Record;
-use crate::version::{Entry, Incarnation, Key, OpId, Version};
+use crate::version::{Incarnation, Key, OpId};
 
-/// About how many bytes of entries are sent at a time: both nodes have others to answer.
-const PAGE_BYTES: usize = 1 << 20;
-/// How many entries are looked at for one page: most may be others' keys.
-const LOOKED_AT: usize = 4096;
-/// How many bytes an entry takes at most in a page, beside its key and its value.
-const HEAD: usize = 64;
-/// After how many probes at most the same is asked again: what is long may be on its way.
+/// The maximum resend timeout, in probe intervals. Resends back off because a large page may still be in transit.
 const PATIENCE_MAX: u32 = 16;
 
-/// What a node still has to fetch after its disk was emptied.
+/// The node's rebuild after a disk wipe.
+#[derive(Clone, Debug, Default, Hash)]
+pub(crate) struct Rebuilder {
+    /// The rebuild in progress, or `None` if the node has all its data.
+    rebuild: Option<Rebuild>,
+}
+
+/// The progress of a rebuild after a disk wipe.
 #[derive(Clone, Debug, Hash)]
-pub(crate) struct Rebuild {
-    /// All other nodes.
+struct Rebuild {
+    /// The progress with each peer.
     sources: BTreeMap<NodeId, Source>,
-    /// Whether the store may be new, as far as is known.
-    pub(crate) may_be_new: bool,
-    /// Whether the node has lost its table. Then the store is known to have had data.
-    pub(crate) replaces_table: bool,
-    /// The record that ends it, once it is written.
+    /// Whether the store may be new, according to the replies so far.
+    may_be_new: bool,
+    /// Whether the node has lost its on-disk storage but kept its log. In that case the store is known to have had
+    /// data.
+    replaces_table: bool,
+    /// The log position of the record that completes the rebuild, once that record is written.
     last: Option<PersistCount>,
-    /// An empty node that would found the store with a different layout.
+    /// An empty node that would bootstrap the store with a different layout.
     dissenter: Option<(NodeId, Layout)>,
 }
 
-/// Another node, and what it is asked for.
+/// The progress of fetching from one peer.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Source {
     next: Next,
-    /// After how many probes it is asked again.
+    /// The number of probe intervals until the request is resent.
     due_in: u32,
-    /// How many probes it has to answer.
+    /// The resend timeout for the next request, in probe intervals.
     patience: u32,
 }
 
-/// What is asked of a node next.
+/// The next request to send to a peer.
 #[derive(Clone, PartialEq, Eq, Debug, Hash)]
 enum Next {
-    /// To note that the disk was emptied.
+    /// The peer must acknowledge `Emptied`.
     Note,
-    /// The page after this key, the first if that is none; and by which operation, if it was asked.
+    /// The page after the key `after`, or the first page for `None`. `asked` is the id of the request once it has been
+    /// sent.
     Page { after: Option<Key>, asked: Option<OpId> },
-    /// Nothing: it has sent all that it holds.
+    /// No request, because the peer has sent all its entries.
     Done,
-    /// Nothing: its disk is empty too, or lacks something. What it has is no more than others will tell.
+    /// No request, because the peer is also empty or rebuilding. The other peers have all the data that it could send.
     Lacks,
 }
 
@@ -100,9 +106,10 @@ impl Rebuild {
         Self { sources, may_be_new: true, replaces_table: false, last: None, dissenter: None }
     }
 
-    /// The disk has all that `from` held, up to the key `upto`; all, if that is none.
+    /// Restores progress from the log: the entries of `from` have been fetched up to the key `upto`, or completely if
+    /// `upto` is `None`.
     pub(crate) fn restore(&mut self, from: NodeId, upto: Option<Key>) {
-        // It was asked for pages, so all had noted that the disk was emptied.
+        // Fetching had started, so all peers had acknowledged `Emptied`.
         for source in self.sources.values_mut().filter(|source| source.next == Next::Note) {
             source.next = Next::Page { after: None, asked: None };
         }
@@ -114,7 +121,7 @@ impl Rebuild {
         }
     }
 
-    /// What a disk must say to have it go on from here.
+    /// Returns the log records from which the rebuild can resume at its current progress.
     pub(crate) fn records(&self) -> Vec<Record> {
         let noted = self.sources.iter().filter(|_| self.is_noted());
         let fetched = noted.filter_map(|(&from, source)| match &source.next {
@@ -126,396 +133,294 @@ impl Rebuild {
         std::iter::once(Record::Emptied).chain(fetched).chain(last).collect()
     }
 
-    /// Whether the store is new: where W replicas of a key are known to be empty, and all others are silent. The
-    /// replicas of a tally have `has_write` if a write may have been complete with them alone, whichever node
-    /// coordinated it.
+    /// Returns `true` if the store is new: W replicas of each of this node's keys are known to be empty, and no peer
+    /// has reported data. `has_write` returns whether a set of replicas is a write quorum for every coordinator.
     fn is_of_new_store(&self, ring: &Ring, own: NodeId, has_write: impl Fn(Tally) -> bool) -> bool {
-        let is_empty = |node: &NodeId| {
-            *node == own || self.sources.get(node).is_some_and(|it| it.next == Next::Lacks)
-        };
+        let is_empty =
+            |node| node == own || self.sources.get(&node).is_some_and(|it| it.next == Next::Lacks);
         let knows_more = |source: &Source| matches!(source.next, Next::Page { .. } | Next::Done);
         let lists = ring.lists().filter(|replicas| replicas.contains(&own));
-        let mut empty = lists.map(|replicas| {
-            let mut empty = Tally::default();
-            let slots = replicas.iter().enumerate().filter(|(_, node)| is_empty(node));
-            slots.for_each(|(slot, _)| empty.add(slot));
-            empty
-        });
+        let mut empty = lists.map(|replicas| Tally::matching(replicas, is_empty));
         !self.sources.values().any(knows_more) && empty.all(has_write)
     }
 
-    /// Whether all others have noted that the disk was emptied.
+    /// Returns `true` if all peers have acknowledged `Emptied`.
     pub(crate) fn is_noted(&self) -> bool {
         self.sources.values().all(|source| source.next != Next::Note)
     }
 
-    /// Whether it is over, as far as the disk has come.
+    /// Returns `true` if the record that completes the rebuild is durable.
     fn is_over(&self, durable: PersistCount) -> bool {
         self.last.is_some_and(|last| last <= durable)
     }
 }
 
-// At the node with the emptied disk.
-impl Replica {
-    /// Whether it is not known yet if the store is new. What it is asked waits for that: it takes no time if all
-    /// nodes are there.
+// The rebuilding node's side.
+impl Rebuilder {
+    /// Replays a log record, if the record belongs to a rebuild.
+    pub(crate) fn replay(&mut self, env: &Common, record: Record) {
+        match (record, &mut self.rebuild) {
+            (Record::Emptied, _) => self.rebuild = Some(Rebuild::new(env.id, &env.members)),
+            (Record::Fetched { from, upto }, Some(rebuild)) => rebuild.restore(from, upto),
+            (Record::Whole, _) => self.rebuild = None,
+            _ => {}
+        }
+    }
+
+    /// Logs that the disk is empty, and starts a rebuild.
+    pub(crate) fn start(&mut self, env: &mut Env) {
+        env.write(Record::Emptied);
+        self.replay(env, Record::Emptied);
+    }
+
+    /// Returns the log records from which a rebuild in progress can resume.
+    pub(crate) fn records(&self) -> Option<Vec<Record>> {
+        self.rebuild.as_ref().map(Rebuild::records)
+    }
+
+    /// Returns `true` unless a rebuild is waiting for a peer to acknowledge `Emptied`.
+    pub(crate) fn is_noted(&self) -> bool {
+        self.rebuild.as_ref().is_none_or(Rebuild::is_noted)
+    }
+
+    /// Returns `true` if `op` is the rebuild's outstanding page request to `from`.
+    pub(crate) fn is_fetching(&self, from: NodeId, op: OpId) -> bool {
+        self.rebuild.as_ref().and_then(|it| it.sources.get(&from)).is_some_and(|it| it.is_asked(op))
+    }
+
+    /// Returns `true` while the node does not know whether the store is new. Requests are deferred during this time,
+    /// which is short if all nodes are up.
     pub(crate) fn may_be_new(&self) -> bool {
         self.rebuild.as_ref().is_some_and(|rebuild| rebuild.may_be_new)
     }
 
-    /// With each probe: asks again those that have not answered in time.
-    pub(crate) fn rebuild_goes_on(&mut self, out: &mut Out) {
+    /// Resends overdue requests, and decides whether the store is new. Called once per probe interval.
+    pub(crate) fn tick(&mut self, env: &mut Env, replica: &LocalReplica) {
         let Some(rebuild) = &mut self.rebuild else { return };
         let mut is_met = true;
         for (&node, source) in &mut rebuild.sources {
             source.time_passes();
             match source.next {
                 Next::Done | Next::Lacks => {}
-                Next::Note if self.peers.is_live(node) => is_met = false,
+                Next::Note if env.peers.is_live(node) => is_met = false,
                 Next::Note => {}
-                // One that is whole had something to store.
+                // The peer has all its data and has not finished sending it, so the store is not new.
                 Next::Page { .. } => rebuild.may_be_new = false,
             }
         }
         if rebuild.replaces_table {
-            return self.go_on(out);
+            return self.go_on(env, replica);
         }
         if is_met && rebuild.last.is_none() {
             let has_write = |tally| {
-                let spread = &self.quorums.spread;
-                spread
-                    .everywhere(self.config.write_level())
-                    .all(|write| spread.is_met(tally, write))
+                let spread = &env.quorums.spread;
+                spread.everywhere(env.config.write_level()).all(|write| spread.is_met(tally, write))
             };
-            let ring = self.placement.current();
-            rebuild.may_be_new = rebuild.is_of_new_store(ring, self.id, has_write);
+            let ring = env.placement.current();
+            rebuild.may_be_new = rebuild.is_of_new_store(ring, env.id, has_write);
             if rebuild.may_be_new {
-                self.write_last(out);
+                self.write_last(env);
             }
         }
-        self.go_on(out);
+        self.go_on(env, replica);
     }
 
-    /// Says why the rebuild cannot finish without an operator, if it cannot.
-    pub(crate) fn rebuild_obstacle(&self) -> Option<String> {
+    /// Returns the reason why the rebuild cannot finish without an operator, if there is such a reason.
+    pub(crate) fn rebuild_obstacle(&self, env: &Common) -> Option<String> {
         let dissenter = self.rebuild.as_ref()?.dissenter.as_ref();
-        match dissenter.filter(|_| !self.relayout.is_recorded) {
-            Some((node, theirs)) => Some(self.describe_conflict(*node, theirs)),
-            None => self.check_unlisted(Some(self.id)).err(),
+        match dissenter.filter(|_| !env.is_recorded) {
+            Some((node, theirs)) => Some(env.describe_conflict(*node, theirs)),
+            None => env.check_unlisted(Some(env.id)).err(),
         }
     }
 
-    /// Writes down that the disk has all that it had.
-    fn write_last(&mut self, out: &mut Out) {
-        if self.check_unlisted(Some(self.id)).is_err() {
+    /// Writes the record that completes the rebuild, unless unlisted replicas may hold missing writes.
+    fn write_last(&mut self, env: &mut Env) {
+        if env.check_unlisted(Some(env.id)).is_err() {
             return;
         }
-        if !self.relayout.is_recorded {
-            self.record_layouts(out);
+        if !env.is_recorded {
+            env.record_layouts();
         }
-        let last = self.write(Record::Whole, out);
+        let last = env.write(Record::Whole);
         if let Some(rebuild) = &mut self.rebuild {
             rebuild.last = Some(last);
         }
     }
 
-    /// Asks each other node for what is next, unless that was done and may yet be answered.
-    pub(crate) fn ask_sources(&mut self, out: &mut Out) {
+    /// Sends the next request to each peer, unless an earlier request is outstanding and has not timed out.
+    pub(crate) fn ask_sources(&mut self, env: &mut Env) {
         let Some(rebuild) = &mut self.rebuild else { return };
-        let (incarnation, is_noted) = (self.incarnation, rebuild.is_noted());
+        let (incarnation, is_noted) = (env.incarnation, rebuild.is_noted());
         for (&node, source) in &mut rebuild.sources {
             if source.next == Next::Note && source.due_in == 0 {
                 source.due_in = source.patience;
-                out.send(node, Message::Emptied { incarnation });
+                env.out.send(node, Message::Emptied { incarnation });
             }
-            let new_op = || {
-                self.op_count += 1;
-                OpId { incarnation, count: self.op_count }
-            };
-            if is_noted && let Some((op, after)) = source.next_page(new_op) {
-                // Not before the last page is on the disk: so they come no faster than that takes them.
-                out.send(node, Message::Fetch { op, after, layout: None });
+            if is_noted && let Some((op, after)) = source.next_page(|| env.new_op()) {
+                // `send` waits until the previous page is durable, so pages arrive no faster than the disk can store
+                // them.
+                env.out.send(node, Message::Fetch { op, after, layout: None });
             }
         }
+    }
+
+    /// Records whether the empty node `from` would bootstrap the store with other `layouts`. Returns `true` if so.
+    pub(crate) fn note_dissent(
+        &mut self,
+        env: &Common,
+        from: NodeId,
+        layouts: Option<&Layouts>,
+    ) -> bool {
+        let Some(rebuild) = self.rebuild.as_mut().filter(|_| !env.is_recorded) else {
+            return false;
+        };
+        rebuild.dissenter.take_if(|(node, _)| *node == from);
+        let dissents =
+            |it: &&Layouts| it.is_tentative() && !it.current.places_like(&env.layouts.current);
+        let theirs = layouts.filter(|_| !env.config.planted.has(Bug::FoundsDifferentLayouts));
+        let Some(theirs) = theirs.filter(dissents) else { return false };
+        rebuild.dissenter = Some((from, theirs.current.clone()));
+        true
     }
 
     pub(crate) fn on_noted(
         &mut self,
-        now: Now,
+        env: &mut Env,
+        replica: &LocalReplica,
         from: NodeId,
-        (incarnation, is_whole): (Incarnation, bool),
-        layouts: Option<Box<Layouts>>,
-        out: &mut Out,
+        incarnation: Incarnation,
+        is_whole: bool,
     ) {
-        if let Some(rebuild) = self.rebuild.as_mut().filter(|_| !self.relayout.is_recorded) {
-            rebuild.dissenter.take_if(|(node, _)| *node == from);
-            let dissents =
-                |it: &&Layouts| it.is_tentative() && !it.current.places_like(&self.layouts.current);
-            if let Some(theirs) = layouts.as_deref().filter(dissents)
-                && !self.config.planted.has(Bug::FoundsDifferentLayouts)
-            {
-                rebuild.dissenter = Some((from, theirs.current.clone()));
-                return;
-            }
-        }
-        let is_news = |it: &Layouts| match self.relayout.is_recorded {
-            true => it.stage() > self.layouts.stage(),
-            false => !it.is_tentative(),
-        };
-        if let Some(layouts) = layouts.filter(|it| is_news(it)).filter(|_| !self.is_whole()) {
-            self.go_by(now, *layouts, out);
-        }
-        if !is_whole && self.must_wait_for(from) {
+        if !is_whole && self.must_wait_for(env, from) {
             return;
         }
         let source = self.rebuild.as_mut().and_then(|rebuild| rebuild.sources.get_mut(&from));
         match source {
-            Some(source) if source.next == Next::Note && incarnation == self.incarnation => {
+            Some(source) if source.next == Next::Note && incarnation == env.incarnation => {
                 source.answered(match is_whole {
                     true => Next::Page { after: None, asked: None },
                     false => Next::Lacks,
                 });
-                self.go_on(out);
+                self.go_on(env, replica);
             }
-            Some(_) | None => self.counts.late += 1,
+            Some(_) | None => env.counts.late += 1,
         }
     }
 
-    /// Returns whether a node that has lost its table must wait for `other`, which lacks data too. It must if a write may
-    /// have been acknowledged only by nodes that lack data: the rebuild would complete without that write.
-    fn must_wait_for(&self, other: NodeId) -> bool {
+    /// Returns `true` if this node has lost its on-disk storage and must wait for `other`, which also lacks data. The
+    /// node must wait if a write may have been acknowledged only by nodes that lack data, because the rebuild would
+    /// complete without that write.
+    fn must_wait_for(&self, env: &Common, other: NodeId) -> bool {
         let Some(rebuild) = self.rebuild.as_ref().filter(|it| it.replaces_table) else {
             return false;
         };
-        let (both, spread) = ([self.id, other], &self.quorums.spread);
-        let lacks = |node: &NodeId| {
-            both.contains(node)
-                || rebuild.sources.get(node).is_some_and(|it| it.next == Next::Lacks)
+        let both = [env.id, other];
+        let lacks = |node| {
+            both.contains(&node)
+                || rebuild.sources.get(&node).is_some_and(|it| it.next == Next::Lacks)
         };
-        let lists = self.placement.current().lists();
-        lists.filter(|replicas| both.iter().all(|node| replicas.contains(node))).any(|replicas| {
-            let mut lacking = Tally::default();
-            let slots = replicas.iter().enumerate().filter(|(_, node)| lacks(node));
-            slots.for_each(|(slot, _)| lacking.add(slot));
-            spread.everywhere(self.config.write_level()).any(|it| spread.is_met(lacking, it))
-        })
+        let lists = env.placement.current().lists();
+        let mut shared = lists.filter(|replicas| both.iter().all(|node| replicas.contains(node)));
+        shared.any(|replicas| env.is_quorum(replicas, env.config.write_level(), lacks))
     }
 
     pub(crate) fn on_page(
         &mut self,
+        env: &mut Env,
+        replica: &mut LocalReplica,
         from: NodeId,
-        op: OpId,
-        entries: Vec<(Key, Entry, Version)>,
-        (is_last, collected): (bool, &Collected),
-        out: &mut Out,
+        page: FetchedPage,
     ) {
-        let is_asked = |sources: &BTreeMap<NodeId, Source>| {
-            sources.get(&from).is_some_and(|source| source.is_asked(op))
-        };
-        let refills = self.rebuild.as_ref().is_some_and(|rebuild| is_asked(&rebuild.sources));
-        if !refills && !self.relayout.sources().is_some_and(|sources| is_asked(sources)) {
-            self.counts.late += 1;
+        let is_empty = page.entries.is_empty();
+        if env.config.planted.has(Bug::RebuildNeverFinishes) && !is_empty {
             return;
         }
-        let upto = entries.last().map(|(key, ..)| key.clone()).filter(|_| !is_last);
-        let is_empty = entries.is_empty();
-        if is_empty && !is_last || collected.counter > Version::COUNTER_MAX {
-            self.counts.dropped += 1;
-            return;
-        }
-        if self.tombstones.collected.merge(collected) {
-            self.write(self.tombstones.collected.record(Vec::new()), out);
-        }
-        for (key, entry, promised) in entries {
-            if self.keeps(&key) {
-                self.keep_fetched(key, entry, promised, out);
-            }
-        }
-        let next = match &upto {
-            Some(key) => Next::Page { after: Some(key.clone()), asked: None },
-            None => Next::Done,
-        };
-        if !refills {
-            let source = self.relayout.sources().and_then(|sources| sources.get_mut(&from));
-            source.into_iter().for_each(|source| source.answered(next.clone()));
-            self.end_filling(out);
-            return self.fill(out);
-        }
-        self.write(Record::Fetched { from, upto }, out);
+        let Some(upto) = replica.store_page(env, page) else { return };
+        env.write(Record::Fetched { from, upto: upto.clone() });
         let Some(rebuild) = &mut self.rebuild else { return };
         rebuild.may_be_new &= is_empty;
         if let Some(source) = rebuild.sources.get_mut(&from) {
-            source.answered(next);
+            source.advance(upto);
         }
-        self.go_on(out);
+        self.go_on(env, replica);
     }
 
-    fn keep_fetched(&mut self, key: Key, entry: Entry, promised: Version, out: &mut Out) {
-        let cell = key.is_cell().then(|| key.clone());
-        if entry.version.is_credible()
-            && let Some(news) = self.news(&key, entry, self.storage.version(&key))
-        {
-            self.hold(key, news, out);
-        }
-        if let Some(key) = cell {
-            self.inherit_promise(key, promised, out);
-        }
-    }
-
-    /// Asks for what is next, unless there is nothing more.
-    fn go_on(&mut self, out: &mut Out) {
+    /// Completes the rebuild if all peers are done, and otherwise sends the next requests.
+    fn go_on(&mut self, env: &mut Env, replica: &LocalReplica) {
         let is_over = |source: &Source| matches!(source.next, Next::Done | Next::Lacks);
         let is_done = |rebuild: &Rebuild| {
-            // Without a checkpoint of the new table, the next boot would take it for lost again.
-            let waits = rebuild.replaces_table && self.needs_checkpoint();
+            // Without a checkpoint, the next boot would treat the new on-disk storage as lost too.
+            let waits = rebuild.replaces_table && replica.needs_checkpoint();
             !waits && rebuild.last.is_none() && rebuild.sources.values().all(is_over)
         };
         if self.rebuild.as_ref().is_some_and(is_done) {
-            self.write_last(out);
+            self.write_last(env);
         }
-        self.ask_sources(out);
+        self.ask_sources(env);
     }
 
-    /// After each sync: it may be whole now.
-    pub(crate) fn end_rebuild(&mut self) {
-        if self.rebuild.as_ref().is_some_and(|rebuild| rebuild.is_over(self.durable)) {
+    /// Ends the rebuild if its final record is durable. Called after each sync.
+    pub(crate) fn end_rebuild(&mut self, env: &mut Common) {
+        if self.rebuild.as_ref().is_some_and(|rebuild| rebuild.is_over(env.durable)) {
             self.rebuild = None;
+            env.is_rebuilding = false;
         }
     }
 }
 
-// The others.
-impl Replica {
-    /// Counts no answer that `from` has given before.
+// The peer's side.
+impl Rebuilder {
+    /// Replies to `Emptied` with `Noted`. `is_news` is `false` if the message is a duplicate.
     pub(crate) fn on_emptied(
         &mut self,
-        now: Now,
+        env: &mut Env,
+        replica: &LocalReplica,
         from: NodeId,
         incarnation: Incarnation,
-        out: &mut Out,
+        is_news: bool,
     ) {
-        self.forget_conflict(from);
-        let is_news = self.peers.emptied(from, incarnation);
-        if is_news && !self.config.planted.is(Mutant::CountsLostDisks) {
-            self.begin_anew(now, Some(from), out);
-        }
-        let (is_whole, heard) = (self.is_whole(), self.tombstones.heard(from));
-        let layouts = Some(Box::new(match self.relayout.is_recorded {
-            true => self.layouts.clone(),
-            false => Layouts::tentative(&self.members, &self.config),
+        let (is_whole, heard) = (env.is_whole(), replica.heard(from));
+        let layouts = Some(Box::new(match env.is_recorded {
+            true => env.layouts.clone(),
+            false => Layouts::tentative(&env.members, &env.config),
         }));
-        out.send_now(from, Message::Noted { incarnation, is_whole, heard, layouts });
-        // It has just come up, and may have missed the same question. Two nodes that wait for each other ask only once
-        // per probe.
+        env.out.send_now(from, Message::Noted { incarnation, is_whole, heard, layouts });
+        // The peer has just booted and may have missed this node's own `Emptied`, so resend it. Two nodes that wait for
+        // each other resend only once per probe interval.
         let waits = |rebuild: &Rebuild| rebuild.replaces_table || rebuild.dissenter.is_some();
         let rebuild = self.rebuild.as_mut().filter(|rebuild| is_news || !waits(rebuild));
         let source = rebuild.and_then(|rebuild| rebuild.sources.get_mut(&from));
         if let Some(source) = source.filter(|source| source.next == Next::Note) {
             source.due_in = 0;
-            self.ask_sources(out);
+            self.ask_sources(env);
         }
-    }
-
-    /// Answers with the next entries of the keys of `from`, or of those that it gains by a layout.
-    pub(crate) fn on_fetch(
-        &mut self,
-        from: NodeId,
-        op: OpId,
-        (after, layout): (Option<&Key>, Option<u64>),
-        out: &mut Out,
-    ) {
-        if layout.is_none() && !self.has_caught_up(from, op) {
-            // This node may have dropped keys that the sender still expects from it.
-            return self.tell_layouts(from, true, out);
-        }
-        let is_next = layout.is_some() && layout == self.layouts.next.as_ref().map(Layout::number);
-        let (entries, is_last) = match layout {
-            None if self.is_whole() => {
-                self.page(after, |key| self.keeps(key) && self.places(key, from))
-            }
-            None => (Vec::new(), true),
-            Some(_) if is_next && self.is_whole() => self.page(after, |key| {
-                let is_held = self.placement.current().replicas(key).contains(&self.id);
-                is_held && self.placement.gains(from, key)
-            }),
-            // What it has need not be all yet, or any more.
-            Some(_) => return self.tell_layouts(from, true, out),
-        };
-        let collected = self.tombstones.collected.clone();
-        out.send_now(from, Message::Page { op, entries, is_last, collected });
-    }
-
-    /// The next entries that are wanted, and whether there are no more. If there are, the last one may be another, without
-    /// its value: it says how far the page goes.
-    fn page(
-        &self,
-        after: Option<&Key>,
-        is_wanted: impl Fn(&Key) -> bool,
-    ) -> (Vec<(Key, Entry, Version)>, bool) {
-        let bytes_max = PAGE_BYTES.min(self.config.entry_bytes_max());
-        let (mut entries, mut bytes, mut passed) = (Vec::new(), 0, None);
-        for (looked_at, (key, found)) in self.known_after(after).enumerate() {
-            let (is_wanted, promised) = (is_wanted(&key), self.cells.promise(&key));
-            let found = found.filter(|_| is_wanted);
-            let size = found.as_ref().map_or(key.as_str().len(), |it| it.header.row.bytes())
-                + if promised.is_zero() { HEAD } else { 2 * HEAD };
-            if looked_at == LOOKED_AT || (looked_at > 0 && bytes + size > bytes_max) {
-                entries.extend(passed.map(|key| (key, Entry::NEVER, Version::ZERO)));
-                return (entries, false);
-            }
-            passed = if is_wanted {
-                bytes += size;
-                let entry = found.map_or(Entry::NEVER, |found| self.storage.entry(&key, found));
-                entries.push((key, entry, promised));
-                None
-            } else {
-                Some(key)
-            };
-        }
-        (entries, true)
-    }
-
-    /// The keys after `after` that have an entry or a promise, in their order.
-    fn known_after<'a>(
-        &'a self,
-        after: Option<&'a Key>,
-    ) -> impl Iterator<Item = (Key, Option<Found<'a>>)> {
-        let mut stored = self.storage.after(after).peekable();
-        let mut promised = self.cells.promised(after).peekable();
-        std::iter::from_fn(move || {
-            let is_first = |key: &&Key| stored.peek().is_none_or(|(other, _)| *key < other);
-            if let Some(key) = promised.next_if(is_first) {
-                return Some((key.clone(), None));
-            }
-            let (key, found) = stored.next()?;
-            promised.next_if(|other| **other == key);
-            Some((key, Some(found)))
-        })
     }
 }
 
 impl Source {
-    /// One that is asked for all that it has.
+    /// Creates a source that starts at the first page.
     pub(crate) fn new() -> Self {
         Self { next: Next::Page { after: None, asked: None }, due_in: 0, patience: 1 }
     }
 
-    /// With each probe.
+    /// Advances the resend timer by one probe interval.
     pub(crate) fn time_passes(&mut self) {
         self.due_in = self.due_in.saturating_sub(1);
     }
 
-    /// Whether it has sent all that it has.
+    /// Returns `true` if the peer has sent all its entries.
     pub(crate) fn is_done(&self) -> bool {
         self.next == Next::Done
     }
 
-    /// Whether it was asked for a page by `op`, and has not answered.
-    fn is_asked(&self, op: OpId) -> bool {
+    /// Returns `true` if `op` is the outstanding page request.
+    pub(crate) fn is_asked(&self, op: OpId) -> bool {
         matches!(self.next, Next::Page { asked: Some(asked), .. } if asked == op)
     }
 
-    /// By which operation to ask it for the page after which key; none if it was asked, and may yet answer.
+    /// Returns the operation id of the next page request and the key after which the page starts. Returns `None` if no
+    /// page is needed, or if the outstanding request has not timed out.
     pub(crate) fn next_page(
         &mut self,
         new_op: impl FnOnce() -> OpId,
@@ -529,8 +434,29 @@ impl Source {
         Some((*asked.get_or_insert_with(new_op), after.clone()))
     }
 
-    /// It has answered, and is asked for something else at once.
+    /// Records a page that ends at the key `upto`, or the last page for `None`.
+    pub(crate) fn advance(&mut self, upto: Option<Key>) {
+        self.answered(upto.map_or(Next::Done, |key| Next::Page { after: Some(key), asked: None }));
+    }
+
+    /// Records a reply and resets the backoff, so that the request `next` is due immediately.
     fn answered(&mut self, next: Next) {
         *self = Self { next, due_in: 0, patience: 1 };
+    }
+}
+
+impl Rebuilder {
+    /// Starts a rebuild if the table `is_lost`, or resumes a rebuild that was started for a lost table. Called after
+    /// the log has been replayed.
+    pub(crate) fn rebuild_table(&mut self, env: &mut Env, replica: &LocalReplica, is_lost: bool) {
+        if is_lost {
+            self.start(env);
+        }
+        env.is_rebuilding = self.rebuild.is_some();
+        if let (Some(rebuild), Some(spilled)) = (&mut self.rebuild, replica.storage().spilled())
+            && spilled.head().is_replacement
+        {
+            (rebuild.replaces_table, rebuild.may_be_new) = (true, false);
+        }
     }
 }

@@ -1,97 +1,63 @@
-//! Forgetting what was deleted.
+//! Garbage collection of tombstones.
 //!
-//! A deletion leaves a tombstone, without which an older value could come back: from a replica that missed the deletion,
-//! or in a message that is still on its way. So it may go when there is neither:
+//! A deletion leaves a tombstone. Without the tombstone, an older value could come back, either from a replica that
+//! missed the deletion or in a message that is still in flight. Collection rules out both cases:
 //!
-//! 1. All replicas have it on their disks: [a comparison](crate::repair::anti_entropy) has shown that.
-//! 2. Whatever any coordinator had begun by then is over, and no node keeps a hint. What was begun later has seen the
-//!    tombstone, and writes greater versions.
-//! 3. Each replica drops the tombstone. From then on it takes no message of those old operations for a key that it holds
-//!    nothing of: there is a *fence* for each coordinator, the first operation that it still listens to.
+//! 1. [Anti-entropy](crate::repair::anti_entropy) shows that all replicas have the tombstone on disk.
+//! 2. The collecting node waits until every operation that any coordinator had started by then has finished, and no
+//!    node stores a hint. Later operations have seen the tombstone and write greater versions.
+//! 3. Each replica drops the tombstone and stores a *fence* for each coordinator: the first operation that the replica
+//!    still accepts. For a key that has no entry, the replica rejects messages from operations before the fence.
 //!
 //! ```text
 //!  n1 ── Pending? ─▶ all     n1 ◀─ UnderWay: next is 9, oldest is 7 ─     …until the oldest is 9 or more
 //!  n1 ── Collect: x v5, fence 9 ─▶ all
 //! ```
-//! A writer that asks for the greatest version is told the greatest counter of all tombstones that are gone, so the next
-//! value exceeds the last one, though some replica may not have dropped its tombstone yet.
 //!
-//! An operation that is [begun anew](Replica::begin_anew) has a name that is newer than what it knows. So the same is
-//! waited for twice: first the old operations end, then all whose names are older than that moment.
+//! When a writer queries the version of a key that has no entry, the replica returns the greatest counter of all
+//! collected tombstones. The next value therefore has a greater version than the tombstone, which other replicas may
+//! still hold.
 //!
-//! A node whose disk was emptied is told the fences with the rest of what it lost. Until then, a message from before the
-//! deletion could still undo it there; it would have to be older than the deletion, its collection and the node's restart.
-//! It also begins to count its lives anew: the others tell it the last one that they have heard of, and it goes on from there.
+//! A [restarted operation](crate::coordinator::Coordinator::restart) has an id that is newer than the state it has read. Step 2 therefore
+//! has two rounds: the first waits for the old operations to finish, and the second waits for all operations whose ids
+//! were assigned before the first round ended.
+//!
+//! A node that has lost its disk receives the fences during its rebuild. Until then, a delayed message could undo the
+//! deletion on that node, but only if the message is older than the deletion, the collection and the node's restart.
+//! Such a node has also lost its incarnation counter. Its peers report the last incarnation they have seen, and the
+//! node continues from there.
 
 use std::collections::BTreeMap;
 
 use cluster::NodeId;
-use serde::{Deserialize, Serialize};
 
+use crate::env::Env;
 use crate::message::Message;
-use crate::mutants::Mutant;
-use crate::node::{Out, Replica};
-use crate::storage::record::Record;
-use crate::version::{Incarnation, Key, OpId, Version};
+use crate::version::{Key, OpId, Version};
 
-/// For how many probes a node waits for old operations to end, before it leaves the tombstones to a later comparison.
+/// The number of probe rounds to wait for old operations to finish. After that, the tombstones are left to a later
+/// anti-entropy round.
 const PATIENCE: u32 = 32;
 
-/// What replaces the tombstones that a replica has dropped.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Hash, Serialize, Deserialize)]
-pub struct Collected {
-    /// The greatest counter of their versions.
-    pub counter: u64,
-    /// The first operation of each coordinator whose messages may write a key that the replica holds nothing of.
-    pub fences: BTreeMap<NodeId, OpId>,
-}
-
-impl Collected {
-    /// What a disk must say of it, and that the tombstones of `keys` are gone.
-    pub(crate) fn record(&self, keys: Vec<Key>) -> Record {
-        Record::Collected { keys, collected: self.clone() }
-    }
-
-    /// Takes over what `other` has more of. True if that is anything.
-    pub(crate) fn merge(&mut self, other: &Self) -> bool {
-        let before = self.clone();
-        self.counter = self.counter.max(other.counter);
-        for (&node, &op) in &other.fences {
-            let fence = self.fences.entry(node).or_insert(op);
-            *fence = op.max(*fence);
-        }
-        *self != before
-    }
-}
-
-/// What a node knows of tombstones that are gone or going.
+/// The collector of the tombstones that anti-entropy has found on all replicas.
 #[derive(Clone, Debug, Default, Hash)]
-pub(crate) struct Tombstones {
-    pub(crate) collected: Collected,
+pub(crate) struct Collector {
     collection: Option<Collection>,
-    /// The last life of each coordinator that has told this node to store something.
-    heard: BTreeMap<NodeId, Incarnation>,
 }
 
-impl Tombstones {
-    /// The last life of `node` that may have sent what is still on its way.
-    pub(crate) fn heard(&self, node: NodeId) -> Incarnation {
-        let fence = self.collected.fences.get(&node).map(|fence| fence.incarnation);
-        self.heard.get(&node).copied().max(fence).unwrap_or_default()
-    }
-
-    /// Leaves those that are waiting to a later comparison.
+impl Collector {
+    /// Abandons the current collection. A later anti-entropy round finds its tombstones again.
     pub(crate) fn stop(&mut self) {
         self.collection = None;
     }
 
-    /// Whether some are waiting for older operations to end.
-    pub(crate) fn are_collected(&self) -> bool {
+    /// Returns `true` if a collection is waiting for older operations to finish.
+    pub(super) fn is_collecting(&self) -> bool {
         self.collection.is_some()
     }
 }
 
-/// Tombstones that all replicas have, while older operations end.
+/// A collection in progress: tombstones that all replicas have, and that wait for older operations to finish.
 #[derive(Clone, Debug, Hash)]
 struct Collection {
     op: OpId,
@@ -100,21 +66,22 @@ struct Collection {
     patience: u32,
 }
 
-/// What a coordinator is waited for.
+/// The progress of a collection with respect to one coordinator.
 #[derive(Clone, Copy, Debug, Hash)]
 enum Wait {
-    /// To say what it has begun.
+    /// Waiting for the coordinator's first report.
     ToHear,
-    /// To end all that it had begun before this.
+    /// Waiting for all operations that started before this id to finish.
     ForOld(OpId),
-    /// To end all that is named before this.
+    /// Waiting for all operations with a smaller id to finish, including restarted operations.
     ForNames(OpId),
-    /// Nothing: all before this is over.
+    /// All operations before this id have finished.
     Over(OpId),
 }
 
 impl Wait {
-    /// The coordinator will begin `next`, and `oldest` is not over. True if it is waited for no longer.
+    /// Processes a coordinator's report of its `next` operation id and its `oldest` unfinished operation. Returns
+    /// `true` if the wait is over.
     fn hear(&mut self, next: OpId, oldest: OpId) -> bool {
         loop {
             *self = match *self {
@@ -128,42 +95,41 @@ impl Wait {
     }
 }
 
-// The node that has found tombstones that all replicas have.
-impl Replica {
-    pub(crate) fn begin_collection(&mut self, tombstones: Vec<(Key, Version)>, out: &mut Out) {
-        if !self.members.iter().all(|node| self.counts_on(node)) {
+impl Collector {
+    pub(super) fn begin_collection(&mut self, env: &mut Env, tombstones: Vec<(Key, Version)>) {
+        if !env.members.iter().all(|node| env.counts_on(node)) {
             return;
         }
-        let op = self.new_op();
-        let waits = self.members.iter().map(|node| (node, Wait::ToHear)).collect();
-        self.tombstones.collection = Some(Collection { op, tombstones, waits, patience: PATIENCE });
-        self.collect(out);
+        let op = env.new_op();
+        let waits = env.members.iter().map(|node| (node, Wait::ToHear)).collect();
+        self.collection = Some(Collection { op, tombstones, waits, patience: PATIENCE });
+        self.collect(env);
     }
 
-    /// With each probe: asks again what the coordinators have under way that are waited for.
-    pub(crate) fn collect(&mut self, out: &mut Out) {
-        let Some(collection) = &mut self.tombstones.collection else { return };
+    /// Polls the coordinators that the collection is still waiting for. Called once per probe round.
+    pub(crate) fn collect(&mut self, env: &mut Env) {
+        let Some(collection) = &mut self.collection else { return };
         collection.patience -= 1;
         if collection.patience == 0 {
-            self.tombstones.collection = None;
+            self.collection = None;
             return;
         }
         let op = collection.op;
         let waits = collection.waits.iter().filter(|(_, wait)| !matches!(wait, Wait::Over(_)));
         for node in waits.map(|(&node, _)| node).collect::<Vec<_>>() {
-            self.post(node, Message::Pending { op }, out);
+            env.post(node, Message::Pending { op });
         }
     }
 
     pub(crate) fn on_under_way(
         &mut self,
+        env: &mut Env,
         from: NodeId,
         op: OpId,
         (next, oldest): (OpId, OpId),
-        out: &mut Out,
     ) {
-        let Some(collection) = self.tombstones.collection.as_mut().filter(|it| it.op == op) else {
-            self.counts.late += 1;
+        let Some(collection) = self.collection.as_mut().filter(|it| it.op == op) else {
+            env.counts.late += 1;
             return;
         };
         if let Some(wait) = collection.waits.get_mut(&from) {
@@ -178,98 +144,10 @@ impl Replica {
             return;
         };
         let tombstones = std::mem::take(&mut collection.tombstones);
-        self.tombstones.collection = None;
-        for node in self.members.iter().collect::<Vec<_>>() {
+        self.collection = None;
+        for node in env.members.iter().collect::<Vec<_>>() {
             let (tombstones, fences) = (tombstones.clone(), fences.clone());
-            self.post(node, Message::Collect { tombstones, fences }, out);
+            env.post(node, Message::Collect { tombstones, fences });
         }
-    }
-}
-
-// Every coordinator.
-impl Replica {
-    /// Tells what it will begin next, and the oldest that is not over.
-    pub(crate) fn on_pending(&mut self, from: NodeId, op: OpId, out: &mut Out) {
-        // A node may be fetching what the tombstone is to keep away.
-        if self.layouts.next.is_some() {
-            return;
-        }
-        let named = |count| OpId { incarnation: self.incarnation, count };
-        let next = named(self.op_count + 1);
-        let operations = self.operations.iter().map(|(_, operation)| named(operation.began));
-        // A hint may be older than any operation.
-        let hinted =
-            (self.hints.count() > 0).then_some(OpId { incarnation: Incarnation::ZERO, count: 0 });
-        let under_way = operations.chain(self.anti_entropy.op()).chain(hinted);
-        let oldest = under_way.min().unwrap_or(next);
-        self.post(from, Message::UnderWay { op, next, oldest }, out);
-    }
-}
-
-// Every replica.
-impl Replica {
-    pub(crate) fn on_collect(
-        &mut self,
-        tombstones: Vec<(Key, Version)>,
-        fences: BTreeMap<NodeId, OpId>,
-        out: &mut Out,
-    ) {
-        if self.layouts.next.is_some() {
-            return;
-        }
-        let is_held = |(key, version): &(Key, Version)| {
-            let found = self.storage.find(key).filter(|found| found.header.version == *version);
-            found
-                .is_some_and(|found| found.header.is_tombstone() && found.persisted <= self.durable)
-        };
-        let tombstones: Vec<_> = tombstones.into_iter().filter(is_held).collect();
-        let Some(counter) = tombstones.iter().map(|(_, version)| version.counter()).max() else {
-            return;
-        };
-        let mut collected = Collected { counter, fences };
-        if self.config.planted.is(Mutant::CollectsWithoutFences) {
-            collected.fences.clear();
-        }
-        if self.config.planted.is(Mutant::CollectsCounters) {
-            collected.counter = 0;
-        }
-        self.counts.collected += tombstones.len() as u64;
-        let keys: Vec<Key> = tombstones.into_iter().map(|(key, _)| key).collect();
-        self.tombstones.collected.merge(&collected);
-        let persisted = self.write(self.tombstones.collected.record(keys.clone()), out);
-        keys.iter().for_each(|key| self.storage.remove(key, persisted));
-    }
-
-    /// Whether an operation of `from` may not write `key` any more, because it may be older than a tombstone that is
-    /// gone.
-    pub(crate) fn is_fenced(&mut self, from: NodeId, op: OpId, key: &Key, out: &mut Out) -> bool {
-        let heard = self.tombstones.heard.entry(from).or_default();
-        *heard = op.incarnation.max(*heard);
-        let Some(&fence) = self.tombstones.collected.fences.get(&from) else { return false };
-        if op >= fence || key.is_cell() || self.storage.find(key).is_some() {
-            return false;
-        }
-        if op.incarnation < fence.incarnation {
-            self.post(from, Message::Outlived { incarnation: fence.incarnation }, out);
-        }
-        true
-    }
-}
-
-// A coordinator whose disk was emptied.
-impl Replica {
-    /// Counts its lives on from `incarnation`: others no longer listen to those before, or it has forgotten what it wrote in them.
-    pub(crate) fn on_outlived(&mut self, incarnation: Incarnation, out: &mut Out) {
-        // What was sent in an earlier life may be answered now.
-        if incarnation < self.incarnation {
-            return;
-        }
-        let Some(incarnation) = incarnation.next() else {
-            self.counts.dropped += 1;
-            return;
-        };
-        self.incarnation = incarnation;
-        self.booted = self.write(Record::Booted { incarnation }, out);
-        self.has_old_names = true;
     }
 }

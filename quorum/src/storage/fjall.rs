@@ -1,4 +1,4 @@
-//! Tables in directories.
+//! On-disk storage backed by `fjall`, with one directory per node.
 
 mod directory;
 mod error;
@@ -25,23 +25,21 @@ use fjall::{Database, Keyspace, KeyspaceCreateOptions};
 
 pub use self::error::capture_table_errors;
 use self::error::{cause, damaged};
-use self::writer::{BATCH_KEY, Progress, Work, Writer};
+use self::writer::{BATCH_KEY, PIECE, Progress, Work, Writer};
 use crate::storage::long_keys::{self, stored_key};
 use crate::storage::prefetch::Prefetcher;
 use crate::storage::table::{Table, Tables};
 
-/// What is written to one before it must be on the disk, at most: that is read when a node starts.
+/// The maximum size of the engine's journal, which is replayed when a node starts.
 const JOURNAL_BYTES: u64 = 64 << 20;
 const MIB: usize = 1 << 20;
-/// How much is written before the disk has it. The node's log is on the same disk, as a rule, and waits as long as this
-/// takes: so it is little at a time.
-const PIECE: u64 = 8 << 20;
-/// How much a table may be told before it has done it. Beyond that the node waits.
+/// The capacity of the writer thread's queue. The node blocks when the queue is full.
 const QUEUE: usize = 32;
 
-/// Opens for each node a table in a directory of its own in `path`, named after the node (`n1`), for
-/// [`Config::with_tables`](crate::Config::with_tables). It takes about `memory` bytes, beside what the
-/// [node has](crate::Config::with_memory_max).
+/// Returns on-disk storage for [`Config::with_tables`](crate::Config::with_tables).
+///
+/// Each node uses a subdirectory of `path` that is named after the node, such as `n1`. The storage engine uses about
+/// `memory` bytes, in addition to the [node's own memory limit](crate::Config::with_memory_max).
 pub fn tables_in(path: impl Into<PathBuf>, memory: usize) -> impl Tables {
     InDirectories { path: path.into(), memory }
 }
@@ -51,17 +49,17 @@ struct InDirectories {
     memory: usize,
 }
 
-/// A table by the crate `fjall`. It is written to by a thread of its own, which may have to wait.
+/// A table backed by the `fjall` crate. Writes may block, so they run on a dedicated thread.
 struct Fjall {
     rows: Keyspace,
     prefetcher: Prefetcher,
     progress: Arc<Progress>,
-    /// None once this is dropped.
+    /// The queue of the writer thread. `None` only during drop.
     work: Option<SyncSender<Work>>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// Waits for the thread, so that the directory can be opened again.
+/// Joins the writer thread, so that the directory can be opened again.
 impl Drop for Fjall {
     fn drop(&mut self) {
         self.work = None;
@@ -74,16 +72,16 @@ impl Fjall {
         directory::prepare(path)?;
         let share = |part: usize| (memory / part).max(MIB) as u64;
         let builder = Database::builder(path)
-            // The rest is for write buffers. The system caches the files too.
+            // The remaining memory is for write buffers. The OS also caches the files.
             .cache_size(share(4))
             .max_journaling_size(JOURNAL_BYTES)
             .manual_journal_persist(true)
-            // With two, one turns in circles while the other merges files.
+            // With two workers, one spins while the other compacts.
             .worker_threads(1);
-        // `fjall` panics at some unexpected files.
+        // `fjall` panics on some unexpected files.
         let opened = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| builder.open()));
         let database = opened.map_err(|_| damaged("its files are inconsistent"))?.map_err(cause)?;
-        // One buffer is written to while others go to the disk.
+        // One buffer receives writes while others are being flushed.
         let buffer_max = share(4).min(2 * PIECE);
         let options = || {
             let tables = Leveled::default().with_table_target_size(2 * PIECE);
@@ -98,7 +96,7 @@ impl Fjall {
         let rows = database.keyspace("rows", options).map_err(cause)?;
         directory::sync_trees(path)?;
         let cached = rows.clone();
-        // The node reads the row again, and meets any error then.
+        // Errors are ignored here, because the node reads the row again and handles them then.
         let prefetcher = Prefetcher::start(move |key| drop(cached.get(stored_key(key))))?;
         let progress = Arc::new(Progress::new(path.to_owned()));
         let writer = Writer::new(database, rows.clone(), buffer_max, Arc::clone(&progress))?;
@@ -110,16 +108,16 @@ impl Fjall {
 
     fn tell(&self, work: Work) {
         self.progress.submitted.fetch_add(1, Ordering::Release);
-        // If the thread has ended, it has left its failure.
+        // If the writer thread has exited, it has already recorded its failure.
         let _ = self.work.as_ref().map(|thread| thread.send(work));
     }
 
-    /// A node must not go on without its table: it would answer for what it does not know.
+    /// Stops the node. Without its table, the node would give wrong replies about the keys that it cannot read.
     fn fail(&self, error: fjall::Error) -> ! {
         fail_node(self.progress.fail(&cause(error)).clone())
     }
 
-    /// How much is not done yet.
+    /// Returns the number of submitted work items that have not completed.
     fn left(&self) -> usize {
         self.check();
         let done = self.progress.done.load(Ordering::Acquire);
@@ -128,7 +126,7 @@ impl Fjall {
 }
 
 impl InDirectories {
-    /// Calls `action` with the directory of `node`, and adds the directory and the `attempt` to its error.
+    /// Calls `action` with the directory of `node`, and adds the directory and the verb `attempt` to any error.
     fn with_directory<T>(
         &self,
         node: NodeId,
@@ -230,7 +228,7 @@ mod tests {
     pub(super) fn wait_until_safe(table: &Fjall) {
         let deadline = Instant::now() + Duration::from_secs(120);
         while !table.is_safe() {
-            assert!(Instant::now() < deadline, "rows are not written");
+            assert!(Instant::now() < deadline, "timed out waiting for the rows to be written");
             std::thread::yield_now();
         }
     }
@@ -238,7 +236,7 @@ mod tests {
     #[test]
     fn keys_of_any_length_are_found_and_keep_their_order() {
         let directory = tempfile::tempdir().expect("a directory");
-        let table = Fjall::open(directory.path(), 4 * MIB).expect("it opens");
+        let table = Fjall::open(directory.path(), 4 * MIB).expect("the table opens");
         let mut expected = BTreeMap::new();
         for length in [0, 65_518, 65_519, 65_534, 65_535, 200_000] {
             for (fill, last) in [(b'a', b'a'), (b'a', b'b'), (b'a', b'z'), (b'b', b'a')] {
@@ -254,7 +252,7 @@ mod tests {
         wait_until_safe(&table);
         drop(table);
 
-        let table = Fjall::open(directory.path(), 4 * MIB).expect("it opens again");
+        let table = Fjall::open(directory.path(), 4 * MIB).expect("the table reopens");
         for (nth, key) in keys.iter().enumerate() {
             assert_eq!(
                 table.get(key).as_deref(),
@@ -273,9 +271,9 @@ mod tests {
     }
 
     #[test]
-    fn no_write_goes_to_a_full_buffer() {
+    fn full_write_buffer_is_rotated_before_the_next_write() {
         let directory = tempfile::tempdir().expect("a directory");
-        let table = Fjall::open(directory.path(), 4 * MIB).expect("it opens");
+        let table = Fjall::open(directory.path(), 4 * MIB).expect("the table opens");
         // Each row fills a buffer, faster than the worker flushes them.
         for key in 0..16 {
             table.write(vec![(vec![key], Some(vec![key; 2 * MIB]))]);

@@ -1,17 +1,15 @@
-//! What a lookup or a scan finds under a key.
+//! The result of looking up or scanning a key.
 //!
-//! Writes, listings and repair need an entry's version and not its value. So they get its [`Header`], and a large value stays
-//! on the disk until a caller [asks for it](super::Storage::entry).
+//! Writes, listings and repair need an entry's version but not its value. They use the entry's [`Header`], and a large
+//! value stays on disk until a caller [reads it](super::Storage::entry).
 
 use std::borrow::Cow;
 
 use cluster::PersistCount;
 use serde::{Deserialize, Serialize};
 
-use crate::expiry::Expiry;
-use crate::storage::Slot;
 use crate::storage::totals::Row;
-use crate::version::{Entry, Key, Value, Version};
+use crate::version::{Entry, Expiry, Key, Value, Version};
 
 /// An entry without the bytes of its value.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -33,15 +31,15 @@ impl Header {
     }
 }
 
-/// One key's header, and how safe its entry is.
+/// A key's header and the durability metadata of its entry.
 #[derive(Clone, Debug)]
 pub(crate) struct Found<'a> {
     pub(crate) header: Header,
-    /// As in a [`Slot`]; zero in the table.
+    /// The revision of the entry's [`Slot`], or zero for an on-disk entry.
     pub(crate) revision: u64,
-    /// As in a [`Slot`]; zero in the table.
+    /// The log record number of the entry's [`Slot`], or zero for an on-disk entry.
     pub(crate) persisted: PersistCount,
-    /// None if the table has it, and it was not read.
+    /// The full entry, or `None` if it is on disk and has not been read.
     pub(super) entry: Option<Cow<'a, Entry>>,
 }
 
@@ -66,8 +64,20 @@ impl<'a> Found<'a> {
         }
     }
 
-    /// How many bytes the table has to read for the whole entry.
+    /// Returns the number of bytes that must be read from disk to get the full entry.
     pub(crate) fn unread_bytes(&self) -> usize {
         if self.entry.is_some() { 0 } else { self.header.row.bytes() }
     }
+}
+
+/// A key's in-memory entry and its durability metadata.
+#[derive(Clone, Debug)]
+pub(crate) struct Slot {
+    pub(crate) entry: Entry,
+    /// The storage revision at which this entry was written, or zero for an entry loaded from the on-disk table.
+    pub(crate) revision: u64,
+    /// The number of log records that must be durable for this entry to survive a crash.
+    pub(crate) persisted: PersistCount,
+    /// A summary of the on-disk table's row for this key.
+    pub(super) row: Row,
 }

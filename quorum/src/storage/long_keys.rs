@@ -1,7 +1,7 @@
-//! Keys that are longer than `fjall` takes.
+//! Support for keys that exceed the key length limit of `fjall`.
 //!
-//! Such a key is stored as its first bytes and a hash of the rest, and the rest goes in front of its row. So only keys that
-//! share those first bytes are out of order on the disk, and a scan sorts them.
+//! A long key is stored as its prefix followed by a hash of the remainder, and the remainder is prepended to the row.
+//! Only keys that share the whole prefix are out of order on disk, and a scan sorts those keys in memory.
 
 use std::borrow::Cow;
 use std::ops::Bound;
@@ -9,10 +9,10 @@ use std::ops::Bound;
 use bytes::{Buf, Bytes};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// How many bytes of a key are stored as they are. With the hash that is the most that `fjall` takes.
+/// The number of key bytes stored verbatim. Prefix and hash together have the maximum key length of `fjall`.
 const PREFIX: usize = u16::MAX as usize - size_of::<u128>();
 
-/// What `key` is stored as.
+/// Returns the on-disk form of `key`.
 pub(super) fn stored_key(key: &[u8]) -> Cow<'_, [u8]> {
     match split(key) {
         Some((prefix, rest)) => [prefix, &xxh3_128(rest).to_be_bytes()].concat().into(),
@@ -20,7 +20,7 @@ pub(super) fn stored_key(key: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
-/// What the `row` of `key` is stored as.
+/// Returns the on-disk form of the `row` of `key`.
 pub(super) fn stored_row(key: &[u8], row: Vec<u8>) -> Vec<u8> {
     match split(key) {
         Some((_, rest)) => [&(rest.len() as u64).to_be_bytes(), rest, &row].concat(),
@@ -28,12 +28,12 @@ pub(super) fn stored_row(key: &[u8], row: Vec<u8>) -> Vec<u8> {
     }
 }
 
-/// The row of `key` that was `stored` so.
+/// Extracts the row of `key` from its on-disk form.
 pub(super) fn row(key: &[u8], stored: Bytes) -> Bytes {
     if split(key).is_some() { rest_and_row(stored).1 } else { stored }
 }
 
-/// The rows from `first` on, by key. `stored_from` gives the stored ones from a stored key on.
+/// Returns the rows from `first` onwards in key order. `stored_from` scans the on-disk rows from an on-disk key.
 pub(super) fn scan<I: Iterator<Item = (Bytes, Bytes)>, F: FnOnce(Bound<&[u8]>) -> I>(
     first: Bound<&[u8]>,
     stored_from: F,
@@ -64,7 +64,7 @@ pub(super) fn scan<I: Iterator<Item = (Bytes, Bytes)>, F: FnOnce(Bound<&[u8]>) -
     })
 }
 
-/// The first bytes of a long key and the rest; none of another key.
+/// Splits a long key into its prefix and the remainder. Returns `None` for a short key.
 fn split(key: &[u8]) -> Option<(&[u8], &[u8])> {
     key.split_at_checked(PREFIX).filter(|(_, rest)| !rest.is_empty())
 }

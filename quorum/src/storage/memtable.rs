@@ -1,4 +1,4 @@
-//! Entries in memory: found by the hash of their key, and gone through in the order of their keys.
+//! The in-memory entries, with hashed lookup and iteration in key order.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -7,22 +7,22 @@ use std::ops::{Bound, ControlFlow};
 
 use hashbrown::HashTable;
 
-use crate::storage::Slot;
+use crate::storage::found::Slot;
 use crate::version::Key;
 
-/// How many tables there are: one that grows moves all that it has, and the node answers nothing meanwhile.
+/// The number of hash tables. Sharding keeps each resize short, which matters because a resize blocks the node.
 const SHARDS: usize = 100;
-/// So few entries stay in the processor's cache.
+/// Up to this many entries fit in the CPU cache, so prefetching is skipped.
 const CACHED: usize = 4096;
-/// How many keys are prefetched side by side.
+/// The number of keys prefetched together.
 const PREFETCHED: usize = 32;
 
-/// Slots by key.
+/// A map from keys to slots.
 ///
-/// Invariant: `order` has the keys of all shards.
+/// Invariant: `order` contains exactly the keys of all shards.
 #[derive(Clone, Debug)]
 pub(crate) struct Memtable {
-    /// Keyed, since clients choose the keys. Nothing that a node does depends on the hashes.
+    /// A randomly keyed hasher, because clients choose the keys. The node's behaviour does not depend on the hashes.
     hasher: RandomState,
     shards: Vec<HashTable<(Key, Slot)>>,
     order: BTreeSet<Key>,
@@ -42,7 +42,7 @@ fn hash(hasher: &RandomState, key: &Key) -> u64 {
     hasher.finish()
 }
 
-/// By bits that the table does not use.
+/// Returns the shard for `hash`, using bits that the hash table itself does not use.
 #[inline]
 fn shard(hash: u64) -> usize {
     usize::from((hash >> 32) as u16) % SHARDS
@@ -60,8 +60,8 @@ impl Memtable {
         self.shards[shard(hash)].find_mut(hash, |(other, _)| other == key).map(|(_, slot)| slot)
     }
 
-    /// Brings the slots of `keys` into the processor's cache. A look-up mostly waits for memory, and in a loop this short
-    /// the waits overlap.
+    /// Loads the slots of `keys` into the CPU cache. Lookups are dominated by cache misses, which overlap in this tight
+    /// loop.
     pub(crate) fn prefetch<'a>(&self, mut keys: impl ExactSizeIterator<Item = &'a Key>) {
         while self.order.len() > CACHED && keys.len() > 1 {
             let mut hashes = [0; PREFETCHED];
@@ -75,13 +75,13 @@ impl Memtable {
         }
     }
 
-    /// Puts `slot` under `key`, which has none.
+    /// Inserts `slot` under `key`, which must not be present.
     pub(crate) fn insert(&mut self, key: Key, slot: Slot) {
         self.order.insert(key.clone());
         let own = hash(&self.hasher, &key);
         let (shard, rehash) =
             (&mut self.shards[shard(own)], |(key, _): &(Key, Slot)| hash(&self.hasher, key));
-        // Removed entries use up a table's room too, and it would double to get that back.
+        // Removed entries still use up capacity, and the hash table would double to reclaim it. Rebuild it instead.
         if shard.len() == shard.capacity() {
             let room = shard.len() + shard.len() / 8 + 1;
             for entry in std::mem::replace(shard, HashTable::with_capacity(room)) {
@@ -98,7 +98,7 @@ impl Memtable {
         Some(found.remove().0.1)
     }
 
-    /// Those from there on, by key.
+    /// Returns the entries from `first` onwards in key order.
     pub(crate) fn from<'a>(
         &'a self,
         first: Bound<&Key>,
@@ -107,7 +107,7 @@ impl Memtable {
         keys.filter_map(|key| Some((key, self.get(key)?)))
     }
 
-    /// Shows `visit` those from there on, by key, until it has seen enough.
+    /// Calls `visit` on the entries from `first` onwards in key order, until it returns `Break`.
     pub(crate) fn visit(
         &mut self,
         first: Bound<&Key>,
@@ -131,9 +131,9 @@ mod tests {
     use crate::storage::Row;
     use crate::version::Entry;
 
-    /// As when old entries move to the table while new ones come.
+    /// This churn occurs when old entries are spilled to disk while new entries arrive.
     #[test]
-    fn keys_that_come_and_go_take_no_more_room_than_those_that_stay() {
+    fn key_churn_does_not_grow_the_hash_tables() {
         const HELD: usize = 300 * SHARDS;
         let key = |number: usize| Key::from(number.to_string());
         let persisted = PersistCount::default();

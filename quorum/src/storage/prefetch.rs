@@ -1,8 +1,9 @@
-//! Concurrent reads for a table whose rows are not cached.
+//! Concurrent prefetching of on-disk rows that are not cached.
 //!
-//! A node reads one row at a time, and a disk serves many at once. So the node announces the keys of a message. If its reads
-//! turn out slow, threads read the announced rows from the last one backwards, and the node finds them in the cache. While
-//! reads are fast the threads sleep: waking them would cost more than it saves.
+//! A node reads one row at a time, but a disk can serve many reads in parallel. The node therefore announces the keys
+//! of a message before reading them. If the node's reads turn out to be slow, background threads read the announced
+//! rows in reverse order, so that the node finds them in the cache. While reads are fast the threads sleep, because
+//! waking them would cost more than it saves.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,14 +11,14 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// How many threads read.
+/// The number of prefetch threads.
 const THREADS: usize = 16;
-/// A read that takes longer has waited for the disk. A cached one takes a fifth of this.
+/// A read that takes longer than this is assumed to have hit the disk. A cached read takes about a fifth as long.
 const SLOW: Duration = Duration::from_micros(50);
-/// So many slow reads in a row wake the threads. In one alone the node may only have been preempted.
+/// The number of consecutive slow reads that wakes the threads. A single slow read may be due to preemption.
 const SLOW_READS: usize = 2;
 
-/// The threads, which end when this is dropped.
+/// A pool of prefetch threads. Dropping the pool stops the threads.
 pub(super) struct Prefetcher {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
@@ -31,9 +32,9 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    /// Announced and not read yet. The node takes from the front, the threads from the back.
+    /// The announced keys that have not been read. The node pops from the front, and the threads pop from the back.
     keys: VecDeque<Vec<u8>>,
-    /// In a row, since the announcement. The count stops at [`SLOW_READS`].
+    /// The number of consecutive slow reads since the announcement, capped at [`SLOW_READS`].
     slow_reads: usize,
     is_closed: bool,
 }
@@ -49,7 +50,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for a key to prefetch; none once the prefetcher is dropped.
+    /// Waits for a key to prefetch. Returns `None` once the prefetcher is dropped.
     fn next_key(&self) -> Option<Vec<u8>> {
         let state = self.wake.wait_while(self.lock(), |it| !it.is_closed && !it.is_prefetching());
         let mut state = state.unwrap_or_else(PoisonError::into_inner);
@@ -58,7 +59,7 @@ impl Shared {
 }
 
 impl Prefetcher {
-    /// Starts the threads. `read` brings the row of a key into the cache.
+    /// Starts the threads. `read` must load the row of a key into the cache.
     pub(super) fn start(read: impl Fn(&[u8]) + Clone + Send + 'static) -> io::Result<Self> {
         let mut prefetcher = Self { shared: Arc::default(), threads: Vec::new() };
         for _ in 0..THREADS {
@@ -71,14 +72,14 @@ impl Prefetcher {
         Ok(prefetcher)
     }
 
-    /// The node reads these keys next, in this order, and none that it announced before.
+    /// Announces the keys that the node will read next, in order. Replaces any earlier announcement.
     pub(super) fn announce(&self, keys: impl Iterator<Item = Vec<u8>>) {
         let keys = keys.collect();
         let mut state = self.shared.lock();
         (state.keys, state.slow_reads) = (keys, 0);
     }
 
-    /// The node has read the row of `key`, which `took` so long.
+    /// Records that the node has read the row of `key`, and the duration of that read.
     pub(super) fn note_read(&self, key: &[u8], took: Duration) {
         let mut state = self.shared.lock();
         let Some(place) = state.keys.iter().position(|it| it == key) else { return };
@@ -112,7 +113,7 @@ mod tests {
 
     const DEADLINE: Duration = Duration::from_secs(60);
 
-    /// Reports each read as it begins. The read ends when the sender that comes with it is dropped.
+    /// Returns a prefetcher that reports the start of each read. The read blocks until the reported sender is dropped.
     fn reporting() -> (Prefetcher, Receiver<(u8, Sender<()>)>) {
         let (report, reads) = channel();
         let read = move |key: &[u8]| {
@@ -124,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_reads_have_the_remaining_keys_read_concurrently() {
+    fn slow_reads_trigger_concurrent_prefetch_of_the_remaining_keys() {
         let (prefetcher, reads) = reporting();
         prefetcher.announce((0..10).map(|key| vec![key]));
         for (key, took) in [(0, SLOW / 5), (1, 2 * SLOW), (3, 2 * SLOW)] {
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_reads_among_fast_ones_prefetch_nothing() {
+    fn isolated_slow_reads_do_not_trigger_prefetch() {
         let (prefetcher, _) = reporting();
         prefetcher.announce((0..10).map(|key| vec![key]));
         for key in 0..9 {

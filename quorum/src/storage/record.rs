@@ -1,87 +1,138 @@
-//! What nodes write to their disks.
+//! The records of a node's log.
+
+use std::collections::BTreeMap;
 
 use cluster::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::layout::Layouts;
-use crate::repair::tombstones::Collected;
-use crate::version::{Entry, Incarnation, Key, Version};
+use crate::version::{Entry, Incarnation, Key, OpId, Version};
 
-/// What a node appends to its disk.
+/// A record that a node appends to its log.
 #[derive(Clone, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Record {
-    /// The node came up.
+    /// The node has booted.
     Booted {
-        /// For which time.
+        /// The node's new incarnation.
         incarnation: Incarnation,
     },
-    /// The node, as a replica, holds this.
+    /// The node has stored an entry as a replica.
     Stored {
-        /// Under which key.
+        /// The entry's key.
         key: Key,
-        /// What.
+        /// The stored entry.
         entry: Entry,
     },
-    /// The node keeps this for another, in place of any earlier hint for that node and key.
+    /// The node has stored a hint for another node, replacing any earlier hint for the same node and key.
     Hinted {
-        /// For which node.
+        /// The replica that the hint is for.
         to: NodeId,
-        /// Under which key.
+        /// The entry's key.
         key: Key,
-        /// What.
+        /// The entry to deliver.
         entry: Entry,
     },
-    /// The node no longer keeps a hint.
+    /// The node has removed a hint.
     HintDone {
-        /// For which node.
+        /// The replica that the hint was for.
         to: NodeId,
-        /// Under which key.
+        /// The hint's key.
         key: Key,
     },
-    /// From here on the node writes again what it holds, as it holds it then: once all of it is there, what is before
-    /// this is not needed any more.
+    /// The start of a log compaction. After this record, the node rewrites its current state. Once the rewrite is
+    /// durable, all earlier records can be dropped.
     Again {
-        /// For which time it is up.
+        /// The node's current incarnation.
         incarnation: Incarnation,
     },
-    /// The disk was empty: until it is whole, the node counts towards no quorum.
+    /// The node has found its disk empty. It counts towards no quorum until it is rebuilt.
     Emptied,
-    /// The disk has what another node held of its keys when it was asked.
+    /// Rebuild progress: the disk has the entries that a peer held for this node's keys at the time of the fetch.
     Fetched {
-        /// Which node.
+        /// The peer that sent the entries.
         from: NodeId,
-        /// Up to this key; all, if that is none.
+        /// The last key fetched, or `None` if all keys have been fetched.
         upto: Option<Key>,
     },
-    /// The disk has all that the node may have acknowledged before it was emptied.
+    /// The rebuild is complete: the disk has every write that the node may have acknowledged before losing its data.
     Whole,
-    /// The node, as a replica, accepts nothing below this ballot.
+    /// The node, as an acceptor, has promised to reject lower ballots.
     Promised {
-        /// Of which cell.
+        /// The key of the CAS register.
         key: Key,
-        /// Which.
+        /// The promised ballot.
         ballot: Version,
     },
-    /// What older records say of entries is in the node's table.
+    /// The entries of older records have been written to the node's on-disk table.
     Spilled {
-        /// The id of the table plus the number of its checkpoint, with wrapping.
+        /// The wrapping sum of the table's id and its checkpoint number.
         table: u64,
     },
-    /// The node has dropped tombstones, or keys that other nodes hold now.
+    /// The node has dropped tombstones, or keys that have moved to other nodes.
     Collected {
-        /// Of these keys.
+        /// The dropped keys.
         keys: Vec<Key>,
-        /// What replaces all tombstones that are gone.
+        /// The counter and fences that replace all collected tombstones.
         collected: Collected,
     },
-    /// Which nodes hold data, from here on.
+    /// The layouts, which determine the nodes that hold data from this record onwards.
     Layouts(Box<Layouts>),
-    /// As [`Record::Promised`], for a promise that the node has fetched together with the cell.
+    /// Like [`Record::Promised`], but for a promise that the node has fetched from a peer together with the register.
     Inherited {
-        /// Of which cell.
+        /// The key of the CAS register.
         key: Key,
-        /// Which.
+        /// The promised ballot.
         ballot: Version,
     },
 }
+
+/// The state that a replica keeps in place of the tombstones it has collected.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Hash, Serialize, Deserialize)]
+pub struct Collected {
+    /// The greatest version counter of the collected tombstones.
+    pub counter: u64,
+    /// For each coordinator, the first operation that may write a key for which the replica has no entry.
+    pub fences: BTreeMap<NodeId, OpId>,
+}
+
+impl Collected {
+    /// Returns the log record that persists this state and the removal of the tombstones of `keys`.
+    pub(crate) fn record(&self, keys: Vec<Key>) -> Record {
+        Record::Collected { keys, collected: self.clone() }
+    }
+
+    /// Raises the counter and each fence to at least its value in `other`. Returns `true` if anything changed.
+    pub(crate) fn merge(&mut self, other: &Self) -> bool {
+        let before = self.clone();
+        self.counter = self.counter.max(other.counter);
+        for (&node, &op) in &other.fences {
+            let fence = self.fences.entry(node).or_insert(op);
+            *fence = op.max(*fence);
+        }
+        *self != before
+    }
+}
+
+impl Record {
+    /// Returns the approximate size of this record in the log, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        HEAD + match self {
+            Self::Stored { key, entry } | Self::Hinted { key, entry, .. } => entry.size(key),
+            Self::HintDone { key, .. }
+            | Self::Promised { key, .. }
+            | Self::Inherited { key, .. } => key.as_str().len(),
+            Self::Fetched { upto, .. } => upto.as_ref().map_or(0, |key| key.as_str().len()),
+            Self::Collected { keys, .. } => keys.iter().map(|key| HEAD + key.as_str().len()).sum(),
+            Self::Booted { .. }
+            | Self::Again { .. }
+            | Self::Emptied
+            | Self::Whole
+            | Self::Spilled { .. }
+            | Self::Layouts(_) => 0,
+        }
+    }
+}
+
+/// The approximate size of a log record in bytes, excluding its key and value.
+pub(super) const HEAD: usize = 48;

@@ -1,242 +1,215 @@
-//! Keeping the log short.
+//! Log compaction.
 //!
-//! A node needs the last record of each key, and its log has them all. So once the log is more than twice as large as
-//! what is needed of it, and some more, the node writes that again, a little at a time. When all of it is on the disk,
-//! whatever is older may go:
+//! A node needs only the latest record of each key, but its log contains every record. Once the log exceeds twice the
+//! size of the live data plus a fixed allowance, the node incrementally rewrites the live data at the end of the log.
+//! When the rewrite is durable, all older records can be dropped:
 //!
 //! ```text
 //!     x1  y1  x2  x3  x4 │ again  x4  z1  y1 │ x5
 //!     ╰──── stale ───────╯ ╰─ is on the disk ╯
 //! ```
 //!
-//! A node with a [table](crate::Table) does not write its entries again, but moves them there, also when there are too many in
-//! memory.
+//! A node with an on-disk [table](crate::Table) moves its entries to the table instead of rewriting them. Such a node
+//! also compacts when its entries use too much memory.
 //!
-//! A crash at any time leaves a sound log, with the older records, some last part of them, or none: what is written
-//! again is what the node holds at that moment, so it overrules nothing that is newer.
+//! A crash at any point leaves a valid log, whether all, a suffix or none of the older records remain. Each rewritten
+//! record reflects the node's state at the time of writing, so it never overrides a newer write.
 
 use cluster::{NodeId, PersistCount};
 
+use crate::coordinator::hints::Hints;
+use crate::env::{Common, Env};
 use crate::mutants::Mutant;
-use crate::node::{Out, Replica};
-use crate::repair::rebuild::Rebuild;
-use crate::repair::tombstones::Collected;
-use crate::storage::record::Record;
+use crate::repair::rebuild::Rebuilder;
+use crate::replica::LocalReplica;
+use crate::storage::log::PACE;
+use crate::storage::record::{Collected, HEAD, Record};
 use crate::storage::spill::Spilled;
 use crate::version::{Entry, Key};
 
-/// How many bytes are written again for each that is new: so it ends before the log is much longer.
-const PACE: usize = 2;
-/// How many more are with each probe, at least, so that it ends even where little is written.
-const STEP: usize = 256 << 10;
-/// After how many probes it ends at the latest, as far as the next limit lets it: a node that starts anew begins anew.
-const STEPS: usize = 4096;
-/// About how many are for one input at most: there are others to answer.
+/// The approximate limit on the bytes rewritten per input, which keeps the node responsive.
 const BATCH: usize = 4 << 20;
-/// About how many bytes a record takes beside a key and its value.
-const HEAD: usize = 48;
-/// About how many bytes an entry takes in memory beside these.
+/// The approximate memory overhead of an entry in bytes, excluding its key and value.
 const SLOT: usize = 200;
-/// About how many bytes are moved to the table for one input at most: each entry costs a look at what is there.
+/// The approximate limit on the bytes spilled per input. It is small because each entry may need an on-disk lookup.
 const SPILL_STEP: usize = 64 << 10;
 
-/// What a node knows of the length of its log.
+/// The compaction of a node's log.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Log {
-    /// About how many bytes it has.
-    bytes: usize,
-    /// How many of them came with this input.
-    new: usize,
+pub(crate) struct Compaction {
     rewrite: Option<Rewrite>,
 }
 
-/// What is needed is being written again.
+/// A rewrite of the live data that is in progress.
 #[derive(Clone, Debug)]
 struct Rewrite {
-    /// The record that it began with.
+    /// The number of the rewrite's first record.
     first: PersistCount,
-    /// How many bytes are older, and may go at the end.
+    /// The size of the older records in bytes. They are dropped when the rewrite completes.
     older: usize,
-    /// How many bytes it may write now; less than none after a large one.
+    /// The remaining write budget in bytes. It can be negative after a large record.
     due: i64,
     next: Next,
 }
 
-/// How far a rewrite is.
+/// The next step of a rewrite.
 #[derive(Clone, Debug)]
 enum Next {
-    /// The hint after this one.
+    /// Rewrite the first hint after this position.
     Hint(Option<(NodeId, Key)>),
-    /// The entry of the key after this one.
+    /// Rewrite or spill the first entry after this key.
     Entry(Option<Key>),
-    /// Nothing but that the table has made safe what was moved there.
+    /// Wait until the on-disk table has synced the spilled entries.
     Table,
-    /// Nothing but that the disk has this record, the last.
+    /// Wait until this record, the last of the rewrite, is durable.
     Sync(PersistCount),
-    /// The table has what it is to have: memory can do without the entry of the key after this one.
+    /// Evict the entries after this key from memory, since they are durable in the on-disk table.
     Leave(Option<Key>),
 }
 
-impl Log {
-    /// About how many bytes it has.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+impl LocalReplica {
+    /// Returns the approximate size of the live data in the log, in bytes.
+    pub(crate) fn needed(&self, hints: &Hints) -> usize {
+        let count = self.storage().count_in_memory() + hints.count();
+        self.storage().bytes_in_memory() + hints.bytes() + count * HEAD
     }
 
-    /// `record` is in it.
-    pub(crate) fn add(&mut self, record: &Record) {
-        let bytes = record.size();
-        self.bytes += bytes;
-        self.new += bytes;
-        self.allow(bytes.saturating_mul(PACE));
-    }
-
-    /// Lets a rewrite of so many bytes go on, though little may be written.
-    pub(crate) fn time_passes(&mut self, needed: usize) {
-        self.allow(STEP.max(needed / STEPS));
-    }
-
-    fn allow(&mut self, bytes: usize) {
-        if let Some(rewrite) = &mut self.rewrite {
-            rewrite.due = rewrite.due.saturating_add_unsigned(bytes as u64);
-        }
-    }
-}
-
-impl Record {
-    /// About how many bytes it takes in a log.
-    fn size(&self) -> usize {
-        HEAD + match self {
-            Self::Stored { key, entry } | Self::Hinted { key, entry, .. } => entry.size(key),
-            Self::HintDone { key, .. }
-            | Self::Promised { key, .. }
-            | Self::Inherited { key, .. } => key.as_str().len(),
-            Self::Fetched { upto, .. } => upto.as_ref().map_or(0, |key| key.as_str().len()),
-            Self::Collected { keys, .. } => keys.iter().map(|key| HEAD + key.as_str().len()).sum(),
-            Self::Booted { .. }
-            | Self::Again { .. }
-            | Self::Emptied
-            | Self::Whole
-            | Self::Spilled { .. }
-            | Self::Layouts(_) => 0,
-        }
-    }
-}
-
-impl Replica {
-    /// Appends `record` to the disk.
-    pub(crate) fn write(&mut self, record: Record, out: &mut Out) -> PersistCount {
-        self.log.add(&record);
-        out.persist(record)
-    }
-
-    /// About how many bytes of the log are needed.
-    pub(crate) fn needed(&self) -> usize {
-        let count = self.storage.count_in_memory() + self.hints.count();
-        self.storage.bytes_in_memory() + self.hints.bytes() + count * HEAD
-    }
-
-    /// About how much memory the entries take.
+    /// Returns the approximate memory usage of the entries.
     fn memory(&self) -> usize {
-        self.storage.bytes_in_memory() + self.storage.count_in_memory() * SLOT
+        self.storage().bytes_in_memory() + self.storage().count_in_memory() * SLOT
+    }
+}
+
+impl Compaction {
+    /// Returns `true` if entries should be spilled to disk. The threshold is half the memory limit, which leaves room
+    /// for writes that arrive during the spill.
+    fn is_half_full(&self, env: &Common, replica: &LocalReplica) -> bool {
+        replica.storage().spilled().is_some() && replica.memory() > env.config.memory_max() / 2
     }
 
-    /// Whether entries are to be moved to the table, if there is one: others come meanwhile.
-    fn is_half_full(&self) -> bool {
-        self.storage.spilled().is_some() && self.memory() > self.config.memory_max() / 2
+    /// Returns `true` if spilling must pause. Entries are not spilled before they are durable in the log. A busy table
+    /// also pauses the spill, so that clients do not wait for the table, unless memory is full.
+    fn is_table_to_wait(&self, env: &Common, replica: &LocalReplica, first: PersistCount) -> bool {
+        let is_full = replica.memory() > env.config.memory_max();
+        let is_busy = |spilled: &Spilled| first > env.durable || (spilled.is_busy() && !is_full);
+        replica.storage().spilled().is_some_and(is_busy)
     }
 
-    /// Whether the table is to get nothing now: what a crash may undo does not go there, and no client shall wait for it.
-    fn is_table_to_wait(&self, first: PersistCount) -> bool {
-        let is_full = self.memory() > self.config.memory_max();
-        let is_busy = |spilled: &Spilled| first > self.durable || (spilled.is_busy() && !is_full);
-        self.storage.spilled().is_some_and(is_busy)
+    /// Advances log compaction: starts a rewrite, continues it, or drops the records that it has replaced. Called after
+    /// each input. If `writes` is `false`, a rewrite in progress writes nothing.
+    pub(crate) fn advance(
+        &mut self,
+        env: &mut Env,
+        replica: &mut LocalReplica,
+        hints: &Hints,
+        rebuilder: &Rebuilder,
+        writes: bool,
+    ) {
+        if let Some(rewrite) = &mut self.rewrite {
+            rewrite.due = rewrite.due.saturating_add_unsigned(env.log.budget as u64);
+        }
+        self.compact(env, replica, hints, rebuilder, writes);
+        // The records of the rewrite itself earn no budget.
+        env.log.budget = 0;
     }
 
-    /// After each input: begins to write again what is needed, or goes on with it unless it is to write nothing now,
-    /// or lets go of what is not.
-    pub(crate) fn shorten_log(&mut self, writes: bool, out: &mut Out) {
-        let new = std::mem::take(&mut self.log.new);
-        let Some(mut rewrite) = self.log.rewrite.take() else {
-            let max = self.needed().saturating_mul(2).saturating_add(self.config.stale_bytes_max());
-            // Until the rebuild can fetch, the log keeps naming the lost table, so that an operator can put it back.
-            let is_due =
-                self.needs_checkpoint() && self.rebuild.as_ref().is_none_or(Rebuild::is_noted);
-            if self.log.bytes > max || self.is_half_full() || is_due {
-                let older = self.log.bytes;
-                let first = self.write(Record::Again { incarnation: self.incarnation }, out);
-                let rebuild = self.rebuild.iter().flat_map(Rebuild::records);
-                let forgets = self.config.planted.is(Mutant::RewriteForgetsPromises);
-                let promises = self.cells.records().filter(|_| !forgets);
-                let collected = Some(&self.tombstones.collected);
+    fn compact(
+        &mut self,
+        env: &mut Env,
+        replica: &mut LocalReplica,
+        hints: &Hints,
+        rebuilder: &Rebuilder,
+        writes: bool,
+    ) {
+        let new = std::mem::take(&mut env.log.new);
+        let Some(mut rewrite) = self.rewrite.take() else {
+            let max = replica
+                .needed(hints)
+                .saturating_mul(2)
+                .saturating_add(env.config.stale_bytes_max());
+            // Until the rebuild can fetch, the log keeps referring to the lost table, so that an operator can restore
+            // it.
+            let is_due = replica.needs_checkpoint() && rebuilder.is_noted();
+            if env.log.bytes > max || self.is_half_full(env, replica) || is_due {
+                let older = env.log.bytes;
+                let first = env.write(Record::Again { incarnation: env.incarnation });
+                let rebuild = rebuilder.records().into_iter().flatten();
+                let forgets = env.config.planted.is(Mutant::RewriteForgetsPromises);
+                let promises = replica.promises().records().filter(|_| !forgets);
+                let collected = Some(replica.collected());
                 let collected = collected.filter(|it| **it != Collected::default());
                 let collected = collected.map(|it| it.record(Vec::new()));
-                let layouts = self.relayout.is_recorded.then(|| Box::new(self.layouts.clone()));
+                let layouts = env.is_recorded.then(|| Box::new(env.layouts.clone()));
                 let layouts = layouts.map(Record::Layouts);
                 let all = rebuild.chain(layouts).chain(promises).chain(collected);
                 for record in all.collect::<Vec<_>>() {
-                    self.write(record, out);
+                    env.write(record);
                 }
-                self.log.rewrite = Some(Rewrite { first, older, due: 0, next: Next::Hint(None) });
+                self.rewrite = Some(Rewrite { first, older, due: 0, next: Next::Hint(None) });
             }
             return;
         };
-        let mut room = match self.storage.spilled() {
+        let mut room = match replica.storage().spilled() {
             _ if !writes => 0,
             None => BATCH,
-            // An input of many entries is not to outrun the table.
+            // Scale with the input, so that large batches of writes do not outpace the spill.
             Some(_) => SPILL_STEP.max(new.saturating_mul(PACE)),
         };
-        let is_table_to_wait = self.is_table_to_wait(rewrite.first);
+        let is_table_to_wait = self.is_table_to_wait(env, replica, rewrite.first);
         let waits = |rewrite: &Rewrite| match rewrite.next {
             Next::Table | Next::Sync(_) | Next::Leave(_) => true,
             Next::Entry(_) => is_table_to_wait,
             Next::Hint(_) => false,
         };
         while rewrite.due > 0 && room > 0 && !waits(&rewrite) {
-            let bytes = self.write_next(&mut rewrite, out);
+            let bytes = self.write_next(env, replica, hints, &mut rewrite);
             room = room.saturating_sub(bytes);
             rewrite.due = rewrite.due.saturating_sub_unsigned(bytes as u64);
         }
         match rewrite.next {
             Next::Sync(last)
-                if last <= self.durable || self.config.planted.is(Mutant::ForgetsBeforeDurable) =>
+                if last <= env.durable || env.config.planted.is(Mutant::ForgetsBeforeDurable) =>
             {
-                out.forget(rewrite.first);
-                self.log.bytes -= rewrite.older;
-                if self.storage.spilled().is_some() {
-                    self.storage.settle_table(rewrite.first);
-                    self.log.rewrite = Some(Rewrite { next: Next::Leave(None), ..rewrite });
+                env.out.forget(rewrite.first);
+                env.log.bytes -= rewrite.older;
+                if replica.storage().spilled().is_some() {
+                    replica.storage_mut().settle_table(rewrite.first);
+                    self.rewrite = Some(Rewrite { next: Next::Leave(None), ..rewrite });
                 }
             }
             Next::Table if writes => {
                 if let Some(table) =
-                    self.storage.spilled.as_mut().and_then(Spilled::take_durable_mark)
+                    replica.storage_mut().spilled.as_mut().and_then(Spilled::take_durable_mark)
                 {
-                    rewrite.next = Next::Sync(self.write(Record::Spilled { table }, out));
+                    rewrite.next = Next::Sync(env.write(Record::Spilled { table }));
                 }
-                self.log.rewrite = Some(rewrite);
+                self.rewrite = Some(rewrite);
             }
             Next::Leave(last) => {
-                let last = self.storage.leave_to_table(last.as_ref(), rewrite.first);
+                let last = replica.storage_mut().leave_to_table(last.as_ref(), rewrite.first);
                 let next = Next::Leave(last.clone());
-                self.log.rewrite = last.map(|_| Rewrite { next, ..rewrite });
+                self.rewrite = last.map(|_| Rewrite { next, ..rewrite });
             }
             Next::Hint(_) | Next::Entry(_) | Next::Table | Next::Sync(_) => {
-                self.log.rewrite = Some(rewrite);
+                self.rewrite = Some(rewrite);
             }
         }
     }
 
-    /// Writes the next hint or entry again, unless the entry is newer than the rewrite. Returns how much work that
-    /// was, in bytes.
-    fn write_next(&mut self, rewrite: &mut Rewrite, out: &mut Out) -> usize {
+    /// Rewrites the next hint or entry, skipping entries written since the rewrite began. Returns the cost in bytes.
+    fn write_next(
+        &mut self,
+        env: &mut Env,
+        replica: &mut LocalReplica,
+        hints: &Hints,
+        rewrite: &mut Rewrite,
+    ) -> usize {
         let record = match &rewrite.next {
-            Next::Hint(last) => match self.hints.after(last.as_ref()) {
+            Next::Hint(last) => match hints.after(last.as_ref()) {
                 Some((to, key, entry)) => {
                     let (key, entry) = (key.clone(), entry.clone());
                     rewrite.next = Next::Hint(Some((to, key.clone())));
-                    let forgets = self.config.planted.is(Mutant::RewriteForgetsHints);
+                    let forgets = env.config.planted.is(Mutant::RewriteForgetsHints);
                     (!forgets).then_some(Record::Hinted { to, key, entry })
                 }
                 None => {
@@ -244,28 +217,29 @@ impl Replica {
                     None
                 }
             },
-            Next::Entry(last) if self.storage.spilled().is_some() => {
-                let (last, bytes) = self.storage.spill(last.as_ref(), rewrite.first, SPILL_STEP);
+            Next::Entry(last) if replica.storage().spilled().is_some() => {
+                let (last, bytes) =
+                    replica.storage_mut().spill(last.as_ref(), rewrite.first, SPILL_STEP);
                 rewrite.next = match last {
                     Some(last) => Next::Entry(Some(last)),
                     None => {
-                        self.storage.finish_spilling(rewrite.first);
+                        replica.storage_mut().finish_spilling(rewrite.first);
                         Next::Table
                     }
                 };
                 return bytes + HEAD;
             }
-            Next::Entry(last) => match self.storage.next_in_memory(last.as_ref()) {
+            Next::Entry(last) => match replica.storage().next_in_memory(last.as_ref()) {
                 Some((key, slot)) => {
                     let (key, entry): (Key, Entry) = (key.clone(), slot.entry.clone());
-                    let forgets = self.config.planted.is(Mutant::RewriteForgetsEarlierLives)
+                    let forgets = env.config.planted.is(Mutant::RewriteForgetsEarlierLives)
                         && slot.persisted == PersistCount::default();
                     let is_old = slot.persisted < rewrite.first && !forgets;
                     rewrite.next = Next::Entry(Some(key.clone()));
                     is_old.then_some(Record::Stored { key, entry })
                 }
                 None => {
-                    rewrite.next = Next::Sync(out.persisted());
+                    rewrite.next = Next::Sync(env.out.persisted());
                     None
                 }
             },
@@ -273,7 +247,7 @@ impl Replica {
         };
         record.map_or(HEAD, |record| {
             let bytes = record.size();
-            self.write(record, out);
+            env.write(record);
             bytes
         })
     }

@@ -1,13 +1,13 @@
-//! Entries in a table.
+//! The layout of entries in the on-disk table.
 //!
 //! | key | row |
 //! |---|---|
-//! | `#` | how many large entries it has, by size |
-//! | `=` | which table it is, how much is in it, and its [checkpoint](super::checkpoint) |
-//! | `b` and the key's text | the entry, if it is large |
-//! | `k` and the key's text | the entry; if it is large, an entry of version zero whose value is its header |
+//! | `#` | the number of large entries in each size class |
+//! | `=` | the head: the table's id, its totals and its [checkpoint](super::checkpoint) |
+//! | `b` followed by the key | the entry, if it is large |
+//! | `k` followed by the key | the entry or, for a large entry, a stub of version zero whose value is the header |
 //!
-//! So a scan of the keys, or a write that needs the old version, reads no large value.
+//! With this layout, key scans and writes that need the old version never read a large value.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -30,27 +30,27 @@ const HEAD: &[u8] = b"=";
 const BLOB: u8 = b'b';
 const ENTRY: u8 = b'k';
 
-/// A key of the table, with its new row or none.
+/// A table key with its new row, or with `None` to delete the row.
 type Write = (Vec<u8>, Option<Vec<u8>>);
 
-/// The table of a node, and what is known of it.
+/// A node's on-disk table and its in-memory metadata.
 #[derive(Clone)]
 pub(crate) struct Spilled {
     table: Arc<dyn Table>,
     head: Head,
     /// Whether the log has dropped records and has no checkpoint of this table.
     pub(super) needs_checkpoint: bool,
-    /// Rows that do not count any more, each with the record that says so.
+    /// Rows that are logically removed, each with the number of the log record of the removal.
     removed: BTreeMap<Key, (Row, PersistCount)>,
     recent: Recent,
 }
 
-/// How many entries are remembered.
+/// The capacity of the lookup cache, in entries.
 const RECENT: usize = 4096;
-/// How large they may be, in bytes. Of a larger one only the header is remembered.
+/// The maximum size of a cached entry in bytes. For a larger entry, only the header is cached.
 const RECENT_SIZE: usize = 1 << 10;
 
-/// What the table was found to have of some keys: a request asks for its key more than once.
+/// A cache of recent table lookups. It helps because a request looks up its key more than once.
 #[derive(Default)]
 struct Recent(Mutex<HashMap<Key, Option<Found<'static>>>>);
 
@@ -60,7 +60,7 @@ impl Recent {
     }
 }
 
-/// It begins anew.
+/// A clone starts with an empty cache.
 impl Clone for Recent {
     fn clone(&self) -> Self {
         Self::default()
@@ -69,13 +69,13 @@ impl Clone for Recent {
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Head {
-    /// A random number, drawn when the table was created.
+    /// A random id, generated when the table was created.
     pub(super) id: u64,
     totals: Totals,
-    /// How many spills have completed.
+    /// The number of completed spills.
     pub(super) checkpoint: u64,
-    /// Whether the table was created in place of a lost one.
-    pub(super) is_replacement: bool,
+    /// Whether the table was created to replace a lost table.
+    pub(crate) is_replacement: bool,
 }
 
 impl Head {
@@ -85,7 +85,7 @@ impl Head {
     }
 
     fn read(row: &[u8]) -> Result<Self, String> {
-        // An earlier release wrote only the first two fields.
+        // Earlier releases wrote only the first two fields.
         let earlier = |(id, totals)| Self { id, totals, checkpoint: 0, is_replacement: false };
         encoding::read(row).or_else(|_| encoding::read(row).map(earlier))
     }
@@ -103,12 +103,12 @@ fn name(kind: u8, key: &Key) -> Vec<u8> {
 
 fn encoded(value: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::new();
-    encoding::append(value, &mut bytes).expect("entries have an encoding");
+    encoding::append(value, &mut bytes).expect("entries are serializable");
     bytes
 }
 
 impl Spilled {
-    /// Opens the table of `node`. Returns `None` if it has no head.
+    /// Opens the table of `node`. Returns `None` if the table has no head row.
     pub(super) fn open(tables: &dyn Tables, node: NodeId) -> io::Result<Option<Self>> {
         let damaged = |problem| {
             io::Error::new(io::ErrorKind::InvalidData, format!("the table's head: {problem}"))
@@ -122,7 +122,7 @@ impl Spilled {
         Ok(Some(Self::new(table, head, false)))
     }
 
-    /// Replaces the table of `node` with an empty one.
+    /// Replaces the table of `node` with an empty table.
     pub(super) fn create(
         tables: &dyn Tables,
         node: NodeId,
@@ -139,7 +139,7 @@ impl Spilled {
         Self { table, head, needs_checkpoint, removed: BTreeMap::new(), recent: Recent::default() }
     }
 
-    pub(super) fn head(&self) -> &Head {
+    pub(crate) fn head(&self) -> &Head {
         &self.head
     }
 
@@ -151,7 +151,7 @@ impl Spilled {
         if self.is_removed(key) { None } else { self.look_up(key) }
     }
 
-    /// The whole entry of a key that was [found](Self::find).
+    /// Reads the full entry of a key that was [found](Self::find).
     pub(crate) fn entry(&self, key: &Key) -> Entry {
         let lost = || fail_node(format!("the table has lost the row of {key:?}"));
         let row = |kind| self.table.get(&name(kind, key)).unwrap_or_else(lost);
@@ -159,7 +159,7 @@ impl Spilled {
         if entry.version.is_zero() { decoded(&row(BLOB)) } else { entry }
     }
 
-    /// These keys are looked up next.
+    /// Prefetches keys that are about to be looked up.
     pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a Key>) {
         let unread = keys.filter(|key| !self.recent.lock().contains_key(key));
         self.table.prefetch(&mut unread.map(|key| name(ENTRY, key)));
@@ -184,7 +184,7 @@ impl Spilled {
         found
     }
 
-    /// What the table has of `key`, though it may not count any more.
+    /// Returns the summary of the on-disk row of `key`, even if the row is logically removed.
     pub(crate) fn row(&self, key: &Key) -> Row {
         match self.removed.get(key) {
             Some((row, _)) => *row,
@@ -196,7 +196,7 @@ impl Spilled {
         self.removed.contains_key(key)
     }
 
-    /// The entries from there on, by key.
+    /// Returns the entries from `first` onwards in key order.
     pub(crate) fn from(&self, first: Bound<&Key>) -> impl Iterator<Item = (Key, Found<'_>)> + '_ {
         let first = match first {
             Bound::Unbounded => Bound::Included(vec![ENTRY]),
@@ -211,13 +211,13 @@ impl Spilled {
         entries.filter(|(key, _)| !self.removed.contains_key(key))
     }
 
-    /// The `row` of `key` does not count any more, as record number `persisted` says.
+    /// Marks the `row` of `key` as removed by log record number `persisted`.
     pub(crate) fn remove(&mut self, key: Key, row: Row, persisted: PersistCount) {
         self.removed.insert(key, (row, persisted));
     }
 
-    /// Removes the rows that do not count any more, as records say that are older than number `before`; but for keys that
-    /// are `in_memory` again, whose rows are replaced.
+    /// Deletes the rows that were marked as removed before log record number `before`. Skips keys that are `in_memory`
+    /// again, because a spill overwrites their rows.
     pub(crate) fn drop_removed(&mut self, before: PersistCount, in_memory: impl Fn(&Key) -> bool) {
         let (mut gone, mut rows) = (Vec::new(), Vec::new());
         for (key, (row, persisted)) in &mut self.removed {
@@ -231,14 +231,14 @@ impl Spilled {
         self.write(rows);
     }
 
-    /// All is safe that was told before record number `before`.
+    /// Records that all changes logged before record number `before` are durable in the table.
     pub(crate) fn settle(&mut self, before: PersistCount) {
         self.removed.retain(|_, (_, persisted)| *persisted >= before);
-        // What was read before that may be older.
+        // Cached lookups may predate those changes.
         self.recent.lock().clear();
     }
 
-    /// What is to be written so that the table has `entry` under `key` in place of `row`.
+    /// Returns the writes that replace the `row` of `key` with `entry`, and updates the totals.
     pub(crate) fn replace(
         &mut self,
         key: &Key,
@@ -260,7 +260,7 @@ impl Spilled {
         std::iter::once((name(ENTRY, key), own)).chain(blob)
     }
 
-    /// Writes what was [replaced](Self::replace).
+    /// Submits the writes returned by [`replace`](Self::replace), together with the updated totals.
     pub(crate) fn write(&mut self, mut rows: Vec<Write>) {
         if rows.iter().any(|(name, _)| name[0] == BLOB) {
             rows.push((LARGE_COUNTS.to_vec(), Some(encoded(&self.head.totals.large))));
@@ -275,7 +275,7 @@ impl Spilled {
         self.table.is_busy()
     }
 
-    /// Ends a spill: writes the next checkpoint, and begins to make the table durable.
+    /// Ends a spill: writes the next checkpoint and starts syncing the table.
     pub(crate) fn write_checkpoint(&mut self) {
         self.head.checkpoint += 1;
         self.table.write(vec![(HEAD.to_vec(), Some(encoded(&self.head)))]);

@@ -1,8 +1,8 @@
-//! Where a node keeps what need not be in memory.
+//! The interface to a node's on-disk storage engine.
 //!
-//! A node writes each change to its log, and holds it in memory. With a table it does so only for a while: when the log
-//! is long, it [moves](crate::storage::rewrite) what it holds to the table, and drops both. So neither its memory nor the time that it
-//! takes to start depends on how much it keeps.
+//! A node appends each change to its log and keeps the entry in memory. With an on-disk table, only recent entries stay
+//! in memory: when the log grows long, the node [moves](crate::storage::rewrite) its entries to the table and drops
+//! them from both the log and memory. Memory usage and startup time are therefore independent of the amount of data.
 //!
 //! ```text
 //!  Store ─▶ log ─▶ memory ── when there is much ──▶ table
@@ -18,17 +18,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cluster::NodeId;
 
-/// Gives each node its [table](Table).
+/// A storage engine that provides an on-disk [table](Table) for each node.
 pub trait Tables: Send + Sync + 'static {
-    /// That of `node`, as it was left; an empty one, if there is none. It is opened once at a time.
+    /// Opens the table of `node`, or creates an empty table if there is none. A node's table is never open twice at the
+    /// same time.
     ///
     /// # Errors
-    /// Returns an error of the kind [`io::ErrorKind::InvalidData`] if the table is damaged. The node then replaces the table
-    /// if other nodes have copies of its keys. After any other error the node stays down.
+    /// Returns an error of the kind [`io::ErrorKind::InvalidData`] if the table is damaged. The node then replaces the
+    /// table if other nodes have copies of its keys. After any other error the node stays down.
     fn open(&self, node: NodeId) -> io::Result<Arc<dyn Table>>;
 
-    /// Opens an empty table for `node` in place of the existing one, which may be damaged. By default this opens the table
-    /// and [clears](Table::clear) it.
+    /// Replaces the table of `node`, which may be damaged, with an empty table. The default implementation opens the
+    /// table and [clears](Table::clear) it.
     ///
     /// # Errors
     /// Returns an error if the table cannot be replaced. The node then stays down.
@@ -36,8 +37,8 @@ pub trait Tables: Send + Sync + 'static {
         self.open(node).inspect(|table| table.clear())
     }
 
-    /// Called before [`create`](Self::create) when the node gives up its table because of `problem`. An implementation may
-    /// report the problem and keep the old table for the operator. By default this does nothing.
+    /// Called before [`create`](Self::create) when the node abandons its table because of `problem`. An implementation
+    /// may report the problem and keep the old table for the operator. The default implementation does nothing.
     ///
     /// # Errors
     /// Returns an error if the table cannot be kept. The node then stays down.
@@ -46,34 +47,35 @@ pub trait Tables: Send + Sync + 'static {
     }
 }
 
-/// Rows by key, on a disk, in the order of their keys' bytes.
+/// An on-disk map from keys to rows, ordered by the bytes of the keys.
 ///
-/// After a crash there are all rows that were [safe](Self::is_safe), and of later [writes](Self::write) some first
-/// ones, each whole. No call waits for the disk, but for reads.
+/// After a crash, the table must contain all rows that were [durable](Self::is_safe), plus a prefix of the later
+/// [writes](Self::write), each applied atomically. Only reads may wait for the disk.
 ///
-/// A table that cannot read or write calls [`fail_node`](cluster::store::fail_node) or panics, because the node must not
-/// answer without its data.
+/// A table that cannot read or write calls [`fail_node`](cluster::store::fail_node) or panics, because the node must
+/// not reply without its data.
 pub trait Table: Send + Sync {
-    /// The row of `key`.
+    /// Returns the row of `key`.
     fn get(&self, key: &[u8]) -> Option<Bytes>;
 
-    /// A hint: the node [gets](Self::get) these keys next, in this order. The table may read them concurrently.
+    /// Hints that the node will [get](Self::get) these keys next, in this order. The table may read them concurrently.
     fn prefetch(&self, _keys: &mut dyn Iterator<Item = Vec<u8>>) {}
 
-    /// The rows from there on, each with its key.
+    /// Returns the keys and rows from `first` onwards in key order.
     fn from(&self, first: Bound<&[u8]>) -> Box<dyn Iterator<Item = (Bytes, Bytes)> + '_>;
 
-    /// Begins to put these rows in place of those with their keys, or nothing: all or none of them. They may be read as they
-    /// were until all [is safe](Self::is_safe).
+    /// Starts an atomic batch of writes, in which `None` deletes a row. Reads may return the old rows until the batch
+    /// [is durable](Self::is_safe).
     fn write(&self, rows: Vec<(Vec<u8>, Option<Vec<u8>>)>);
 
-    /// Whether a write would have to wait for earlier ones. The node writes later then, unless its memory is full.
+    /// Returns `true` if a write would have to wait for earlier writes. The node then postpones writing, unless its
+    /// memory is full.
     fn is_busy(&self) -> bool;
 
-    /// Begins to make all that was written safe from crashes.
+    /// Starts making all previous writes durable.
     fn persist(&self);
 
-    /// Whether that is done, and all can be read that was written before.
+    /// Returns `true` if the last `persist` has completed, and all writes before it are visible to reads.
     fn is_safe(&self) -> bool;
 
     /// Stops the node if the table has failed in the background. The node calls this after every batch of inputs, so it must
@@ -84,7 +86,7 @@ pub trait Table: Send + Sync {
     fn clear(&self);
 }
 
-/// What a [`Config`](crate::Config) holds. Two are equal if they are the same.
+/// The storage engine of a [`Config`](crate::Config). Compared by pointer identity.
 #[derive(Clone)]
 pub(crate) struct AnyTables(pub(crate) Arc<dyn Tables>);
 

@@ -1,4 +1,4 @@
-//! How many entries a node has, and how large they are.
+//! Counts and sizes of a node's entries.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,16 +6,16 @@ use crate::keyspace::Keyspace;
 use crate::usage::{LargeEntries, Size};
 use crate::version::{Entry, Key};
 
-/// An entry with more bytes is large. A table keeps it apart from its header.
+/// The size in bytes above which an entry is large. A large entry is stored separately from its header on disk.
 const LARGE: usize = 16 << 10;
 
-/// How large an entry is, and whether it is a tombstone; zero if there is none.
+/// An entry's size and tombstone flag, packed into one integer. Zero means that there is no entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Row(u32);
 
 impl Row {
     pub(crate) const NONE: Self = Self(0);
-    /// The table was not asked yet.
+    /// The on-disk row has not been looked up yet.
     pub(super) const UNKNOWN: Self = Self(u32::MAX);
 
     #[inline]
@@ -23,7 +23,7 @@ impl Row {
         Self(1 + 2 * entry.size(key) as u32 + u32::from(entry.is_tombstone()))
     }
 
-    /// Of the key and the value together.
+    /// Returns the combined size of the key and the value.
     pub(crate) fn bytes(self) -> usize {
         self.0.saturating_sub(1) as usize / 2
     }
@@ -36,17 +36,17 @@ impl Row {
         self.bytes() > LARGE
     }
 
-    /// The entry has at most two to the power of this many bytes.
+    /// Returns the base-2 logarithm of the entry's size in bytes, rounded up.
     fn size_class(self) -> usize {
         self.bytes().next_power_of_two().ilog2() as usize
     }
 }
 
-/// The counts of some entries.
+/// The counts and sizes of a set of entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Totals {
     keyspaces: [Size; Keyspace::ALL.len()],
-    /// How many large entries each size class has. A table keeps these in a row of their own, which older tables lack.
+    /// The number of large entries in each size class. Stored in a separate row, which older tables lack.
     #[serde(skip)]
     pub(super) large: [usize; u32::BITS as usize],
 }
@@ -80,7 +80,7 @@ impl Totals {
         self.keyspaces[keyspace as usize]
     }
 
-    /// Of all keyspaces.
+    /// Returns the sum over all keyspaces.
     #[inline]
     pub(super) fn sum(&self) -> Size {
         self.keyspaces.iter().fold(Size::default(), |sum, size| Size {
@@ -90,7 +90,7 @@ impl Totals {
         })
     }
 
-    /// The largest first.
+    /// Returns the non-empty size classes of large entries, largest first.
     pub(super) fn large_entries(&self) -> Vec<LargeEntries> {
         let classes = self.large.iter().enumerate().rev().filter(|(_, count)| **count > 0);
         classes.map(|(class, &count)| LargeEntries { count, bytes_max: 1 << class }).collect()

@@ -6,12 +6,12 @@ use std::process::{Command, Stdio};
 
 use crate::{QUORUM, answers, asked, start};
 
-/// Runs `command` with `input` in a pipe, and returns its exit code and its output.
+/// Runs `command` with `input` on stdin, and returns its exit code and output.
 fn piped(mut command: Command, input: &[u8]) -> (Option<i32>, String) {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().expect("it starts");
-    child.stdin.take().expect("a pipe").write_all(input).expect("it reads its input");
-    let output = child.wait_with_output().expect("it ends");
+    let mut child = command.spawn().expect("the program starts");
+    child.stdin.take().expect("a pipe").write_all(input).expect("stdin is writable");
+    let output = child.wait_with_output().expect("the program exits");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     (output.status.code(), text)
 }
@@ -22,7 +22,7 @@ fn verify(input: &[u8]) -> (Option<i32>, String) {
     piped(command, input)
 }
 
-/// Returns a backup of these keys and values as an earlier release wrote it.
+/// Returns a backup of these keys and values in the format of earlier releases, which has no checksum.
 fn without_checksum(keys: &[(String, String)]) -> Vec<u8> {
     let word = |word: &str| format!("${}\r\n{word}\r\n", word.len());
     let set = |(key, value): &(String, String)| {
@@ -40,19 +40,23 @@ fn a_damaged_backup_is_refused_before_anything_is_written() {
     let dev = start(9_600, &[]);
     answers(&dev, 0, "MSET a old balance 100.00", "+OK");
     assert_eq!(dev.said("backup", &[file]).0, Some(0));
-    assert_eq!(fs::read_dir(directory.path()).expect("a directory").count(), 1, "no draft is left");
+    assert_eq!(
+        fs::read_dir(directory.path()).expect("a directory").count(),
+        1,
+        "no temporary file is left"
+    );
     #[cfg(unix)]
     {
         use std::os::unix::fs::PermissionsExt;
-        assert_eq!(path.metadata().expect("it is there").permissions().mode() & 0o777, 0o600);
+        assert_eq!(path.metadata().expect("the file exists").permissions().mode() & 0o777, 0o600);
     }
-    let whole = fs::read_to_string(&path).expect("it is there");
+    let whole = fs::read_to_string(&path).expect("the file exists");
     assert_eq!(verify(whole.as_bytes()), (Some(0), "2 keys\n".to_owned()));
 
     answers(&dev, 0, "SET a new", "+OK");
     let flipped = whole.replace("100.00", "900.00");
     for (damaged, expected) in [(&*flipped, "checksum"), (&whole[..whole.len() - 80], "at byte")] {
-        fs::write(&path, damaged).expect("it is written");
+        fs::write(&path, damaged).expect("the write succeeds");
         let from_pipe = piped(dev.command("restore", &["-"]), damaged.as_bytes());
         for (code, said) in [dev.said("restore", &[file]), from_pipe, verify(damaged.as_bytes())] {
             assert!(code == Some(1) && said.contains(expected), "{said}");
@@ -65,10 +69,10 @@ fn a_damaged_backup_is_refused_before_anything_is_written() {
 }
 
 #[test]
-fn a_restore_reports_its_progress_and_resumes_there() {
+fn restore_reports_its_progress_and_resumes_with_skip() {
     let dev = start(9_700, &[]);
     let mut keys: Vec<_> = (0..1500).map(|key| (format!("key{key}"), "value".into())).collect();
-    // The store refuses this value.
+    // This value exceeds the size limit, so the store rejects it.
     keys[1200].1 = "v".repeat(9 << 20);
     let restore = |options: &[&str], keys: &[_]| {
         piped(dev.command("restore", &[options, &["-"]].concat()), &without_checksum(keys))
@@ -90,10 +94,10 @@ fn a_restore_reports_its_progress_and_resumes_there() {
 }
 
 #[test]
-fn a_backup_that_fails_leaves_no_file_and_touches_no_other() {
+fn failed_backup_leaves_no_file_and_keeps_other_files() {
     let directory = tempfile::tempdir().expect("a directory");
     let other = directory.path().join("backup.part");
-    fs::write(&other, "another backup").expect("it is written");
+    fs::write(&other, "another backup").expect("the write succeeds");
     let nodes = format!("1=127.0.0.1:{}", crate::dev::wait::first_port(9_800));
     let mut command = Command::new(QUORUM);
     command.args(["backup", "--cluster", "none", "--timeout", "100ms", "--nodes", &nodes]);
@@ -101,5 +105,5 @@ fn a_backup_that_fails_leaves_no_file_and_touches_no_other() {
     let (code, said) = piped(command, b"");
     assert!(code == Some(69) && said.contains("backup was not written"), "{said}");
     assert_eq!(fs::read_dir(directory.path()).expect("a directory").count(), 1);
-    assert_eq!(fs::read_to_string(other).expect("it is there"), "another backup");
+    assert_eq!(fs::read_to_string(other).expect("the file exists"), "another backup");
 }

@@ -1,4 +1,4 @@
-//! Keys that Redis clients change by consensus.
+//! Read-modify-write Redis commands on CAS registers.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::thread;
@@ -8,9 +8,9 @@ use super::{answers, asked, start};
 
 const ADDED: i64 = 50;
 
-/// Through three nodes at once, none of which is a leader.
+/// The clients use all three nodes concurrently. There is no leader.
 #[test]
-fn counters_count_and_locks_lock() {
+fn redis_counter_and_lock_commands_work_on_cas_registers() {
     let dev = start(11_300, &["--redis-cells"]);
     let said = |place, line: &str| asked(&dev, place, line).expect("an answer");
     let added = AtomicI64::new(0);
@@ -52,23 +52,23 @@ fn counters_count_and_locks_lock() {
         (0, "EXPIRE word 9223372036854775807", "-ERR invalid expire time in 'expire' command"),
         (0, "PEXPIRE word 9223372036854775807", "-ERR invalid expire time in 'pexpire' command"),
         (0, "SET word 1 PX 9223372036854775807", "-ERR invalid expire time in 'set' command"),
-        (1, "EXPIRE word 1 NX", "-ERR options of this command are not served here"),
+        (1, "EXPIRE word 1 NX", "-ERR options of this command are not supported"),
         (1, "DBSIZE", ":0"),
     ] {
         assert_eq!(said(place, line), expected, "{line}");
     }
-    // The program's own commands have both kinds.
+    // The CLI can address both plain keys and CAS registers.
     assert_eq!(dev.said("put", &["--if-absent", "once", "yes"]).0, Some(0));
     let (code, refused) = dev.said("put", &["--if-absent", "once", "no"]);
-    assert!(code == Some(1) && refused.contains("it holds something already"), "{refused}");
-    eventually("it is read", || (said(1, "GET once") == "yes").then_some(()));
+    assert!(code == Some(1) && refused.contains("the key already has a value"), "{refused}");
+    eventually("GET does not return the value", || (said(1, "GET once") == "yes").then_some(()));
     assert!(dev.said("get", &["--cell", "once"]).1.starts_with("yes\n"));
     assert_eq!(dev.said("get", &["once"]).0, Some(1));
     assert_eq!(dev.said("keys", &["--cells"]), (Some(0), "once\n".to_owned()));
 }
 
 #[test]
-fn clients_in_the_keyspace_latest_are_told_what_it_promises() {
+fn last_write_wins_keyspace_reports_regular_consistency() {
     let dev = start(12_500, &["--redis-keyspace", "latest"]);
     answers(&dev, 0, "SET sky blue", "+OK");
     answers(&dev, 1, "CONSISTENCY", "n=3 r=2 regular w=2 regular");

@@ -1,4 +1,4 @@
-//! The binary `quorum`, as its users meet it: real processes.
+//! End-to-end tests of the `quorum` binary with real processes.
 
 mod backups;
 mod cells;
@@ -26,14 +26,13 @@ const QUORUM: &str = env!("CARGO_BIN_EXE_quorum");
 /// A busy machine can stall a node for longer than the default timeout, and a test would then see an error.
 const PATIENT: [&str; 2] = ["--timeout", "30s"];
 
-/// Three [patient](PATIENT) nodes with these `options`, on ports from `from` on.
+/// Starts three nodes with a [long timeout](PATIENT) and these `options`, on ports starting at `from`.
 #[track_caller]
 fn start(from: u16, options: &[&str]) -> Dev {
     Dev::start_with(QUORUM, from, &[&PATIENT, options].concat())
 }
 
-/// What a Redis client is answered to these lines on one connection: of each the first line, or what a
-/// string holds.
+/// Sends these Redis commands on one connection. Returns the first line of each reply, or the content of a bulk string.
 fn said(front: SocketAddr, asked: &[&str]) -> Option<Vec<String>> {
     let stream = TcpStream::connect(front).ok()?;
     stream.set_read_timeout(Some(LONG)).ok()?;
@@ -41,13 +40,13 @@ fn said(front: SocketAddr, asked: &[&str]) -> Option<Vec<String>> {
     let mut lines = BufReader::new(&stream).lines();
     let mut reply = || {
         let first = lines.next()?.ok()?;
-        // Of a string that is its length.
+        // The first line of a bulk string is its length.
         if first.starts_with('$') && first != "$-1" { lines.next()?.ok() } else { Some(first) }
     };
     asked.iter().map(|_| reply()).collect()
 }
 
-/// What the node at `place` answers.
+/// Sends one command to the node at index `place`, and returns the reply.
 fn asked(dev: &Dev, place: u16, line: &str) -> Option<String> {
     said((Ipv4Addr::LOCALHOST, dev.port + place).into(), &[line])?.pop()
 }
@@ -59,7 +58,7 @@ fn answers(dev: &Dev, place: u16, line: &str, expected: &str) {
     });
 }
 
-/// Whichever node is asked coordinates: by the Redis protocol, and by its own commands.
+/// Covers both the Redis protocol and the CLI commands.
 #[test]
 fn any_node_coordinates_reads_and_writes() {
     let dev = start(10_400, &[]);
@@ -77,7 +76,7 @@ fn any_node_coordinates_reads_and_writes() {
     let (code, said) = dev.said("get", &["--quorum", "EACH_QUORUM", "sea"]);
     assert!(code == Some(0) && said.contains("Linearizable"), "{said}");
     assert_eq!(dev.said("keys", &["s"]), (Some(0), "sea\nsky\n".to_owned()));
-    // Of an array, how many it has.
+    // For an array reply, only the length is compared.
     for (line, expected) in [
         ("DBSIZE", ":2"),
         ("KEYS *", "*2"),
@@ -88,7 +87,7 @@ fn any_node_coordinates_reads_and_writes() {
     ] {
         assert_eq!(asked(&dev, 1, line).as_deref(), Some(expected), "{line}");
     }
-    // Another code than that of what cannot be known.
+    // A missing key has a different exit code than an unknown outcome.
     assert_eq!(dev.said("get", &["nothing"]).0, Some(1));
     assert_eq!(asked(&dev, 2, "DEL sky sea moon").as_deref(), Some(":2"));
     assert_eq!(asked(&dev, 0, "GET sea").as_deref(), Some("$-1"));
@@ -96,7 +95,17 @@ fn any_node_coordinates_reads_and_writes() {
     assert!(code == Some(0) && said.matches("linearizable").count() == 3, "{said}");
 }
 
-/// Caches and sessions have an end.
+#[test]
+fn store_connects_from_an_address_string() {
+    let dev = start(12_600, &[]);
+    answers(&dev, 0, "SET sky blue", "+OK");
+    let nodes = [0, 1, 2].map(|it| format!("{}=127.0.0.1:{}", it + 1, dev.port + 10_000 + it));
+    let store = quorum::Store::connect_to("dev", &nodes.join(",")).expect("valid");
+    let read = store.with_timeout(LONG).get("sky").wait().expect("all are up");
+    assert_eq!(read.value, Some("blue".into()));
+    assert!(quorum::Store::connect_to("dev", "1=nowhere").is_err());
+}
+
 #[test]
 fn keys_expire() {
     let dev = start(11_200, &[]);
@@ -115,7 +124,7 @@ fn keys_expire() {
 }
 
 #[test]
-fn a_node_may_keep_its_data_in_a_table() {
+fn node_serves_requests_with_on_disk_storage() {
     let dev = start(11_800, &["--table", "16"]);
     answers(&dev, 0, "SET sky blue", "+OK");
     assert_eq!(asked(&dev, 1, "GET sky").as_deref(), Some("blue"));
@@ -128,14 +137,14 @@ fn data_moves_to_a_node_that_is_added() {
     answers(&dev, 0, "MSET sky blue sea green", "+OK");
     let dev = dev.again_with(4);
     answers(&dev, 3, "GET sky", "blue");
-    // Until the others have heard of the new node.
+    // Retry until the other nodes know about the new node.
     let said = eventually("there is no preview", || {
         let (code, said) = dev.said("layout", &["--preview", "1,3,4"]);
         (code == Some(0)).then_some(said)
     });
     assert!(said.contains("will hold"), "{said}");
     let (code, said) = dev.said("layout", &["1,3,9"]);
-    assert!(code != Some(0) && said.contains("n9 is none of the nodes"), "{said}");
+    assert!(code != Some(0) && said.contains("n9 is not in the node list"), "{said}");
     let said = eventually("the data does not move", || {
         let (code, said) = dev.said("layout", &["1,3,4"]);
         (code == Some(0)).then_some(said)
@@ -147,7 +156,7 @@ fn data_moves_to_a_node_that_is_added() {
 }
 
 #[test]
-fn a_backup_goes_into_another_store() {
+fn backup_restores_into_another_store() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("backup");
     let file = file.to_str().expect("text");
@@ -192,29 +201,29 @@ fn a_backup_goes_into_another_store() {
     let (code, said) = dev.said("restore", &["--keyspace", "register", file]);
     assert!(code != Some(0) && said.contains("cart has 2 siblings"), "{said}");
 
-    let whole = std::fs::read(file).expect("it is there");
-    for (bytes, expected) in [(40, "no whole backup: at byte"), (0, "at byte 0")] {
-        std::fs::write(file, &whole[..bytes]).expect("it is written");
+    let whole = std::fs::read(file).expect("the file exists");
+    for (bytes, expected) in [(40, "not a valid backup: at byte"), (0, "at byte 0")] {
+        std::fs::write(file, &whole[..bytes]).expect("the write succeeds");
         let (code, said) = dev.said("restore", &[file]);
         assert!(code != Some(0) && said.contains(expected), "{said}");
     }
 }
 
-/// Whatever its bytes are; what is said about it goes elsewhere.
+/// The value may contain any bytes. Its metadata goes to stderr.
 #[test]
-fn get_prints_the_value_alone_and_a_newline() {
+fn get_prints_only_the_value_and_a_newline() {
     let dev = start(11_700, &[]);
     let value = b"\xff\x00\r\n\xc3(";
-    let mut front = TcpStream::connect((Ipv4Addr::LOCALHOST, dev.port)).expect("it listens");
+    let mut front = TcpStream::connect((Ipv4Addr::LOCALHOST, dev.port)).expect("the node listens");
     front.set_read_timeout(Some(LONG)).expect("a timeout");
     let head = format!("*3\r\n$3\r\nSET\r\n$3\r\nsky\r\n${}\r\n", value.len());
-    front.write_all(&[head.as_bytes(), value, b"\r\n"].concat()).expect("it is sent");
+    front.write_all(&[head.as_bytes(), value, b"\r\n"].concat()).expect("the request is sent");
     let mut reply = String::new();
-    BufReader::new(&front).read_line(&mut reply).expect("it is answered");
+    BufReader::new(&front).read_line(&mut reply).expect("a reply");
     assert_eq!(reply, "+OK\r\n");
 
     let mut get = dev.command("get", &["sky"]);
-    let output = get.stdout(Stdio::piped()).stderr(Stdio::piped()).output().expect("it starts");
+    let output = get.stdout(Stdio::piped()).stderr(Stdio::piped()).output().expect("get runs");
     assert!(output.status.success());
     assert_eq!(output.stdout, [&value[..], b"\n"].concat());
     let about = String::from_utf8_lossy(&output.stderr);
@@ -222,23 +231,25 @@ fn get_prints_the_value_alone_and_a_newline() {
 }
 
 #[test]
-fn keys_are_set_together_and_may_be_any_bytes() {
+fn mset_sets_several_keys_and_keys_are_binary_safe() {
     let dev = start(11_400, &[]);
     answers(&dev, 0, "MSET sky blue sea green sky grey", "+OK");
     (0..3).for_each(|place| answers(&dev, place, "GET sky", "grey"));
     assert_eq!(asked(&dev, 1, "GET sea").as_deref(), Some("green"));
-    // The first is no text; the others are, and are named as those that are not could be.
+    // The first key is not valid UTF-8. The other keys are valid, and resemble possible escaped forms of the first.
     let keys: [&[u8]; 3] = [b"\xff\x00", "\u{10ffff}\u{ff}\0".as_bytes(), "\u{ff}\0".as_bytes()];
-    let mut front = TcpStream::connect((Ipv4Addr::LOCALHOST, dev.port)).expect("it listens");
+    let mut front = TcpStream::connect((Ipv4Addr::LOCALHOST, dev.port)).expect("the node listens");
     front.set_read_timeout(Some(LONG)).expect("a timeout");
     for (number, key) in keys.iter().enumerate() {
         let head = format!("*3\r\n$3\r\nSET\r\n${}\r\n", key.len());
         let value = format!("\r\n$1\r\n{number}\r\n");
-        front.write_all(&[head.as_bytes(), key, value.as_bytes()].concat()).expect("it is sent");
+        front
+            .write_all(&[head.as_bytes(), key, value.as_bytes()].concat())
+            .expect("the request is sent");
     }
     for key in keys {
         let head = format!("*2\r\n$3\r\nGET\r\n${}\r\n", key.len());
-        front.write_all(&[head.as_bytes(), key, b"\r\n"].concat()).expect("it is sent");
+        front.write_all(&[head.as_bytes(), key, b"\r\n"].concat()).expect("the request is sent");
     }
     let lines = BufReader::new(&front).lines().take(9).map(|line| line.expect("an answer"));
     let expected = ["+OK", "+OK", "+OK", "$1", "0", "$1", "1", "$1", "2"];
@@ -246,6 +257,6 @@ fn keys_are_set_together_and_may_be_any_bytes() {
 }
 
 #[test]
-fn nobody_has_to_take_what_it_prints() {
+fn closed_or_full_stdout_gives_the_right_exit_code() {
     unheard::check(QUORUM, 1);
 }

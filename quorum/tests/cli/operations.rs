@@ -10,10 +10,10 @@ use crate::QUORUM;
 use crate::dev::Process;
 use crate::dev::wait::{eventually, first_port};
 
-/// A store of which each node is started with its own options.
+/// A cluster in which each node is started with its own options.
 struct Nodes {
     running: Vec<Option<Process>>,
-    /// The first node's port for Redis clients. Peers use the ports 10,000 above, and probes those 20,000 above.
+    /// The first node's Redis port. Peer ports are 10,000 higher, and health check ports are 20,000 higher.
     port: u16,
     directory: tempfile::TempDir,
 }
@@ -29,7 +29,7 @@ impl Nodes {
         self.directory.path().join(format!("n{node}.log"))
     }
 
-    /// Returns the program with the command in `line`, and with a list of all nodes.
+    /// Returns a command that runs the program with the arguments in `line` and the list of all nodes.
     fn command(&self, line: &str) -> Command {
         let address = |id| format!("{id}=127.0.0.1:{}", self.port + 10_000 + id - 1);
         let nodes: Vec<_> = (1..=self.running.len() as u16).map(address).collect();
@@ -47,14 +47,14 @@ impl Nodes {
     fn start(&mut self, node: u16, options: &str) {
         self.kill(node);
         let data = self.directory.path().join(format!("n{node}"));
-        fs::create_dir_all(&data).expect("it is created");
+        fs::create_dir_all(&data).expect("creation succeeds");
         let (redis, watch) = (self.port + node - 1, self.port + 20_000 + node - 1);
         let line = format!(
             "run --id {node} --redis 127.0.0.1:{redis} --watch 127.0.0.1:{watch} {options}"
         );
-        let log = fs::File::create(self.log(node)).expect("it is created");
+        let log = fs::File::create(self.log(node)).expect("creation succeeds");
         let child = self.command(&line).arg("--data").arg(data).stderr(log).spawn();
-        self.running[usize::from(node) - 1] = Some(Process(child.expect("it starts")));
+        self.running[usize::from(node) - 1] = Some(Process(child.expect("the program starts")));
     }
 
     fn kill(&mut self, node: u16) {
@@ -65,7 +65,7 @@ impl Nodes {
     #[track_caller]
     fn expect(&self, line: &str, code: i32, text: &str) {
         eventually(&format!("`{line}` does not exit with {code} and print {text:?}"), || {
-            let output = self.command(line).output().expect("it starts");
+            let output = self.command(line).output().expect("the program starts");
             let printed =
                 String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
             (output.status.code() == Some(code) && printed.contains(text)).then_some(())
@@ -85,7 +85,7 @@ impl Nodes {
 }
 
 #[test]
-fn a_node_with_another_setting_exits_and_names_both_values() {
+fn node_with_a_mismatched_setting_exits_and_reports_both_values() {
     let mut nodes = Nodes::new(3, 7_100);
     (1..=3).for_each(|node| nodes.start(node, ""));
     (1..=3).for_each(|node| nodes.expect_ready(node, "200"));
@@ -94,12 +94,12 @@ fn a_node_with_another_setting_exits_and_names_both_values() {
         ("--write-quorum all", "write-quorum is 3, expected 2"),
     ] {
         nodes.start(3, options);
-        let Process(child) = nodes.running[2].as_mut().expect("it was started");
-        let status = eventually("n3 does not exit", || child.try_wait().expect("its status"));
+        let Process(child) = nodes.running[2].as_mut().expect("n3 was started");
+        let status = eventually("n3 does not exit", || child.try_wait().expect("a status"));
         let log = fs::read_to_string(nodes.log(3)).expect("a log");
         assert!(status.code() == Some(2) && log.contains(error), "{status}: {log}");
     }
-    // Another name for the same level matches.
+    // A different name for the same level is accepted.
     nodes.start(3, "--write-quorum quorum");
     nodes.expect_ready(3, "200");
 }
@@ -123,21 +123,21 @@ fn readiness_and_status_follow_the_quorum_that_requests_need() {
 #[test]
 fn a_change_is_aborted_after_a_node_of_the_next_layout_has_died() {
     let mut nodes = Nodes::new(3, 7_300);
-    // With this timeout a dead node is believed live for a minute, so the change begins without it.
+    // With this timeout a dead node is considered live for a minute, so the change starts although the node is down.
     (1..=3).for_each(|node| nodes.start(node, "--timeout 2m"));
     nodes.expect("put --quorum all sky blue", 0, "");
-    eventually("not all nodes count on each other", || {
-        let status = nodes.command("status").output().expect("it starts").stdout;
+    eventually("not all nodes consider each other live", || {
+        let status = nodes.command("status").output().expect("the program starts").stdout;
         (String::from_utf8_lossy(&status).matches("n1 n2 n3").count() == 3).then_some(())
     });
     nodes.expect("layout --abort", 1, "no change is in progress");
     nodes.kill(3);
     let change = nodes.command("layout 1,2,3=200").stderr(Stdio::null()).spawn();
-    let mut change = Process(change.expect("it starts"));
+    let mut change = Process(change.expect("the program starts"));
     nodes.expect("layout", 0, "will hold");
 
     nodes.expect("layout --abort", 0, "n3    100");
-    let status = eventually("the change does not end", || change.0.try_wait().expect("its status"));
+    let status = eventually("the change does not end", || change.0.try_wait().expect("a status"));
     assert_eq!(status.code(), Some(1));
     nodes.expect("get sky", 0, "blue");
 }

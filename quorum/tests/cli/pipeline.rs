@@ -1,4 +1,4 @@
-//! Many commands that are sent at once, on one connection.
+//! Pipelined commands on one connection.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -6,14 +6,14 @@ use std::net::Ipv4Addr;
 
 use crate::{answers, said, start};
 
-/// Each sees what came before it on its key, though the others are carried out meanwhile.
+/// Each command sees the earlier commands on its key, although commands on other keys execute concurrently.
 #[test]
-fn commands_of_one_key_keep_their_order_and_all_answers_theirs() {
+fn pipeline_preserves_per_key_order_and_reply_order() {
     let dev = start(11_100, &[]);
     answers(&dev, 0, "SET sky blue", "+OK");
     let (mut asked, mut expected, mut held) = (Vec::new(), Vec::new(), BTreeMap::new());
     for number in 0..1500 {
-        // Some keys often, some seldom.
+        // Use a skewed key distribution.
         let key = format!("key-{}", number * number % 97);
         let (line, answer) = match number % 3 {
             0 => {
@@ -46,7 +46,7 @@ fn commands_of_one_key_keep_their_order_and_all_answers_theirs() {
 }
 
 #[test]
-fn expiry_commands_and_counts_see_the_writes_before_them_and_none_after() {
+fn expiry_and_count_commands_see_exactly_the_preceding_writes() {
     let dev = start(12_300, &["--redis-keyspace", "cell"]);
     answers(&dev, 0, "SET sky blue", "+OK");
     let (asked, expected): (Vec<_>, Vec<_>) = [

@@ -1,4 +1,4 @@
-//! `SCAN`, as Redis clients go through a store.
+//! Iterating over a store with the Redis `SCAN` command.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -6,24 +6,24 @@ use std::net::{Ipv4Addr, TcpStream};
 
 use super::{Dev, LONG, answers, asked, start};
 
-/// A connection that sends any bytes.
+/// A binary-safe Redis connection.
 struct Client(BufReader<TcpStream>);
 
 impl Client {
     fn of(dev: &Dev, place: u16) -> Self {
         let stream =
-            TcpStream::connect((Ipv4Addr::LOCALHOST, dev.port + place)).expect("it listens");
-        stream.set_read_timeout(Some(LONG)).expect("it takes a timeout");
+            TcpStream::connect((Ipv4Addr::LOCALHOST, dev.port + place)).expect("the node listens");
+        stream.set_read_timeout(Some(LONG)).expect("the timeout is set");
         Self(BufReader::new(stream))
     }
 
-    /// The first line of the reply to `words`.
+    /// Sends the command `words` and returns the first line of the reply.
     fn ask(&mut self, words: &[&[u8]]) -> String {
         let mut request = format!("*{}\r\n", words.len()).into_bytes();
         for word in words {
             request.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
         }
-        self.0.get_mut().write_all(&request).expect("it is sent");
+        self.0.get_mut().write_all(&request).expect("the request is sent");
         self.line()
     }
 
@@ -39,13 +39,13 @@ impl Client {
 
     fn string(&mut self) -> Vec<u8> {
         let mut bytes = vec![0; self.length()];
-        self.0.read_exact(&mut bytes).expect("all of it");
+        self.0.read_exact(&mut bytes).expect("the whole string");
         self.line();
         bytes
     }
 }
 
-/// The next cursor and the keys of one page, by a connection of its own as from a pool.
+/// Returns the next cursor and the keys of one page. Uses a new connection, as a client with a pool might.
 fn page(dev: &Dev, cursor: &str, pattern: &[u8]) -> (String, Vec<Vec<u8>>) {
     let mut client = Client::of(dev, 1);
     assert_eq!(client.ask(&[b"SCAN", cursor.as_bytes(), b"MATCH", pattern]), "*2");
@@ -53,7 +53,7 @@ fn page(dev: &Dev, cursor: &str, pattern: &[u8]) -> (String, Vec<Vec<u8>>) {
     (next, (0..client.length()).map(|_| client.string()).collect())
 }
 
-/// All keys that match, sorted, and how many pages they took.
+/// Returns all matching keys, sorted, and the number of pages.
 fn scan(dev: &Dev, pattern: &[u8]) -> (Vec<Vec<u8>>, usize) {
     let (mut cursor, mut all, mut pages) = ("0".to_owned(), Vec::new(), 0);
     while pages == 0 || cursor != "0" {
@@ -66,7 +66,7 @@ fn scan(dev: &Dev, pattern: &[u8]) -> (Vec<Vec<u8>>, usize) {
     (all, pages)
 }
 
-/// A store with text keys and binary keys that begin alike, more than a page of each.
+/// Starts a store with text keys and binary keys that share a prefix, more than a page of each.
 fn filled(from: u16, options: &[&str]) -> (Dev, BTreeSet<Vec<u8>>) {
     let dev = start(from, options);
     answers(&dev, 0, "SET café 1", "+OK");
@@ -101,7 +101,7 @@ fn a_scan_returns_each_key_once_in_several_pages() {
 }
 
 #[test]
-fn a_cursor_can_be_sent_again_but_not_to_another_node() {
+fn cursor_is_reusable_but_only_on_the_same_node() {
     let (dev, _) = filled(11_600, &[]);
     let (cursor, _) = page(&dev, "0", b"*");
     assert_eq!(page(&dev, &cursor, b"*").1, page(&dev, &cursor, b"*").1);

@@ -11,11 +11,11 @@ use crate::dev::Process;
 use crate::dev::wait::{LONG, eventually, first_port};
 use crate::{PATIENT, QUORUM, said};
 
-/// Enough keys of [`VALUE_BYTES`] for a node to move some to its table, and to drop them from its log.
+/// The number of values of [`VALUE_BYTES`] that makes a node spill entries to its table and drop them from its log.
 const KEYS: usize = 200;
 const VALUE_BYTES: usize = 64 << 10;
 
-/// A store whose nodes all have a table and hold all keys.
+/// A cluster in which every node uses on-disk storage and replicates all keys.
 struct Nodes {
     running: Vec<Option<Process>>,
     port: u16,
@@ -51,16 +51,16 @@ impl Nodes {
         let nodes = (1..=count).map(address).collect::<Vec<_>>().join(",");
         let majority = count / 2 + 1;
         let line = format!(
-            "run --id {node} --cluster test --nodes {nodes} --redis {} --table 16 --replication {count} \
+            "run --id {node} --cluster test --nodes {nodes} --redis {} --disk-storage 16 --replication {count} \
              --read-quorum {majority} --write-quorum {majority}",
             self.front(node)
         );
-        fs::create_dir_all(self.data(node)).expect("it is created");
-        let log = fs::File::create(self.data(node).with_extension("log")).expect("it is created");
+        fs::create_dir_all(self.data(node)).expect("creation");
+        let log = fs::File::create(self.data(node).with_extension("log")).expect("creation");
         let mut command = Command::new(QUORUM);
         command.args(line.split(' ')).args(PATIENT).arg("--data").arg(self.data(node));
         command.env_remove("RUST_LOG").stdin(Stdio::null()).stderr(log);
-        self.running[node - 1] = Some(Process(command.spawn().expect("it starts")));
+        self.running[node - 1] = Some(Process(command.spawn().expect("the node starts")));
     }
 
     fn kill(&mut self, node: usize) {
@@ -74,20 +74,20 @@ impl Nodes {
         });
     }
 
-    /// Waits until the node has ended by itself with an error, and returns its log.
+    /// Waits until the node exits with an error, and returns its log.
     #[track_caller]
     fn failure(&mut self, node: usize) -> String {
-        let mut process = self.running[node - 1].take().expect("it was started");
-        let status = eventually("it does not end", || process.0.try_wait().expect("its status"));
+        let mut process = self.running[node - 1].take().expect("a running node");
+        let status = eventually("no exit", || process.0.try_wait().expect("a status"));
         let log = self.log(node);
         assert_eq!(status.code(), Some(1), "{log}");
         assert!(!log.contains("panicked") && !log.contains("Poisoned"), "{log}");
         log
     }
 
-    /// Sets keys to `fill` until one fails, and returns how many were acknowledged.
+    /// Sets keys to `fill` until a write fails, and returns the number of acknowledged writes.
     fn write(&self, fill: &str) -> usize {
-        let stream = TcpStream::connect(self.front(1)).expect("it listens");
+        let stream = TcpStream::connect(self.front(1)).expect("the node listens");
         stream.set_read_timeout(Some(LONG)).expect("a timeout");
         let (mut replies, value) = (BufReader::new(&stream).lines(), fill.repeat(VALUE_BYTES));
         let set = |key: &usize| {
@@ -103,7 +103,7 @@ impl Nodes {
     fn assert_reads(&self, node: usize, keys: usize, fill: &str) {
         let value = fill.repeat(VALUE_BYTES);
         for key in 0..keys {
-            let read = eventually("it does not serve", || {
+            let read = eventually("the node does not serve reads", || {
                 said(self.front(node), &[&format!("GET {key:03}")])?
                     .pop()
                     .filter(|it| !it.starts_with('-'))
@@ -112,7 +112,7 @@ impl Nodes {
         }
     }
 
-    /// Kills the node once its log has dropped its first segment, so that it depends on its table.
+    /// Kills the node once its first log segment has been dropped, so that the node depends on its table.
     fn kill_after_spill(&mut self, node: usize) {
         let first = self.data(node).join("journal/segment-00000000000000000001");
         eventually("the log is not compacted", || {
@@ -132,7 +132,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 }
 
 fn copy(from: &Path, to: &Path) {
-    assert!(Command::new("cp").arg("-R").args([from, to]).status().expect("it runs").success());
+    assert!(Command::new("cp").arg("-R").args([from, to]).status().expect("cp runs").success());
 }
 
 #[test]
@@ -148,19 +148,19 @@ fn a_single_node_with_an_old_or_missing_table_or_log_stays_down() {
     assert_eq!(nodes.write("b"), KEYS);
     nodes.kill(1);
 
-    fs::rename(&table, &current).expect("it is moved");
+    fs::rename(&table, &current).expect("rename");
     for expected in ["found none", "the table has lost writes"] {
         nodes.start(1);
         let log = nodes.failure(1);
         assert!(log.contains(expected) && log.contains("no other node has a copy"), "{log}");
-        fs::remove_dir_all(&table).expect("it is removed");
-        fs::rename(if old.exists() { &old } else { &current }, &table).expect("it is moved");
+        fs::remove_dir_all(&table).expect("removal");
+        fs::rename(if old.exists() { &old } else { &current }, &table).expect("rename");
     }
     nodes.start(1);
     nodes.assert_reads(1, KEYS, "b");
     nodes.kill(1);
 
-    fs::remove_dir_all(nodes.data(1).join("journal")).expect("it is removed");
+    fs::remove_dir_all(nodes.data(1).join("journal")).expect("removal");
     nodes.start(1);
     nodes.failure(1);
     assert!(table.join("0.jnl").exists());
@@ -172,10 +172,10 @@ fn a_node_with_a_damaged_table_rebuilds_from_its_peers() {
     (1..=3).for_each(|node| nodes.start(node));
     nodes.answers(1, "SET up yes", "+OK");
     nodes.kill_after_spill(2);
-    fs::remove_file(nodes.table(2).join("keyspaces/1/current")).expect("it is removed");
+    fs::remove_file(nodes.table(2).join("keyspaces/1/current")).expect("removal");
     nodes.start(2);
-    eventually("it does not rebuild", || nodes.log(2).contains("table is unusable").then_some(()));
-    eventually("it does not count again", || {
+    eventually("no rebuild starts", || nodes.log(2).contains("table is unusable").then_some(()));
+    eventually("n2 does not rejoin the quorum", || {
         let reply = said(nodes.front(2), &["CONSISTENCY all", "GET up"])?;
         (reply[1] == "yes").then_some(())
     });
@@ -185,41 +185,41 @@ fn a_node_with_a_damaged_table_rebuilds_from_its_peers() {
 }
 
 #[test]
-fn a_table_that_was_not_completely_created_is_created_again() {
+fn partially_created_table_is_recreated() {
     let mut nodes = Nodes::new(1, 9_200);
     let created = ["lock", "0.jnl", "version", "keyspaces/0/v0"];
     for count in 1..=created.len() {
-        fs::create_dir_all(nodes.table(1).join("keyspaces/0")).expect("it is created");
+        fs::create_dir_all(nodes.table(1).join("keyspaces/0")).expect("creation");
         for name in &created[..count] {
-            fs::write(nodes.table(1).join(name), "").expect("it is written");
+            fs::write(nodes.table(1).join(name), "").expect("write");
         }
         nodes.start(1);
         nodes.answers(1, "SET up yes", "+OK");
         nodes.kill(1);
-        fs::remove_dir_all(nodes.data(1)).expect("it is removed");
+        fs::remove_dir_all(nodes.data(1)).expect("removal");
     }
 }
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_full_disk_under_the_table_ends_the_node_with_its_cause_and_loses_nothing() {
+fn full_disk_stops_the_node_with_the_cause_and_loses_no_write() {
     let mut nodes = Nodes::new(1, 9_300);
     nodes.start(1);
     nodes.answers(1, "SET up yes", "+OK");
     // The background worker writes this manifest after its first flush.
     let manifest = nodes.table(1).join("keyspaces/1/v1");
-    std::os::unix::fs::symlink("/dev/full", &manifest).expect("it is created");
+    std::os::unix::fs::symlink("/dev/full", &manifest).expect("creation");
     let acknowledged = nodes.write("a");
     let log = nodes.failure(1);
     assert!(log.contains("No space left on device") && log.contains("table/n1"), "{log}");
-    fs::remove_file(manifest).expect("it is removed");
+    fs::remove_file(manifest).expect("removal");
     nodes.start(1);
     assert!(acknowledged > 0);
     nodes.assert_reads(1, acknowledged, "a");
 }
 
 #[test]
-fn an_idle_node_ends_when_a_file_is_deleted_moved_or_replaced() {
+fn idle_node_exits_when_a_file_is_deleted_moved_or_replaced() {
     let mut nodes = Nodes::new(1, 9_400);
     let (data, moved) = (nodes.data(1), nodes.data(9));
     for (name, is_replaced) in [
@@ -235,9 +235,9 @@ fn an_idle_node_ends_when_a_file_is_deleted_moved_or_replaced() {
         let path = data.join(name);
         if is_replaced {
             copy(&path, &moved);
-            fs::rename(&moved, &path).expect("it is replaced");
+            fs::rename(&moved, &path).expect("rename");
         } else {
-            fs::rename(&path, &moved).expect("it is moved");
+            fs::rename(&path, &moved).expect("rename");
         }
         let (log, change) =
             (nodes.failure(1), if is_replaced { "replaced" } else { "deleted or moved" });
@@ -248,7 +248,7 @@ fn an_idle_node_ends_when_a_file_is_deleted_moved_or_replaced() {
 }
 
 #[test]
-fn new_and_inherited_files_are_for_their_owner_alone() {
+fn new_and_existing_files_are_restricted_to_their_owner() {
     let mut nodes = Nodes::new(1, 9_500);
     for _ in 0..2 {
         nodes.start(1);
@@ -257,10 +257,10 @@ fn new_and_inherited_files_are_for_their_owner_alone() {
         let files = files(&nodes.data(1));
         assert!(files.len() > 8, "{files:?}");
         for path in files.iter().chain(&[nodes.table(1), nodes.data(1).join("journal")]) {
-            let mode = path.metadata().expect("it is there").permissions().mode();
+            let mode = path.metadata().expect("the file exists").permissions().mode();
             assert_eq!(mode & 0o077, 0, "{}", path.display());
-            // As an earlier release left it.
-            fs::set_permissions(path, fs::Permissions::from_mode(mode | 0o044)).expect("it is set");
+            // Restore the permissions that earlier releases used.
+            fs::set_permissions(path, fs::Permissions::from_mode(mode | 0o044)).expect("chmod");
         }
     }
 }

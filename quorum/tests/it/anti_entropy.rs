@@ -1,4 +1,4 @@
-//! Replicas get what they missed, though no client asks for it.
+//! Anti-entropy: replicas receive missed writes without any client request.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::rig::{Fate, Letter, Rig, all, n};
 
 const A_WHILE: Duration = Duration::from_secs(3);
 
-/// A store without hints, whose third node misses all writes.
+/// Returns a cluster without hints whose third node has missed all writes.
 fn rig(config: Config, keys: usize) -> Rig {
     let mut rig = Rig::new(config.with_hints_max(0), 3);
     let no_stores = |letter: &Letter| match letter.message {
@@ -21,14 +21,14 @@ fn rig(config: Config, keys: usize) -> Rig {
         rig.request(n(1), Request::put(Key::cell(format!("cell {key}")), "value"));
         rig.deliver(no_stores);
     }
-    // Until the writes are given up.
+    // Run until the coordinator stops resending the writes.
     rig.run(Duration::from_millis(600), no_stores);
     assert!(rig.node(n(3)).entries().count() < keys);
     rig
 }
 
 #[test]
-fn a_replica_gets_what_it_missed_without_hints_or_reads() {
+fn replica_receives_missed_writes_without_hints_or_reads() {
     let mut rig = rig(Config::default(), 300);
     rig.run(A_WHILE, all);
     assert_eq!(converged(rig.nodes()), Ok(()));
@@ -36,9 +36,9 @@ fn a_replica_gets_what_it_missed_without_hints_or_reads() {
     assert_eq!(rig.violation, None);
 }
 
-/// More keys than are compared at a time, and more bytes than are sent.
+/// The data exceeds both the number of keys compared per round and the number of bytes sent per round.
 #[test]
-fn much_that_a_replica_missed_comes_piece_by_piece() {
+fn large_backlog_is_repaired_in_bounded_messages() {
     let mut rig = Rig::new(Config::default().with_hints_max(0), 3);
     for key in 0..5_000 {
         let value = vec![b'v'; if key % 10 == 0 { 5_000 } else { 10 }];
@@ -55,12 +55,12 @@ fn much_that_a_replica_missed_comes_piece_by_piece() {
     });
     assert_eq!(converged(rig.nodes()), Ok(()));
     assert_eq!(rig.node(n(3)).entries().count(), 5_000);
-    assert!(largest.get() <= 2_048, "{} keys are named in one message", largest.get());
+    assert!(largest.get() <= 2_048, "{} keys are listed in one message", largest.get());
 }
 
-/// So that the messages that name them fit on any link.
+/// The limit keeps the comparison messages small enough for any link.
 #[test]
-fn long_keys_are_compared_few_at_a_time() {
+fn long_keys_are_compared_in_small_batches() {
     let mut rig = Rig::new(Config::default().with_hints_max(0), 3);
     for key in 0..40 {
         rig.request(n(2), Request::put(format!("key {key:02}{}", "k".repeat(200_000)), "value"));
@@ -74,7 +74,7 @@ fn long_keys_are_compared_few_at_a_time() {
             }
             _ => 0,
         };
-        assert!(named < 3 << 20, "{named} bytes of names");
+        assert!(named < 3 << 20, "{named} bytes of keys");
         Fate::Deliver
     });
     assert_eq!(converged(rig.nodes()), Ok(()));
@@ -82,15 +82,15 @@ fn long_keys_are_compared_few_at_a_time() {
 }
 
 #[test]
-fn without_repair_nothing_is_compared() {
+fn anti_entropy_does_not_run_when_repair_is_off() {
     let mut rig = rig(Config::default().with_repair(Repair::Off), 3);
     rig.run(A_WHILE, all);
     assert!(converged(rig.nodes()).is_err());
 }
 
-/// What is alike costs a digest for each few keys, and no values.
+/// Identical ranges cost one digest per group of keys, and no values are sent.
 #[test]
-fn replicas_that_are_alike_send_no_entries() {
+fn identical_replicas_exchange_no_entries() {
     let mut rig = Rig::new(Config::default(), 3);
     for key in 0..100 {
         rig.done(n(1), Request::put(format!("key {key}"), "value"));
@@ -106,7 +106,7 @@ fn replicas_that_are_alike_send_no_entries() {
 }
 
 #[test]
-fn a_node_that_is_away_for_longer_than_hints_last_gets_its_keys_all_the_same() {
+fn node_down_for_longer_than_the_hint_window_still_catches_up() {
     let mut rig = Rig::new(Config::default().with_hint_window(Duration::from_secs(2)), 3);
     rig.crash(n(3));
     rig.done(n(1), Request::put("early", "value"));

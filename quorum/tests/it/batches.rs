@@ -1,4 +1,4 @@
-//! Requests that a node is asked at the same time, and so carries out as one.
+//! Requests that reach a node together and are executed as one batch.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::rig::{Fate, Letter, Rig, Sync, all, n};
 use crate::tables::Fragile;
 
 const KEYS: [&str; 4] = ["a", "b", "c", "d"];
-/// Longer than any suspicion, or recovery, takes with the default configuration.
+/// Long enough to detect a failure or a recovery with the default configuration.
 const SETTLED: Duration = Duration::from_millis(600);
 
 fn puts(value: &str) -> Vec<Request> {
@@ -21,7 +21,7 @@ fn stores_several(letter: &Letter) -> bool {
 }
 
 #[test]
-fn each_has_an_answer_and_a_version_of_its_own() {
+fn each_batched_write_gets_its_own_reply_and_version() {
     let mut rig = Rig::new(Config::default(), 5);
     let mut requests = puts("old");
     requests.push(Request::put("a", "new"));
@@ -43,14 +43,14 @@ fn each_has_an_answer_and_a_version_of_its_own() {
 }
 
 #[test]
-fn a_replica_that_misses_them_is_handed_all() {
+fn replica_that_misses_a_batch_receives_all_writes_as_hints() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.crash(n(3));
     let ids = rig.requests(n(1), puts("value"));
     rig.run(SETTLED, all);
     assert!(ids.iter().all(|&id| matches!(rig.answer(id), Some(Ok(_)))));
     assert_eq!(rig.gauge(n(1), "hints"), 4);
-    // By now it is suspected: what comes is kept for it at once.
+    // n3 is suspected by this point, so new writes are stored as hints immediately.
     rig.requests(n(1), puts("newer"));
     rig.deliver(all);
     assert_eq!(rig.gauge(n(1), "hints"), 4);
@@ -63,7 +63,7 @@ fn a_replica_that_misses_them_is_handed_all() {
 }
 
 #[test]
-fn what_is_lost_is_sent_again_and_what_is_not_acknowledged_is_unknown() {
+fn lost_batch_is_resent_and_unacknowledged_batch_is_unknown() {
     let mut rig = Rig::new(Config::default(), 3);
     let lost = rig.requests(n(1), puts("value"));
     rig.deliver(|letter| if stores_several(letter) { Fate::Drop } else { Fate::Deliver });
@@ -82,9 +82,9 @@ fn what_is_lost_is_sent_again_and_what_is_not_acknowledged_is_unknown() {
     }
 }
 
-/// What the lost disk has acknowledged does not count: all are stored again, in their versions.
+/// Acknowledgements from the lost disk do not count, so all entries are stored again with their original versions.
 #[test]
-fn they_begin_anew_when_a_disk_is_lost() {
+fn batched_writes_restart_when_a_disk_is_lost() {
     let mut rig = Rig::new(Config::default(), 3);
     let ids = rig.requests(n(1), puts("value"));
     rig.deliver(|letter| match letter.message {
@@ -103,9 +103,9 @@ fn they_begin_anew_when_a_disk_is_lost() {
     }
 }
 
-/// Messages are as short as the longest entry may be.
+/// A batch message is limited to the maximum entry size.
 #[test]
-fn long_ones_are_not_sent_together() {
+fn large_writes_are_not_batched() {
     let mut rig = Rig::new(Config::default().with_entry_bytes_max(1_000), 3);
     let value = "x".repeat(600);
     let ids = rig.requests(n(1), puts(&value));
@@ -116,9 +116,9 @@ fn long_ones_are_not_sent_together() {
     assert!(ids.iter().all(|&id| matches!(rig.answer(id), Some(Ok(_)))));
 }
 
-/// A replica answers nothing while it reads the keys of one message from its disk.
+/// A replica is blocked while it reads the keys of one message from disk.
 #[test]
-fn few_are_sent_together_where_nodes_have_tables() {
+fn read_batches_are_small_with_on_disk_storage() {
     let mut rig = Rig::new(Config::default().with_tables(Fragile::seeded(1)), 3);
     let reads = (0..200).map(|key| Request::get(key.to_string())).collect();
     let ids = rig.requests(n(1), reads);
@@ -137,7 +137,7 @@ fn gets() -> Vec<Request> {
     KEYS.map(Request::get).into()
 }
 
-/// What reads returned, by key; none where there is no answer yet.
+/// Returns the value of each read, or `None` for a read that has no reply yet.
 fn read(rig: &Rig, ids: &[RequestId]) -> Vec<Option<String>> {
     let read = |id| match rig.answer(id)? {
         Ok(Reply::Value { value, .. }) => Some(match value {
@@ -153,7 +153,7 @@ fn values(values: [&str; 4]) -> Vec<Option<String>> {
     values.map(|value| Some(value.into())).into()
 }
 
-/// Loses what this node is told to store.
+/// Drops all writes sent to `node`.
 fn but_for(node: u32) -> impl Fn(&Letter) -> Fate {
     move |letter| match letter.message {
         Message::Store { .. } | Message::StoreMany { .. } if letter.to == n(node) => Fate::Drop,
@@ -162,7 +162,7 @@ fn but_for(node: u32) -> impl Fn(&Letter) -> Fate {
 }
 
 #[test]
-fn each_read_has_the_value_of_its_key() {
+fn each_batched_read_returns_the_value_of_its_key() {
     let mut rig = Rig::new(Config::default(), 5);
     rig.done(n(1), Request::put("a", "one"));
     rig.done(n(1), Request::put("b", "two"));
@@ -173,9 +173,9 @@ fn each_read_has_the_value_of_its_key() {
     assert_eq!(read(&rig, &ids), values(["one", "two", "nothing", "nothing"]));
 }
 
-/// The others need no second round.
+/// The other reads in the batch need no second round.
 #[test]
-fn a_read_of_which_replicas_differ_is_written_back() {
+fn batched_read_is_written_back_when_replicas_disagree() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.requests(n(1), puts("old"));
     rig.deliver(all);
@@ -191,7 +191,7 @@ fn a_read_of_which_replicas_differ_is_written_back() {
         _ => Fate::Deliver,
     });
     let old = || Some("old".to_owned());
-    assert_eq!(read(&rig, &ids), [old(), None, old(), old()], "a crash may undo it yet");
+    assert_eq!(read(&rig, &ids), [old(), None, old(), old()], "b is not on a quorum yet");
     rig.deliver(all);
     assert_eq!(read(&rig, &ids), values(["old", "new", "old", "old"]));
     assert_eq!(rig.gauge(n(1), "write-backs"), 1);
@@ -199,7 +199,7 @@ fn a_read_of_which_replicas_differ_is_written_back() {
 }
 
 #[test]
-fn a_replica_that_answers_late_gets_what_it_lacks() {
+fn stale_replica_that_replies_late_is_repaired() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.requests(n(1), puts("old"));
     rig.deliver(all);
@@ -214,9 +214,9 @@ fn a_replica_that_answers_late_gets_what_it_lacks() {
     assert_eq!(rig.gauge(n(1), "repairs"), 1);
 }
 
-/// A crash would undo it.
+/// The read of `d` must wait, because a crash could undo a value that is not durable.
 #[test]
-fn a_read_waits_for_the_disk_and_holds_up_no_other() {
+fn read_waiting_for_a_sync_does_not_block_its_batch() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.requests(n(1), puts("old"));
     rig.deliver(all);
@@ -233,7 +233,7 @@ fn a_read_waits_for_the_disk_and_holds_up_no_other() {
 }
 
 #[test]
-fn reads_that_are_lost_are_sent_again_and_time_out() {
+fn lost_batched_reads_are_resent_and_time_out() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.requests(n(1), puts("value"));
     rig.deliver(all);
@@ -253,9 +253,9 @@ fn reads_that_are_lost_are_sent_again_and_time_out() {
     assert_eq!(rig.gauge(n(1), "operations"), 0);
 }
 
-/// What a lost disk has answered does not count.
+/// Replies from a lost disk do not count.
 #[test]
-fn reads_begin_anew_when_a_disk_is_lost() {
+fn batched_reads_restart_when_a_disk_is_lost() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.requests(n(1), puts("value"));
     rig.deliver(all);
@@ -268,7 +268,7 @@ fn reads_begin_anew_when_a_disk_is_lost() {
 }
 
 #[test]
-fn long_values_come_one_by_one() {
+fn large_values_are_returned_in_separate_messages() {
     let mut rig = Rig::new(Config::default().with_entry_bytes_max(1_000), 3);
     let value = "x".repeat(600);
     rig.requests(n(1), puts(&value));

@@ -1,4 +1,4 @@
-//! Cells: keys that are written on conditions.
+//! Cells: compare-and-set (CAS) registers that support conditional writes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,11 +25,11 @@ fn put(value: &str) -> Request {
 fn written(reply: &Reply) -> Version {
     match reply {
         Reply::Written { version, .. } => *version,
-        other => panic!("it was not written: {other:?}"),
+        other => panic!("expected a successful write: {other:?}"),
     }
 }
 
-/// What a cell holds: after a read, or a write whose condition did not hold.
+/// Returns the register's value and version from the reply to a read or to a failed conditional write.
 fn held(reply: &Reply) -> (Option<Value>, Version) {
     match reply {
         Reply::Value { value, version, .. } => (value.clone(), *version),
@@ -38,7 +38,7 @@ fn held(reply: &Reply) -> (Option<Value>, Version) {
 }
 
 #[test]
-fn a_cell_is_written_if_it_is_as_the_writer_thinks() {
+fn conditional_write_succeeds_only_if_the_condition_holds() {
     let mut rig = Rig::new(Config::default(), 5);
     assert_eq!(held(&rig.done(n(1), Request::get(key()))), (None, Version::ZERO));
     let first = written(&rig.done(n(1), put("first").only_if(Condition::Absent)));
@@ -56,15 +56,15 @@ fn a_cell_is_written_if_it_is_as_the_writer_thinks() {
     assert_eq!(rig.violation, None);
 }
 
-/// They are of two kinds, which do not mix.
+/// The two keys are in separate keyspaces.
 #[test]
-fn a_cell_and_a_key_of_its_name_are_two() {
+fn cell_and_plain_key_with_the_same_name_are_distinct() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.done(n(1), Request::put("key", "register"));
     rig.done(n(1), put("cell"));
     assert_eq!(held(&rig.done(n(2), Request::get("key"))).0, Some("register".into()));
     assert_eq!(held(&rig.done(n(2), Request::get(key()))).0, Some("cell".into()));
-    // A condition is always for a cell.
+    // A conditional write always addresses a CAS register.
     let refused = rig.done(n(3), Request::put("key", "new").only_if(Condition::Absent));
     assert_eq!(held(&refused).0, Some("cell".into()));
     let list = |prefix| Request::List { prefix, after: None, max: 10 };
@@ -87,9 +87,9 @@ fn a_lock_expires() {
     written(&rig.done(n(2), take("two")));
 }
 
-/// One read and one change take a round trip and two, whoever has changed the cell last.
+/// The number of round trips does not depend on the node that last changed the register.
 #[test]
-fn a_change_takes_two_rounds_and_a_read_one() {
+fn cell_write_takes_two_round_trips_and_read_takes_one() {
     let mut rig = Rig::new(Config::default(), 3);
     for node in [1, 1, 2, 3].map(n) {
         let before = rig.gauge(node, "resends");
@@ -103,9 +103,9 @@ fn a_change_takes_two_rounds_and_a_read_one() {
     assert!(matches!(rig.answer(read), Some(Ok(Reply::Value { .. }))));
 }
 
-/// Two add one to the same number, and neither is lost: whoever is too late is told.
+/// Two clients increment the same value. No update is lost, because the slower client's condition fails.
 #[test]
-fn of_two_who_change_the_same_version_one_is_refused() {
+fn only_one_of_two_concurrent_compare_and_sets_succeeds() {
     let mut rig = Rig::new(Config::default(), 3);
     let base = written(&rig.done(n(1), put("7")));
     let both = [1, 2].map(|node| rig.request(n(node), put("8").only_if(Condition::Version(base))));
@@ -115,14 +115,14 @@ fn of_two_who_change_the_same_version_one_is_refused() {
     assert_eq!(done, 1, "{answers:?}");
 }
 
-/// A change that only one replica has accepted is found by the next one, which builds on it; its own proposer
-/// learns that it took effect, and does not repeat it.
+/// A second proposer finds a change that only one replica has accepted, and builds on it. The first proposer learns
+/// that its change took effect, and does not repeat it.
 #[test]
-fn a_change_that_another_has_carried_on_is_not_made_twice() {
+fn change_completed_by_another_proposer_is_not_applied_twice() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.done(n(1), put("0"));
     let first = rig.request(n(1), put("first"));
-    // n1 alone accepts it.
+    // Only n1 accepts the change.
     let accepts = |letter: &Letter| match letter.message {
         Message::Store { .. } => Fate::Keep,
         _ => Fate::Deliver,
@@ -130,9 +130,9 @@ fn a_change_that_another_has_carried_on_is_not_made_twice() {
     rig.deliver(accepts);
     assert_eq!(rig.answer(first), None);
     rig.wire.clear();
-    // Another finds it at n1, and changes it.
+    // A second proposer finds the change on n1 and overwrites it.
     let second = rig.request(n(2), put("second"));
-    // When n1 has had its turn.
+    // Run until the acceptors have stopped reserving the register for n1.
     rig.run(TIMEOUT / 2, |letter| match letter.message {
         Message::Store { .. } if letter.from == n(1) => Fate::Drop,
         _ => among(&[n(1), n(2)])(letter),
@@ -146,7 +146,7 @@ fn a_change_that_another_has_carried_on_is_not_made_twice() {
 }
 
 #[test]
-fn a_change_that_reaches_no_majority_is_unknown_or_was_not_made() {
+fn change_without_a_majority_times_out_or_is_unknown() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.done(n(1), put("old"));
     let unheard = rig.request(n(1), put("new"));
@@ -161,16 +161,16 @@ fn a_change_that_reaches_no_majority_is_unknown_or_was_not_made() {
     assert_eq!(rig.answer(half), Some(&Err(Error::Unknown { acked: 1, needed: 2 })));
 }
 
-/// A promise binds a node beyond its end, also where its log was shortened since.
+/// A promise survives a restart, even if the log has been compacted in between.
 #[test]
-fn a_promise_survives_its_node() {
+fn promise_survives_a_restart() {
     assert_eq!(promises_are_kept(Config::default()), Ok(()));
 }
 
 pub(crate) fn promises_are_kept(config: Config) -> Result<(), String> {
     let mut rig = Rig::new(config.with_stale_bytes_max(1 << 10), 3);
     rig.done(n(1), put("old"));
-    // n1 has asked all, and is about to propose.
+    // n1 has sent `Prepare` to all replicas and is about to propose.
     let slow = rig.request(n(1), put("slow"));
     rig.deliver(|letter| match letter.message {
         Message::Promised { .. } => Fate::Keep,
@@ -185,7 +185,7 @@ pub(crate) fn promises_are_kept(config: Config) -> Result<(), String> {
         rig.restart(node);
     }
     rig.deliver(all);
-    // A lesser ballot than the one that was promised, and a greater one than was accepted.
+    // This ballot is lower than the promised ballot, but higher than the accepted ballot.
     let promised = late.iter().find_map(|letter| match letter.message {
         Message::Promised { ballot, .. } => Some(ballot),
         _ => None,
@@ -205,10 +205,10 @@ pub(crate) fn promises_are_kept(config: Config) -> Result<(), String> {
     Ok(())
 }
 
-/// Six clients at five nodes change one cell without a break, also when one of its replicas is dead. Nothing fails, so each
-/// is told in time what became of its change.
+/// Six clients on five nodes continuously write one register, in half of the runs with one replica down. No other fault
+/// occurs, so every write must succeed before its timeout.
 #[test]
-fn no_client_starves_at_a_cell_that_all_change() {
+fn no_client_starves_on_a_contended_cell() {
     let span = Duration::from_secs(5);
     for (seed, has_dead) in (0..20).map(|seed| (seed, seed % 2 == 1)) {
         let members = Members::first(5).expect("a cluster");
@@ -217,10 +217,10 @@ fn no_client_starves_at_a_cell_that_all_change() {
         let dead = ring.replicas(&key())[seed as usize % 3];
         let options = Options::seeded(seed);
         let mut sim = Sim::<Replica>::new(Config::default(), members, options).expect("valid");
-        assert!(sim.poll(sim.now() + TIMEOUT).is_none(), "nothing was asked");
+        assert!(sim.poll(sim.now() + TIMEOUT).is_none(), "no request is pending");
         if has_dead {
-            sim.inject(&Fault::Crash { node: dead }).expect("taken");
-            assert!(sim.poll(sim.now() + TIMEOUT).is_none(), "until all have noticed");
+            sim.inject(&Fault::Crash { node: dead }).expect("a valid fault");
+            assert!(sim.poll(sim.now() + TIMEOUT).is_none(), "no request is pending");
         }
         let up: Vec<_> =
             sim.members().iter().copied().filter(|&node| !has_dead || node != dead).collect();
@@ -233,22 +233,22 @@ fn no_client_starves_at_a_cell_that_all_change() {
             let outcome = completion.outcome.expect("an answer");
             assert!(outcome.is_ok(), "seed {seed}: {outcome:?} after {changes}");
             changes += 1;
-            let client = asked.remove(&completion.request).expect("it was asked");
+            let client = asked.remove(&completion.request).expect("a pending request");
             asked.extend([submit(&mut sim, client)]);
         }
         assert!(changes > 1_000, "seed {seed}: {changes}");
     }
 }
 
-/// A near replica refuses a ballot long before those of other datacentres can have answered. Clients that change one cell
-/// from all of them must leave each other the time for a round all the same.
+/// A nearby replica rejects a ballot long before replicas in other datacentres can reply. Competing proposers in
+/// different datacentres must still back off long enough for a round to complete.
 #[test]
-fn clients_of_several_datacentres_change_one_cell() {
+fn contended_cell_makes_progress_across_datacentres() {
     let timeout = Duration::from_secs(2);
     let config = Config::default().with_datacentres(oceans::datacentres()).with_timeout(timeout);
     for seed in 0..5 {
         let mut sim = oceans::start(&config, seed, 80..=90);
-        assert!(sim.poll(sim.now() + timeout).is_none(), "nothing was asked");
+        assert!(sim.poll(sim.now() + timeout).is_none(), "no request is pending");
         let end = sim.now() + Duration::from_secs(60);
         let (mut changes, mut failures) = (0, 0);
         let mut asked: BTreeMap<_, _> =
@@ -258,9 +258,12 @@ fn clients_of_several_datacentres_change_one_cell() {
                 Ok(_) => changes += 1,
                 Err(_) => failures += 1,
             }
-            let node = asked.remove(&completion.request).expect("it was asked");
+            let node = asked.remove(&completion.request).expect("a pending request");
             asked.insert(sim.submit(n(node), put("value")), node);
         }
-        assert!(changes > 100 && failures < changes / 5, "seed {seed}: {changes}, not {failures}");
+        assert!(
+            changes > 100 && failures < changes / 5,
+            "seed {seed}: {changes} ok, {failures} failed"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Cells of which a replica is replaced while a proposer's value is on its way.
+//! CAS registers that have a replica replaced while a proposal is in flight.
 
 use std::time::Duration;
 
@@ -9,22 +9,22 @@ use crate::rig::{Fate, Letter, Rig, all};
 
 const A_WHILE: Duration = Duration::from_secs(2);
 
-/// How the second replica goes.
+/// The way in which the second replica is replaced.
 #[derive(Clone, Copy)]
 pub(crate) enum Replaced {
-    /// It comes back with an empty disk.
+    /// The replica restarts with an empty disk.
     Disk,
-    /// Another node takes its place in the layout.
+    /// Another node replaces the replica in the layout.
     Node,
 }
 
-/// A cell that holds "old", on five nodes.
+/// A CAS register with the value "old" in a five-node cluster.
 struct Cell {
     rig: Rig,
     replicas: [NodeId; 3],
-    /// A node that is no replica.
+    /// A node that is not a replica of the register.
     proposer: NodeId,
-    /// How "old" was stored.
+    /// The operation and the entry that stored "old".
     old: (OpId, Entry),
 }
 
@@ -32,7 +32,7 @@ fn key() -> Key {
     Key::cell("key")
 }
 
-/// Loses all that could bring the cell's replicas into line.
+/// Drops every message that could repair the register's replicas.
 fn but_repairs(letter: &Letter) -> Fate {
     match &letter.message {
         Message::Prepare { key: other, .. } | Message::Store { key: other, .. }
@@ -59,11 +59,11 @@ impl Cell {
             }
             rig.hand_over(letter);
         }
-        Self { rig, replicas: [first, second, third], proposer, old: old.expect("it is stored") }
+        Self { rig, replicas: [first, second, third], proposer, old: old.expect("a Store message") }
     }
 
-    /// The first two replicas promise a great ballot, and the second is replaced. Returns what the proposer has sent to the
-    /// first: "old" once more, by that ballot.
+    /// Makes the first two replicas promise a high ballot, then replaces the second replica. Returns the proposer's
+    /// delayed message to the first replica, which proposes "old" again with that ballot.
     fn promise_and_replace(&mut self, how: Replaced) -> Letter {
         let (from, [first, second, third], (op, old)) =
             (self.proposer, self.replicas, self.old.clone());
@@ -82,23 +82,24 @@ impl Cell {
                 rig.request(third, Request::layout(Some(others.collect())));
             }
         }
-        // The new replica fetches from the two that stay.
+        // The new replica fetches from the two remaining replicas.
         rig.run(A_WHILE, |letter| match letter.message {
             Message::Page { .. } if letter.from == second => Fate::Drop,
             _ => but_repairs(letter),
         });
-        // What was fetched is on the disks.
+        // Restart all nodes to check that the fetched state is durable.
         for node in rig.preference("any") {
             rig.crash(node);
             rig.restart(node);
         }
         rig.run(A_WHILE, but_repairs);
         let entry = Entry { version: ballot, ..old };
-        // A hint is accepted as a proposal is, and does not depend on its sender's life or layout.
+        // A hint is accepted like a proposal, but regardless of its sender's incarnation or layout.
         Letter { from, to: first, message: Message::Hint { key: key(), entry } }
     }
 
-    /// Asks the third replica, whose questions reach the first one only if it `takes_part`, and then no other.
+    /// Sends `request` to the third replica. If `takes_part` is `true`, that coordinator reaches only the first
+    /// replica. Otherwise it reaches every node except the first replica.
     fn ask(&mut self, request: Request, takes_part: bool) -> Reply {
         let [first, _, third] = self.replicas;
         let id = self.rig.request(third, request);
@@ -116,7 +117,7 @@ impl Cell {
         }
     }
 
-    /// Whether the cell still holds `value` once the `late` proposal has arrived.
+    /// Checks that the register still holds `value` after the `late` proposal has arrived.
     fn check_after(&mut self, late: Letter, value: Option<Value>) -> Result<(), String> {
         self.rig.hand_over(late);
         match self.read(true) {
@@ -126,7 +127,8 @@ impl Cell {
     }
 }
 
-/// Without the promise, the new replica and the third would choose a ballot that the late one overrules.
+/// Unless the new replica inherits the promise, it could choose a value with the third replica at a ballot that the
+/// late proposal overrides.
 pub(crate) fn promises_are_inherited(config: Config, how: Replaced) -> Result<(), String> {
     let mut cell = Cell::new(config);
     let late = cell.promise_and_replace(how);
@@ -135,7 +137,7 @@ pub(crate) fn promises_are_inherited(config: Config, how: Replaced) -> Result<()
     cell.check_after(late, Some("new".into()))
 }
 
-/// One replica has accepted a value, and the new one copies it: that is no majority.
+/// One replica has accepted a value and the new replica copies it. These two must not count as a majority.
 pub(crate) fn copies_choose_nothing(config: Config, how: Replaced) -> Result<(), String> {
     let mut cell = Cell::new(config);
     let third = cell.replicas[2];
@@ -152,14 +154,14 @@ pub(crate) fn copies_choose_nothing(config: Config, how: Replaced) -> Result<(),
 }
 
 #[test]
-fn a_late_proposal_undoes_no_write() {
+fn late_proposal_does_not_undo_a_write() {
     for how in [Replaced::Disk, Replaced::Node] {
         assert_eq!(promises_are_inherited(Config::default(), how), Ok(()));
     }
 }
 
 #[test]
-fn a_late_proposal_undoes_no_read() {
+fn late_proposal_does_not_undo_a_value_that_was_read() {
     for how in [Replaced::Disk, Replaced::Node] {
         assert_eq!(copies_choose_nothing(Config::default(), how), Ok(()));
     }

@@ -1,4 +1,4 @@
-//! Configurations that make no sense, and what those that do may claim.
+//! Validation of configurations, and the guarantees of valid configurations.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ fn check(config: Config, expected: &str) {
 }
 
 #[test]
-fn nonsense_is_refused_by_name() {
+fn invalid_setting_is_rejected_with_its_name() {
     let config = Config::default;
     check(config(), "fine");
     check(config().with_quorums(3, 1, 1), "fine");
@@ -32,11 +32,11 @@ fn nonsense_is_refused_by_name() {
     );
     check(config().with_hint_replay_batch(0), "hint_replay_batch is 0, expected at least 1");
     check(config().with_operations_max(0), "operations_max is 0, expected at least 1");
-    // A record that a disk does not take ends its node.
+    // A record that is too large for the log would stop the node.
     check(config().with_entry_bytes_max(Config::ENTRY_BYTES_MAX), "fine");
     check(
         config().with_entry_bytes_max(256 << 20),
-        "entry_bytes_max is 268435456, expected between 0 and 268435200 (at most what a record of a journal holds)",
+        "entry_bytes_max is 268435456, expected between 0 and 268435200 (at most the capacity of a log record)",
     );
     check(config().with_timeout(Duration::ZERO), "timeout is 0ns, expected at least 1µs");
     check(
@@ -46,7 +46,7 @@ fn nonsense_is_refused_by_name() {
 }
 
 #[test]
-fn claims_follow_from_quorums_versions_and_repair() {
+fn guarantee_follows_from_quorums_versioning_and_repair() {
     let of = |(n, r, w), versioning, repair| {
         let config = Config::default().with_quorums(n, r, w);
         config.with_versioning(versioning).with_repair(repair).guarantee()
@@ -61,8 +61,8 @@ fn claims_follow_from_quorums_versions_and_repair() {
     assert_eq!(of((3, 2, 2), Tagged, WriteBack), Linearizable);
     assert_eq!(of((3, 1, 3), Tagged, WriteBack), Linearizable);
     assert!(Convergent < Regular && Regular < Linearizable);
-    // A write to 1 of 3 meets every read of 3, and a read of 1 every write of 3, but not each
-    // other: neither may claim what both would need.
+    // A write to 1 of 3 replicas overlaps every read of 3, and a read of 1 overlaps every write to 3. They do not
+    // overlap each other, so neither may claim the stronger guarantee.
     let all = Config::default().with_quorums(3, 3, 3);
     assert_eq!(all.read_guarantee(1), Convergent);
     assert_eq!(all.write_guarantee(1), Convergent);

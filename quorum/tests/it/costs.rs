@@ -1,4 +1,5 @@
-//! What a request costs does not depend on how much a store holds, or has under way. Work is counted, not timed.
+//! The cost of a request does not depend on the amount of stored data or the number of pending requests. These tests
+//! count messages and records instead of measuring time.
 
 use std::ops::{AddAssign, Range};
 
@@ -10,7 +11,7 @@ use crate::rig::n;
 
 const NOW: Now = Now { monotonic: Timestamp::from_millis(1_000), wall: WallTime::from_nanos(1) };
 
-/// What nodes have done.
+/// The number of messages sent and records written by the nodes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 struct Work {
     messages: usize,
@@ -24,14 +25,14 @@ impl AddAssign for Work {
     }
 }
 
-/// How requests come to a node.
+/// Whether requests reach a node separately or in one batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Arrive {
     Apart,
     Together,
 }
 
-/// Three nodes, of which the first is asked. Disks and links take no time.
+/// Three nodes, of which the first receives all requests. Disks and links have no latency.
 struct Hosts(Vec<Machine<Replica>>);
 
 impl Hosts {
@@ -40,7 +41,7 @@ impl Hosts {
         let boot = |id: NodeId| {
             let mut machine = Machine::default();
             let booted = machine.boot(config, (id, &members), NOW, id.get().into());
-            booted.expect("an empty disk is sound");
+            booted.expect("a node boots on an empty disk");
             machine
         };
         let mut hosts = Self(members.iter().map(boot).collect());
@@ -48,8 +49,7 @@ impl Hosts {
         hosts
     }
 
-    /// Lets disks sync and messages arrive until nothing is left to do. Returns what that took, and how many requests
-    /// were answered.
+    /// Syncs disks and delivers messages until all nodes are idle. Returns the work done and the number of replies.
     fn settle(&mut self) -> (Work, usize) {
         let (mut work, mut answered) = (Work::default(), 0);
         loop {
@@ -65,7 +65,7 @@ impl Hosts {
         }
     }
 
-    /// Ends a batch of inputs at one node: its disk syncs, and what it sends arrives.
+    /// Ends a batch of inputs on one node: syncs its disk and delivers its messages.
     fn end_batch(&mut self, place: usize) -> (Work, usize) {
         let (mut work, mut answered, mut left) = (Work::default(), 0, Vec::new());
         let machine = &mut self.0[place];
@@ -83,7 +83,7 @@ impl Hosts {
                     self.0[to.get() as usize - 1].handle(NOW, Input::Message { from, body });
                 }
                 Effect::Respond { response, .. } => {
-                    response.expect("all is well");
+                    response.expect("the request succeeds");
                     answered += 1;
                 }
                 Effect::Persist(_) | Effect::Emit(_) | Effect::Forget { .. } => {}
@@ -92,14 +92,13 @@ impl Hosts {
         (work, answered)
     }
 
-    /// What so many writes cost, `under_way` at a time, the first of key number `from`. Either each arrives by itself, or
-    /// those that are under way arrive together.
+    /// Returns the cost of `count` writes starting at key number `from`, with `under_way` writes pending at a time.
     fn write(&mut self, from: usize, count: usize, under_way: usize, arrive: Arrive) -> Work {
         let put = |key| Request::put(key, "value");
         self.ask(put, from..from + count, under_way, arrive)
     }
 
-    /// The same of any requests for the keys of these numbers.
+    /// Like `write`, but sends an arbitrary request for each key in `numbers`.
     fn ask(
         &mut self,
         request: fn(String) -> Request,
@@ -124,7 +123,7 @@ impl Hosts {
         all
     }
 
-    /// What each of so many writes costs that arrive by themselves.
+    /// Returns the average cost of `count` writes that arrive separately.
     fn write_apart(&mut self, from: usize, count: usize, under_way: usize) -> Work {
         let all = self.write(from, count, under_way, Arrive::Apart);
         Work { messages: all.messages / count, records: all.records / count }
@@ -132,18 +131,18 @@ impl Hosts {
 }
 
 #[test]
-fn a_write_costs_no_more_among_many() {
-    // The log is written again as often as may be.
+fn write_cost_is_independent_of_key_count_and_concurrency() {
+    // Compact the log as often as possible.
     let mut hosts = Hosts::start(&Config::default().with_stale_bytes_max(1 << 10));
     let few = hosts.write_apart(0, 1_000, 10);
-    // Two others are asked for the version, and to store it, and answer.
+    // Each of the two other replicas receives a version query and a write, and replies to both.
     assert_eq!(few, Work { messages: 8, records: 3 });
     hosts.write_apart(1_000, 99_000, 1_000);
     assert_eq!(hosts.write_apart(0, 1_000, 10), few, "with 100 times as many keys");
-    assert_eq!(hosts.write_apart(0, 10_000, 10_000), few, "with 1000 times as many under way");
+    assert_eq!(hosts.write_apart(0, 10_000, 10_000), few, "with 1000 times as many pending");
 }
 
-/// They share their messages. Each is a record of its own on every disk, and has its own answer.
+/// The writes share their messages. Each write still has its own record on every disk, and its own reply.
 #[test]
 fn writes_that_arrive_together_cost_as_many_messages_as_one() {
     let mut hosts = Hosts::start(&Config::default());

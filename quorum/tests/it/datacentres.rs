@@ -1,4 +1,4 @@
-//! Nodes in datacentres: where replicas are, and whom a request waits for.
+//! Multiple datacentres: replica placement, and the replicas that each consistency level waits for.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::rig::{Fate, Letter, Rig, all, among, n};
 
 const EAST: [u32; 3] = [1, 2, 3];
 const WEST: [u32; 3] = [4, 5, 6];
-/// Longer than a node is silent before another datacentre suspects it.
+/// Long enough for another datacentre to suspect a silent node.
 const NOTICED: Duration = Duration::from_secs(2);
 
 fn east() -> [NodeId; 3] {
@@ -35,7 +35,7 @@ fn write(value: &str, level: Level) -> Request {
     }
 }
 
-/// Loses what one datacentre sends the other.
+/// Drops all messages between the two datacentres.
 fn cut(letter: &Letter) -> Fate {
     match east().contains(&letter.from) == east().contains(&letter.to) {
         true => Fate::Deliver,
@@ -50,14 +50,14 @@ fn a_local_request_waits_for_no_other_datacentre() {
     rig.deliver(cut);
     assert!(matches!(rig.answer(write), Some(Ok(Reply::Written { .. }))));
     assert_eq!(rig.read(n(2), "key", cut), "value");
-    assert_eq!(rig.read(n(4), "key", cut).0, None, "the other has not heard of it");
-    // What was lost between them is sent again, or handed over later.
+    assert_eq!(rig.read(n(4), "key", cut).0, None, "the write has not reached the west");
+    // The dropped messages are resent, or delivered later as hints.
     rig.run(NOTICED, all);
     assert_eq!(rig.read(n(4), "key", cut), "value");
 }
 
 #[test]
-fn a_local_read_asks_no_other_datacentre() {
+fn local_read_contacts_no_other_datacentre() {
     let mut rig = Rig::new(two(), 6);
     rig.done(n(1), Request::put("key", "value"));
     rig.request(n(1), Request::get("key"));
@@ -71,7 +71,7 @@ fn each_level_waits_for_its_replicas() {
         let mut rig = Rig::new(two(), 6);
         let nodes: Vec<_> = nodes.iter().copied().map(n).collect();
         let id = rig.request(n(1), write("value", level));
-        // All answer the question for the largest version.
+        // All replicas reply to the version query.
         rig.deliver(|letter| match letter.message {
             Message::Store { .. } | Message::Stored { .. } => among(&nodes)(letter),
             _ => Fate::Deliver,
@@ -88,7 +88,7 @@ fn each_level_waits_for_its_replicas() {
         assert!(is_met(level, enough), "{level} with {enough:?}");
         assert!(!is_met(level, too_few), "{level} with {too_few:?}");
     }
-    // The node that is asked is one of them.
+    // The coordinator is itself a replica.
     assert!(is_met(Level::LocalOne, &[]));
 }
 
@@ -105,7 +105,7 @@ fn without_the_other_datacentre_only_local_levels_are_served() {
 }
 
 #[test]
-fn levels_promise_what_their_replicas_have_in_common() {
+fn guarantee_depends_on_the_overlap_of_read_and_write_levels() {
     let promise = |read, write| two().with_levels(read, write).guarantee();
     use Level::{All, EachQuorum, LocalOne, LocalQuorum, One, Quorum};
     assert_eq!(promise(Quorum, Quorum), Guarantee::Linearizable);
@@ -121,11 +121,11 @@ fn levels_promise_what_their_replicas_have_in_common() {
 }
 
 #[test]
-fn datacentres_that_make_no_sense_are_refused_by_name() {
+fn invalid_datacentres_are_rejected_with_the_reason() {
     let members = Members::first(4).expect("a cluster");
     let said = |datacentres: Vec<Datacentre>| {
         let config = Config::default().with_datacentres(datacentres);
-        config.check(&members).expect_err("it makes no sense").to_string()
+        config.check(&members).expect_err("an invalid configuration").to_string()
     };
     let of = |name, nodes: &[u32]| {
         Datacentre::new(name, nodes.iter().copied().map(n)).with_replication(1)
@@ -133,11 +133,11 @@ fn datacentres_that_make_no_sense_are_refused_by_name() {
     for (datacentres, expected) in [
         (vec![of("a", &[1, 2]), of("b", &[3])], "n4 0 times, expected each node in one datacentre"),
         (vec![of("a", &[1, 2, 3]), of("b", &[3, 4])], "n3 2 times"),
-        (vec![of("a", &[1, 2]), of("a", &[3, 4])], "\"a\", expected a name for each"),
+        (vec![of("a", &[1, 2]), of("a", &[3, 4])], "\"a\", expected a unique"),
         (vec![of("a", &[1, 2]), of("b", &[3, 4, 5])], "n5 in b, expected nodes of the cluster"),
         (
             vec![of("a", &[1, 2]).with_replication(3), of("b", &[3, 4])],
-            "3 replicas in a, expected between 1 and 2, its nodes",
+            "3 replicas in a, expected between 1 and 2, its number of nodes",
         ),
     ] {
         let said = said(datacentres);
@@ -148,7 +148,8 @@ fn datacentres_that_make_no_sense_are_refused_by_name() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Each datacentre has its replicas, and no two of them are in one zone while another is free.
+    /// Each datacentre has its configured number of replicas, and no two replicas share a zone while another zone has
+    /// none.
     #[test]
     fn replicas_are_spread_over_datacentres_and_zones(
         sizes in prop::collection::vec(prop::collection::vec(1..4usize, 1..5), 1..4), n in 1..5usize,
@@ -180,7 +181,8 @@ proptest! {
     }
 }
 
-/// Whether a write at level `All` is answered before any time has passed, and how often its value crossed to the west.
+/// Writes at level `All`. Returns whether the write succeeds without any time passing, and the number of times its
+/// value was sent to the other datacentre.
 pub(crate) fn written_everywhere(config: Config) -> (bool, usize) {
     let config = config.with_datacentres(two().datacentres().to_vec());
     let mut rig = Rig::new(config.with_timeout(Duration::from_secs(1)), 6);
@@ -199,9 +201,9 @@ fn a_write_crosses_to_another_datacentre_once() {
     assert_eq!(written_everywhere(Config::default()), (true, 1));
 }
 
-/// A round trip takes 150 ms. With the shorter timeout there is no time for a third.
+/// A round trip takes 150 ms. The shorter timeout leaves no time for a third round trip.
 #[test]
-fn a_node_that_passes_nothing_on_fails_no_write() {
+fn write_succeeds_when_the_forwarding_node_is_silent() {
     for timeout in [500, 1_000].map(Duration::from_millis) {
         let config = two().with_levels(Level::Quorum, Level::Quorum).with_timeout(timeout);
         let mut rig = Rig::new(config, 6);
@@ -220,7 +222,7 @@ fn a_node_that_passes_nothing_on_fails_no_write() {
 }
 
 #[test]
-fn hints_for_a_lost_datacentre_leave_room_for_the_own() {
+fn hints_for_a_lost_datacentre_leave_room_for_local_hints() {
     let mut rig = Rig::new(two().with_hints_max(20), 6);
     rig.run(NOTICED, cut);
     for number in 0..20 {

@@ -23,16 +23,16 @@ fn read(rig: &mut Rig) -> (Option<Value>, Guarantee) {
 }
 
 #[test]
-fn a_key_is_gone_when_its_time_is_over() {
+fn key_expires_after_its_time_to_live() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.done(n(1), lease("mine"));
     rig.run(SECOND / 2, all);
     let (value, guarantee) = read(&mut rig);
-    let value = value.expect("its time is not over");
+    let value = value.expect("the key has not expired yet");
     assert_eq!((value.as_bytes(), guarantee), (&b"mine"[..], Guarantee::Regular));
-    let until = value.until().expect("it expires");
+    let until = value.until().expect("the value has an expiry");
     let since_1970 = until.duration_since(std::time::UNIX_EPOCH).expect("after 1970");
-    assert_eq!(since_1970, 2 * SECOND, "a second after the first");
+    assert_eq!(since_1970, 2 * SECOND, "one second after the write");
 
     rig.run(SECOND / 2, all);
     assert_eq!(read(&mut rig), (None, Guarantee::Regular));
@@ -42,7 +42,7 @@ fn a_key_is_gone_when_its_time_is_over() {
 }
 
 #[test]
-fn a_key_that_is_written_again_lasts_as_long_as_that_says() {
+fn overwriting_a_key_replaces_its_time_to_live() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.done(n(1), lease("old"));
     let (value, _) = read(&mut rig);
@@ -54,9 +54,10 @@ fn a_key_that_is_written_again_lasts_as_long_as_that_says() {
     assert_eq!(read(&mut rig).0, None);
 }
 
-/// The value goes, and what is older does not come back: as long as replicas are not compared, its version stays.
+/// The expired value is dropped, and older values do not come back. Without anti-entropy, the version remains as a
+/// tombstone.
 #[test]
-fn what_has_expired_is_dropped() {
+fn expired_value_is_dropped_from_storage() {
     let never = Entry::NEVER.version;
     dropped(Config::default().with_repair(Repair::Off), |version| version);
     dropped(Config::default(), |_| never);
@@ -75,7 +76,7 @@ fn dropped(config: Config, left: impl Fn(Version) -> Version) {
         rig.crash(node);
         rig.restart(node);
         rig.deliver(all);
-        assert_eq!(rig.entry(node, "key"), Entry { version, value: None }, "so its disk says");
+        assert_eq!(rig.entry(node, "key"), Entry { version, value: None }, "after a restart");
         let message = Message::Hint { key: "key".into(), entry: first.clone() };
         let from = if node == n(1) { n(2) } else { n(1) };
         rig.hand_over(Letter { from, to: node, message });
@@ -83,7 +84,7 @@ fn dropped(config: Config, left: impl Fn(Version) -> Version) {
     assert_eq!((read(&mut rig).0, rig.violation), (None, None));
 }
 
-/// One that was away has its value from the others, and when that expires.
+/// The replica receives both the value and its expiry time from the other nodes.
 #[test]
 fn a_replica_that_missed_the_write_learns_when_it_expires() {
     let mut rig = Rig::new(Config::default(), 3);
@@ -95,16 +96,16 @@ fn a_replica_that_missed_the_write_learns_when_it_expires() {
     assert!(rig.entry(n(3), "key").value.expect("a value").until().is_some());
 }
 
-/// Disks and nodes of earlier releases hold and send values that do not expire.
+/// Earlier releases store and send values without an expiry, so that encoding must not change.
 #[test]
-fn a_value_that_lasts_is_written_as_ever() {
+fn value_without_expiry_keeps_its_old_encoding() {
     let version = Version::new(7, n(1), OpId { incarnation: Default::default(), count: 3 });
     for value in [None, Some("sky")] {
         let (mut ever, mut now) = (Vec::new(), Vec::new());
         encoding::append(&(version, value.map(str::as_bytes).map(<[u8]>::to_vec)), &mut ever)
-            .expect("it has an encoding");
+            .expect("encoding succeeds");
         let entry = Entry { version, value: value.map(Value::from) };
-        encoding::append(&entry, &mut now).expect("it has an encoding");
+        encoding::append(&entry, &mut now).expect("encoding succeeds");
         assert_eq!(now, ever);
         assert_eq!(encoding::read(&ever), Ok(entry));
     }
@@ -112,7 +113,7 @@ fn a_value_that_lasts_is_written_as_ever() {
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// Returns three nodes that hold one key for half an hour.
+/// Returns three nodes that hold one key with a time to live of half an hour.
 fn with_long_lease() -> Rig {
     let mut rig = Rig::new(Config::default(), 3);
     rig.done(n(1), Request::put("key", "mine").expiring(HOUR / 2));

@@ -1,18 +1,18 @@
-//! What clients saw, judged by the versions that the store shows with every reply.
+//! A checker for client histories that uses the version in each reply.
 //!
-//! With versions in sight linearizability is easy to judge: the versions say the order, and it
-//! remains to see that the order agrees with time and with the values.
+//! Versions make linearizability easy to check. They define the order of operations, so the checker only verifies that
+//! this order agrees with real time and with the values.
 
 use std::collections::BTreeMap;
 
 use cluster::Timestamp;
 use quorum::{Guarantee, Key, Value, Version};
 
-/// One request to one key.
+/// One request for one key.
 #[derive(Clone, Debug)]
 pub(crate) struct Op {
     pub(crate) key: Key,
-    /// What was to be written (none deletes), or nothing for a read.
+    /// The value to write, `Some(None)` for a deletion, or `None` for a read.
     pub(crate) write: Option<Option<Value>>,
     pub(crate) start: Timestamp,
     pub(crate) end: End,
@@ -20,19 +20,22 @@ pub(crate) struct Op {
 
 #[derive(Clone, Debug)]
 pub(crate) enum End {
-    /// It succeeded, then, with this version and, for a read, this value.
+    /// The request succeeded at time `at` with this version and, for a read, this value.
     Done { at: Timestamp, version: Version, value: Option<Value> },
-    /// It had no effect.
+    /// The request failed without any effect.
     Without,
-    /// It may have had an effect.
+    /// The request may have taken effect.
     Unknown,
 }
 
-/// Checks, one key at a time, what `claim` promises.
+/// Checks the guarantee `claim` separately for each key.
 ///
-/// Linearizable: a read's version is at least, and a write's is greater than, that of every
-/// operation complete before it began. Regular: than that of every such write. Either: a version
-/// has one value, which a client had begun to write. What was deleted may be read as if it was never written.
+/// - Linearizable: a read's version is at least, and a write's version is greater than, the version of every operation
+///   that completed before it began.
+/// - Regular: the same rule applies, but only completed writes count.
+/// - In every case, each version has one value, which a client had begun to write.
+///
+/// A read of a deleted key may return the version of a key that was never written.
 pub(crate) fn check(ops: &[Op], claim: Guarantee) -> Result<(), String> {
     let mut by_key: BTreeMap<&Key, Vec<&Op>> = BTreeMap::new();
     for op in ops {
@@ -54,7 +57,7 @@ fn check_key(ops: &[&Op], claim: Guarantee) -> Result<(), String> {
         }
         End::Done { .. } | End::Without | End::Unknown => None,
     });
-    // By the time of completion, the operation with the greatest version until then.
+    // For each completion time, the operation with the greatest version so far.
     let mut greatest: Vec<_> = binding.collect();
     greatest.sort_by_key(|(at, ..)| *at);
     greatest.dedup_by(|(_, later, _), (_, earlier, _)| later <= earlier);
@@ -62,7 +65,7 @@ fn check_key(ops: &[&Op], claim: Guarantee) -> Result<(), String> {
         let End::Done { version, .. } = &op.end else { continue };
         let complete = greatest.partition_point(|(at, ..)| *at < op.start);
         let Some((_, seen, before)) = greatest[..complete].last() else { continue };
-        // A read may see again what was seen; a write comes after all that was complete.
+        // A read may return a version that was already seen. A write must exceed all completed operations.
         let goes_back = if op.write.is_some() { seen >= version } else { seen > version };
         if goes_back && !(version.is_zero() && is_deleted_since(ops, op, *seen)) {
             return Err(format!("{before:?}\n  was complete, and then came\n{op:?}"));
@@ -71,7 +74,7 @@ fn check_key(ops: &[&Op], claim: Guarantee) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a deletion may have followed what was `seen`, or been it, before `read` ended.
+/// Returns `true` if a deletion with a version of at least `seen` may have taken effect before `read` ended.
 fn is_deleted_since(ops: &[&Op], read: &Op, seen: Version) -> bool {
     let End::Done { at, .. } = read.end else { return false };
     ops.iter().filter(|op| op.write == Some(None) && op.start <= at).any(|op| match op.end {
@@ -81,7 +84,7 @@ fn is_deleted_since(ops: &[&Op], read: &Op, seen: Version) -> bool {
     })
 }
 
-/// A version has one value, which a client had begun to write before any read it.
+/// Checks that each version has one value, and that a client began writing that value before it was read.
 fn check_values(ops: &[&Op]) -> Result<(), String> {
     let mut first_writes: BTreeMap<&Option<Value>, Timestamp> = BTreeMap::new();
     for op in ops.iter().filter(|op| !matches!(op.end, End::Without)) {
@@ -99,7 +102,7 @@ fn check_values(ops: &[&Op]) -> Result<(), String> {
         }
         let is_written = first_writes.get(value).is_some_and(|start| start <= at);
         if !version.is_zero() && !is_written {
-            return Err(format!("no client can have written what was read: {op:?}"));
+            return Err(format!("no client can have written the value that was read: {op:?}"));
         }
     }
     Ok(())

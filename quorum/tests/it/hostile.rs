@@ -1,4 +1,4 @@
-//! What no right node sends: it is dropped and counted, and nothing breaks.
+//! Messages that no correct node sends are dropped and counted, and the receiver keeps working.
 
 use std::time::Duration;
 
@@ -83,7 +83,7 @@ fn message() -> impl Strategy<Value = Message> {
 }
 
 proptest! {
-    /// Whatever arrives from whomever: no panic, and the node goes on.
+    /// For any message from any sender, the node does not panic and finishes all its operations.
     #[test]
     fn no_message_breaks_a_node(
         letters in prop::collection::vec((0..7u32, message()), 1..60), write in any::<bool>(),
@@ -104,7 +104,7 @@ proptest! {
 }
 
 #[test]
-fn strangers_are_not_heard() {
+fn messages_from_unknown_senders_are_dropped() {
     let mut rig = Rig::new(Config::default(), 3);
     for from in [n(1), n(9)] {
         rig.hand_over(Letter { from, to: n(1), message: Message::Ping });
@@ -113,7 +113,7 @@ fn strangers_are_not_heard() {
     assert_eq!(rig.gauge(n(1), "dropped"), 2);
 }
 
-/// Only a key's replicas are counted, and only for the operation at hand.
+/// Only acknowledgements from the key's replicas count, and only for the current operation.
 #[test]
 fn acknowledgements_count_only_from_replicas_of_this_operation() {
     let mut rig = Rig::new(Config::default().with_quorums(3, 1, 3), 5);
@@ -148,7 +148,7 @@ fn acknowledgements_count_only_from_replicas_of_this_operation() {
 }
 
 #[test]
-fn nothing_is_stored_that_belongs_elsewhere_or_cannot_be() {
+fn misplaced_or_invalid_entries_are_not_stored() {
     let mut rig = Rig::new(Config::default(), 4);
     let nodes = rig.preference("key");
     let op = OpId { incarnation: Incarnation::new(1), count: 1 };

@@ -1,4 +1,4 @@
-//! Keys of which the last write wins: one round trip, and no write lost to a clock.
+//! Last-write-wins keys: a write takes one round trip, and clock skew loses no write.
 
 use std::time::Duration;
 
@@ -53,7 +53,8 @@ fn writes_that_arrive_together_share_their_messages_and_keep_their_order() {
     assert_eq!(read(&mut rig, n(2)), Some("c".into()));
 }
 
-/// n1 is ahead, within the bound. n3 has not seen its write, and writes next. Returns what is read then.
+/// n1 writes with a clock that is ahead, but within the drift bound. n3 misses that write and writes next. Returns the
+/// value read afterwards.
 pub(crate) fn after_a_clock_that_is_behind(config: Config) -> Option<Value> {
     let mut rig = Rig::new(config, 3);
     rig.set_ahead(n(1), Duration::from_millis(400));
@@ -66,12 +67,12 @@ pub(crate) fn after_a_clock_that_is_behind(config: Config) -> Option<Value> {
 }
 
 #[test]
-fn a_write_by_a_clock_that_is_behind_is_not_lost() {
+fn write_from_a_slow_clock_is_not_lost() {
     assert_eq!(after_a_clock_that_is_behind(Config::default()), Some("later".into()));
 }
 
 #[test]
-fn nor_is_one_after_a_deletion_that_only_some_replicas_have_forgotten() {
+fn write_after_a_partly_collected_tombstone_is_not_lost() {
     let mut rig = Rig::new(Config::default().with_clock_drift_max(Duration::from_secs(60)), 3);
     rig.set_ahead(n(3), Duration::from_secs(30));
     rig.done(n(3), Request::delete(key()));
@@ -81,7 +82,7 @@ fn nor_is_one_after_a_deletion_that_only_some_replicas_have_forgotten() {
         _ => Fate::Deliver,
     });
     assert_eq!([1, 2, 3].map(|node| rig.gauge(n(node), "tombstones")), [0, 0, 1]);
-    // It forgets the stamps that it has seen.
+    // The restart makes n1 forget the timestamps it has seen.
     rig.restart(n(1));
     rig.request(n(1), put("again"));
     rig.deliver(among(&[n(1), n(2)]));
@@ -90,7 +91,7 @@ fn nor_is_one_after_a_deletion_that_only_some_replicas_have_forgotten() {
     assert_eq!(rig.violation, None);
 }
 
-/// What a write ends with at n1, of which the clock jumps ahead after its first write.
+/// Makes the clock of n1 jump ahead after its first write, and returns the result of its second write.
 pub(crate) fn after_a_jump(config: Config) -> (Rig, Result<(), Error>) {
     let mut rig = Rig::new(config, 3);
     rig.done(n(1), put("before"));
@@ -118,7 +119,7 @@ fn a_node_refuses_writes_while_its_clock_is_beyond_the_bound() {
 }
 
 #[test]
-fn so_it_does_when_it_starts_with_a_clock_that_is_behind() {
+fn node_that_starts_with_a_slow_clock_refuses_writes() {
     let mut rig = Rig::new(Config::default(), 3);
     [2, 3].into_iter().for_each(|node| rig.set_ahead(n(node), Duration::from_secs(3_600)));
     let write = rig.request(n(1), put("from the past"));
@@ -128,7 +129,7 @@ fn so_it_does_when_it_starts_with_a_clock_that_is_behind() {
 }
 
 #[test]
-fn a_slow_answer_is_not_taken_for_a_wrong_clock() {
+fn slow_reply_is_not_mistaken_for_clock_drift() {
     let mut rig = Rig::new(Config::default().with_clock_drift_max(Duration::from_millis(10)), 3);
     let write = rig.request(n(1), put("value"));
     let is_time = |letter: &Letter| matches!(letter.message, Message::Time { .. });
@@ -139,7 +140,7 @@ fn a_slow_answer_is_not_taken_for_a_wrong_clock() {
 }
 
 #[test]
-fn dead_replicas_are_not_taken_for_wrong_clocks() {
+fn dead_replicas_are_not_mistaken_for_clock_drift() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.run(Duration::from_secs(1), among(&[n(1)]));
     let write = rig.request(n(1), put("value"));
@@ -148,7 +149,7 @@ fn dead_replicas_are_not_taken_for_wrong_clocks() {
 }
 
 #[test]
-fn where_two_writes_need_not_share_a_replica_they_only_converge() {
+fn guarantee_is_convergent_when_write_quorums_need_not_overlap() {
     let mut rig = Rig::new(Config::default().with_quorums(3, 3, 1), 3);
     let replies = [put("value"), Request::get(key())].map(|request| rig.done(n(1), request));
     for reply in replies {
@@ -159,9 +160,9 @@ fn where_two_writes_need_not_share_a_replica_they_only_converge() {
     }
 }
 
-/// At `One`, n3 compares its clock with no other.
+/// At level `One`, n3 does not compare its clock with any other node.
 #[test]
-fn a_stamp_from_the_future_stays_with_its_key() {
+fn future_timestamp_does_not_affect_other_keys() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.set_ahead(n(3), Duration::from_secs(3_600));
     rig.done(n(3), Request::delete(key()).at(Level::One));

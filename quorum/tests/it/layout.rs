@@ -1,4 +1,4 @@
-//! Nodes come, go and take each other's place while the store serves.
+//! Layout changes: nodes are added, removed and replaced while the store serves requests.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ fn status(reply: Reply) -> LayoutStatus {
     }
 }
 
-/// Changes the layout, and waits until that is done.
+/// Requests a layout change through node `by`, and waits for the result.
 #[track_caller]
 fn changed(rig: &mut Rig, by: u32, nodes: &[u32]) -> LayoutStatus {
     let request = rig.request(n(by), change(nodes));
@@ -43,7 +43,7 @@ fn refused(rig: &mut Rig, by: u32, nodes: &[u32]) -> String {
     changed(rig, by, nodes).refused.expect("refused")
 }
 
-/// A store of so many nodes, with some keys.
+/// Returns a cluster of `nodes` nodes that stores `KEYS` keys.
 fn filled(nodes: usize) -> Rig {
     let mut rig = Rig::new(Config::default(), nodes);
     for number in 0..KEYS {
@@ -60,13 +60,13 @@ fn check_all(rig: &mut Rig, by: u32, fate: impl Fn(&Letter) -> Fate) {
     assert_eq!(rig.violation, None);
 }
 
-/// How many of the keys a node holds.
+/// Returns the number of entries that `node` stores.
 fn held(rig: &Rig, node: u32) -> usize {
     rig.node(n(node)).entries().count()
 }
 
 #[test]
-fn a_node_that_is_added_holds_nothing_until_the_layout_says_so() {
+fn added_node_holds_no_data_until_the_layout_includes_it() {
     let mut rig = filled(3);
     rig.grow(5);
     rig.run(A_WHILE, all);
@@ -101,7 +101,7 @@ fn a_lost_machine_is_replaced() {
     check_all(&mut rig, 4, among(&[n(1), n(4)]));
     check_all(&mut rig, 2, among(&[n(2), n(4)]));
 
-    // It comes back, and is told.
+    // The replaced node restarts and learns the new layout.
     rig.restart(n(3));
     rig.run(A_WHILE, all);
     assert_eq!(held(&rig, 3), 0);
@@ -109,13 +109,13 @@ fn a_lost_machine_is_replaced() {
 }
 
 #[test]
-fn keys_that_come_back_to_a_node_are_as_the_others_have_them() {
+fn deleted_keys_stay_deleted_when_they_move_back_to_a_node() {
     let mut rig = filled(4);
     assert_eq!(changed(&mut rig, 1, &[1, 2, 3]).refused, None);
     for number in 0..KEYS {
         rig.done(n(1), Request::delete(key(number)));
     }
-    // Until nothing reminds of them.
+    // Run until the tombstones are collected.
     rig.run(Duration::from_secs(20), all);
     let tombstones = [1, 2, 3, 4].map(|node| rig.gauge(n(node), "tombstones"));
     assert_eq!(tombstones, [0; 4]);
@@ -125,9 +125,9 @@ fn keys_that_come_back_to_a_node_are_as_the_others_have_them() {
     }
 }
 
-/// A node that stops before it has dropped them has them in its log.
+/// A node that stops before dropping the moved keys still has them in its log.
 #[test]
-fn keys_that_a_node_had_before_do_not_come_back_from_its_log() {
+fn moved_keys_are_not_resurrected_from_the_log() {
     let mut rig = filled(4);
     rig.request(n(1), change(&[1, 2, 3]));
     while rig.node(n(4)).layouts().current.number() == 1 {
@@ -145,16 +145,16 @@ fn keys_that_a_node_had_before_do_not_come_back_from_its_log() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_and_says_why() {
+fn invalid_layout_change_is_refused_with_a_reason() {
     let mut rig = filled(4);
     let why = refused(&mut rig, 1, &[1, 2, 7]);
-    assert!(why.starts_with("n7 is none of the nodes"), "{why}");
+    assert!(why.starts_with("n7 is not in the node list"), "{why}");
     let why = refused(&mut rig, 1, &[1, 2]);
     assert!(why.contains("replication") && why.contains("between 1 and 2"), "{why}");
     let why = refused(&mut rig, 1, &[1, 2, 2]);
     assert!(why.contains("each node once"), "{why}");
 
-    // The first goes on, and the second hears of it.
+    // A second change is rejected while the first is in progress.
     let fate = |letter: &Letter| match letter.message {
         Message::Fetch { .. } => Fate::Drop,
         _ => Fate::Deliver,
@@ -165,18 +165,18 @@ fn what_cannot_be_is_refused_and_says_why() {
     rig.run(Duration::from_millis(50), fate);
     let why = status(rig.answer(second).expect("an answer").clone().expect("success"));
     let why = why.refused.expect("refused");
-    assert!(why.starts_with("the last change is under way, and waits for [n1, n2, n3]"), "{why}");
+    assert!(why.starts_with("a change is in progress and is waiting for [n1, n2, n3]"), "{why}");
     rig.run(A_WHILE, all);
     let first = status(rig.answer(first).expect("an answer").clone().expect("success"));
     assert_eq!((first.number, first.nodes.len()), (2, 3));
 }
 
-/// The node that was asked dies with what it alone knew.
+/// The coordinator crashes before it announces the change to any other node.
 #[test]
-fn a_change_goes_on_without_the_node_that_began_it() {
+fn layout_change_completes_after_its_coordinator_crashes() {
     let mut rig = filled(5);
     rig.request(n(1), change(&[2, 3, 4]));
-    // Its replicas have it, and it hears of none of them.
+    // The replicas store the proposed layout, but the coordinator receives no acknowledgement.
     rig.deliver(|letter| match letter.message {
         Message::Stored { .. } | Message::Layouts { .. } => Fate::Drop,
         _ => Fate::Deliver,
@@ -188,14 +188,14 @@ fn a_change_goes_on_without_the_node_that_began_it() {
     check_all(&mut rig, 5, all);
 }
 
-/// Those that shared their messages no longer have the same replicas.
+/// After the change, keys that were batched together have different replicas.
 #[test]
-fn writes_that_are_under_way_go_by_the_next_layout() {
+fn pending_writes_switch_to_the_next_layout() {
     for lost in [false, true] {
         let mut rig = filled(5);
         let writes: Vec<_> = (0..KEYS).map(|it| Request::put(key(it), "new")).collect();
         let writes = rig.requests(n(1), writes);
-        // Either they are asking for versions, or they are being stored.
+        // Stall the writes either in the version query phase or in the store phase.
         let is_lost = |letter: &Letter| match &letter.message {
             Message::StoreMany { .. } | Message::Store { .. } => true,
             Message::QueryMany { .. } | Message::Query { .. } => lost,
@@ -212,16 +212,16 @@ fn writes_that_are_under_way_go_by_the_next_layout() {
     }
 }
 
-/// It has forgotten what the others know that it knew, and hears of an old layout first.
+/// The wiped node has forgotten a layout that its peers believe it knows, and it learns an outdated layout first.
 #[test]
-fn a_node_that_has_lost_its_disk_is_not_answered_until_it_knows_the_layout_again() {
+fn wiped_node_gets_no_replies_until_it_relearns_the_layout() {
     let mut rig = Rig::new(Config::default(), 5);
     assert_eq!(changed(&mut rig, 1, &[1, 2, 3]).refused, None);
     rig.done(n(1), Request::put("key", "old"));
     let request = rig.request(n(1), change(&[2, 4, 5]));
     rig.run(A_WHILE, |letter| if is_told(letter, 3) { Fate::Drop } else { Fate::Deliver });
     assert!(rig.answer(request).is_some());
-    // Not all that hold the key now have the new value.
+    // One of the key's current replicas misses the new value.
     let cut_off = |letter: &Letter| [letter.from, letter.to].contains(&n(2));
     let write = rig.request(n(4), Request::put("key", "new"));
     rig.deliver(|letter| if cut_off(letter) { Fate::Drop } else { Fate::Deliver });
@@ -238,7 +238,7 @@ fn a_node_that_has_lost_its_disk_is_not_answered_until_it_knows_the_layout_again
         Duration::from_millis(300),
         |letter| if hears(letter) { Fate::Deliver } else { Fate::Drop },
     );
-    assert_eq!(rig.node(n(1)).layouts().current.number(), 2, "that of n3");
+    assert_eq!(rig.node(n(1)).layouts().current.number(), 2, "the layout of n3");
     let read = rig.request(n(1), Request::get("key"));
     rig.run(
         Duration::from_millis(300),
@@ -263,7 +263,8 @@ fn a_preview_moves_nothing() {
     assert_eq!(rig.node(n(1)).layouts().current.number(), 1);
 }
 
-/// Whether `node` hears of the next layout by this: from another node, or as one of those that decide.
+/// Returns `true` if `letter` informs `node` of the next layout, either by an announcement or as part of the consensus
+/// round.
 fn is_told(letter: &Letter, node: u32) -> bool {
     let tells = match &letter.message {
         Message::Layouts { .. } => true,
@@ -275,8 +276,9 @@ fn is_told(letter: &Letter, node: u32) -> bool {
     tells && letter.to == n(node)
 }
 
-/// When the new nodes have fetched all that there is, `writer` reaches a quorum of the old ones, and no other. If it is n3, it
-/// has not heard of the change. Returns whether its write was acknowledged, and what is read after the change.
+/// Writes after the new nodes have fetched all data, while `writer` can reach a quorum of the old nodes but no new
+/// node. If `writer` is n3, it does not know about the change. Returns whether the write was acknowledged, and the
+/// value read after the change.
 pub(crate) fn written_to_old_nodes(config: Config, writer: u32) -> (bool, Option<quorum::Value>) {
     let mut rig = Rig::new(config, 6);
     assert_eq!(changed(&mut rig, 1, &[1, 2, 3]).refused, None);
@@ -310,7 +312,7 @@ fn a_write_to_old_nodes_alone_is_not_acknowledged_while_the_layout_changes() {
 }
 
 #[test]
-fn a_weight_moves_keys_to_one_node_and_stays() {
+fn higher_weight_moves_keys_to_that_node_and_persists() {
     let mut rig = filled(6);
     let weighing = |node, weight, is_preview| {
         let change = Some((1..=5).map(n).collect());
@@ -336,9 +338,10 @@ fn a_weight_moves_keys_to_one_node_and_stays() {
     check_all(&mut rig, 1, all);
 }
 
-/// The nodes that have accepted a change go on with it. Their rounds take longer than a probe, and must not pile up.
+/// The nodes that have accepted a change complete it. Their rounds take longer than the probe interval, and must not
+/// pile up.
 #[test]
-fn a_change_whose_proposer_is_gone_is_completed_across_oceans() {
+fn change_completes_across_datacentres_after_its_proposer_crashes() {
     let config = Config::default()
         .with_datacentres(oceans::datacentres().map(|datacentre| datacentre.with_replication(2)))
         .with_timeout(A_WHILE);
@@ -350,14 +353,14 @@ fn a_change_whose_proposer_is_gone_is_completed_across_oceans() {
             while sim.poll(until).is_some() {}
         };
         pass(&mut sim, A_WHILE);
-        // The second proposer's ballot keeps some replicas from accepting the first one's change.
+        // The second proposer's ballot prevents some replicas from accepting the first proposer's change.
         for (by, wait) in [(1, 200 + 5 * seed), (4, 50)] {
             sim.submit(n(by), change(&[1, 2, 4, 5, 7, 8]));
             pass(&mut sim, Duration::from_millis(wait));
         }
         for node in [1, 4].map(n) {
-            sim.inject(&Fault::Crash { node }).expect("taken");
-            sim.inject(&Fault::Restart { node }).expect("taken");
+            sim.inject(&Fault::Crash { node }).expect("a valid fault");
+            sim.inject(&Fault::Restart { node }).expect("a valid fault");
         }
         for _ in 0..100 {
             pass(&mut sim, Duration::from_millis(100));
@@ -402,7 +405,7 @@ fn a_change_is_aborted_by_naming_the_current_layout() {
 }
 
 #[test]
-fn nodes_with_different_first_layouts_ignore_each_other_until_one_is_emptied() {
+fn nodes_with_conflicting_initial_layouts_ignore_each_other_until_wiped() {
     let mut rig = filled(5);
     let disk = Rig::new(Config::default(), 3).disk(n(1)).to_vec();
     rig.replace_disk(n(1), disk);

@@ -1,4 +1,4 @@
-//! Lists of keys: whole, in order, and as true as a read.
+//! Key listings are complete, sorted, and as consistent as reads.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ fn keys(reply: &Reply) -> Keys {
     value.try_into().expect("keys")
 }
 
-/// All keys that begin with `prefix`, by pages of `max`.
+/// Lists all keys that start with `prefix`, in pages of `max` keys.
 fn list_all(rig: &mut Rig, prefix: &str, max: usize) -> Vec<Key> {
     let (mut found, mut after) = (Vec::new(), None);
     loop {
@@ -32,7 +32,7 @@ fn list_all(rig: &mut Rig, prefix: &str, max: usize) -> Vec<Key> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
-    /// On five nodes, none of which has all keys.
+    /// The cluster has five nodes, so no node stores all keys.
     #[test]
     fn pages_have_each_key_once_in_order(
         written in prop::collection::btree_set("[ab]{1,4}", 1..40),
@@ -52,9 +52,9 @@ proptest! {
     }
 }
 
-/// What one replica has missed, the others tell.
+/// The other replicas supply the writes that one replica has missed.
 #[test]
-fn a_replica_that_is_behind_hides_no_key_and_brings_none_back() {
+fn stale_replica_neither_hides_nor_resurrects_keys() {
     let mut rig = Rig::new(Config::default().with_hints_max(0), 3);
     rig.done(n(1), Request::put("old", "value"));
     for request in [Request::delete("old"), Request::put("new", "value")] {
@@ -69,7 +69,7 @@ fn a_replica_that_is_behind_hides_no_key_and_brings_none_back() {
 }
 
 #[test]
-fn a_node_that_is_silent_is_asked_again_and_too_few_end_it_in_time() {
+fn listing_retries_silent_nodes_and_fails_without_a_quorum() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.done(n(1), Request::put("key", "value"));
     let is_list = |letter: &Letter| match letter.message {

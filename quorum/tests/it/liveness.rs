@@ -1,4 +1,4 @@
-//! Suspicion, quick refusals, hints.
+//! Failure detection, failing fast, and hinted handoff.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use quorum::{
 
 use crate::rig::{Fate, Letter, Rig, all, among, n};
 
-/// Longer than any suspicion, or recovery, takes with the default configuration.
+/// Long enough to detect a failure or a recovery with the default configuration.
 const SETTLED: Duration = Duration::from_millis(600);
 
 fn sim(config: Config, nodes: usize, seed: u64) -> Sim<Replica> {
@@ -19,7 +19,7 @@ fn sim(config: Config, nodes: usize, seed: u64) -> Sim<Replica> {
     Sim::new(config, members, Options::seeded(seed)).expect("valid")
 }
 
-/// Asks, and waits for the answer and how long it took.
+/// Sends a request, and returns the response and its latency.
 #[track_caller]
 fn call(sim: &mut Sim<Replica>, node: NodeId, request: Request) -> (Response, Duration) {
     let start = sim.now();
@@ -32,7 +32,7 @@ fn call(sim: &mut Sim<Replica>, node: NodeId, request: Request) -> (Response, Du
 #[track_caller]
 fn run(sim: &mut Sim<Replica>, span: Duration) {
     let until = sim.now() + span;
-    assert!(sim.poll(until).is_none(), "nobody asked");
+    assert!(sim.poll(until).is_none(), "no request is pending");
 }
 
 #[track_caller]
@@ -43,22 +43,22 @@ fn gauge(sim: &Sim<Replica>, node: NodeId, name: &str) -> u64 {
 }
 
 fn crash(sim: &mut Sim<Replica>, node: NodeId) {
-    sim.inject(&Fault::Crash { node }).expect("taken");
+    sim.inject(&Fault::Crash { node }).expect("a valid fault");
 }
 
 fn restart(sim: &mut Sim<Replica>, node: NodeId) {
-    sim.inject(&Fault::Restart { node }).expect("taken");
+    sim.inject(&Fault::Restart { node }).expect("a valid fault");
 }
 
 #[test]
-fn too_few_live_replicas_are_said_at_once() {
+fn request_fails_fast_when_too_few_replicas_are_live() {
     for seed in 0..50 {
         let mut sim = sim(Config::default(), 3, seed);
         let (put, _) = call(&mut sim, n(1), Request::put("key", "value"));
         put.expect("all are up");
         crash(&mut sim, n(2));
         crash(&mut sim, n(3));
-        // Not known yet: it is tried, until the timeout.
+        // n1 has not detected the crashes yet, so the read runs until its timeout.
         let (read, took) = call(&mut sim, n(1), Request::get("key"));
         assert!(matches!(read, Err(Error::TimedOut { .. })), "seed {seed}: {read:?}");
         assert!(took >= Config::default().timeout(), "seed {seed}: {took:?}");
@@ -66,7 +66,7 @@ fn too_few_live_replicas_are_said_at_once() {
         for request in [Request::get("key"), Request::put("key", "other"), Request::delete("key")] {
             let (response, took) = call(&mut sim, n(1), request);
             assert_eq!(response, Err(Error::Unavailable { live: 1, needed: 2 }), "seed {seed}");
-            assert!(took < Duration::from_millis(5), "seed {seed}: at once is not {took:?}");
+            assert!(took < Duration::from_millis(5), "seed {seed}: too slow, {took:?}");
         }
         let held = sim.node(n(1)).expect("up").entry(&Key::from("key"));
         assert_eq!(held.version.counter(), 1, "seed {seed}: nothing was written");
@@ -77,7 +77,8 @@ fn too_few_live_replicas_are_said_at_once() {
     }
 }
 
-/// What is answered does not wait for who is not there: or one dead node would fill the others with operations.
+/// Operations that have replied must not wait for a suspected node. Otherwise one dead node would exhaust the operation
+/// limit of the other nodes.
 #[test]
 fn operations_do_not_wait_for_a_suspected_node() {
     let mut rig = Rig::new(Config::default().with_operations_max(1), 3);
@@ -92,23 +93,23 @@ fn operations_do_not_wait_for_a_suspected_node() {
             assert!(matches!(rig.answer(id), Some(Ok(_))), "{key}: {:?}", rig.answer(id));
         }
     }
-    // What it missed was kept for it.
+    // The writes that n3 missed were stored as hints.
     rig.run(2 * SETTLED, all);
     for nth in 0..100 {
         assert_eq!(rig.entry(n(3), &format!("key {nth}")).value, Some("value".into()));
     }
 }
 
-/// The third replica answers probes and queries, but its disk takes no write.
+/// The third replica replies to probes and queries, but its disk is stalled.
 #[test]
-fn a_replica_that_lags_is_sent_no_more_and_keeps_no_client_out() {
+fn lagging_replica_is_skipped_and_does_not_block_clients() {
     const MAX: usize = 20;
     let config = Config::default().with_operations_max(MAX).with_timeout(Duration::from_secs(60));
     let mut sim = sim(config, 3, 1);
     run(&mut sim, SETTLED);
     let disk =
         |stalled| Fault::Disk { node: n(3), disk: DiskFault { stalled, ..DiskFault::default() } };
-    sim.inject(&disk(true)).expect("taken");
+    sim.inject(&disk(true)).expect("a valid fault");
     for nth in 0..10 * MAX {
         let (put, _) = call(&mut sim, n(1), Request::put(format!("key {nth}"), "value"));
         assert!(put.is_ok(), "key {nth}: {put:?}");
@@ -118,12 +119,12 @@ fn a_replica_that_lags_is_sent_no_more_and_keeps_no_client_out() {
     let (put, _) = call(&mut sim, n(1), Request::put("other", "value"));
     assert!(put.is_ok() && gauge(&sim, n(1), "operations") < MAX as u64, "{put:?}");
     assert_eq!(sim.node(n(3)).expect("up").entry(&"other".into()).value, None);
-    // It is asked where the quorum needs it.
+    // The lagging replica still receives a write if the quorum needs it.
     crash(&mut sim, n(2));
     let put = sim.submit(n(1), Request::put("needed", "value"));
     run(&mut sim, SETTLED);
     assert_eq!(sim.node(n(3)).expect("up").entry(&"needed".into()).value, Some("value".into()));
-    sim.inject(&disk(false)).expect("taken");
+    sim.inject(&disk(false)).expect("a valid fault");
     let answer = sim.poll(sim.now() + SETTLED).expect("an answer");
     assert!(answer.request == put && matches!(answer.outcome, Ok(Ok(_))), "{answer:?}");
     run(&mut sim, 10 * SETTLED);
@@ -132,7 +133,7 @@ fn a_replica_that_lags_is_sent_no_more_and_keeps_no_client_out() {
 }
 
 #[test]
-fn cells_do_not_wait_for_a_silent_replica_until_clients_are_refused() {
+fn silent_replica_does_not_make_cell_writes_exhaust_the_operation_limit() {
     let mut rig = Rig::new(Config::default().with_operations_max(4), 3);
     let between = |letter: &Letter| among(&[n(1), n(2)])(letter);
     let keys = || (0..100).map(|nth| Key::cell(format!("key {nth}")));
@@ -147,8 +148,8 @@ fn cells_do_not_wait_for_a_silent_replica_until_clients_are_refused() {
     }
 }
 
-/// With R = 1 and W = 3 a read could be answered by one replica; with write-back it promises that
-/// three have what it returns, so it needs three.
+/// With R = 1 and W = 3, one replica could serve a read. But write-back guarantees that three replicas have the
+/// returned value, so the read needs all three.
 #[test]
 fn a_read_that_must_write_back_needs_a_write_quorum() {
     let mut sim = sim(Config::default().with_quorums(3, 1, 3), 3, 1);
@@ -158,7 +159,7 @@ fn a_read_that_must_write_back_needs_a_write_quorum() {
     assert_eq!(read, Err(Error::Unavailable { live: 2, needed: 3 }));
 }
 
-/// A write asks R replicas for their tags, too. Only a read that need not write back does with fewer.
+/// A write also queries R replicas for their versions. Only a read without write-back can succeed with fewer replicas.
 #[test]
 fn quorums_of_one_and_of_all_refuse_while_a_replica_is_down() {
     let asked = |config: Config| {
@@ -179,7 +180,7 @@ fn quorums_of_one_and_of_all_refuse_while_a_replica_is_down() {
     assert!(matches!(read, Ok(Reply::Value { guarantee: Guarantee::Regular, .. })), "{read:?}");
 }
 
-/// Not sooner, for a lost message or two prove nothing; and not later.
+/// Suspicion starts exactly after `suspect_after`. It must not start sooner, because a few lost messages prove nothing.
 #[test]
 fn a_node_is_suspected_when_it_has_missed_probes_for_long_enough() {
     let mut rig = Rig::new(Config::default().with_quorums(2, 1, 2), 2);
@@ -193,7 +194,7 @@ fn a_node_is_suspected_when_it_has_missed_probes_for_long_enough() {
     }
     let after = Config::default().suspect_after();
     assert!((after..=after + Duration::from_millis(2)).contains(&silent), "{silent:?}");
-    // One answer is enough to be believed again.
+    // A single reply marks the node as live again.
     rig.run(Config::default().probe_interval(), all);
     assert!(rig.node(n(1)).believes_live(n(2)));
 }
@@ -203,28 +204,28 @@ fn a_node_that_was_paused_does_not_suspect_the_others() {
     for seed in 0..20 {
         let mut sim = sim(Config::default(), 3, seed);
         run(&mut sim, SETTLED);
-        sim.inject(&Fault::Pause { node: n(1) }).expect("taken");
+        sim.inject(&Fault::Pause { node: n(1) }).expect("a valid fault");
         run(&mut sim, Duration::from_secs(10));
         let others = |sim: &Sim<Replica>| sim.node(n(2)).expect("up").believes_live(n(1));
         assert!(!others(&sim), "seed {seed}");
-        sim.inject(&Fault::Resume { node: n(1) }).expect("taken");
+        sim.inject(&Fault::Resume { node: n(1) }).expect("a valid fault");
         let (read, _) = call(&mut sim, n(1), Request::get("key"));
         assert!(read.is_ok(), "seed {seed}: {read:?}");
         run(&mut sim, SETTLED);
-        assert!(others(&sim), "seed {seed}: it answers again");
+        assert!(others(&sim), "seed {seed}: n1 is live again");
     }
 }
 
-/// Hearing from a node proves nothing: it must answer.
+/// Receiving messages from a node is not enough. The node must reply to probes.
 #[test]
-fn a_node_that_cannot_be_reached_is_suspected_though_it_speaks() {
+fn unreachable_node_is_suspected_although_it_sends_messages() {
     let mut sim = sim(Config::default(), 3, 1);
-    sim.inject(&Fault::Cut { from: vec![n(1)], to: vec![n(2)] }).expect("taken");
+    sim.inject(&Fault::Cut { from: vec![n(1)], to: vec![n(2)] }).expect("a valid fault");
     run(&mut sim, SETTLED);
     let believes =
         |sim: &Sim<Replica>, of, about| sim.node(of).is_some_and(|node| node.believes_live(about));
-    assert!(!believes(&sim, n(1), n(2)), "n2 never hears n1");
-    assert!(!believes(&sim, n(2), n(1)), "n2 never hears an answer");
+    assert!(!believes(&sim, n(1), n(2)), "n2 receives no probe from n1");
+    assert!(!believes(&sim, n(2), n(1)), "n2 receives no reply from n1");
     assert!(believes(&sim, n(3), n(1)) && believes(&sim, n(3), n(2)));
 }
 
@@ -240,14 +241,14 @@ fn hints_are_kept_replayed_and_drained() {
         }
         let (delete, _) = call(&mut sim, n(1), Request::delete("key7"));
         delete.expect("two are up");
-        assert_eq!(gauge(&sim, n(1), "hints"), 200, "seed {seed}: one a key");
-        // The coordinator crashes; its hints are on its disk.
+        assert_eq!(gauge(&sim, n(1), "hints"), 200, "seed {seed}: one hint per key");
+        // The hints are on disk, so they survive a crash of the coordinator.
         run(&mut sim, SETTLED);
         crash(&mut sim, n(1));
         restart(&mut sim, n(1));
         assert_eq!(gauge(&sim, n(1), "hints"), 200, "seed {seed}");
         restart(&mut sim, n(3));
-        // 64 a tenth of a second: 200 take four of them.
+        // Hints are replayed at 64 per 100 ms, so 200 hints take four rounds.
         run(&mut sim, Duration::from_millis(150));
         let after_one = gauge(&sim, n(1), "hints");
         assert!(after_one > 0 && after_one < 200, "seed {seed}: throttled, {after_one} left");
@@ -269,14 +270,14 @@ fn hints_do_not_count_toward_the_quorum() {
     });
     rig.pass(Config::default().timeout());
     assert_eq!(rig.answer(write), Some(&Err(Error::Unknown { acked: 1, needed: 2 })));
-    assert_eq!(rig.gauge(n(1), "hints"), 2, "and yet it may take effect");
+    assert_eq!(rig.gauge(n(1), "hints"), 2, "the write may still take effect");
     rig.run(SETTLED, all);
     assert_eq!(rig.gauge(n(1), "hints"), 0);
     assert_eq!(rig.read(n(3), "key", all), "value");
 }
 
 #[test]
-fn hints_are_bounded_and_what_is_dropped_is_counted() {
+fn hints_are_bounded_and_dropped_hints_are_counted() {
     let mut rig = Rig::new(Config::default().with_hints_max(2), 3);
     let not_n3 = |letter: &Letter| match letter.to == n(3) {
         true => Fate::Drop,
@@ -288,26 +289,27 @@ fn hints_are_bounded_and_what_is_dropped_is_counted() {
     }
     rig.run(SETTLED, not_n3);
     assert_eq!((rig.gauge(n(1), "hints"), rig.gauge(n(1), "hints-dropped")), (2, 2));
-    // Once each, though there is no room when n3 is asked in vain, nor when that is given up.
+    // A dropped hint is counted once, although storing it fails twice: when the write is sent to n3, and when it is
+    // abandoned.
     assert!(!rig.node(n(1)).believes_live(n(3)));
     rig.request(n(1), Request::put("e", "value"));
     rig.run(SETTLED, not_n3);
     assert_eq!((rig.gauge(n(1), "hints"), rig.gauge(n(1), "hints-dropped")), (2, 3));
-    // A newer hint takes the place of an older one.
+    // A newer hint replaces an older hint for the same key.
     rig.request(n(1), Request::put("a", "newer"));
     rig.run(SETTLED, not_n3);
     assert_eq!((rig.gauge(n(1), "hints"), rig.gauge(n(1), "hints-dropped")), (2, 3));
     rig.run(SETTLED, all);
     assert_eq!(rig.gauge(n(1), "hints"), 0);
     assert_eq!(rig.entry(n(3), "a"), rig.entry(n(1), "a"));
-    // What was dropped comes with the next read.
+    // The next read repairs the key whose hint was dropped.
     assert_ne!(rig.entry(n(3), "d"), rig.entry(n(1), "d"));
     assert_eq!(rig.read(n(2), "d", all), "value");
     assert_eq!(rig.entry(n(3), "d"), rig.entry(n(1), "d"));
     assert_eq!(rig.violation, None);
 }
 
-/// By size too: many small ones and few large ones must not cost more than a node may spend on others.
+/// Hints are limited by total size as well as by count, so a few large hints cannot exceed the memory budget.
 #[test]
 fn hints_are_bounded_in_bytes_and_sent_a_few_at_a_time() {
     let value = "v".repeat((1 << 19) - 1);
@@ -335,7 +337,8 @@ fn hints_are_bounded_in_bytes_and_sent_a_few_at_a_time() {
     assert_eq!((sent.get(), rig.gauge(n(1), "hints")), (5, 0));
 }
 
-/// They may be on their way, and slow: the same again every tenth of a second could keep a link busy for ever.
+/// Checks that hints are resent with exponential backoff. Unacknowledged hints may still be in flight, and resending
+/// them every 100 ms could saturate a slow link forever.
 #[track_caller]
 fn check_waits_for_hints(first_arrives: bool) {
     let mut rig = Rig::new(Config::default(), 3);
@@ -369,12 +372,12 @@ fn check_waits_for_hints(first_arrives: bool) {
 }
 
 #[test]
-fn hints_that_are_not_all_answered_are_sent_again_more_and_more_rarely() {
+fn unacknowledged_hints_are_resent_with_exponential_backoff() {
     check_waits_for_hints(false);
     check_waits_for_hints(true);
 }
 
-/// A value that no message could carry would be stored where it was asked, and nowhere else.
+/// A value that does not fit in a message would be stored only on its coordinator.
 #[test]
 fn a_value_that_is_too_large_is_refused() {
     let mut rig = Rig::new(Config::default().with_entry_bytes_max(10), 3);
@@ -402,7 +405,7 @@ fn a_late_hint_does_not_undo_a_newer_write() {
     assert_eq!(rig.violation, None);
 }
 
-/// Last write wins, by clocks: the last by a clock that is behind loses, though acknowledged.
+/// With wall-clock versions, a later write from a slow clock is lost although it was acknowledged.
 #[test]
 fn wall_clocks_lose_an_acknowledged_write() {
     let values = |versioning| {
@@ -410,7 +413,7 @@ fn wall_clocks_lose_an_acknowledged_write() {
         let promised = config.guarantee();
         let mut sim = sim(config, 3, 7);
         let clock = ClockFault { drift_ppm: 0, jump_nanos: -10_000_000_000 };
-        sim.inject(&Fault::Clock { node: n(2), clock }).expect("taken");
+        sim.inject(&Fault::Clock { node: n(2), clock }).expect("a valid fault");
         for (node, value) in [(n(1), "first"), (n(2), "second")] {
             let (put, _) = call(&mut sim, node, Request::put("key", value));
             let Ok(Reply::Written { guarantee, .. }) = put else { panic!("{put:?}") };
@@ -426,7 +429,7 @@ fn wall_clocks_lose_an_acknowledged_write() {
 }
 
 #[test]
-fn status_tells_keys_hints_and_liveness() {
+fn status_reports_keys_hints_and_liveness() {
     let mut sim = sim(Config::default(), 4, 3);
     crash(&mut sim, n(4));
     run(&mut sim, SETTLED);

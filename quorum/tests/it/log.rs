@@ -1,4 +1,4 @@
-//! The log of a node is as long as what it holds, not as what was ever written.
+//! Log compaction: the size of a node's log depends on its live data, not on the total ever written.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use quorum::{Config, Entry, Incarnation, Key, Message, OpId, Record, Replica, Re
 
 use crate::rig::{Fate, Letter, Rig, all, n};
 
-/// The least that may be set.
+/// The smallest permitted value of `stale_bytes_max`.
 const STALE_MAX: usize = 1 << 10;
 
 fn config() -> Config {
     Config::default().with_stale_bytes_max(STALE_MAX)
 }
 
-/// So many bytes that look like nothing else.
+/// Returns a 128-byte value that is unique to `number`.
 fn value(number: usize) -> Vec<u8> {
     number.to_be_bytes().repeat(16)
 }
@@ -30,7 +30,7 @@ fn bytes(records: &[Record]) -> usize {
 }
 
 #[test]
-fn what_is_overwritten_leaves_the_disk() {
+fn overwritten_values_are_dropped_from_the_log() {
     let mut rig = Rig::new(config(), 3);
     rig.done(n(1), Request::put("written once", "value"));
     rig.done(n(1), Request::put("deleted", "value"));
@@ -57,10 +57,10 @@ fn what_is_overwritten_leaves_the_disk() {
     assert_eq!(rig.violation, None);
 }
 
-/// Stores let go of the first records, and not always of all that they may. Hints are written again too, and those that
-/// were done before do not come back.
+/// A store drops a prefix of the obsolete records, but not always all of them. Pending hints are rewritten too, and
+/// delivered hints must not reappear.
 #[test]
-fn any_last_part_of_what_may_go_is_as_good_as_none() {
+fn any_suffix_of_the_obsolete_records_restores_the_same_state() {
     let mut rig = Rig::new(config(), 3);
     for is_away in [true, false, true] {
         for number in 0..100 {
@@ -76,7 +76,7 @@ fn any_last_part_of_what_may_go_is_as_good_as_none() {
     let node = rig.node(n(1));
     assert_eq!(node.hint_count(), 10);
     let disks: Vec<_> = rig.disks(n(1)).collect();
-    assert!(disks.len() > 300, "most of what was written may go, not {}", disks.len());
+    assert!(disks.len() > 300, "only {} records are obsolete", disks.len());
     for records in disks {
         let again = boot(&config(), records, &mut EffectsOf::<Replica>::new());
         assert!(again.entries().eq(node.entries()), "from {:?} on", records[0]);
@@ -91,22 +91,22 @@ fn any_last_part_of_what_may_go_is_as_good_as_none() {
     assert_eq!(rig.violation, None);
 }
 
-/// Loses what is sent to the third node.
+/// Drops all messages to the third node.
 fn away(letter: &Letter) -> Fate {
     if letter.to == n(3) { Fate::Drop } else { Fate::Deliver }
 }
 
-/// The first node, as it comes up with these records.
+/// Boots the first node from these records.
 fn boot(config: &Config, records: &[Record], out: &mut EffectsOf<Replica>) -> Replica {
     let now = Now { monotonic: Timestamp::ZERO, wall: WallTime::from_nanos(0) };
     let members = Members::first(3).expect("a cluster");
     let boot = Boot { id: n(1), members, now, seed: 1, records: records.to_vec() };
-    Replica::boot(config, boot, out).expect("a sound disk")
+    Replica::boot(config, boot, out).expect("a valid log")
 }
 
-/// A node that hardly writes ends what it has begun all the same.
+/// A compaction that has started completes even if the node receives no more writes.
 #[test]
-fn a_log_is_shortened_while_nothing_is_written() {
+fn compaction_completes_on_an_idle_node() {
     let mut rig = Rig::new(config().with_stale_bytes_max(100 << 10), 3);
     for number in 0..3_000 {
         let key = format!("key {}", number % 1_000);
@@ -119,10 +119,10 @@ fn a_log_is_shortened_while_nothing_is_written() {
             return;
         }
     }
-    panic!("it was never begun");
+    panic!("no compaction started");
 }
 
-/// Which hints a node sends, to whom it believes live, that came up with these records.
+/// Boots a node from these records, and returns the keys of the hints that it sends to live peers.
 fn hinted(config: &Config, records: &[Record]) -> Vec<Key> {
     let mut out = EffectsOf::<Replica>::new();
     let mut node = boot(config, records, &mut out);
@@ -135,9 +135,9 @@ fn hinted(config: &Config, records: &[Record]) -> Vec<Key> {
     hints.collect()
 }
 
-/// Where room was made smaller, the same hints stay whether the log was shortened in between or not.
+/// After the hint limit is lowered, the same hints are kept whether or not the log was compacted in between.
 #[test]
-fn hints_without_room_do_not_come_back_in_place_of_others() {
+fn dropped_hints_do_not_displace_kept_hints_after_a_restart() {
     let op = OpId { incarnation: Incarnation::new(1), count: 1 };
     let entry = Entry { version: Version::new(1, n(1), op), value: Some("value".into()) };
     let hint = |key: &str| Record::Hinted { to: n(2), key: key.into(), entry: entry.clone() };

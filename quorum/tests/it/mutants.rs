@@ -1,4 +1,4 @@
-//! Each planted bug is found by a script that the right protocol passes.
+//! Each planted bug is detected by a script that the correct protocol passes.
 
 use std::time::Duration;
 
@@ -9,24 +9,24 @@ use crate::rig::{Fate, Letter, Rig, Sync, all, among, n};
 
 const SETTLED: Duration = Duration::from_millis(600);
 
-/// `script` finds nothing wrong with the right protocol, and something with `mutant`.
+/// Asserts that `script` passes with the correct protocol and fails with the planted bug `mutant`.
 #[track_caller]
 fn check(mutant: Mutant, script: impl Fn(Config) -> Result<(), String>) {
     script(Config::default()).unwrap_or_else(|what| panic!("a false alarm: {what}"));
     let found = script(Config::default().plant(mutant));
-    assert!(found.is_err(), "{mutant:?} is not found");
+    assert!(found.is_err(), "{mutant:?} is not detected");
 }
 
 fn is_store(letter: &Letter) -> bool {
     matches!(letter.message, Message::Store { .. })
 }
 
-/// What an acknowledged write must be: on the disks of a write quorum of the key's replicas.
+/// Checks that an acknowledged write is stored on a write quorum of the key's replicas.
 fn check_quorum(rig: &Rig, config: &Config, key: &str, written: bool) -> Result<(), String> {
     let replicas = &rig.preference(key)[..config.replication()];
     let have = replicas.iter().filter(|&&id| !rig.entry(id, key).version.is_zero()).count();
     if written && have < config.write_quorum() {
-        return Err(format!("acknowledged, and {have} replicas have it"));
+        return Err(format!("acknowledged, but only {have} replicas have the write"));
     }
     Ok(())
 }
@@ -36,7 +36,7 @@ fn check_monitor(rig: &Rig) -> Result<(), String> {
 }
 
 #[test]
-fn duplicate_acks() {
+fn counting_duplicate_acks_is_detected() {
     check(Mutant::DuplicateAcks, |config| {
         let config = config.with_quorums(3, 1, 3);
         let mut rig = Rig::new(config.clone(), 3);
@@ -50,7 +50,7 @@ fn duplicate_acks() {
 }
 
 #[test]
-fn no_write_back() {
+fn skipping_write_back_is_detected() {
     check(Mutant::NoWriteBack, |config| {
         let mut rig = Rig::new(config.with_hints_max(0), 3);
         rig.done(n(1), Request::put("key", "old"));
@@ -66,7 +66,7 @@ fn no_write_back() {
 }
 
 #[test]
-fn ties_unbroken() {
+fn unbroken_version_ties_are_detected() {
     check(Mutant::TiesUnbroken, |config| {
         let mut rig = Rig::new(config, 3);
         rig.request(n(1), Request::put("key", "one"));
@@ -80,7 +80,7 @@ fn ties_unbroken() {
 }
 
 #[test]
-fn outsiders_count() {
+fn counting_acks_from_non_replicas_is_detected() {
     check(Mutant::OutsidersCount, |config| {
         let mut rig = Rig::new(config.clone(), 4);
         let nodes = rig.preference("key");
@@ -95,7 +95,7 @@ fn outsiders_count() {
 }
 
 #[test]
-fn hints_overwrite() {
+fn hint_overwriting_a_newer_write_is_detected() {
     check(Mutant::HintsOverwrite, |config| {
         let mut rig = Rig::new(config, 3);
         rig.request(n(1), Request::put("key", "old"));
@@ -110,7 +110,7 @@ fn hints_overwrite() {
 }
 
 #[test]
-fn deletion_forgets() {
+fn deleting_without_a_tombstone_is_detected() {
     check(Mutant::DeletionForgets, |config| {
         let mut rig = Rig::new(config, 3);
         rig.request(n(1), Request::put("key", "value"));
@@ -136,7 +136,7 @@ fn deletion_forgets() {
 }
 
 #[test]
-fn ack_before_durable() {
+fn acknowledging_before_the_sync_is_detected() {
     check(Mutant::AckBeforeDurable, |config| {
         let mut rig = Rig::new(config, 3);
         rig.set_sync(Sync::Never);
@@ -151,14 +151,14 @@ fn ack_before_durable() {
             rig.restart(n(node));
         }
         match acknowledged && rig.read(n(1), "key", all).0.is_none() {
-            true => Err("acknowledged, and gone".into()),
+            true => Err("an acknowledged write was lost".into()),
             false => Ok(()),
         }
     });
 }
 
 #[test]
-fn forgets_before_durable() {
+fn dropping_log_records_before_the_sync_is_detected() {
     check(Mutant::ForgetsBeforeDurable, |config| {
         let mut rig = Rig::new(config.with_stale_bytes_max(1 << 10), 3);
         rig.done(n(1), Request::put("key", "value"));
@@ -170,14 +170,14 @@ fn forgets_before_durable() {
         rig.crash(n(1));
         rig.restart(n(1));
         match rig.entry(n(1), "key").version.is_zero() {
-            true => Err("it was on the disk, and is gone".into()),
+            true => Err("a durable write was lost".into()),
             false => check_monitor(&rig),
         }
     });
 }
 
 #[test]
-fn no_tag_query() {
+fn skipping_the_version_query_is_detected() {
     check(Mutant::NoTagQuery, |config| {
         let mut rig = Rig::new(config, 3);
         for value in ["1", "2", "3"] {
@@ -193,7 +193,7 @@ fn no_tag_query() {
 }
 
 #[test]
-fn incarnation_kept() {
+fn reusing_an_incarnation_is_detected() {
     check(Mutant::IncarnationKept, |config| {
         let mut rig = Rig::new(config.with_hints_max(0), 4);
         let nodes = rig.preference("key");
@@ -221,9 +221,9 @@ fn incarnation_kept() {
     });
 }
 
-/// The others need a schedule that chance does not draw in so few runs: see above.
+/// The remaining bugs need a schedule that so few random runs do not produce. The scripts above cover them.
 #[test]
-fn random_load_finds_these_too() {
+fn random_load_detects_the_easily_triggered_bugs() {
     let loud = [
         Mutant::TiesUnbroken,
         Mutant::HintsOverwrite,
@@ -238,7 +238,7 @@ fn random_load_finds_these_too() {
 }
 
 #[test]
-fn all_are_listed() {
+fn list_of_planted_bugs_has_no_duplicates() {
     assert!(Mutant::ALL.len() >= 6);
     for (index, mutant) in Mutant::ALL.iter().enumerate() {
         assert!(!Mutant::ALL[..index].contains(mutant), "{mutant:?} twice");
@@ -246,7 +246,7 @@ fn all_are_listed() {
 }
 
 #[test]
-fn empty_counts() {
+fn counting_a_wiped_replica_is_detected() {
     check(Mutant::EmptyCounts, |config| {
         let mut rig = Rig::new(config.with_hints_max(0), 3);
         let write = rig.request(n(1), Request::put("key", "value"));
@@ -259,17 +259,17 @@ fn empty_counts() {
         rig.run(SETTLED, among(&[n(2), n(3)]));
         match rig.answer(read) {
             Some(Ok(Reply::Value { value: None, .. })) if acknowledged => {
-                Err("acknowledged, and never written".into())
+                Err("an acknowledged write reads as never written".into())
             }
             _ => Ok(()),
         }
     });
 }
 
-/// One replica has acknowledged it when it loses its disk, and fetches what others have, which is nothing yet. Then
-/// another one acknowledges it.
+/// One replica acknowledges a write, loses its disk, and rebuilds from peers that do not have the write yet. Then a
+/// second replica acknowledges the write.
 #[test]
-fn counts_lost_disks() {
+fn counting_acks_from_a_lost_disk_is_detected() {
     check(Mutant::CountsLostDisks, |config| {
         let mut rig = Rig::new(config.clone(), 4);
         let nodes = rig.preference("key");
@@ -280,7 +280,7 @@ fn counts_lost_disks() {
             lost if to(lost, nodes[2]) => Fate::Drop,
             _ => Fate::Deliver,
         });
-        let late = rig.wire.pop_front().expect("it was kept");
+        let late = rig.wire.pop_front().expect("the delayed message");
         rig.wipe(nodes[0]);
         rig.restart(nodes[0]);
         rig.deliver(|letter| if is_store(letter) { Fate::Drop } else { Fate::Deliver });
@@ -291,7 +291,7 @@ fn counts_lost_disks() {
 }
 
 #[test]
-fn local_counts_all() {
+fn counting_remote_acks_for_a_local_quorum_is_detected() {
     let datacentres = || {
         let [east, west] = [[1, 2, 3], [4, 5, 6]].map(|nodes| nodes.map(n));
         [Datacentre::new("east", east), Datacentre::new("west", west)]
@@ -313,7 +313,7 @@ fn local_counts_all() {
 }
 
 #[test]
-fn lists_one_replica() {
+fn listing_from_a_single_replica_is_detected() {
     check(Mutant::ListsOneReplica, |config| {
         let mut rig = Rig::new(config.with_hints_max(0), 3);
         rig.request(n(1), Request::put("key", "value"));
@@ -333,28 +333,28 @@ fn lists_one_replica() {
 }
 
 #[test]
-fn ignores_time_to_live() {
+fn ignoring_the_time_to_live_is_detected() {
     check(Mutant::IgnoresTimeToLive, |config| {
         let mut rig = Rig::new(config, 3);
         let second = std::time::Duration::from_secs(1);
         rig.done(n(1), Request::put("key", "value").expiring(second));
         rig.run(second, all);
         match rig.read(n(2), "key", all).0 {
-            Some(_) => Err("a key is read whose time is over".to_owned()),
+            Some(_) => Err("an expired key was read".to_owned()),
             None => Ok(()),
         }
     });
 }
 
 #[test]
-fn cells_are_changed_by_less_than_consensus() {
+fn consensus_bugs_in_cells_are_detected() {
     for mutant in [Mutant::AcceptsBelowPromise, Mutant::RepeatsChanges] {
         check(mutant, |config| crate::random::cells_hold(&config, 0..40));
     }
 }
 
 #[test]
-fn promises_before_durable() {
+fn promising_before_the_sync_is_detected() {
     check(Mutant::PromisesBeforeDurable, |config| {
         let mut rig = Rig::new(config, 3);
         rig.set_sync(Sync::Never);
@@ -364,33 +364,33 @@ fn promises_before_durable() {
             _ => Fate::Deliver,
         });
         match rig.wire.front() {
-            Some(letter) => Err(format!("{letter:?}, and a crash would undo that")),
+            Some(letter) => Err(format!("{letter:?} was sent before the sync")),
             None => Ok(()),
         }
     });
 }
 
 #[test]
-fn rewrite_forgets_promises() {
+fn losing_promises_in_compaction_is_detected() {
     check(Mutant::RewriteForgetsPromises, crate::cells::promises_are_kept);
 }
 
 #[test]
-fn fetches_no_promises() {
+fn not_fetching_promises_is_detected() {
     for how in [Replaced::Disk, Replaced::Node] {
         check(Mutant::FetchesNoPromises, |config| promises_are_inherited(config, how));
     }
 }
 
 #[test]
-fn counts_copies() {
+fn counting_copied_values_as_accepted_is_detected() {
     for how in [Replaced::Disk, Replaced::Node] {
         check(Mutant::CountsCopies, |config| copies_choose_nothing(config, how));
     }
 }
 
 #[test]
-fn compares_keys() {
+fn comparing_keys_without_versions_is_detected() {
     check(Mutant::ComparesKeys, |config| {
         let mut rig = Rig::new(config.with_hints_max(0), 3);
         rig.done(n(1), Request::put("key", "old"));
@@ -404,8 +404,8 @@ fn compares_keys() {
     });
 }
 
-/// Collects the tombstone of a key everywhere, but at the third node if that is to miss it; then hands in what was written
-/// before the deletion.
+/// Collects a key's tombstone on all nodes, except on the third node if `misses_it` is set. Then delivers delayed
+/// copies of the write that preceded the deletion.
 fn after_a_deletion(config: Config, misses_it: bool) -> Rig {
     let mut rig = Rig::new(config, 3);
     rig.request(n(1), Request::put("key", "old"));
@@ -425,7 +425,7 @@ fn after_a_deletion(config: Config, misses_it: bool) -> Rig {
 }
 
 #[test]
-fn collects_without_fences() {
+fn collecting_tombstones_without_fences_is_detected() {
     check(Mutant::CollectsWithoutFences, |config| {
         let mut rig = after_a_deletion(config, false);
         match rig.read(n(2), "key", all).0 {
@@ -436,7 +436,7 @@ fn collects_without_fences() {
 }
 
 #[test]
-fn collects_counters() {
+fn forgetting_tombstone_counters_is_detected() {
     check(Mutant::CollectsCounters, |config| {
         let mut rig = after_a_deletion(config.with_quorums(3, 1, 3), true);
         rig.done(n(1), Request::put("key", "new"));
@@ -448,13 +448,13 @@ fn collects_counters() {
 }
 
 #[test]
-fn settles_unfilled() {
+fn finishing_a_layout_change_early_is_detected() {
     let config = Config::default().plant(Mutant::SettlesUnfilled);
     assert!(crate::random::caught_moving(&config, 0..60).is_some());
 }
 
 #[test]
-fn changes_of_the_layout_that_forget_a_quorum() {
+fn ignoring_the_next_layouts_quorum_is_detected() {
     for (mutant, writer) in [(Mutant::CountsOldLayout, 1), (Mutant::AnswersOldLayout, 3)] {
         check(mutant, |config| match crate::layout::written_to_old_nodes(config, writer) {
             (true, Some(value)) if value != "new".into() => Err(format!("read {value:?}")),
@@ -464,7 +464,7 @@ fn changes_of_the_layout_that_forget_a_quorum() {
 }
 
 #[test]
-fn siblings_that_are_lost() {
+fn losing_siblings_is_detected() {
     for mutant in [Mutant::ForgetsOwnSiblings, Mutant::KeepsNewerSiblings] {
         let found = crate::siblings::found(&Config::default().plant(mutant), 0..10);
         assert!(found.is_some(), "{mutant:?}");
@@ -472,7 +472,7 @@ fn siblings_that_are_lost() {
 }
 
 #[test]
-fn writes_that_a_clock_loses() {
+fn losing_writes_to_clock_skew_is_detected() {
     check(Mutant::AcceptsSuperseded, |config| {
         match crate::latest::after_a_clock_that_is_behind(config) {
             Some(value) if value == "later".into() => Ok(()),
@@ -480,13 +480,13 @@ fn writes_that_a_clock_loses() {
         }
     });
     check(Mutant::IgnoresClockDrift, |config| match crate::latest::after_a_jump(config).1 {
-        Ok(()) => Err("written by a wrong clock".into()),
+        Ok(()) => Err("written despite clock drift".into()),
         Err(_) => Ok(()),
     });
 }
 
 #[test]
-fn never_asks_spare() {
+fn never_reading_from_a_spare_replica_is_detected() {
     check(Mutant::NeverAsksSpare, |config| {
         let survives = crate::speculation::survives_a_silent_replica(config);
         survives.then_some(()).ok_or_else(|| "the read waits for a dead replica".into())
@@ -494,7 +494,7 @@ fn never_asks_spare() {
 }
 
 #[test]
-fn answers_forwarder() {
+fn replying_to_the_forwarding_node_is_detected() {
     check(Mutant::AnswersForwarder, |config| {
         match crate::datacentres::written_everywhere(config) {
             (true, _) => Ok(()),

@@ -1,4 +1,4 @@
-//! Three datacentres of three nodes each, far from each other, in the simulator.
+//! A simulated cluster of three distant datacentres with three nodes each.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

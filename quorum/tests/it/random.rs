@@ -20,23 +20,24 @@ use crate::tables::{Fragile, small};
 const KEYS: [&str; 3] = ["a", "b", "c"];
 const CLIENTS: usize = 4;
 const LOAD: Timestamp = Timestamp::from_millis(3_000);
-/// After this long a client gives up on an answer (its node is paused).
+/// The client timeout. It is reached when the client's node is paused.
 const PATIENCE: Duration = Duration::from_millis(800);
 
-/// What makes a run unlike the others.
+/// The features that a run exercises.
 #[derive(Clone, Copy, Default)]
 struct Kind {
-    /// Disks are emptied, one at a time.
+    /// Whether disks are wiped, one at a time.
     empties: bool,
-    /// Half of the writes to cells are on a condition: that no client has written since.
+    /// The keyspace under test. For CAS registers, half of the writes are conditional on the last version seen.
     keyspace: Keyspace,
-    /// Half of the writes delete. There is time between the faults for tombstones to go, and messages may take a second.
+    /// Whether deletions are frequent. Faults are then far enough apart for tombstone collection, and messages may be
+    /// delayed by a second.
     deletes: bool,
-    /// Entries are in tables, and few in memory.
+    /// Whether nodes use on-disk storage and keep few entries in memory.
     tables: bool,
-    /// The layout changes: three nodes at least hold data.
+    /// Whether the layout changes. At least three nodes always hold data.
     moves: bool,
-    /// There are more clients, and what they ask at the same time arrives at one node, at once.
+    /// Whether more clients run, and their concurrent requests reach one node as a batch.
     together: bool,
 }
 
@@ -54,7 +55,7 @@ const CELLS: Kind = Kind { keyspace: Keyspace::Cell, ..PLAIN };
 const MOVES: Kind = Kind { moves: true, ..PLAIN };
 
 thread_local! {
-    /// How often layouts have changed in the runs of a test.
+    /// The total number of layout changes in the runs of the current test.
     static LAYOUTS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
@@ -67,21 +68,22 @@ struct Run {
     down: Vec<NodeId>,
     paused: Vec<NodeId>,
     kind: Kind,
-    /// The node whose disk was emptied last.
+    /// The node whose disk was wiped most recently.
     emptied: Option<NodeId>,
     values: u64,
     claim: Guarantee,
-    /// The last version that was answered, by key.
+    /// The last version returned for each key.
     seen: BTreeMap<Key, Version>,
-    /// Which version each write on a condition is to follow, and by which key and version it was followed.
+    /// The version that each conditional write expects. `followers` maps a key and version to the version that replaced
+    /// it.
     bases: BTreeMap<RequestId, Version>,
     followers: BTreeMap<(Key, Version), Version>,
-    /// Two that followed the same.
+    /// A description of two conditional writes that both succeeded on the same version, if any.
     forked: Option<String>,
 }
 
 impl Run {
-    /// Of a store all of whose nodes have met.
+    /// Creates a run on a cluster whose nodes have all contacted each other.
     fn new(config: Config, nodes: usize, seed: u64) -> Self {
         Self::of(PLAIN, config, nodes, seed)
     }
@@ -98,7 +100,7 @@ impl Run {
         }
         let mut sim = Sim::new(config, members, options).expect("valid");
         let met = sim.now() + Duration::from_millis(200);
-        assert!(sim.poll(met).is_none(), "nothing was asked");
+        assert!(sim.poll(met).is_none(), "no request is pending");
         let rng = Rng::from_seed(seed ^ 0x00c0_ffee);
         Self {
             sim,
@@ -128,7 +130,7 @@ impl Run {
         *self.rng.pick(&members).expect("some")
     }
 
-    /// Lets time pass, looking at each node after each of its steps.
+    /// Advances time, and checks each node's invariants after each of its steps.
     fn poll(&mut self, until: Timestamp) -> Result<bool, String> {
         let mut broken = None;
         let monitor = &mut self.monitor;
@@ -152,12 +154,12 @@ impl Run {
         let Some(index) = self.pending.remove(&completion.request) else { return };
         self.check_follower(index, &completion);
         let at = completion.at;
-        // What claims less than the store is, to the rest, as if nobody had heard the answer.
+        // A reply with a weaker guarantee than the store's is checked as if the client had never received it.
         let claim = self.claim;
         self.ops[index].end = match completion.outcome {
             Ok(Ok(Reply::Value { guarantee, .. })) if guarantee < claim => End::Without,
             Ok(Ok(Reply::Written { guarantee, .. })) if guarantee < claim => End::Unknown,
-            // Its condition did not hold.
+            // The write's condition did not hold.
             Ok(Ok(Reply::Value { .. })) if self.ops[index].write.is_some() => End::Without,
             Ok(Ok(Reply::Value { value, version, .. })) => End::Done { at, version, value },
             Ok(Ok(Reply::Written { version, .. })) => End::Done { at, version, value: None },
@@ -168,7 +170,7 @@ impl Run {
         };
     }
 
-    /// Of each version at most one write on the condition of that version takes effect.
+    /// Checks that at most one conditional write succeeds on each version.
     fn check_follower(&mut self, index: usize, completion: &Completion<Response>) {
         let key = &self.ops[index].key;
         let Ok(Ok(Reply::Value { version, .. } | Reply::Written { version, .. })) =
@@ -188,7 +190,7 @@ impl Run {
     fn submit(&mut self, node: Option<NodeId>) {
         let name = *self.rng.pick(&KEYS).expect("some");
         let key = self.key(name);
-        // One in five asks for one replica only.
+        // One request in five uses a quorum of one.
         let quorum = self.rng.chance(200_000).then_some(1);
         let deleted_from = if self.kind.deletes { 7 } else { 9 };
         let (request, write) = match self.rng.below(10) {
@@ -217,10 +219,10 @@ impl Run {
     }
 
     fn inject(&mut self, fault: &Fault) {
-        self.sim.inject(fault).expect("taken");
+        self.sim.inject(fault).expect("a valid fault");
     }
 
-    /// Whether the disk that was emptied last has all again that it had.
+    /// Returns `true` if the most recently wiped node has been rebuilt.
     fn is_whole(&self) -> bool {
         self.emptied.is_none_or(|id| self.sim.node(id).is_some_and(Replica::is_whole))
     }
@@ -276,7 +278,7 @@ impl Run {
         self.inject(&fault);
     }
 
-    /// Has some nodes hold the data, three at least.
+    /// Moves the data to a random set of at least three nodes.
     fn change_layout(&mut self) {
         let mut nodes = self.sim.members().to_vec();
         self.rng.shuffle(&mut nodes);
@@ -314,7 +316,8 @@ impl Run {
         Ok(())
     }
 
-    /// Faults stop, hints drain: now all replicas must become alike, and every key can be read.
+    /// Stops all faults and waits for the hints to drain. Then checks that the replicas converge and that every key is
+    /// readable.
     fn recover(&mut self) -> Result<(), String> {
         self.inject(&Fault::Heal);
         self.inject(&Fault::Links(LinkFault::default()));
@@ -336,7 +339,7 @@ impl Run {
                 cluster::Node::gauges(node).into_iter().all(is_zero)
             })
         })?;
-        // That a node is whole again the others learn by the next probe.
+        // Peers learn from the next probe that a node is rebuilt.
         let told = self.sim.now() + 2 * Config::default().probe_interval();
         while self.sim.now() < told {
             self.poll(told)?;
@@ -351,7 +354,7 @@ impl Run {
             self.ops.push(Op { key, write: None, start, end: End::Unknown });
             self.until(deadline, "a read does not end", |run| !run.pending.contains_key(&id))?;
             if !matches!(self.ops[before].end, End::Done { .. }) {
-                return Err(format!("with all well, a read ended so: {:?}", self.ops[before]));
+                return Err(format!("a read failed after recovery: {:?}", self.ops[before]));
             }
         }
         self.forked.take().map_or(Ok(()), Err)
@@ -391,7 +394,7 @@ fn check(config: Config, nodes: usize, seeds: std::ops::Range<u64>) {
     check_kind(config, nodes, seeds, Kind::default());
 }
 
-/// Returns how many tombstones were dropped, as far as the nodes remember at the end.
+/// Runs and checks all `seeds`. Returns the number of tombstones that the nodes have collected since their last boot.
 #[track_caller]
 fn check_kind(config: Config, nodes: usize, seeds: std::ops::Range<u64>, kind: Kind) -> u64 {
     let (mut done, mut collected) = (0, 0);
@@ -422,13 +425,13 @@ fn tagged_with_write_back_is_linearizable_and_converges() {
 }
 
 #[test]
-fn so_it_is_when_all_nodes_are_replicas() {
+fn store_is_linearizable_when_all_nodes_are_replicas() {
     check(Config::default(), 3, 100..140);
 }
 
-/// They share messages.
+/// Requests that arrive together share messages.
 #[test]
-fn so_it_is_when_requests_arrive_together() {
+fn store_is_linearizable_with_batched_requests() {
     let often = Config::default().with_anti_entropy_interval(Duration::from_millis(1));
     check_kind(Config::default(), 3, 3_000..3_030, TOGETHER);
     check_kind(Config::default().with_quorums(5, 3, 3), 5, 3_030..3_040, TOGETHER);
@@ -438,15 +441,15 @@ fn so_it_is_when_requests_arrive_together() {
 }
 
 #[test]
-fn so_it_is_with_one_to_read_and_all_to_write_and_the_other_way_round() {
+fn store_is_linearizable_with_other_overlapping_quorums() {
     check(Config::default().with_quorums(3, 1, 3), 4, 200..220);
     check(Config::default().with_quorums(3, 3, 1), 4, 220..240);
     check(Config::default().with_quorums(5, 3, 3), 5, 240..260);
 }
 
-/// Keys are compared with every probe, so that tombstones go while older writes are on their way.
+/// Anti-entropy runs on every probe, so tombstones are collected while older writes are still in flight.
 #[test]
-fn so_it_is_while_tombstones_are_collected() {
+fn store_is_linearizable_while_tombstones_are_collected() {
     let often = Config::default().with_anti_entropy_interval(Duration::from_millis(1));
     let deletes = Kind { deletes: true, ..Kind::default() };
     let collected = [
@@ -459,7 +462,7 @@ fn so_it_is_while_tombstones_are_collected() {
 }
 
 #[test]
-fn so_it_is_with_tables() {
+fn store_is_linearizable_with_on_disk_storage() {
     let tables = Kind { tables: true, ..Kind::default() };
     let often = Config::default().with_anti_entropy_interval(Duration::from_millis(1));
     check_kind(Config::default(), 5, 900..940, tables);
@@ -468,18 +471,18 @@ fn so_it_is_with_tables() {
     check_kind(Config::default(), 3, 1000..1030, Kind { keyspace: Keyspace::Cell, ..tables });
 }
 
-/// Each is whole again before the next one is.
+/// Each wiped node is rebuilt before the next node is wiped.
 #[test]
-fn so_it_is_while_disks_are_emptied() {
+fn store_is_linearizable_while_disks_are_wiped() {
     check_kind(Config::default(), 3, 500..560, EMPTIES);
     check_kind(Config::default(), 5, 560..620, EMPTIES);
     check_kind(Config::default().with_stale_bytes_max(1 << 10), 3, 620..660, EMPTIES);
 }
 
-/// Changed by consensus, each key is linearizable whatever R and W are, and no change overwrites one that it has not
-/// seen.
+/// CAS registers use consensus, so they are linearizable for any R and W, and no conditional write overwrites a version
+/// that it has not seen.
 #[test]
-fn cells_are_linearizable_and_change_one_after_the_other() {
+fn cells_are_linearizable_and_lose_no_update() {
     check_kind(Config::default(), 3, 700..760, CELLS);
     check_kind(Config::default(), 5, 760..800, CELLS);
     check_kind(
@@ -491,7 +494,7 @@ fn cells_are_linearizable_and_change_one_after_the_other() {
     check_kind(Config::default(), 5, 840..880, Kind { empties: true, ..CELLS });
 }
 
-/// With changes of the layout in half of the runs at least.
+/// Like `check_kind`, but also requires more than one layout change per two runs.
 #[track_caller]
 fn check_moving(config: Config, nodes: usize, seeds: std::ops::Range<u64>, kind: Kind) {
     let (before, runs) = (LAYOUTS.get(), seeds.end - seeds.start);
@@ -501,7 +504,7 @@ fn check_moving(config: Config, nodes: usize, seeds: std::ops::Range<u64>, kind:
 }
 
 #[test]
-fn so_it_is_while_the_layout_changes() {
+fn store_is_linearizable_while_the_layout_changes() {
     let often = Config::default().with_anti_entropy_interval(Duration::from_millis(1));
     check_moving(Config::default(), 5, 2_000..2_060, MOVES);
     check_moving(Config::default(), 6, 2_060..2_100, MOVES);
@@ -514,16 +517,16 @@ fn so_it_is_while_the_layout_changes() {
 }
 
 #[test]
-fn so_it_is_with_speculative_reads() {
+fn store_is_linearizable_with_speculative_reads() {
     let config = || Config::default().with_speculative_reads(true);
     check(config(), 5, 4_000..4_030);
     check_kind(config(), 3, 4_030..4_050, Kind { empties: true, ..TOGETHER });
     check_moving(config(), 5, 4_050..4_070, Kind { moves: true, ..TOGETHER });
 }
 
-/// Clocks jump by up to 10 s: beyond the bound of the first runs, and within that of the others.
+/// Clocks jump by up to 10 s. This exceeds the drift bound of the first runs, but not the bound of the later runs.
 #[test]
-fn no_clock_makes_a_key_in_latest_lose_a_write() {
+fn last_write_wins_keys_lose_no_write_under_clock_faults() {
     let latest = Kind { keyspace: Keyspace::Latest, ..PLAIN };
     let lax = Config::default().with_clock_drift_max(Duration::from_secs(600));
     let often = lax.clone().with_anti_entropy_interval(Duration::from_millis(1));
@@ -534,14 +537,14 @@ fn no_clock_makes_a_key_in_latest_lose_a_write() {
     check_moving(lax, 5, 5_120..5_140, Kind { together: true, moves: true, ..latest });
 }
 
-/// All nodes write their logs again and again, and crash while they do.
+/// All nodes compact their logs frequently, and crash during compaction.
 #[test]
-fn so_it_is_while_logs_are_shortened() {
+fn store_is_linearizable_during_log_compaction() {
     check(Config::default().with_stale_bytes_max(1 << 10), 5, 400..440);
 }
 
 #[test]
-fn weaker_configurations_hold_what_they_claim_and_converge() {
+fn weaker_configurations_meet_their_guarantees_and_converge() {
     check(Config::default().with_quorums(3, 1, 1), 5, 300..320);
     check(Config::default().with_versioning(Versioning::WallClock), 5, 320..340);
     check(Config::default().with_repair(Repair::Background), 5, 340..360);
@@ -549,7 +552,7 @@ fn weaker_configurations_hold_what_they_claim_and_converge() {
     check(Config::default().with_hints_max(3), 5, 380..390);
 }
 
-/// Whether any of `seeds` shows that `config` does not hold what it claims.
+/// Returns `true` if any of `seeds` shows that `config` violates its guarantee.
 #[cfg(feature = "mutants")]
 pub(crate) fn is_caught(config: &Config, nodes: usize, seeds: std::ops::Range<u64>) -> bool {
     seeds.into_iter().any(|seed| {
@@ -558,7 +561,7 @@ pub(crate) fn is_caught(config: &Config, nodes: usize, seeds: std::ops::Range<u6
     })
 }
 
-/// The same for cells.
+/// Runs `seeds` on CAS registers, and returns the first violation.
 #[cfg(feature = "mutants")]
 pub(crate) fn cells_hold(config: &Config, seeds: std::ops::Range<u64>) -> Result<(), String> {
     seeds.into_iter().try_for_each(|seed| {
@@ -568,7 +571,7 @@ pub(crate) fn cells_hold(config: &Config, seeds: std::ops::Range<u64>) -> Result
     })
 }
 
-/// The first of `seeds` that shows a bug while the layout changes.
+/// Returns the first of `seeds` that finds a violation during layout changes.
 #[cfg(feature = "mutants")]
 pub(crate) fn caught_moving(config: &Config, mut seeds: std::ops::Range<u64>) -> Option<u64> {
     seeds.find(|&seed| {
@@ -578,9 +581,9 @@ pub(crate) fn caught_moving(config: &Config, mut seeds: std::ops::Range<u64>) ->
     })
 }
 
-/// The judge is not blind: what claims less is caught at it.
+/// Tests the checker itself: configurations with weaker guarantees must fail the linearizability check.
 #[test]
-fn weaker_configurations_are_caught() {
+fn weaker_configurations_fail_the_linearizability_check() {
     let caught = |config: Config| {
         (0..40).any(|seed| {
             let ops = run(config.clone(), 5, seed).1.ops;
@@ -592,7 +595,7 @@ fn weaker_configurations_are_caught() {
 }
 
 #[test]
-fn the_same_seed_plays_the_same_game() {
+fn same_seed_produces_the_same_run() {
     let digest = |seed| run(Config::default(), 5, seed).1.sim.digest();
     assert_eq!(digest(1), digest(1));
     assert_ne!(digest(1), digest(2));

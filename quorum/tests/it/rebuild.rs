@@ -1,4 +1,4 @@
-//! Nodes whose disks were emptied.
+//! Rebuilding nodes whose disks were wiped.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -9,10 +9,10 @@ use quorum::{Config, Error, Message, Reply, Request, Value};
 
 use crate::rig::{Fate, Letter, Rig, all, among, n};
 
-/// Enough to suspect a node, and to trust it again.
+/// Long enough to suspect a node, or to consider it live again.
 const A_WHILE: Duration = Duration::from_secs(2);
 
-/// The nodes that this one counts on.
+/// Returns the nodes that node `by` considers live and rebuilt.
 fn counted(rig: &mut Rig, by: NodeId) -> Vec<NodeId> {
     match rig.done(by, Request::Status) {
         Reply::Status(status) => {
@@ -22,9 +22,9 @@ fn counted(rig: &mut Rig, by: NodeId) -> Vec<NodeId> {
     }
 }
 
-/// Only the lost disk and one other had it.
+/// Only the lost disk and one other replica had the write.
 #[test]
-fn what_a_lost_disk_had_acknowledged_is_not_forgotten() {
+fn write_acknowledged_by_a_lost_disk_is_not_lost() {
     let mut rig = Rig::new(Config::default().with_hints_max(0), 3);
     rig.done(n(1), Request::put("key", "old"));
     let write = rig.request(n(1), Request::put("key", "new"));
@@ -37,7 +37,7 @@ fn what_a_lost_disk_had_acknowledged_is_not_forgotten() {
     rig.wipe(n(2));
     rig.restart(n(2));
 
-    // Without the one that has it, the other two know nothing of it, and say nothing.
+    // Without n1, the other two nodes do not have the write, so they must refuse the read.
     let others = [n(2), n(3)];
     rig.run(A_WHILE, among(&others));
     let read = rig.request(n(3), Request::get("key"));
@@ -55,14 +55,14 @@ fn what_a_lost_disk_had_acknowledged_is_not_forgotten() {
     assert_eq!(rig.violation, None);
 }
 
-/// It is on its disk, but that has lost what others may rely on.
+/// The new write is durable on the rebuilding node, but that node has lost earlier writes that quorums may rely on.
 #[test]
-fn a_node_that_lacks_something_stores_what_it_is_told_and_does_not_count() {
+fn rebuilding_node_stores_writes_but_does_not_count_towards_quorums() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.done(n(1), Request::put("key", "old"));
     rig.wipe(n(3));
     rig.restart(n(3));
-    // It hears all but what it lacks.
+    // n3 receives every message except the pages of its rebuild.
     let no_pages = |letter: &Letter| match letter.message {
         Message::Page { .. } => Fate::Drop,
         _ => Fate::Deliver,
@@ -78,12 +78,12 @@ fn a_node_that_lacks_something_stores_what_it_is_told_and_does_not_count() {
     rig.run(A_WHILE, no_pages);
     assert!(matches!(rig.answer(write), Some(Ok(_))));
     assert_eq!(rig.entry(n(3), "key").value, Some(Value::from("new")));
-    assert_eq!(rig.gauge(n(1), "hints"), 0, "it has it");
+    assert_eq!(rig.gauge(n(1), "hints"), 0, "n3 has the write");
 }
 
 #[test]
-fn a_crash_does_not_have_it_begin_again() {
-    // Pages of a few keys.
+fn rebuild_resumes_after_a_crash() {
+    // Limit each page to a few keys.
     let mut rig = Rig::new(Config::default().with_entry_bytes_max(1 << 10), 3);
     for key in 0..64 {
         rig.done(n(1), Request::put(format!("key {key:02}"), [7; 200].as_slice()));
@@ -106,34 +106,34 @@ fn a_crash_does_not_have_it_begin_again() {
         }
         Fate::Deliver
     });
-    assert!(asked.into_inner().iter().all(Option::is_some), "it goes on where it was");
+    assert!(asked.into_inner().iter().all(Option::is_some), "the rebuild resumes");
     assert_eq!(rig.gauge(n(2), cluster::DISK_REPLACED), 0);
     assert_eq!(converged(rig.nodes()), Ok(()));
 }
 
-/// Two of three cannot both have lost what was written to them.
+/// Two of three nodes are empty. At most one disk may be lost at a time, so the store must be new.
 #[test]
 fn a_new_store_does_not_wait_for_a_node_that_is_silent() {
     let mut rig = Rig::unmet(Config::default(), 3);
     let write = rig.request(n(1), Request::put("key", "value"));
     let two = [n(1), n(2)];
     rig.run(Duration::from_millis(100), among(&two));
-    assert_eq!(rig.answer(write), None, "the last one may be a moment late");
+    assert_eq!(rig.answer(write), None, "the third node may still be starting");
     rig.run(A_WHILE, among(&two));
     assert!(matches!(rig.answer(write), Some(Ok(_))));
     rig.run(A_WHILE, all);
     assert_eq!(rig.read(n(3), "key", all), "value");
 }
 
-/// It may have lost what another one has that is silent.
+/// A lone empty node may have lost data that a silent peer still has.
 #[test]
-fn an_empty_node_that_is_alone_refuses_and_goes_on_when_another_comes() {
+fn lone_empty_node_refuses_requests_until_a_peer_appears() {
     let mut rig = Rig::unmet(Config::default(), 3);
     let early = rig.request(n(1), Request::put("key", "early"));
     rig.run(A_WHILE, among(&[n(1)]));
     assert_eq!(rig.answer(early), Some(&Err(Error::Unavailable { live: 1, needed: 2 })));
     let write = rig.request(n(1), Request::put("key", "value"));
-    assert!(matches!(rig.answer(write), Some(Err(_))), "at once");
+    assert!(matches!(rig.answer(write), Some(Err(_))), "the write fails immediately");
     rig.run(A_WHILE, among(&[n(1), n(2)]));
     let write = rig.request(n(1), Request::put("key", "value"));
     rig.deliver(among(&[n(1), n(2)]));
@@ -142,9 +142,9 @@ fn an_empty_node_that_is_alone_refuses_and_goes_on_when_another_comes() {
     assert_eq!(rig.read(n(3), "key", all), "value");
 }
 
-/// What two of three had is lost; what is left is served.
+/// Two of three disks are lost. The store serves the data that remains on the third.
 #[test]
-fn more_lost_disks_than_may_be_do_not_keep_the_rest_from_service() {
+fn remaining_data_is_served_after_losing_a_majority_of_disks() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.done(n(1), Request::put("key", "value"));
     for node in [n(1), n(2)] {

@@ -1,4 +1,4 @@
-//! What a crash leaves, and what a node may say before its disk is ready.
+//! Crash recovery, and the rule that no reply depends on data that is not durable.
 
 use cluster::{Boot, EffectsOf, Members, Node, Now, Timestamp, WallTime};
 use quorum::invariants::converged;
@@ -13,16 +13,16 @@ fn nothing_is_acknowledged_before_it_is_durable() {
     let write = rig.request(n(1), Request::put("key", "value"));
     rig.deliver(all);
     assert_eq!(rig.answer(write), None);
-    assert_eq!(rig.entry(n(2), "key").version.counter(), 1, "it is there, and not on disk");
+    assert_eq!(rig.entry(n(2), "key").version.counter(), 1, "stored, but not synced");
     rig.set_sync(Sync::AtOnce);
-    // Anything that makes the disks sync lets the acknowledgements out.
+    // Any later sync releases the acknowledgements.
     rig.run(std::time::Duration::from_millis(200), all);
     rig.done(n(1), Request::put("other", "value"));
     rig.deliver(all);
     assert!(matches!(rig.answer(write), Some(Ok(_))));
 }
 
-/// A reader that answered with what a crash then undoes would have seen what never was.
+/// Otherwise a read could return a value that a crash then undoes.
 #[test]
 fn nothing_is_read_before_it_is_durable() {
     let mut rig = Rig::new(Config::default().with_quorums(3, 1, 3), 3);
@@ -43,9 +43,9 @@ fn nothing_is_read_before_it_is_durable() {
     assert_eq!(rig.violation, None);
 }
 
-/// Or replicas would hold two values of one version, and never know.
+/// Otherwise replicas could hold different values with the same version, and never detect the conflict.
 #[test]
-fn a_node_that_lost_its_disk_gives_no_version_again() {
+fn wiped_node_does_not_reuse_versions() {
     let mut rig = Rig::new(Config::default().trusting_disks(), 3);
     for (value, other) in [("old", n(2)), ("new", n(3))] {
         let write = rig.request(n(1), Request::put("key", value));
@@ -62,7 +62,7 @@ fn a_node_that_lost_its_disk_gives_no_version_again() {
 }
 
 #[test]
-fn what_was_acknowledged_survives_the_loss_of_power() {
+fn acknowledged_writes_survive_a_power_loss() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.done(n(1), Request::put("kept", "value"));
     rig.done(n(1), Request::put("gone", "value"));
@@ -81,13 +81,13 @@ fn what_was_acknowledged_survives_the_loss_of_power() {
     assert_eq!(rig.violation, None);
 }
 
-/// A coordinator that forgot what it wrote does not write it again under the same name.
+/// A coordinator that has forgotten a write in a crash does not reuse the version of that write.
 #[test]
-fn versions_are_not_used_again_after_amnesia() {
+fn coordinator_does_not_reuse_versions_after_a_crash() {
     let mut rig = Rig::new(Config::default().with_hints_max(0), 4);
     let nodes = rig.preference("key");
     let (replicas, coordinator) = (&nodes[..3], nodes[3]);
-    // It reaches one replica, then the coordinator crashes.
+    // The write reaches one replica, and then the coordinator crashes.
     rig.request(coordinator, Request::put("key", "before"));
     rig.deliver(|letter| match letter.message {
         quorum::Message::Store { .. } if letter.to != replicas[0] => Fate::Drop,
@@ -95,7 +95,7 @@ fn versions_are_not_used_again_after_amnesia() {
     });
     rig.crash(coordinator);
     rig.restart(coordinator);
-    // It asks the other two, which have nothing.
+    // The coordinator queries the other two replicas, which have no entry.
     let others = [coordinator, replicas[1], replicas[2]];
     let after = rig.request(coordinator, Request::put("key", "after"));
     rig.deliver(among(&others));
@@ -106,7 +106,7 @@ fn versions_are_not_used_again_after_amnesia() {
     assert_eq!(rig.violation, None);
 }
 
-/// Until the incarnation is durable nothing may be named by it.
+/// No operation id may use an incarnation before that incarnation is durable.
 #[test]
 fn a_node_coordinates_nothing_before_its_incarnation_is_durable() {
     let mut rig = Rig::new(Config::default(), 3);
@@ -115,7 +115,7 @@ fn a_node_coordinates_nothing_before_its_incarnation_is_durable() {
     rig.restart(n(1));
     let early = rig.request(n(1), Request::put("key", "value"));
     assert!(rig.wire.is_empty(), "{:?}", rig.wire);
-    // As a replica it serves at once.
+    // As a replica, the node serves requests immediately.
     rig.request(n(2), Request::get("key"));
     rig.deliver(all);
     assert_eq!(rig.answer(early), None);
@@ -140,9 +140,10 @@ fn check_refused_among(nodes: usize, records: Vec<Record>, problem: &str) {
     assert!(refusal.problem.contains(problem), "{refusal}");
 }
 
-/// A disk of before there were layouts: reads would ask replicas that have nothing, and believe them.
+/// The log predates layout records. If it were accepted with other members, reads would trust replicas that have no
+/// data.
 #[test]
-fn an_old_disk_of_other_members_is_refused() {
+fn legacy_log_written_with_other_members_is_refused() {
     let write = |nodes| {
         let mut rig = Rig::new(Config::default(), nodes);
         for number in 0..20 {
@@ -157,11 +158,11 @@ fn an_old_disk_of_other_members_is_refused() {
         let has_layout = |record: &&Record| matches!(record, Record::Layouts(_));
         rig.disk(n(1)).iter().filter(|it| !has_layout(it)).cloned().collect::<Vec<_>>()
     };
-    let cause = "with other members than these 5, another N than 3 or other virtual nodes than 64";
+    let cause = "with settings other than the current 5 members, N = 3 and 64 virtual nodes";
     check_refused_among(5, old(&three), cause);
-    // With fewer members a node loses no key, but its hints tell what the fourth was to have.
+    // With fewer members the node keeps all its keys, but its hints for the fourth node reveal the change.
     assert!(four.gauge(n(1), "hints") > 0);
-    check_refused_among(3, old(&four), "belonged to n4, and now to");
+    check_refused_among(3, old(&four), "was stored on n4 but now belongs to");
 }
 
 #[test]
@@ -171,9 +172,9 @@ fn contradictory_disks_are_refused() {
     let stored =
         |version| Record::Stored { key: "key".into(), entry: Entry { version, value: None } };
     check_refused(vec![stored(Version::new(1, n(2), op))], "before any boot");
-    check_refused(vec![booted(2), booted(2)], "expected one after b2");
-    check_refused(vec![booted(1), stored(Version::ZERO)], "expected one of a write");
+    check_refused(vec![booted(2), booted(2)], "expected a boot after b2");
+    check_refused(vec![booted(1), stored(Version::ZERO)], "is not valid for a write");
     check_refused(vec![booted(u32::MAX)], "no incarnation is left");
     let hinted = Record::Hinted { to: n(2), key: "key".into(), entry: Entry::NEVER };
-    check_refused(vec![booted(1), hinted], "expected one of a write");
+    check_refused(vec![booted(1), hinted], "is not valid for a write");
 }

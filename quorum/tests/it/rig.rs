@@ -1,4 +1,4 @@
-//! A cluster moved by hand: a test decides what becomes of every single message.
+//! A manually driven cluster in which the test decides whether each message is delivered.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use cluster::{Effect, Input, InputOf, Members, Node, NodeId, Now, RequestId, Tim
 use quorum::invariants::{Monitor, Violation};
 use quorum::{Config, Entry, Key, Message, Record, Replica, Reply, Request, Response, Value};
 
-/// A message on its way.
+/// A message in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct Letter {
     pub(crate) from: NodeId,
@@ -16,7 +16,7 @@ pub(crate) struct Letter {
     pub(crate) message: Message,
 }
 
-/// What becomes of it.
+/// The action applied to a message in flight. `Keep` leaves the message on the wire.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
     Deliver,
@@ -25,7 +25,7 @@ pub(crate) enum Fate {
     Keep,
 }
 
-/// When disks sync.
+/// The sync policy of all disks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sync {
     AtOnce,
@@ -39,13 +39,13 @@ pub(crate) struct Rig {
     pub(crate) wire: VecDeque<Letter>,
     answers: BTreeMap<RequestId, Response>,
     now: Timestamp,
-    /// How far some wall clocks are ahead.
+    /// The wall-clock offset of each node whose clock is ahead.
     ahead: BTreeMap<NodeId, Duration>,
     sync: Sync,
     boots: u64,
     requests: u64,
     monitor: Monitor,
-    /// The first invariant found broken.
+    /// The first invariant violation, if any.
     pub(crate) violation: Option<Violation>,
 }
 
@@ -53,12 +53,12 @@ pub(crate) fn n(number: u32) -> NodeId {
     NodeId::new(number)
 }
 
-/// Lets everything through.
+/// Delivers every message.
 pub(crate) fn all(_: &Letter) -> Fate {
     Fate::Deliver
 }
 
-/// Lets through what these nodes tell each other, and loses the rest.
+/// Delivers the messages between `nodes`, and drops all others.
 pub(crate) fn among(nodes: &[NodeId]) -> impl Fn(&Letter) -> Fate + '_ {
     |letter| match nodes.contains(&letter.from) && nodes.contains(&letter.to) {
         true => Fate::Deliver,
@@ -67,14 +67,14 @@ pub(crate) fn among(nodes: &[NodeId]) -> impl Fn(&Letter) -> Fate + '_ {
 }
 
 impl Rig {
-    /// A store all of whose nodes have met.
+    /// Creates a cluster whose nodes have all contacted each other.
     pub(crate) fn new(config: Config, nodes: usize) -> Self {
         let mut rig = Self::unmet(config, nodes);
         rig.deliver(all);
         rig
     }
 
-    /// A new store, of nodes that have not heard of each other.
+    /// Creates a cluster whose nodes have not exchanged any messages yet.
     pub(crate) fn unmet(config: Config, nodes: usize) -> Self {
         let members = Members::first(nodes).expect("a cluster");
         Replica::validate(&config, &members).expect("valid");
@@ -111,7 +111,7 @@ impl Rig {
         self.node(id).entry(&Key::from(key))
     }
 
-    /// The replicas of `key`, and then all other nodes.
+    /// Returns the replicas of `key`, followed by all other nodes.
     pub(crate) fn preference(&self, key: &str) -> Vec<NodeId> {
         let ring = quorum::Ring::new(
             &self.members,
@@ -128,12 +128,12 @@ impl Rig {
         gauges.iter().find(|(gauge, _)| *gauge == name).expect("a gauge").1
     }
 
-    /// From now on the wall clock of `id` is so far ahead.
+    /// Sets the wall clock of `id` to run `ahead` of the true time.
     pub(crate) fn set_ahead(&mut self, id: NodeId, ahead: Duration) {
         self.ahead.insert(id, ahead);
     }
 
-    /// From now on disks sync so.
+    /// Sets the sync policy of all disks.
     pub(crate) fn set_sync(&mut self, sync: Sync) {
         self.sync = sync;
     }
@@ -145,7 +145,7 @@ impl Rig {
         id
     }
 
-    /// Asks all of them in one batch.
+    /// Submits all `requests` to `node` in one batch.
     pub(crate) fn requests(&mut self, node: NodeId, requests: Vec<Request>) -> Vec<RequestId> {
         let now = self.clocks(node);
         let machine = self.machines.get_mut(&node).expect("a member");
@@ -164,7 +164,7 @@ impl Rig {
         self.answers.get(&request)
     }
 
-    /// Asks, lets everything through, and returns the answer.
+    /// Submits `request`, delivers all messages, and returns the successful reply.
     #[track_caller]
     pub(crate) fn done(&mut self, node: NodeId, request: Request) -> Reply {
         let id = self.request(node, request);
@@ -172,7 +172,7 @@ impl Rig {
         self.answer(id).expect("an answer").clone().expect("success")
     }
 
-    /// Asks, lets messages have their fates, and returns what a read saw.
+    /// Reads `key` through `node`, applies `fate` to each message, and returns the value.
     #[track_caller]
     pub(crate) fn read(&mut self, node: NodeId, key: &str, fate: impl Fn(&Letter) -> Fate) -> Seen {
         let id = self.request(node, Request::get(key));
@@ -183,7 +183,7 @@ impl Rig {
         }
     }
 
-    /// Hands out messages until none are left but those to be kept.
+    /// Applies `fate` to each message until only kept messages remain.
     pub(crate) fn deliver(&mut self, fate: impl Fn(&Letter) -> Fate) {
         let mut kept = VecDeque::new();
         while let Some(letter) = self.wire.pop_front() {
@@ -200,12 +200,12 @@ impl Rig {
         self.wire = kept;
     }
 
-    /// Hands in a message that nobody need have sent.
+    /// Delivers one message, which the test may have constructed itself.
     pub(crate) fn hand_over(&mut self, letter: Letter) {
         self.input(letter.to, Input::Message { from: letter.from, body: letter.message });
     }
 
-    /// Lets time pass, with every node called when it wants to be. Messages stay on the wire.
+    /// Advances time by `span` and fires the nodes' timers. Messages stay on the wire.
     pub(crate) fn pass(&mut self, span: Duration) {
         let until = self.now + span;
         loop {
@@ -222,7 +222,7 @@ impl Rig {
         self.now = until;
     }
 
-    /// Lets time pass, and every message through, in small steps.
+    /// Advances time by `span` in small steps, and applies `fate` to the messages after each step.
     pub(crate) fn run(&mut self, span: Duration, fate: impl Fn(&Letter) -> Fate) {
         let step = Duration::from_millis(10);
         for _ in 0..span.as_millis().div_ceil(step.as_millis()) {
@@ -231,44 +231,44 @@ impl Rig {
         }
     }
 
-    /// What is on its disk, synced or not.
+    /// Returns the log of node `id`, including records that are not synced.
     pub(crate) fn disk(&self, id: NodeId) -> &[Record] {
         let machine = &self.machines[&id];
         &machine.records()[machine.needed_from()..]
     }
 
-    /// What may be there instead: from any of the records on that the node has let go of.
+    /// Returns every log that node `id` could find at boot, given that any suffix of the obsolete records may remain.
     pub(crate) fn disks(&self, id: NodeId) -> impl Iterator<Item = &[Record]> {
         let machine = &self.machines[&id];
         (0..=machine.needed_from()).map(|from| &machine.records()[from..])
     }
 
-    /// The node dies; what was not synced is gone.
+    /// Crashes the node. Records that were not synced are lost.
     pub(crate) fn crash(&mut self, id: NodeId) {
         self.machines.get_mut(&id).expect("a member").crash(0);
     }
 
-    /// The node dies, and so does its disk.
+    /// Crashes the node and erases its disk.
     pub(crate) fn wipe(&mut self, id: NodeId) {
         self.machines.insert(id, Machine::default());
     }
 
-    /// The node dies, and gets a disk with these records.
+    /// Crashes the node and replaces its log with `records`.
     pub(crate) fn replace_disk(&mut self, id: NodeId, records: Vec<Record>) {
         self.machines.insert(id, Machine::with_disk(records));
     }
 
     pub(crate) fn restart(&mut self, id: NodeId) {
         self.boots += 1;
-        // What the node has let go is not there any more.
+        // The records that the node has dropped are gone after the restart.
         let mut machine = Machine::with_disk(self.disk(id).to_vec());
         let booted = machine.boot(&self.config, (id, &self.members), self.clocks(id), self.boots);
-        booted.expect("a sound disk");
+        booted.expect("a valid log");
         self.machines.insert(id, machine);
         self.settle(id);
     }
 
-    /// Tells the nodes of so many in all, one after the other; those that are new have empty disks.
+    /// Grows the cluster to `nodes` members with a rolling restart. The new nodes have empty disks.
     pub(crate) fn grow(&mut self, nodes: usize) {
         self.members = Members::first(nodes).expect("a cluster");
         for id in self.members.clone().iter() {
@@ -289,7 +289,7 @@ impl Rig {
         }
     }
 
-    /// Carries out what the node wants, and tells it of its disk.
+    /// Executes the node's effects, and notifies the node of completed syncs.
     fn settle(&mut self, id: NodeId) {
         let now = self.clocks(id);
         let machine = self.machines.get_mut(&id).expect("a member");
@@ -322,7 +322,7 @@ impl Rig {
     }
 }
 
-/// What a read saw; compares with text.
+/// The value returned by a read. It can be compared with a string.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Seen(pub(crate) Option<Value>);
 

@@ -1,4 +1,4 @@
-//! Placement: distinct, alike everywhere, even, and stable.
+//! Key placement: replicas are distinct, deterministic, evenly spread and stable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,9 +39,9 @@ proptest! {
         }
     }
 
-    /// Only what the newcomer gains moves. Read backwards: only what a leaver had moves.
+    /// Keys move only to a joining node. By symmetry, keys move only from a leaving node.
     #[test]
-    fn a_node_that_joins_or_leaves_moves_only_its_own(
+    fn joining_or_leaving_node_moves_only_its_own_keys(
         nodes in nodes(2..12), newcomer in any::<u32>(), n in 1..4usize,
     ) {
         prop_assume!(!nodes.contains(&newcomer) && n <= nodes.len());
@@ -75,7 +75,7 @@ proptest! {
     }
 }
 
-/// Every machine and every release must place keys alike, or data is where nobody looks.
+/// Every machine and every release must place keys identically. Otherwise reads would go to the wrong replicas.
 #[test]
 fn placement_is_pinned() {
     let ring = Ring::new(&Members::first(5).expect("a cluster"), 64, 3).expect("valid");
@@ -95,7 +95,7 @@ const PLACED: [&str; 5] = [
 ];
 
 #[test]
-fn nonsense_is_refused() {
+fn invalid_ring_parameters_are_rejected() {
     let members = Members::first(3).expect("a cluster");
     for (virtual_nodes, replication) in [(0, 1), (1, 0), (1, 4)] {
         assert!(Ring::new(&members, virtual_nodes, replication).is_err());

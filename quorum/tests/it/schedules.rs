@@ -1,4 +1,4 @@
-//! Schedules that random load would hardly find, each as a script.
+//! Scripted message schedules that random load is unlikely to produce.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ fn is_store(letter: &Letter) -> bool {
     matches!(letter.message, Message::Store { .. })
 }
 
-/// A write that reaches its coordinator's disk and no other: n1 has "new", n2 and n3 have "old".
+/// Returns a cluster in which a write has reached only its coordinator: n1 has "new", and n2 and n3 have "old".
 fn stuck_write(config: Config) -> Rig {
-    // Without hints: they would carry the write on, and with that end the story.
+    // Disable hints, because they would complete the write.
     let mut rig = Rig::new(config.with_hints_max(0), 3);
     rig.done(n(1), Request::put("key", "old"));
     let stuck = rig.request(n(1), Request::put("key", "new"));
@@ -23,7 +23,7 @@ fn stuck_write(config: Config) -> Rig {
     rig
 }
 
-/// Reads where the stuck write is seen, then where it is not.
+/// Reads from a quorum that has the partial write, and then from a quorum without n1.
 fn two_reads(repair: Repair) -> (Seen, Seen) {
     let mut rig = stuck_write(Config::default().with_repair(repair));
     let first = rig.read(n(2), "key", among(&[n(1), n(2)]));
@@ -32,29 +32,29 @@ fn two_reads(repair: Repair) -> (Seen, Seen) {
     (first, second)
 }
 
-/// Attiya, Bar-Noy and Dolev 1995: the reader's second phase is what makes a register atomic.
+/// Attiya, Bar-Noy and Dolev 1995: the reader's second phase makes a register atomic.
 #[test]
-fn write_back_keeps_reads_from_going_back() {
+fn write_back_keeps_reads_monotonic() {
     let (first, second) = two_reads(Repair::WriteBack);
     assert_eq!(first, "new");
     assert_eq!(second, "new");
 }
 
 #[test]
-fn without_write_back_a_read_goes_back() {
+fn reads_are_not_monotonic_without_write_back() {
     for repair in [Repair::Background, Repair::Off] {
         let (first, second) = two_reads(repair);
         assert_eq!(first, "new", "{repair:?}");
-        assert_eq!(second, "old", "{repair:?}: no counterexample, so why not claim more?");
+        assert_eq!(second, "old", "{repair:?}: expected a stale second read");
         assert_eq!(Config::default().with_repair(repair).guarantee(), Guarantee::Regular);
     }
 }
 
-/// A read waits for its write-back, and says so if that fails: answering would promise too much.
+/// A read waits for its write-back, and fails if the write-back fails. Returning the value would break linearizability.
 #[test]
 fn a_read_without_its_write_back_times_out() {
     let mut rig = stuck_write(Config::default());
-    // n2's own disk would be the second copy.
+    // Disable syncs, because the disk of n2 would otherwise hold the second copy.
     rig.set_sync(crate::rig::Sync::Never);
     let read = rig.request(n(2), Request::get("key"));
     rig.deliver(among(&[n(1), n(2)]));
@@ -72,7 +72,7 @@ fn a_read_skips_the_write_back_when_a_write_quorum_has_it() {
 }
 
 #[test]
-fn a_write_completes_at_a_quorum_and_the_straggler_is_written_all_the_same() {
+fn write_completes_at_a_quorum_and_still_reaches_the_straggler() {
     let mut rig = Rig::new(Config::default(), 3);
     let write = rig.request(n(1), Request::put("key", "value"));
     let slow = |letter: &Letter| {
@@ -86,7 +86,7 @@ fn a_write_completes_at_a_quorum_and_the_straggler_is_written_all_the_same() {
     assert_eq!(rig.gauge(n(1), "operations"), 0);
 }
 
-/// A write without an answer may take effect at any time: also after one that had not seen it.
+/// A write with an unknown outcome may take effect at any time, even after a later write that did not see it.
 #[test]
 fn a_write_of_unknown_effect_may_replace_a_later_one() {
     let mut rig = Rig::new(Config::default(), 3);
@@ -100,7 +100,7 @@ fn a_write_of_unknown_effect_may_replace_a_later_one() {
     assert_eq!(rig.read(n(2), "key", between), "second");
     rig.run(TIMEOUT, all);
     assert_eq!(rig.read(n(2), "key", all), "first");
-    // Whoever writes now has seen it.
+    // A new write sees the first write, and supersedes it.
     rig.done(n(1), Request::put("key", "third"));
     rig.run(TIMEOUT, all);
     assert_eq!(rig.read(n(3), "key", all), "third");
@@ -108,7 +108,7 @@ fn a_write_of_unknown_effect_may_replace_a_later_one() {
 }
 
 #[test]
-fn a_doubled_message_counts_once() {
+fn duplicated_message_counts_once() {
     let mut rig = Rig::new(Config::default().with_quorums(3, 3, 3), 3);
     let not_n3 = |letter: &Letter| if letter.to == n(3) { Fate::Drop } else { Fate::Twice };
     for request in [Request::put("key", "value"), Request::get("key")] {
@@ -121,12 +121,12 @@ fn a_doubled_message_counts_once() {
 }
 
 #[test]
-fn what_is_lost_is_sent_again() {
+fn lost_messages_are_resent() {
     let mut rig = Rig::new(Config::default().with_quorums(3, 3, 3), 3);
     for request in [Request::put("key", "value"), Request::get("key")] {
         let id = rig.request(n(1), request);
         for _ in 0..2 {
-            // Each round loses what is on its way, and the next sends it again.
+            // Each round drops the messages in flight, and the next round resends them.
             rig.deliver(|_| Fate::Drop);
             rig.pass(Config::default().resend_interval());
         }
@@ -136,9 +136,9 @@ fn what_is_lost_is_sent_again() {
     }
 }
 
-/// A large value takes a while, and each copy of it would delay all that comes after.
+/// A large value takes time to transmit, and each extra copy would delay all later messages.
 #[test]
-fn what_is_not_answered_is_sent_again_more_and_more_rarely() {
+fn unanswered_messages_are_resent_with_exponential_backoff() {
     let mut rig = Rig::new(Config::default().with_timeout(Duration::from_secs(2)), 3);
     let slow = |letter: &Letter| match is_store(letter) && letter.to == n(3) {
         true => Fate::Keep,
@@ -164,7 +164,7 @@ fn a_late_reply_is_still_used_for_repair() {
         };
         rig.run(TIMEOUT, not_n3);
         assert_eq!(rig.entry(n(3), "key").version, Version::ZERO);
-        // n1 and n2 make the quorum; n3 says only later that it has nothing.
+        // n1 and n2 form the quorum. n3 reports only later that it has no entry.
         let late = |letter: &Letter| if letter.from == n(3) { Fate::Keep } else { Fate::Deliver };
         assert_eq!(rig.read(n(1), "key", late), "value", "{repair:?}");
         rig.deliver(all);
@@ -174,24 +174,24 @@ fn a_late_reply_is_still_used_for_repair() {
     }
 }
 
-/// R + W ≤ N is accepted, claims less, and a stale read shows why.
+/// R + W ≤ N is accepted with a weaker guarantee, because it allows stale reads.
 #[test]
-fn quorums_that_need_not_meet_read_stale() {
+fn non_overlapping_quorums_allow_stale_reads() {
     let config = Config::default().with_quorums(3, 1, 1);
     assert_eq!(config.guarantee(), Guarantee::Convergent);
     let mut rig = Rig::new(config, 3);
     let written = rig.request(n(1), Request::put("key", "value"));
     rig.deliver(|_| Fate::Drop);
     let Some(Ok(Reply::Written { guarantee, .. })) = rig.answer(written) else {
-        panic!("W = 1 is its coordinator's own disk")
+        panic!("the coordinator's own disk satisfies W = 1")
     };
     assert_eq!(*guarantee, Guarantee::Convergent);
     assert_eq!(rig.read(n(2), "key", |_| Fate::Drop), Seen(None));
 }
 
-/// Lynch and Shvartsman 1997: the writer's first phase puts it after every write that is complete.
+/// Lynch and Shvartsman 1997: the writer's first phase orders the write after every completed write.
 #[test]
-fn a_writer_asks_for_the_largest_version_first() {
+fn writer_queries_the_greatest_version_first() {
     let mut rig = Rig::new(Config::default(), 3);
     for value in ["1", "2", "3"] {
         rig.done(n(1), Request::put("key", value));
@@ -203,9 +203,9 @@ fn a_writer_asks_for_the_largest_version_first() {
     assert_eq!(rig.read(n(3), "key", all), "last");
 }
 
-/// Two writers that ask at the same time get the same counter, never the same version.
+/// Concurrent writers get the same counter, but never the same version.
 #[test]
-fn concurrent_writers_are_ordered_alike_everywhere() {
+fn concurrent_writes_have_the_same_order_on_all_replicas() {
     let mut rig = Rig::new(Config::default(), 3);
     let requests = [
         rig.request(n(1), Request::put("key", "one")),
@@ -223,7 +223,7 @@ fn concurrent_writers_are_ordered_alike_everywhere() {
     assert_eq!(rig.read(n(3), "key", all), "two again");
 }
 
-/// What was deleted stays deleted, whatever still travels.
+/// A deleted key stays deleted, regardless of the messages still in flight.
 #[test]
 fn an_old_write_that_arrives_late_does_not_undo_a_deletion() {
     let mut rig = Rig::new(Config::default(), 3);
@@ -242,7 +242,8 @@ fn an_old_write_that_arrives_late_does_not_undo_a_deletion() {
     assert_eq!(rig.violation, None);
 }
 
-/// Not-found is an answer with version zero: it counts as one reply, not as absence.
+/// A replica without the key replies with version zero. That counts as one reply, and does not prove that the key is
+/// absent.
 #[test]
 fn a_replica_without_the_key_does_not_hide_it() {
     let mut rig = stuck_write(Config::default());
@@ -251,7 +252,7 @@ fn a_replica_without_the_key_does_not_hide_it() {
 }
 
 #[test]
-fn requests_may_choose_their_quorums_and_are_told_what_that_is_worth() {
+fn per_request_quorum_determines_the_reported_guarantee() {
     let mut rig = Rig::new(Config::default(), 3);
     let put = |quorum| Request::Put {
         key: "key".into(),
@@ -278,7 +279,7 @@ fn requests_may_choose_their_quorums_and_are_told_what_that_is_worth() {
 }
 
 #[test]
-fn beyond_the_limit_requests_are_refused() {
+fn requests_beyond_the_operation_limit_are_refused() {
     let mut rig = Rig::new(Config::default().with_operations_max(2), 3);
     let requests = [1, 2, 3].map(|_| rig.request(n(1), Request::get("key")));
     assert_eq!(rig.answer(requests[1]), None);

@@ -1,4 +1,4 @@
-//! What is written at the same time is kept.
+//! Concurrent writes are kept as siblings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -38,11 +38,11 @@ fn read(rig: &mut Rig, node: u32, fate: impl Fn(&Letter) -> Fate) -> Siblings {
 }
 
 #[test]
-fn two_that_have_not_seen_each_other_are_both_kept_until_one_has() {
+fn concurrent_writes_are_kept_until_a_write_replaces_both() {
     let mut rig = Rig::new(Config::default(), 3);
     let empty = read(&mut rig, 1, all);
     assert_eq!(empty.values, []);
-    // Each reaches its own node and one more, not the same.
+    // Each write reaches its coordinator and n2, so neither coordinator sees the other write.
     rig.request(n(1), replace("bread", &empty.context));
     rig.deliver(among(&[n(1), n(2)]));
     rig.request(n(3), replace("milk", &empty.context));
@@ -51,18 +51,18 @@ fn two_that_have_not_seen_each_other_are_both_kept_until_one_has() {
     assert_eq!(both.values, ["bread".into(), "milk".into()]);
     rig.done(n(2), replace("bread, milk", &both.context));
     assert_eq!(read(&mut rig, 3, all).values, ["bread, milk".into()]);
-    // An old context takes the place of nothing that is there.
+    // A write with an old context replaces no current value.
     rig.done(n(2), replace("eggs", &empty.context));
     assert_eq!(read(&mut rig, 3, all).values.len(), 2);
     rig.done(n(1), Request::delete(cart()));
     assert_eq!(read(&mut rig, 2, all).values, []);
     rig.run(Duration::from_secs(3), all);
-    converged(rig.nodes()).expect("alike");
+    converged(rig.nodes()).expect("the replicas converge");
     assert_eq!(rig.violation, None);
 }
 
 #[test]
-fn they_are_no_registers_and_no_cells_of_that_name() {
+fn sibling_key_is_distinct_from_a_register_with_the_same_name() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.done(n(1), replace("bread", &Context::default()));
     rig.done(n(1), Request::put("cart", "a register"));
@@ -75,13 +75,13 @@ fn they_are_no_registers_and_no_cells_of_that_name() {
     }
 }
 
-/// A write of the suite below.
+/// A write in the randomized test below.
 struct Write {
     value: u64,
     start: Timestamp,
-    /// When it was acknowledged, if it was.
+    /// The time of the acknowledgement, if any.
     end: Option<Timestamp>,
-    /// What its client had read.
+    /// The values that the client had read, and that this write replaces.
     replaces: BTreeSet<u64>,
 }
 
@@ -100,13 +100,14 @@ fn number(value: &Value) -> u64 {
     u64::from_be_bytes(value.as_bytes().try_into().expect("eight bytes"))
 }
 
-/// Clients read and replace under faults. What they have seen, and whether the replicas become alike.
+/// Runs clients that read and replace values under faults, and returns their history. Fails if an invariant is violated
+/// or the replicas do not converge.
 fn run(config: &Config, seed: u64) -> Result<(Vec<Write>, Vec<Read>), String> {
     let members = Members::first(5).expect("a cluster");
     let mut sim: Sim<Replica> =
         Sim::new(config.clone(), members.clone(), Options::seeded(seed)).expect("valid");
     let met = sim.now() + Duration::from_millis(200);
-    assert!(sim.poll(met).is_none(), "nothing was asked");
+    assert!(sim.poll(met).is_none(), "no request is pending");
     let (mut rng, mut monitor) = (Rng::from_seed(seed ^ 0x5ab), Monitor::new());
     let (mut writes, mut reads) = (Vec::<Write>::new(), Vec::<Read>::new());
     let mut asked = BTreeMap::<RequestId, Asked>::new();
@@ -137,15 +138,15 @@ fn run(config: &Config, seed: u64) -> Result<(Vec<Write>, Vec<Read>), String> {
                     delay_max: Duration::from_millis(200),
                 }),
             };
-            sim.inject(&fault).expect("taken");
+            sim.inject(&fault).expect("valid");
             next_fault += rng.span(Duration::from_millis(20)..=Duration::from_millis(250));
         }
         if sim.now() >= load && !down.is_empty()
             || sim.now() >= load && next_fault > Timestamp::ZERO
         {
-            sim.inject(&Fault::Heal).expect("taken");
-            sim.inject(&Fault::Links(LinkFault::default())).expect("taken");
-            members.iter().for_each(|node| sim.inject(&Fault::Restart { node }).expect("taken"));
+            sim.inject(&Fault::Heal).expect("valid");
+            sim.inject(&Fault::Links(LinkFault::default())).expect("valid");
+            members.iter().for_each(|node| sim.inject(&Fault::Restart { node }).expect("valid"));
             down.clear();
             next_fault = Timestamp::ZERO;
         }
@@ -195,7 +196,7 @@ fn run(config: &Config, seed: u64) -> Result<(Vec<Write>, Vec<Read>), String> {
     Ok((writes, reads))
 }
 
-/// That each read has all that was written and not replaced, and nothing that was.
+/// Checks that each read returns every value that was written and not replaced, and no value that was replaced.
 fn check(writes: &[Write], reads: &[Read]) -> Result<(), String> {
     for read in reads {
         for write in writes {
@@ -221,13 +222,13 @@ fn check(writes: &[Write], reads: &[Read]) -> Result<(), String> {
         if first.end < second.start
             && let Some(value) = first.values.iter().find(is_gone)
         {
-            return Err(format!("{value} was read, and then not at {:?}", second.start));
+            return Err(format!("{value} was read, then missing at {:?}", second.start));
         }
     }
     Ok(())
 }
 
-/// The first of `seeds` that shows something wrong.
+/// Returns the first of `seeds` that finds a violation, with its description.
 pub(crate) fn found(config: &Config, seeds: std::ops::Range<u64>) -> Option<(u64, String)> {
     seeds.into_iter().find_map(|seed| {
         let result = run(config, seed).and_then(|(writes, reads)| check(&writes, &reads));
@@ -236,7 +237,7 @@ pub(crate) fn found(config: &Config, seeds: std::ops::Range<u64>) -> Option<(u64
 }
 
 #[test]
-fn no_acknowledged_write_is_lost_and_none_comes_back() {
+fn no_acknowledged_write_is_lost_or_resurrected() {
     assert_eq!(found(&Config::default(), 0..40), None);
     assert_eq!(found(&Config::default().with_stale_bytes_max(1 << 10), 40..50), None);
     let done = run(&Config::default(), 1).map(|(writes, reads)| {
@@ -246,7 +247,7 @@ fn no_acknowledged_write_is_lost_and_none_comes_back() {
 }
 
 #[test]
-fn a_write_can_replace_all_that_it_has_not_read() {
+fn write_with_context_all_replaces_unread_siblings() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.done(n(1), Request::put(cart(), "bread"));
     rig.done(n(2), Request::put(cart(), "milk"));
@@ -256,9 +257,9 @@ fn a_write_can_replace_all_that_it_has_not_read() {
     assert!(matches!(&values[..], [tea] if tea.as_bytes() == b"tea" && tea.until().is_some()));
 }
 
-/// The reader saw it on one replica, which the write in its place does not ask.
+/// The reader saw the value on only one replica, and the replacing write does not query that replica.
 #[test]
-fn a_value_that_was_replaced_while_it_was_being_written_does_not_come_back() {
+fn value_replaced_while_in_flight_is_not_resurrected() {
     let mut rig = Rig::new(Config::default().with_repair(Repair::Background), 3);
     let is_store = |letter: &Letter| matches!(letter.message, Message::Store { .. });
     let slow = |letter: &Letter| if is_store(letter) { Fate::Keep } else { Fate::Deliver };
@@ -277,9 +278,9 @@ fn a_value_that_was_replaced_while_it_was_being_written_does_not_come_back() {
     assert_eq!(siblings(&Ok(rig.done(n(3), Request::get(cart())))).values, ["toast".into()]);
 }
 
-/// A coordinator that is no replica replaces the bread, which reaches one replica and leaves no hint. Then so many `others`
-/// end as unknown, and it adds milk without that replica. Returns what the cart holds in the end, and whether the coordinator
-/// has taken a new incarnation.
+/// A coordinator that is not a replica replaces "bread" with a write that reaches one replica and leaves no hint. Next,
+/// `others` more writes end with an unknown outcome. The coordinator then adds "milk" without reaching that replica.
+/// Returns the final values, and whether the coordinator has moved to a new incarnation.
 fn after_a_write_without_hints(config: Config, others: usize) -> (Vec<Value>, bool) {
     let mut rig = Rig::new(config.with_hints_max(0), 4);
     let [one, two, three, coordinator] = rig.preference(cart().as_str())[..] else {
@@ -306,7 +307,7 @@ fn after_a_write_without_hints(config: Config, others: usize) -> (Vec<Value>, bo
 }
 
 #[test]
-fn a_write_of_unknown_end_does_not_vanish_with_what_it_replaced() {
+fn write_with_unknown_outcome_is_not_lost_with_the_value_it_replaced() {
     let both = || vec!["toast".into(), "milk".into()];
     assert_eq!(after_a_write_without_hints(Config::default(), 0), (both(), false));
     let cramped = Config::default().with_operations_max(2);
@@ -314,13 +315,13 @@ fn a_write_of_unknown_end_does_not_vanish_with_what_it_replaced() {
 }
 
 #[test]
-fn a_damaged_context_costs_no_later_write() {
+fn corrupt_context_does_not_suppress_later_writes() {
     for count in [1 << 40, u64::MAX] {
         let mut rig = Rig::new(Config::default(), 3);
         let mut bytes = Vec::new();
         let seen = vec![((n(2), rig.node(n(2)).incarnation()), count)];
-        cluster::encoding::append(&(seen, false), &mut bytes).expect("it has an encoding");
-        let context: Context = cluster::encoding::read(&bytes).expect("it is one");
+        cluster::encoding::append(&(seen, false), &mut bytes).expect("encoding succeeds");
+        let context: Context = cluster::encoding::read(&bytes).expect("a valid context");
         rig.done(n(1), Request::replace("cart", "bread", context));
         rig.done(n(2), Request::put(cart(), "milk"));
         rig.restart(n(1));
@@ -330,7 +331,7 @@ fn a_damaged_context_costs_no_later_write() {
 }
 
 #[test]
-fn more_siblings_than_an_entry_holds_are_refused_until_they_are_replaced() {
+fn siblings_beyond_the_entry_size_limit_are_refused_until_replaced() {
     let mut rig = Rig::new(Config::default().with_entry_bytes_max(1_000), 3);
     let add = || Request::put(cart(), vec![0; 400]);
     (0..2).for_each(|_| drop(rig.done(n(1), add())));
@@ -342,10 +343,10 @@ fn more_siblings_than_an_entry_holds_are_refused_until_they_are_replaced() {
 }
 
 #[test]
-fn a_key_is_listed_for_a_value_that_a_later_deletion_has_not_seen() {
+fn key_is_listed_if_a_value_survives_a_concurrent_deletion() {
     let mut rig = Rig::new(Config::default(), 3);
     let is_store = |letter: &Letter| matches!(letter.message, Message::Store { .. });
-    // More operations make a greater version.
+    // Advance the operation counter of n3, so that its deletion gets the greater version.
     (0..10).for_each(|_| drop(rig.done(n(3), Request::get(cart()))));
     rig.request(n(3), Request::delete(cart()));
     rig.deliver(|letter| if is_store(letter) { Fate::Drop } else { Fate::Deliver });

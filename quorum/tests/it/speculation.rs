@@ -1,4 +1,4 @@
-//! Reads that ask only as many replicas as they need, until one of these is slow.
+//! Speculative reads: a read contacts only as many replicas as it needs, and contacts another if a replica is slow.
 
 use std::time::Duration;
 
@@ -15,13 +15,14 @@ fn filled(config: Config) -> Rig {
     rig
 }
 
-/// The nodes that a read is on its way to.
+/// Returns the destinations of the `Read` messages in flight.
 fn asked(rig: &Rig) -> Vec<NodeId> {
     let reads = rig.wire.iter().filter(|it| matches!(it.message, Message::Read { .. }));
     reads.map(|letter| letter.to).collect()
 }
 
-/// Reads at n1; the other nodes take so long to answer. Returns which one was asked first.
+/// Reads through n1, with the latency that `takes` returns for the contacted replica. Returns the replica contacted
+/// first.
 fn read_taking(rig: &mut Rig, takes: impl Fn(NodeId) -> Duration) -> NodeId {
     let read = rig.request(n(1), Request::get("key"));
     let first = asked(rig)[0];
@@ -32,16 +33,16 @@ fn read_taking(rig: &mut Rig, takes: impl Fn(NodeId) -> Duration) -> NodeId {
 }
 
 #[test]
-fn a_read_asks_its_own_node_and_one_more() {
+fn read_contacts_the_local_replica_and_one_other() {
     let mut rig = filled(Config::default());
     let read = rig.request(n(1), Request::get("key"));
     assert_eq!(asked(&rig).len(), 1);
     rig.deliver(all);
     assert!(rig.answer(read).is_some());
-    assert_eq!(rig.gauge(n(1), "operations"), 0, "it does not wait for the third");
+    assert_eq!(rig.gauge(n(1), "operations"), 0, "the read does not wait for a third replica");
 }
 
-/// Whether a read is answered within 2 ms, though the replica that it asks has just died.
+/// Returns `true` if a read succeeds within 2 ms although the contacted replica has just crashed.
 pub(crate) fn survives_a_silent_replica(config: Config) -> bool {
     let mut rig = filled(config);
     let read = rig.request(n(1), Request::get("key"));
@@ -57,7 +58,7 @@ fn a_silent_replica_delays_a_read_by_a_millisecond() {
 }
 
 #[test]
-fn the_next_read_does_not_ask_it_first() {
+fn silent_replica_is_not_contacted_first_by_the_next_read() {
     let mut rig = filled(Config::default());
     rig.request(n(1), Request::get("key"));
     let silent = asked(&rig)[0];
@@ -67,13 +68,13 @@ fn the_next_read_does_not_ask_it_first() {
 }
 
 #[test]
-fn reads_go_to_the_faster_replica_and_wait_as_long_as_it_usually_takes() {
+fn reads_prefer_the_faster_replica_and_wait_for_its_usual_latency() {
     let mut rig = filled(Config::default());
     let takes = |node| if node == n(2) { 20 * MILLI } else { 5 * MILLI };
     (0..50).for_each(|_| _ = read_taking(&mut rig, takes));
     let before = rig.gauge(n(1), "speculations");
     assert!((0..50).all(|_| read_taking(&mut rig, takes) == n(3)));
-    assert_eq!(rig.gauge(n(1), "speculations"), before, "5 ms are usual for it");
+    assert_eq!(rig.gauge(n(1), "speculations"), before, "5 ms is the usual latency of n3");
     read_taking(&mut rig, |_| 15 * MILLI);
     assert_eq!(rig.gauge(n(1), "speculations"), before + 1);
 }

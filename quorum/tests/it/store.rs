@@ -1,10 +1,13 @@
-//! The façade, on real threads.
+//! The `Store` client API on real threads.
 
 use std::time::{Duration, Instant};
 
 use cluster::threads::{Options, Threads};
 use cluster::{Cluster, Fault, Members};
-use quorum::{Config, Error, Guarantee, Replica, Store, StoreError};
+use quorum::{
+    Answer, Condition, Config, Context, Error, ErrorKind, Guarantee, Key, Keys, Replica, Request,
+    Store, StoreError,
+};
 
 use crate::rig::n;
 
@@ -17,7 +20,7 @@ fn start(config: Config, nodes: usize) -> (Threads<Replica>, Store) {
     (threads, store)
 }
 
-/// Waits for what must come true, and fails if it takes too long.
+/// Waits until `is_true` returns `true`. Panics after `TIMEOUT`.
 #[track_caller]
 fn eventually(what: &str, mut is_true: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
@@ -28,7 +31,7 @@ fn eventually(what: &str, mut is_true: impl FnMut() -> bool) {
 }
 
 #[test]
-fn put_get_delete() {
+fn get_observes_put_and_delete() {
     let (threads, store) = start(Config::default(), 5);
     let first = store.put("key", "value").wait().expect("all are up");
     let read = store.get("key").wait().expect("all are up");
@@ -63,11 +66,11 @@ fn clients_on_many_threads_see_one_register() {
 }
 
 #[test]
-fn a_node_fails_and_returns() {
+fn restarted_node_catches_up_from_hints() {
     let probe = Duration::from_millis(50);
     let config = Config::default().with_probe_interval(probe).with_suspect_after(probe * 3);
     let (mut threads, store) = start(config, 3);
-    threads.inject(&Fault::Crash { node: n(3) }).expect("taken");
+    threads.inject(&Fault::Crash { node: n(3) }).expect("a valid fault");
     let live = |node| {
         let status = store.status(n(1)).wait().expect("n1 is up");
         status.live.iter().any(|&(id, live)| id == node && live)
@@ -77,7 +80,7 @@ fn a_node_fails_and_returns() {
         store.put(key, "value").wait().expect("two are up");
     }
     assert!(matches!(store.status(n(3)).wait(), Err(StoreError::NoAnswer(_))));
-    threads.inject(&Fault::Restart { node: n(3) }).expect("taken");
+    threads.inject(&Fault::Restart { node: n(3) }).expect("a valid fault");
     eventually("hints drain", || {
         let hints = |node| store.status(n(node)).wait().expect("up").hints;
         let drained = hints(1) == 0 && hints(2) == 0;
@@ -86,20 +89,20 @@ fn a_node_fails_and_returns() {
     threads.shutdown();
 }
 
-/// A client does not stay with a node that is cut off from the others; if all are, it is told what is missing.
+/// A client fails over from a partitioned node. If all nodes are partitioned, the error reports the missing quorum.
 #[test]
-fn a_node_that_is_cut_off_is_left_for_another() {
+fn client_fails_over_from_a_partitioned_node() {
     let probe = Duration::from_millis(50);
     let config = Config::default().with_probe_interval(probe).with_suspect_after(probe * 3);
     let (mut threads, store) = start(config, 3);
-    // Whoever has answered is asked first.
+    // The client prefers the node that replied last.
     store.put("key", "before").wait().expect("all are up");
     let mut cut = |groups: &[&[u32]]| {
         let groups = groups.iter().map(|group| group.iter().map(|&id| n(id)).collect()).collect();
-        threads.inject(&Fault::Partition { groups }).expect("taken");
+        threads.inject(&Fault::Partition { groups }).expect("a valid fault");
     };
     let live = |node| {
-        let status = store.status(node).wait().expect("it is up");
+        let status = store.status(node).wait().expect("the node is up");
         status.live.iter().filter(|(_, live)| *live).count()
     };
     cut(&[&[1], &[2, 3]]);
@@ -114,10 +117,10 @@ fn a_node_that_is_cut_off_is_left_for_another() {
     threads.shutdown();
 }
 
-/// A node that is asked and stands still: a read goes on to the next, a write says that it cannot know, by
-/// its deadline; both awaited, and one that is dropped holds nothing up.
+/// When the preferred node is paused, a read fails over to the next node, and a write fails with an unknown outcome at
+/// its deadline. Both calls are awaited, and a dropped call blocks neither.
 #[test]
-fn a_node_that_stands_still_holds_up_writes_only() {
+fn paused_node_blocks_writes_but_not_reads() {
     let members = Members::first(3).expect("a cluster");
     let mut threads: Threads<Replica> =
         Threads::start(Config::default(), members, Options::default()).expect("valid");
@@ -125,16 +128,53 @@ fn a_node_that_stands_still_holds_up_writes_only() {
     let store = Store::new(caller.clone(), Duration::from_secs(20));
     let hasty = Store::new(caller, Duration::from_millis(100));
     pollster::block_on(async {
-        // Whoever has answered is asked first.
+        // The client prefers the node that replied last.
         let written = store.put("key", "value").await.expect("all are up");
-        threads.inject(&Fault::Pause { node: n(1) }).expect("taken");
+        threads.inject(&Fault::Pause { node: n(1) }).expect("a valid fault");
         drop(hasty.put("key", "dropped"));
         let (read, write) = (store.get("key"), hasty.put("other", "value"));
         let begun = Instant::now();
-        let unknown = write.await.expect_err("it stands still");
+        let unknown = write.await.expect_err("n1 is paused");
         assert!(!unknown.is_without_effect() && begun.elapsed() < TIMEOUT, "{unknown}");
-        assert_eq!(read.await.expect("at another").version, written);
-        threads.inject(&Fault::Resume { node: n(1) }).expect("taken");
+        assert_eq!(read.await.expect("the read fails over").version, written);
+        threads.inject(&Fault::Resume { node: n(1) }).expect("a valid fault");
     });
+    threads.shutdown();
+}
+
+#[test]
+fn every_kind_of_result_survives_the_wire_format() {
+    let (threads, store) = start(Config::default(), 3);
+    let call = |request| store.call(request).wait().expect("all are up");
+    let put = || Request::put("key", "value");
+    let Answer::Written(version, _) = call(put()) else { panic!("not written") };
+    assert!(matches!(call(Request::get("key")), Answer::Value(it) if it.version == version));
+    assert!(matches!(call(put().only_if(Condition::Present)), Answer::ConditionFailed(_)));
+    call(Request::replace("cart", "milk", Context::default()));
+    let cart = call(Request::get(Key::siblings("cart")));
+    assert!(matches!(cart, Answer::Siblings(it, _) if it.values == ["milk".into()]));
+    let list = Request::List { prefix: "".into(), after: None, max: 10 };
+    let keys = Keys { keys: vec!["key".into()], next: None };
+    assert_eq!(call(list.clone()), Answer::Keys(keys, Guarantee::Regular));
+    assert!(matches!(call(Request::Usage), Answer::Usage(it) if it.keyspaces.len() == 4));
+    assert!(matches!(call(Request::Status), Answer::Status(_)));
+    assert!(matches!(call(Request::layout(None)), Answer::Layout(it) if it.number == 1));
+    assert!(matches!(call(Request::layout(Some(vec![n(9)]))), Answer::LayoutRefused(_)));
+    assert!(store.change_layout([n(9)]).wait().is_ok_and(|it| it.refused.is_some()));
+    assert_eq!(Answer::decode(&list, store.ask(put()).wait().expect("all are up")), None);
+    threads.shutdown();
+}
+
+#[test]
+fn large_entry_is_not_reported_as_a_reserved_key() {
+    let (threads, store) = start(Config::default().with_entry_bytes_max(0), 3);
+    let kind = |key: Key| match store.put(key, "value").wait() {
+        Err(StoreError::Refused(error)) => error.kind(),
+        other => panic!("{other:?}"),
+    };
+    for key in ["key".into(), Key::cell("key"), Key::siblings("key")] {
+        assert_eq!(kind(key), ErrorKind::TooLarge);
+    }
+    assert_eq!(kind("\u{10fffe}\u{10fffe}2".into()), ErrorKind::ReservedKey);
     threads.shutdown();
 }

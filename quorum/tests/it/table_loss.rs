@@ -1,4 +1,4 @@
-//! A table that has lost synced rows is detected at boot, and rebuilt from the other replicas.
+//! An on-disk table that has lost synced rows is detected at boot and rebuilt from the other replicas.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,14 +25,14 @@ fn write_all(rig: &mut Rig, value: &str, nodes: &[NodeId]) {
 
 #[track_caller]
 fn assert_holds_all(rig: &Rig, node: NodeId, value: &str) {
-    assert!(rig.node(node).is_whole(), "{node} does not count");
+    assert!(rig.node(node).is_whole(), "{node} is not rebuilt");
     for key in 0..KEYS {
         assert_eq!(rig.entry(node, &format!("key {key}")).value, Some(value.into()), "key {key}");
     }
 }
 
 #[test]
-fn a_node_whose_table_went_back_does_not_count_until_it_is_rebuilt() {
+fn node_with_a_rolled_back_table_does_not_count_until_rebuilt() {
     let tables = Fragile::seeded(1);
     let mut rig = Rig::new(small(Config::default(), &tables), 3);
     write_all(&mut rig, "old", &[n(1), n(2), n(3)]);
@@ -40,7 +40,7 @@ fn a_node_whose_table_went_back_does_not_count_until_it_is_rebuilt() {
     write_all(&mut rig, "new", &[n(1), n(2)]);
     rig.crash(n(2));
     tables.put_back(n(2), old);
-    // n1 is now the only node with the new values. A restart must not make n2 forget that it lacks them.
+    // Only n1 has the new values at this point. A restart must not make n2 forget that it lacks them.
     for _ in 0..2 {
         rig.restart(n(2));
         let read = rig.request(n(3), Request::get("key 0"));
@@ -51,7 +51,7 @@ fn a_node_whose_table_went_back_does_not_count_until_it_is_rebuilt() {
     while !rig.node(n(2)).is_whole() {
         rig.run(Duration::from_millis(10), all);
     }
-    // The rebuild is not repeated, however soon the node restarts.
+    // The rebuild is not repeated, even if the node restarts immediately.
     rig.crash(n(2));
     rig.restart(n(2));
     assert_holds_all(&rig, n(2), "new");
@@ -59,7 +59,7 @@ fn a_node_whose_table_went_back_does_not_count_until_it_is_rebuilt() {
 }
 
 #[test]
-fn nodes_that_have_all_lost_their_tables_wait_until_these_are_put_back() {
+fn nodes_that_all_lost_their_tables_wait_until_the_tables_are_restored() {
     let (tables, nodes) = (Fragile::seeded(2), [n(1), n(2), n(3)]);
     let mut rig = Rig::new(small(Config::default(), &tables), 3);
     write_all(&mut rig, "value", &nodes);
@@ -94,7 +94,7 @@ fn the_only_replica_of_a_key_stays_down_and_keeps_its_table() {
     let old = tables.copy(n(1));
     write_all(&mut rig, "new", &[n(1), n(2), n(3)]);
     tables.put_back(n(1), old.clone());
-    let refusal = boot(&config, rig.disk(n(1)).to_vec()).expect_err("it is behind").to_string();
+    let refusal = boot(&config, rig.disk(n(1)).to_vec()).expect_err("a stale table").to_string();
     assert!(refusal.contains("has lost writes; no other node has a copy"), "{refusal}");
     assert_eq!(tables.copy(n(1)), old);
 }
@@ -106,7 +106,7 @@ fn a_log_that_is_older_than_its_table_is_refused() {
     write_all(&mut rig, "old", &[n(1), n(2), n(3)]);
     let old = rig.disk(n(1)).to_vec();
     write_all(&mut rig, "new", &[n(1), n(2), n(3)]);
-    let refusal = boot(&config, old).expect_err("it is old").to_string();
+    let refusal = boot(&config, old).expect_err("a stale log").to_string();
     assert!(refusal.contains("the log is missing or an old copy"), "{refusal}");
 }
 
@@ -115,7 +115,7 @@ fn a_table_of_an_earlier_release_opens_and_gets_a_checkpoint() {
     use cluster::testing::Machine;
     use cluster::{Input, Node, Now, Timestamp, WallTime};
 
-    // The head of table 7 without rows: its id, and three counts for each of four keyspaces.
+    // The head row of the empty table 7: its id, and three counts for each of the four keyspaces.
     let head = [&[7][..], &[0; 12]].concat();
     let tables = Fragile::seeded(5);
     tables.put_back(n(1), BTreeMap::from([(b"=".to_vec(), head.into())]));
@@ -125,11 +125,11 @@ fn a_table_of_an_earlier_release_opens_and_gets_a_checkpoint() {
     let mut machine = Machine::<Replica>::with_disk(records);
     let mut now = Now { monotonic: Timestamp::from_millis(1), wall: WallTime::from_nanos(1) };
     let members = Members::first(3).expect("a cluster");
-    machine.boot(&config, (n(1), &members), now, 1).expect("it starts");
+    machine.boot(&config, (n(1), &members), now, 1).expect("the node boots");
     for _ in 0..10 {
         machine.flush(now, &mut Vec::new());
         machine.sync(now, machine.written());
-        now.monotonic = machine.node().and_then(Node::deadline).expect("it probes");
+        now.monotonic = machine.node().and_then(Node::deadline).expect("a probe timer");
         machine.handle(now, Input::Timer);
     }
     assert!(machine.node().expect("up").is_whole());
@@ -186,7 +186,7 @@ fn no_acknowledged_write_is_lost_when_simulated_tables_lose_their_newest_rows() 
                 }
             }
             inject(&mut sim, Fault::Restart { node: intact });
-            // The rebuild is interrupted at some point.
+            // Interrupt the rebuild at a random point.
             run(&mut sim, rng.span(Duration::ZERO..=Duration::from_millis(500)));
             inject(&mut sim, Fault::Crash { node: damaged });
             inject(&mut sim, Fault::Restart { node: damaged });

@@ -1,4 +1,4 @@
-//! Nodes that keep their entries in tables.
+//! Nodes with on-disk storage.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -18,25 +18,25 @@ use crate::rig::{Rig, all, n};
 type Rows = BTreeMap<Vec<u8>, Bytes>;
 type Batch = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
-/// Tables that lose in a crash what a disk may lose.
+/// A simulated storage engine that loses a random suffix of its unsynced writes in a crash.
 #[derive(Clone)]
 pub(crate) struct Fragile(Arc<Mutex<(Rng, ByNode)>>);
 
 type ByNode = BTreeMap<NodeId, Arc<Fallible>>;
 
-/// One of them: what is safe and can be read, and what is to be.
+/// One simulated table: its durable, readable rows and its pending batches.
 #[derive(Default)]
 struct Fallible {
     disk: Mutex<(Rows, VecDeque<Batch>)>,
     reads: Mutex<Reads>,
 }
 
-/// The keys that a node has announced to its table, and those that it has read.
+/// The keys that a node has announced for prefetching, and the keys that it has read.
 #[derive(Default)]
 struct Reads {
     announced: Vec<Vec<u8>>,
     done: Vec<Vec<u8>>,
-    /// Of the rows that it has got, by key or in a scan.
+    /// The total size of the rows read by lookups and scans.
     bytes: usize,
 }
 
@@ -54,7 +54,7 @@ impl Fragile {
         Self(Arc::new(Mutex::new((Rng::from_seed(seed), BTreeMap::new()))))
     }
 
-    /// How many rows the nodes have together.
+    /// Returns the total number of durable rows on all nodes.
     pub(crate) fn rows(&self) -> usize {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.1.values().map(|table| table.lock().0.len()).sum()
@@ -72,13 +72,13 @@ impl Fragile {
         *all.1.entry(node).or_default().lock() = (rows, VecDeque::new());
     }
 
-    /// How many bytes these rows have.
+    /// Returns the total size of the durable rows on all nodes.
     fn bytes(&self) -> usize {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.1.values().map(|table| table.lock().0.values().map(Bytes::len).sum::<usize>()).sum()
     }
 
-    /// Those of `node` since the last call.
+    /// Returns the reads of `node` since the last call.
     fn take_reads(&self, node: NodeId) -> Reads {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         std::mem::take(&mut all.1[&node].reads())
@@ -139,7 +139,7 @@ impl Table for Fallible {
 
     fn persist(&self) {}
 
-    /// Writes one batch each time that it is asked.
+    /// Makes one pending batch durable per call.
     fn is_safe(&self) -> bool {
         let (rows, pending) = &mut *self.lock();
         pending.pop_front().into_iter().for_each(|batch| apply(batch, rows));
@@ -153,7 +153,7 @@ impl Table for Fallible {
     }
 }
 
-/// Nodes that have room for a few entries in memory.
+/// Configures on-disk storage with room for only a few entries in memory.
 pub(crate) fn small(config: Config, tables: &Fragile) -> Config {
     config.with_tables(tables.clone()).with_memory_max(2 << 10).with_stale_bytes_max(1 << 10)
 }
@@ -165,9 +165,10 @@ fn keys(reply: Reply) -> Vec<String> {
     keys.iter().map(ToString::to_string).collect()
 }
 
-/// It does not look up all of its log there before it serves: so it may count keys twice for a while.
+/// A node starts serving before it has looked up all keys of its log in the table, so it may count keys twice for a
+/// while.
 #[test]
-fn a_node_that_starts_asks_its_table_by_and_by() {
+fn table_lookups_are_deferred_at_startup() {
     const KEYS: usize = 6_000;
     let tables = Fragile::seeded(1);
     let config = Config::default().with_tables(tables.clone()).with_memory_max(2 << 20);
@@ -175,7 +176,7 @@ fn a_node_that_starts_asks_its_table_by_and_by() {
     let puts = |value: &str, keys: std::ops::Range<usize>| {
         keys.map(|key| Request::put(format!("key {key}"), value)).collect::<Vec<_>>()
     };
-    // Most go to the tables; of these, some are then in the logs again.
+    // Most keys are spilled to the tables. Some are then overwritten, so they are in the logs too.
     for (value, count) in [("old", KEYS), ("new", 3_500)] {
         for from in (0..count).step_by(100) {
             rig.requests(n(1), puts(value, from..from + 100));
@@ -187,7 +188,7 @@ fn a_node_that_starts_asks_its_table_by_and_by() {
         rig.crash(n(2));
         rig.restart(n(2));
         let counted = rig.gauge(n(2), "keys");
-        assert!(counted > KEYS as u64, "{counted} keys: all were looked up before it served");
+        assert!(counted > KEYS as u64, "{counted} keys: no lookup was deferred");
     };
     restart(&mut rig);
     rig.run(Duration::from_secs(2), all);
@@ -206,7 +207,7 @@ fn a_node_that_starts_asks_its_table_by_and_by() {
 }
 
 #[test]
-fn what_is_not_in_memory_is_there_all_the_same() {
+fn spilled_entries_remain_readable() {
     let tables = Fragile::seeded(1);
     let mut rig = Rig::new(small(Config::default(), &tables), 3);
     let value = |key: usize| format!("value {key}").repeat(5);
@@ -244,7 +245,7 @@ fn what_is_not_in_memory_is_there_all_the_same() {
     assert_eq!(converged(rig.nodes()), Ok(()));
     assert_eq!(rig.violation, None);
 
-    // Deleted ones leave the tables, too.
+    // Deleted keys are eventually removed from the tables too.
     rig.run(Duration::from_secs(5), all);
     for _ in 0..100 {
         rig.done(n(1), Request::put("key 001", value(0)));
@@ -254,13 +255,13 @@ fn what_is_not_in_memory_is_there_all_the_same() {
     assert!(tables.rows() <= 3 * 667, "{} rows", tables.rows());
 }
 
-/// So the table can read them concurrently.
+/// The announcement lets the table read the rows concurrently.
 #[test]
 fn a_replica_announces_the_rows_that_it_reads_for_a_message() {
     let tables = Fragile::seeded(1);
     let mut rig = Rig::new(small(Config::default(), &tables), 3);
     let name = |key: usize| format!("key {key:03}");
-    // The last key is written again and again, so it stays in memory, and the table is not asked for it.
+    // The last key is overwritten repeatedly, so it stays in memory and is never read from the table.
     for key in (0..600).flat_map(|key| [key, 600]) {
         rig.done(n(1), Request::put(name(key), "value".repeat(10)));
     }
@@ -276,7 +277,7 @@ fn a_replica_announces_the_rows_that_it_reads_for_a_message() {
     }
 }
 
-/// A value of so many bytes is large.
+/// A value size above the threshold for large entries.
 const LARGE: usize = 20_000;
 
 #[test]
@@ -341,7 +342,7 @@ fn values_change_between_large_and_small_through_crashes() {
         }
         assert_eq!((converged(rig.nodes()), &rig.violation), (Ok(()), &None), "seed {seed}");
 
-        // Writes of another key move the deletions to the tables, which then keep no value of a deleted key.
+        // Writes to another key spill the deletions to the tables, which must then drop the deleted values.
         expected.keys().for_each(|key| drop(rig.done(n(1), Request::delete(key.as_str()))));
         (0..100).for_each(|_| drop(rig.done(n(1), Request::put("other", "value"))));
         rig.run(Duration::from_secs(10), all);
@@ -350,7 +351,7 @@ fn values_change_between_large_and_small_through_crashes() {
 }
 
 #[test]
-fn large_values_of_each_keyspace_are_listed_and_reach_an_emptied_disk() {
+fn large_values_of_each_keyspace_are_listed_and_rebuilt_after_a_wipe() {
     let mut rig = Rig::new(small(Config::default(), &Fragile::seeded(1)), 3);
     let all_keys = |keyspace: Keyspace| (0..70).map(move |key| keyspace.key(format!("{key:02}")));
     for key in Keyspace::ALL.iter().copied().flat_map(all_keys) {
@@ -378,7 +379,7 @@ fn large_values_of_each_keyspace_are_listed_and_reach_an_emptied_disk() {
 }
 
 #[test]
-fn what_has_expired_leaves_the_table() {
+fn expired_values_are_removed_from_the_table() {
     let tables = Fragile::seeded(6);
     let mut rig = Rig::new(small(Config::default(), &tables), 3);
     for key in 0..300 {
@@ -392,12 +393,12 @@ fn what_has_expired_leaves_the_table() {
 }
 
 #[test]
-fn a_node_with_an_emptied_disk_fills_its_table_anew() {
+fn wiped_node_rebuilds_its_table() {
     let mut rig = Rig::new(small(Config::default(), &Fragile::seeded(2)), 3);
     for key in 0..500 {
         rig.done(n(1), Request::put(format!("key {key}"), "value"));
     }
-    // Its table is still there: but it may be another node's.
+    // The table survives the wipe, but it must not be used, because it could belong to another node.
     rig.wipe(n(2));
     rig.restart(n(2));
     assert_eq!(rig.gauge(n(2), "keys"), 0);
@@ -417,37 +418,37 @@ pub(crate) fn boot(
 }
 
 #[test]
-fn a_log_goes_with_its_table() {
+fn log_requires_its_matching_table() {
     let config = small(Config::default(), &Fragile::seeded(3));
     let mut rig = Rig::new(config.clone(), 3);
     for key in 0..100 {
         rig.done(n(1), Request::put(format!("key {key}"), "value"));
     }
     let records = rig.disk(n(1)).to_vec();
-    assert!(boot(&config, records.clone()).expect("it starts").is_whole());
+    assert!(boot(&config, records.clone()).expect("startup").is_whole());
     let other = small(Config::default(), &Fragile::seeded(4));
     let rebuilding = boot(&other, records.clone()).expect("the others have copies");
     assert!(!rebuilding.is_whole());
-    let refused = boot(&Config::default(), records).expect_err("it lacks its table").to_string();
+    let refused = boot(&Config::default(), records).expect_err("the table is missing").to_string();
     assert!(refused.contains("expected table"), "{refused}");
 }
 
-/// It was started without one before.
+/// The store previously ran without on-disk storage.
 #[test]
-fn a_store_can_move_to_tables() {
+fn on_disk_storage_can_be_enabled_on_an_existing_store() {
     let mut rig = Rig::new(Config::default(), 3);
     for key in 0..300 {
         rig.done(n(1), Request::put(format!("key {key}"), "value"));
     }
     let replica = boot(&small(Config::default(), &Fragile::seeded(5)), rig.disk(n(1)).to_vec());
-    let gauges = replica.expect("it starts").gauges();
+    let gauges = replica.expect("startup").gauges();
     assert!(gauges.contains(&("keys", 300)), "{gauges:?}");
 }
 
-/// As programs use them: nodes on threads, with journals and tables in one directory.
+/// Uses the production set-up: nodes on threads, with their logs and tables in one directory.
 #[cfg(feature = "tables")]
 #[test]
-fn tables_on_a_disk_keep_what_was_written() {
+fn on_disk_tables_keep_their_data_across_a_restart() {
     use cluster::store::journals_in;
     use cluster::threads::{Options, Threads};
     use quorum::{Store, tables_in};
@@ -463,7 +464,7 @@ fn tables_on_a_disk_keep_what_was_written() {
         let journals = journals_in(directory.path());
         let members = Members::first(3).expect("a cluster");
         let threads: Threads<Replica> =
-            Threads::start_on(config, members, Options::default(), journals).expect("it starts");
+            Threads::start_on(config, members, Options::default(), journals).expect("startup");
         let store = Store::new(threads.caller(), Duration::from_secs(30));
         (threads, store)
     };
@@ -471,7 +472,7 @@ fn tables_on_a_disk_keep_what_was_written() {
     let written: Vec<_> =
         (0..KEYS).map(|key| store.put(format!("key {key}"), value(key))).collect();
     for call in written {
-        call.wait().expect("it is written");
+        call.wait().expect("the write succeeds");
     }
     drop(store);
     threads.shutdown();
@@ -479,7 +480,7 @@ fn tables_on_a_disk_keep_what_was_written() {
     let (threads, store) = start();
     let read: Vec<_> = (0..KEYS).map(|key| store.get(format!("key {key}"))).collect();
     for (key, call) in read.into_iter().enumerate() {
-        assert_eq!(call.wait().expect("it is read").value, Some(value(key).into()), "key {key}");
+        assert_eq!(call.wait().expect("a read").value, Some(value(key).into()), "key {key}");
     }
     drop(store);
     threads.shutdown();

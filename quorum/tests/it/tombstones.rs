@@ -1,4 +1,4 @@
-//! Deleted keys leave, and do not come back.
+//! Tombstones are collected, and deleted keys do not come back.
 
 use std::time::Duration;
 
@@ -35,17 +35,17 @@ fn deleted_keys_leave_nothing_behind() {
         rig.crash(n(node));
         rig.restart(n(node));
     }
-    assert_eq!(tombstones(&rig), [0; 3], "nor on the disks");
+    assert_eq!(tombstones(&rig), [0; 3], "after a restart");
     assert_eq!(rig.violation, None);
 }
 
-/// A replica that has not dropped its tombstone would take a lesser version for an old one.
+/// Otherwise a replica that still has the tombstone would discard the new write as outdated.
 #[test]
-fn what_is_written_after_a_deletion_has_a_greater_version() {
+fn write_after_a_collected_deletion_has_a_greater_version() {
     let mut rig = Rig::new(Config::default().with_quorums(3, 1, 3), 3);
     rig.done(n(1), Request::put("key", "old"));
     let deleted = version(rig.done(n(1), Request::delete("key")));
-    // The third node does not hear that the tombstone may go.
+    // The third node misses the message to collect the tombstone.
     rig.run(A_WHILE, |letter| match letter.message {
         Message::Collect { .. } if letter.to == n(3) => Fate::Drop,
         Message::Compare { .. } if letter.from == n(3) => Fate::Drop,
@@ -59,7 +59,8 @@ fn what_is_written_after_a_deletion_has_a_greater_version() {
     }
 }
 
-/// It was sent before the deletion, and hangs in a switch until all have forgotten that.
+/// Delays copies of the `stray` messages of a write until the key is deleted and its tombstones are collected, then
+/// delivers them.
 fn late(stray: impl Fn(&Letter) -> bool, config: Config) -> Rig {
     let mut rig = Rig::new(config, 3);
     rig.request(n(1), Request::put("key", "old"));
@@ -87,12 +88,12 @@ fn a_message_that_is_older_than_the_deletion_does_not_undo_it() {
     assert_eq!(rig.violation, None);
 }
 
-/// Its own writes are not over, and it may send what it had read.
+/// An older operation that is still pending may yet write, or write back a value that it has read.
 #[test]
 fn tombstones_stay_while_an_older_operation_is_under_way() {
     let mut rig = Rig::new(Config::default().with_timeout(Duration::from_secs(10)), 3);
     rig.done(n(2), Request::put("other", "value"));
-    // The first node never hears of its write.
+    // The first node receives no replies to its version query, so its write stays pending.
     let no_answers = |letter: &Letter| match letter.message {
         Message::Tag { .. } if letter.to == n(1) => Fate::Drop,
         _ => Fate::Deliver,
@@ -106,9 +107,9 @@ fn tombstones_stay_while_an_older_operation_is_under_way() {
     assert_eq!(tombstones(&rig), [0; 3]);
 }
 
-/// One of three is away: it may hold the value.
+/// One of three replicas is down and may still hold the value.
 #[test]
-fn tombstones_stay_while_a_replica_has_not_heard() {
+fn tombstones_stay_until_every_replica_has_the_deletion() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.done(n(1), Request::put("key", "value"));
     rig.crash(n(3));
@@ -121,9 +122,9 @@ fn tombstones_stay_while_a_replica_has_not_heard() {
     assert_eq!(rig.read(n(3), "key", all).0, None);
 }
 
-/// It is drawn anew on an empty disk, and may be less than the one before.
+/// A wiped node picks a random incarnation, which may be lower than its previous incarnation.
 #[test]
-fn a_node_whose_lives_are_counted_anew_can_write_new_keys() {
+fn wiped_node_with_a_new_incarnation_can_write_new_keys() {
     for emptied in 1..20 {
         let mut rig = Rig::new(Config::default().with_quorums(3, 1, 3), 3);
         for _ in 0..emptied {

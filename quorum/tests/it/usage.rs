@@ -1,4 +1,4 @@
-//! How much a store holds, by keyspace.
+//! Storage usage by keyspace.
 
 use quorum::{Config, Key, Keys, Keyspace, Reply, Request, Size, Usage};
 
@@ -30,7 +30,7 @@ fn each_key_counts_once_in_its_own_keyspace() {
 }
 
 #[test]
-fn a_keyspace_is_read_as_it_is_written_and_has_keys_of_its_own() {
+fn keyspace_names_and_keys_round_trip() {
     for &keyspace in Keyspace::ALL {
         assert_eq!(keyspace.to_string().to_uppercase().parse(), Ok(keyspace));
         let key = keyspace.key("naïve 😀");

@@ -14,7 +14,7 @@ fn version() -> impl Strategy<Value = Version> {
     })
 }
 
-/// Entries in which, as in a store, a version has one value.
+/// Generates entries in which each version has a single value, as in a real store.
 fn entry() -> impl Strategy<Value = Entry> {
     version().prop_map(|version| {
         let deleted = version.is_zero() || version.op().count == 2;
@@ -49,7 +49,7 @@ proptest! {
 }
 
 #[test]
-fn names_print_short() {
+fn versions_and_entries_have_a_compact_debug_format() {
     let op = OpId { incarnation: Incarnation::new(2), count: 7 };
     let version = Version::new(5, NodeId::new(3), op);
     assert_eq!(format!("{version:?} {:?}", Version::ZERO), "v5.n3.b2#7 v0");

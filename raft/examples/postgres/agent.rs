@@ -1,15 +1,16 @@
-//! The agent beside each PostgreSQL server: it makes the elected node's server the primary, and the others its standbys.
+//! The agent that runs next to each PostgreSQL server. The agents make the elected node's server the primary and the
+//! other servers its standbys.
 //!
-//! | rule | why |
+//! | rule | reason |
 //! |---|---|
-//! | a standby follows the newest term's leader only | it confirms no more rows for an older primary |
-//! | a row is acknowledged when a majority of this term has it | so an older primary acknowledges none: the term fences it |
-//! | a standby counts once it has the first row of the term's primary | one with other rows could confirm what it lacks |
-//! | a leader is promoted when a majority follows it, and has no row that it lacks | so it has every acknowledged row |
-//! | a dead primary comes back as a standby: on a copy, once there was another | it may have rows that were never acknowledged |
-//! | a node without such a standby takes no part in the election | it could not serve |
+//! | a standby follows only the leader of the newest term | it stops confirming rows to older primaries |
+//! | a row is acknowledged once a majority in the current term has it | the term fences older primaries, which cannot acknowledge rows |
+//! | a standby counts only after it has the first row of the term's primary | a diverged standby could confirm rows that it lacks |
+//! | a leader is promoted once a majority follows it and has no row that it lacks | the new primary has every acknowledged row |
+//! | a failed primary rejoins as a standby, from a fresh copy if another primary took over | it may have unacknowledged rows |
+//! | a node does not join the election until its standby is running | it could not serve if elected |
 //!
-//! The election may be any [`Node`](raft::cluster::Node) that names leaders and numbers them.
+//! The election can be any [`Node`](raft::cluster::Node) that reports a leader and an increasing term.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -23,22 +24,22 @@ use serde::de::DeserializeOwned;
 
 use crate::database::{Database, Session, address};
 
-/// How often the agent looks who leads.
+/// The interval at which the agent polls the election.
 const BEAT: Duration = Duration::from_millis(25);
-/// A standby that receives nothing for so long, and is not in its place, begins anew.
+/// A standby that has not settled starts over if it receives nothing for this long.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// Each primary's term, written by itself: a standby that has the row follows that primary.
+/// The table in which each primary records its term. A standby that has this row is following that primary.
 pub(crate) const TABLE: &str =
     "create table leads (term bigint primary key, node bigint not null)\n";
 
-/// What an agent is told.
+/// The configuration of an agent.
 pub(crate) struct Setting {
     pub(crate) node: NodeId,
-    /// Where the agents talk to each other.
+    /// The addresses of all agents.
     pub(crate) agents: Vec<(NodeId, SocketAddr)>,
-    /// Holds a directory for each node.
+    /// The parent of the nodes' directories.
     pub(crate) root: PathBuf,
-    /// Whether a row waits for the standbys before it is acknowledged.
+    /// Whether replication is synchronous: a row is acknowledged only after the standbys confirm it.
     pub(crate) waits: bool,
 }
 
@@ -51,13 +52,13 @@ impl Setting {
         self.agents.iter().map(|&(node, _)| node).filter(|&node| node != self.node)
     }
 
-    /// How many standbys make a majority with their primary.
+    /// Returns the number of standbys that form a majority together with the primary.
     fn standbys(&self) -> usize {
         self.agents.len() / 2
     }
 }
 
-/// Runs the agent of a node until its server or its role fails; whatever started it starts it again.
+/// Runs a node's agent until its server fails or cannot fill its role. A supervisor is expected to restart the agent.
 pub(crate) fn run<N>(config: N::Config, setting: &Setting) -> anyhow::Result<()>
 where
     N: NetNode<Record: Serialize + DeserializeOwned>,
@@ -78,12 +79,12 @@ where
     }
 }
 
-/// What the agent has brought its server to.
+/// The server's progress towards its role in the current term.
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Place {
-    /// Not yet where the term wants it: a standby that has received so much, since then.
+    /// The server does not have its role yet. Its WAL position has been `received` since the instant `since`.
     Moving { received: u64, since: Instant },
-    /// The primary, or a standby that follows it.
+    /// The server is the primary, or a standby that follows the primary.
     Settled,
 }
 
@@ -97,13 +98,14 @@ struct Agent<'a> {
     setting: &'a Setting,
     database: Database,
     session: Session,
-    /// The term that the server is in.
+    /// The server's current term.
     term: u64,
     place: Place,
 }
 
 impl<'a> Agent<'a> {
-    /// Starts the server as a standby: of the primary if there is one, else with what it has.
+    /// Starts the server as a standby. It follows the primary if there is one, and otherwise starts from its local
+    /// data.
     fn join(setting: &'a Setting) -> anyhow::Result<Self> {
         let mut database = Database::at(setting.home(setting.node));
         let term = term_in(&database.settings());
@@ -114,7 +116,7 @@ impl<'a> Agent<'a> {
             match newest {
                 Some(other) if other.is_primary && other.term >= term => break Some(*other),
                 _ if database.is_standby() => break None,
-                // A majority knows of no later primary.
+                // A majority has seen no later primary.
                 Some(other) if others.len() >= setting.standbys() && other.term <= term => {
                     database.mark_standby()?;
                     break None;
@@ -130,11 +132,11 @@ impl<'a> Agent<'a> {
         let mut is_copy = !database.is_standby();
         loop {
             if is_copy {
-                println!("copies {}", primary.node);
+                println!("copying from {}", primary.node);
                 database.copy(&home)?;
             }
             let session = match start(&mut database, &options) {
-                // PostgreSQL refuses a history that ends elsewhere than the primary's.
+                // PostgreSQL refuses to start if its history has diverged from the primary's.
                 Err(_) if !is_copy => {
                     is_copy = true;
                     continue;
@@ -149,13 +151,13 @@ impl<'a> Agent<'a> {
                 }
                 std::thread::sleep(BEAT);
             }
-            // It has rows that the primary has not.
+            // The standby has rows that the primary lacks.
             agent.database.stop()?;
             (database, is_copy) = (agent.database, true);
         }
     }
 
-    /// Brings the server closer to where the election wants it.
+    /// Moves the server one step towards the role that the election assigns to it.
     fn act(&mut self, standing: Standing) -> anyhow::Result<()> {
         let (Some(leader), term) = (standing.leader, standing.epoch.get()) else { return Ok(()) };
         if term < self.term {
@@ -178,7 +180,8 @@ impl<'a> Agent<'a> {
         }
     }
 
-    /// Leaves every primary of an older term, for good: PostgreSQL writes these settings down.
+    /// Enters `term` and stops following the primaries of older terms. This survives a restart, because PostgreSQL
+    /// persists the settings.
     fn enter(&mut self, term: u64, leader: Option<NodeId>) -> anyhow::Result<()> {
         (self.term, self.place) = (term, Place::moving());
         let name = joining(self.setting.node, term);
@@ -186,11 +189,11 @@ impl<'a> Agent<'a> {
         let standbys = self.setting.standbys();
         let names = self.setting.agents.iter().map(|&(node, _)| counted(node, term));
         let names = names.collect::<Vec<_>>().join(", ");
-        // The last of the two: a server that has it follows no older primary.
+        // Set this last, so that a server with this setting is known to follow no older primary.
         self.set("synchronous_standby_names", &format!("ANY {standbys} ({names})"))
     }
 
-    /// Streams from `source` under this name, or from no server.
+    /// Streams from `source` with the application name `name`, or stops streaming if `source` is `None`.
     fn stream_from(&mut self, source: Option<NodeId>, name: &str) -> anyhow::Result<()> {
         let address = |source| address(&self.setting.home(source));
         let source = source.map(|source| format!("{} application_name={name}", address(source)));
@@ -216,12 +219,12 @@ impl<'a> Agent<'a> {
         self.receives().map(|_| ())
     }
 
-    /// How much this standby has received. Fails when that has been the same for too long.
+    /// Returns this standby's WAL position. Fails if the position has not changed for `PATIENCE`.
     fn receives(&mut self) -> anyhow::Result<u64> {
         let now = position(&mut self.session)?;
         match &mut self.place {
             Place::Moving { received, since } if *received == now => {
-                ensure!(since.elapsed() < PATIENCE, "receives nothing in term {}", self.term);
+                ensure!(since.elapsed() < PATIENCE, "replication stalled in term {}", self.term);
             }
             place => *place = Place::Moving { received: now, since: Instant::now() },
         }
@@ -229,7 +232,8 @@ impl<'a> Agent<'a> {
     }
 
     fn lead(&mut self) -> anyhow::Result<()> {
-        // First who follows, then what they have: from then on they confirm nothing to an older primary.
+        // List the followers before reading their positions. Once they follow this node, they confirm nothing to an
+        // older primary.
         let followers = self.followers(joining)?;
         if self.is_standby()? {
             let own = self.receives()?;
@@ -252,14 +256,15 @@ impl<'a> Agent<'a> {
             println!("promoted in term {}", self.term);
         }
         for node in self.setting.others() {
-            // This agent may have slept while another server was the primary.
+            // This agent may have been paused while another server was the primary.
             if let Some(term) = last_lead(&self.setting.home(node)) {
-                ensure!(has_row(&mut self.session, term)?, "{node} has had another primary");
+                ensure!(has_row(&mut self.session, term)?, "{node} followed another primary");
             }
         }
         if !has_row(&mut self.session, self.term)? {
             let (term, node) = (self.term, self.setting.node.get());
-            // The agent does not wait for the standbys: the election may name another leader meanwhile.
+            // Commit without waiting for the standbys, because the election could choose another leader during the
+            // wait.
             self.session.ask(&format!(
                 "begin; set local synchronous_commit = local; insert into leads values ({term}, {node}); commit"
             ))?;
@@ -270,7 +275,7 @@ impl<'a> Agent<'a> {
         Ok(())
     }
 
-    /// Which standbys stream from this server under these names.
+    /// Returns the standbys that stream from this server with the application names that `name` generates.
     fn followers(&mut self, name: fn(NodeId, u64) -> String) -> anyhow::Result<Vec<NodeId>> {
         let names = self
             .session
@@ -279,14 +284,14 @@ impl<'a> Agent<'a> {
         Ok(nodes.filter(|&node| names.contains(&name(node, self.term))).collect())
     }
 
-    /// Stops the server. A primary that a majority followed is a standby from now on.
+    /// Stops the server. A primary that a majority followed is marked to restart as a standby.
     fn leave(&mut self) -> anyhow::Result<()> {
         self.database.stop()?;
         if self.place == Place::Settled { self.database.mark_standby() } else { Ok(()) }
     }
 }
 
-/// Starts a server, which refuses while processes of the last one are still there.
+/// Starts a server, with retries: PostgreSQL refuses to start while processes of the previous instance remain.
 fn start(database: &mut Database, options: &[&str]) -> anyhow::Result<Session> {
     let begun = Instant::now();
     loop {
@@ -297,7 +302,7 @@ fn start(database: &mut Database, options: &[&str]) -> anyhow::Result<Session> {
     }
 }
 
-/// Another server, as it says itself.
+/// The state that another server reports.
 #[derive(Clone, Copy)]
 struct Other {
     node: NodeId,
@@ -305,7 +310,7 @@ struct Other {
     term: u64,
 }
 
-/// All others that answer.
+/// Returns the state of every other server that responds.
 fn survey(setting: &Setting) -> Vec<Other> {
     let ask = |node| {
         let mut session = Session::open(&[&setting.home(node)]).ok()?;
@@ -316,17 +321,18 @@ fn survey(setting: &Setting) -> Vec<Other> {
     setting.others().filter_map(ask).collect()
 }
 
-/// What a standby calls itself that has left all primaries of older terms.
+/// Returns the application name of a standby that has left all primaries of older terms.
 fn joining(node: NodeId, term: u64) -> String {
     format!("{node}_joins_t{term}")
 }
 
-/// What it calls itself once it has the first row of the term's primary. Rows wait for these names only.
+/// Returns the application name of a standby that has the first row of the term's primary. Only standbys with this name
+/// count towards a commit.
 fn counted(node: NodeId, term: u64) -> String {
     format!("{node}_t{term}")
 }
 
-/// The term in which a server with these settings counts its standbys: see [`counted`].
+/// Extracts the term from the synchronous standby names in `settings`. See [`counted`].
 fn term_in(settings: &str) -> u64 {
     let names = settings.rsplit_once("ANY ").map_or("", |(_, names)| names);
     let digits = names.split_once("_t").map_or("", |(_, rest)| rest);
@@ -334,7 +340,7 @@ fn term_in(settings: &str) -> u64 {
     digits[..end].parse().unwrap_or(0)
 }
 
-/// How much a standby has received, as a number that grows.
+/// Returns the WAL position that a standby has received, in bytes.
 fn position(session: &mut Session) -> anyhow::Result<u64> {
     let last = "greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())";
     let position =
@@ -342,12 +348,13 @@ fn position(session: &mut Session) -> anyhow::Result<u64> {
     position.parse().with_context(|| format!("expected a position, got {position:?}"))
 }
 
-/// Whether a server has the row of this term's primary.
+/// Returns `true` if the server has the row written by the primary of `term`.
 fn has_row(session: &mut Session, term: u64) -> anyhow::Result<bool> {
     Ok(session.value(&format!("select count(*) from leads where term = {term}"))? == "1")
 }
 
-/// The term of the last primary that the server at `host` has followed, if it answers and there was one.
+/// Returns the term of the last primary that the server at `host` followed, or `None` if there was no primary or the
+/// server does not respond.
 fn last_lead(host: &Path) -> Option<u64> {
     Session::open(&[host]).ok()?.value("select max(term) from leads").ok()?.parse().ok()
 }

@@ -1,6 +1,6 @@
-//! A PostgreSQL server: its files, its process, and what it is asked.
+//! Manages the files and the process of a PostgreSQL server, and runs queries on it.
 //!
-//! Each server listens on a socket in its directory. Over a network, a `host` is an address.
+//! Each server listens on a Unix socket in its directory. In a networked deployment, `host` would be an address.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -12,16 +12,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 
-/// How long a server may take to start, and a copy to be made.
+/// The time that a server may take to start.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two looks.
+/// The polling interval.
 const MOMENT: Duration = Duration::from_millis(20);
-/// PostgreSQL refuses to run as root, so root runs it as `nobody`.
+/// The user and group id under which root runs PostgreSQL, which refuses to run as root.
 const NOBODY: u32 = 65534;
-/// Ends an answer of `psql`.
+/// The marker that `psql` prints after each result.
 const END: &str = "-- end --";
 
-/// The directory of PostgreSQL's programs: one on the PATH, or Debian's.
+/// Returns the directory of the PostgreSQL binaries. Searches `PATH` first, then Debian's location.
 pub(crate) fn programs() -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let debian = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
@@ -59,7 +59,7 @@ fn remove(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A server that a directory belongs to.
+/// A PostgreSQL server and its directory.
 pub(crate) struct Database {
     home: PathBuf,
     process: Option<Child>,
@@ -70,7 +70,7 @@ impl Database {
         Self { home, process: None }
     }
 
-    /// Makes a directory that the server's user may write to.
+    /// Creates a directory that the server's user can write to.
     pub(crate) fn make_home(home: &Path) -> anyhow::Result<()> {
         fs::create_dir(home)?;
         fs::set_permissions(home, fs::Permissions::from_mode(0o700))?;
@@ -80,28 +80,28 @@ impl Database {
         Ok(())
     }
 
-    /// Makes a standby with these tables, which copies no other.
+    /// Initializes a new database with the given tables, and marks it as a standby.
     pub(crate) fn create(&self, tables: &str) -> anyhow::Result<()> {
         let mut initdb = program("initdb", &self.home)?;
         initdb.args(["--username=postgres", "--auth=trust", "--encoding=UTF8", "--locale=C"]);
-        // Small segments, so that copies of a small database are small.
+        // Small WAL segments keep copies of a small database small.
         run(initdb.arg("--wal-segsize=1").arg("--pgdata").arg(self.data()))?;
         let mut single = program("postgres", &self.home)?;
         single.arg("--single").arg("-D").arg(self.data()).arg("postgres");
         single.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         let mut single = single.spawn()?;
-        single.stdin.take().context("it is piped")?.write_all(tables.as_bytes())?;
-        ensure!(single.wait()?.success(), "the tables cannot be made");
+        single.stdin.take().context("missing pipe")?.write_all(tables.as_bytes())?;
+        ensure!(single.wait()?.success(), "failed to create the tables");
         self.mark_standby()
     }
 
-    /// Takes the files of a server that does not run.
+    /// Copies the data directory of `other`, which must not be running.
     pub(crate) fn clone_from(&self, other: &Self) -> anyhow::Result<()> {
         let mut copy = Command::new("cp");
         run(copy.arg("-a").arg(other.data()).arg(self.data()))
     }
 
-    /// Replaces all data by a copy of what the server at `host` has, once that is whole.
+    /// Takes a base backup of the server at `host`, and replaces the local data once the backup is complete.
     pub(crate) fn copy(&self, host: &Path) -> anyhow::Result<()> {
         let copy = self.home.join("copy");
         remove(&copy)?;
@@ -117,7 +117,7 @@ impl Database {
         self.home.join("data")
     }
 
-    /// Whether it is a standby: PostgreSQL removes the mark when it promotes one.
+    /// Returns `true` if the server is marked as a standby. PostgreSQL removes the marker file on promotion.
     pub(crate) fn is_standby(&self) -> bool {
         self.data().join("standby.signal").exists()
     }
@@ -127,17 +127,17 @@ impl Database {
         Ok(())
     }
 
-    /// What was set by `alter system`.
+    /// Returns the settings written by `alter system`.
     pub(crate) fn settings(&self) -> String {
         fs::read_to_string(self.data().join("postgresql.auto.conf")).unwrap_or_default()
     }
 
-    /// Starts the server, and waits until it answers.
+    /// Starts the server and waits until it accepts queries.
     pub(crate) fn start(&mut self, options: &[&str]) -> anyhow::Result<Session> {
         let log = File::options().create(true).append(true).open(self.home.join("log"))?;
         let mut postgres = program("postgres", &self.home)?;
         postgres.arg("-D").arg(self.data()).arg("-k").arg(&self.home);
-        // A standby that was away for longer than so much of the log is copied.
+        // A standby that falls behind by more than `wal_keep_size` needs a new base backup.
         let usual =
             ["listen_addresses=", "wal_retrieve_retry_interval=100ms", "wal_keep_size=256MB"];
         for option in usual.iter().chain(options) {
@@ -151,13 +151,13 @@ impl Database {
             if session.ask("select 1").is_ok() {
                 return Ok(session);
             }
-            ensure!(process.try_wait()?.is_none(), "PostgreSQL has ended: see its log");
-            ensure!(Instant::now() < deadline, "PostgreSQL does not answer in {PATIENCE:?}");
+            ensure!(process.try_wait()?.is_none(), "PostgreSQL exited: see its log");
+            ensure!(Instant::now() < deadline, "PostgreSQL did not respond within {PATIENCE:?}");
             std::thread::sleep(MOMENT);
         }
     }
 
-    /// Stops the server: it ends its sessions, and writes down all that it knows.
+    /// Stops the server with a fast shutdown, which closes all sessions and writes all data to disk.
     pub(crate) fn stop(&mut self) -> anyhow::Result<()> {
         if let Some(mut process) = self.process.take() {
             run(Command::new("kill").args(["-s", "INT", &process.id().to_string()]))?;
@@ -167,12 +167,12 @@ impl Database {
     }
 }
 
-/// How `psql` and standbys reach a server.
+/// Returns the connection string that `psql` and standbys use for the server at `host`.
 pub(crate) fn address(host: &Path) -> String {
     format!("host={} user=postgres dbname=postgres", host.display())
 }
 
-/// A session with a server: `psql`, which is asked line by line.
+/// A session with a server, backed by a `psql` process that reads one statement per line.
 pub(crate) struct Session {
     psql: Child,
     questions: ChildStdin,
@@ -180,7 +180,7 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// With the first of these servers that is a primary, or with the only one, whatever it is.
+    /// Connects to the first of `hosts` that is a primary. If there is only one host, connects regardless of its role.
     pub(crate) fn open(hosts: &[&Path]) -> anyhow::Result<Self> {
         let home = hosts.first().context("expected a server")?;
         let names: Vec<String> = hosts.iter().map(|host| host.display().to_string()).collect();
@@ -190,17 +190,17 @@ impl Session {
         psql.arg(format!("{} target_session_attrs={wanted}", address(Path::new(&names.join(",")))));
         psql.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut psql = psql.spawn()?;
-        let questions = psql.stdin.take().context("it is piped")?;
-        let answers = BufReader::new(psql.stdout.take().context("it is piped")?);
+        let questions = psql.stdin.take().context("missing pipe")?;
+        let answers = BufReader::new(psql.stdout.take().context("missing pipe")?);
         Ok(Self { psql, questions, answers })
     }
 
-    /// Has the server carry out `sql`, and returns the rows of its answer.
+    /// Executes `sql` and returns the result rows.
     ///
     /// # Errors
-    /// When it refuses, or cannot be reached; then the session is over.
+    /// Fails if the server rejects the statement or is unreachable. The session cannot be used afterwards.
     pub(crate) fn ask(&mut self, sql: &str) -> anyhow::Result<Vec<String>> {
-        writeln!(self.questions, "{sql};\n\\echo {END}").context("the session is over")?;
+        writeln!(self.questions, "{sql};\n\\echo {END}").context("the session is closed")?;
         let mut rows = Vec::new();
         loop {
             let mut row = String::new();
@@ -212,10 +212,10 @@ impl Session {
         }
     }
 
-    /// The only value of the answer.
+    /// Executes `sql` and returns the single value of the result.
     ///
     /// # Errors
-    /// As [`ask`](Session::ask), and when there is none.
+    /// Fails like [`ask`](Session::ask), and also if the result is empty.
     pub(crate) fn value(&mut self, sql: &str) -> anyhow::Result<String> {
         self.ask(sql)?.pop().with_context(|| format!("no row for: {sql}"))
     }

@@ -1,4 +1,5 @@
-//! Three machines of an agent and a PostgreSQL server each, whose primary is killed again and again while clients write.
+//! The failover drill: repeatedly kills the primary of three machines while clients write. Each machine consists of an
+//! agent and a PostgreSQL server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -18,31 +19,31 @@ use crate::agent::TABLE;
 use crate::database::{Database, Session};
 use crate::election::{Election, start_agent};
 
-/// How long the database may be without a primary.
+/// The maximum acceptable time without a primary.
 pub(crate) const LIMIT: Duration = Duration::from_secs(5);
-/// Longer than three servers take to be in their places again.
+/// The timeout for each wait. It exceeds the time that three servers need to settle into their roles.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two looks.
+/// The polling interval.
 const MOMENT: Duration = Duration::from_millis(10);
 const NODES: u32 = 3;
 
-/// What clients saw.
+/// The results of a drill, as observed by the clients.
 pub(crate) struct Report {
-    /// From each kill of a primary to the next acknowledged row.
+    /// For each kill of a primary, the time until the next acknowledged row.
     pub(crate) killed: Vec<Duration>,
-    /// The longest time without one once the killed node was back.
+    /// For each kill, the longest gap between acknowledged rows after the killed node rejoined.
     pub(crate) returned: Vec<Duration>,
-    /// As `killed`, where the primary's agent hung, and its server did not.
+    /// The time until the next acknowledged row after the primary's agent hung while its server kept running.
     pub(crate) hung: Duration,
-    /// How often a node became the primary.
+    /// The number of times that a node became the primary.
     pub(crate) primaries: usize,
-    /// How many rows were acknowledged.
+    /// The number of acknowledged rows.
     pub(crate) rows: usize,
-    /// Those of them that the database does not have.
+    /// The number of acknowledged rows that are missing from the database.
     pub(crate) lost: usize,
 }
 
-/// Kills the primary so many times, lets its agent hang once, and then kills all at once.
+/// Kills the primary `kills` times, pauses the primary's agent once, and then kills all machines at once.
 pub(crate) fn run(election: Election, kills: usize, waits: bool) -> anyhow::Result<Report> {
     let mut machines = Machines::start(election, waits)?;
     let report = machines.drill(kills);
@@ -65,7 +66,7 @@ struct Machines {
 impl Machines {
     fn start(election: Election, waits: bool) -> anyhow::Result<Self> {
         let root = tempfile::tempdir()?;
-        // The servers' user goes through it.
+        // The user that runs the servers must be able to traverse this directory.
         fs::set_permissions(root.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
         let doors = (0..NODES).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
         let doors = doors.collect::<Result<Vec<_>, _>>()?;
@@ -104,14 +105,14 @@ impl Machines {
         let log = self.home(node).join("agent");
         let log = File::options().create(true).append(true).open(log)?;
         let mut agent = start_agent(node, self.election, self.waits, &self.ports)?;
-        // A group of its own: the agent and its server die together.
+        // Use a separate process group, so that the agent and its server are killed together.
         agent.current_dir(self.root.path()).process_group(0);
         let agent = agent.stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log).spawn()?;
         self.running.insert(node, agent);
         Ok(())
     }
 
-    /// Starts agents again that have ended, as an operator's service manager does.
+    /// Restarts agents that have exited, as a service manager would.
     fn supervise(&mut self) -> anyhow::Result<()> {
         for node in self.nodes() {
             if let Some(agent) = self.running.get_mut(&node)
@@ -123,7 +124,7 @@ impl Machines {
         Ok(())
     }
 
-    /// Lets time pass until `look` finds what it looks for.
+    /// Polls `look` until it returns a value, and supervises the agents in the meantime.
     fn wait<T>(
         &mut self,
         what: &str,
@@ -137,10 +138,10 @@ impl Machines {
             self.supervise()?;
             std::thread::sleep(MOMENT);
         }
-        bail!("waited {PATIENCE:?} in vain: {what}")
+        bail!("timed out after {PATIENCE:?} waiting for {what}")
     }
 
-    /// Waits until all servers are in their places, and returns the primary.
+    /// Waits until there is a primary that all standbys follow, and returns its id.
     fn primary(&mut self) -> anyhow::Result<NodeId> {
         self.wait("a primary with all its standbys", |machines| {
             let homes = machines.nodes().into_iter().map(|node| machines.home(node));
@@ -165,30 +166,30 @@ impl Machines {
             self.wait("a row", |_| writer.last())?;
             let before = writer.sessions();
             let (agent, now) = (self.running.remove(&primary), Instant::now());
-            end(agent.context("it runs")?)?;
+            end(agent.context("no such agent")?)?;
             killed.push(self.wait("a row after a kill", |_| writer.first_after(before))? - now);
             self.boot(primary)?;
             self.primary()?;
             let back = Instant::now();
-            self.wait("time to move", |_| (back.elapsed() > LIMIT / 2).then_some(()))?;
+            self.wait("a possible failback", |_| (back.elapsed() > LIMIT / 2).then_some(()))?;
             self.primary()?;
             returned.push(writer.longest_pause(back));
         }
 
         let primary = self.primary()?;
-        let agent = self.running.get(&primary).context("it runs")?.id().to_string();
+        let agent = self.running.get(&primary).context("no such agent")?.id().to_string();
         let now = Instant::now();
         signal("STOP", &agent)?;
         let others = homes.iter().filter(|home| **home != self.home(primary)).cloned();
         let other = Writer::start(others.collect(), &rows);
         let hung = self.wait("a row after a hang", |_| other.first_after(0))? - now;
         let late = Instant::now() + LIMIT / 5;
-        // The old primary has had the time to acknowledge rows.
+        // Give the old primary time to acknowledge rows, in case it wrongly can.
         self.wait("a second", |_| (Instant::now() > late).then_some(()))?;
         signal("CONT", &agent)?;
         self.primary()?;
 
-        // The power fails.
+        // Simulate a power failure.
         for (_, agent) in std::mem::take(&mut self.running) {
             end(agent)?;
         }
@@ -218,7 +219,7 @@ impl Drop for Machines {
     }
 }
 
-/// kill -9 of an agent and its server.
+/// Kills an agent and its server with SIGKILL.
 fn end(mut agent: Child) -> anyhow::Result<()> {
     signal("KILL", &format!("-{}", agent.id()))?;
     agent.wait()?;
@@ -235,16 +236,16 @@ fn open(homes: &[PathBuf]) -> anyhow::Result<Session> {
     Session::open(&homes.iter().map(PathBuf::as_path).collect::<Vec<&Path>>())
 }
 
-/// A row that a client was told is written.
+/// A row whose write was acknowledged to a client.
 #[derive(Clone, Copy)]
 struct Acknowledged {
     row: u64,
     at: Instant,
-    /// In which of the client's sessions.
+    /// The number of the client session that wrote the row.
     session: usize,
 }
 
-/// A client that writes row after row to whichever server is the primary.
+/// A client that continuously writes rows to the current primary.
 struct Writer {
     acknowledged: Arc<Mutex<Vec<Acknowledged>>>,
     stops: Arc<AtomicBool>,
@@ -282,17 +283,17 @@ impl Writer {
         self.with(|all| all.last().map(|last| last.at))
     }
 
-    /// How many sessions it has written in.
+    /// Returns the number of the last session in which a row was acknowledged.
     fn sessions(&self) -> usize {
         self.with(|all| all.last().map_or(0, |last| last.session))
     }
 
-    /// When the first row of a later session was acknowledged.
+    /// Returns the time of the first acknowledgement in a session after `session`.
     fn first_after(&self, session: usize) -> Option<Instant> {
         self.with(|all| all.iter().find(|it| it.session > session).map(|it| it.at))
     }
 
-    /// The longest time between two rows since `from`.
+    /// Returns the longest gap between two acknowledgements since `from`.
     fn longest_pause(&self, from: Instant) -> Duration {
         self.with(|all| {
             let recent = &all[all.partition_point(|it| it.at < from)..];
@@ -300,7 +301,7 @@ impl Writer {
         })
     }
 
-    /// Stops it, and returns the rows that it was told are written.
+    /// Stops the writer and returns the acknowledged rows.
     fn stop(&self) -> Vec<u64> {
         self.stops.store(true, Ordering::Relaxed);
         self.with(|all| all.iter().map(|it| it.row).collect())
@@ -308,8 +309,10 @@ impl Writer {
 }
 
 impl Report {
+    /// Checks the availability and durability guarantees.
+    ///
     /// # Errors
-    /// When the database does not keep what it promises.
+    /// Fails if an outage lasted `LIMIT` or longer, or if an acknowledged row was lost.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         let longest = self.longest();
         ensure!(longest < LIMIT, "{longest:?} without a primary, expected less than {LIMIT:?}");

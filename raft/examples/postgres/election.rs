@@ -1,4 +1,4 @@
-//! Who elects the leader, and how a process becomes an agent that asks it.
+//! Selects the election algorithm, and starts agent processes.
 
 use std::io::Read as _;
 use std::net::Ipv4Addr;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::agent::{self, Setting};
 
-/// Tells a process that it is an agent, and which.
+/// The environment variable that makes a process run as an agent. It holds the agent's configuration.
 const AGENT: &str = "AGENT";
 /// Chosen by the measurements in `docs/guide/designs.md`.
 const HEARTBEAT: Duration = Duration::from_millis(120);
@@ -34,7 +34,7 @@ impl Election {
     }
 }
 
-/// What `raft` replicates here: nothing, since only its leader counts.
+/// An empty state machine. This example uses `raft` only to elect a leader.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Nothing;
 
@@ -50,7 +50,7 @@ impl StateMachine for Nothing {
     fn query(&self, (): &()) {}
 }
 
-/// This program once more, as the agent of `node`.
+/// Returns a command that runs the current executable as the agent of `node`.
 pub(crate) fn start_agent(
     node: NodeId,
     election: Election,
@@ -60,12 +60,12 @@ pub(crate) fn start_agent(
     let mut command = Command::new(std::env::current_exe()?);
     let ports: Vec<String> = ports.iter().map(ToString::to_string).collect();
     let words = [election.name(), &node.get().to_string(), &waits.to_string(), &ports.join(" ")];
-    // A test's binary needs the arguments.
+    // The arguments are needed only when the executable is a test binary.
     command.env(AGENT, words.join(" ")).args(["--exact", "agent_process", "--nocapture"]);
     Ok(command)
 }
 
-/// If this process was started as an agent, it is one until it fails.
+/// If this process was started as an agent, runs the agent until it fails. Otherwise returns `Ok(false)`.
 pub(crate) fn run_agent() -> anyhow::Result<bool> {
     let Ok(words) = std::env::var(AGENT) else { return Ok(false) };
     let words: Vec<&str> = words.split(' ').collect();
@@ -80,7 +80,7 @@ pub(crate) fn run_agent() -> anyhow::Result<bool> {
         root: std::env::current_dir()?,
         waits: waits.parse()?,
     };
-    // The agent ends with the program that started it.
+    // Kill the agent's process group when the parent process exits and closes stdin.
     std::thread::spawn(|| {
         let _ = std::io::stdin().read_to_end(&mut Vec::new());
         let _ = Command::new("kill").args(["-s", "KILL", "--", "0"]).status();

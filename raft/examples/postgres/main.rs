@@ -1,15 +1,16 @@
-//! PostgreSQL with automatic failover: an agent beside each server asks an election who is the primary.
+//! PostgreSQL with automatic failover. An agent next to each server uses leader election to choose the primary.
 //!
-//! `cargo run -p raft --features net --example postgres` starts three servers, kills the primary 20 times while a client
-//! writes, lets its agent hang once, and kills all at once; first with `raft` as the election, then with `bully`. It fails
-//! when clients cannot write for five seconds, or an acknowledged row is lost. Add a number for fewer kills, and `async` to
-//! see what happens when rows do not wait for standbys.
+//! `cargo run -p raft --features net --example postgres` starts three servers and kills the primary 20 times while a
+//! client writes. It then pauses the primary's agent once, and finally kills all servers at once. The drill runs first
+//! with `raft` as the election, then with `bully`. It fails if clients cannot write for five seconds, or if an
+//! acknowledged row is lost. Pass a number to change the number of kills, and `async` to see the effect of asynchronous
+//! replication.
 //!
-//! | file | |
+//! | file | contents |
 //! |---|---|
-//! | `agent.rs` | the rules: who is promoted, whom standbys follow |
-//! | `database.rs` | a PostgreSQL server |
-//! | `drill.rs` | the kills, and the client that counts |
+//! | `agent.rs` | the rules for promoting a primary and for following it |
+//! | `database.rs` | control of a PostgreSQL server |
+//! | `drill.rs` | the fault injection, and the client that records acknowledged rows |
 
 #![allow(clippy::print_stdout)]
 
@@ -47,7 +48,7 @@ fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The median and the greatest.
+/// Formats the median and the maximum of `times`.
 fn summary(times: &[Duration]) -> String {
     let mut sorted = times.to_vec();
     sorted.sort_unstable();

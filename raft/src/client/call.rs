@@ -1,4 +1,4 @@
-//! A call under way, as its caller holds it, and why it may fail.
+//! A pending call and its errors.
 
 use std::time::Duration;
 
@@ -6,104 +6,161 @@ use cluster::call::ConnectionErrors;
 
 use crate::WitnessRefusal;
 
-/// Why a call brought no result. Each variant says what became of it.
+/// The error of a failed call. Each variant documents whether the call may have taken effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// No node served it before its deadline: no leader was found, or none could reach a majority. It had no effect and never
-    /// will. So ends every read and status that is not answered in time, since it cannot have one.
+    /// No node served the call before its deadline, because no leader was found or no leader could reach a majority.
+    /// The call had no effect and never will. Reads and status requests have no effects, so they always fail with this
+    /// error when they time out.
     ///
-    /// So ends at once, too, a write with a command that could not be read back once written
-    /// ([`StateMachine::Command`](crate::StateMachine::Command)), and over the network a read with such a query or answer,
-    /// and a command or query that the node cannot decode, such as a variant that its build does not have.
-    /// [`ConnectionErrors::request`] names its type and the likely cause, and to ask again is in vain.
+    /// This error is also returned immediately in the following cases:
+    ///
+    /// - A write's command cannot be decoded after it has been encoded (see
+    ///   [`StateMachine::Command`](crate::StateMachine::Command)).
+    /// - The same is true of the query or answer of a read over the network.
+    /// - A remote node cannot decode the command or query, for example because its build lacks a variant.
+    ///
+    /// In these cases the [kind](Self::kind) is [`CallErrorKind::Undecodable`], and retrying does not help.
+    /// [`ConnectionErrors::request`] names the type and the likely cause.
     #[error("{}", unserved(*waited, obstacles))]
     Unavailable {
-        /// How long it tried.
+        /// The time spent on the call.
         waited: Duration,
-        /// Which nodes could not be reached at its end, and why.
+        /// The connection errors of the nodes that were unreachable when the call ended.
         obstacles: ConnectionErrors,
     },
-    /// There is too much under way, of this handle or at the leader. It had no effect and never will:
-    /// wait for some of it before asking again.
-    #[error("too many calls are under way; nothing was done")]
+    /// This handle or the leader has too many pending calls. The call had no effect and never will. Wait for some calls
+    /// to complete before retrying.
+    #[error("too many calls are in flight; nothing was done")]
     Overloaded,
-    /// The command is larger than the cluster takes ([`Config::with_entry_bytes_max`]), or the command or query
-    /// than a connection does (`cluster::net::Limits::frame_max`). It had no effect and never will.
+    /// The command exceeds the cluster's limit ([`Config::with_entry_bytes_max`]), or the command or query exceeds the
+    /// connection's limit (`cluster::net::Limits::frame_max`). The call had no effect and never will.
     ///
     /// [`Config::with_entry_bytes_max`]: crate::Config::with_entry_bytes_max
     #[error("{}; nothing was done", unsent_request(*bytes, *limit))]
     TooLarge {
-        /// Its size.
+        /// The size of the command or query, in bytes.
         bytes: usize,
-        /// The largest size.
+        /// The maximum size, in bytes.
         limit: usize,
     },
-    /// The answer is larger than a connection takes (`cluster::net::Limits::frame_max`). A read brings nothing then,
-    /// however often it is asked; a write has had its effect, and its output is not to be had.
-    #[error("{}; a write had its effect", unsent_answer(*bytes, *limit))]
+    /// The reply exceeds the connection's limit (`cluster::net::Limits::frame_max`). Retrying a read does not help. A
+    /// write has taken effect, but its output cannot be retrieved.
+    #[error("{}; if the call was a write, it took effect", unsent_answer(*bytes, *limit))]
     AnswerTooLarge {
-        /// Its length, encoded; `usize::MAX` if it could not be read back once written.
+        /// The encoded size of the reply in bytes, or `usize::MAX` if the reply could not be decoded.
         bytes: usize,
-        /// The greatest length.
+        /// The maximum size, in bytes.
         limit: usize,
     },
-    /// There is no such member to hand over to, to change the part of, or to read at as a follower.
-    /// Nothing was done.
+    /// The node named by a transfer, a membership change or a follower read is not a member. The call had no effect.
     #[error("there is no such member; nothing was done")]
     NoSuchMember,
-    /// A node that was to vote did not catch up with the log, or was not heard of; or those that would vote and are
-    /// heard of would be no majority. Nothing was done. If the new one is up and the state is large, see
+    /// A new voter did not catch up with the log or did not respond, or the responsive voters would not form a majority
+    /// after the change. The call had no effect. If the new voter is running and the state is large, see
     /// [`Config::with_lag_max`](crate::Config::with_lag_max).
-    #[error("too few of the nodes that would vote are heard of and caught up; nothing was done")]
+    #[error("too few of the proposed voters are reachable and caught up; nothing was done")]
     NotCaughtUp,
-    /// A node has not the part that a change supposes, see [`Error::UnfitMember`]. Nothing was done.
+    /// A node does not have the role that the change requires (see [`Error::UnfitMember`]). The call had no effect.
     ///
     /// [`Error::UnfitMember`]: crate::Error::UnfitMember
-    #[error("a node has not the part that the change supposes; nothing was done")]
+    #[error("the node does not have the role that this change requires; nothing was done")]
     UnfitMember,
-    /// The change would leave no voter. Nothing was done.
-    #[error("nobody would vote; nothing was done")]
+    /// The change would leave no voter. The call had no effect.
+    #[error("the change would leave no voter; nothing was done")]
     LastVoter,
-    /// It is not for witnesses, or there would be too many. Nothing was done.
+    /// The request is not valid for a witness, or would result in too many witnesses. The call had no effect.
     #[error("{0}; nothing was done")]
     Witness(WitnessRefusal),
-    /// [`StateMachine::query`](crate::StateMachine::query) panicked at the node that was asked, which goes on.
-    /// Nothing was done.
-    #[error("the state machine panicked at the query; nothing was done")]
+    /// [`StateMachine::query`](crate::StateMachine::query) panicked on the node that served the read. The node keeps
+    /// running, and the call had no effect.
+    #[error("the state machine panicked during the query; nothing was done")]
     QueryPanicked,
-    /// A leader may have taken it, and what became of it was not to be learnt before its deadline; or
-    /// its session ended before that. It may have had an effect, or may have one yet.
-    #[error("a leader may have taken the call, which had no answer within {waited:?}{obstacles}")]
+    /// A leader may have accepted the call, but the deadline passed or the session expired before the outcome was
+    /// known. The call may have taken effect, or may still do so.
+    #[error("a leader may have taken the call, but no reply arrived within {waited:?}{obstacles}")]
     Unknown {
-        /// How long it tried.
+        /// The time spent on the call.
         waited: Duration,
-        /// Which nodes could not be reached at its end, and why.
+        /// The connection errors of the nodes that were unreachable when the call ended.
         obstacles: ConnectionErrors,
     },
 }
 
+/// The cause of a [`CallError`].
+///
+/// `CallError` is exhaustive, so newer causes share a variant with older causes. Match on [`CallError::kind`] to
+/// distinguish them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum CallErrorKind {
+    /// No node served the call before its deadline. A retry may succeed.
+    Unavailable,
+    /// The request, or the answer to a read, cannot be encoded or decoded. Retrying does not help.
+    Undecodable,
+    /// Too many calls are pending. A retry may succeed.
+    Overloaded,
+    /// The command or query exceeds a size limit.
+    TooLarge,
+    /// The reply exceeds the size limit. A write has taken effect.
+    AnswerTooLarge,
+    /// The reply cannot be decoded. A write has taken effect.
+    UndecodableAnswer,
+    /// The named node is not a member.
+    NoSuchMember,
+    /// Too few of the proposed voters are reachable and caught up.
+    NotCaughtUp,
+    /// A node does not have the role that the change requires.
+    UnfitMember,
+    /// The change would leave no voter.
+    LastVoter,
+    /// The request is not valid for a witness, or would result in too many witnesses.
+    Witness,
+    /// The state machine panicked during the query.
+    QueryPanicked,
+    /// The call may have taken effect, or may still do so.
+    Unknown,
+}
+
 impl CallError {
-    /// Whether it is certain that the call had no effect, and will never have one.
-    pub fn nothing_done(&self) -> bool {
+    /// Returns the cause of the error.
+    pub fn kind(&self) -> CallErrorKind {
         match self {
-            Self::Unavailable { .. }
-            | Self::Overloaded
-            | Self::TooLarge { .. }
-            | Self::NoSuchMember
-            | Self::NotCaughtUp
-            | Self::UnfitMember
-            | Self::LastVoter
-            | Self::Witness(_)
-            | Self::QueryPanicked => true,
-            Self::Unknown { .. } | Self::AnswerTooLarge { .. } => false,
+            Self::Unavailable { obstacles, .. } if obstacles.request().is_some() => {
+                CallErrorKind::Undecodable
+            }
+            Self::TooLarge { bytes: usize::MAX, .. } => CallErrorKind::Undecodable,
+            Self::AnswerTooLarge { bytes: usize::MAX, .. } => CallErrorKind::UndecodableAnswer,
+            Self::Unavailable { .. } => CallErrorKind::Unavailable,
+            Self::Overloaded => CallErrorKind::Overloaded,
+            Self::TooLarge { .. } => CallErrorKind::TooLarge,
+            Self::AnswerTooLarge { .. } => CallErrorKind::AnswerTooLarge,
+            Self::NoSuchMember => CallErrorKind::NoSuchMember,
+            Self::NotCaughtUp => CallErrorKind::NotCaughtUp,
+            Self::UnfitMember => CallErrorKind::UnfitMember,
+            Self::LastVoter => CallErrorKind::LastVoter,
+            Self::Witness(_) => CallErrorKind::Witness,
+            Self::QueryPanicked => CallErrorKind::QueryPanicked,
+            Self::Unknown { .. } => CallErrorKind::Unknown,
         }
+    }
+
+    /// Returns `true` if the call has not taken effect and never will.
+    pub fn is_without_effect(&self) -> bool {
+        !matches!(self, Self::Unknown { .. } | Self::AnswerTooLarge { .. })
+    }
+
+    /// The name of [`is_without_effect`](Self::is_without_effect) in earlier releases.
+    #[deprecated(note = "renamed to `is_without_effect`")]
+    pub fn nothing_done(&self) -> bool {
+        self.is_without_effect()
     }
 }
 
 fn unsent_request(bytes: usize, limit: usize) -> String {
     match bytes {
-        usize::MAX => "the leader cannot encode the command, or decode it again".to_owned(),
-        _ => format!("{bytes} bytes were to be sent, where {limit} is the limit"),
+        usize::MAX => "the leader cannot encode and decode the command".to_owned(),
+        _ => format!("a request of {bytes} bytes exceeds the limit of {limit}"),
     }
 }
 
@@ -112,7 +169,7 @@ fn unsent_answer(bytes: usize, limit: usize) -> String {
         usize::MAX => {
             "an answer that this client cannot decode (the node may run another build)".to_owned()
         }
-        _ => format!("an answer of {bytes} bytes, where {limit} is the limit"),
+        _ => format!("an answer of {bytes} bytes exceeds the limit of {limit}"),
     }
 }
 
@@ -120,11 +177,40 @@ fn unserved(waited: Duration, obstacles: &ConnectionErrors) -> String {
     match obstacles.request() {
         Some(why) => format!("the call was refused: {why}; nothing was done"),
         None => {
-            format!("nobody could serve the call within {waited:?}; nothing was done{obstacles}")
+            format!("no node could serve the call within {waited:?}; nothing was done{obstacles}")
         }
     }
 }
 
-/// A call under way: see [`cluster::call::Call`]. Its deadline is kept for a caller that waits: an abandoned call may stay
-/// under way for longer.
+/// A pending call (see [`cluster::call::Call`]). The deadline applies while the caller waits. An abandoned call may
+/// stay in flight for longer.
 pub type Call<T> = cluster::call::Call<Result<T, CallError>>;
+
+#[cfg(test)]
+mod tests {
+    use super::CallErrorKind as Kind;
+    use super::*;
+
+    #[test]
+    fn kind_distinguishes_causes_that_share_a_variant() {
+        let (waited, obstacles, limit) = (Duration::ZERO, ConnectionErrors::default, 1);
+        let witnesses = WitnessRefusal::TooMany { witnesses: 2, voters: 3 };
+        for (error, kind) in [
+            (CallError::Unavailable { waited, obstacles: obstacles() }, Kind::Unavailable),
+            (CallError::Unknown { waited, obstacles: obstacles() }, Kind::Unknown),
+            (CallError::TooLarge { bytes: 2, limit }, Kind::TooLarge),
+            (CallError::TooLarge { bytes: usize::MAX, limit }, Kind::Undecodable),
+            (CallError::AnswerTooLarge { bytes: 2, limit }, Kind::AnswerTooLarge),
+            (CallError::AnswerTooLarge { bytes: usize::MAX, limit }, Kind::UndecodableAnswer),
+            (CallError::Overloaded, Kind::Overloaded),
+            (CallError::NoSuchMember, Kind::NoSuchMember),
+            (CallError::NotCaughtUp, Kind::NotCaughtUp),
+            (CallError::UnfitMember, Kind::UnfitMember),
+            (CallError::LastVoter, Kind::LastVoter),
+            (CallError::Witness(witnesses), Kind::Witness),
+            (CallError::QueryPanicked, Kind::QueryPanicked),
+        ] {
+            assert_eq!(error.kind(), kind, "{error:?}");
+        }
+    }
+}

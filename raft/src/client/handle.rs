@@ -1,5 +1,5 @@
-//! The calls on a replicated machine: a method for each, what is sent for it, and what the answers mean.
-//! [`cluster::call`] sends it to the leader until it has an answer.
+//! The client API: the method for each kind of call, the request that it sends, and the handling of the response.
+//! [`cluster::call`] finds the leader and retries the request.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -21,46 +21,49 @@ use crate::{
     Submission, WitnessRefusal,
 };
 
-/// A handle on a replicated machine: for any thread, for many at once, and cheap to clone.
+/// A client of a replicated state machine. A handle is cheap to clone, and can be used from many threads at once.
 ///
-/// Each method sends a request and returns at once with a [`Call`]: `wait()` for it, or `.await` it in
-/// any runtime. It finds the leader by itself, and asks again where that can do no harm, until the
-/// call's deadline. Calls that are under way at the same time may take effect in any order.
+/// Each method sends a request and immediately returns a [`Call`]. Block on the call with `wait()`, or `.await` it in
+/// any runtime. The call finds the leader, and retries until its deadline whenever a retry is safe. Concurrent calls
+/// may take effect in any order. Dropping a call abandons it, but a request that was already sent may still take
+/// effect.
 ///
-/// A handle and its clones write in one session. The first write opens it, and it closes when the last handle and call
-/// are gone; so each write takes effect once, however often it had to be sent. If the session ends before that, because
-/// too many others are open, the next write opens another, and a write with an effect that cannot be told any more says
-/// so ([`CallError::Unknown`]).
+/// A handle and its clones share one session, so each write takes effect once even if it is resent. The first write
+/// opens the session, and the session is closed when the last handle and call are dropped. The cluster evicts a session
+/// earlier if too many other sessions are open. The next write then opens a new session, and a write whose outcome can
+/// no longer be determined fails with [`CallError::Unknown`].
 ///
-/// They hold a bounded number of calls under way together
-/// ([`outstanding_max`](crate::Builder::outstanding_max)); one more is [`CallError::Overloaded`]. Calls
-/// that were dropped do not count.
+/// A handle and its clones also share a limit on outstanding calls
+/// ([`outstanding_max`](crate::Builder::outstanding_max)). Further calls fail with [`CallError::Overloaded`]. Dropped
+/// calls do not count towards the limit.
 pub struct Handle<S: StateMachine> {
     client: Arc<ClientState<S>>,
     timeout: Duration,
 }
 
 impl<S: StateMachine> Handle<S> {
-    /// How long a call tries, unless said otherwise.
+    /// The default timeout of a call.
     pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
-    /// How many calls may be under way, unless said otherwise.
+    /// The default limit on outstanding calls.
     pub(crate) const OUTSTANDING_MAX: usize = 8192;
 
-    /// A handle on the cluster behind `port`, of whatever world, with the settings that a
-    /// [`Builder`](crate::Builder) begins with. It has a thread of its own for what takes time, which
-    /// ends when the handle, its clones and their calls are gone and its session is closed.
+    /// Creates a handle to the cluster behind `port`, in any runtime, with the default settings of a
+    /// [`Builder`](crate::Builder).
+    ///
+    /// The handle starts a timer thread. The thread exits once the handle, its clones and their calls have been dropped
+    /// and the session is closed.
     ///
     /// # Panics
-    /// When the system can start no more threads.
+    /// Panics if the operating system cannot start a thread.
     pub fn over(port: Arc<dyn Port<Raft<S>>>) -> Self {
         Self::over_group(port, "raft")
     }
 
-    /// One on each of `groups`, in their order, of the nodes behind `port`, of whatever world: as
-    /// [`over`](Handle::over), but they share one thread.
+    /// Creates a handle for each of `groups` on the nodes behind `port`, in the order given. Like
+    /// [`over`](Handle::over), except that the handles share one timer thread.
     ///
     /// # Panics
-    /// When the system can start no more threads.
+    /// Panics if the operating system cannot start a thread.
     pub fn over_groups(
         port: &Arc<dyn Port<Many<Raft<S>>>>,
         groups: impl IntoIterator<Item = GroupId>,
@@ -75,7 +78,7 @@ impl<S: StateMachine> Handle<S> {
         groups.into_iter().map(over).collect()
     }
 
-    /// As [`over`](Handle::over), where figures and news call the cluster `group`.
+    /// Like [`over`](Handle::over), but uses `group` as the cluster's name in metrics and log events.
     pub(crate) fn over_group(port: Arc<dyn Port<Raft<S>>>, group: &str) -> Self {
         let meter = Meter::new(&Arc::from(group));
         let client =
@@ -87,13 +90,13 @@ impl<S: StateMachine> Handle<S> {
         Self { client: Arc::new(client), timeout }
     }
 
-    /// The same handle, with calls that try for at most `timeout`.
+    /// Returns a clone of this handle whose calls time out after `timeout`.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { client: Arc::clone(&self.client), timeout }
     }
 
-    /// All nodes that the cluster was started with. Who of them takes part, their [`Status`] says.
+    /// Returns all nodes that the cluster was started with. A node's [`Status`] lists the current configuration.
     pub fn members(&self) -> &[NodeId] {
         self.client.caller.members()
     }
@@ -123,28 +126,80 @@ impl<S: StateMachine> Handle<S> {
 
 // Calls.
 impl<S: StateMachine> Handle<S> {
-    /// Replicates `command`, and returns its output once it is committed and applied: once, however
-    /// often it has to be sent.
+    /// Replicates `command`, and returns its output once it is committed and applied.
+    ///
+    /// The command takes effect at most once, even if it is resent. If the call is dropped, the command may still take
+    /// effect.
+    ///
+    /// # Errors
+    /// After `CallError::Unknown`, the command may have taken effect or may still do so. After
+    /// `CallError::AnswerTooLarge`, it has taken effect. After `CallError::Unavailable`, `CallError::Overloaded` or
+    /// `CallError::TooLarge`, it had no effect and never will.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(counter: raft::Handle<impl raft::StateMachine<Command = u64, Query = ()>>) -> Result<(), raft::CallError> {
+    /// let total = counter.write(5).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn write(&self, command: S::Command) -> Call<S::Output> {
         self.call(Target::Session, Request::Write(command), written)
     }
 
-    /// As [`write`](Handle::write), but in no session: log and snapshots keep less of it, and it is
-    /// sent again only where nothing was done, so that its effect is [`CallError::Unknown`] whenever
-    /// its leader fails.
+    /// Like [`write`](Handle::write), but without a session, so the log and snapshots store less data.
+    ///
+    /// The command is resent only if the previous attempt definitely had no effect. If the call is dropped, the command
+    /// may still take effect.
+    ///
+    /// # Errors
+    /// The same as for `write`. In addition, the call fails with [`CallError::Unknown`] whenever the leader fails while
+    /// the command is in flight.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(counter: raft::Handle<impl raft::StateMachine<Command = u64, Query = ()>>) -> Result<(), raft::CallError> {
+    /// let total = counter.write_sessionless(5).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn write_sessionless(&self, command: S::Command) -> Call<S::Output> {
         self.call(Target::Leader, Request::Write(command), written)
     }
 
-    /// Answers `query` from a state that holds every write that was answered before this call:
-    /// linearizable ([`ReadLevel::Index`]).
+    /// Performs a linearizable read ([`ReadLevel::Index`]). The answer to `query` reflects every write that completed
+    /// before this call.
+    ///
+    /// A read has no effects, so the call can be dropped at any time.
+    ///
+    /// # Errors
+    /// Fails with `CallError::Unavailable` if no leader answers before the deadline, with `CallError::Overloaded` if
+    /// too many calls are pending, and with `CallError::QueryPanicked` if the query panics. Fails with
+    /// `CallError::TooLarge` or `CallError::AnswerTooLarge` if the query or the answer exceeds the connection's limit.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(counter: raft::Handle<impl raft::StateMachine<Command = u64, Query = ()>>) -> Result<(), raft::CallError> {
+    /// let total = counter.read(()).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn read(&self, query: S::Query) -> Call<S::Answer> {
         self.read_at(ReadLevel::Index, query)
     }
 
-    /// Answers `query` as surely as `level` says, at the node that served last: the leader, as a rule. At
-    /// [`ReadLevel::Follower`] each handle begins with a node that chance picks, stays there while it answers, and
-    /// else goes on to the next: so many clients spread over all nodes.
+    /// Answers `query` with the consistency of `level`.
+    ///
+    /// The read goes to the node that served the previous call, which is usually the leader. With
+    /// [`ReadLevel::Follower`], each handle starts at a random node, and moves to the next node only when that node
+    /// stops answering. This spreads many clients over all nodes.
+    ///
+    /// # Errors
+    /// The same as for `read`.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(counter: raft::Handle<impl raft::StateMachine<Command = u64, Query = ()>>) -> Result<(), raft::CallError> {
+    /// let total = counter.read_at(raft::ReadLevel::Follower, ()).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn read_at(&self, level: ReadLevel, query: S::Query) -> Call<S::Answer> {
         let target = match level {
             ReadLevel::Follower => Target::Any,
@@ -153,15 +208,38 @@ impl<S: StateMachine> Handle<S> {
         self.call(target, Request::ReadAt(level, query), answer)
     }
 
-    /// As [`read_at`](Handle::read_at), at `node` and no other: what [`ReadLevel::Local`] is for. If it is down,
-    /// that is [`CallError::Unavailable`] at once.
+    /// Like [`read_at`](Handle::read_at), but reads only from `node`. Intended for [`ReadLevel::Local`].
+    ///
+    /// # Errors
+    /// Fails immediately with [`CallError::Unavailable`] if `node` is down. Fails with `CallError::Witness` if `node`
+    /// is a witness, and with `CallError::NoSuchMember` for a follower read on a node outside the configuration. The
+    /// errors of `read` also apply.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(counter: raft::Handle<impl raft::StateMachine<Command = u64, Query = ()>>) -> Result<(), raft::CallError> {
+    /// let total = counter.read_from(counter.members()[0], raft::ReadLevel::Local, ()).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn read_from(&self, node: NodeId, level: ReadLevel, query: S::Query) -> Call<S::Answer> {
         self.call(Target::Node(node), Request::ReadAt(level, query), answer)
     }
 
-    /// Hands the lead over to `to`, or to the follower that has come furthest, and returns who leads:
-    /// what to call before the leader is shut down. [`CallError::Unknown`] if it did not come about in
-    /// time; it may yet.
+    /// Transfers leadership to `to`, or to the most up-to-date follower if `to` is `None`, and returns the new leader.
+    ///
+    /// Call this before shutting down the leader. If the call is dropped, the transfer may still happen.
+    ///
+    /// # Errors
+    /// Fails with [`CallError::Unknown`] if the transfer did not complete in time, in which case it may still complete.
+    /// Fails with `CallError::NoSuchMember` if the target is not a voter, with `CallError::Witness` if the target is a
+    /// witness, and with `CallError::Unavailable` if no leader is found.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(counter: raft::Handle<impl raft::StateMachine<Command = u64, Query = ()>>) -> Result<(), raft::CallError> {
+    /// let leader = counter.transfer(None).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn transfer(&self, to: Option<NodeId>) -> Call<NodeId> {
         self.call(Target::Leader, Request::Transfer { to }, |reply| match reply {
             Reply::Transferred { to } => Some(to),
@@ -169,10 +247,26 @@ impl<S: StateMachine> Handle<S> {
         })
     }
 
-    /// Changes who takes part, and returns who does once that is committed. While another change is not
-    /// finished it waits its turn. [`CallError::Unknown`] if its leader failed, or a node was not caught up by the
-    /// deadline, which a large snapshot may take minutes for: it may yet be made, and the leader's
-    /// [`Status`] tells how far it is.
+    /// Changes the membership, and returns the new configuration once it is committed.
+    ///
+    /// If another change is in progress, the call waits for that change to finish. If the call is dropped, the change
+    /// may still be made.
+    ///
+    /// # Errors
+    /// Fails with [`CallError::Unknown`] if the leader failed, or if a node had not caught up by the deadline, which
+    /// can take minutes with a large snapshot. The change may then still be made, and the leader's [`Status`] reports
+    /// its progress.
+    ///
+    /// Fails with `CallError::NoSuchMember`, `CallError::UnfitMember`, `CallError::LastVoter`, `CallError::NotCaughtUp`
+    /// or `CallError::Witness` if the leader rejects the change, and with `CallError::Unavailable` if no leader accepts
+    /// it in time.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(counter: raft::Handle<impl raft::StateMachine<Command = u64, Query = ()>>) -> Result<(), raft::CallError> {
+    /// let configuration = counter.change(raft::Change::Demote(counter.members()[0])).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn change(&self, change: Change) -> Call<Arc<Configuration>> {
         self.call(Target::Leader, Request::Change(change), |reply| match reply {
             Reply::Changed { configuration, .. } => Some(configuration),
@@ -180,7 +274,18 @@ impl<S: StateMachine> Handle<S> {
         })
     }
 
-    /// How `node` is doing. If it is down, that is [`CallError::Unavailable`] at once.
+    /// Returns the status of `node`. The call has no effects and can be dropped at any time.
+    ///
+    /// # Errors
+    /// Fails with [`CallError::Unavailable`] if `node` does not reply before the deadline, and immediately if `node` is
+    /// down.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # async fn f(counter: raft::Handle<impl raft::StateMachine<Command = u64, Query = ()>>) -> Result<(), raft::CallError> {
+    /// let leader = counter.status(counter.members()[0]).await?.leader;
+    /// # Ok(()) }
+    /// ```
     pub fn status(&self, node: NodeId) -> Call<Status> {
         self.call(Target::Node(node), Request::Status, |reply| match reply {
             Reply::Status(status) => Some(*status),
@@ -203,42 +308,42 @@ fn answer<S: StateMachine>(reply: Reply<S>) -> Option<S::Answer> {
     }
 }
 
-/// The clone shares the session, and the limit of calls under way.
+/// A clone shares the session and the limit on outstanding calls.
 impl<S: StateMachine> Clone for Handle<S> {
     fn clone(&self) -> Self {
         self.with_timeout(self.timeout)
     }
 }
 
-/// How long one node may be silent before the same is asked of another, where that does no harm;
-/// doubled each time, lest a cluster that is slow for being overloaded be asked for more and more.
+/// The time to wait for a node's reply before retrying on another node, if a retry is safe. The wait doubles with each
+/// retry, so that retries do not add more and more load to an overloaded cluster.
 pub(crate) const SILENCE_MIN: Duration = Duration::from_secs(1);
-/// How often it is doubled at most.
+/// The maximum number of times that the wait is doubled.
 const DOUBLINGS_MAX: u32 = 3;
 
-/// Where a request may be served.
+/// The nodes that may serve a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Target {
-    /// At the leader, in the session of the handle: a command takes effect once, however often it is sent.
+    /// The leader, within the handle's session, so that a command takes effect once even if it is resent.
     Session,
-    /// At the leader.
+    /// The leader.
     Leader,
-    /// At any node.
+    /// Any node.
     Any,
-    /// At this node and no other.
+    /// Only the given node.
     Node(NodeId),
 }
 
-/// One request of a handle.
+/// The state of one request made through a handle.
 pub(crate) struct ClientRequest<S: StateMachine, T> {
     client: Arc<ClientState<S>>,
     target: Target,
     request: Request<S>,
-    /// What is wanted of the reply. None: it is no reply to this.
+    /// Extracts the result from a reply. Returns `None` if the reply does not match the request.
     read: fn(Reply<S>) -> Option<T>,
-    /// Its place in the session, if it has one.
+    /// The request's slot in the session, if it has been assigned.
     slot: Option<Slot>,
-    /// For the requests that are sent only to a node which has just said that it leads.
+    /// Set for requests that may only be sent to a node that has just reported being the leader.
     search: Option<LeaderSearch>,
     has_waited: bool,
     was_sent: bool,
@@ -246,7 +351,7 @@ pub(crate) struct ClientRequest<S: StateMachine, T> {
 }
 
 impl<S: StateMachine> Request<S> {
-    /// As which it counts.
+    /// Returns the category of this request in metrics.
     pub(crate) fn kind(&self) -> Kind {
         match self {
             Self::Write(_) | Self::Submit(_) => Kind::Write,
@@ -283,12 +388,12 @@ impl<S: StateMachine, T> ClientRequest<S, T> {
         }
     }
 
-    /// Returns whether the latest attempt only asked whether its node leads.
+    /// Returns `true` if the latest attempt only checked whether its node is the leader.
     fn is_probing(&self) -> bool {
         self.search.as_ref().is_some_and(LeaderSearch::is_probing)
     }
 
-    /// The error if the request itself keeps every node from taking it.
+    /// Returns an error if the request is a write whose command fails to round-trip, so that no node can accept it.
     fn unreadable(&self, waited: Duration, doubtful: bool) -> Option<CallError> {
         let Request::Write(command) = &self.request else { return None };
         let obstacles = ConnectionErrors::in_request(round_trip(command).err()?);
@@ -298,7 +403,7 @@ impl<S: StateMachine, T> ClientRequest<S, T> {
         })
     }
 
-    /// The error if a node could not read the request, or this client the answer.
+    /// Returns the error for a request or reply that was too large or could not be decoded.
     fn untransmitted(&self, what: TooLong, attempt: Attempt) -> CallError {
         let waited = attempt.begun.elapsed();
         if what == TooLong::UNREADABLE_REQUEST
@@ -403,7 +508,7 @@ impl<S: StateMachine, T: Send + 'static> Operation<Raft<S>> for ClientRequest<S,
                 }
                 return RetryDecision::Again;
             }
-            // To insist may yet tell what an earlier attempt came to.
+            // Keep retrying, because a retry may still reveal the outcome of an earlier attempt.
             Error::Overloaded if attempt.doubtful => return RetryDecision::Redirect(None),
             Error::Overloaded => CallError::Overloaded,
             Error::TooLarge { bytes, limit } => {
@@ -412,7 +517,7 @@ impl<S: StateMachine, T: Send + 'static> Operation<Raft<S>> for ClientRequest<S,
                     _ => CallError::TooLarge { bytes, limit },
                 }
             }
-            // The node takes no part itself, and others do.
+            // This node is outside the configuration, but another node can serve the read.
             Error::NoSuchMember if self.request.kind() == Kind::Read && !is_for_one => {
                 return RetryDecision::Redirect(None);
             }
@@ -432,7 +537,7 @@ impl<S: StateMachine, T: Send + 'static> Operation<Raft<S>> for ClientRequest<S,
     }
 
     fn on_lost(&mut self, attempt: Attempt) -> RetryDecision<Self::Output> {
-        // Sent again, what cannot be read would take the next connection down, too.
+        // Resending an undecodable command would close the next connection too.
         let unreadable = self.unreadable(attempt.begun.elapsed(), true);
         unreadable.map_or(RetryDecision::Unknown, |error| RetryDecision::Done(Err(error)))
     }
@@ -482,7 +587,7 @@ impl<S: StateMachine, T: Send + 'static> Operation<Raft<S>> for ClientRequest<S,
         match self.request.kind() {
             Kind::Write => true,
             Kind::Transfer | Kind::Change => !self.is_probing(),
-            // A session matters only once something is written in it.
+            // Opening a session has no visible effect until a write uses the session.
             Kind::Read | Kind::Status | Kind::Session => false,
         }
     }

@@ -1,7 +1,7 @@
-//! Finds the leader before a change of members or a transfer is sent.
+//! Finds the leader before a membership change or a leadership transfer is sent.
 //!
-//! Those requests cannot move on from a node that hangs, because that node may still carry them out, and they are most
-//! needed when a node does hang. So each node is first asked for its status, which has no effect.
+//! These requests cannot be retried elsewhere if a node hangs, because the node might still execute them. Yet they are
+//! needed most when a node hangs. The client therefore first requests the node's status, which has no effect.
 
 use std::time::Duration;
 
@@ -10,23 +10,24 @@ use cluster::{NodeId, Role};
 
 use crate::Status;
 
-/// How long the first node may be silent before another is asked. It doubles each time, for slow networks.
+/// The time to wait for the first node's status before trying another node. It doubles each time, for slow networks.
 const SILENCE_MIN: Duration = Duration::from_millis(100);
 const DOUBLINGS_MAX: u32 = 6;
 
-/// The search of one call.
+/// The state of one call's search for the leader.
 #[derive(Default)]
 pub(super) struct LeaderSearch {
-    /// The node that has just said that it leads.
+    /// The node that has just reported being the leader.
     leader: Option<NodeId>,
-    /// Whether the latest attempt asked for a status.
+    /// Whether the latest attempt was a status request.
     is_probing: bool,
-    /// Whether the last node that answered knows no leader.
+    /// Whether the last node that replied knows no leader.
     lacks_leader: bool,
 }
 
 impl LeaderSearch {
-    /// Begins an attempt at `node`, and returns whether it must ask for the status instead of sending the request.
+    /// Begins an attempt at `node`. Returns `true` if the attempt must request the status instead of sending the
+    /// request.
     pub(super) fn probes(&mut self, node: NodeId) -> bool {
         self.is_probing = self.leader.take() != Some(node);
         self.is_probing
@@ -40,7 +41,7 @@ impl LeaderSearch {
         self.lacks_leader
     }
 
-    /// Returns where the call goes after `status`.
+    /// Decides where to send the next attempt after receiving `status`.
     pub(super) fn on_status<T>(&mut self, status: &Status, attempt: Attempt) -> RetryDecision<T> {
         if attempt.is_late {
             return RetryDecision::Unknown;
@@ -51,7 +52,7 @@ impl LeaderSearch {
         if leads { RetryDecision::Again } else { RetryDecision::Redirect(status.leader) }
     }
 
-    /// Returns how long a node may take for its status, after `silent` nodes took too long.
+    /// Returns the timeout for a status request after `silent` nodes have timed out.
     pub(super) fn silence_max(silent: u32) -> Duration {
         SILENCE_MIN * (1 << silent.min(DOUBLINGS_MAX))
     }

@@ -9,9 +9,9 @@ use super::Config;
 impl<S> Config<S> {
     /// Returns the settings on which safety depends.
     ///
-    /// Limits that affect the replicated state are not among them, because the leader writes them into the log.
+    /// Limits that affect the replicated state are not included, because the leader writes them to the log.
     pub(crate) fn settings(&self, members: &Members) -> Settings {
-        // A leader's lease lasts as long as it assumes that its followers withhold their votes.
+        // A lease relies on followers withholding their votes for the minimum election timeout.
         let lease = match self.lease_drift_ppm {
             Some(_) => format!("{:?}", self.election_timeout.start()),
             None => "off".to_owned(),
@@ -20,7 +20,7 @@ impl<S> Config<S> {
         Settings::new()
             .with("lease", lease)
             .with("trusting-disks", self.trusts_disks)
-            // Founders with different voters could elect a leader each.
+            // Nodes that disagree on the initial voters could elect separate leaders.
             .with_founding("voters", format_args!("{:?}", self.voters.as_ref().unwrap_or(&all)))
             .with_founding("witnesses", format_args!("{:?}", self.witnesses))
     }

@@ -1,4 +1,4 @@
-//! When each node was heard last: what a leader knows of its majority, and a follower of its leader.
+//! Leader stickiness and check-quorum, which depend on the time of the last contact with other nodes.
 
 use cluster::{NodeId, Now, Timestamp};
 
@@ -8,12 +8,12 @@ use crate::mutants::Mutant;
 use crate::node::{Raft, RoleState};
 
 impl<S: StateMachine> Raft<S> {
-    /// Whether this node stays with the leader it has, when `from` would replace it: "if a server
-    /// receives a RequestVote request within the minimum election timeout of hearing from a current
-    /// leader, it does not update its term or grant its vote" (§4.2.3 of the thesis).
+    /// Returns `true` if this node keeps supporting its current leader against the candidate `from`: "if a server
+    /// receives a RequestVote request within the minimum election timeout of hearing from a current leader, it does not
+    /// update its term or grant its vote" (§4.2.3 of the thesis).
     ///
-    /// A leader stays with itself while it hears from a majority. No node stays with a leader that stands for election
-    /// itself: it has given up the lead.
+    /// A leader supports itself while it is in contact with a majority. A leader that starts an election has given up
+    /// leadership, so its followers stop supporting it.
     pub(crate) fn supports_leader(&self, now: Now, from: NodeId) -> bool {
         if !self.config.stickiness {
             return false;
@@ -36,16 +36,18 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Whether `message` is of a candidate that this node ignores out of loyalty to its leader. In its own term too, of
-    /// which it may have heard in between: a lease that it granted lasts.
+    /// Returns `true` if `message` is a vote request that this node ignores because of leader stickiness.
+    ///
+    /// This includes requests for the node's own term. The node may have learned of that term after granting a lease
+    /// that is still valid.
     pub(crate) fn ignores(&self, now: Now, from: NodeId, message: &Message<S::Command>) -> bool {
         let Message::RequestVote { term, transfer, .. } = message else { return false };
-        // "A server ignores this if the candidate was told to stand" (§4.2.3 of the thesis).
+        // Stickiness does not apply to an election that the leader requested (§4.2.3 of the thesis).
         let told = *transfer && !self.config.planted.is(Mutant::TransferRespectsLoyalty);
         *term >= self.term && !told && self.supports_leader(now, from)
     }
 
-    /// This node has heard from the leader of its term.
+    /// Records contact from the leader of the current term.
     pub(crate) fn heard_leader(&mut self, now: Now) {
         self.election.hurries_until = Timestamp::ZERO;
         if self.config.stickiness {
@@ -53,15 +55,15 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Steps down if this node leads and should not: because a majority is silent (§6.2 of the
-    /// thesis), or because its disk hangs. True if so.
+    /// Steps down if this node is the leader and has lost contact with a majority (§6.2 of the thesis), or if its disk
+    /// has stalled. Returns `true` if the node stepped down.
     pub(crate) fn step_down_if_unfit(&mut self, now: Now) -> bool {
         let RoleState::Leader(leadership) = &self.role else { return false };
         let heard =
             leadership.quorum_heard(self.log.effective(), &self.identities.peers, self.place, now);
         let cut_off = self.config.check_quorum
             && !self.config.planted.is(Mutant::LeadsWithoutQuorum)
-            && now.monotonic.since(heard) >= self.config.quorum_patience();
+            && now.monotonic.since(heard) >= self.config.quorum_timeout();
         if !cut_off && !self.disk_hangs(now) {
             return false;
         }
@@ -71,7 +73,7 @@ impl<S: StateMachine> Raft<S> {
         true
     }
 
-    /// Whether this node's disk has stopped.
+    /// Returns `true` if this node's disk has stalled.
     pub(crate) fn disk_hangs(&self, now: Now) -> bool {
         self.disk.hangs(now, self.config.disk_patience())
             && !self.config.planted.is(Mutant::LeadsOnAHungDisk)

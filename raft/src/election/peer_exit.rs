@@ -1,17 +1,17 @@
-//! The leader's process has ended: why wait until it is missed?
+//! Fast failover when the leader's process is known to have exited.
 //!
-//! A process that is killed cannot say so, but its machine does: connections to it break, and new ones are refused. A
-//! follower that is told ([`cluster::Input::Ended`]) need not let an election timeout pass. It leaves its leader, and
-//! stands when it is its turn: the voters follow each other by an eighth of the shortest timeout, in the order of their
-//! ids, so that as a rule no candidate meets another, and the last voter to hear of the exit does not refuse the first
-//! candidate for long. A node that finds no majority in the pre-vote, because a message was lost or others were not
-//! told, asks again when each voter has had a turn; so it goes on for the longest election timeout, or until it hears a
-//! leader.
+//! When a process is killed, its operating system closes its connections and refuses new connections. A follower that
+//! is notified of this ([`cluster::Input::Ended`]) need not wait for an election timeout. The follower stops supporting
+//! the leader and starts an election in its turn.
 //!
-//! It is a hint, and decides nothing. Who stands is elected by the votes of a majority, and with pre-vote
-//! nothing happens at all before a majority has lost sight of the leader. A hint that is late or wrong
-//! costs an election at most. With leases it would cost more, for a leader counts on the loyalty of those
-//! who follow it (§6.4.1 of the thesis): there, hints are not heeded.
+//! Voters take turns in the order of their ids, an eighth of the minimum election timeout apart. Candidates therefore
+//! rarely collide, and the last voter to learn of the exit does not reject the first candidate for long. A pre-vote can
+//! still fail, because a message was lost or other voters were not notified. The node then retries after every voter
+//! has had a turn, until the maximum election timeout has passed or a leader contacts it.
+//!
+//! The notification is only a hint. A candidate still needs the votes of a majority, and with pre-vote nothing changes
+//! until a majority has lost contact with the leader. A late or wrong hint costs at most one election. With leases,
+//! hints are ignored, because a lease relies on the followers' leader stickiness (§6.4.1 of the thesis).
 
 use std::time::Duration;
 
@@ -21,11 +21,11 @@ use crate::mutants::Mutant;
 use crate::node::{Raft, RoleState};
 use crate::{Kind, StateMachine};
 
-/// Into how many turns the shortest election timeout is divided.
+/// The number of turns per minimum election timeout.
 const TURNS: u32 = 8;
 
 impl<S: StateMachine> Raft<S> {
-    /// The process of `node` has ended, as its machine tells.
+    /// Notifies this node that the process of `node` has exited. If `node` is the leader, an election starts early.
     pub fn ended(&mut self, now: Now, node: NodeId) {
         let leases =
             self.config.lease().is_some() && !self.config.planted.is(Mutant::HintsBreakLeases);
@@ -36,22 +36,21 @@ impl<S: StateMachine> Raft<S> {
         let at = now.monotonic + self.turns(before + 1) + self.config.rank_delay(self.id);
         self.election.due_at = self.election.due_at.min(at);
         self.election.supports_until = now.monotonic;
-        self.election.hurries_until = now.monotonic + self.config.quorum_patience();
+        self.election.hurries_until = now.monotonic + self.config.quorum_timeout();
     }
 
-    /// It has asked who would vote for it, and has drawn how long to wait until it asks again: not so long, if
-    /// it was told that its leader has ended.
+    /// Shortens the wait before the next pre-vote if the leader is known to have exited.
     pub(crate) fn hurry(&mut self, now: Now) {
         let asks = matches!(self.role, RoleState::PreCandidate(_));
         if asks && self.hurries(now) {
-            // Of the others one has ended, so with this node there are as many who stand.
+            // The other voters include the exited leader, so their count equals the number of possible candidates.
             let all = self.turns(self.others_who_stand().count().max(1));
             let at = now.monotonic + all + self.config.rank_delay(self.id);
             self.election.due_at = self.election.due_at.min(at);
         }
     }
 
-    /// Whether it was told that its leader has ended, not long ago, and has heard of no other.
+    /// Returns `true` if the leader exited recently and no new leader has contacted this node.
     pub(crate) fn hurries(&self, now: Now) -> bool {
         now.monotonic < self.election.hurries_until
     }
@@ -61,7 +60,7 @@ impl<S: StateMachine> Raft<S> {
         self.other_voters().into_iter().filter(stands)
     }
 
-    /// How long so many turns take.
+    /// Returns the duration of `count` turns.
     fn turns(&self, count: usize) -> Duration {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         (self.config.election_timeout_min() / TURNS).saturating_mul(count)

@@ -1,21 +1,20 @@
-//! How a node finds out whether it could win before it stands (pre-vote, §9.6 of the thesis), and
-//! how it gets what its log lacks for that.
+//! Pre-vote (§9.6 of the thesis), and log catch-up for pre-candidates.
 //!
-//! A node that was cut off, or hears its leader badly, would come with a new term each time it
-//! stands, and depose a leader that serves everyone else. So it asks first, in the term that it is
-//! in: nothing changes at anyone for the question.
+//! A node that was partitioned, or has a poor link to the leader, would increment its term at every election and depose
+//! a leader that serves all other nodes. With pre-vote, the node first checks in its current term whether it could win.
+//! The check changes no state on any node.
 //!
-//! The thesis leaves one hole. When the only node that can reach a majority is behind in its log, it may not be
-//! elected, and no other node can be ("constrained election": H. Ng, S. Haridi, P. Carbone, *Omni-Paxos: Breaking the
-//! Barriers of Partial Connectivity*, EuroSys 2023). So a voter that refuses because its own log is ahead sends the
-//! pre-candidate the entries that it lacks. That is safe:
+//! The thesis leaves one gap. If the only node that can reach a majority has an outdated log, neither that node nor any
+//! other can be elected ("constrained election": H. Ng, S. Haridi, P. Carbone, *Omni-Paxos: Breaking the Barriers of
+//! Partial Connectivity*, EuroSys 2023). A voter that rejects a pre-vote because its own log is ahead therefore sends
+//! the pre-candidate the missing entries. This is safe for three reasons:
 //!
-//! - A log that ends in term `t` is a prefix of that of the leader of `t`, and holds all that could ever be committed
-//!   in terms before `t` (leader completeness). So a node that exchanges its log for a more up-to-date one loses
-//!   nothing that it may have acknowledged.
-//! - The pre-candidate follows no leader. If it has to drop entries to catch up, a leader of its term may yet count on
-//!   it to hold them; so it first moves to another term, where no leader knows it.
-//! - To catch up is no acknowledgement, and commits nothing.
+//! - A log that ends in term `t` is a prefix of the log of the leader of `t`, so it contains every entry that could
+//!   ever be committed in earlier terms (leader completeness). A node that replaces its log with a more up-to-date log
+//!   therefore loses nothing that it may have acknowledged.
+//! - The pre-candidate follows no leader, but a leader of its term may still rely on its entries. Before it truncates
+//!   its log to catch up, the pre-candidate therefore moves to a new term, in which no leader knows it.
+//! - Catching up is not an acknowledgement, and commits nothing.
 
 use cluster::{NodeId, Now};
 
@@ -29,13 +28,13 @@ use crate::quorum::Tally;
 use crate::{Entry, Position, StateMachine, Term};
 
 impl<S: StateMachine> Raft<S> {
-    /// No word from a leader for an election timeout.
+    /// Handles an election timeout by starting a pre-vote or an election.
     pub(crate) fn seek_election(&mut self, now: Now) {
         self.draw_election_timeout(now);
         self.fail_handover();
         self.greet();
         if self.disk_hangs(now) || !self.may_stand() {
-            // It could not even vote for itself, or waits for a leader of those who can.
+            // This node cannot persist its own vote or is not eligible, so it waits for another leader.
             self.step_down(now);
             self.lose_leader();
             return;
@@ -51,15 +50,17 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Asks everyone, in the term that it is in. Again at once, where a loan or a higher term in an
-    /// answer makes it worth while: each of these grows, so that ends.
+    /// Starts a pre-vote in the current term.
+    ///
+    /// The pre-vote is repeated immediately when a response brings catch-up entries or a higher term. Each repetition
+    /// advances the log or the term, so the process terminates.
     pub(crate) fn pre_vote(&mut self, now: Now, agrees: Position) {
         self.lose_leader();
         self.counts.pre_votes += 1;
         let mut votes = vec![None; self.members.count()];
         votes[self.place] = Some(true);
         self.role = RoleState::PreCandidate(PreVote { votes, agrees });
-        // Ungated: the question and its answers promise nothing.
+        // No sync is needed first, because a pre-vote and its responses promise nothing.
         let (term, last) = (self.term, self.log.last());
         for to in self.other_voters() {
             self.out.send_now(to, Message::PreVote { term, last, agrees });
@@ -67,7 +68,7 @@ impl<S: StateMachine> Raft<S> {
         self.campaign_if_pre_elected(now);
     }
 
-    /// PreVote, as its receiver. Neither term nor election timer changes.
+    /// Handles a PreVote message. Changes neither the term nor the election timer.
     pub(crate) fn on_pre_vote(
         &mut self,
         now: Now,
@@ -82,8 +83,8 @@ impl<S: StateMachine> Raft<S> {
         }
         self.save_hard_state();
         let own = if planted.is(Mutant::PreVoteHidesTerm) { term } else { self.term };
-        // Gated, though it promises nothing: while its disk hangs this node cannot vote, so it must not encourage a
-        // candidate.
+        // The response promises nothing, but still waits for the disk. A node with a stalled disk cannot vote, so it
+        // must not encourage a candidate.
         self.out.send(
             from,
             Message::PreVoted { term: own, asked: term, last, granted, by: self.identity() },
@@ -93,9 +94,9 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Sends `to`, which has a log up to `last`, the entries that it lacks.
+    /// Sends the missing entries to the pre-candidate `to`, whose log ends at `last`.
     fn send_missing_entries(&mut self, to: NodeId, last: Position, agrees: Position) {
-        // A witness has nothing to lend.
+        // A witness has no commands to send.
         if self.config.planted.is(Mutant::LendsNothing) || self.is_witness() {
             return;
         }
@@ -108,22 +109,22 @@ impl<S: StateMachine> Raft<S> {
         if prev.index < self.log.base().index {
             return;
         }
-        // As much as in an append, and at least so much that the asker's log gains by it.
+        // Send as many entries as an append holds, and at least enough to make the receiver's log more up to date.
         let rest = self.log.slice(prev.index.next(), usize::MAX);
         let needed = rest.take_while(|entry| entry.position() <= last).count().saturating_add(1);
         let first = prev.index.next();
         let most = self.log.share(first, self.config.entries_max);
         let (fits, ..) = fitting::<S>(&most, self.config.append_bytes_max);
         let entries = self.log.share(first, needed.max(fits));
-        // An entry that no disk takes as one record is not sent.
+        // Do not send entries that the receiver could not persist as a single record.
         if !fitting::<S>(&entries, RECORD_BYTES).2 {
             return;
         }
         self.out.send(to, Message::Lent { term: self.term, prev, entries });
     }
 
-    /// The answer of the member at `place` to a PreVote in `asked` for a log that ended at `last`: what
-    /// was said of a shorter one is no longer true.
+    /// Handles the pre-vote response from the member at index `place`. The response applies to the term `asked` and to
+    /// a log that ended at `last`, and is ignored if either has changed.
     pub(crate) fn on_pre_voted(
         &mut self,
         now: Now,
@@ -142,12 +143,12 @@ impl<S: StateMachine> Raft<S> {
         let RoleState::PreCandidate(pre_vote) = &self.role else { return };
         match self.log.effective().tally(&self.identities.peers, &pre_vote.votes) {
             Tally::Won => self.campaign(now, false),
-            // A loan, a leader or its own next timeout goes on from here.
+            // The node waits for catch-up entries, a leader or its next timeout.
             Tally::Lost | Tally::Pending => {}
         }
     }
 
-    /// A loan. If the log gains by it, everyone is asked again at once.
+    /// Handles catch-up entries from a voter. If they make the log more up to date, restarts the pre-vote immediately.
     pub(crate) fn on_missing_entries(
         &mut self,
         now: Now,
@@ -161,8 +162,8 @@ impl<S: StateMachine> Raft<S> {
             return;
         }
         if self.log.term_at(prev.index) != Some(prev.term) {
-            // Further back, by whole terms; not behind what is compacted, which is committed, so that any node that may
-            // send entries has it too.
+            // Back up by whole terms, but not past the compacted prefix. That prefix is committed, so every node that
+            // may send entries has it too.
             let back = self.log.agree_at_most(prev.index.prev(), prev.term);
             let base = self.log.base();
             let agrees = if back.index < base.index { base } else { back };

@@ -1,57 +1,57 @@
-//! What a node knows of elections, as a voter and as a candidate, and of a transfer of the lead.
+//! The state for elections and leadership transfers.
 
 use cluster::{NodeId, PersistCount, RequestId, Timestamp};
 
 use crate::Position;
 
-/// When a node stands for election, and how long it stays with its leader.
+/// A node's election timer and leader stickiness.
 #[derive(Clone, Default)]
 pub(crate) struct Election {
-    /// When it stands, unless it leads.
+    /// The time at which the node starts an election. Unused while the node is the leader.
     pub(crate) due_at: Timestamp,
-    /// Until when it stays with the leader it last heard from, unless it leads.
+    /// The time until which the node supports its last known leader. Unused while the node is the leader.
     pub(crate) supports_until: Timestamp,
-    /// Until when it waits less long for pre-votes, since it was told that its leader has ended; not at all once it
-    /// hears from one.
+    /// The time until which pre-votes are retried faster, because the leader has exited. Reset on contact from a
+    /// leader.
     pub(crate) hurries_until: Timestamp,
-    /// What its last leadership may yet come to.
+    /// A transfer from this node's last leadership whose outcome is not known yet.
     pub(crate) handover: Option<FinishedTransfer>,
 }
 
-/// What a candidate knows.
+/// The state of a candidate.
 #[derive(Clone)]
 pub(crate) struct Campaign {
-    /// For each member, by its place, what it has answered.
+    /// The response of each member, by member index.
     pub(crate) votes: Vec<Option<bool>>,
-    /// How many records must be durable before its vote for itself counts.
+    /// The number of records that must be durable before the candidate's vote for itself counts.
     pub(crate) ballot: PersistCount,
 }
 
-/// What a pre-candidate knows.
+/// The state of a pre-candidate.
 #[derive(Clone)]
 pub(crate) struct PreVote {
-    /// For each member, by its place, what it has answered.
+    /// The response of each member, by member index.
     pub(crate) votes: Vec<Option<bool>>,
-    /// Where its log may agree with that of a lender at the latest.
+    /// The latest position at which this log may match the log of a voter that sends catch-up entries.
     pub(crate) agrees: Position,
 }
 
-/// A transfer under way, as the leader knows it.
+/// The leader's state for a leadership transfer in progress.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Transfer {
-    /// The node that is to lead.
+    /// The target of the transfer.
     pub(crate) to: NodeId,
-    /// Its place among the members.
+    /// The target's member index.
     pub(crate) place: usize,
-    /// The request that asked for it.
+    /// The request that started the transfer.
     pub(crate) request: Option<RequestId>,
-    /// When it is given up.
+    /// The time at which the transfer is aborted.
     pub(crate) until: Timestamp,
-    /// Whether the target has been told since the last heartbeat.
+    /// Whether TimeoutNow has been sent to the target since the last heartbeat.
     pub(crate) told: bool,
 }
 
-/// A transfer after which this node leads no longer, with an unknown end.
+/// A transfer during which this node has stepped down, and whose outcome is not known yet.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct FinishedTransfer {
     pub(crate) to: NodeId,

@@ -1,22 +1,24 @@
-//! How a leader outlives a term higher than its own, of which it hears from a node that has no say.
+//! Lets a leader stay in office when a non-voter has a higher term.
 //!
-//! A node may have a higher term than its cluster and no vote in it: it stood, lost, and was removed before it heard
-//! so; now it is added again. It refuses the leader's appends, and "if RPC response contains term T > currentTerm,
-//! convert to follower" (figure 2) would let it depose a leader that all voters follow, and leave what is under way
-//! unknown. To ignore it, as voters ignore its requests (§4.2.3 of the thesis), would keep it out for ever. So the
-//! leader goes beyond its term:
+//! A non-voter can have a higher term than its cluster: for example, it lost an election, was removed without learning
+//! of the removal, and is being added again. Such a node rejects the leader's appends. Under the rule "if RPC response
+//! contains term T > currentTerm, convert to follower" (figure 2), it would depose a leader that all voters follow, and
+//! pending requests would have unknown outcomes. Ignoring the node, as voters ignore its vote requests (§4.2.3 of the
+//! thesis), would exclude it forever. The leader therefore gets itself re-elected in a still higher term:
 //!
 //! ```text
-//!  n4, t9, no voter ── Stale, t9 ─▶ n1 leads t5 ── takes no more commands ── all it has is committed
+//!  n4, t9, no voter ── Stale, t9 ─▶ n1 leads t5 ── rejects new commands ── the whole log is committed
 //!                                                                                    │
-//!                   n1 leads t10, n4 follows  ◀── n2, n3 vote for the leader they follow ◀── stands in t10
+//!                   n1 leads t10, n4 follows  ◀── n2, n3 vote for the leader they follow ◀── election in t10
 //! ```
-//! Not to heed the term at once is safe: it is as if the message came later. A voter's term is heeded at
-//! once, since a leader elected by it may be there already; and so is one of a later
-//! [generation](crate::Term::generation), in which this leader may have no say.
+//! Deferring the higher term is safe, because it is equivalent to a delayed message. A voter's term is adopted
+//! immediately, because that voter may already have elected another leader. A term of a later
+//! [generation](crate::Term::generation) is also adopted immediately, because this leader may have no vote in that
+//! generation.
 //!
-//! If it is cut off from its voters by then, they may have another leader, and its term is not to rise above that
-//! one's. So it waits until a majority has answered what was sent since. That is as good as their pre-votes.
+//! If the leader is partitioned from its voters, they may have elected another leader, whose term it must not overtake.
+//! The leader therefore waits until a majority has acknowledged a message sent after it saw the higher term. These
+//! acknowledgements serve as pre-votes.
 
 use cluster::{NodeId, Now};
 
@@ -27,9 +29,11 @@ use crate::mutants::Mutant;
 use crate::node::{Raft, RoleState};
 
 impl<S: StateMachine> Raft<S> {
-    /// Whether this leader goes on for now although `message` names a term higher than its own: `from` refuses what
-    /// the leader sent, and has no vote. If no transfer and no joint change is under way, and the leader
-    /// may be elected, it is to stand beyond that term.
+    /// Returns `true` if this leader defers the higher term in `message`, which it does when a non-voter rejects an
+    /// append.
+    ///
+    /// Also schedules a re-election above that term, if the leader is eligible and no transfer or joint change is in
+    /// progress.
     pub(crate) fn survives_term(
         &mut self,
         now: Now,
@@ -59,8 +63,8 @@ impl<S: StateMachine> Raft<S> {
         true
     }
 
-    /// Stands beyond the term that it is to outlive, once all that it has is committed and applied; not if it is out
-    /// by then.
+    /// Starts the scheduled re-election once the whole log is committed and applied, and a majority has confirmed the
+    /// leader. Cancels the re-election if the leader has become ineligible.
     pub(crate) fn renew_term(&mut self, now: Now) {
         let RoleState::Leader(leadership) = &mut self.role else { return };
         let Some((beyond, round)) = leadership.beyond else { return };

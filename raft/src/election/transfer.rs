@@ -1,9 +1,9 @@
-//! How a leader hands over (§3.10 of the thesis).
+//! Leadership transfer (§3.10 of the thesis).
 //!
 //! ```text
-//!  n1 leads ── takes no more commands ── n2 holds the whole log ── TimeoutNow ─▶ n2 stands at once
-//!     ▲                                                                              │
-//!     └── after the longest election timeout, it leads on ──      it hears n2 ◀──────┘ done
+//!  n1 leads ── rejects new commands ── n2 has the whole log ── TimeoutNow ─▶ n2 starts an election
+//!     ▲                                                                               │
+//!     └── resumes after the maximum election timeout ──    n2 contacts n1 as leader ◀─┘ done
 //! ```
 
 use cluster::{NodeId, Now, RequestId, Timestamp};
@@ -16,14 +16,16 @@ use crate::request::Completed;
 use crate::{Error, Kind, StateMachine, Term, WitnessRefusal};
 
 impl<S: StateMachine> Raft<S> {
-    /// Hands the lead over to `to`, or to the follower that has come furthest if none is named.
-    /// From now on no command is taken, until that has come about or the longest election timeout
-    /// has passed. [`Completed::Transferred`] and [`Completed::Failed`] say what became of `request`.
-    /// Leases are given up for the rest of the term, whatever becomes of it.
+    /// Starts a leadership transfer to `to`, or to the most up-to-date follower if `to` is `None`.
+    ///
+    /// The leader rejects commands until the transfer completes or the maximum election timeout passes. The outcome of
+    /// `request` is reported as [`Completed::Transferred`] or [`Completed::Failed`]. The leader gives up leases for the
+    /// rest of the term, even if the transfer fails.
     ///
     /// # Errors
-    /// [`Error::NotLeader`], [`Error::Transferring`] if it hands over already,
-    /// [`Error::NoSuchMember`], and [`Error::Witness`] if `to` is one; nothing is done then.
+    /// Fails without effect with [`Error::NotLeader`] if this node is not the leader, [`Error::Transferring`] if a
+    /// transfer is already in progress, [`Error::NoSuchMember`] if the target is not a voter, or [`Error::Witness`] if
+    /// the target is a witness.
     pub fn transfer(
         &mut self,
         now: Now,
@@ -43,8 +45,8 @@ impl<S: StateMachine> Raft<S> {
             let full = voters.iter().filter(|&&voter| configuration.kind(voter) == Kind::Full);
             let voters = full.filter_map(|&voter| self.members.index_of(voter));
             let others = voters.filter(|&place| place != own);
-            // Of nodes equally far, the one heard last; of those, the first. Where both guards are off, the time of
-            // contact matters to nothing else.
+            // Break ties by the most recent contact, then by member order. Contact times are ignored if check-quorum
+            // and stickiness are both off, because nothing else depends on them then.
             let timed = self.config.check_quorum || self.config.stickiness;
             let key = |place: &usize| {
                 let heard = if timed { leadership.heard[*place] } else { Timestamp::ZERO };
@@ -66,12 +68,12 @@ impl<S: StateMachine> Raft<S> {
             self.completed.extend(request.map(|request| Completed::Transferred { request, to }));
             return Ok(());
         }
-        let until = now.monotonic + self.config.quorum_patience();
+        let until = now.monotonic + self.config.quorum_timeout();
         leadership.transfer = Some(Transfer { to, place, request, until, told: false });
         Ok(())
     }
 
-    /// The node to which this leader is handing over: itself, if it is to stand again.
+    /// Returns the target of the leadership transfer in progress, or this node itself if it is about to be re-elected.
     pub fn transferring(&self) -> Option<NodeId> {
         match &self.role {
             RoleState::Leader(leadership) => leadership.hands_over(self.id),
@@ -79,7 +81,7 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Gives a transfer up that has taken too long; otherwise lets the target be told once more.
+    /// Aborts a transfer that has timed out. Otherwise allows TimeoutNow to be resent.
     pub(crate) fn watch_transfer(&mut self, now: Now) {
         let RoleState::Leader(leadership) = &mut self.role else { return };
         let Some(transfer) = &mut leadership.transfer else { return };
@@ -93,8 +95,10 @@ impl<S: StateMachine> Raft<S> {
         self.completed.extend(request.map(|request| Completed::Failed { request, error }));
     }
 
-    /// Tells the target to stand, once it holds the whole log. A leader that has no vote any more
-    /// waits until that is committed and applied, so that all who asked are answered, and is done then.
+    /// Sends TimeoutNow to the transfer target once the target has the whole log.
+    ///
+    /// A leader that has lost its vote first waits until the log is committed and applied, so that all pending requests
+    /// are answered. It steps down after sending the message.
     pub(crate) fn tell_target(&mut self, now: Now) {
         if self.transferring().is_none() {
             return;
@@ -109,7 +113,7 @@ impl<S: StateMachine> Raft<S> {
         let ready = whole && !(retired && self.replica.applied < last);
         if ready && !transfer.told {
             transfer.told = true;
-            // The message may arrive at any later time, and then voters leave this leader early.
+            // The message can arrive at any later time and make voters abandon this leader before a lease ends.
             leadership.lease_void |= !planted.is(Mutant::KeepsLeaseAfterTransfer);
             self.out.send_now(transfer.to, Message::TimeoutNow { term: self.term });
             if retired {
@@ -119,7 +123,7 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// TimeoutNow, as its receiver: it stands at once, without a pre-vote.
+    /// Handles a TimeoutNow message by starting an election immediately, without a pre-vote.
     pub(crate) fn on_timeout_now(&mut self, now: Now, from: NodeId, term: Term) {
         let follows = match self.role {
             RoleState::Follower => self.leader == Some(from),
@@ -130,14 +134,14 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// This node led, and leads no longer: what its transfer comes to, another leader will show.
+    /// Keeps a pending transfer when this node steps down. The next leader determines the transfer's outcome.
     pub(crate) fn hand_over(&mut self, transfer: Option<Transfer>) {
         let Some(Transfer { to, request: Some(request), .. }) = transfer else { return };
         self.fail_handover();
         self.election.handover = Some(FinishedTransfer { to, request });
     }
 
-    /// `leader` leads now.
+    /// Completes the pending transfer, which has succeeded if the new `leader` is its target.
     pub(crate) fn end_handover(&mut self, leader: NodeId) {
         let Some(FinishedTransfer { to, request }) = self.election.handover.take() else { return };
         self.completed.push(if leader == to {
@@ -147,7 +151,7 @@ impl<S: StateMachine> Raft<S> {
         });
     }
 
-    /// No node took over in time.
+    /// Fails the pending transfer, because no node took over in time.
     pub(crate) fn fail_handover(&mut self) {
         let Some(FinishedTransfer { request, .. }) = self.election.handover.take() else { return };
         self.completed.push(Completed::Failed { request, error: Error::NotTransferred });

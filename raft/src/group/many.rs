@@ -13,15 +13,17 @@ use crate::client::ClientState;
 use crate::observe::Meter;
 use crate::{Config, Handle, Raft, StateMachine};
 
-/// Many replicated machines on the threads of one process: each is a group with a log, a leader and
-/// sessions of its own, and they share the nodes' threads, disks and messages (see [`cluster::many`]).
-/// So the work is spread over as many leaders as there are groups, and a thousand idle groups cost
-/// hardly more heartbeats than one. Dropping it stops and joins the threads. What they share they also lose together:
-/// if [`apply`](StateMachine::apply) panics in one group, its node ends with all groups on it, and so does each next
-/// leader.
+/// Many replicated state machines that run on the threads of one process.
 ///
-/// Figures of calls are counted for all groups together, under the [name](Builder::name) given; of the
-/// nodes themselves there are no figures and no news here.
+/// Each group has its own log, leader and sessions, but the groups share the nodes' threads, disks and messages (see
+/// [`cluster::many`]). The work is spread over one leader per group, and a thousand idle groups need hardly more
+/// heartbeats than a single group. Dropping this value stops and joins the threads.
+///
+/// The groups also share failures. If [`apply`](StateMachine::apply) panics in one group, the node stops with all of
+/// its groups, and so does each subsequent leader.
+///
+/// Call metrics are aggregated over all groups under the builder's [name](Builder::name). The nodes themselves emit no
+/// metrics or log events.
 ///
 /// ```
 /// use raft::{Group, GroupId, Image, LogIndex, StateMachine};
@@ -41,7 +43,7 @@ use crate::{Config, Handle, Raft, StateMachine};
 /// #     }
 /// # }
 ///
-/// // Sixteen maps, of which each has a part of the keys.
+/// // Sixteen maps, each holding a share of the keys.
 /// let groups = Group::builder(Map::default()).groups(GroupId::first(16)).start()?;
 /// let maps: Vec<_> = groups.ids().filter_map(|id| groups.handle(id)).collect();
 /// let map_of = |key: &str| &maps[key.len() % maps.len()];
@@ -52,7 +54,7 @@ use crate::{Config, Handle, Raft, StateMachine};
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct Groups<S: StateMachine> {
-    // Dropped in this order: the nodes end what they were asked, then the calls end.
+    // Drop order matters: the nodes finish their requests, then the remaining calls fail.
     cluster: Threads<Many<Raft<S>>>,
     calls: Calls,
     meter: Meter,
@@ -62,13 +64,13 @@ pub struct Groups<S: StateMachine> {
 }
 
 impl<S: StateMachine> Groups<S> {
-    /// The groups, ascending.
+    /// Returns the ids of the groups in ascending order.
     pub fn ids(&self) -> impl ExactSizeIterator<Item = GroupId> + '_ {
         self.ids.iter().copied()
     }
 
-    /// A new handle on the machine of `group`, with a session of its own; none if there is no such
-    /// group. Clone it to share that.
+    /// Returns a new handle to `group` with its own session, or `None` if the group does not exist. Clone the handle to
+    /// share the session.
     pub fn handle(&self, group: GroupId) -> Option<Handle<S>> {
         self.ids.binary_search(&group).ok()?;
         let port = Arc::new(GroupPort::new(self.cluster.port(), group));
@@ -76,22 +78,22 @@ impl<S: StateMachine> Groups<S> {
         Some(Handle::new(ClientState::new(port, timer, meter, self.outstanding_max), self.timeout))
     }
 
-    /// The nodes, each of which takes part in every group.
+    /// Returns the ids of the nodes. Every node hosts every group.
     pub fn members(&self) -> &[NodeId] {
         use cluster::Cluster;
         self.cluster.members()
     }
 
-    /// Starts a node again that has ended because its disk failed, or was full and has room now. Nothing is done if it
-    /// is up, or no member.
+    /// Restarts a node that stopped because its disk failed or was full. Does nothing if the node is running or is not
+    /// a member.
     ///
     /// # Errors
-    /// Why it did not boot.
+    /// Returns the reason if the node fails to boot.
     pub fn restart(&self, node: NodeId) -> Result<(), Refusal> {
         self.cluster.restart(node)
     }
 
-    /// The world under it: to subscribe to its events, or to inject faults.
+    /// Returns the underlying runtime, for subscribing to events or injecting faults.
     pub fn cluster(&mut self) -> &mut Threads<Many<Raft<S>>> {
         &mut self.cluster
     }
@@ -99,7 +101,7 @@ impl<S: StateMachine> Groups<S> {
     /// Stops every node and joins its thread, as dropping the groups does.
     ///
     /// # Panics
-    /// When a node panicked, with what it said.
+    /// Panics with the node's panic message if a node panicked.
     pub fn shutdown(self) {
         let Self { cluster, calls, .. } = self;
         cluster.shutdown();
@@ -108,11 +110,11 @@ impl<S: StateMachine> Groups<S> {
 }
 
 impl<S: StateMachine> Builder<S> {
-    /// Many groups of such nodes instead of one: `groups`, each configured as this one by now.
+    /// Returns a builder for several groups, each with this builder's current settings.
     ///
-    /// If no [rank](Config::with_rank) is set, leaders are spread: group number `k` prefers the member
-    /// at place `k` modulo their count, and after that those which follow it. Once members fail and
-    /// return, leaders are where they are: [`Handle::transfer`] moves them.
+    /// If no [rank](Config::with_rank) is set, leaders are spread over the nodes. Group `k` prefers the member at index
+    /// `k` modulo the number of members, followed by the subsequent members. Leadership does not move back
+    /// automatically after a failed member returns. Use [`Handle::transfer`] to move it.
     pub fn groups(self, groups: impl IntoIterator<Item = GroupId>) -> GroupsBuilder<S> {
         let configured = |group| {
             let config = self.config.clone();
@@ -126,7 +128,7 @@ impl<S: StateMachine> Builder<S> {
     }
 }
 
-/// Ranks the members by how far each comes after the one that `group` prefers.
+/// Ranks each member by its distance after the member that `group` prefers.
 fn spread<S: StateMachine>(config: Config<S>, members: &Members, group: GroupId) -> Config<S> {
     let (members, count) = (members.clone(), members.count());
     let first = group.get() as usize % count;
@@ -136,22 +138,22 @@ fn spread<S: StateMachine>(config: Config<S>, members: &Members, group: GroupId)
     })
 }
 
-/// Configures and starts [`Groups`]. What all of them have alike is said to the [`Builder`] before.
-#[must_use = "groups run once they are started"]
+/// Configures and starts [`Groups`]. Settings common to all groups are made on the [`Builder`] first.
+#[must_use = "a builder does nothing until `start` is called"]
 pub struct GroupsBuilder<S: StateMachine> {
     base: Builder<S>,
     config: many::Config<Config<S>>,
 }
 
 impl<S: StateMachine> GroupsBuilder<S> {
-    /// Changes the configuration of each group: who [votes](Config::with_voters) in it, or who should
-    /// rather [lead](Config::with_rank) it.
+    /// Changes the configuration of each group, for example its [voters](Config::with_voters) or its [preferred
+    /// leaders](Config::with_rank).
     pub fn config(mut self, change: impl FnMut(GroupId, Config<S>) -> Config<S>) -> Self {
         self.config = self.config.map(change);
         self
     }
 
-    /// Changes how the groups share what they share.
+    /// Changes the settings that control how the groups share resources.
     pub fn share(
         mut self,
         change: impl FnOnce(many::Config<Config<S>>) -> many::Config<Config<S>>,
@@ -160,19 +162,19 @@ impl<S: StateMachine> GroupsBuilder<S> {
         self
     }
 
-    /// The configuration that they are started with, to run them in another world, such as a `Server` on each of
-    /// several machines, with [handles](Handle::over_groups) on their ports.
+    /// Returns the configuration of the groups, so that they can run in another runtime. For example, start a `Server`
+    /// on each of several machines, and create [handles](Handle::over_groups) to those servers.
     pub fn configuration(self) -> many::Config<Config<S>> {
         self.config
     }
 
-    /// Starts them. Handles can be used at once: their calls wait for the first leader.
+    /// Starts the groups. Handles can be used immediately, and their calls wait for the first leader.
     ///
     /// # Errors
-    /// As [`Builder::start`].
+    /// The same as for [`Builder::start`].
     ///
     /// # Panics
-    /// When the system can start no more threads.
+    /// Panics if the operating system cannot start a thread.
     pub fn start(self) -> Result<Groups<S>, StartError> {
         let Self { base, config } = self;
         let ids = config.groups().collect();

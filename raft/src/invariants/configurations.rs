@@ -1,4 +1,4 @@
-//! What must hold of who takes part (§6; chapter 4 of the thesis).
+//! The invariants of membership changes (§6; chapter 4 of the thesis).
 
 use std::sync::Arc;
 
@@ -11,35 +11,35 @@ use crate::{Entry, LogIndex, Payload, StateMachine};
 
 use super::violated;
 
-/// Each configuration in a log follows the one before it: they differ by one voter at most, or one of
-/// them is joint and leads to or from the other. So their majorities overlap. The first one in a log
-/// may also be that which the founders began with, and name their disks.
+/// Consecutive configurations in a log have overlapping majorities. They differ by at most one voter, or one of them is
+/// a joint configuration that leads to or from the other. The first configuration in a log may also be the initial
+/// configuration with the voters' disk ids added.
 pub const OVERLAPPING_MAJORITIES: &str = "overlapping majorities";
-/// A node uses the latest configuration in its log, committed or not; that of its snapshot if the rest
-/// of the log holds none (§4.1 of the thesis).
+/// A node uses the latest configuration in its log, whether committed or not. If the log contains no configuration, the
+/// node uses the configuration of its snapshot (§4.1 of the thesis).
 pub const LATEST_CONFIGURATION: &str = "the latest configuration of the log";
-/// A leader appends a configuration once the one before it is committed, and an entry of its own term
-/// (§4.1 of the thesis, and the correction of 2015).
+/// A leader appends a configuration only after both the previous configuration and an entry of its own term are
+/// committed (§4.1 of the thesis, and the correction of 2015).
 pub const ONE_CHANGE_AT_A_TIME: &str = "one change at a time";
 
-/// The configurations in the log of one node, with those that its snapshot covers.
+/// The configurations in a node's log, including those covered by its snapshot.
 pub(super) struct Configured(Vec<Placed>);
 
 struct Placed {
     index: LogIndex,
     configuration: Arc<Configuration>,
-    /// Whether it is what the founders began with, and names their disks.
+    /// Whether this is the initial configuration with the voters' disk ids added.
     founds: bool,
 }
 
 impl Configured {
-    /// Of a log that holds nothing yet.
+    /// Returns the configurations of an empty log.
     pub(super) fn first<S: StateMachine>(node: &Raft<S>) -> Self {
         let configuration = Arc::new(node.config.first_configuration(&node.members));
         Self(vec![Placed { index: LogIndex::ZERO, configuration, founds: false }])
     }
 
-    /// As in `log`, from the first entry on.
+    /// Rebuilds the list from `log`, which starts at the first entry.
     pub(super) fn reset<C>(&mut self, log: &[Arc<Entry<C>>]) {
         self.0.truncate(1);
         for entry in log {
@@ -47,7 +47,8 @@ impl Configured {
         }
     }
 
-    /// `entry` is the last of the log now. Says which configuration it may not follow, if so.
+    /// Records that `entry` was appended. If `entry` is an invalid successor of the previous configuration, returns
+    /// that previous configuration.
     pub(super) fn push<C>(&mut self, entry: &Entry<C>) -> Option<Arc<Configuration>> {
         let Payload::Configuration(configuration) = &entry.payload else { return None };
         let before = self.0.last().map(|before| Arc::clone(&before.configuration));
@@ -60,12 +61,12 @@ impl Configured {
         before.filter(|before| !founds && !configuration.may_follow(before))
     }
 
-    /// Whether `configuration` is what the founders began with, and names their disks.
+    /// Returns `true` if `configuration` is the initial configuration with the voters' disk ids added.
     fn founds(&self, configuration: &Configuration) -> bool {
         self.0.first().is_some_and(|first| configuration.founds(&first.configuration))
     }
 
-    /// What must hold of the node that has this log.
+    /// Checks the membership invariants for the node that owns this log.
     pub(super) fn check<S: StateMachine>(
         &self,
         id: NodeId,
@@ -73,7 +74,7 @@ impl Configured {
     ) -> Result<(), Violation> {
         let Some(Placed { index, configuration, founds }) = self.0.last() else { return Ok(()) };
         let (at, used) = (node.configured_at(), node.configuration());
-        // Mostly they are one in memory, and this is looked at after every step.
+        // Compare pointers first, because this runs after every step and the two are usually the same allocation.
         let same = std::ptr::eq(used, &**configuration)
             || used == &**configuration
             || *index == LogIndex::ZERO && self.founds(used);

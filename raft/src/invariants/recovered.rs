@@ -1,4 +1,4 @@
-//! What a node must find on its disk, however often its log was shortened.
+//! Checks that a node can recover its state from disk, regardless of how often its log was compacted.
 
 use std::fmt::Debug;
 use std::hash::Hasher;
@@ -9,14 +9,14 @@ use cluster::Digest;
 use super::{Violation, violated};
 use crate::{LogIndex, Raft, StateMachine};
 
-/// A node that comes up from what it has written is what it was, but for what no disk keeps.
+/// A node that boots from its own records has the same state as before, except for volatile state.
 pub const RECOVERY: &str = "recovery from the disk";
 
-/// Whether `recovered`, a node that came up from all that `node` has written, has forgotten nothing. `same` compares
-/// the machines once both have applied as much.
+/// Checks that `recovered`, which was booted from all records that `node` has written, has lost no persistent state.
+/// `same` compares the state machines after both have applied the same entries.
 ///
 /// # Errors
-/// The first thing that it has forgotten.
+/// Returns the first difference found.
 pub fn recovers<S: StateMachine>(
     node: &Raft<S>,
     mut recovered: Raft<S>,
@@ -25,7 +25,7 @@ pub fn recovers<S: StateMachine>(
     let covered = recovered.snapshot_index().max(node.base().index);
     recovered.commit = node.replica.applied;
     recovered.apply();
-    // A boot writes down that it was one.
+    // Ignore the boot id, which changes on every boot.
     let mut papers = recovered.identities.metadata.clone();
     papers.own.life = node.identities.metadata.own.life;
     let configuration = |node: &Raft<S>, upto: LogIndex| {
@@ -46,7 +46,7 @@ pub fn recovers<S: StateMachine>(
     expect(node, "term", node.term, recovered.term)?;
     expect(node, "vote", node.vote, recovered.vote)?;
     expect(node, "log", entries(node), entries(&recovered))?;
-    // The first configuration is of no use to a log that has another.
+    // The initial configuration is irrelevant once the log contains a later configuration.
     let covered = if covered > LogIndex::ZERO { covered } else { last };
     for upto in [covered, last] {
         let [lives, comes_up] = [node, &recovered].map(|node| configuration(node, upto));
@@ -55,8 +55,10 @@ pub fn recovers<S: StateMachine>(
     expect(node, "applied index", node.replica.applied, recovered.replica.applied)?;
     expect(node, "sessions", sessions(node), sessions(&recovered))?;
     if !same(&node.replica.machine, &recovered.replica.machine) {
-        let what =
-            format!("{} would come up with another machine at {}", node.id, node.replica.applied);
+        let what = format!(
+            "{} would recover a different state machine at {}",
+            node.id, node.replica.applied
+        );
         return violated(RECOVERY, what);
     }
     Ok(())
@@ -71,7 +73,6 @@ fn expect<S: StateMachine, T: PartialEq + Debug>(
     if lives == recovered {
         return Ok(());
     }
-    let what =
-        format!("{} has the {name} {lives:?}, and would come up with {recovered:?}", node.id);
+    let what = format!("{} has the {name} {lives:?}, but would recover {recovered:?}", node.id);
     violated(RECOVERY, what)
 }

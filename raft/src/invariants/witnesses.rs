@@ -1,4 +1,4 @@
-//! What must hold of witnesses.
+//! The invariants of witnesses.
 
 use cluster::NodeId;
 
@@ -8,19 +8,18 @@ use crate::{Entry, Kind, Payload, StateMachine};
 
 use super::violated;
 
-/// Of each set of voters at most half are witnesses: so a majority holds a full replica.
+/// At most half of each voter set are witnesses, so every majority contains a full replica.
 pub const BOUNDED_WITNESSES: &str = "bounded witnesses";
-/// A witness never leads nor stands, a disk that lacks commands is no full replica's vote, and a full
-/// replica lacks none.
+/// A witness is never a candidate or leader, a disk that lacks commands never votes as a full replica, and a full
+/// replica has every command in its log.
 pub const WITNESSES_APART: &str = "witnesses apart";
 
-/// Whether two entries may stand in the same place of two logs: they are the same, but that the payload of
-/// one may be withheld, if it is of those that are.
+/// Returns `true` if the entries are equal, or differ only in that one payload is withheld from a witness.
 pub(super) fn agree<C: Eq>(a: &Entry<C>, b: &Entry<C>) -> bool {
     a == b || a.position() == b.position() && (hides(a, b) || hides(b, a))
 }
 
-/// Whether `entry` is `known`, of which only the position was known.
+/// Returns `true` if `entry` is the full version of `known`, whose payload was withheld.
 pub(super) fn agrees_more<C>(known: &Entry<C>, entry: &Entry<C>) -> bool {
     known.position() == entry.position() && hides(known, entry)
 }
@@ -29,7 +28,7 @@ fn hides<C>(known: &Entry<C>, entry: &Entry<C>) -> bool {
     matches!(known.payload, Payload::Withheld) && entry.payload.is_whole()
 }
 
-/// What must hold of the entry that is new in the log of `node`.
+/// Checks an entry that was just added to the log of `node`.
 pub(super) fn check_entry<S: StateMachine>(
     id: NodeId,
     node: &Raft<S>,
@@ -37,7 +36,7 @@ pub(super) fn check_entry<S: StateMachine>(
 ) -> Result<(), Violation> {
     match &entry.payload {
         Payload::Withheld if !node.identities.metadata.witness => {
-            violated(WITNESSES_APART, format!("{id}, no witness, holds {entry:?}"))
+            violated(WITNESSES_APART, format!("{id} is not a witness, but holds {entry:?}"))
         }
         Payload::Configuration(configuration) => match configuration.too_many_witnesses() {
             Some(_) => violated(BOUNDED_WITNESSES, format!("{id} holds {configuration}")),
@@ -53,7 +52,7 @@ pub(super) fn check_entry<S: StateMachine>(
     }
 }
 
-/// What must hold of `node` as it is.
+/// Checks the current state of `node`.
 pub(super) fn check<S: StateMachine>(id: NodeId, node: &Raft<S>) -> Result<(), Violation> {
     let configuration = node.configuration();
     let votes = configuration.votes_on(id, node.identity().disk);

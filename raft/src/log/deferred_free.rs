@@ -1,38 +1,37 @@
-//! What is no part of a log any more, and is let go little by little: to free it at once would stop the node
-//! for as long as a million clients' commands take to free.
+//! Frees compacted entries incrementally. Freeing a million commands at once would stall the node.
 //!
-//! Each new entry frees a share of the dropped ones, so that all are gone after as many new entries as there were
-//! before the last drop. So no turn takes long, and at most two generations of entries are held, whatever they are
-//! like. A turn without a new entry frees one run: an idle node holds none for long.
+//! Each new entry frees a share of the compacted entries. The share is chosen so that all are freed after as many new
+//! entries as were appended between the last two compactions. No batch therefore takes long, and at most two
+//! compactions' worth of entries is retained, regardless of their size. A batch without new entries frees one run, so
+//! an idle node soon frees everything.
 
 use std::collections::VecDeque;
 
 use crate::LogIndex;
 use crate::log::entries::{RUN_MAX, Run};
 
-/// Runs of entries that a log has dropped, oldest first.
+/// The compacted runs that have not been freed yet, oldest first.
 #[derive(Debug, Clone)]
 pub(crate) struct DeferredFree<C> {
     runs: VecDeque<Run<C>>,
-    /// How many entries they hold.
+    /// The number of entries in `runs`.
     held: usize,
-    /// Where the log ended when it last dropped some, and when it was last looked whether some may go.
+    /// The log's last index at the last compaction (`taken_at`), and at the last call to `free_some` (`seen_at`).
     taken_at: LogIndex,
     seen_at: LogIndex,
-    /// How many go with each entry that comes.
+    /// The number of entries to free for each new entry.
     state: usize,
-    /// How many may go.
+    /// The number of entries that are due to be freed.
     owed: usize,
 }
 
 impl<C> DeferredFree<C> {
-    /// Nothing.
     pub(crate) fn new() -> Self {
         let (taken_at, seen_at) = (LogIndex::ZERO, LogIndex::ZERO);
         Self { runs: VecDeque::new(), held: 0, taken_at, seen_at, state: 0, owed: 0 }
     }
 
-    /// The log has dropped these, and ends at `last`.
+    /// Takes ownership of the `runs` that were compacted from a log whose last index is `last`.
     pub(crate) fn take(&mut self, runs: impl Iterator<Item = Run<C>>, last: LogIndex) {
         let held = &mut self.held;
         self.runs.extend(runs.inspect(|run| *held += run.len()));
@@ -40,7 +39,7 @@ impl<C> DeferredFree<C> {
         self.taken_at = last;
     }
 
-    /// Lets go of some, for a log that ends at `last` now: of all runs of which every entry may go.
+    /// Frees the runs whose entries are all due, given that the log's last index has reached `last`.
     pub(crate) fn free_some(&mut self, last: LogIndex) {
         let came = last.since(self.seen_at);
         self.seen_at = last;
@@ -63,12 +62,12 @@ mod tests {
     use crate::log::entries::runs_of;
     use crate::log::entry::{Entry, Payload};
 
-    /// Commands of which it can be seen whether they are still there.
+    /// Weak references to commands, to detect which commands have been freed.
     #[derive(Default)]
     struct Watched(Vec<Weak<u64>>);
 
     impl Watched {
-        /// So many entries, in runs of `together`.
+        /// Returns `count` entries in runs of `together` entries.
         fn runs(&mut self, count: usize, together: usize) -> Vec<Run<Arc<u64>>> {
             let entry = |index| {
                 let (command, index) = (Arc::new(index), LogIndex::new(index));
@@ -88,20 +87,20 @@ mod tests {
     }
 
     #[test]
-    fn runs_go_whole() {
+    fn only_whole_runs_are_freed() {
         let (mut dropped, mut watched) = (DeferredFree::new(), Watched::default());
         dropped.take(watched.runs(1_000, 1_000).into_iter(), LogIndex::new(1_000));
         dropped.free_some(LogIndex::new(100));
-        assert_eq!(watched.alive(), 1_000, "too few came for a run of 128");
+        assert_eq!(watched.alive(), 1_000, "too few new entries to free a run of 128");
         dropped.free_some(LogIndex::new(200));
         assert_eq!(watched.alive(), 1_000 - 128);
         dropped.free_some(LogIndex::new(u64::MAX / 2));
         assert_eq!((watched.alive(), dropped.held, dropped.owed), (0, 0, 0));
     }
 
-    /// Whether entries come alone or together, as many go each time, or those of one run more.
+    /// The number of freed entries equals the number of new entries, whether they arrive singly or in batches.
     #[test]
-    fn as_many_go_as_come() {
+    fn entries_are_freed_at_the_rate_of_appends() {
         for step in [1, 10, 128] {
             let (mut dropped, mut watched) = (DeferredFree::new(), Watched::default());
             let all = 12_800;
@@ -114,10 +113,10 @@ mod tests {
         }
     }
 
-    /// A log that is compacted by its size drops many small entries, and then few large ones each time: these
-    /// do not wait until as many have come as there were small ones.
+    /// Size-based compaction may drop many small entries once, and then a few large entries each time. The large
+    /// entries must not be retained until as many entries have arrived as there were small entries.
     #[test]
-    fn what_is_held_is_two_lots_at_most() {
+    fn at_most_two_compactions_are_retained() {
         let (mut dropped, mut watched) = (DeferredFree::new(), Watched::default());
         let mut last = LogIndex::new(100_000);
         dropped.free_some(last);

@@ -1,7 +1,7 @@
-//! Entries that stay together: shared, not copied, between the log, the messages and the disk.
+//! Reference-counted sequences of entries, which the log, messages and disk records share without copying.
 //!
-//! What was proposed together is put into *runs*, one allocation each. From then on only runs are
-//! handed around, or parts of them, which cost a counter:
+//! Entries that were proposed together are grouped into *runs* of one allocation each. Passing on a run, or a part of a
+//! run, only increments a reference count:
 //!
 //! ```text
 //!              ┌ run ─────────┐┌ run ────────────────┐┌ run ─┐
@@ -9,7 +9,7 @@
 //!              └──────────────┘└─────────────────────┘└──────┘
 //!   an append                        ╰── i6  i7  i8  ── i9 ╯
 //! ```
-//! As long as one entry of a run is needed, all of it is kept. So runs are short.
+//! A whole run stays allocated while any of its entries is in use, so runs are kept short.
 
 use std::hash::{Hash, Hasher};
 use std::iter::Flatten;
@@ -21,12 +21,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{Entry, LogIndex, Position, Term};
 
-/// How many entries make a run at most: so many are kept for the sake of one.
+/// The maximum number of entries in a run, which bounds the memory that a single live entry can retain.
 pub(crate) const RUN_MAX: usize = 128;
 
-/// Some entries of one allocation; at least one.
+/// A non-empty range of entries within one shared allocation.
 pub(crate) struct Run<C> {
-    /// The index of the first, looked up often.
+    /// The index of the first entry, cached because it is read often.
     first: LogIndex,
     chunk: Arc<[Entry<C>]>,
     start: u32,
@@ -34,25 +34,24 @@ pub(crate) struct Run<C> {
 }
 
 impl<C> Run<C> {
-    /// All of `chunk`, which is not empty.
+    /// Creates a run that covers all of `chunk`, which must not be empty.
     fn of(chunk: Arc<[Entry<C>]>) -> Self {
         Self { first: chunk[0].index, start: 0, end: chunk.len() as u32, chunk }
     }
 
-    /// The entries at these places of it, of which there are some.
+    /// Returns the entries in the given range, which must not be empty.
     pub(crate) fn part(&self, places: Range<usize>) -> Self {
         let (start, end) = (self.start + places.start as u32, self.start + places.end as u32);
-        debug_assert!(start < end && end <= self.end, "a part, and not an empty one");
+        debug_assert!(start < end && end <= self.end, "the range is non-empty and within the run");
         let first = self.chunk[start as usize].index;
         Self { first, chunk: Arc::clone(&self.chunk), start, end }
     }
 
-    /// The index of the first entry.
     pub(crate) fn first_index(&self) -> LogIndex {
         self.first
     }
 
-    /// The index after that of the last entry, if they have no gap.
+    /// Returns the index after the last entry, assuming that the entries are consecutive.
     pub(crate) fn end_index(&self) -> LogIndex {
         self.first.plus(self.len())
     }
@@ -97,7 +96,7 @@ impl<C> From<Entry<C>> for Run<C> {
     }
 }
 
-/// Makes runs of `entries`, and leaves it empty with its memory.
+/// Drains `entries` into runs. The vector keeps its capacity.
 pub(crate) fn runs_of<C>(entries: &mut Vec<Entry<C>>) -> impl Iterator<Item = Run<C>> {
     let mut rest = entries.drain(..);
     std::iter::from_fn(move || {
@@ -106,12 +105,12 @@ pub(crate) fn runs_of<C>(entries: &mut Vec<Entry<C>>) -> impl Iterator<Item = Ru
     })
 }
 
-/// The first `count` entries of `runs` after the first `skip`: in which run, at which places.
+/// Returns the runs and ranges that cover `count` entries of `runs`, after skipping `skip` entries.
 pub(crate) fn parts<C>(runs: &[Run<C>], skip: usize, count: usize) -> Parts<'_, C> {
     Parts { runs: runs.iter(), skip, left: count }
 }
 
-/// See [`parts`]. Written out, since most logs are asked for one run at a time, and often.
+/// The iterator returned by [`parts`]. It is hand-written for speed, because reading a single run is a hot path.
 pub(crate) struct Parts<'a, C> {
     runs: slice::Iter<'a, Run<C>>,
     skip: usize,
@@ -142,21 +141,21 @@ impl<C> Clone for Parts<'_, C> {
     }
 }
 
-/// Some consecutive entries, of which clones and parts are cheap: they share the entries.
+/// A sequence of consecutive entries. Clones and subsequences are cheap, because they share the entries.
 ///
-/// On the wire, on the disk, to a hash and to the eye it is the list of the entries.
+/// The value is serialized, hashed and printed as a plain list of entries.
 pub struct Entries<C>(Runs<C>);
 
 enum Runs<C> {
     None,
-    /// What was proposed together, and is not much.
+    /// The common case of a small batch, which needs no extra allocation.
     One(Run<C>),
     Many(Arc<[Run<C>]>),
 }
 
 impl<C> Entries<C> {
-    /// Whether they may stand after `prev` in a log of a node in `term`: their indexes have no gap, and their terms
-    /// never decrease.
+    /// Returns `true` if these entries may follow `prev` in the log of a node in `term`. The indexes must be
+    /// consecutive, and the terms must neither decrease nor exceed `term`.
     pub(crate) fn follow(&self, prev: Position, term: Term) -> bool {
         let mut before = prev;
         self.all(|entry| {
@@ -169,49 +168,49 @@ impl<C> Entries<C> {
         }) && before.term <= term
     }
 
-    /// None.
+    /// Creates an empty sequence.
     pub fn new() -> Self {
         Self(Runs::None)
     }
 
-    /// How many there are.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.runs().iter().map(Run::len).sum()
     }
 
-    /// Whether there is none.
+    /// Returns `true` if there are no entries.
     pub fn is_empty(&self) -> bool {
         self.runs().is_empty()
     }
 
-    /// The first of them.
+    /// Returns the first entry, if any.
     pub fn first(&self) -> Option<&Entry<C>> {
         self.runs().first()?.first()
     }
 
-    /// The last of them.
+    /// Returns the last entry, if any.
     pub fn last(&self) -> Option<&Entry<C>> {
         self.runs().last()?.last()
     }
 
-    /// All of them, in order.
+    /// Returns an iterator over the entries, in order.
     pub fn iter(&self) -> EntriesIter<'_, C> {
         EntriesIter(self.runs().iter().flatten())
     }
 
-    /// Whether `test` says yes to each, in order, up to the first no. Quicker than the iterator's, which
-    /// may stand in the middle of a run.
+    /// Returns `true` if `test` accepts every entry, stopping at the first rejection. Faster than `Iterator::all`,
+    /// which must handle starting in the middle of a run.
     pub(crate) fn all(&self, mut test: impl FnMut(&Entry<C>) -> bool) -> bool {
         self.runs().iter().all(|run| run.iter().all(&mut test))
     }
 
-    /// All but the first `count`, shared.
+    /// Returns all entries except the first `count`, without copying them.
     #[must_use]
     pub fn skip(self, count: usize) -> Self {
         if count == 0 { self } else { Self::of(parts(self.runs(), count, usize::MAX)) }
     }
 
-    /// These parts of runs, put together.
+    /// Concatenates the given ranges of runs.
     pub(crate) fn of<'a>(parts: impl Iterator<Item = (&'a Run<C>, Range<usize>)>) -> Self
     where
         C: 'a,
@@ -235,7 +234,7 @@ impl<C> Entries<C> {
         }
     }
 
-    /// Puts them at the end of `runs`.
+    /// Appends these entries to `runs`.
     pub(crate) fn append_to(self, runs: &mut Vec<Run<C>>) {
         match self.0 {
             Runs::None => {}
@@ -245,7 +244,7 @@ impl<C> Entries<C> {
     }
 }
 
-/// The entries of an [`Entries`], in order.
+/// An iterator over the entries of an [`Entries`], in order.
 #[derive(Clone)]
 pub struct EntriesIter<'a, C>(Flatten<slice::Iter<'a, Run<C>>>);
 

@@ -1,4 +1,4 @@
-//! One entry of the log.
+//! Log entries and their payloads.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -9,22 +9,22 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::membership::configuration::Configuration;
 use crate::{DiskId, LogIndex, Position, SessionId, Submission, Term};
 
-/// One entry of the log. Shared, in [`Entries`](crate::Entries), between the log, the messages and the disk.
+/// A log entry. The log, messages and disk records share entries through [`Entries`](crate::Entries).
 #[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound(deserialize = "C: Deserialize<'de>"))]
 pub struct Entry<C> {
-    /// The term of the leader that made it.
+    /// The term of the leader that created the entry.
     pub term: Term,
-    /// Its place.
+    /// The index of the entry in the log.
     #[serde(deserialize_with = "read_index")]
     pub index: LogIndex,
-    /// What it holds.
+    /// The contents of the entry.
     #[serde(deserialize_with = "read_payload")]
     pub payload: Payload<C>,
 }
 
 thread_local! {
-    /// Of the entry that is being read, to name it if that fails.
+    /// The index of the entry that is being deserialized, for use in error messages.
     static READING: Cell<LogIndex> = const { Cell::new(LogIndex::ZERO) };
 }
 
@@ -47,44 +47,44 @@ fn read_payload<'de, D: Deserializer<'de>, C: Deserialize<'de>>(
 }
 
 impl<C> Entry<C> {
-    /// Where it stands.
+    /// Returns the term and index of this entry.
     pub fn position(&self) -> Position {
         Position { term: self.term, index: self.index }
     }
 }
 
-/// What an entry holds.
+/// The contents of a log entry.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Payload<C> {
-    /// Nothing: a leader's first entry, by which it learns what is committed (§8).
+    /// A no-op. A new leader appends it first, to learn which entries are committed (§8).
     Noop,
     /// A command for the state machine.
     Command(C),
-    /// A client opens a session, [named](SessionId) after this entry's place alone (thesis §6.3). In the logs of
-    /// earlier builds only.
+    /// Opens a client session whose [id](SessionId) is derived only from this entry's position (§6.3 of the thesis).
+    /// Only earlier builds write this variant.
     Open {
-        /// How many sessions there may be from here on; those in longest disuse end.
+        /// The maximum number of sessions from this entry onward. The least recently used sessions are evicted.
         sessions_max: u32,
     },
-    /// A command in a session, to be applied once.
+    /// A command in a session, which is applied at most once.
     Submit(Box<Submission<C>>),
-    /// A client ends a session. Its commands that come later are not applied.
+    /// Closes a client session. Later commands of the session are not applied.
     Close(SessionId),
-    /// The configuration from here on, committed or not (§6).
+    /// A new configuration, which takes effect whether or not the entry is committed (§6).
     Configuration(Arc<Configuration>),
-    /// Something that a [witness](crate::Kind::Witness) is not told. In the logs of witnesses only.
+    /// A placeholder for a payload that is not sent to a [witness](crate::Kind::Witness). Occurs only in witness logs.
     Withheld,
-    /// A client opens a session, [named](SessionId) after this entry's place and leader.
+    /// Opens a client session whose [id](SessionId) is derived from this entry's position and the leader's disk id.
     OpenOn {
-        /// The disk of the leader that wrote this.
+        /// The disk id of the leader that wrote this entry.
         disk: DiskId,
-        /// How many sessions there may be from here on; those in longest disuse end.
+        /// The maximum number of sessions from this entry onward. The least recently used sessions are evicted.
         sessions_max: u32,
     },
 }
 
 impl<C> Payload<C> {
-    /// The command in it, if there is one, be it in a session or not.
+    /// Returns the command in this payload, if any, whether or not it belongs to a session.
     pub fn command(&self) -> Option<&C> {
         match self {
             Self::Command(command) => Some(command),

@@ -1,17 +1,18 @@
-//! How many entries fit into one message, and into one record.
+//! Splits entries to fit the size limits of messages and records.
 
 use crate::log::Log;
 use crate::log::entries::Entries;
 use crate::{LogIndex, Payload, StateMachine};
 
-/// About how many bytes of commands go into one record. A [journal](cluster::store::Journal) takes four times as
-/// many, and what a command takes is an estimate of its author's.
+/// The approximate maximum size of the commands in one record, in bytes. A [journal](cluster::store::Journal) accepts
+/// four times as much, which leaves a margin because command sizes are the user's estimates.
 pub(crate) const RECORD_BYTES: usize = 64 << 20;
-/// How many entries go into one record: small ones take more than their commands.
+/// The maximum number of entries in one record. For small commands, the overhead per entry dominates the size.
 const RECORD_ENTRIES: usize = 1 << 20;
 
-/// How many of `entries`, from the first on, may go together if they are to be of so many bytes at most, but
-/// one however large it is; how large these are; and whether that is all.
+/// Finds the longest prefix of `entries` that fits into `bytes_max`. The first entry always fits.
+///
+/// Returns the length of the prefix, its size in bytes, and whether it includes all entries.
 #[inline]
 pub(crate) fn fitting<S: StateMachine>(
     entries: &Entries<S::Command>,
@@ -29,12 +30,12 @@ pub(crate) fn fitting<S: StateMachine>(
     (count, bytes, whole)
 }
 
-/// How large a payload is, for limits.
+/// Returns the size of a payload, as counted against the size limits.
 pub(crate) fn payload_size<S: StateMachine>(payload: &Payload<S::Command>) -> usize {
     payload.command().map_or(0, S::size_of)
 }
 
-/// The entries of `log` from `first` on, in parts that a disk takes as one record each.
+/// Returns the entries of `log` from `first` onward, split into parts that each fit into one record.
 pub(crate) fn in_records<S: StateMachine>(
     log: &Log<S::Command>,
     mut first: LogIndex,

@@ -1,46 +1,51 @@
-//! How a cluster begins, and who of its founders has lost its disk.
+//! Cluster bootstrap, and the detection of initial voters ("founders" in the code) that have lost their disks.
 //!
-//! The first configuration comes from the [`Config`](crate::Config), which knows nodes and not disks: it
-//! cannot tell a founder from the same node with its disk wiped. So before a founder stands or votes
-//! with an empty log, it meets every other founder once:
+//! The initial configuration comes from the [`Config`](crate::Config), which lists nodes but not disks. It cannot
+//! distinguish an initial voter from the same node with a wiped disk. Before an initial voter with an empty log starts
+//! an election or votes, it therefore exchanges disk ids with every other initial voter:
 //!
 //! ```text
 //!  n1 (d7, empty)                       n2 (d9)
-//!     │ Hello: I am d7, who are you? ──▶ │ writes down "n1 is d7", if it knows no disk of n1 yet
+//!     │ Hello: I am d7, who are you? ──▶ │ persists "n1 is d7", unless it already knows a disk of n1
 //!     │ ◀─ Hello: I am d9, you are d7 ── │ once that is durable
 //!     ▼
-//!  all others say d7: it is *founded*, and writes that down    one says another: it was wiped
-//!  it knows all disks: they make the first configuration      it abstains until it is renewed
+//!  all others reply d7: n1 is *founded*, and persists that     any reply names another disk: n1 was wiped
+//!  n1 knows all disk ids of the initial configuration          n1 abstains until it is renewed
 //! ```
-//! What a founder writes down of another is the first disk that it hears of, and never changes. The first entry of the
-//! first leader is the configuration with its disks; from then on logs decide, and no founder is asked: a node that
-//! holds any entry votes as the thesis has it (§4.1: whatever its own configuration says of it), and is counted by
-//! nodes with a configuration that names its disk.
+//! A node persists the first disk id that it receives from each initial voter, and never changes that record. The first
+//! leader's first entry is the configuration with these disk ids. From then on, the log decides and the exchange is not
+//! needed. A node with any log entry votes as in the thesis (§4.1: regardless of its role in its own configuration),
+//! and its vote counts at nodes whose configuration names its disk.
 //!
-//! # Why that is enough
-//! Say that a founder `B` has voted with an empty log on disk `d`. It was founded, so every other founder has said, and
-//! written down before, that `B` is `d`. Let `B` come back with `d'`. Each founder that has kept its disk says `d`; so
-//! `B` is not founded on `d'` as long as *one* other has. Hence of the votes that are given with empty logs, those of
-//! one node are all on one disk. Two elections by empty logs in one term share a node, as majorities do, and so a
-//! voter; and two first leaders' configurations differ at most in the disks of nodes that had promised nothing by then.
-//! A node that holds an entry refuses a candidate with an empty log, so a committed entry stops all further elections
-//! of that kind: a majority of the pairs of the leader that committed it hold it, and those of them that a candidate
-//! with an empty log counts on the same disk refuse it, while on another disk they would have to be founded against the
-//! word of all that elected that leader.
+//! # Safety argument
+//! Suppose that the initial voter `B` has voted with an empty log on disk `d`. `B` was founded, so every other initial
+//! voter has persisted and confirmed that `B` is `d`. If `B` returns with disk `d'`, every initial voter that has kept
+//! its disk still reports `d`. `B` therefore cannot be founded on `d'` as long as *one* other initial voter has kept
+//! its disk. It follows that a node casts all of its empty-log votes from the same disk.
 //!
-//! # Why all others, and no majority of them
-//! Of seven, let four of the six others suffice: two fours may share two nodes and no more. Lose those two disks and
-//! `B`'s, a minority of the seven, and `B` is founded twice. When all others are asked, one that keeps its disk is
-//! enough; and a founded node knows every disk of the first configuration. The price is that all founders must meet
-//! before the first election: one that never comes up keeps the cluster from its first service. (A founder that loses
-//! its disk before all have met still tells the others who they are; only it cannot be founded itself, if one of them
-//! had heard of its first disk.)
+//! The majorities of two empty-log elections in the same term share a node, and therefore share a voter. The
+//! configurations of two first leaders can differ only in the disks of nodes that had made no promise yet.
 //!
-//! # Nodes that come later
-//! A new node in a longer list of nodes takes itself for a founder, and the new ones may be a majority of the list. So
-//! a node that holds an entry knows only the voters of its log, and of those that it has not met the disk that its log
-//! names. The new nodes are not founded then, and wait to be [added](crate::Change::AddVoter). No founder is kept out
-//! by that: the first entry names them all.
+//! A node with a log entry rejects a candidate with an empty log, so a committed entry prevents all further empty-log
+//! elections. A majority of the (node, disk) pairs in the committing leader's configuration holds the entry. If the
+//! candidate counts such a node on the same disk, that node rejects the candidate. On any other disk, the node would
+//! have to be founded against the records of all voters that elected that leader.
+//!
+//! # A majority of confirmations is not enough
+//! Suppose that, among seven nodes, four of the six others were enough. Two such sets may share only two nodes. If
+//! those two nodes and `B` lose their disks, which is a minority of the seven, `B` can be founded twice. When all other
+//! nodes must confirm, a single surviving disk prevents this, and a founded node also knows every disk of the initial
+//! configuration.
+//!
+//! The cost is that all initial voters must contact each other before the first election, so the cluster never becomes
+//! available if one of them never starts. An initial voter that loses its disk during bootstrap still confirms the
+//! other nodes. Only that voter cannot be founded, if another node has recorded its first disk.
+//!
+//! # Nodes that are added later
+//! A new node that is started with a longer member list considers itself an initial voter, and the new nodes may form a
+//! majority of that list. A node with a log entry therefore confirms only the voters in its log. For a voter that it
+//! has not met, it uses the disk id from its log. The new nodes are then never founded, and wait to be
+//! [added](crate::Change::AddVoter). This excludes no real initial voter, because the first entry names them all.
 
 use cluster::NodeId;
 
@@ -52,9 +57,10 @@ use crate::node::{Raft, RoleState};
 use crate::replication::progress::Progress;
 use crate::{DiskId, Identity, LogIndex, MemberStatus, StateMachine};
 
-// At boot.
+// Startup.
 impl<S: StateMachine> Raft<S> {
-    /// Reads what the disk held. If it names this node, that is its identity; otherwise it has none yet.
+    /// Initializes this node's identity from the metadata on disk, and starts a new incarnation. A blank disk gets a
+    /// new id.
     pub(crate) fn load_metadata(&mut self) {
         if !self.config.trusts_disks {
             self.identities.metadata.renewed(&mut self.rng);
@@ -68,15 +74,15 @@ impl<S: StateMachine> Raft<S> {
     }
 }
 
-// What it may do.
+// Voting eligibility.
 impl<S: StateMachine> Raft<S> {
-    /// The identity that this node's promises carry.
+    /// Returns the identity that this node attaches to its votes and acknowledgements.
     pub(crate) fn identity(&self) -> Identity {
         self.identities.metadata.own
     }
 
-    /// Whether it is a founder that must not promise anything yet: it has no entry, and not met all
-    /// others.
+    /// Returns `true` if this node is an initial voter that must not vote yet, because its log is empty and the other
+    /// initial voters have not all confirmed its disk.
     pub(crate) fn is_unfounded(&self) -> bool {
         !self.config.trusts_disks
             && !self.identities.metadata.founded
@@ -84,14 +90,14 @@ impl<S: StateMachine> Raft<S> {
             && self.config.first_configuration(&self.members).votes(self.id)
     }
 
-    /// Whether it may vote; counts it if not.
+    /// Returns `true` if this node may vote. Otherwise counts a withheld vote.
     pub(crate) fn may_promise(&mut self) -> bool {
         let may = !self.is_unfounded();
         self.counts.withheld += u64::from(!may);
         may
     }
 
-    /// How the cluster knows it.
+    /// Returns this node's member status in the cluster.
     pub fn recognition(&self) -> MemberStatus {
         let (id, disk) = (self.id, self.identities.metadata.own.disk);
         let configuration = self.configuration();
@@ -111,7 +117,7 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// The first configuration, with its disks.
+    /// Returns the initial configuration with the voters' disk ids.
     fn founded_configuration(&self) -> Configuration {
         let own = self.identities.metadata.own.disk;
         let disk = |node: NodeId| match self.identities.metadata.founders.get(&node) {
@@ -123,10 +129,10 @@ impl<S: StateMachine> Raft<S> {
     }
 }
 
-// Meeting the others.
+// The exchange of disk ids.
 impl<S: StateMachine> Raft<S> {
-    /// Makes itself known to every founder, and asks whether it is known: those that have confirmed it may have got
-    /// a log since in which it has no vote.
+    /// Sends Hello to every other initial voter, requesting confirmation of this node's disk. This includes voters that
+    /// have already confirmed, because they may since have received a log in which this node has no vote.
     pub(crate) fn greet(&mut self) {
         if !self.is_unfounded() || self.identities.bootstrap.late {
             return;
@@ -151,12 +157,13 @@ impl<S: StateMachine> Raft<S> {
         self.members.index_of(node).is_some_and(|place| self.identities.bootstrap.confirmed[place])
     }
 
-    /// The latest configuration in its log, if there is an entry at all.
+    /// Returns the latest configuration, or `None` if the log is empty.
     fn begun(&self) -> Option<&Configuration> {
         (self.log.last_index() > LogIndex::ZERO).then(|| self.configuration())
     }
 
-    /// Writes down that `founder` speaks from `disk`, unless it has a disk already.
+    /// Records the disk id of `founder`, unless an id is already recorded. If the log is not empty, the id in the log's
+    /// configuration is used instead of `disk`.
     fn meet(&mut self, founder: NodeId, disk: DiskId) {
         let disk = self.begun().map_or(disk, |configuration| configuration.disk(founder));
         if disk != DiskId::UNNAMED && !self.identities.metadata.founders.contains_key(&founder) {
@@ -165,7 +172,7 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// The disk by which it knows `founder`; none if that has no vote in the log that it holds.
+    /// Returns the recorded disk id of `founder`, or `None` if that node is not a voter in this node's non-empty log.
     fn known_disk(&self, founder: NodeId) -> Option<DiskId> {
         let knows = self.begun().is_none_or(|configuration| configuration.votes(founder));
         self.identities.metadata.founders.get(&founder).copied().filter(|_| knows)
@@ -174,10 +181,14 @@ impl<S: StateMachine> Raft<S> {
     fn send_hello(&mut self, to: NodeId, asks: bool) {
         let known = self.known_disk(to);
         let hello = Message::Hello { disk: self.identities.metadata.own.disk, known, asks };
-        self.config.planted.send(Mutant::KnowsFoundersUnsaved, &mut self.out, to, hello);
+        if self.config.planted.is(Mutant::KnowsFoundersUnsaved) {
+            return self.out.send_now(to, hello);
+        }
+        // The message confirms the receiver's disk id, so it waits until the record of that id is durable.
+        self.out.send(to, hello);
     }
 
-    /// Hello, as its receiver.
+    /// Handles a Hello message.
     pub(crate) fn on_hello(
         &mut self,
         from: NodeId,
@@ -189,7 +200,7 @@ impl<S: StateMachine> Raft<S> {
             return;
         }
         self.meet(from, disk);
-        // A node without a log knows the sender that it answers.
+        // A node with an empty log always replies with a disk id, so the sender has a log without this voter.
         self.identities.bootstrap.late |= self.is_unfounded() && known.is_none() && !asks;
         if self.is_unfounded()
             && let Some(known) = known
@@ -209,7 +220,7 @@ impl<S: StateMachine> Raft<S> {
         self.know_founders();
     }
 
-    /// "Confirmed by all others": from now on it is a voter of the first configuration.
+    /// Marks this node as founded once all other initial voters have confirmed its disk. The node may then vote.
     fn found_if_confirmed(&mut self) {
         let refuted =
             self.identities.bootstrap.refuted && !self.config.planted.is(Mutant::WipedFounderVotes);
@@ -225,7 +236,7 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Puts the disks of the founders into the first configuration.
+    /// Adds the initial voters' disk ids to the initial configuration.
     fn know_founders(&mut self) {
         if self.identities.metadata.founded && !self.config.trusts_disks {
             let first = self.founded_configuration();
@@ -234,10 +245,12 @@ impl<S: StateMachine> Raft<S> {
     }
 }
 
-// The founders that are believed.
+// Validation of peer identities.
 impl<S: StateMachine> Raft<S> {
-    /// The member at `place` speaks as `by`. False if a later life of it was heard, or another of the
-    /// same number: then this one is a copy, or back from the past.
+    /// Records that the member at index `place` has the identity `by`.
+    ///
+    /// Returns `false` if a later incarnation, or a different incarnation with the same boot count, was seen for this
+    /// disk. The sender then runs on a copy or an old backup of the disk.
     pub(crate) fn accepts_identity(&mut self, place: usize, by: Identity) -> bool {
         let known = self.identities.peers[place];
         if known.disk == by.disk && !by.life.may_follow(known.life) {
@@ -252,7 +265,7 @@ impl<S: StateMachine> Raft<S> {
         true
     }
 
-    /// The disk at `place` is another one: what was promised there before does not stand on it.
+    /// Discards the votes and acknowledgements of the member at index `place`, because its disk has changed.
     fn forget_promises(&mut self, place: usize) {
         let last = self.log.last_index();
         match &mut self.role {

@@ -1,4 +1,4 @@
-//! How far a change of the configuration has come: who is to catch up first, and who is leaving.
+//! The progress of a membership change: the nodes that are catching up, and the nodes that are leaving.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -9,24 +9,25 @@ use crate::LogIndex;
 use crate::membership::configuration::Configuration;
 use crate::replication::progress::Progress;
 
-/// How many rounds a node has to catch up: "such as 10" (§4.2.1 of the thesis).
+/// The number of rounds that a node gets to catch up: "such as 10" (§4.2.1 of the thesis).
 const ROUNDS_MAX: u32 = 10;
-/// After how many snapshots in vain it will not catch up. One may be the way's fault; two are that of its speed, of
-/// what it runs, or of what it is told of the others.
+/// The number of futile snapshot transfers after which catch-up is abandoned. A single failure may be caused by the
+/// network. Two failures point to the node's speed, its software or its member list.
 const SNAPSHOTS_IN_VAIN: u32 = 2;
 
-/// A change that was asked of this leader and is not complete.
+/// A membership change that this leader has accepted but not completed.
 #[derive(Clone, Debug)]
 pub(crate) enum Ongoing {
-    /// Those who are to vote get the log.
+    /// The new voters are receiving the log.
     CatchUp(CatchUp),
-    /// The joint configuration is in the log. Who wants to know when it is left.
+    /// The joint configuration is in the log. Holds the request to complete once that configuration has been left.
     Joint(Option<RequestId>),
 }
 
-/// The replication to future voters is split into rounds: each brings what was in the log when it
-/// began. When one takes less than an election timeout, so little is missing that they may vote
-/// (§4.2.1 of the thesis).
+/// The catch-up phase of a change (§4.2.1 of the thesis).
+///
+/// Replication to new voters is split into rounds, and each round sends the entries that were in the log when it began.
+/// Once a round takes less than an election timeout, the new voters are close enough to start voting.
 #[derive(Clone, Debug)]
 pub(crate) struct CatchUp {
     pub(crate) request: Option<RequestId>,
@@ -34,42 +35,44 @@ pub(crate) struct CatchUp {
     pub(crate) next: Box<Configuration>,
     /// The nodes that must catch up before they vote.
     pub(crate) joining: Vec<Joining>,
-    /// The node that is to be a learner.
+    /// The node that is being added as a learner.
     pub(crate) learner: Option<Joining>,
-    /// Which round this is.
+    /// The number of the current round.
     pub(crate) round: u32,
-    /// Where the log ended when it began.
+    /// The last log index at the start of the round.
     pub(crate) goal: LogIndex,
-    /// When it began.
+    /// The start time of the round.
     pub(crate) since: Timestamp,
 }
 
-/// The nodes that are to vote or to learn, and whether each has answered since it was asked. A node that does not
-/// refuse confirms that its disk is of that kind; an earlier acknowledgement does not show that the node is there.
+/// A new voter or learner, and whether it has replied since the change began.
+///
+/// A reply other than a kind mismatch confirms that the node's disk is of the expected kind. An acknowledgement from
+/// before the change does not prove that the node is still running.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct Joining {
     pub(crate) place: usize,
     pub(crate) answered: bool,
 }
 
-/// A node that takes no part any more, and is told so.
+/// A removed node that the leader is still notifying of its removal.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Leaving {
     pub(crate) place: usize,
-    /// Where the configuration stands that leaves it out.
+    /// The index of the configuration entry that removes the node.
     pub(crate) index: LogIndex,
-    /// When that was appended.
+    /// The time at which that entry was appended.
     pub(crate) since: Timestamp,
 }
 
 impl Leaving {
-    /// Since when it has been silent, of what it could say of its departure.
+    /// Returns the time of the node's last reply or of its removal, whichever is later.
     pub(crate) fn silent_since(&self, heard: &[Timestamp]) -> Timestamp {
         heard[self.place].max(self.since)
     }
 }
 
-/// How far the joining nodes have caught up.
+/// The progress of the joining nodes.
 pub(crate) enum CatchUpState {
     Ready,
     Behind,
@@ -77,7 +80,7 @@ pub(crate) enum CatchUpState {
 }
 
 impl Ongoing {
-    /// The request that asked for it.
+    /// Returns the request that started the change.
     pub(crate) fn into_request(self) -> Option<RequestId> {
         match self {
             Self::CatchUp(CatchUp { request, .. }) | Self::Joint(request) => request,
@@ -86,30 +89,31 @@ impl Ongoing {
 }
 
 impl CatchUp {
-    /// The places of the nodes that join.
+    /// Returns the member indexes of the joining nodes.
     pub(crate) fn newcomers(&self) -> impl Iterator<Item = usize> {
         self.joining.iter().chain(&self.learner).map(|newcomer| newcomer.place)
     }
 
-    /// The node at `place` has taken an append, or said why its log does not fit.
+    /// Records that the member at index `place` has accepted an append, or rejected it because of a log mismatch.
     pub(crate) fn answered(&mut self, place: usize) {
         for newcomer in self.joining.iter_mut().chain(&mut self.learner) {
             newcomer.answered |= newcomer.place == place;
         }
     }
 
-    /// Since when the node at `place` has been silent in this round.
+    /// Returns the time of the last reply from the member at index `place`, or the start of the round if that is later.
     pub(crate) fn silent_since(&self, place: usize, heard: &[Timestamp]) -> Timestamp {
         heard[place].max(self.since)
     }
 
-    /// Writes all but moments.
+    /// Hashes everything except timestamps.
     pub(crate) fn fingerprint(&self, into: &mut impl Hasher) {
         (self.request, &self.next, &self.joining, self.learner).hash(into);
         (self.round, self.goal).hash(into);
     }
 
-    /// `shortest` is the shortest election timeout, `longest` the longest.
+    /// Evaluates the progress of the joining nodes, and starts the next round if needed. `shortest` and `longest` are
+    /// the bounds of the election timeout.
     pub(crate) fn look(
         &mut self,
         now: Now,
@@ -118,8 +122,8 @@ impl CatchUp {
         (shortest, longest): (Duration, Duration),
     ) -> CatchUpState {
         let silent = |&place: &usize| {
-            let patience = longest + followers[place].busy_for();
-            now.monotonic.since(self.silent_since(place, heard)) >= patience
+            let timeout = longest + followers[place].busy_for();
+            now.monotonic.since(self.silent_since(place, heard)) >= timeout
         };
         let vain = |&place: &usize| followers[place].in_vain >= SNAPSHOTS_IN_VAIN;
         if self.joining.iter().any(|newcomer| silent(&newcomer.place) || vain(&newcomer.place)) {

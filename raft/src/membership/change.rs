@@ -1,25 +1,25 @@
-//! How a leader changes who takes part (§6; chapter 4 of the thesis).
+//! Membership changes on the leader (§6; chapter 4 of the thesis).
 //!
 //! ```text
 //!  Change ─▶ new voters get the log, in rounds ──────────▶ one voter more or less: C_new ──────────▶ committed:
 //!            │ too slow, or silent: NotCaughtUp            otherwise: C_old,new ─ committed ─▶ C_new    answered
 //!            │ a disk of the other kind: OtherKind
 //! ```
-//! Until it is appended a change is the leader's alone, and leaves nothing behind when the leader gives it up or falls.
-//! The leader of the moment leaves a joint configuration once it is committed.
+//! Until its configuration is appended, a change exists only on the leader, and leaves no trace if the leader abandons
+//! it or steps down. Once a joint configuration is committed, the current leader leaves it.
 //!
-//! New voters are named by the disks that they answer with while they catch up, and so is a voter that
-//! has lost its own and is renewed: as a voter on another disk it is another voter, so that is a joint
-//! change, and needs nothing of the node but that it follows.
+//! A new voter is recorded with the disk id that it reports while it catches up. The same applies to a voter that is
+//! renewed after losing its disk. A voter with a different disk counts as a different voter, so a renewal is a joint
+//! change. The renewed node only needs to follow the leader.
 //!
-//! A new learner need not catch up, nor even run. But only the node itself knows the kind of its disk, so it
-//! is asked before the change is appended: if its disk is of the other [kind](crate::Kind), the change fails and
-//! nothing is done. One that says nothing for the longest election timeout is added all the same; what its
-//! disk is shows later, in its [`Status`](crate::Status), and fails the change that is to give it a vote.
+//! A new learner need not catch up, or even be running. However, only the learner knows which [kind](crate::Kind) of
+//! log its disk holds, so the leader contacts the learner before appending the change. If the kind does not match, the
+//! change fails without effect. A learner that does not reply within the maximum election timeout is added anyway. A
+//! mismatch then appears later in the learner's [`Status`](crate::Status), and makes its promotion fail.
 //!
-//! "A leader may not begin before an entry of its term is committed": otherwise two leaders, each with one change of a
-//! single voter to the same configuration, commit by majorities that do not overlap (D. Ongaro, "bug in single-server
-//! membership changes", raft-dev, 10 July 2015).
+//! A leader must not begin a change before an entry of its own term is committed. Otherwise two leaders could each make
+//! a single-voter change to the same configuration, and commit with majorities that do not overlap (D. Ongaro, "bug in
+//! single-server membership changes", raft-dev, 10 July 2015).
 
 use std::sync::Arc;
 
@@ -34,15 +34,16 @@ use crate::replication::leadership::Leadership;
 use crate::request::Completed;
 use crate::{Change, DiskId, Entry, Error, LogIndex, Payload, StateMachine};
 
-// What is asked of a leader.
+// Accepting a change.
 impl<S: StateMachine> Raft<S> {
-    /// Begins to change who takes part. [`Completed::Changed`] with `request` says that it is done,
-    /// [`Completed::Failed`] that it was given up, or that this node will not know.
+    /// Starts a membership change.
+    ///
+    /// Success is reported as [`Completed::Changed`] for `request`. [`Completed::Failed`] means that the change was
+    /// abandoned, or that this node will not learn its outcome.
     ///
     /// # Errors
-    /// [`Error::NotLeader`], [`Error::Transferring`], [`Error::ChangeInProgress`],
-    /// [`Error::NoSuchMember`], [`Error::UnfitMember`], [`Error::LastVoter`] and [`Error::Witness`];
-    /// nothing is done then.
+    /// Fails without effect with [`Error::NotLeader`], [`Error::Transferring`], [`Error::ChangeInProgress`],
+    /// [`Error::NoSuchMember`], [`Error::UnfitMember`], [`Error::LastVoter`] or [`Error::Witness`].
     pub fn change(
         &mut self,
         now: Now,
@@ -67,7 +68,7 @@ impl<S: StateMachine> Raft<S> {
         Ok(())
     }
 
-    /// Whether `node` votes, and was last heard of on another disk than the one that counts.
+    /// Returns `true` if `node` is a voter whose last reported disk differs from its disk in the configuration.
     fn has_lost_disk(&self, node: NodeId) -> bool {
         let current = &self.log.effective().configuration;
         let known = self
@@ -77,7 +78,7 @@ impl<S: StateMachine> Raft<S> {
         current.votes(node) && ![DiskId::UNNAMED, current.disk(node)].contains(&known)
     }
 
-    /// What `change` makes of the latest configuration.
+    /// Returns the result of applying `change` to the latest configuration.
     fn next_configuration(&self, change: &Change) -> Result<Configuration, Error> {
         let current = &self.log.effective().configuration;
         let planted = self.config.planted;
@@ -91,7 +92,7 @@ impl<S: StateMachine> Raft<S> {
         } else {
             change.apply(current)?
         };
-        // An operator who mistypes the id of the node to remove must not stop that node.
+        // Reject a mistyped id, or the operator would shut down a node that was never removed.
         let unknown = |node: &NodeId| !self.members.contains(*node) && !current.contains(*node);
         let removes_nobody = matches!(change, Change::Remove(node) if unknown(node));
         if removes_nobody || stranger(&next, &self.members).is_some() {
@@ -100,7 +101,7 @@ impl<S: StateMachine> Raft<S> {
         Ok(next)
     }
 
-    /// Begins to send the log to the nodes that vote or learn in `next`, and not yet.
+    /// Starts replicating the log to the new voters and learners of `next`.
     fn invite(
         &mut self,
         now: Now,
@@ -114,7 +115,7 @@ impl<S: StateMachine> Raft<S> {
         let new_voters =
             next.new_voters(current).into_iter().filter(|&node| waits && node != self.id);
         let place = |node: &NodeId| self.members.index_of(*node);
-        // A voter that is renewed must be heard of anew: what is known may be of the disk that it had.
+        // Reset the progress of a renewed voter too, because that progress may refer to its old disk.
         let fresh = |node: &NodeId| !current.contains(*node) || current.votes(*node);
         let new_voters: Vec<_> = new_voters.collect();
         let learner = match change {
@@ -134,7 +135,7 @@ impl<S: StateMachine> Raft<S> {
         for newcomer in &joining {
             leadership.followers[newcomer.place].due = true;
         }
-        // One that learns already, and keeps what it is sent, need not be asked.
+        // A learner that has already acknowledged entries need not be probed.
         let answered = |place: usize| leadership.followers[place].matched > LogIndex::ZERO;
         let learner = learner.map(|place| Joining { place, answered: answered(place) });
         let (next, round) = (Box::new(next), 1);
@@ -143,7 +144,7 @@ impl<S: StateMachine> Raft<S> {
         leadership.retarget(&everyone);
     }
 
-    /// Whether a change is under way, or may be for all that this leader knows.
+    /// Returns `true` if this node is the leader and a change is in progress or cannot be ruled out yet.
     pub fn is_changing(&self) -> bool {
         let RoleState::Leader(leadership) = &self.role else { return false };
         let planted = self.config.planted;
@@ -154,9 +155,10 @@ impl<S: StateMachine> Raft<S> {
     }
 }
 
-// What a leader does.
+// Driving a change.
 impl<S: StateMachine> Raft<S> {
-    /// The node at `place` will not catch up: the change for which it was to fails. False if there is none.
+    /// Fails the change that is waiting for the member at index `place` to catch up. Returns `false` if there is no
+    /// such change.
     pub(crate) fn fail_joining(&mut self, place: usize, error: Error) -> bool {
         let RoleState::Leader(leadership) = &mut self.role else { return false };
         let joins = |change: &mut Ongoing| match change {
@@ -170,15 +172,15 @@ impl<S: StateMachine> Raft<S> {
         true
     }
 
-    /// Goes on with a change as far as it can: appends a configuration, or gives the change up.
+    /// Advances the current change as far as possible, by appending a configuration or abandoning the change.
     pub(crate) fn drive_change(&mut self, now: Now) {
         let RoleState::Leader(leadership) = &mut self.role else { return };
         if leadership.change.is_none() && !self.log.effective().configuration.leaves_by_itself() {
             return;
         }
         let last = self.log.last_index();
-        let timeouts = (self.config.election_timeout_min(), self.config.quorum_patience());
-        // A leader that hands over, or stands again, appends no more: the next one will.
+        let timeouts = (self.config.election_timeout_min(), self.config.quorum_timeout());
+        // During a transfer or re-election the leader appends nothing, and leaves the change to the next leader.
         if leadership.hands_over(self.id).is_some() {
             return;
         }
@@ -209,17 +211,17 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Whether the leader hears a majority of `next`. Without one it could not lead on, and no node could undo the
-    /// change.
+    /// Returns `true` if the leader is in contact with a majority of `next`. Otherwise the leader would have to step
+    /// down after the change, and no node could undo the change.
     fn would_be_heard(&self, now: Now, next: &Configuration) -> bool {
         let RoleState::Leader(leadership) = &self.role else { return false };
         let (next, planted) = (Arc::new(next.clone()), self.config.planted);
         let effective = EffectiveConfiguration::new(LogIndex::ZERO, next, &self.members, planted);
         let heard = leadership.quorum_heard(&effective, &self.identities.peers, self.place, now);
-        !self.config.check_quorum || now.monotonic.since(heard) < self.config.quorum_patience()
+        !self.config.check_quorum || now.monotonic.since(heard) < self.config.quorum_timeout()
     }
 
-    /// Nothing was appended for it, and nothing will be.
+    /// Fails a change for which no entry has been appended.
     fn give_up_change(&mut self, request: Option<RequestId>) {
         let error = Error::NotCaughtUp;
         self.completed.extend(request.map(|request| Completed::Failed { request, error }));
@@ -228,8 +230,8 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// "Once C_old,new has been committed, […] it is now safe for the leader to create a log entry
-    /// describing C_new" (§6): this one's own, or one that it found.
+    /// Leaves a committed joint configuration, whether this leader or an earlier leader appended it: "Once C_old,new
+    /// has been committed, […] it is now safe for the leader to create a log entry describing C_new" (§6).
     fn leave_joint(&mut self, now: Now) {
         let planted = self.config.planted;
         let RoleState::Leader(leadership) = &mut self.role else { return };
@@ -249,7 +251,7 @@ impl<S: StateMachine> Raft<S> {
         self.append_configuration(now, request, next);
     }
 
-    /// From here on, `next` is in effect.
+    /// Appends `next` to the log, where it takes effect immediately.
     fn append_configuration(&mut self, now: Now, request: Option<RequestId>, next: Configuration) {
         let before = self.log.effective().everyone.clone();
         let (term, last) = (self.term, self.log.last_index());
@@ -271,10 +273,10 @@ impl<S: StateMachine> Raft<S> {
         leadership.retarget(everyone);
     }
 
-    /// Those who are out and know it, or are not heard of, are sent no more. Who holds the entry that
-    /// leaves it out is told once more how far the log is committed.
+    /// Stops replicating to removed nodes that know of their removal or do not respond. A node that has the entry that
+    /// removes it receives one final message with the commit index.
     pub(crate) fn drop_departed(&mut self, now: Now) {
-        let (commit, patience) = (self.commit, self.config.quorum_patience());
+        let (commit, timeout) = (self.commit, self.config.quorum_timeout());
         let RoleState::Leader(leadership) = &mut self.role else { return };
         if leadership.leaving.is_empty() {
             return;
@@ -282,7 +284,7 @@ impl<S: StateMachine> Raft<S> {
         let Leadership { leaving, followers, heard, .. } = &mut **leadership;
         leaving.retain(|it| {
             let follower = &mut followers[it.place];
-            // A node that needs one snapshot after the other to hear that it is removed is not worth them.
+            // Repeated snapshots are too expensive just to notify a node of its removal.
             if follower.in_vain > 0 {
                 return false;
             }
@@ -290,13 +292,13 @@ impl<S: StateMachine> Raft<S> {
                 (follower.due, follower.told) = (true, true);
                 return true;
             }
-            !follower.told && now.monotonic.since(it.silent_since(heard)) < patience
+            !follower.told && now.monotonic.since(it.silent_since(heard)) < timeout
         });
         leadership.retarget(&self.log.effective().everyone);
     }
 
-    /// Whether this node leads without a vote, in a configuration that is committed: "at this point the
-    /// leader steps down" (§4.2.2 of the thesis).
+    /// Returns `true` if this node is the leader but not a voter in the latest configuration, and that configuration is
+    /// committed: "at this point the leader steps down" (§4.2.2 of the thesis).
     pub(crate) fn is_retired(&self) -> bool {
         let effective = self.log.effective();
         self.is_leader()
@@ -305,8 +307,8 @@ impl<S: StateMachine> Raft<S> {
             && !self.config.planted.is(Mutant::RemovedLeadsOn)
     }
 
-    /// A leader that has made itself superfluous hands over to the best of the voters, if anyone is
-    /// there to take over.
+    /// Makes a leader that has lost its vote transfer leadership to the most up-to-date voter. The leader steps down if
+    /// no transfer is possible.
     pub(crate) fn retire(&mut self, now: Now) {
         if !self.is_retired() || self.transferring().is_some() {
             return;
@@ -317,7 +319,7 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// This node leads no longer, and had `change` under way.
+    /// Fails the pending `change` after this node has lost leadership.
     pub(crate) fn fail_change(&mut self, change: Option<Ongoing>) {
         let (request, error) = match change {
             Some(Ongoing::CatchUp(CatchUp { request, .. })) => {

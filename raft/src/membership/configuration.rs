@@ -1,7 +1,7 @@
 //! Configurations: the voters and learners of a cluster (§6; chapter 4 of the thesis).
 //!
-//! A configuration is *simple*, with one set of voters, or *joint*, with two: the incoming voters and
-//! the outgoing ones. While it is joint, whatever needs a majority needs one of each.
+//! A *simple* configuration has one set of voters. A *joint* configuration has two sets, the incoming and the outgoing
+//! voters, and every decision needs a majority of each set.
 //!
 //! ```text
 //!  (1 2 3) ──────── one voter more or less: majorities overlap ───────▶ (1 2 3 4)
@@ -9,8 +9,8 @@
 //!  (1 2 3) ──▶ (1 4 5)&&(1 2 3) ──▶ (1 4 5)     any change: a majority of the joint one
 //!     enter_joint               leave_joint      overlaps with those before and after it
 //! ```
-//! Everything here is a pure function of configurations: who asks for a change, when it may be made
-//! and what it waits for is in [`Raft::change`](crate::Raft::change).
+//! This module contains only pure functions of configurations. [`Raft::change`](crate::Raft::change) decides when a
+//! change may start and when it may proceed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -22,40 +22,41 @@ use crate::{DiskId, Error, Kind, WitnessRefusal};
 
 /// The voters, learners and witnesses of a cluster.
 ///
-/// A voter is a node with a disk: what that node says on another disk does not count. In a joint
-/// configuration a node may be an outgoing voter with one disk and an incoming one with another.
+/// A voter is identified by its node id and its disk id, so the node's messages from another disk do not count. In a
+/// joint configuration, a node may be an outgoing voter with one disk and an incoming voter with another.
 ///
-/// Guarantees of every configuration that was made by [`simple`](Configuration::simple),
-/// [`enter_joint`](Configuration::enter_joint) and [`leave_joint`](Configuration::leave_joint) from one of voters only:
-/// 1. no learner is a voter, incoming or outgoing;
-/// 2. a node that [is to be a learner next](Configuration::learners_next) is an outgoing voter, and no incoming one;
-/// 3. unless it is joint, there are no outgoing voters, no learners to be, and nothing to leave;
-/// 4. only voters have disks;
-/// 5. only voters and learners are [witnesses](crate::Kind::Witness), and no node becomes one, or stops being one,
-///    between two configurations that follow each other;
-/// 6. of each set of voters at most half are witnesses, so that a majority holds a full replica.
+/// The following invariants hold for every configuration that is derived from a voters-only configuration by
+/// [`simple`](Configuration::simple), [`enter_joint`](Configuration::enter_joint) and
+/// [`leave_joint`](Configuration::leave_joint):
+/// 1. A learner is neither an incoming nor an outgoing voter.
+/// 2. A [future learner](Configuration::learners_next) is an outgoing voter, and not an incoming voter.
+/// 3. A simple configuration has no outgoing voters, no future learners and no auto-leave flag.
+/// 4. Only voters have disk ids.
+/// 5. Every [witness](crate::Kind::Witness) is a voter or a learner, and no node changes its kind between consecutive
+///    configurations.
+/// 6. At most half of each voter set are witnesses, so every majority contains a full replica.
 ///
-/// Prints as etcd's does: `voters=(1 2)&&(1) learners=(3) learners_next=(4) witnesses=(2) autoleave`;
-/// where disks are named, `voters=(1:d7 2:d9)`.
+/// The printed form follows etcd: `voters=(1 2)&&(1) learners=(3) learners_next=(4) witnesses=(2)
+/// autoleave`. With disk ids, it is `voters=(1:d7 2:d9)`.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(from = "Written", into = "Written")]
 pub struct Configuration {
     voters: BTreeSet<NodeId>,
-    /// Not empty while it is joint.
+    /// Non-empty exactly if the configuration is joint.
     outgoing: BTreeSet<NodeId>,
     learners: BTreeSet<NodeId>,
     learners_next: BTreeSet<NodeId>,
     auto_leave: bool,
-    /// Those of all nodes that keep no commands.
+    /// The voters and learners that store no commands.
     witnesses: BTreeSet<NodeId>,
-    /// Those of the voters that have one.
+    /// The known disk ids of the incoming voters.
     disks: BTreeMap<NodeId, DiskId>,
-    /// Those of the outgoing voters that have one.
+    /// The known disk ids of the outgoing voters.
     outgoing_disks: BTreeMap<NodeId, DiskId>,
 }
 
-/// A configuration as it is written: without witnesses, byte for byte as it was before there were any,
-/// when a truth value stood in the place of the [`Shape`].
+/// The serialized form of a configuration. Without witnesses, it is byte-compatible with the older format, which had a
+/// `bool` in place of the [`Shape`].
 #[derive(Serialize, Deserialize)]
 struct Written {
     voters: BTreeSet<NodeId>,
@@ -109,92 +110,92 @@ impl From<Written> for Configuration {
     }
 }
 
-/// What shall become of one node.
+/// A change to the role of a single node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Step {
-    /// It votes: on the disk that it votes on already, or on one that is yet to be named; as a full
-    /// replica, unless it takes part as a witness.
+    /// Makes the node a voter. An existing voter keeps its disk id, and a new voter's id is filled in later. The node
+    /// is a full replica unless it is already a witness.
     Voter(NodeId),
-    /// It votes in the same way, as a witness.
+    /// Like `Voter`, but makes the node a witness.
     Witness(NodeId),
-    /// It gets the log, and does not vote; a witness gets it as one.
+    /// Makes the node a learner, which receives the log but does not vote. A witness remains a witness.
     Learner(NodeId),
-    /// It takes no part.
+    /// Removes the node from the configuration.
     Remove(NodeId),
 }
 
-/// Why there is no such next configuration.
+/// The error returned for an invalid configuration change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum ConfigurationError {
-    /// It would have no voter.
+    /// The new configuration would have no voter.
     #[error("all voters would be removed")]
     NoVoters,
-    /// More than one voter would come or go at once, so that majorities before and after need not
-    /// overlap. Enter a joint configuration instead.
+    /// More than one voter would be added or removed, so the old and new majorities might not overlap. Enter a joint
+    /// configuration instead.
     #[error("more than one voter would change without a joint configuration")]
     ManyVoters,
-    /// It is joint: it can only be left.
+    /// The configuration is joint, and must be left before any other change.
     #[error("the configuration is joint already")]
     IsJoint,
-    /// It is not joint, so there is nothing to leave.
+    /// The configuration cannot be left, because it is not joint.
     #[error("the configuration is not joint")]
     IsNotJoint,
-    /// It has no voters, so there is nothing to go out from.
+    /// The configuration cannot become joint, because it has no voters.
     #[error("a configuration without voters cannot become joint")]
     WasEmpty,
-    /// A node that takes part as a full replica would become a witness.
-    #[error("{node} takes part as a full replica")]
+    /// A full replica would become a witness.
+    #[error("{node} is a full replica and cannot become a witness")]
     FullReplica {
-        /// Which.
+        /// The full replica.
         node: NodeId,
     },
 }
 
 impl Configuration {
-    /// A simple one, without learners.
+    /// Creates a simple configuration with the given voters and no learners.
     pub fn of(voters: impl IntoIterator<Item = NodeId>) -> Self {
         Self { voters: voters.into_iter().collect(), ..Self::default() }
     }
 
-    /// The same, where those of `witnesses` that take part are witnesses.
+    /// Marks the nodes in `witnesses` as witnesses, ignoring nodes outside this configuration.
     pub(crate) fn witnessed(mut self, witnesses: &BTreeSet<NodeId>) -> Self {
         let nodes = self.nodes();
         self.witnesses = witnesses.intersection(&nodes).copied().collect();
         self
     }
 
-    /// The voters; while it is joint, those of the new configuration.
+    /// Returns the voters, or the incoming voters of a joint configuration.
     pub fn voters(&self) -> &BTreeSet<NodeId> {
         &self.voters
     }
 
-    /// While it is joint, the voters of the old configuration.
+    /// Returns the outgoing voters. The set is empty unless the configuration is joint.
     pub fn outgoing(&self) -> &BTreeSet<NodeId> {
         &self.outgoing
     }
 
-    /// The nodes that get the log and do not vote.
+    /// Returns the learners, which receive the log but do not vote.
     pub fn learners(&self) -> &BTreeSet<NodeId> {
         &self.learners
     }
 
-    /// The voters that become learners when the joint configuration is left.
+    /// Returns the voters that become learners when the joint configuration is left.
     pub fn learners_next(&self) -> &BTreeSet<NodeId> {
         &self.learners_next
     }
 
-    /// The witnesses.
+    /// Returns the witnesses.
     pub fn witnesses(&self) -> &BTreeSet<NodeId> {
         &self.witnesses
     }
 
-    /// What `node` keeps of the log, if it takes part.
+    /// Returns the kind of `node`. A node outside the configuration counts as a full replica.
     pub fn kind(&self, node: NodeId) -> Kind {
         if self.witnesses.contains(&node) { Kind::Witness } else { Kind::Full }
     }
 
-    /// How many of the voters are witnesses, and how many there are, if those are too many: more than
-    /// half of them, in either half of it.
+    /// Returns the numbers of witnesses and voters in a voter set in which more than half are witnesses, or `None` if
+    /// neither the incoming nor the outgoing set has too many.
     pub fn too_many_witnesses(&self) -> Option<(usize, usize)> {
         [&self.voters, &self.outgoing].into_iter().find_map(|voters| {
             let count = voters.intersection(&self.witnesses).count();
@@ -202,25 +203,24 @@ impl Configuration {
         })
     }
 
-    /// The disk with which `node` is a voter, in the configuration that comes while it is joint;
-    /// [`DiskId::UNNAMED`] if it is none, or none is named.
+    /// Returns the disk id of `node` as a voter, or as an incoming voter of a joint configuration. Returns
+    /// [`DiskId::UNNAMED`] if `node` is not such a voter or has no recorded disk id.
     pub fn disk(&self, node: NodeId) -> DiskId {
         self.disks.get(&node).copied().unwrap_or_default()
     }
 
-    /// While it is joint, the disk with which `node` is a voter in the configuration that goes.
+    /// Returns the disk id of `node` as an outgoing voter of a joint configuration.
     pub fn outgoing_disk(&self, node: NodeId) -> DiskId {
         self.outgoing_disks.get(&node).copied().unwrap_or_default()
     }
 
-    /// Whether `node` has a vote, in either half of it, on `disk`.
+    /// Returns `true` if `node` is an incoming or outgoing voter with the disk id `disk`.
     pub fn votes_on(&self, node: NodeId, disk: DiskId) -> bool {
         self.voters.contains(&node) && self.disk(node) == disk
             || self.outgoing.contains(&node) && self.outgoing_disk(node) == disk
     }
 
-    /// The same, where each voter that has no disk (incoming, if it is joint) has that which `disk`
-    /// says.
+    /// Fills in the missing disk ids of the (incoming) voters by calling `disk`.
     #[must_use]
     pub fn named(mut self, disk: impl Fn(NodeId) -> DiskId) -> Self {
         for &node in &self.voters {
@@ -232,59 +232,59 @@ impl Configuration {
         self
     }
 
-    /// Whether `self` may be what becomes of the configuration that founders began with, `first`: the
-    /// same, with disks.
+    /// Returns `true` if `self` is the initial configuration `first` with all disk ids filled in.
     pub(crate) fn founds(&self, first: &Self) -> bool {
         let named = first.disks.is_empty() && self.disks.len() == self.voters.len();
         named && Self { disks: BTreeMap::new(), ..self.clone() } == *first
     }
 
-    /// The voters that come, each with its disk.
+    /// Returns the incoming voters with their disk ids.
     fn pairs(&self) -> BTreeSet<(NodeId, DiskId)> {
         self.voters.iter().map(|&node| (node, self.disk(node))).collect()
     }
 
-    /// How many voters `self` has that `other` has not, and the other way round.
+    /// Returns the number of voters that are in only one of the two configurations.
     fn distance(&self, other: &Self) -> usize {
         self.pairs().symmetric_difference(&other.pairs()).count()
     }
 
-    /// The voters that come and are none in `before`, or not on that disk.
+    /// Returns the incoming voters that are not voters in `before`, or that have a different disk id there.
     pub(crate) fn new_voters(&self, before: &Self) -> Vec<NodeId> {
         self.pairs().difference(&before.pairs()).map(|&(node, _)| node).collect()
     }
 
-    /// Whether two majorities are needed.
+    /// Returns `true` if this is a joint configuration, which needs two majorities.
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// Whether a leader shall leave the joint configuration by itself, as soon as it is committed.
+    /// Returns `true` if the leader should leave this joint configuration automatically once it is committed.
     pub fn leaves_by_itself(&self) -> bool {
         self.auto_leave
     }
 
-    /// Whether `node` has a vote, in either half of it.
+    /// Returns `true` if `node` is an incoming or outgoing voter.
     pub fn votes(&self, node: NodeId) -> bool {
         self.voters.contains(&node) || self.outgoing.contains(&node)
     }
 
-    /// Whether `node` takes part, as a voter of either half or as a learner.
+    /// Returns `true` if `node` is an incoming voter, an outgoing voter or a learner.
     pub fn contains(&self, node: NodeId) -> bool {
         self.votes(node) || self.learners.contains(&node)
     }
 
-    /// Everyone who takes part, ascending.
+    /// Returns all voters and learners.
     pub fn nodes(&self) -> BTreeSet<NodeId> {
         let sets = [&self.voters, &self.outgoing, &self.learners];
         sets.into_iter().flatten().copied().collect()
     }
 
-    /// The configuration after `steps`, taken in order, if they change one voter at most (§4.1 of the
+    /// Applies `steps` in order and returns the new simple configuration. At most one voter may change (§4.1 of the
     /// thesis).
     ///
     /// # Errors
-    /// [`ConfigurationError::IsJoint`], [`ConfigurationError::NoVoters`] and [`ConfigurationError::ManyVoters`].
+    /// Fails with [`ConfigurationError::IsJoint`], [`ConfigurationError::NoVoters`], [`ConfigurationError::ManyVoters`]
+    /// or `ConfigurationError::FullReplica`.
     pub fn simple(&self, steps: &[Step]) -> Result<Self, ConfigurationError> {
         if self.is_joint() {
             return Err(ConfigurationError::IsJoint);
@@ -296,10 +296,11 @@ impl Configuration {
         }
     }
 
-    /// The joint configuration on the way to the one after `steps` (§4.3 of the thesis).
+    /// Returns the joint configuration between this configuration and the result of `steps` (§4.3 of the thesis).
     ///
     /// # Errors
-    /// [`ConfigurationError::IsJoint`], [`ConfigurationError::WasEmpty`] and [`ConfigurationError::NoVoters`].
+    /// Fails with [`ConfigurationError::IsJoint`], [`ConfigurationError::WasEmpty`], [`ConfigurationError::NoVoters`]
+    /// or `ConfigurationError::FullReplica`.
     pub fn enter_joint(
         &self,
         auto_leave: bool,
@@ -316,10 +317,10 @@ impl Configuration {
         Ok(Self { auto_leave, ..begun.after(steps)? })
     }
 
-    /// The configuration that comes after a joint one.
+    /// Returns the simple configuration that follows this joint configuration.
     ///
     /// # Errors
-    /// [`ConfigurationError::IsNotJoint`].
+    /// Fails with [`ConfigurationError::IsNotJoint`] if this configuration is not joint.
     pub fn leave_joint(&self) -> Result<Self, ConfigurationError> {
         if !self.is_joint() {
             return Err(ConfigurationError::IsNotJoint);
@@ -330,11 +331,11 @@ impl Configuration {
         Ok(left.witnessed(&self.witnesses))
     }
 
-    /// Whether `self` may stand next after `before` in a log: it is the same but for one voter and any
-    /// learners, or enters a joint configuration from it, or leaves it.
+    /// Returns `true` if `self` may directly follow `before` in a log. The step must change at most one voter and any
+    /// number of learners, or enter a joint configuration, or leave a joint configuration.
     ///
-    /// A voter on another disk is another voter, so it takes a joint configuration to get there. A node that is in both
-    /// is of the same kind in both.
+    /// A voter with a different disk counts as a different voter, so changing a disk id needs a joint configuration. A
+    /// node that is in both configurations must have the same kind in both.
     pub fn may_follow(&self, before: &Self) -> bool {
         let common: BTreeSet<NodeId> =
             self.nodes().intersection(&before.nodes()).copied().collect();
@@ -363,7 +364,7 @@ impl Configuration {
                 }
                 Step::Learner(node) => {
                     next.remove(node);
-                    // No learner may be a voter, and it is one until the joint configuration is left.
+                    // An outgoing voter cannot become a learner until the joint configuration is left.
                     let votes = next.outgoing.contains(&node);
                     let learners = if votes { &mut next.learners_next } else { &mut next.learners };
                     learners.insert(node);
@@ -427,57 +428,61 @@ impl fmt::Debug for Configuration {
     }
 }
 
-/// What an operator wants of the configuration, in one call: see [`Request::Change`].
+/// A membership change that an operator can request in a single call (see [`Request::Change`]).
 ///
-/// Each is a goal. Where it is reached already, the change is made all the same, as an entry that
-/// changes nothing: so one that is asked again after an answer was lost is answered alike.
+/// Changes are idempotent. If the goal of a change is already reached, the leader still appends an entry, which changes
+/// nothing. A retry after a lost reply therefore gets the same result.
 ///
 /// [`Request::Change`]: crate::Request::Change
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Change {
-    /// The node votes, as a full replica, whatever else it was; refused if it takes part as a witness, or says
-    /// that its disk was one's. If it votes, and has lost its disk, this is `Renew`.
+    /// Makes the node a voter and full replica. Rejected if the node is a witness or reports a witness's disk. For a
+    /// voter that has lost its disk, this is equivalent to `Renew`.
     AddVoter(NodeId),
-    /// The node, which has no vote, gets the log, whole; refused if it takes part as a witness, or says that
-    /// its disk was a witness's: with [`WitnessRefusal::OtherKind`], and nothing is done. One that says nothing
-    /// for the longest election timeout is added all the same. If its disk turns out to have been a witness's
-    /// it gets nothing, which its [`Status`](crate::Status) and gauges show; to add it once more is refused
-    /// then, and so is to promote it.
+    /// Adds a non-voter as a learner that receives the full log.
+    ///
+    /// Rejected without effect with [`WitnessRefusal::OtherKind`] if the node is a witness or reports a witness's disk.
+    /// A node that does not reply within the maximum election timeout is added anyway. If that node later turns out to
+    /// have a witness's disk, it receives no entries, which its [`Status`](crate::Status) and gauges show. Adding it
+    /// again or promoting it is then rejected.
     AddLearner(NodeId),
-    /// The learner votes. It is of the kind that it was.
+    /// Promotes a learner to a voter. The node keeps its kind.
     Promote(NodeId),
-    /// The voter becomes a learner. It is of the kind that it was.
+    /// Demotes a voter to a learner. The node keeps its kind.
     Demote(NodeId),
-    /// The node, voter or learner, takes no part. Refused if it is not even a member.
+    /// Removes a voter or learner. Rejected if the node is in neither the configuration nor the member list.
     Remove(NodeId),
-    /// `new` votes in the place of `old`, which takes no part any more, and as a witness if that was one.
-    /// There is no moment at which one too many or too few must be up.
+    /// Replaces the voter `old` with `new`, which becomes a witness if `old` was a witness. The change is atomic, so
+    /// there is no intermediate configuration with one voter more or fewer.
     Replace {
-        /// A voter.
+        /// The voter to remove.
         old: NodeId,
-        /// Anyone but `old`.
+        /// The voter to add, which must differ from `old`.
         new: NodeId,
     },
-    /// The voter has lost its disk, and comes with another one: it votes on that from now on. It takes a
-    /// majority of the others, since what the node says does not count until this is done. Nothing else
-    /// changes; nothing at all if its disk is the one that it votes on already.
+    /// Lets a voter that has lost its disk vote again with its new disk.
+    ///
+    /// The other voters must form a majority, because the node's own vote does not count until the change is complete.
+    /// The configuration stays the same if the node's disk has not changed.
     Renew(NodeId),
-    /// These vote, and no others; who voted and is not among them takes no part any more. Learners
-    /// who are not among them stay. Witnesses among them stay witnesses.
+    /// Makes exactly these nodes the voters. Other voters are removed, and other learners remain. Witnesses in the set
+    /// remain witnesses.
     Voters(BTreeSet<NodeId>),
-    /// The node votes as a [witness](crate::Kind::Witness); refused if it takes part as a full replica, or says
-    /// that its disk was one's.
+    /// Adds the node as a voting [witness](crate::Kind::Witness). Rejected if the node is a full replica or reports a
+    /// full replica's disk.
     AddWitness(NodeId),
 }
 
 impl Change {
-    /// The configuration to go to from `current`, which is simple: a joint one if more than one voter changes. New
-    /// voters, and one that is renewed, have no disk in it: the leader [names](Configuration::named) the disks that it
-    /// hears from.
+    /// Returns the configuration that follows the simple configuration `current`. The result is joint if more than one
+    /// voter changes.
+    ///
+    /// New and renewed voters have no disk id in the result. The leader [fills in](Configuration::named) the ids that
+    /// those nodes report. This method does not check that the nodes exist.
     ///
     /// # Errors
-    /// [`Error::NoSuchMember`], [`Error::UnfitMember`], [`Error::LastVoter`], [`Error::Witness`], and
-    /// [`Error::ChangeInProgress`] if `current` is joint. Whether the nodes exist is not asked.
+    /// Fails with [`Error::NoSuchMember`], [`Error::UnfitMember`], [`Error::LastVoter`] or [`Error::Witness`] if the
+    /// change is invalid, and with [`Error::ChangeInProgress`] if `current` is joint.
     pub fn apply(&self, current: &Configuration) -> Result<Configuration, Error> {
         let next = self.unbounded(current)?;
         match next.too_many_witnesses() {
@@ -488,7 +493,7 @@ impl Change {
         }
     }
 
-    /// The same, however many witnesses there would be.
+    /// Like `apply`, but without the limit on the number of witnesses.
     pub(crate) fn unbounded(&self, current: &Configuration) -> Result<Configuration, Error> {
         let steps = self.steps(current)?;
         let next = match current.simple(&steps) {
@@ -528,7 +533,7 @@ impl Change {
                 if old == new || !(done || current.votes(*old)) {
                     return Err(Error::UnfitMember);
                 }
-                // If it is done, the new one is what the old one was.
+                // If the replacement has already happened, `new` has the kind that `old` had.
                 let witness = is_witness(old) || done && is_witness(new);
                 if is_witness(new) && !witness {
                     return Err(other_kind(*new));

@@ -1,8 +1,8 @@
-//! The configurations that a log holds.
+//! The configurations in a log.
 //!
-//! "Each server always uses the latest configuration in its log, regardless of whether the entry is
-//! committed" (§6; §4.1 of the thesis). So a configuration takes effect when it is appended, and when
-//! it is overwritten the one before takes effect again.
+//! "Each server always uses the latest configuration in its log, regardless of whether the entry is committed" (§6;
+//! §4.1 of the thesis). A configuration therefore takes effect when it is appended. If its entry is overwritten, the
+//! previous configuration takes effect again.
 
 use std::sync::Arc;
 
@@ -13,10 +13,10 @@ use crate::mutants::{Mutant, Planted};
 use crate::quorum::{Tally, joint_tally, reached_by_joint};
 use crate::{DiskId, Entry, Identity, Kind, LogIndex, Payload};
 
-/// A voter in one half of a configuration.
+/// A voter in the incoming or outgoing set of a configuration.
 #[derive(Clone, Copy, Debug)]
 struct VoterSlot {
-    /// Its place among the members; none if it is no member, and so never heard of.
+    /// The voter's member index, or `None` if the voter is not in the member list and so cannot be contacted.
     place: Option<usize>,
     disk: DiskId,
     kind: Kind,
@@ -24,8 +24,7 @@ struct VoterSlot {
 }
 
 impl VoterSlot {
-    /// Where to look for what counts here: the voter's place, if it is the voter's disk that was last
-    /// heard of there.
+    /// Returns the voter's member index, provided that the member's last reported disk is this voter's disk.
     fn heard(&self, peers: &[Identity]) -> Option<usize> {
         let named = |&place: &usize| {
             peers[place].disk == self.disk || self.planted.is(Mutant::CountsAnyDisk)
@@ -34,15 +33,15 @@ impl VoterSlot {
     }
 }
 
-/// A configuration in a log, with the places of its nodes among the members.
+/// A configuration in a log, with its nodes resolved to member indexes.
 #[derive(Clone, Debug)]
 pub(crate) struct EffectiveConfiguration {
-    /// Where it stands; zero for the first one, which no entry holds.
+    /// The index of the configuration's entry, or zero for the initial configuration, which has no entry.
     pub(crate) index: LogIndex,
     pub(crate) configuration: Arc<Configuration>,
     incoming: Vec<VoterSlot>,
     outgoing: Vec<VoterSlot>,
-    /// The places of all who get the log, ascending.
+    /// The member indexes of all voters and learners, in ascending order.
     pub(crate) everyone: Vec<usize>,
 }
 
@@ -73,9 +72,10 @@ impl EffectiveConfiguration {
         Self { index, configuration, incoming, outgoing, everyone }
     }
 
-    /// The greatest value that a majority reaches, of each half while it is joint. `value` is asked by
-    /// place, of those who are there with the disk that the half names, as far as `peers` says; the
-    /// others have the least. `scratch` is memory. The least one if there are no voters.
+    /// Returns the greatest value that a majority has reached, in both voter sets if the configuration is joint.
+    ///
+    /// `value` is called with the member index of each voter whose disk id in `peers` matches the configuration. Other
+    /// voters count as `T::default()`, which is also the result if there are no voters. `scratch` is a reusable buffer.
     pub(crate) fn reached<T: Ord + Copy + Default>(
         &self,
         scratch: &mut Vec<T>,
@@ -90,8 +90,8 @@ impl EffectiveConfiguration {
         reached_by_joint(incoming, outgoing).unwrap_or_default()
     }
 
-    /// How an election stands. Of the `votes`, by index of member, only those of voters count, each in the halves that
-    /// name its disk.
+    /// Returns the state of an election, given the `votes` by member index. A vote counts only in the voter sets that
+    /// contain the member with its current disk.
     pub(crate) fn tally(&self, peers: &[Identity], votes: &[Option<bool>]) -> Tally {
         if self.incoming.is_empty() {
             return Tally::Pending;
@@ -108,8 +108,8 @@ impl EffectiveConfiguration {
         joint_tally(&incoming, &outgoing)
     }
 
-    /// The places of the voters that are no witnesses, each on the disk that a half names or on one that
-    /// is not known; some may come twice.
+    /// Returns the member indexes of the voting full replicas whose disk matches the configuration or is not known yet.
+    /// An index may occur twice.
     pub(crate) fn full_voters(&self, peers: &[Identity]) -> impl Iterator<Item = usize> {
         let seats = self.incoming.iter().chain(&self.outgoing);
         let full = seats.filter(|slot| slot.kind == Kind::Full);
@@ -119,32 +119,30 @@ impl EffectiveConfiguration {
         })
     }
 
-    /// Whether the member at `place` votes.
+    /// Returns `true` if the member at index `place` is a voter.
     pub(crate) fn votes_at(&self, place: usize) -> bool {
         self.voters().any(|at| at == place)
     }
 
-    /// The indexes of all voters, in no order; some may come twice.
+    /// Returns the member indexes of all voters, in any order. An index may occur twice.
     pub(crate) fn voters(&self) -> impl Iterator<Item = usize> + '_ {
         self.incoming.iter().chain(&self.outgoing).filter_map(|slot| slot.place)
     }
 }
 
-/// The configuration at the base of a log, and those after it.
-///
-/// Guarantee: ascending by index.
+/// The configuration at the base of a log and all later configurations, in ascending index order.
 #[derive(Clone, Debug)]
 pub(crate) struct ConfigurationHistory {
     members: Members,
     planted: Planted,
-    /// Those before the latest, oldest first.
+    /// The configurations before the latest, oldest first.
     earlier: Vec<EffectiveConfiguration>,
-    /// Apart from the others, since it is asked for at every turn.
+    /// The current configuration, stored separately because it is read constantly.
     latest: EffectiveConfiguration,
 }
 
 impl ConfigurationHistory {
-    /// Of an empty log.
+    /// Creates the history of an empty log.
     pub(crate) fn new(members: Members, first: Configuration, planted: Planted) -> Self {
         let latest =
             EffectiveConfiguration::new(LogIndex::ZERO, Arc::new(first), &members, planted);
@@ -155,30 +153,31 @@ impl ConfigurationHistory {
         EffectiveConfiguration::new(index, configuration, &self.members, self.planted)
     }
 
-    /// The first configuration of an empty log, before any entry, is known by its disks now.
+    /// Replaces the initial configuration with `first`, which includes the disk ids, unless a later configuration
+    /// exists.
     pub(crate) fn found(&mut self, first: Configuration) {
         if self.latest.index == LogIndex::ZERO {
             self.latest = self.slot(LogIndex::ZERO, Arc::new(first));
         }
     }
 
-    /// The one in effect.
+    /// Returns the current configuration.
     pub(crate) fn latest(&self) -> &EffectiveConfiguration {
         &self.latest
     }
 
-    /// The one in effect for a log that ends at `index`, which is not before the base.
+    /// Returns the configuration in effect at `index`, which must not be before the base.
     pub(crate) fn at(&self, index: LogIndex) -> &EffectiveConfiguration {
         self.open(index).next().unwrap_or(&self.latest)
     }
 
-    /// All that may be in effect yet where the log is committed up to `commit`: the last one up to
-    /// there, and those after it.
+    /// Returns the configurations that are or may again be in effect, given the commit index `commit`. These are the
+    /// last committed configuration and all later configurations.
     pub(crate) fn open(&self, commit: LogIndex) -> impl Iterator<Item = &EffectiveConfiguration> {
         self.earlier[self.closed(commit)..].iter().chain([&self.latest])
     }
 
-    /// How many gave way to another up to `index`.
+    /// Returns the number of configurations that were superseded at or before `index`.
     fn closed(&self, index: LogIndex) -> usize {
         if self.latest.index <= index {
             return self.earlier.len();
@@ -186,12 +185,12 @@ impl ConfigurationHistory {
         self.earlier.partition_point(|effective| effective.index <= index).saturating_sub(1)
     }
 
-    /// All that are known, oldest first.
+    /// Returns all known configurations, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &EffectiveConfiguration> {
         self.earlier.iter().chain([&self.latest])
     }
 
-    /// `entry` is the last of the log now.
+    /// Updates the history after `entry` was appended.
     pub(crate) fn appended<C>(&mut self, entry: &Entry<C>) {
         if let Payload::Configuration(configuration) = &entry.payload {
             let latest = self.slot(entry.index, Arc::clone(configuration));
@@ -199,7 +198,7 @@ impl ConfigurationHistory {
         }
     }
 
-    /// The log ends at `index`, which is not before the base.
+    /// Updates the history after the log was truncated to end at `index`, which must not be before the base.
     pub(crate) fn truncated(&mut self, index: LogIndex) {
         if self.planted.is(Mutant::KeepsTruncatedConfiguration) {
             return;
@@ -211,13 +210,12 @@ impl ConfigurationHistory {
         }
     }
 
-    /// The log begins after `index`.
+    /// Updates the history after the log was compacted up to `index`.
     pub(crate) fn compacted(&mut self, index: LogIndex) {
         self.earlier.drain(..self.closed(index));
     }
 
-    /// The log is nothing but what a snapshot covers, which says that `configuration`, from `index`, is
-    /// in effect.
+    /// Resets the history after a snapshot replaced the log. The snapshot's `configuration` took effect at `index`.
     pub(crate) fn restarted(&mut self, index: LogIndex, configuration: Arc<Configuration>) {
         if self.planted.is(Mutant::ForgetsConfiguration) {
             return;
@@ -227,7 +225,7 @@ impl ConfigurationHistory {
     }
 }
 
-/// Whether `configuration` names nodes that are no members: then this node cannot reach them.
+/// Returns a node of `configuration` that is not in `members`, and is therefore unreachable from this node.
 pub(crate) fn stranger(configuration: &Configuration, members: &Members) -> Option<NodeId> {
     configuration.nodes().into_iter().find(|&node| !members.contains(node))
 }

@@ -1,32 +1,35 @@
-//! The identity of a node: its disk, which keeps its promises.
+//! Node identities, which tie votes and acknowledgements to the disk that stores them.
 //!
-//! A vote or an acknowledgement is worth what remembers it. So a member of a configuration is not a node but a node
-//! *and its disk*. A node that comes back under an old name with an empty disk, or with another's, is another member as
-//! far as promises go, and the old member is down for good. That is all that there is to a wiped disk; the paper's
-//! arguments hold as they stand, of members that are such pairs.
+//! A vote or an acknowledgement is valid only as long as the disk that recorded it survives. A member of a
+//! configuration is therefore a node *and its disk*. A node that returns under its old id with an empty disk, or with
+//! another node's disk, counts as a different member, and the old member is permanently down. A wiped disk needs no
+//! other handling, because the paper's arguments apply unchanged to such pairs.
 //!
 //! ```text
 //!  first boot      later boots        wiped            renewed, by a joint change
 //!  (B, d1) b1 ──▶  (B, d1) b2 b3 …    (B, d2) b1       {A (B,d1) C} ─▶ {A (B,d2) C}&&{A (B,d1) C} ─▶ {A (B,d2) C}
-//!  draws d1        reads d1           gets the log,    without its help: A and C are a majority
+//!  picks d1        reads d1          gets the log,    without its help: A and C are a majority
 //!                                     counts nowhere   of both
 //! ```
-//! What is counted (votes, pre-votes, acknowledgements) carries its sender's [`Identity`]; the receiver looks, in each
-//! half of its configuration, whether that half names the disk. A leader forgets what it knew of a peer when the peer's
-//! disk is another one.
+//! Every message that counts towards a quorum (votes, pre-votes and acknowledgements) carries the sender's
+//! [`Identity`]. The receiver counts the message only in the voter sets that name that disk. A leader resets its
+//! progress for a peer when the peer's disk changes.
 //!
-//! # Copies
-//! A copy of a disk carries the same name. What tells it from its original is the number of its boot,
-//! which each boot writes down before it promises anything, and a number drawn at random with it. Who
-//! has heard from a later boot of a disk, or from another one of the same number, drops what the older
-//! or the other one says, and counts it.
+//! # Copied disks
+//! A copy of a disk has the same id as the original. The two are distinguished by a boot count and a random nonce,
+//! which each boot persists before the node promises anything. A node drops and counts a message if it has already seen
+//! a later boot of the sender's disk, or a different boot with the same count.
 //!
-//! That finds: an old copy put back in the place of a disk that has booted since the copy was made, and the second of
-//! two copies that run at once, at every peer that has heard the first. It does not find, and nothing could: a copy of
-//! the state of the last boot, put back when the original is gone; nor one that speaks to a peer that has heard of no
-//! other since its own boot, for that is not written down; nor one that has been started so often that its boots are
-//! more than its original's were. So an operator should wipe an old copy instead of putting it back: a node with an
-//! empty disk is [renewed](crate::Change::Renew) without a risk.
+//! This detects an old copy that replaces a disk that has booted since the copy was made. It also detects the second of
+//! two concurrently running copies, on every peer that has seen the first. The following cases cannot be detected:
+//!
+//! - A copy from the latest boot is restored after the original is gone.
+//! - A copy contacts a peer that has not seen the original since the peer's own boot. Peers do not persist the boot ids
+//!   that they see.
+//! - A copy has been booted more often than the original.
+//!
+//! An operator should therefore wipe an old copy instead of restoring it. A node with an empty disk can be
+//! [renewed](crate::Change::Renew) safely.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -34,21 +37,21 @@ use std::fmt;
 use cluster::{NodeId, Rng};
 use serde::{Deserialize, Serialize};
 
-/// A disk's name: drawn at random by the first boot on it, and read by all others. Prints as `d7f…`.
+/// The id of a disk, which is chosen at random on the first boot and read on later boots. Prints as `d7f…`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct DiskId(u64);
 
 impl DiskId {
-    /// The disk of a node with an unknown disk; of every node where disks are [trusted](crate::Config::trusting_disks).
+    /// The id of an unknown disk. Also the id of every disk if disks are [trusted](crate::Config::trusting_disks).
     pub const UNNAMED: Self = Self(0);
 
-    /// The one of this name.
+    /// Creates a disk id from a raw number.
     pub const fn new(name: u64) -> Self {
         Self(name)
     }
 
-    /// Its name.
+    /// Returns the raw number.
     pub const fn get(self) -> u64 {
         self.0
     }
@@ -66,17 +69,17 @@ impl fmt::Display for DiskId {
     }
 }
 
-/// One life of a node on a disk. Prints as `b3`.
+/// The id of one incarnation of a node on a disk. Prints as `b3`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct BootId {
-    /// How many boots there were on the disk, this one among them.
+    /// The number of boots from this disk, including this boot.
     pub boot: u32,
-    /// Drawn at random by that boot: it tells two copies of a disk that have booted equally often.
+    /// A random number chosen at boot. It distinguishes copies of a disk that have the same boot count.
     pub nonce: u32,
 }
 
 impl BootId {
-    /// Whether it may speak where `known` was heard: it is the same, or a later one.
+    /// Returns `true` if this is the same incarnation as `known`, or a later incarnation.
     pub(crate) fn may_follow(self, known: Self) -> bool {
         self == known || self.boot > known.boot
     }
@@ -88,31 +91,31 @@ impl fmt::Debug for BootId {
     }
 }
 
-/// Which disk of a node makes a promise. Every message that counts towards a majority carries it.
+/// The disk and incarnation of a node. Every message that counts towards a majority carries the sender's identity.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]
 pub struct Identity {
-    /// The disk that the promise is on.
+    /// The disk that stores the node's votes and entries.
     pub disk: DiskId,
-    /// The boot that made it.
+    /// The incarnation of the node.
     pub life: BootId,
 }
 
-/// What a node's disk says of who it is.
+/// The persistent identity and bootstrap state of a node.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Serialize, Deserialize)]
 #[serde(from = "Written", into = "Written")]
 pub struct NodeMetadata {
-    /// The node, as of its last boot.
+    /// The node's identity as of its last boot.
     pub own: Identity,
-    /// The first disk that was heard of, of each other founder. Never changes.
+    /// The first disk id seen for each other initial voter. A recorded id never changes.
     pub founders: BTreeMap<NodeId, DiskId>,
-    /// Whether all of them have said that they know this node by this disk.
+    /// Whether all other initial voters have confirmed this node's disk id.
     pub founded: bool,
-    /// Whether the log on the disk is a witness's, without commands. Once it is, it stays so.
+    /// Whether this disk holds a witness's log, which has no commands. The flag is never cleared.
     pub witness: bool,
 }
 
-/// Papers as they are written: of a full replica, byte for byte as they were before there were
-/// witnesses, when a truth value stood in the place of the [`FounderState`].
+/// The serialized form of the node metadata. For a full replica, it is byte-compatible with the older format, which had
+/// a `bool` in place of the [`FounderState`].
 #[derive(Serialize, Deserialize)]
 struct Written {
     own: Identity,
@@ -150,7 +153,7 @@ impl From<Written> for NodeMetadata {
 }
 
 impl NodeMetadata {
-    /// Those of the boot that finds these; it may be the first.
+    /// Updates the metadata for a new boot. The first boot also chooses the disk id.
     pub(crate) fn renewed(&mut self, rng: &mut Rng) {
         if self.own.disk == DiskId::UNNAMED {
             self.own.disk = DiskId(rng.next().max(1));
@@ -159,7 +162,7 @@ impl NodeMetadata {
         self.own.life = BootId { boot: boot.saturating_add(1), nonce: rng.next() as u32 };
     }
 
-    /// Whether `later` can have been written after these.
+    /// Returns `true` if `later` is a valid successor of this metadata on the same disk.
     pub(crate) fn may_become(&self, later: &Self) -> bool {
         let same = self.own.disk == later.own.disk || *self == Self::default();
         let kept = later.witness || !self.witness;
@@ -167,12 +170,12 @@ impl NodeMetadata {
     }
 }
 
-/// The identities of this node and of the others.
+/// The identities of this node and its peers.
 #[derive(Clone, Default)]
 pub(crate) struct Identities {
-    /// This node's metadata, as its disk has it.
+    /// This node's persistent metadata.
     pub(crate) metadata: NodeMetadata,
-    /// Whether that is yet to be handed to the disk.
+    /// Whether `metadata` has changes that have not been handed to the disk.
     pub(crate) unsaved: bool,
     pub(crate) bootstrap: Bootstrap,
     /// The last identity seen from each member, by index; this node included.
@@ -180,22 +183,22 @@ pub(crate) struct Identities {
 }
 
 impl Identities {
-    /// Of a node that has heard of none of the members, of which there are so many.
+    /// Creates the state for a cluster of `members` nodes whose identities are all unknown.
     pub(crate) fn unknown(members: usize) -> Self {
         Self { peers: vec![Identity::default(); members], ..Self::default() }
     }
 }
 
-/// What a founder knows of its founding, in this life.
+/// The volatile bootstrap state of an initial voter.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Bootstrap {
-    /// For each member, by its place, whether it knows this node by its disk.
+    /// Whether each member, by index, has confirmed this node's disk id.
     pub(crate) confirmed: Vec<bool>,
-    /// Whether one of them knows it by another.
+    /// Whether any member has recorded a different disk id for this node.
     pub(crate) refuted: bool,
-    /// Whether one of them holds a log in which it has no vote. It stays so, though that one lose its disk: the log
-    /// may have gone to one that confirmed this node before.
+    /// Whether any member has a log in which this node is not a voter. The flag stays set even if that member loses its
+    /// disk, because the log may have reached a member that had already confirmed this node.
     pub(crate) late: bool,
-    /// Whether it has made itself known since its boot.
+    /// Whether this node has sent Hello since it booted.
     pub(crate) greeted: bool,
 }

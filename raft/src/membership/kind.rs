@@ -1,13 +1,13 @@
-//! What a member keeps.
+//! The distinction between full replicas and witnesses.
 
 use serde::{Deserialize, Serialize};
 
-/// What a member keeps of the log.
+/// The kind of a member, which determines how much of the log it stores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Kind {
-    /// All of it, and the machine that it makes.
+    /// A full replica, which stores the whole log and runs the state machine.
     #[default]
     Full,
-    /// Of every entry its place and its term, and what the protocol itself reads.
+    /// A witness, which stores only the index and term of each entry, plus no-ops and configurations.
     Witness,
 }

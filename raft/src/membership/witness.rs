@@ -1,39 +1,44 @@
-//! Witnesses: voters that hold no commands (J.-F. Pâris, *Voting with Witnesses: A Consistency Scheme for Replicated
-//! Files*, ICDCS 1986. Its witnesses hold a version number and no data; here the numbers are the indexes and terms of
-//! the log).
+//! Witnesses: voters that store no commands.
 //!
-//! A vote needs to know how far a log goes, and not what is in it. So where two copies of the data are
-//! enough, the third voter, which breaks the ties, may be small:
+//! The idea is from J.-F. Pâris, *Voting with Witnesses: A Consistency Scheme for Replicated Files*, ICDCS 1986. In
+//! that paper, a witness stores a version number but no data. Here, it stores the indexes and terms of the log.
+//!
+//! A vote depends on where a log ends, but not on its contents. If two copies of the data are enough, the third voter
+//! only breaks ties and can be a small machine:
 //!
 //! ```text
-//!  n1 leader   │t1⋅ │t1 x│t1 y│t3⋅ │t3 z│        n1 or n2 dies: the other goes on with n3
+//!  n1 leader   │t1⋅ │t1 x│t1 y│t3⋅ │t3 z│        n1 or n2 dies: the other continues with n3
 //!  n2          │t1⋅ │t1 x│t1 y│t3⋅ │t3 z│
-//!  n3 witness  │t1⋅ │t1  │t1  │t3⋅ │t3  │        votes and acknowledges; never stands, so never leads
+//!  n3 witness  │t1⋅ │t1  │t1  │t3⋅ │t3  │        votes and acknowledges; never a candidate or leader
 //! ```
-//! It is a voter in all that is counted: for votes, commits, rounds of reads, leases, and the leader's
-//! check of its quorum. What it is sent is withheld before it leaves the leader, but for what the protocol
-//! itself reads: empty entries, and configurations. A snapshot for it says where its log begins and who
-//! takes part, and holds no state. It applies nothing and answers no query.
+//! A witness counts as a voter for elections, commits, read rounds, leases and check-quorum. The leader strips the
+//! payloads before it sends entries to a witness, except for the no-ops and configurations that the protocol needs. A
+//! witness's snapshot contains the log position and the configuration, but no state. A witness applies no commands and
+//! answers no queries.
 //!
-//! # Why that is safe
-//! Nothing in the paper's arguments asks what is in an entry: a leader was elected by a majority with logs no longer
-//! than its own, so it holds all that is committed; and since no witness stands, it holds it whole. What becomes of a
-//! disk is a matter of the *bound*: at most half of a set of voters are witnesses, so every majority holds a full
-//! replica, and what is committed is on the disk of one.
+//! # Safety
+//! The paper's arguments do not depend on the contents of entries. A leader is elected by a majority whose logs are not
+//! ahead of its own, so it has every committed entry. A witness is never a candidate, so the leader also has the
+//! payloads. Durability follows from the *bound* on witnesses: at most half of a voter set are witnesses, so every
+//! majority contains a full replica, and every committed entry is on a full replica's disk.
 //!
-//! A disk that has held withheld entries cannot make a full replica: no leader would know to send the missing data
-//! again, since logs are compared by index and term. So such a disk is marked before the first of them, and the mark
-//! never goes; a leader says with all that it sends what it takes the receiver for, and a receiver of another kind
-//! refuses ([`Appended::Misfit`]).
+//! A disk that has stored stripped entries cannot become a full replica. Logs are compared only by index and term, so
+//! no leader would resend the missing payloads. Such a disk is therefore marked permanently before it stores the first
+//! stripped entry. Every append and snapshot chunk states the kind that the leader expects, and a receiver of the other
+//! kind rejects the message ([`Appended::Misfit`]).
 //!
-//! # What is lost
-//! Without a witness an entry that is committed by two of three is in two whole copies. With one it may be in the
-//! leader's alone: if that dies, the witness refuses all candidates with shorter logs, and service waits for the
-//! leader's disk. A wrong answer is never given. To have that only where there is no choice, a leader sends a witness
-//! nothing that no other full replica has acknowledged, as long as one answers and keeps state: so the crash of the
-//! leader alone, or of any one node while the others are well, stops nothing. And it never sends one what is on no full
-//! replica's disk yet, its own among them: else all of them could come back from a loss of power with less than the
-//! witness holds, which then would refuse them for ever.
+//! # Availability
+//! Without a witness, an entry that is committed by two of three voters has two complete copies. With a witness, the
+//! only complete copy may be the leader's. If that leader fails, the witness rejects all candidates with shorter logs,
+//! and the cluster is unavailable until the leader's disk returns. The cluster never returns a wrong answer.
+//!
+//! To avoid this where possible, the leader sends a witness only entries that another full replica has acknowledged, as
+//! long as such a replica responds and keeps up. The crash of any single node, including the leader, therefore does not
+//! stop an otherwise healthy cluster.
+//!
+//! The leader also never sends a witness an entry that is not yet durable on some full replica, which may be the leader
+//! itself. Otherwise all full replicas could recover from a power failure with shorter logs than the witness, which
+//! would then reject them forever.
 
 use cluster::NodeId;
 
@@ -46,7 +51,7 @@ use crate::{Entry, Error, LogIndex, Payload, Round, StateMachine, WitnessRefusal
 pub use crate::membership::kind::Kind;
 
 impl<C> Payload<C> {
-    /// What a witness is sent of it.
+    /// Returns the version of this payload that is sent to a witness.
     fn withheld(&self) -> Self {
         match self {
             Self::Noop => Self::Noop,
@@ -60,7 +65,7 @@ impl<C> Payload<C> {
         }
     }
 
-    /// Whether it is more than a witness is sent.
+    /// Returns `true` if this payload contains data that is withheld from witnesses.
     pub(crate) fn is_whole(&self) -> bool {
         match self {
             Self::Command(_)
@@ -74,7 +79,7 @@ impl<C> Payload<C> {
 }
 
 impl<C> Entries<C> {
-    /// These, as a witness keeps them.
+    /// Returns these entries with their payloads stripped for a witness.
     pub(crate) fn withheld(self) -> Self {
         if !self.iter().any(|entry| entry.payload.is_whole()) {
             return self;
@@ -86,15 +91,14 @@ impl<C> Entries<C> {
         self.iter().map(bare).collect()
     }
 
-    /// Whether a payload is missing.
+    /// Returns `true` if any entry's payload has been withheld.
     pub(crate) fn lacks_payload(&self) -> bool {
         !self.all(|entry| !matches!(entry.payload, Payload::Withheld))
     }
 }
 
 impl<S: StateMachine> Raft<S> {
-    /// The member at `place` says that its disk is not of the kind that it was taken for. If it is to
-    /// vote, or to learn, it will not.
+    /// Handles a kind mismatch reported by the member at index `place`. A pending change that adds the member fails.
     pub(crate) fn on_wrong_kind(&mut self, place: usize) {
         let node = self.members.as_slice()[place];
         if !self.fail_joining(place, Error::Witness(WitnessRefusal::OtherKind { node })) {
@@ -103,16 +107,16 @@ impl<S: StateMachine> Raft<S> {
     }
 }
 
-// At a witness.
+// The witness's side.
 impl<S: StateMachine> Raft<S> {
-    /// Whether this node is a witness: its disk is marked, or its latest configuration says so.
+    /// Returns `true` if this node's disk or its latest configuration marks it as a witness.
     pub fn is_witness(&self) -> bool {
         let marked =
             self.identities.metadata.witness && !self.config.planted.is(Mutant::PromotesInPlace);
         marked || self.configuration().kind(self.id) == Kind::Witness
     }
 
-    /// Why this node answers no query, if it is a witness.
+    /// Fails if this node is a witness, because a witness cannot answer queries.
     pub(crate) fn serves_queries(&self) -> Result<(), Error> {
         match self.is_witness() {
             true => Err(Error::Witness(WitnessRefusal::NoReplica { node: self.id })),
@@ -120,8 +124,8 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Whether what this node's disk holds, if anything, is of the kind that the leader takes it for. If
-    /// not, the leader is told.
+    /// Returns `true` if this node's disk is empty or has the `kind` that the leader expects. Otherwise reports the
+    /// mismatch to the leader.
     pub(crate) fn holds_kind(&mut self, (leader, round): (NodeId, Round), kind: Kind) -> bool {
         let held = match self.identities.metadata.witness {
             true => Some(Kind::Witness),
@@ -136,7 +140,7 @@ impl<S: StateMachine> Raft<S> {
         false
     }
 
-    /// Only a witness's disk holds `entries` of which payloads are missing.
+    /// Fails if `entries` have withheld payloads and this disk is not marked as a witness's disk.
     pub(crate) fn refuse_withheld(&self, entries: &Entries<S::Command>) -> Result<(), String> {
         if !self.identities.metadata.witness && entries.lacks_payload() {
             return Err("withheld entries, expected them on the disk of a witness only".to_owned());
@@ -144,7 +148,7 @@ impl<S: StateMachine> Raft<S> {
         Ok(())
     }
 
-    /// From now on the disk is a witness's: handed to it before anything that is withheld.
+    /// Marks the disk as a witness's disk. The mark must be written before any entry with a withheld payload.
     pub(crate) fn become_witness(&mut self) {
         self.identities.unsaved |= !self.identities.metadata.witness;
         self.identities.metadata.witness = true;

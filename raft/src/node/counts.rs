@@ -1,39 +1,39 @@
-//! What a node counts, for people.
+//! A node's diagnostic counters.
 
-/// What a node counts, for people.
+/// The event counters that a node reports as gauges.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counts {
     pub(crate) pre_votes: u64,
     pub(crate) campaigns: u64,
     pub(crate) leaderships: u64,
-    /// Leaderships given up without a higher term: a silent majority, or a disk that hangs.
+    /// Step-downs caused by a lost majority or a stalled disk, not by a higher term.
     pub(crate) abdications: u64,
-    /// Votes and pre-votes refused out of loyalty to a leader.
-    pub(crate) loyal: u64,
-    /// Entries taken from other logs before an election.
+    /// Vote requests ignored because of leader stickiness.
+    pub(crate) ignored_candidates: u64,
+    /// Catch-up entries received from voters during a pre-vote.
     pub(crate) borrowed: u64,
-    /// Appends that did not fit this node's log.
+    /// Appends rejected because of a log mismatch.
     pub(crate) refusals: u64,
     /// Snapshots that this node took.
     pub(crate) snapshots: u64,
     /// Snapshots that this node began to receive.
     pub(crate) transfers: u64,
-    /// Transfers that went on with another leader.
+    /// Snapshot transfers that were resumed by another leader.
     pub(crate) resumed: u64,
-    /// Snapshots that this node finished while it sent one to a follower.
+    /// Snapshots that this node finished while it was sending a snapshot to a follower.
     pub(crate) beside: u64,
     /// Snapshots that this node received and restored.
     pub(crate) installs: u64,
-    /// Snapshots that this node received and could not restore, or would have taken and could not have.
+    /// Received snapshots that could not be restored, and own snapshots skipped because they would be unreadable.
     pub(crate) unreadable: u64,
-    /// Commands of a session that were there already.
+    /// Duplicate commands in a session.
     pub(crate) repeats: u64,
-    /// Votes that this node did not give because it has not met the other founders.
+    /// Votes withheld because the other initial voters had not confirmed this node's disk.
     pub(crate) withheld: u64,
-    /// What leaders sent who took this node's disk for one of the other kind.
+    /// Messages rejected because the leader expected the other kind (witness or full replica).
     pub(crate) misfits: u64,
-    /// Promises of copies of a disk, or of a disk as it was earlier.
+    /// Messages ignored because they came from a copy or an old backup of a disk.
     pub(crate) impostors: u64,
-    /// Messages that make no sense: from no member, malformed, or against what is committed.
+    /// Invalid messages: sent by a non-member, malformed, or in conflict with committed entries.
     pub(crate) dropped: u64,
 }

@@ -1,4 +1,4 @@
-//! What a node writes down of itself, and how it comes back from that.
+//! Persisting a node's state, and recovering it at boot.
 
 use cluster::{Boot, CorruptRecords, Effects, Rng};
 
@@ -19,24 +19,24 @@ use crate::snapshot::writing::Snapshots;
 use crate::{Checkpoint, Config, Kind, LogIndex, Record, StateMachine, Term};
 
 impl<S: StateMachine> Raft<S> {
-    /// The node as it comes up, from what its disk held. It does nothing before its first input.
+    /// Creates a node from the records on its disk. The node does nothing before its first input.
     ///
     /// # Errors
-    /// When the records contradict each other. The node must stay down then: to go on could forget
-    /// a vote or an acknowledged entry.
+    /// Fails if the records are inconsistent, or if the node is not a member. The node must then stay down, because it
+    /// could otherwise forget a vote or an acknowledged entry.
     pub fn boot_core(
         config: &Config<S>,
         boot: Boot<Record<S::Command>>,
     ) -> Result<Self, CorruptRecords> {
         let Boot { id, members, now, seed, records } = boot;
         let Some(place) = members.index_of(id) else {
-            let problem = format!("{id} is none of the members {members:?}");
+            let problem = format!("{id} is not among the members {members:?}");
             return Err(CorruptRecords { node: id, position: 0, problem });
         };
         let first = config.first_configuration(&members);
         let history = ConfigurationHistory::new(members.clone(), first, config.planted);
         let mut rng = Rng::from_seed(seed);
-        let life = rng.next();
+        let incarnation = rng.next();
         let mut node = Self {
             id,
             place,
@@ -54,7 +54,7 @@ impl<S: StateMachine> Raft<S> {
             leader: None,
             election: Election::default(),
             proposals: Proposals::default(),
-            reads: FollowerReads::new(life),
+            reads: FollowerReads::new(incarnation),
             snapshots: Snapshots::new(),
             disk: DiskWatch::default(),
             ack: None,
@@ -76,7 +76,7 @@ impl<S: StateMachine> Raft<S> {
         }
         node.draw_election_timeout(now);
         if config.lease_drift_ppm.is_some() && !config.planted.is(Mutant::ForgetsLeaseAtBoot) {
-            // It may have promised a lease just before it went down.
+            // The node may have granted a lease just before it stopped.
             node.election.supports_until = now.monotonic + config.election_timeout_min();
         }
         Ok(node)
@@ -85,7 +85,7 @@ impl<S: StateMachine> Raft<S> {
 
 // Writing.
 impl<S: StateMachine> Raft<S> {
-    /// Hands to the disk who it is, its term and its vote, if they have changed.
+    /// Hands the metadata, term and vote to the disk if they have changed.
     #[inline]
     pub(crate) fn save_hard_state(&mut self) {
         if self.identities.unsaved || self.hard_state_unsaved {
@@ -101,7 +101,7 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Hands to the disk who it is, if that has changed.
+    /// Hands the metadata to the disk if it has changed.
     pub(crate) fn save_metadata(&mut self) {
         if std::mem::take(&mut self.identities.unsaved) {
             self.out.persist(Record::Papers(self.identities.metadata.clone()));
@@ -109,16 +109,16 @@ impl<S: StateMachine> Raft<S> {
     }
 }
 
-// Coming back.
+// Recovery.
 impl<S: StateMachine> Raft<S> {
-    /// Takes over what the disk held, or says which record is wrong, and how.
+    /// Restores the state from `records`. On failure, returns the position of the invalid record and the problem.
     pub(crate) fn recover_all(
         &mut self,
         mut records: Vec<Record<S::Command>>,
     ) -> Result<(), (usize, String)> {
         let mut start = 0;
         if let (Some((first, held)), _) = scan(&records)? {
-            // What was written of others is not to be in memory beside the machine.
+            // Free the chunks of older snapshots before the state machine is restored.
             for record in &mut records {
                 if let Record::Piece { chunk, .. } = record {
                     *chunk = Chunk::from(Vec::new());
@@ -153,7 +153,7 @@ impl<S: StateMachine> Raft<S> {
                 }
                 Record::Rest(entries) if goes_on => self.recover(Record::Entries(entries)),
                 record => {
-                    // Of a snapshot that was never finished.
+                    // A later checkpoint belongs to an unfinished snapshot, so its `Rest` records are ignored.
                     goes_on &= !matches!(record, Record::Checkpoint(_));
                     self.recover(record)
                 }
@@ -163,12 +163,12 @@ impl<S: StateMachine> Raft<S> {
         Ok(())
     }
 
-    /// A disk begins with `checkpoint`.
+    /// Restores the state in `checkpoint`, the record at which recovery starts.
     fn begin_at(&mut self, checkpoint: Checkpoint<S::Command>) -> Result<(), String> {
         let Checkpoint { position, term, vote, entries, papers: metadata } = checkpoint;
         if self.log.base() != position {
             let problem = format!("a snapshot up to {position:?}, whose last piece is missing");
-            return Err(format!("{problem}, and nothing before it, expected either"));
+            return Err(format!("{problem}, and no earlier records to recover from"));
         }
         (self.term, self.vote, self.identities.metadata) = (term, vote, metadata);
         if !entries.follow(position, term) {
@@ -179,7 +179,7 @@ impl<S: StateMachine> Raft<S> {
         Ok(())
     }
 
-    /// Takes over one record that is no part of a snapshot, or says what is wrong with it.
+    /// Replays a record that is not part of a snapshot. Returns the problem if the record is invalid.
     fn recover(&mut self, record: Record<S::Command>) -> Result<(), String> {
         match record {
             Record::Ballot { term, vote } => {
@@ -195,7 +195,7 @@ impl<S: StateMachine> Raft<S> {
             }
             Record::Entries(entries) => {
                 let Some(first) = entries.first() else {
-                    return Err("a record of no entries".to_owned());
+                    return Err("a record with no entries".to_owned());
                 };
                 let last = self.log.last_index();
                 if first.index <= self.log.base().index || first.index > last.next() {

@@ -1,13 +1,13 @@
-//! The part that a node plays.
+//! The role of a node.
 
 use crate::election::state::{Campaign, PreVote};
 use crate::replication::leadership::Leadership;
 
-/// The part a node plays, with what only that part knows.
+/// A node's role, with the state that is specific to that role.
 #[derive(Clone)]
 pub(crate) enum RoleState {
     Follower,
-    /// Asks whether it would win, in the term that it is in.
+    /// The node is running a pre-vote in its current term.
     PreCandidate(PreVote),
     Candidate(Campaign),
     Leader(Box<Leadership>),

@@ -1,4 +1,4 @@
-//! What a node shows of itself.
+//! Read-only accessors for a node's state.
 
 use cluster::{Node, NodeId, Role};
 
@@ -7,33 +7,31 @@ use crate::membership::configuration::Configuration;
 use crate::node::{Raft, RoleState};
 use crate::replication::progress::ProgressState;
 use crate::snapshot::transfer::Incoming;
-use crate::{
-    Completed, Entry, Follower, Kind, LogIndex, MemberStatus, Position, StateMachine, Status, Term,
-};
+use crate::{Entry, Follower, Kind, LogIndex, MemberStatus, Position, StateMachine, Status, Term};
 
-// What a node is asked about itself.
+// Accessors.
 impl<S: StateMachine> Raft<S> {
-    /// Its name.
+    /// Returns this node's id.
     pub fn id(&self) -> NodeId {
         self.id
     }
 
-    /// The term it is in.
+    /// Returns the current term.
     pub fn term(&self) -> Term {
         self.term
     }
 
-    /// The candidate that it has voted for in its term.
+    /// Returns the candidate that this node has voted for in the current term.
     pub fn vote(&self) -> Option<NodeId> {
         self.vote
     }
 
-    /// The leader of its term, as far as it knows.
+    /// Returns the leader of the current term, if known.
     pub fn leader(&self) -> Option<NodeId> {
         self.leader
     }
 
-    /// Whether it leads in its term. A later term may have another leader already.
+    /// Returns `true` if this node is the leader of its current term. A later term may already have another leader.
     pub fn is_leader(&self) -> bool {
         match self.role {
             RoleState::Leader(_) => true,
@@ -41,7 +39,7 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// The part it plays.
+    /// Returns this node's role. A pre-candidate is reported as a candidate.
     pub fn role(&self) -> Role {
         match self.role {
             RoleState::Follower => Role::Follower,
@@ -50,8 +48,8 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// If it leads: the index of the first entry of its leadership, a no-op. Once that is
-    /// committed, it knows everything that earlier leaders committed.
+    /// Returns the index of the first entry of this leader's term, or `None` if this node is not the leader. Once that
+    /// entry is committed, the leader's commit index covers everything that earlier leaders committed.
     pub fn leads_from(&self) -> Option<LogIndex> {
         match &self.role {
             RoleState::Leader(leadership) => Some(leadership.term_start),
@@ -59,53 +57,54 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// The latest configuration in its log, committed or not.
+    /// Returns the latest configuration in the log, whether committed or not.
     pub fn configuration(&self) -> &Configuration {
         &self.log.effective().configuration
     }
 
-    /// Where that configuration stands in the log; zero for the first one, which is in no entry.
+    /// Returns the log index of the latest configuration, or zero for the initial configuration, which has no entry.
     pub fn configured_at(&self) -> LogIndex {
         self.log.effective().index
     }
 
-    /// How far the log is committed, as far as it knows. After a restart, what its snapshot covers.
+    /// Returns the highest index known to be committed. After a restart, this is the last index of the snapshot.
     pub fn commit_index(&self) -> LogIndex {
         self.commit
     }
 
-    /// How far the log has been applied to the machine.
+    /// Returns the index of the last entry applied to the state machine.
     pub fn applied_index(&self) -> LogIndex {
         self.replica.applied
     }
 
-    /// The index of the last entry, committed or not.
+    /// Returns the index of the last entry, whether committed or not.
     pub fn last_index(&self) -> LogIndex {
         self.log.last_index()
     }
 
-    /// Where the log ends.
+    /// Returns the position of the last entry.
     pub fn last(&self) -> Position {
         self.log.last()
     }
 
-    /// Where the last entry stood that this node no longer has, because a snapshot covers it; zero
-    /// if it has all. The log begins after it.
+    /// Returns the position of the last compacted entry, or zero if nothing is compacted. The log begins after this
+    /// position.
     pub fn base(&self) -> Position {
         self.log.base()
     }
 
-    /// The last entry that its latest snapshot covers; zero if it has none.
+    /// Returns the last index that the latest snapshot covers, or zero if there is no snapshot.
     pub fn snapshot_index(&self) -> LogIndex {
         self.snapshots.latest.as_ref().map_or(LogIndex::ZERO, |held| held.id.position.index)
     }
 
-    /// How many sessions are open, as far as it has applied the log.
+    /// Returns the number of open sessions as of the applied index.
     pub fn sessions(&self) -> usize {
         self.replica.sessions.count()
     }
 
-    /// If it leads, how far each node has come that gets the log.
+    /// Returns the progress of each node that this leader replicates to. The list is empty if this node is not the
+    /// leader.
     pub fn followers(&self) -> Vec<Follower> {
         let RoleState::Leader(leadership) = &self.role else { return Vec::new() };
         let others = leadership.targets.iter().filter(|&&place| place != self.place);
@@ -117,7 +116,7 @@ impl<S: StateMachine> Raft<S> {
         others.map(follower).collect()
     }
 
-    /// All of this, and what it counts, at one moment.
+    /// Returns this node's current status, including its counters.
     pub fn status(&self) -> Status {
         Status {
             node: self.id,
@@ -137,13 +136,13 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// The entry at `index`, committed or not.
+    /// Returns the entry at `index`, whether committed or not.
     pub fn entry(&self, index: LogIndex) -> Option<&Entry<S::Command>> {
         self.log.get(index)
     }
 
-    /// At most `max` entries from `from` on, committed or not; from the first that is still there, if
-    /// `from` is before that.
+    /// Returns at most `max` entries starting at `from`, whether committed or not. Starts at the first retained entry
+    /// if `from` has been compacted.
     pub fn entries(
         &self,
         from: LogIndex,
@@ -152,24 +151,23 @@ impl<S: StateMachine> Raft<S> {
         self.log.slice(from, max)
     }
 
-    /// At most `max` entries from `from` on that this node knows to be committed; from the first that
-    /// is still there, if `from` is before that.
+    /// Returns at most `max` committed entries starting at `from`. Starts at the first retained entry if `from` has
+    /// been compacted.
     pub fn committed(&self, from: LogIndex, max: usize) -> Entries<S::Command> {
         let from = from.max(self.log.base().index.next());
         self.log.share(from, max.min(self.commit.next().since(from)))
     }
 
-    /// This node's replica, with everything applied up to
-    /// [`applied_index`](Raft::applied_index).
+    /// Returns this node's state machine, which reflects the log up to [`applied_index`](Raft::applied_index).
     pub fn machine(&self) -> &S {
         &self.replica.machine
     }
 }
 
-// What it counts.
+// Metrics.
 impl<S: StateMachine> Raft<S> {
-    /// All figures of this node, by name.
-    pub(super) fn figures(&self) -> Vec<(&'static str, u64)> {
+    /// Returns the name and value of each of this node's gauges.
+    pub(super) fn metrics(&self) -> Vec<(&'static str, u64)> {
         vec![
             ("term", self.term.get()),
             ("log entries", self.last_index().get()),
@@ -180,7 +178,7 @@ impl<S: StateMachine> Raft<S> {
             ("leaderships", self.counts.leaderships),
             ("canvasses", self.counts.pre_votes),
             ("abdications", self.counts.abdications),
-            ("candidates ignored", self.counts.loyal),
+            ("candidates ignored", self.counts.ignored_candidates),
             ("entries borrowed", self.counts.borrowed),
             ("appends refused", self.counts.refusals),
             ("snapshots taken", self.counts.snapshots),
@@ -202,22 +200,5 @@ impl<S: StateMachine> Raft<S> {
             ("learners", self.configuration().learners().len() as u64),
             ("witnesses", self.configuration().witnesses().len() as u64),
         ]
-    }
-}
-
-// Names of earlier releases.
-impl<S: StateMachine> Raft<S> {
-    /// The name of [`take_completed`](Raft::take_completed) in earlier releases.
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `take_completed`")]
-    pub fn take_settled(&mut self) -> Vec<Completed<S>> {
-        self.take_completed()
-    }
-
-    /// The name of [`drain_completed`](Raft::drain_completed) in earlier releases.
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `drain_completed`")]
-    pub fn drain_settled(&mut self) -> impl Iterator<Item = Completed<S>> + '_ {
-        self.drain_completed()
     }
 }

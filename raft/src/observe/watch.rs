@@ -1,4 +1,4 @@
-//! The thread that looks after a group's nodes.
+//! The thread that monitors a group's nodes.
 
 use std::io;
 use std::sync::Arc;
@@ -9,20 +9,20 @@ use cluster::threads::Threads;
 use cluster::{Emitted, NodeId};
 use crossbeam_channel::Receiver;
 
-use super::{ON, figures, news};
+use super::{ON, events, metrics};
 use crate::{Event, Handle, MemberStatus, Raft, StateMachine};
 
-/// How often each node is asked how it is doing, and how long it may take to say.
+/// The interval between status polls, which is also their timeout.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// Hears what the nodes of a group say, until they are gone. Dropping it waits for that.
+/// A monitoring thread that runs until the group's nodes stop. Dropping this value joins the thread.
 pub(crate) struct Watch(Option<JoinHandle<()>>);
 
 impl Watch {
-    /// Watches `cluster` by calls of `handle`, if a recorder or a subscriber may be there.
+    /// Starts monitoring `cluster` through `handle`, if metrics or tracing are compiled in.
     ///
     /// # Panics
-    /// When the system can start no more threads.
+    /// Panics if the operating system cannot start a thread.
     pub(crate) fn start<S: StateMachine>(
         group: &Arc<str>,
         cluster: &Threads<Raft<S>>,
@@ -33,11 +33,11 @@ impl Watch {
     }
 }
 
-/// Hears `events` of these nodes until there are no more, and asks how they are by calls of `handle`, on
-/// a thread of its own.
+/// Starts a thread that reports `receiver` and polls the status of `nodes` through `handle`, until the event channel
+/// closes.
 pub(crate) fn watch<S: StateMachine>(
     group: &Arc<str>,
-    events: Receiver<Emitted<Event>>,
+    receiver: Receiver<Emitted<Event>>,
     nodes: &[NodeId],
     handle: &Handle<S>,
 ) -> io::Result<JoinHandle<()>> {
@@ -49,14 +49,14 @@ pub(crate) fn watch<S: StateMachine>(
     let watch = move || {
         let mut next = Instant::now();
         loop {
-            match events.recv_deadline(next) {
-                Ok(emitted) => watcher.heard(emitted.node, &emitted.event),
+            match receiver.recv_deadline(next) {
+                Ok(emitted) => watcher.on_event(emitted.node, &emitted.event),
                 Err(error) if error.is_timeout() => {
                     watcher.sample();
                     next = Instant::now() + EVERY;
                 }
-                // The nodes are gone.
-                Err(_) => return watcher.nodes.iter_mut().for_each(|it| it.figures.sampled(None)),
+                // The nodes have stopped.
+                Err(_) => return watcher.nodes.iter_mut().for_each(|it| it.metrics.sampled(None)),
             }
         }
     };
@@ -66,7 +66,7 @@ pub(crate) fn watch<S: StateMachine>(
 impl Drop for Watch {
     fn drop(&mut self) {
         if let Some(thread) = self.0.take() {
-            // A recorder that panicked has been reported on that thread.
+            // A panic in a recorder has already been reported on that thread.
             let _ = thread.join();
         }
     }
@@ -80,25 +80,25 @@ struct Watcher<S: StateMachine> {
 
 struct Watched {
     id: NodeId,
-    figures: figures::Node,
-    /// How many times in a row it has not said how it is.
+    metrics: metrics::Node,
+    /// The number of consecutive status polls that have failed.
     missed: u32,
-    /// What has been told of it.
+    /// Whether the node was last logged as reachable.
     up: bool,
     recognition: Option<MemberStatus>,
 }
 
 impl Watched {
     fn new(group: &str, id: NodeId) -> Self {
-        Self { id, figures: figures::Node::new(group, id), missed: 0, up: true, recognition: None }
+        Self { id, metrics: metrics::Node::new(group, id), missed: 0, up: true, recognition: None }
     }
 }
 
 impl<S: StateMachine> Watcher<S> {
-    fn heard(&self, node: NodeId, event: &Event) {
-        news::heard(&self.group, node, event);
+    fn on_event(&self, node: NodeId, event: &Event) {
+        events::on_event(&self.group, node, event);
         if let Some(watched) = self.nodes.iter().find(|watched| watched.id == node) {
-            watched.figures.heard(event);
+            watched.metrics.on_event(event);
         }
     }
 
@@ -106,18 +106,18 @@ impl<S: StateMachine> Watcher<S> {
         let calls: Vec<_> = self.nodes.iter().map(|node| self.handle.status(node.id)).collect();
         for (watched, call) in self.nodes.iter_mut().zip(calls) {
             let answer = call.wait();
-            watched.figures.sampled(answer.as_ref().ok());
+            watched.metrics.sampled(answer.as_ref().ok());
             let recognition = answer.as_ref().ok().map(|status| status.recognition);
             if let Some(recognition) = recognition
                 && watched.recognition.replace(recognition) != Some(recognition)
             {
-                news::recognised(&self.group, watched.id, recognition);
+                events::on_member_status(&self.group, watched.id, recognition);
             }
             watched.missed = if answer.is_ok() { 0 } else { watched.missed.saturating_add(1) };
-            // One that misses once may be busy, or about to end as it was told to.
+            // Do not log a single miss, because the node may be busy or shutting down.
             if watched.missed != 1 && watched.up != answer.is_ok() {
                 watched.up = answer.is_ok();
-                news::turned(&self.group, watched.id, answer.err().as_ref());
+                events::on_reachability(&self.group, watched.id, answer.err().as_ref());
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The reads that wait, at a leader and at a follower.
+//! The queues of pending reads on leaders and followers.
 
 use std::collections::VecDeque;
 
@@ -7,25 +7,25 @@ use cluster::{NodeId, Now, RequestId, Timestamp};
 use crate::message::ReadTag;
 use crate::{LogIndex, Round};
 
-/// The linearizable reads that wait at a leader.
+/// The pending linearizable reads of a leader.
 ///
-/// A read is answered once a majority has answered a round that began after the read arrived: then
-/// no other leader can have committed anything before that moment. One round is under way at a
-/// time; reads that arrive meanwhile share the next one.
+/// A read is confirmed once a majority has acknowledged a round that began after the read arrived. That proves that no
+/// later leader had committed anything when the read arrived. Only one round of reads is in flight at a time, and reads
+/// that arrive in the meantime share the next round.
 #[derive(Clone, Default)]
 pub(crate) struct Reads {
-    /// The latest.
+    /// The latest round.
     pub(crate) round: Round,
-    /// Waiting for the answers to round `asked_in`.
+    /// The reads that are waiting for round `asked_in` to be acknowledged.
     pub(crate) asked: Vec<Asker>,
     pub(crate) asked_in: Round,
-    /// Waiting for a round to begin.
+    /// The reads that are waiting for a round to begin.
     pub(crate) arrived: Vec<Asker>,
-    /// Waiting for the next flush, which looks whether there is a lease.
+    /// The lease reads that are waiting for the next flush to check the lease.
     pub(crate) by_lease: Vec<RequestId>,
-    /// Where there are leases: when each round began that no majority has answered. Ascending.
+    /// The start time of each unconfirmed round, in ascending order. Only used with leases.
     pub(crate) begun: VecDeque<(Round, Timestamp)>,
-    /// When the latest round began that a majority has answered.
+    /// The start time of the latest round that a majority has acknowledged.
     pub(crate) leased_from: Option<Timestamp>,
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct Reads {
 pub(crate) enum Asker {
     /// A client of this node.
     Here(RequestId),
-    /// A follower, for clients of its own.
+    /// A follower, on behalf of its own clients.
     Follower(NodeId, ReadTag),
 }
 
@@ -43,7 +43,7 @@ impl Reads {
         self.asked.len() + self.arrived.len() + self.by_lease.len()
     }
 
-    /// A new round begins.
+    /// Starts a new round.
     pub(crate) fn begin_round(&mut self, now: Now, leases: bool) {
         self.round = self.round.next();
         if leases {
@@ -51,7 +51,7 @@ impl Reads {
         }
     }
 
-    /// A majority has answered `round`.
+    /// Records that a majority has acknowledged `round`.
     pub(crate) fn confirmed(&mut self, round: Round) {
         while let Some(&(_, at)) = self.begun.front().filter(|(begun, _)| *begun <= round) {
             self.leased_from = Some(at);
@@ -59,34 +59,34 @@ impl Reads {
         }
     }
 
-    /// All that wait, in the order of their arrival as far as it is known.
+    /// Returns the origins of all pending reads, in arrival order as far as it is known.
     pub(crate) fn into_askers(self) -> impl Iterator<Item = Asker> {
         let by_lease = self.by_lease.into_iter().map(Asker::Here);
         self.asked.into_iter().chain(self.arrived).chain(by_lease)
     }
 }
 
-/// The linearizable reads that wait at a follower, or for the machine, as they may at a leader.
+/// The pending reads of a follower. A leader also queues its confirmed reads here until their index is applied.
 #[derive(Clone)]
 pub(crate) struct FollowerReads<Q> {
-    /// This life of the node, which tells its questions from those of earlier ones.
+    /// The node's incarnation, which distinguishes its requests from those sent before a restart.
     pub(crate) life: u64,
-    /// How many questions this life of the node has asked its leaders.
+    /// The number of read index requests that this incarnation has made.
     pub(crate) number: u64,
-    /// Waiting for a question to be asked.
+    /// The reads that are waiting for a request to be sent.
     pub(crate) arrived: Vec<RequestId>,
-    /// Waiting for the answer to question `number`. Not empty while one is under way.
+    /// The reads that are waiting for the response to request `number`. Non-empty while a request is in flight.
     pub(crate) asked: Vec<RequestId>,
-    /// Waiting until so much is applied. Ascending.
+    /// The reads that are waiting for their read index to be applied, in ascending index order.
     pub(crate) known: VecDeque<(LogIndex, Vec<RequestId>)>,
-    /// When to ask the leader again. No meaning while nothing is asked.
+    /// The time at which to resend the request. Only meaningful while a request is in flight.
     pub(crate) ask_again_at: Timestamp,
-    /// What the node is to look up for the reads that it took as a [`Node`](cluster::Node), in order.
+    /// The queries of the reads that arrived through the [`Node`](cluster::Node) interface, in arrival order.
     pub(crate) queries: VecDeque<(RequestId, Q)>,
 }
 
 impl<Q> FollowerReads<Q> {
-    /// None, in this life of the node.
+    /// Creates empty queues for the incarnation `life`.
     pub(crate) fn new(life: u64) -> Self {
         Self {
             life,
@@ -104,7 +104,7 @@ impl<Q> FollowerReads<Q> {
         self.arrived.len() + self.asked.len() + known
     }
 
-    /// Lets `requests` wait until everything up to `index` is applied.
+    /// Queues `requests` until the log is applied up to `index`.
     pub(crate) fn await_applied(
         &mut self,
         index: LogIndex,
@@ -116,7 +116,7 @@ impl<Q> FollowerReads<Q> {
         }
     }
 
-    /// Whether a question is without an answer.
+    /// Returns `true` if a read index request is in flight.
     pub(crate) fn asks(&self) -> bool {
         !self.asked.is_empty()
     }

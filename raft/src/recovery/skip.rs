@@ -1,4 +1,4 @@
-//! Leaving out of a log an entry that cannot be read.
+//! Removes an unreadable entry from a log.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -13,56 +13,62 @@ use crate::{
     Checkpoint, Entry, LogIndex, NodeMetadata, Payload, Position, Record, StateMachine, Term,
 };
 
-/// Why no entry was left out.
+/// The error returned when an entry cannot be skipped.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SkipError {
-    /// There is no journal, or a node has it open, or something else in it cannot be read.
+    /// The journal is missing, is in use by a node, or contains other unreadable data.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// The log has no such entry. If it had one, a snapshot covers it by now.
+    /// The log has no entry at this index. Either the node lags behind that index, or a snapshot has replaced the entry.
     #[error("there is no entry {index} in the log")]
     NoEntry {
         /// The index that was given.
         index: LogIndex,
     },
-    /// The new journal was not written.
+    /// The new journal could not be written.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The new journal was not put in the place of the old one.
+    /// The old journal could not be replaced with the new journal.
     #[error("{}: {error}", path.display())]
     Io {
-        /// What was to be moved.
+        /// The directory that could not be moved or removed.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         error: io::Error,
     },
 }
 
-/// What came of leaving out an entry.
+/// The result of skipping an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Skipped {
-    /// Where the journal is kept as it was.
+    /// The path of the original journal, which is kept as a backup.
     pub backup: PathBuf,
-    /// Whether a snapshot of this node covers the entry, and so has its effect.
+    /// Whether a snapshot on this node covers the entry, and therefore includes its effect.
     pub is_in_snapshot: bool,
 }
 
-/// Deletes the entry at `index` from the journal in `path`, and puts a no-op in its place.
+/// Replaces the entry at `index` in the journal at `path` with a no-op.
 ///
-/// **This destroys a write, even one that was acknowledged to a client**, and later commands apply without it. It is the
-/// last resort for a command that no build can read. If the type of the commands has changed, start the build that wrote
+/// **This destroys a write, even if it was acknowledged to a client**, and later commands are applied without it. It is
+/// the last resort for a command that no build can read. If the command type has changed, start the build that wrote
 /// the command instead, which loses nothing.
 ///
-/// `path` is what [`Survivor::open`](super::Survivor::open) takes. The node must not run.
+/// `path` is the same as for [`Survivor::open`](super::Survivor::open). The node must be stopped.
 ///
-/// **All nodes must leave out the same entry, and none may have its effect in a snapshot**, or their machines differ
-/// for ever. If one has ([`Skipped::is_in_snapshot`], [`SkipError::NoEntry`]) and another has not, let the one go on
-/// alone ([`go_on_with`](super::Survivor::go_on_with)), and add the others in empty directories.
+/// **All nodes must skip the same entry, and no node may have the entry's effect in a snapshot.** Otherwise their state
+/// machines diverge permanently. If only some nodes have such a snapshot, recover the cluster from the most up to date
+/// of those nodes alone ([`go_on_with`](super::Survivor::go_on_with)), and add the other nodes with empty directories.
+/// Writes after the end of that node's log are lost.
+///
+/// A node has such a snapshot if [`Skipped::is_in_snapshot`] is set, or if the result is [`SkipError::NoEntry`] although
+/// its [last entry](super::Survey::last) is at or after `index`. A node whose log ends before `index` only lags. Start
+/// that node unchanged, and **do not recover from it**, because it lacks acknowledged writes.
 ///
 /// # Errors
-/// [`SkipError`]. The journal is unchanged, or else kept beside `path` in the directory that the error names.
+/// After a [`SkipError`], the original journal is either unchanged, or kept next to `path` in the directory that the
+/// error names.
 pub fn skip<S: StateMachine>(
     path: impl AsRef<Path>,
     index: LogIndex,
@@ -107,7 +113,7 @@ pub fn skip<S: StateMachine>(
     Ok(Skipped { backup, is_in_snapshot })
 }
 
-/// The last entry that a whole snapshot covers.
+/// Returns the last index that a complete snapshot covers.
 fn covered<C>(records: &[Record<C>]) -> LogIndex {
     let (mut begun, mut covered) = (LogIndex::ZERO, LogIndex::ZERO);
     for record in records {
@@ -120,14 +126,14 @@ fn covered<C>(records: &[Record<C>]) -> LogIndex {
     covered
 }
 
-/// A directory next to `path`.
+/// Returns the sibling of `path` whose name has the given suffix.
 fn beside(path: &Path, what: &str) -> PathBuf {
     let mut name = path.file_name().map_or_else(OsString::new, ToOwned::to_owned);
     name.push(format!(".{what}"));
     path.with_file_name(name)
 }
 
-/// Puts a no-op at `index`, if there is another entry.
+/// Replaces the entry at `index` with a no-op. Returns `false` if `entries` has no such entry.
 fn blank<C: Clone>(entries: &mut Entries<C>, index: LogIndex) -> bool {
     let there = entries.iter().any(|entry| entry.index == index);
     if there {
@@ -140,9 +146,9 @@ fn blank<C: Clone>(entries: &mut Entries<C>, index: LogIndex) -> bool {
     there
 }
 
-/// The record that `bytes` are, if the entry at `index` is what cannot be read in it.
+/// Decodes a record whose only unreadable part is the entry at `index`, and replaces that entry with a no-op.
 fn without<C: DeserializeOwned>(bytes: &[u8], index: LogIndex) -> Option<Record<C>> {
-    // By the order of the variants of `Record`.
+    // The variant numbers follow the declaration order of `Record`.
     let (variant, rest) = take::<u32>(bytes)?;
     let all = |rest: &[u8]| rest.is_empty().then_some(());
     match variant {
@@ -153,7 +159,8 @@ fn without<C: DeserializeOwned>(bytes: &[u8], index: LogIndex) -> Option<Record<
                 (metadata, []) => Some(metadata),
                 _ => None,
             };
-            // Where disks are trusted it is all zeroes, which could be read from an earlier byte on, too.
+            // Try default metadata first. With trusted disks it is all zeros, which could also decode at an earlier
+            // offset.
             let blank = |rest: &[u8]| metadata(rest).filter(|it| *it == NodeMetadata::default());
             let (entries, metadata) = entries_without(rest, index, blank)
                 .or_else(|| entries_without(rest, index, metadata))?;
@@ -165,8 +172,10 @@ fn without<C: DeserializeOwned>(bytes: &[u8], index: LogIndex) -> Option<Record<
     }
 }
 
-/// The entries that `bytes` begin with, and what `rest` reads after them. Nothing tells how long a command is that
-/// cannot be read. So it ends at the first byte from which all that follows can be.
+/// Decodes the entries at the start of `bytes` with a no-op at `index`, and passes the remaining bytes to `rest`.
+///
+/// The length of an unreadable command is unknown. The command is assumed to end at the first offset from which all
+/// following data can be decoded.
 fn entries_without<C: DeserializeOwned, T>(
     bytes: &[u8],
     index: LogIndex,
@@ -193,7 +202,7 @@ fn entries_without<C: DeserializeOwned, T>(
     None
 }
 
-/// The next `count` entries after `last`, and what is behind them.
+/// Decodes `count` entries that follow the index `last`, and returns them with the remaining bytes.
 fn read_entries<C: DeserializeOwned>(
     mut bytes: &[u8],
     last: LogIndex,
@@ -201,7 +210,7 @@ fn read_entries<C: DeserializeOwned>(
 ) -> Option<(Vec<Entry<C>>, &[u8])> {
     let mut entries = Vec::new();
     for _ in 0..count {
-        // Most often that is enough to see that none begins here.
+        // Checking the index is usually enough to rule out this offset.
         let ((_, index), _) = take::<(Term, LogIndex)>(bytes)?;
         if index != last.plus(entries.len()).next() {
             return None;

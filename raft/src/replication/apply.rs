@@ -1,4 +1,4 @@
-//! A node's copy of the state machine: applies committed entries, and each command of a session once.
+//! Applies committed entries to the state machine, and deduplicates the commands in client sessions.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -16,26 +16,28 @@ use crate::{
     DiskId, Entry, Error, LogIndex, Payload, Sequence, SessionId, StateMachine, Submission,
 };
 
-/// A node's copy of the state machine: what the log up to `applied` has made of it.
+/// A node's copy of the replicated state, as of the index `applied`.
 #[derive(Clone)]
 pub(crate) struct Replica<S: StateMachine> {
     pub(crate) applied: LogIndex,
-    /// Set while the last flush has left committed entries to the next one: the bytes of the entries that this node has
-    /// taken from its leader since it had applied all.
+    /// Set while committed entries are left over from the last flush. Holds the size in bytes of the entries received
+    /// from the leader since the node was last fully applied.
     pub(crate) backlog: Option<usize>,
     pub(crate) machine: S,
-    /// As of `applied`, like the machine.
+    /// The client sessions, which are also as of `applied`.
     pub(crate) sessions: Sessions<S::Output>,
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// A machine to which no entry was applied.
+    /// Creates a replica to which no entry has been applied.
     pub(crate) fn new(machine: S) -> Self {
         Self { applied: LogIndex::ZERO, backlog: None, machine, sessions: Sessions::new() }
     }
 
-    /// Applies the next entries of the log, `batch`, up to `upto`, and adds what they completed. Commands after
-    /// `own_from` are this leader's own. Returns how many bytes the commands have, and how many were repeated.
+    /// Applies `batch`, the next entries up to `upto`, and appends the results to `completed`. Entries after `own_from`
+    /// were proposed by this leader.
+    ///
+    /// Returns the total size of the commands in bytes, and the number of duplicate commands.
     pub(crate) fn apply(
         &mut self,
         (batch, upto, own_from): (Slices<'_, S::Command>, LogIndex, LogIndex),
@@ -131,22 +133,21 @@ impl<S: StateMachine> Replica<S> {
     }
 }
 
-/// The sessions that are open, as of one place in the log: commands in them take effect once, however often they are
-/// sent (§8; thesis §6.3).
+/// The open client sessions as of some log index. A command in a session takes effect once, even if it is resent (§8;
+/// §6.3 of the thesis).
 ///
-/// A client opens a *session*, and numbers its commands in it. Every node remembers the outputs of
-/// each session's commands, as a part of the replicated state: a command that arrives again, at any
-/// leader, after any crash, is answered with what it returned the first time, and is not applied. A
-/// client says with each command from which number on it still waits for answers, so that older
-/// outputs can go.
+/// A client opens a *session* and numbers its commands within it. Every node stores the outputs of each session's
+/// commands as part of the replicated state. A duplicate command is not applied, and gets the original output, even on
+/// another leader or after a crash. Each command also carries the lowest sequence number that the client is still
+/// waiting for, so that older outputs can be discarded.
 ///
-/// A client that leaves ends its session, by an entry of the log; sessions of clients that vanish end by disuse. All
-/// nodes must end the same ones at the same point of the log, so no clock decides: when there are more than the entry
-/// that opens one allows, the least recently used one goes, by the index of its last command. (The limit is the
-/// proposing leader's, and in the entry, so that nodes with different settings agree all the same.) A command of a
-/// session that has ended is refused and not applied, for it is unknown by then whether it was applied before.
+/// A client closes its session with a log entry. The sessions of vanished clients are evicted. All nodes must evict the
+/// same sessions at the same log index, so eviction does not use clocks. When a new session would exceed the limit, the
+/// session whose last command has the lowest index is evicted. The proposing leader writes its limit into the opening
+/// entry, so nodes agree even if their settings differ. A command in a closed or evicted session is rejected, because
+/// it may already have been applied.
 ///
-/// Guarantee: a session remembers no output below what its client still waits for.
+/// Invariant: a session stores no output below the lowest sequence number that its client is waiting for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sessions<O> {
     open: BTreeMap<SessionId, Session<O>>,
@@ -154,19 +155,19 @@ pub(crate) struct Sessions<O> {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Session<O> {
-    /// Where its last command stands, or the entry that opened it.
+    /// The index of the session's last command, or of the entry that opened the session.
     used: LogIndex,
     unanswered: Sequence,
     outputs: BTreeMap<Sequence, (LogIndex, O)>,
 }
 
-/// Whether a command of a session is to be applied.
+/// The result of checking a command against its session.
 pub(crate) enum Known<O> {
-    /// New: apply it, and [`remember`](Sessions::remember) its output.
+    /// The command is new. Apply it and [`remember`](Sessions::remember) its output.
     New,
-    /// Applied already, at this index, with this output.
+    /// The command was already applied at this index, with this output.
     Applied(LogIndex, O),
-    /// Not to be applied: of a session that is not open, or given up by its client.
+    /// The command must not be applied, because its session is not open or its client has abandoned it.
     Ended,
 }
 
@@ -179,13 +180,12 @@ impl<O: Clone> Sessions<O> {
         self.open.len()
     }
 
-    /// How many outputs are remembered.
+    /// Returns the number of stored outputs.
     pub(crate) fn outputs(&self) -> usize {
         self.open.values().map(|session| session.outputs.len()).sum()
     }
 
-    /// The entry at `index` opens the session `id`, and ends those in longest disuse that are more than
-    /// `max` then.
+    /// Opens the session `id` for the entry at `index`. Evicts the least recently used sessions to stay within `max`.
     pub(crate) fn open(&mut self, id: SessionId, index: LogIndex, max: u32) -> SessionId {
         while self.open.len() >= (max as usize).max(1) {
             let oldest = self.open.iter().min_by_key(|(id, session)| (session.used, **id));
@@ -198,12 +198,13 @@ impl<O: Clone> Sessions<O> {
         id
     }
 
-    /// The client of `session` has ended it.
+    /// Closes `session` at its client's request.
     pub(crate) fn close(&mut self, session: SessionId) {
         self.open.remove(&session);
     }
 
-    /// Looks up the command in the entry at `index`.
+    /// Checks whether the command at `index` is a duplicate. Also marks the session as used, and discards the outputs
+    /// that the client has received.
     pub(crate) fn look<C>(&mut self, index: LogIndex, submission: &Submission<C>) -> Known<O> {
         let Some(session) = self.open.get_mut(&submission.session) else { return Known::Ended };
         session.used = index;
@@ -218,21 +219,21 @@ impl<O: Clone> Sessions<O> {
         }
     }
 
-    /// The command at `index` has returned `output`.
+    /// Stores the `output` of the command at `index`.
     pub(crate) fn remember<C>(&mut self, index: LogIndex, submission: &Submission<C>, output: &O) {
         if let Some(session) = self.open.get_mut(&submission.session) {
             session.outputs.insert(submission.sequence, (index, output.clone()));
         }
     }
 
-    /// Forgets what the commands of `session` have returned, as a planted bug does.
+    /// Discards the stored outputs of `session`. Only a planted bug uses this.
     pub(crate) fn forget_outputs(&mut self, session: SessionId) {
         if let Some(session) = self.open.get_mut(&session) {
             session.outputs.clear();
         }
     }
 
-    /// Whether the guarantee holds.
+    /// Checks the invariant of this type.
     pub(crate) fn check(&self) -> Result<(), String> {
         for (id, session) in &self.open {
             if let Some((sequence, _)) = session.outputs.first_key_value()
@@ -246,7 +247,7 @@ impl<O: Clone> Sessions<O> {
 }
 
 impl<O: Debug> Sessions<O> {
-    /// Writes all of it. Outputs need not be `Hash`.
+    /// Hashes all sessions. Outputs are hashed through `Debug`, so they need not implement `Hash`.
     pub(crate) fn fingerprint(&self, into: &mut impl Hasher) {
         into.write_usize(self.open.len());
         for (id, session) in &self.open {

@@ -1,25 +1,25 @@
-//! Whether a node's disk still moves.
+//! Detects a stalled disk.
 
 use std::time::Duration;
 
 use cluster::{Now, PersistCount, Timestamp};
 
-/// What a node knows of its disk.
+/// Tracks the progress of a node's disk.
 ///
-/// A leader with a hanging disk can still send heartbeats, and so keep the others from electing a leader that could
-/// commit with its own disk. It must notice by itself.
+/// A leader with a stalled disk can still send heartbeats, which prevents the election of a leader with a working disk.
+/// The leader must therefore detect the stall itself.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DiskWatch {
-    /// How many records are durable.
+    /// The number of durable records.
     durable: PersistCount,
-    /// How many were handed to the disk.
+    /// The number of records handed to the disk.
     written: PersistCount,
-    /// Since when the disk has finished nothing. No meaning while nothing is to be finished.
+    /// The time of the disk's last progress, or at which it became busy. Only meaningful while the disk is busy.
     since: Timestamp,
 }
 
 impl DiskWatch {
-    /// So many records have been handed to the disk by now.
+    /// Records that a total of `count` records have been handed to the disk.
     pub(crate) fn wrote(&mut self, now: Now, count: PersistCount) {
         if count > self.written {
             if !self.is_busy() {
@@ -29,7 +29,7 @@ impl DiskWatch {
         }
     }
 
-    /// The first `count` records are durable by now.
+    /// Records that the first `count` records are durable.
     pub(crate) fn synced(&mut self, now: Now, count: PersistCount) {
         if count > self.durable {
             self.durable = count;
@@ -37,18 +37,17 @@ impl DiskWatch {
         }
     }
 
-    /// Whether it has something to finish.
+    /// Returns `true` if some records are not durable yet.
     pub(crate) fn is_busy(&self) -> bool {
         self.durable < self.written
     }
 
-    /// Whether it has had something to finish for `patience`, and finished nothing.
-    pub(crate) fn hangs(&self, now: Now, patience: Option<Duration>) -> bool {
-        patience
-            .is_some_and(|patience| self.is_busy() && now.monotonic.since(self.since) >= patience)
+    /// Returns `true` if the disk is busy and has made no progress within the timeout `timeout`.
+    pub(crate) fn hangs(&self, now: Now, timeout: Option<Duration>) -> bool {
+        timeout.is_some_and(|timeout| self.is_busy() && now.monotonic.since(self.since) >= timeout)
     }
 
-    /// Since when the disk has finished nothing, if it should have.
+    /// Returns the time since which the disk has been busy without progress, or `None` if it is idle.
     pub(crate) fn busy_since(&self) -> Option<Timestamp> {
         self.is_busy().then_some(self.since)
     }

@@ -1,4 +1,4 @@
-//! How a follower takes over its leader's log (§5.3).
+//! The follower's side of log replication (§5.3).
 
 use cluster::{NodeId, Now};
 
@@ -13,7 +13,7 @@ use crate::snapshot::transfer::Incoming;
 use crate::{Entry, Kind, LogIndex, Position, Round, StateMachine};
 
 impl<S: StateMachine> Raft<S> {
-    /// AppendEntries, as its receiver (figure 2).
+    /// Handles an AppendEntries message (figure 2).
     pub(crate) fn on_append(&mut self, now: Now, from: NodeId, mut append: Append<S::Command>) {
         self.save_hard_state();
         if append.term < self.term {
@@ -68,14 +68,14 @@ impl<S: StateMachine> Raft<S> {
         self.acknowledge_later(from, acknowledged, append.round);
     }
 
-    /// Lets the next flush acknowledge.
+    /// Schedules an acknowledgement for the next flush.
     pub(crate) fn acknowledge_later(&mut self, to: NodeId, matched: LogIndex, round: Round) {
         let ack = self.ack.get_or_insert(Ack { to, matched: LogIndex::ZERO, round: Round::ZERO });
         ack.matched = ack.matched.max(matched);
         ack.round = ack.round.max(round);
     }
 
-    /// `from` leads in this node's term. False if this node does not accept that.
+    /// Accepts `from` as the leader of the current term. Returns `false` if this node rejects the claim.
     pub(crate) fn accept_leader(&mut self, now: Now, from: NodeId) -> bool {
         match self.role {
             RoleState::Follower => {}
@@ -89,7 +89,7 @@ impl<S: StateMachine> Raft<S> {
                 self.step_down(now);
             }
             RoleState::Leader(_) => {
-                // No term has two leaders: the sender is broken.
+                // A term cannot have two leaders, so the sender is faulty.
                 self.counts.dropped += 1;
                 return false;
             }
@@ -111,8 +111,7 @@ impl<S: StateMachine> Raft<S> {
         true
     }
 
-    /// If this log has no entry at `prev` of that term, the last position at which the two logs may
-    /// agree.
+    /// Returns `None` if the log contains `prev`. Otherwise returns the last position at which the two logs may match.
     fn mismatch(&self, prev: Position) -> Option<Position> {
         match self.log.term_at(prev.index) {
             Some(term) if term == prev.term => None,
@@ -136,11 +135,11 @@ impl<S: StateMachine> Raft<S> {
         self.out.send(leader, Message::Appended { term, round, outcome, by });
     }
 
-    /// Makes the log hold `entries` after `prev`, which it holds. "If an existing entry conflicts
-    /// with a new one (same index but different terms), delete the existing entry and all that
-    /// follow it; append any new entries not already in the log" (figure 2).
+    /// Adds `entries` after `prev`, which the log must contain. "If an existing entry conflicts with a new one (same
+    /// index but different terms), delete the existing entry and all that follow it; append any new entries not already
+    /// in the log" (figure 2).
     ///
-    /// False, and nothing is done, if the conflict is with an entry that is committed here.
+    /// Returns `false` and changes nothing if the conflicting entry is committed.
     pub(crate) fn truncate_and_append(
         &mut self,
         entries: Entries<S::Command>,
@@ -150,7 +149,7 @@ impl<S: StateMachine> Raft<S> {
         let held = if always || prev == self.log.last_index() {
             0
         } else {
-            // By log matching, what is held is a first part.
+            // By log matching, the entries that are already present form a prefix.
             self.log.held_of(&entries)
         };
         if held == entries.len() && !always {
@@ -168,8 +167,8 @@ impl<S: StateMachine> Raft<S> {
         true
     }
 
-    /// "If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of last new entry)"
-    /// (figure 2); that is the last entry known to equal the leader's.
+    /// "If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of last new entry)" (figure 2).
+    /// `verified` is the index of the last entry known to match the leader's log.
     fn commit_upto(&mut self, leader_commit: LogIndex, verified: LogIndex) {
         let limit = if self.config.planted.is(Mutant::CommitsBeyondVerified) {
             self.log.last_index()
@@ -177,17 +176,17 @@ impl<S: StateMachine> Raft<S> {
             verified
         };
         self.commit = self.commit.max(leader_commit.min(limit));
-        // A snapshot that it was being sent, of what it has now by entries, is needed no more.
+        // Discard a partially received snapshot once the committed log covers it.
         let needed = |incoming: &Incoming| incoming.id.position.index > self.commit;
         if !self.snapshots.incoming.as_ref().is_none_or(needed) {
             self.snapshots.incoming = None;
         }
     }
 
-    /// Sends one answer for all appends of this batch, once their entries are durable.
+    /// Sends a single acknowledgement for all appends of this batch, once their entries are durable.
     pub(crate) fn acknowledge(&mut self) {
         let Some(Ack { to, mut matched, round }) = self.ack.take() else { return };
-        // Backpressure: while its machine lags, the follower acknowledges only what it has applied.
+        // Backpressure: while its state machine lags, the follower acknowledges only the applied entries.
         let has_enough = |taken| taken > self.config.pending_bytes_max;
         if matched > self.replica.applied && self.replica.backlog.is_some_and(has_enough) {
             self.ack = Some(Ack { to, matched, round });

@@ -1,4 +1,4 @@
-//! How a leader replicates (§5.3) and commits (§5.4.2).
+//! The leader's side of log replication (§5.3) and commitment (§5.4.2).
 
 use std::sync::Arc;
 
@@ -11,23 +11,25 @@ use crate::message::{Append, Appended, Message};
 use crate::mutants::Mutant;
 use crate::node::{Raft, RoleState};
 use crate::replication::leadership::Leadership;
-use crate::replication::progress::Progress;
+use crate::replication::progress::{Progress, ProgressState};
 use crate::request::Event;
 use crate::{
     Config, Entry, Error, Kind, LogIndex, Payload, Position, Round, SessionId, StateMachine,
     Submission, Term,
 };
 
-// What is asked of a leader.
+// Proposals.
 impl<S: StateMachine> Raft<S> {
-    /// Appends `command` to the log and returns its index. It is written and sent by
-    /// [`flush_core`](Raft::flush_core), and is applied once committed, if it ever is:
-    /// [`Completed::Applied`](crate::Completed::Applied) at that index and in this term, with `request`, says so;
-    /// [`Completed::Failed`](crate::Completed::Failed) with [`Error::Deposed`] says that this node will not know.
+    /// Appends `command` to the log and returns its index.
+    ///
+    /// The entry is written and sent by the next [`flush_core`](Raft::flush_core), and is applied if and when it is
+    /// committed. Success is reported as [`Completed::Applied`](crate::Completed::Applied) with that index and
+    /// `request`. [`Completed::Failed`](crate::Completed::Failed) with [`Error::Deposed`] means that this node lost
+    /// leadership before it learned the outcome.
     ///
     /// # Errors
-    /// [`Error::NotLeader`], [`Error::TooLarge`], [`Error::Transferring`] and [`Error::Overloaded`];
-    /// nothing is done then.
+    /// Fails without effect with [`Error::NotLeader`], [`Error::TooLarge`], [`Error::Transferring`] or
+    /// [`Error::Overloaded`].
     pub fn propose(
         &mut self,
         _now: Now,
@@ -37,11 +39,11 @@ impl<S: StateMachine> Raft<S> {
         self.propose_payload(request, Payload::Command(command))
     }
 
-    /// Asks for a session, and returns the index of the entry that is to open it:
-    /// [`Completed::Opened`](crate::Completed::Opened) names it once it is open.
+    /// Proposes an entry that opens a session, and returns its index. [`Completed::Opened`](crate::Completed::Opened)
+    /// reports the session's id once the entry is applied.
     ///
     /// # Errors
-    /// As [`propose`](Raft::propose).
+    /// The same as for [`propose`](Raft::propose).
     pub fn open_session(
         &mut self,
         _now: Now,
@@ -51,11 +53,11 @@ impl<S: StateMachine> Raft<S> {
         self.propose_payload(request, Payload::OpenOn { disk, sessions_max })
     }
 
-    /// Ends a session at the returned index, if it is still open then:
-    /// [`Completed::Closed`](crate::Completed::Closed) says so.
+    /// Proposes an entry that closes `session` if it is still open, and returns the entry's index.
+    /// [`Completed::Closed`](crate::Completed::Closed) is reported once the entry is applied.
     ///
     /// # Errors
-    /// As [`propose`](Raft::propose).
+    /// The same as for [`propose`](Raft::propose).
     pub fn close_session(
         &mut self,
         _now: Now,
@@ -65,12 +67,14 @@ impl<S: StateMachine> Raft<S> {
         self.propose_payload(request, Payload::Close(session))
     }
 
-    /// As [`propose`](Raft::propose), for a command that is applied once however often it comes:
-    /// [`Completed::Applied`](crate::Completed::Applied) or [`Completed::Repeated`](crate::Completed::Repeated), or [`Completed::Failed`](crate::Completed::Failed) with
-    /// [`Error::SessionExpired`].
+    /// Like [`propose`](Raft::propose), but the command is applied at most once, even if it is submitted again.
+    ///
+    /// The result is [`Completed::Applied`](crate::Completed::Applied) for a new command,
+    /// [`Completed::Repeated`](crate::Completed::Repeated) for a duplicate, or
+    /// [`Completed::Failed`](crate::Completed::Failed) with [`Error::SessionExpired`] if the session has ended.
     ///
     /// # Errors
-    /// As [`propose`](Raft::propose).
+    /// The same as for [`propose`](Raft::propose).
     pub fn submit(
         &mut self,
         _now: Now,
@@ -89,7 +93,7 @@ impl<S: StateMachine> Raft<S> {
             return Err(Error::NotLeader { leader: self.leader });
         };
         let (bytes, limit) = (payload_size::<S>(&payload), self.config.entry_bytes_max);
-        // One that cannot be written has no size, whatever the limit.
+        // `usize::MAX` marks a command that cannot be encoded, which is rejected regardless of the limit.
         if bytes > limit || bytes == usize::MAX {
             return Err(Error::TooLarge { bytes, limit });
         }
@@ -101,12 +105,12 @@ impl<S: StateMachine> Raft<S> {
         let last = self.log.last_index();
         let pending = self.proposals.pending.saturating_add(bytes);
         let is_much = self.proposals.pending > 0 && pending > self.config.pending_bytes_max;
-        // What earlier leaders left is not of its clients' making: after a restart that may be the whole log.
+        // Do not count entries from earlier terms, which after a restart may be the whole log.
         let own = last.since(self.replica.applied.max(leadership.term_start));
         if is_much || own >= self.config.pending_max {
             return Err(Error::Overloaded);
         }
-        // Once it is in the log, no node could start with it.
+        // An undecodable command in the log would prevent every node from starting.
         let readable = match &payload {
             Payload::Command(command) => self.proposals.readable.check(command),
             Payload::Submit(submission) => self.proposals.readable.check(&submission.command),
@@ -126,9 +130,9 @@ impl<S: StateMachine> Raft<S> {
     }
 }
 
-// What a leader does.
+// Replication.
 impl<S: StateMachine> Raft<S> {
-    /// A majority has voted for this node in its term.
+    /// Becomes the leader after winning an election.
     pub(crate) fn lead(&mut self, now: Now) {
         let last = self.log.last_index();
         self.proposals.pending = 0;
@@ -154,8 +158,8 @@ impl<S: StateMachine> Raft<S> {
         self.events.push(Event::ElectedLeader { term });
     }
 
-    /// What a leader's first entry holds: nothing, or, in an empty log, the configuration by which it was
-    /// elected, disks and all, so that everyone has the same from here on.
+    /// Returns the payload of a leader's first entry, which is normally a no-op. The first leader instead writes the
+    /// initial configuration with its disk ids, so that all nodes agree on these ids.
     fn first_payload(&self) -> Payload<S::Command> {
         let effective = self.log.effective();
         if self.config.trusts_disks || effective.index > LogIndex::ZERO {
@@ -165,7 +169,7 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// The answer of the member at `place` to an append.
+    /// Handles the response to an append from the member at index `place`.
     pub(crate) fn on_appended(
         &mut self,
         now: Now,
@@ -184,13 +188,26 @@ impl<S: StateMachine> Raft<S> {
         let RoleState::Leader(leadership) = &mut self.role else { return };
         let follower = &mut leadership.followers[place];
         follower.silent = 0;
+        let planted = self.config.planted;
         match outcome {
             Appended::Matched(index) if index <= last => follower.matched(index),
+            Appended::Refused { prev, .. } if planted.is(Mutant::NeverProbes) && prev <= last => {}
             Appended::Refused { prev, hint } if prev <= last => {
-                // The follower's hint goes back a whole term of its log at once, and this one a
-                // whole term of ours (§5.3, "the protocol can be optimized").
-                let agree = self.log.agree_at_most(hint.index.min(prev.prev()), hint.term).index;
-                self.config.planted.refused(follower, prev, agree);
+                // The follower's hint skips a whole term of its log, and this step skips a whole term of the leader's
+                // log (§5.3, "the protocol can be optimized").
+                let mut agree =
+                    self.log.agree_at_most(hint.index.min(prev.prev()), hint.term).index;
+                if planted.is(Mutant::BacktracksByOne) {
+                    agree = prev.prev();
+                }
+                if planted.is(Mutant::WindowStaysShut)
+                    && matches!(follower.state, ProgressState::Replicate { .. })
+                {
+                    follower.next = agree.next().max(follower.matched.next());
+                } else {
+                    // "After a rejection, the leader decrements nextIndex and retries the AppendEntries RPC" (§5.3).
+                    follower.refused(prev, agree);
+                }
             }
             Appended::Matched(_)
             | Appended::Refused { .. }
@@ -200,7 +217,7 @@ impl<S: StateMachine> Raft<S> {
                 return;
             }
         }
-        // It names this leader's term, whether the append fitted or not.
+        // Even a rejection confirms the round, because it carries this leader's term.
         if round <= leadership.reads.round {
             follower.round = follower.round.max(round);
         }
@@ -211,25 +228,28 @@ impl<S: StateMachine> Raft<S> {
     /// log[N].term == currentTerm: set commitIndex = N" (figure 2; §5.4.2).
     pub(crate) fn advance_commit(&mut self) {
         let RoleState::Leader(leadership) = &mut self.role else { return };
-        // What was not handed to this disk was not sent to any other.
+        // Entries are sent only after they are handed to the local disk, so no unsaved entry can be committed.
         if self.commit >= self.log.saved_index() {
             return;
         }
         let planted = self.config.planted;
-        // The leader counts itself only for what is on its disk.
-        let own = (self.place, planted.own_match(self.log.durable(), self.log.last_index()));
+        // The leader counts only its durable entries.
+        let mut own = (self.place, self.log.durable());
+        if planted.is(Mutant::CountsItselfBeforeDurable) {
+            own.1 = self.log.last_index();
+        }
         let reached =
             leadership.majority_match(self.log.effective(), &self.identities.peers, own, planted);
-        // The first entry of the term and all after it are of the term.
+        // All entries from `term_start` onward belong to the current term.
         if reached >= leadership.term_start || planted.is(Mutant::CommitsOldTerms) {
             self.commit = self.commit.max(reached);
         }
     }
 
-    /// Sends each follower what it lacks, and something at all if that is due.
+    /// Sends each follower its missing entries, or an empty append if a message is due.
     ///
-    /// Ungated: the entries may leave before they are on this node's own disk, since it counts
-    /// itself only once they are (§10.2.1 of the thesis). Its term is durable since its election.
+    /// Entries may be sent before they are durable on the leader, because the leader counts itself only once they are
+    /// (§10.2.1 of the thesis). The leader's term has been durable since the election.
     pub(crate) fn replicate(&mut self, now: Now) {
         let RoleState::Leader(leadership) = &mut self.role else { return };
         let (term, commit, round) = (self.term, self.commit, leadership.reads.round);
@@ -241,12 +261,12 @@ impl<S: StateMachine> Raft<S> {
         let append = |kind, prev: Position, entries: Entries<S::Command>| {
             Message::Append(Append { term, prev, entries, commit, round, kind })
         };
-        // Followers that lack the same are sent the same.
+        // Reuse the batch for followers that need the same entries.
         let mut batch = None;
         let Leadership { followers, targets, .. } = &mut **leadership;
         for &place in targets.iter().filter(|&&place| place != self.place) {
             let follower = &mut followers[place];
-            if config.planted.rests(follower) {
+            if config.planted.is(Mutant::BacksOffForEver) && follower.silent.count_ones() > 1 {
                 continue;
             }
             let to = self.members.as_slice()[place];
@@ -279,27 +299,27 @@ impl<S: StateMachine> Raft<S> {
     }
 }
 
-/// What stands before `next` in the log of a leader that sends on from there.
+/// Returns the position before `next` in the leader's log.
 fn before<C>(log: &Log<C>, next: LogIndex) -> Position {
     let index = next.prev();
-    let term = log.term_at(index).expect("a leader sends on from what it holds");
+    let term = log.term_at(index).expect("the leader's log contains the entry before `next`");
     Position { term, index }
 }
 
-/// What one append carries.
+/// The contents of one append.
 struct Batch<C> {
-    /// From where on, up to where at most, and which node gets it.
+    /// The key for reusing this batch: the first index, the highest allowed index, and the receiver's kind.
     end: (LogIndex, LogIndex, Kind),
     prev: Position,
     entries: Entries<C>,
     count: usize,
-    /// How large they are together.
+    /// The total size of the commands, in bytes.
     bytes: usize,
 }
 
 impl<C> Batch<C> {
-    /// As much from `first` on, up to `last`, as one append may carry to a member of that kind; at least
-    /// one entry, if there is one.
+    /// Collects as many entries from `first` to `last` as fit into one append for a member of the given kind. The first
+    /// entry always fits.
     fn from<S: StateMachine<Command = C>>(
         (first, last, kind): (LogIndex, LogIndex, Kind),
         log: &Log<C>,
@@ -307,7 +327,7 @@ impl<C> Batch<C> {
     ) -> Self {
         let mut shared = log.share(first, config.entries_max.min(last.next().since(first)));
         let (count, bytes, whole) = fitting::<S>(&shared, config.append_bytes_max);
-        debug_assert!(count > 0, "what is sent was saved by this flush, at the latest");
+        debug_assert!(count > 0, "entries are saved before they are sent");
         if !whole {
             shared = log.share(first, count);
         }

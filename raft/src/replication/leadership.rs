@@ -1,4 +1,4 @@
-//! What a leader knows, of itself and of those who follow it.
+//! The leader's state, including its view of the followers.
 
 use cluster::{NodeId, Now, Timestamp};
 
@@ -6,46 +6,48 @@ use crate::election::state::Transfer;
 use crate::membership::catch_up::{Leaving, Ongoing};
 use crate::membership::history::EffectiveConfiguration;
 use crate::mutants::{Mutant, Planted};
+use crate::quorum::reached_by_majority;
 use crate::reads::waiting::Reads;
 use crate::replication::progress::{Progress, ProgressState};
 use crate::{Config, Identity, Kind, LogIndex, Round, StateMachine, Term};
 
-/// What a leader knows.
+/// The state that a node has only while it is the leader.
 #[derive(Clone)]
 pub(crate) struct Leadership {
-    /// The first entry of its term: a no-op.
+    /// The index of the first entry of this leader's term.
     pub(crate) term_start: LogIndex,
     pub(crate) heartbeat_at: Timestamp,
-    /// One a member, by its place; only those of the targets are used, and its own is not.
+    /// The progress of each member, by index. Only the entries of `targets` other than the leader are used.
     pub(crate) followers: Vec<Progress>,
-    /// The indexes of the nodes that get the log, ascending.
+    /// The member indexes of the nodes that receive the log, in ascending order.
     pub(crate) targets: Vec<usize>,
-    /// Whether any of them is a witness.
+    /// Whether any target is a witness.
     pub(crate) has_witnesses: bool,
-    /// Those who are out, and may not know it.
+    /// The removed nodes that may not know of their removal yet.
     pub(crate) leaving: Vec<Leaving>,
-    /// The change of the configuration that was asked of it.
+    /// The membership change in progress.
     pub(crate) change: Option<Ongoing>,
-    /// When each member, by its place, was heard from in this term; its own is not used.
+    /// The time of each member's last response in this term, by index. The leader's own entry is unused.
     pub(crate) heard: Vec<Timestamp>,
-    /// When it began.
+    /// The time at which this node became the leader.
     pub(crate) began: Timestamp,
-    /// For each member, by its place, where it is to come: see [`witness`](crate::membership::witness).
+    /// The goal that each member, by index, must reach to count as keeping up (see
+    /// [`witness`](crate::membership::witness)).
     pub(crate) goals: Vec<Goal>,
     pub(crate) reads: Reads,
-    /// Whether it must not hold a lease in this term any more.
+    /// Whether leases are disabled for the rest of this term.
     pub(crate) lease_void: bool,
     pub(crate) transfer: Option<Transfer>,
-    /// The highest term that it is to outlive, and the round that a majority must have answered before: see
-    /// [`renewal`](crate::election::term_catch_up).
+    /// The highest non-voter term that a re-election must exceed, and the round that a majority must acknowledge first
+    /// (see [`term_catch_up`](crate::election::term_catch_up)).
     pub(crate) beyond: Option<(Term, Round)>,
-    /// Kept for their memory.
+    /// Scratch buffers, kept to avoid allocations.
     indexes: Vec<LogIndex>,
     rounds: Vec<Round>,
 }
 
 impl Leadership {
-    /// That begins with the entry at `first`, over members of which nothing more is known than `followers` says.
+    /// Creates the state for a term whose first entry is at `first`, with the initial progress `followers`.
     pub(crate) fn new(now: Now, first: LogIndex, followers: Vec<Progress>) -> Self {
         let (count, began) = (followers.len(), now.monotonic);
         Self {
@@ -68,8 +70,8 @@ impl Leadership {
         }
     }
 
-    /// The highest index that a majority has stored. `own` is the leader's place among the members, and the last index on
-    /// its own disk.
+    /// Returns the highest index that a majority has stored. `own` is the leader's member index and its last durable
+    /// log index.
     pub(crate) fn majority_match(
         &mut self,
         effective: &EffectiveConfiguration,
@@ -80,10 +82,17 @@ impl Leadership {
         let (followers, indexes) = (&self.followers, &mut self.indexes);
         let matched = |place: usize| if place == own.0 { own.1 } else { followers[place].matched };
         let reached = effective.reached(indexes, peers, matched);
-        planted.miscount(reached, indexes, own.1, || effective.votes_at(own.0))
+        if planted.is(Mutant::CommitsWithoutMajority) {
+            return indexes[(indexes.len() / 2).saturating_sub(1)];
+        }
+        if planted.is(Mutant::RemovedCountsItself) && !effective.votes_at(own.0) {
+            indexes.push(own.1);
+            return reached_by_majority(indexes).unwrap_or(reached);
+        }
+        reached
     }
 
-    /// The latest round that a majority has answered; the leader, at `own`, has answered all.
+    /// Returns the latest round that a majority has acknowledged. The leader, at index `own`, counts for every round.
     pub(crate) fn answered(
         &mut self,
         effective: &EffectiveConfiguration,
@@ -95,15 +104,15 @@ impl Leadership {
         effective.reached(&mut self.rounds, peers, answered)
     }
 
-    /// Lets the next flush send something to everyone.
+    /// Makes the next flush send a message to every follower.
     pub(crate) fn all_due(&mut self) {
         for follower in &mut self.followers {
             follower.due = true;
         }
     }
 
-    /// A heartbeat is due. What silence matters for is the log kept for those who are behind, so there is
-    /// no need to count before there is a snapshot.
+    /// Schedules a heartbeat to every follower. Missed heartbeats only affect how much log is retained for lagging
+    /// followers, so they are not counted until a snapshot exists.
     pub(crate) fn beat(&mut self, holds_snapshot: bool) {
         self.all_due();
         if holds_snapshot {
@@ -116,12 +125,13 @@ impl Leadership {
         }
     }
 
-    /// The node to which this leader, `own`, is handing over; itself, if it is to stand again.
+    /// Returns the target of the leadership transfer in progress, or `own` if a re-election is scheduled.
     pub(crate) fn hands_over(&self, own: NodeId) -> Option<NodeId> {
         self.transfer.map(|transfer| transfer.to).or(self.beyond.map(|_| own))
     }
 
-    /// The latest moment by which a majority had been heard from; the leader, at `own`, hears itself.
+    /// Returns the latest time since which a majority has responded. The leader, at index `own`, counts as responding
+    /// at `now`.
     pub(crate) fn quorum_heard(
         &self,
         effective: &EffectiveConfiguration,
@@ -133,8 +143,7 @@ impl Leadership {
         effective.reached(&mut Vec::new(), peers, heard)
     }
 
-    /// The nodes at these places are sent the log from now on, each as what it is to be, as if nothing
-    /// were known of them.
+    /// Resets the progress of the members in `places`, to start replicating to each as the given kind.
     pub(crate) fn add_followers(&mut self, now: Now, places: Vec<(usize, Kind)>, last: LogIndex) {
         for (place, kind) in places {
             self.leaving.retain(|leaving| leaving.place != place);
@@ -143,7 +152,7 @@ impl Leadership {
         }
     }
 
-    /// The node at `place` has taken what it was sent, or said what it can take.
+    /// Records that the member at index `place` has responded to an append or a snapshot chunk.
     pub(crate) fn heard_from(&mut self, now: Now, place: usize) {
         self.heard[place] = now.monotonic;
         match &mut self.change {
@@ -152,8 +161,8 @@ impl Leadership {
         }
     }
 
-    /// Chooses anew which nodes get the log: `everyone` in the configuration, nodes that catch up or are asked whether
-    /// they can learn, and removed nodes that do not know it yet.
+    /// Recomputes the nodes that receive the log: `everyone` in the configuration, joining voters and learners, and
+    /// removed nodes that do not know of their removal yet.
     pub(crate) fn retarget(&mut self, everyone: &[usize]) {
         self.targets.clear();
         self.targets.extend(everyone);
@@ -165,7 +174,7 @@ impl Leadership {
         self.targets.sort_unstable();
         self.targets.dedup();
         for (place, follower) in self.followers.iter_mut().enumerate() {
-            // A node that gets nothing more must not keep a snapshot in memory.
+            // A node that is not a target must not keep a snapshot in memory.
             if matches!(follower.state, ProgressState::Snapshot(_))
                 && !self.targets.contains(&place)
             {
@@ -176,14 +185,16 @@ impl Leadership {
         self.has_witnesses = kinds.any(|kind| kind == Kind::Witness);
     }
 
-    /// The last entry that witnesses are sent, of a log that ends at `last` and is durable here up to
-    /// `durable`: the last that another full replica among the voters has acknowledged, if one answers and
-    /// keeps pace; if none does, the last that is on the disk of any.
+    /// Returns the last index that may be sent to witnesses. The leader's log ends at `last` and is durable up to
+    /// `durable`.
     ///
-    /// One answers that was heard within the longest election timeout, as for the check of the quorum; a
-    /// leader that has heard nothing of it in its term waits for it for one heartbeat only. It keeps
-    /// pace as long as it comes within that time to where the log ended at the beginning of it: one that
-    /// is catching up holds nothing up.
+    /// If another voting full replica responds and keeps up, the result is the highest index that such a replica has
+    /// acknowledged. Otherwise it is the highest index that is durable on any voting full replica.
+    ///
+    /// A replica is responsive if it replied within the maximum election timeout, as for check-quorum. A replica that
+    /// has not replied in this term gets only one heartbeat interval. A replica keeps up if it reaches, within that
+    /// timeout, the index at which the log ended when the timeout began. A replica that is still catching up therefore
+    /// does not delay the witnesses.
     pub(crate) fn witnessed_upto<S: StateMachine>(
         &mut self,
         now: Now,
@@ -194,7 +205,7 @@ impl Leadership {
         if !self.has_witnesses || config.planted.is(Mutant::WitnessesFirst) {
             return last;
         }
-        let patience = config.quorum_patience();
+        let timeout = config.quorum_timeout();
         let (mut acknowledged, mut held) = (None, LogIndex::ZERO);
         for place in effective.full_voters(peers) {
             if place == own {
@@ -207,9 +218,9 @@ impl Leadership {
             if matched >= goal.index {
                 *goal = Goal { index: last, since: now.monotonic };
             }
-            let waits = if heard == self.began { config.heartbeat } else { patience };
+            let waits = if heard == self.began { config.heartbeat } else { timeout };
             let answers = now.monotonic.since(heard) < waits;
-            if answers && now.monotonic.since(goal.since) < patience {
+            if answers && now.monotonic.since(goal.since) < timeout {
                 acknowledged = acknowledged.max(Some(matched));
             }
         }
@@ -218,12 +229,11 @@ impl Leadership {
     }
 }
 
-// At a leader.
-/// Where a follower is to come, to be said to keep pace.
+/// The index that a follower must reach in time to count as keeping up.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Goal {
-    /// Where the log ended when it was set.
+    /// The last log index when the goal was set.
     pub(crate) index: LogIndex,
-    /// When it was set.
+    /// The time at which the goal was set.
     pub(crate) since: Timestamp,
 }

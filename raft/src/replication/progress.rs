@@ -1,4 +1,4 @@
-//! What a leader knows of one follower.
+//! The leader's view of one follower's progress.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,63 +8,61 @@ use crate::snapshot::Held;
 use crate::snapshot::transfer::Transfer;
 use crate::{Kind, LogIndex, Position, Round};
 
-/// How many nanoseconds a byte may take to a follower and its disk: it may be far away.
+/// The time allowed for one byte to reach a follower's disk, in nanoseconds. It allows for a distant follower.
 const BYTE_ARRIVES_IN: u64 = 1_000;
-/// How many nanoseconds it may take to restore a byte of a snapshot, and to write it to the disk.
+/// The time allowed for restoring and writing one byte of a snapshot, in nanoseconds.
 const RESTORES_BYTE_IN: u64 = 32;
 
-/// How far one follower has come, as its leader sees it.
+/// The replication progress of a follower, as seen by the leader.
 ///
-/// A leader that does not know where the follower's log agrees with its own *probes*: one append at
-/// a time. Once one is accepted it *streams*: it sends ahead without waiting, up to a bound. When
-/// something is refused, as it is after a loss, it probes again. A follower that lacks what the
-/// leader no longer has *installs* a snapshot first.
+/// While the leader does not know where the two logs match, it *probes* with one append at a time. Once an append is
+/// accepted, the leader *streams*, sending a bounded number of appends without waiting. After a rejection, for example
+/// due to a lost message, the leader probes again. A follower that needs compacted entries *installs* a snapshot first.
 ///
-/// Guarantee: `matched < next`.
+/// Invariant: `matched < next`.
 #[derive(Debug, Clone, Hash)]
 pub(crate) struct Progress {
-    /// Invariant: up to here the follower's log equals the leader's, durably. Never decreases, for what is known of
-    /// another disk is [forgotten](Progress::unknown).
+    /// The index up to which the follower's log is durable and matches the leader's log. It never decreases, because
+    /// the whole progress is [reset](Progress::unknown) if the follower's disk changes.
     pub(crate) matched: LogIndex,
     /// The next index to send.
     pub(crate) next: LogIndex,
     pub(crate) state: ProgressState,
-    /// The latest round of reading that the follower has answered.
+    /// The latest read round that the follower has acknowledged.
     pub(crate) round: Round,
-    /// Whether something must be sent in the next flush, be it empty.
+    /// Whether the next flush must send a message, even without new entries.
     pub(crate) due: bool,
-    /// How many heartbeats it has left unanswered, since the leader holds a snapshot.
+    /// The number of consecutive unanswered heartbeats. Only counted while the leader has a snapshot.
     pub(crate) silent: u16,
-    /// How many snapshots were sent to it in vain since it last had one: it could not read them, or the log
-    /// had gone too far on before it had them.
+    /// The number of futile snapshot transfers since the last successful transfer. A transfer is futile if the follower
+    /// cannot read the snapshot, or if the entries after the snapshot are compacted before it ends.
     pub(crate) in_vain: u32,
-    /// Whether it takes no part any more, holds the entry that says so, and was told that this is
-    /// committed.
+    /// Whether this removed node has the entry that removes it, and was notified that the entry is committed.
     pub(crate) told: bool,
-    /// What it is taken for.
+    /// The kind that the leader expects the follower to be.
     pub(crate) kind: Kind,
 }
 
 #[derive(Debug, Clone, Hash)]
 pub(crate) enum ProgressState {
-    /// One append at a time.
+    /// The leader sends one append at a time.
     Probe {
-        /// How large the append is that awaits an answer; none if none does.
+        /// The size of the unacknowledged append, if any.
         asked: Option<usize>,
     },
-    /// Ahead of the answers.
+    /// The leader sends appends without waiting for acknowledgements.
     Replicate {
-        /// The last index and the size of each append that is not answered.
+        /// The last index and the size of each unacknowledged append.
         inflight: VecDeque<(LogIndex, usize)>,
-        /// Invariant: the sum of their sizes.
+        /// The sum of the sizes in `inflight`.
         bytes: usize,
     },
-    /// No appends; a snapshot.
+    /// The leader sends a snapshot instead of appends.
     Snapshot(Transfer),
 }
 
 impl Progress {
-    /// Of a follower that nothing is known of, for a leader with a log up to `last`.
+    /// Creates the progress of a follower whose log is unknown, for a leader whose log ends at `last`.
     pub(crate) fn unknown(last: LogIndex, kind: Kind) -> Self {
         Self {
             matched: LogIndex::ZERO,
@@ -79,7 +77,7 @@ impl Progress {
         }
     }
 
-    /// The follower matches up to `index`. An old acknowledgement changes nothing.
+    /// Records that the follower's log matches up to `index`. A stale acknowledgement never lowers `matched`.
     pub(crate) fn matched(&mut self, index: LogIndex) {
         self.matched = self.matched.max(index);
         self.next = self.next.max(self.matched.next());
@@ -102,9 +100,9 @@ impl Progress {
         }
     }
 
-    /// The follower did not hold the leader's entry at `prev`; the logs may agree up to `agree`.
-    /// False if this is old news, or contradicts what the follower acknowledged: then nothing has
-    /// changed.
+    /// Records that the follower lacks the leader's entry at `prev`, and that the logs may match up to `agree`.
+    ///
+    /// Returns `false` and changes nothing if the rejection is stale or contradicts an earlier acknowledgement.
     pub(crate) fn refused(&mut self, prev: LogIndex, agree: LogIndex) -> bool {
         let current = match &self.state {
             ProgressState::Probe { .. } => prev == self.next.prev(),
@@ -119,8 +117,8 @@ impl Progress {
         true
     }
 
-    /// Whether an append with entries may be sent now, if so many appends of so many bytes together
-    /// may be without an answer. One may be, however large it is.
+    /// Returns `true` if a non-empty append may be sent, given the limits on the number and total size of
+    /// unacknowledged appends. A single append is allowed regardless of its size.
     pub(crate) fn may_send(&self, (inflight_max, bytes_max): (usize, usize)) -> bool {
         match &self.state {
             ProgressState::Probe { asked } => asked.is_none(),
@@ -131,7 +129,7 @@ impl Progress {
         }
     }
 
-    /// `count` entries from `next` on are on their way, of `size` bytes together.
+    /// Records that `count` entries starting at `next` were sent, with a total of `size` bytes.
     pub(crate) fn sent(&mut self, count: usize, size: usize) {
         match &mut self.state {
             ProgressState::Probe { asked } => *asked = Some(size),
@@ -146,8 +144,8 @@ impl Progress {
         }
     }
 
-    /// The snapshot that the follower is to be sent, if it needs one: `base` is where its leader's
-    /// log begins.
+    /// Returns the follower's snapshot transfer, and starts a transfer if the follower needs compacted entries. `base`
+    /// is the base of the leader's log.
     #[inline]
     pub(crate) fn transfer(
         &mut self,
@@ -158,7 +156,7 @@ impl Progress {
             ProgressState::Probe { .. } | ProgressState::Replicate { .. } => {
                 self.next.prev() < base.index
             }
-            // What follows that snapshot is gone as well.
+            // The entries after the snapshot being sent have been compacted too.
             ProgressState::Snapshot(transfer) => transfer.covers() < base.index,
         };
         if lacks {
@@ -179,7 +177,7 @@ impl Progress {
         }
     }
 
-    /// The leader has the bytes of `latest`, for which the follower may have waited.
+    /// Restarts the transfer with `latest` if the follower was waiting for a snapshot whose bytes are in memory.
     pub(crate) fn offer(&mut self, latest: &Arc<Held>) {
         if let ProgressState::Snapshot(transfer) = &mut self.state
             && transfer.awaits_bytes()
@@ -189,8 +187,8 @@ impl Progress {
         }
     }
 
-    /// How long the follower may be silent because of what it was sent: that is on its way, or it takes it up and
-    /// answers nothing meanwhile.
+    /// Returns the extra time that the follower may stay silent while the data sent to it is in transit or being
+    /// processed.
     pub(crate) fn busy_for(&self) -> Duration {
         let (sent, whole) = match &self.state {
             ProgressState::Probe { asked } => (asked.unwrap_or(0) as u64, 0),
@@ -201,7 +199,7 @@ impl Progress {
         Duration::from_nanos(arrives.saturating_add(whole.saturating_mul(RESTORES_BYTE_IN)))
     }
 
-    /// The first index after which the leader must keep its log for this follower.
+    /// Returns the index after which the leader must retain its log for this follower.
     pub(crate) fn needs(&self) -> LogIndex {
         match &self.state {
             ProgressState::Probe { .. } | ProgressState::Replicate { .. } => self.matched,

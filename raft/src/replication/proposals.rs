@@ -1,4 +1,4 @@
-//! The proposals that a leader has not answered, and the acknowledgement that a follower has not sent.
+//! A leader's pending proposals, and a follower's pending acknowledgement.
 
 use std::collections::VecDeque;
 
@@ -10,17 +10,18 @@ use crate::{LogIndex, Round};
 /// The commands that a leader has proposed and not applied.
 #[derive(Clone, Default)]
 pub(crate) struct Proposals {
-    /// The requests that wait for an entry, by its index; ascending. Empty unless it leads.
+    /// The pending requests with the indexes of their entries, in ascending order. Empty unless this node is the
+    /// leader.
     pub(crate) requests: VecDeque<(LogIndex, RequestId)>,
-    /// How large the commands are together.
+    /// The total size of the pending commands, in bytes.
     pub(crate) pending: usize,
-    /// How large those are that were proposed since the last flush.
+    /// The total size of the commands proposed since the last flush, in bytes.
     pub(crate) unsaved: usize,
-    /// Tells commands that a disk or a follower could not read.
+    /// Detects commands that could not be decoded from disk or by a follower.
     pub(crate) readable: Readable,
 }
 
-/// What a follower owes its leader at the end of a batch.
+/// The acknowledgement that a follower sends to its leader at the end of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ack {
     pub(crate) to: NodeId,

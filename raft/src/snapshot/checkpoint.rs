@@ -1,15 +1,15 @@
-//! How a node takes snapshots of its machine, and drops the log that they cover (§7; thesis §5).
+//! Taking snapshots and compacting the log (§7; chapter 5 of the thesis).
 //!
 //! ```text
 //!  on disk   ▒▒▒▒▒▒▒▒▒▒▒▒│checkpoint│piece│ i9 │piece│ i10 i11 │last piece│ i12 …
-//!            needed until │          ╰─ the state up to i6, ─ ─ ─ ─ ─ ╯ once durable, what is
-//!            then         ╰─ term, vote, and the log after i6             before may go
+//!            needed until │          ╰─ the state up to i6, ─ ─ ─ ─ ─ ╯ once durable, earlier
+//!            then         ╰─ term, vote, and the log after i6             records may be deleted
 //!
 //!  in memory        i3 i4 i5 i6│i7 i8 i9 i10 i11 i12
 //!                   ╰ kept for followers a little behind
 //! ```
-//! A boot begins at the last complete checkpoint. Records before it may be there or not: so a crash between any two of
-//! these steps is harmless, and a disk may let old records go when and as far as it likes.
+//! A boot starts at the last checkpoint whose snapshot is complete, and ignores any earlier records. A crash between
+//! any two steps is therefore harmless, and the store may delete the earlier records at any time.
 
 use cluster::PersistCount;
 use cluster::encoding::round_trip;
@@ -25,21 +25,20 @@ use crate::snapshot::writing::Writing;
 use crate::snapshot::{Held, SMALL, Snapshot, SnapshotId, Unreadable};
 use crate::{Checkpoint, Entry, LogIndex, Position, Record, StateMachine};
 
-/// How many bytes of a snapshot are read and written in one flush, at least: what a node does at
-/// once between two inputs.
+/// The number of snapshot bytes after which a flush stops writing. This bounds the work between two inputs.
 const STEP: usize = 1 << 20;
-/// A follower that has left so many heartbeats unanswered has nothing kept for it, unless it is busy with what it
-/// was sent.
+/// The number of unanswered heartbeats after which the leader stops retaining entries for a follower. A follower that
+/// is still processing data gets extra time.
 const SILENT_MAX: u32 = 20;
-/// How large the commands before a snapshot may be that are kept for followers a little behind.
+/// The maximum total size of the commands before a snapshot that are retained for slightly lagging followers.
 const BEHIND_BYTES: usize = 16 << 20;
 
-// Taking and writing one.
+// Taking and writing snapshots.
 impl<S: StateMachine> Raft<S> {
-    /// The next index at which every node takes a snapshot.
+    /// Returns the next index at which all nodes take a snapshot.
     pub(crate) fn next_snapshot(&mut self) -> LogIndex {
         if self.replica.applied >= self.snapshots.next_at {
-            // A division, which is not for every entry.
+            // The result is cached to avoid a division per entry.
             let every = self.config.snapshot_every;
             let number = (self.replica.applied.get() / every).saturating_add(1);
             self.snapshots.next_at = LogIndex::new(number.saturating_mul(every));
@@ -47,7 +46,7 @@ impl<S: StateMachine> Raft<S> {
         self.snapshots.next_at
     }
 
-    /// Takes a snapshot of the machine as it is, if it is time and no other is being written.
+    /// Takes a snapshot if one is due and no other snapshot is being written.
     pub(crate) fn begin_snapshot_if_due(&mut self) {
         let last = self.snapshots.latest.as_ref().map_or(0, |held| held.id.bytes);
         let due = self.replica.applied == self.snapshots.next_at && self.is_log_as_large_as(last)
@@ -63,8 +62,8 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Whether the log since the last snapshot, of `last` bytes, takes as much memory as that did: were a large one
-    /// taken for a few small commands, each of them would pay for the whole machine.
+    /// Returns `true` if the last snapshot, of `last` bytes, is small or the log since then is at least as large. This
+    /// amortizes the cost of a large snapshot over enough commands.
     fn is_log_as_large_as(&self, last: u64) -> bool {
         let covered = self.snapshots.stretches.back().map_or(LogIndex::ZERO, |&(end, _)| end);
         let covered = covered.max(self.snapshot_index());
@@ -72,7 +71,7 @@ impl<S: StateMachine> Raft<S> {
         last <= SMALL || self.snapshots.grown.max(entries as u64) >= last
     }
 
-    /// Takes a snapshot if a follower needs one and this leader has not kept the bytes of the last.
+    /// Takes a snapshot if a follower needs a snapshot and the bytes of the latest snapshot are not in memory.
     pub(crate) fn begin_snapshot_if_awaited(&mut self) {
         let may_succeed = self.snapshots.unreadable_at != Some(self.replica.applied);
         if self.snapshots.writing.is_none() && may_succeed && self.is_snapshot_awaited() {
@@ -93,7 +92,7 @@ impl<S: StateMachine> Raft<S> {
         let Some(term) = self.log.term_at(index) else { return };
         self.snapshots.stretches.push_back((index, std::mem::take(&mut self.snapshots.grown)));
         if self.check_snapshot().is_err() {
-            // The log stays.
+            // Keep the log, because no snapshot can replace it.
             self.snapshots.unreadable_at = Some(index);
             self.counts.unreadable += 1;
             self.events.push(Event::SnapshotUnreadable { upto: index });
@@ -110,8 +109,8 @@ impl<S: StateMachine> Raft<S> {
         self.snapshots.writing = Some(Writing::taken(position, (buffer, source), is_awaited));
     }
 
-    /// That a snapshot of now can be read back. Each is tried: the log that it covers will be gone, and what it holds
-    /// may be of another kind than what the last one held.
+    /// Checks that a snapshot of the current state could be restored. Every snapshot is checked, because it replaces
+    /// the log and may contain kinds of values that earlier snapshots did not.
     fn check_snapshot(&self) -> Result<(), Unreadable> {
         if !self.is_witness() {
             S::Snapshot::check(&self.replica.machine)?;
@@ -119,7 +118,7 @@ impl<S: StateMachine> Raft<S> {
         round_trip(&self.replica.sessions).map_err(Unreadable)
     }
 
-    /// Hands some more of the snapshot under way to the disk; all of it if it was received.
+    /// Hands the next part of the pending snapshot to the disk. A snapshot from the leader is written all at once.
     pub(crate) fn save_snapshot(&mut self) {
         let Some(writing) = &mut self.snapshots.writing else { return };
         if writing.last.is_some() || self.snapshots.only_synced && writing.first.is_some() {
@@ -128,8 +127,10 @@ impl<S: StateMachine> Raft<S> {
         let position = writing.position;
         if writing.first.is_none() {
             let planted = self.config.planted;
-            let mut rest = in_records::<S>(&self.log, position.index.next())
-                .take_while(|_| !planted.forgets_tail(self.counts.snapshots));
+            let omits_tail = planted.is(Mutant::CheckpointForgetsTail)
+                || planted.is(Mutant::LaterCheckpointsForgetTail) && self.counts.snapshots > 3;
+            let mut rest =
+                in_records::<S>(&self.log, position.index.next()).take_while(|_| !omits_tail);
             writing.first = Some(self.out.persist(Record::Checkpoint(Box::new(Checkpoint {
                 position,
                 term: self.term,
@@ -172,8 +173,8 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// The first `upto` records are durable, and perhaps the snapshot among them: then it may be
-    /// relied on, and what it covers may go.
+    /// Completes the pending snapshot if it is among the first `upto` records, which have become durable. The records
+    /// and entries that it covers can then be discarded.
     #[inline]
     pub(crate) fn snapshot_durable(&mut self, upto: PersistCount) {
         let last = self.snapshots.writing.as_ref().and_then(|writing| writing.last);
@@ -204,12 +205,13 @@ impl<S: StateMachine> Raft<S> {
         self.snapshots.latest = Some(held.kept());
     }
 
-    /// After which index the entries up to `covered` are few and small enough to be kept for followers a little behind.
+    /// Returns the index after which entries up to `covered` are retained for slightly lagging followers, within the
+    /// limits on their number and size.
     fn little_behind(&self, covered: LogIndex) -> LogIndex {
         let least = LogIndex::new(covered.get().saturating_sub(self.config.keep_behind));
         let least = least.max(self.log.base().index);
         let (mut from, mut bytes) = (covered, 0_usize);
-        // The commands between two snapshots were measured when they were applied.
+        // Reuse the total sizes between snapshots, which were measured when the commands were applied.
         let ends = self.snapshots.stretches.iter().rev();
         for (&(end, size), &(start, _)) in ends.clone().zip(ends.skip(1)) {
             let sum = bytes.saturating_add(size as usize);
@@ -230,8 +232,8 @@ impl<S: StateMachine> Raft<S> {
         from
     }
 
-    /// Compacts the log if a snapshot has become durable since. Not at once, but with the next message
-    /// or timer: so that who looks on after each batch sees every entry before it goes.
+    /// Compacts the log if a snapshot has become durable. Compaction waits for the next message or timer, so that an
+    /// observer that inspects the node after each batch sees every entry before it is removed.
     #[inline]
     pub(crate) fn compact_if_due(&mut self) {
         if std::mem::take(&mut self.snapshots.compaction_due) {
@@ -239,9 +241,11 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// Drops from memory what the snapshot covers, except what followers may need: those a little
-    /// behind, and on a leader those further behind that keep answering. So a follower that installs
-    /// one snapshot goes on from it with entries, and does not need another.
+    /// Removes the entries that the snapshot covers from memory, except for entries that followers may need.
+    ///
+    /// Every node retains entries for slightly lagging followers. A leader also retains entries for followers that are
+    /// further behind but still respond, so that a follower can continue from an installed snapshot without needing
+    /// another.
     pub(crate) fn compact(&mut self) {
         let Some(snapshot) = &self.snapshots.latest else { return };
         let covered = snapshot.id.position.index.get();
@@ -254,8 +258,8 @@ impl<S: StateMachine> Raft<S> {
                 .map(|&place| &leadership.followers[place])
                 .filter(|follower| {
                     let heartbeat = self.config.heartbeat;
-                    let patience = heartbeat * SILENT_MAX + follower.busy_for();
-                    heartbeat * u32::from(follower.silent) < patience
+                    let timeout = heartbeat * SILENT_MAX + follower.busy_for();
+                    heartbeat * u32::from(follower.silent) < timeout
                 })
                 .map(|follower| follower.needs().get())
                 .min();
@@ -270,7 +274,7 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    /// After which index the commands before the latest snapshot are no larger than may be kept.
+    /// Returns the index after which the commands before the latest snapshot fit within the memory limit.
     fn fits_in_memory(&self, snapshot: SnapshotId) -> LogIndex {
         let mut left = self.config.kept_bytes_max.max(snapshot.bytes.saturating_mul(2));
         let too_large = |&&(_, bytes): &&(LogIndex, u64)| match left.checked_sub(bytes) {

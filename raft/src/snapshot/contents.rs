@@ -1,4 +1,4 @@
-//! What a snapshot holds, and how a disk keeps it.
+//! The contents of a snapshot, and its layout in disk records.
 
 use cluster::Members;
 use serde::{Deserialize, Serialize};
@@ -10,25 +10,25 @@ use crate::replication::apply::Sessions;
 use crate::snapshot::{Arc, Held, Pieces, Snapshot, Unreadable, decode, encode};
 use crate::{Kind, LogIndex, Position, Record, StateMachine};
 
-/// What comes before a machine's own bytes in a snapshot.
+/// The header that precedes the state machine's bytes in a snapshot.
 #[derive(Serialize, Deserialize)]
 struct Header<K, T> {
-    /// Where the configuration stood in the log.
+    /// The log index of `configuration`.
     configured_at: LogIndex,
-    /// The latest in the log up to the snapshot's end.
+    /// The latest configuration as of the snapshot's last index.
     configuration: K,
     sessions: T,
 }
 
-/// What a snapshot holds.
+/// The decoded contents of a snapshot.
 pub(crate) struct Restored<S: StateMachine> {
     pub(crate) machine: S,
     pub(crate) sessions: Sessions<S::Output>,
-    /// The configuration, and where it stood in the log.
+    /// The configuration with its log index.
     pub(crate) configured: (LogIndex, Arc<Configuration>),
 }
 
-/// What comes before the machine's own bytes in a snapshot that ends where `effective` is in effect.
+/// Returns the length-prefixed header of a snapshot with the configuration `effective`.
 pub(crate) fn prefix<T: Serialize>(effective: &EffectiveConfiguration, sessions: T) -> Vec<u8> {
     let (configured_at, configuration) = (effective.index, &*effective.configuration);
     let header = encode(&Header { configured_at, configuration, sessions });
@@ -38,8 +38,8 @@ pub(crate) fn prefix<T: Serialize>(effective: &EffectiveConfiguration, sessions:
 }
 
 impl Held {
-    /// What a member of that kind is sent for it, by the owner of `log`: to a witness, a snapshot without
-    /// machine and sessions.
+    /// Returns the version of this snapshot to send to a member of the given kind. A witness's version has no state
+    /// machine and no sessions. `log` is the sender's log.
     pub(crate) fn of_kind<C>(self: &Arc<Self>, kind: Kind, log: &Log<C>) -> Arc<Self> {
         match kind {
             Kind::Full => Arc::clone(self),
@@ -55,7 +55,7 @@ impl Held {
 }
 
 impl<S: StateMachine> Restored<S> {
-    /// What `held` holds, for a member of that kind which was configured with `machine`.
+    /// Decodes `held` for a member of the given kind, starting from the initial state `machine`.
     pub(crate) fn read(
         held: &Held,
         kind: Kind,
@@ -71,7 +71,7 @@ impl<S: StateMachine> Restored<S> {
         if let Some(node) = stranger(&configuration, members) {
             let nodes = members.as_slice();
             return Err(Unreadable(format!(
-                "{node} takes part, and is not in the list of nodes that this one was started with, {nodes:?}: start \
+                "{node} is in the configuration, but not in the list of nodes that this node was started with, {nodes:?}: start \
                  it with the whole list"
             )));
         }
@@ -79,22 +79,22 @@ impl<S: StateMachine> Restored<S> {
             Kind::Full => S::Snapshot::restore(&mut machine, rest)?,
             Kind::Witness if rest.is_empty() => {}
             Kind::Witness => {
-                return Err(Unreadable("it holds a machine, and is a witness's".to_owned()));
+                return Err(Unreadable("a witness's snapshot contains a state machine".to_owned()));
             }
         }
         Ok(Self { machine, sessions, configured: (configured_at, Arc::new(configuration)) })
     }
 }
 
-/// A complete snapshot, and where it begins.
+/// A complete snapshot, with the position of its checkpoint record.
 type Whole = Option<(usize, Arc<Held>)>;
-/// The beginning of one, what it covers, and what is there of it.
+/// An incomplete snapshot: the position of its checkpoint record, its last log position, and its chunks so far.
 type Begun = Option<(usize, Position, Pieces)>;
 
-/// The last snapshot of which everything is there, and the one that was begun after that.
+/// Returns the last complete snapshot in `records`, and any incomplete snapshot after it.
 ///
 /// # Errors
-/// Which record is wrong, and how.
+/// Returns the position of an invalid record and the problem.
 pub(crate) fn scan<C>(records: &[Record<C>]) -> Result<(Whole, Begun), (usize, String)> {
     let mut found = None;
     let mut current: Begun = None;
@@ -105,7 +105,7 @@ pub(crate) fn scan<C>(records: &[Record<C>]) -> Result<(Whole, Begun), (usize, S
                 current = Some((place, checkpoint.position, Pieces::default()));
             }
             Record::Piece { offset, chunk, id } => {
-                // The rest of a snapshot that lost its beginning when old records went.
+                // Skip the chunks of a snapshot whose checkpoint was deleted with older records.
                 let Some((first, position, pieces)) = &mut current else { continue };
                 if *offset != pieces.bytes() {
                     let expected = pieces.bytes();

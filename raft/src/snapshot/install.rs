@@ -1,14 +1,17 @@
-//! How a follower gets a snapshot that its leader has (§7, figure 13; thesis §5.2).
+//! Snapshot transfer from the leader to a follower (§7, figure 13; §5.2 of the thesis).
 //!
-//! A leader that no longer has the entries that a follower lacks sends its latest snapshot instead,
-//! in parts, a few ahead of their answers. Each answer says how many bytes the follower has from the
-//! first on, and whether it was sent later ones: so that what is lost, doubled or out of order costs a
-//! repetition and no more; that nothing is sent again which is only slow; and that another leader which
-//! holds the same snapshot goes on where the first one stopped. When all
-//! bytes are there they are checked, and the snapshot takes the place of the machine and of the log
-//! before it. It is acknowledged like entries, once it is on the disk.
+//! If a follower needs compacted entries, the leader sends its latest snapshot instead, in chunks, with a few chunks in
+//! flight. Each response reports how many contiguous bytes the follower has, and whether a chunk arrived after a gap.
+//! This has three benefits:
 //!
-//! The follower keeps what it receives in memory until all is there: a restart begins anew.
+//! - A lost, duplicated or reordered chunk costs only a retransmission.
+//! - A chunk that is merely slow is not resent.
+//! - A new leader that has the same snapshot resumes where the previous leader stopped.
+//!
+//! Once all bytes have arrived, the follower verifies them, and the snapshot replaces its state machine and the covered
+//! log. The follower acknowledges the snapshot like entries, once it is durable.
+//!
+//! The follower keeps the chunks in memory until the snapshot is complete, so the transfer starts over after a restart.
 
 use std::sync::Arc;
 
@@ -28,7 +31,7 @@ use crate::{Kind, Round, StateMachine, Term};
 
 // The leader's side.
 impl<S: StateMachine> Raft<S> {
-    /// The answer of the member at `place` to a part of a snapshot.
+    /// Handles the response to a snapshot chunk from the member at index `place`.
     pub(crate) fn on_installed(
         &mut self,
         now: Now,
@@ -58,7 +61,7 @@ impl<S: StateMachine> Raft<S> {
             }
             Installed::Lacks(bytes) => transfer.lacks(bytes),
             Installed::Unreadable => {
-                // The follower could not read it: wait longer before each new attempt.
+                // The follower could not read the snapshot, so back off exponentially before each retry.
                 let rests = 1 << follower.in_vain.min(RESTS_MAX);
                 (transfer.acknowledged, transfer.sent, transfer.rests) = (0, 0, rests);
                 follower.in_vain = follower.in_vain.saturating_add(1);
@@ -69,7 +72,7 @@ impl<S: StateMachine> Raft<S> {
 
 // The follower's side.
 impl<S: StateMachine> Raft<S> {
-    /// InstallSnapshot, as its receiver (figure 13).
+    /// Handles an InstallSnapshot message (figure 13).
     pub(crate) fn on_install(&mut self, now: Now, from: NodeId, install: Install) {
         self.save_hard_state();
         let Install { term, id, offset, chunk, round, kind } = install;
@@ -90,7 +93,7 @@ impl<S: StateMachine> Raft<S> {
             return;
         }
         if id.position.index <= self.commit {
-            // All that is committed here equals the leader's log.
+            // This node's committed entries already cover the snapshot, and they match the leader's log.
             self.snapshots.incoming = None;
             return self.acknowledge_later(from, id.position.index, round);
         }
@@ -117,8 +120,8 @@ impl<S: StateMachine> Raft<S> {
         self.out.send(from, Message::Installed { term, round, id, outcome, by: self.identity() });
     }
 
-    /// Puts the snapshot that has come in the place of the machine and of the log before it. False,
-    /// and nothing has changed, if it is none.
+    /// Replaces the state machine and the covered log with the received snapshot. Returns `false` and keeps the current
+    /// state if the snapshot is invalid.
     fn install(&mut self, kind: Kind) -> bool {
         let Some(Incoming { id, pieces, .. }) = self.snapshots.incoming.take() else {
             return false;
@@ -127,7 +130,7 @@ impl<S: StateMachine> Raft<S> {
         let verified = held.id == id || self.config.planted.is(Mutant::UnverifiedSnapshot);
         let restored = match verified {
             true => Restored::read(&held, kind, (self.config.machine.clone(), &self.members)),
-            false => Err(Unreadable("it is not the one that was announced".to_owned())),
+            false => Err(Unreadable("its bytes do not match the announced snapshot id".to_owned())),
         };
         let Restored { machine, sessions, configured } = match restored {
             Ok(restored) => restored,
@@ -156,8 +159,8 @@ impl<S: StateMachine> Raft<S> {
         true
     }
 
-    /// Takes from `append` the entries that this node's snapshot covers: they are committed, so they
-    /// are the same. False if they are not: then no leader sent it.
+    /// Removes from `append` the entries that this node has compacted. These entries are committed, so they must match.
+    /// Returns `false` if they do not, in which case no correct leader sent the append.
     pub(crate) fn skip_covered(&self, append: &mut Append<S::Command>) -> bool {
         let base = self.log.base();
         if append.prev.index >= base.index || self.config.planted.is(Mutant::RefusesBelowSnapshot) {

@@ -1,4 +1,4 @@
-//! A snapshot on its way from a leader to a follower, as each of them sees it.
+//! The state of a snapshot transfer, on the leader and on the follower.
 
 use cluster::NodeId;
 
@@ -7,42 +7,42 @@ use crate::record::Outbox;
 use crate::snapshot::{Arc, Chunk, Held, Pieces, SnapshotId};
 use crate::{Kind, LogIndex, Round, Term};
 
-/// How many parts are sent ahead of their answers.
+/// The maximum number of unacknowledged chunks in flight.
 const AHEAD: u64 = 4;
-/// The binary logarithm of the most heartbeats between two attempts at a snapshot that cannot be read.
+/// The base-2 logarithm of the maximum backoff, in heartbeats, between attempts to send an unreadable snapshot.
 pub(crate) const RESTS_MAX: u32 = 10;
 
-/// A snapshot on its way to a follower, as its leader sees it.
+/// The leader's state for a snapshot that is being sent to a follower.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Transfer {
-    /// Kept until the follower has it, whatever the leader's latest is by then.
+    /// The snapshot being sent. It is kept until the transfer completes, even if the leader takes a newer snapshot.
     pub(crate) snapshot: Arc<Held>,
-    /// How many bytes the follower has.
+    /// The number of bytes that the follower has acknowledged.
     pub(crate) acknowledged: u64,
-    /// How many bytes were sent. `acknowledged <= sent`.
+    /// The number of bytes sent. Invariant: `acknowledged <= sent`.
     pub(crate) sent: u64,
-    /// Whether the follower is yet to be asked how much of it it has.
+    /// Whether the leader still has to probe the follower for the number of bytes it already has.
     pub(crate) asks: bool,
-    /// Whether it has said so. Until then the leader sends it nothing more: a leader that needs longer for the first part than
-    /// it leads would never come further.
+    /// Whether the follower has reported its offset. The leader sends no data before that. Otherwise a transfer would
+    /// never progress if sending the first chunk took longer than a leader's term.
     known: bool,
-    /// Whether a heartbeat has passed since the follower last came further, or was sent anew what it lacks.
+    /// Whether a heartbeat has passed since the follower last made progress, or since the last retransmission.
     stalled: bool,
-    /// How many heartbeats must pass before any of it is sent.
+    /// The remaining backoff: the number of heartbeats to wait before sending data.
     pub(crate) rests: u32,
 }
 
-/// A snapshot on its way to this node.
+/// A snapshot that this node is receiving.
 #[derive(Clone, Debug)]
 pub(crate) struct Incoming {
     pub(crate) id: SnapshotId,
     pub(crate) pieces: Pieces,
-    /// The term of the leader that sent of it last. People look at it, the node does not.
+    /// The term of the leader that sent the most recent chunk. Used only for diagnostics.
     pub(crate) term: Term,
 }
 
 impl Incoming {
-    /// How much of it has come.
+    /// Returns the number of bytes received so far.
     pub(crate) fn bytes(&self) -> u64 {
         self.pieces.bytes()
     }
@@ -54,23 +54,24 @@ impl Transfer {
         Self { snapshot, acknowledged: 0, sent: 0, asks, known, stalled, rests }
     }
 
-    /// Whether the snapshot is to be taken anew: this node has not kept its bytes.
+    /// Returns `true` if the snapshot must be taken again, because this node has not kept its bytes in memory.
     pub(crate) fn awaits_bytes(&self) -> bool {
         !self.snapshot.is_here()
     }
 
-    /// How many bytes are on their way, and how many the follower restores, if it has been sent all.
+    /// Returns the number of bytes in flight, and the number of bytes that the follower must restore. The second is
+    /// zero until the whole snapshot has been sent.
     pub(crate) fn under_way(&self) -> (u64, u64) {
         let is_whole = self.sent == self.snapshot.id.bytes;
         (self.sent - self.acknowledged, if is_whole { self.sent } else { 0 })
     }
 
-    /// The last entry that the follower will have.
+    /// Returns the index of the last entry that the snapshot covers.
     pub(crate) fn covers(&self) -> LogIndex {
         self.snapshot.id.position.index
     }
 
-    /// The follower has so many bytes; old news changes nothing.
+    /// Records that the follower has the first `bytes` bytes. A stale acknowledgement does not lower the offset.
     pub(crate) fn holds(&mut self, bytes: u64) {
         let bytes = bytes.min(self.snapshot.id.bytes);
         if bytes > self.acknowledged {
@@ -81,8 +82,10 @@ impl Transfer {
         self.known = true;
     }
 
-    /// The follower has so many bytes, and not those that were sent next. Once a heartbeat at most, they are
-    /// sent again: what is under way behind them says the same. If it had more before, it has restarted.
+    /// Records that the follower has the first `bytes` bytes and missed the next chunk.
+    ///
+    /// The transfer restarts from that offset at most once per heartbeat, because every later chunk in flight triggers
+    /// the same reply. An offset below `acknowledged` means that the follower has restarted.
     pub(crate) fn lacks(&mut self, bytes: u64) {
         self.holds(bytes);
         if self.stalled {
@@ -91,12 +94,13 @@ impl Transfer {
         }
     }
 
-    /// A heartbeat is due.
+    /// Records that a heartbeat interval has passed.
     pub(crate) fn beat(&mut self) {
         (self.stalled, self.rests) = (true, self.rests.saturating_sub(1));
     }
 
-    /// Sends what may be sent now; something at all if that is due.
+    /// Sends as many chunks as the window allows. If there are none, sends an empty chunk when a message is `due` or
+    /// the follower must be probed.
     pub(crate) fn send<C, P, E>(
         &mut self,
         to: NodeId,
@@ -118,7 +122,7 @@ impl Transfer {
         }
     }
 
-    /// The next part, if not too much is under way.
+    /// Returns the next chunk, or `None` if no chunk may be sent yet or all have been sent.
     fn next_part(&self) -> Option<Chunk> {
         if !self.known || self.rests > 0 {
             return None;

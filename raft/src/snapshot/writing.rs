@@ -1,4 +1,4 @@
-//! The snapshot that a node writes, and what it remembers of earlier ones.
+//! The snapshot that a node is writing, and the bookkeeping for earlier snapshots.
 
 use std::collections::VecDeque;
 
@@ -8,37 +8,38 @@ use crate::snapshot::transfer::Incoming;
 use crate::snapshot::{Arc, Chunk, Held, Part, Pieces, Snapshot};
 use crate::{LogIndex, Position, StateMachine};
 
-/// What a node knows of snapshots: the latest, those under way, and when the next is due.
+/// A node's snapshot state: the latest snapshot, the snapshots in progress, and the schedule for the next.
 #[derive(Clone)]
 pub(crate) struct Snapshots<S: StateMachine> {
-    /// The latest that is whole, on the disk at least. Invariant: it covers the base of the log.
+    /// The latest complete snapshot, which may exist only on disk. Invariant: it covers the base of the log.
     pub(crate) latest: Option<Arc<Held>>,
-    /// After which index the log is kept for followers a little behind, although the snapshot covers it.
+    /// Entries after this index are kept for slightly lagging followers, even if the snapshot covers them.
     pub(crate) kept_from: LogIndex,
-    /// Where the machine was last found not to come back from a snapshot.
+    /// The applied index at which the state machine last produced a snapshot that it could not restore.
     pub(crate) unreadable_at: Option<LogIndex>,
-    /// The one that is being written to the disk.
+    /// The snapshot that is being written to disk.
     pub(crate) writing: Option<Writing<S>>,
-    /// Nothing was heard since the last flush but that the disk has synced: then the node does not go on with a snapshot. A
-    /// world syncs and flushes again as long as there is something to sync, and hears no message meanwhile.
+    /// Whether the only inputs since the last flush were sync completions. In that case the node does not continue
+    /// writing a snapshot: the runtime keeps syncing and flushing while there is data to sync, and delivers no messages
+    /// in the meantime.
     pub(crate) only_synced: bool,
-    /// The one that is being received.
+    /// The snapshot that is being received.
     pub(crate) incoming: Option<Incoming>,
-    /// The log may be longer than it need be since the latest snapshot.
+    /// Whether the log may still contain entries that the latest snapshot has made unnecessary.
     pub(crate) compaction_due: bool,
-    /// Where the next is due, if nothing is applied beyond that.
+    /// The index at which the next snapshot is due. Valid until the applied index passes it.
     pub(crate) next_at: LogIndex,
-    /// The records before this one may go with the next flush.
+    /// The oldest record that is still needed. The next flush discards all earlier records.
     pub(crate) forget: Option<PersistCount>,
-    /// How large the commands are that were applied since the last one was begun.
+    /// The total size of the commands applied since the last snapshot was started.
     pub(crate) grown: u64,
-    /// For each snapshot since boot before the last one begun, where it ends, and how large the commands are which it
-    /// covers beyond the one before; ascending.
+    /// The snapshots started since boot, except the most recent, in ascending order. Each element holds the snapshot's
+    /// last index and the total size of the commands applied since the previous snapshot.
     pub(crate) stretches: VecDeque<(LogIndex, u64)>,
 }
 
 impl<S: StateMachine> Snapshots<S> {
-    /// None yet.
+    /// Returns the state of a node that has no snapshot.
     pub(crate) fn new() -> Self {
         Self {
             latest: None,
@@ -56,31 +57,31 @@ impl<S: StateMachine> Snapshots<S> {
     }
 }
 
-/// A snapshot that is being written to the disk.
+/// A snapshot that is being written to disk.
 #[derive(Clone)]
 pub(crate) struct Writing<S: StateMachine> {
     pub(crate) position: Position,
-    /// What is still to be read; none once all is.
+    /// The source of the remaining bytes, or `None` once it is exhausted.
     source: Option<S::Snapshot>,
-    /// What was read last, and is not all in chunks yet.
+    /// Bytes that were read from the source and have not all been split into chunks yet.
     buffer: Vec<u8>,
-    /// How many of its bytes were in chunks.
+    /// The number of bytes of `buffer` that were already returned in chunks.
     taken: usize,
     pub(crate) pieces: Pieces,
-    /// Whether a follower waits for the bytes. Else a large snapshot is not kept in memory.
+    /// Whether a follower is waiting for the bytes. If not, a large snapshot is not kept in memory.
     pub(crate) is_awaited: bool,
-    /// The source had nothing when it was last asked.
+    /// Whether the last read from the source returned no data.
     waits: bool,
-    /// The snapshot that this will be, if that is known from the start: it was received whole.
+    /// The complete snapshot, if it was received from a leader and is therefore known from the start.
     pub(crate) whole: Option<Arc<Held>>,
-    /// Which record its checkpoint is, once written.
+    /// The number of the snapshot's checkpoint record, once that record is written.
     pub(crate) first: Option<PersistCount>,
-    /// Which record its last piece is, once written.
+    /// The number of the record with the snapshot's last piece, once that record is written.
     pub(crate) last: Option<PersistCount>,
 }
 
 impl<S: StateMachine> Writing<S> {
-    /// Of a snapshot up to `position` that begins with `buffer` and goes on with what `source` gives.
+    /// Starts writing a local snapshot up to `position`. The contents are `buffer` followed by the bytes of `source`.
     pub(crate) fn taken(
         position: Position,
         (buffer, source): (Vec<u8>, Option<S::Snapshot>),
@@ -100,7 +101,7 @@ impl<S: StateMachine> Writing<S> {
         }
     }
 
-    /// Of a snapshot that was received.
+    /// Starts writing a snapshot that was received from a leader.
     pub(crate) fn received(held: Arc<Held>) -> Self {
         Self {
             whole: Some(Arc::clone(&held)),
@@ -108,19 +109,20 @@ impl<S: StateMachine> Writing<S> {
         }
     }
 
-    /// Whether there is more to write at once.
+    /// Returns `true` if more data can be written immediately.
     pub(crate) fn hurries(&self) -> bool {
         self.last.is_none() && !self.waits
     }
 
-    /// The next chunk, of `size` bytes unless it is the last, and whether it is that; none if the
-    /// source has nothing yet.
+    /// Returns the next chunk and whether it is the last, or `None` if the source has no data yet.
+    ///
+    /// Every chunk except the last has `size` bytes.
     pub(crate) fn next_chunk(&mut self, size: usize) -> Option<(Chunk, bool)> {
         self.waits = false;
         while let Some(source) = &mut self.source
             && self.buffer.len() - self.taken < size
         {
-            // Less than a chunk.
+            // This moves less than one chunk.
             self.buffer.drain(..std::mem::take(&mut self.taken));
             match source.read(size - self.buffer.len()) {
                 Part::Bytes(bytes) if !bytes.is_empty() => self.buffer.extend(bytes),
@@ -131,7 +133,7 @@ impl<S: StateMachine> Writing<S> {
                 Part::End => self.source = None,
             }
         }
-        // The rest stays where it is: it may be the whole state.
+        // Do not move the remaining bytes, which may be the entire state.
         let end = self.buffer.len().min(self.taken + size);
         let chunk = Chunk::from(&self.buffer[self.taken..end]);
         self.taken = end;

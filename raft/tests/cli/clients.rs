@@ -1,4 +1,4 @@
-//! Redis's own clients.
+//! Tests with `redis-cli`, `redis-benchmark` and other Redis clients.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -15,7 +15,7 @@ fn client(program: &str, port: u16, words: &[&str]) -> (bool, String) {
     (output.status.success(), said)
 }
 
-/// Whichever node is asked, the answer is that of all.
+/// A value set through any node can be read through every node.
 #[test]
 fn redis_cli_sets_and_gets_through_every_node() {
     if !has("redis-cli") {
@@ -38,9 +38,9 @@ fn redis_cli_sets_and_gets_through_every_node() {
     assert_eq!(refused.trim(), "ERR value is not an integer or out of range");
 }
 
-/// A command that took it for a node's would wait for the greeting of a node.
+/// Otherwise a command that mistakes the Redis port for a peer port would wait for a handshake until it times out.
 #[test]
-fn the_port_for_redis_clients_says_so_to_others() {
+fn redis_port_identifies_itself_to_non_redis_clients() {
     let nodes = Nodes::start();
     let asked = Instant::now();
     let named = format!("1={}", nodes.fronts[0]);
@@ -66,30 +66,30 @@ fn redis_benchmark_runs_through_every_node() {
     }
 }
 
-/// What names a long value often is refused before it is in any memory, whichever node is asked; what only
-/// counts is not, nor are many commands that are answered one by one.
+/// Every node rejects an `MGET` that repeats a large value, before it builds the reply. The limit does not affect
+/// commands that only count keys, or pipelined commands with separate replies.
 #[test]
-fn a_reply_has_an_end() {
+fn oversized_reply_is_rejected() {
     let nodes = Nodes::start();
     let long = "x".repeat(400 << 10);
     answers(nodes.fronts[0], &["SET", "long", &long], "+OK");
     for &front in &nodes.fronts {
-        let mut redis = Redis::connect(front).expect("it listens");
+        let mut redis = Redis::connect(front).expect("connect");
         let words =
             |name| std::iter::once(name).chain([["long"; 500]].concat()).collect::<Vec<_>>();
         let refused = redis.ask(&words("MGET")).expect("an answer");
-        assert!(refused.starts_with("-ERR too long a reply"), "{refused}");
+        assert!(refused.starts_with("-ERR reply is too long"), "{refused}");
         assert_eq!(redis.ask(&words("EXISTS")).as_deref(), Some(":500"));
         let gets = redis.ask_all(&[&["GET", "long"][..]; 50]).expect("answers");
-        assert!(gets.len() == 50 && gets.iter().all(|got| *got == long), "some differ");
+        assert!(gets.len() == 50 && gets.iter().all(|got| *got == long), "wrong replies");
     }
 }
 
-/// What is asked at once in few bytes, and is read late, is not all in memory before it is: neither what is
-/// read, nor what a write finds.
-#[cfg(target_os = "linux")] // it reads /proc
+/// A short pipeline can request large replies, and the client can be slow to read them. The node must not buffer all
+/// the replies, whether they come from reads or from writes that return the old value.
+#[cfg(target_os = "linux")] // reads /proc
 #[test]
-fn what_answers_a_pipeline_is_held_in_little_memory() {
+fn pipeline_replies_use_bounded_memory() {
     const COUNT: usize = 500;
     let mut nodes = Nodes::start();
     let long = "x".repeat(400 << 10);
@@ -98,33 +98,33 @@ fn what_answers_a_pipeline_is_held_in_little_memory() {
         answers(nodes.fronts[place], &["GET", "long"], &long);
         let before = nodes.process(place).most_memory();
         for asked in [&["GET", "long"][..], &["SET", "long", "", "NX", "GET"]] {
-            let mut deaf = Redis::connect(nodes.fronts[place]).expect("it listens");
-            deaf.send_all(&[asked; COUNT]).expect("it is sent");
+            let mut deaf = Redis::connect(nodes.fronts[place]).expect("connect");
+            deaf.send_all(&[asked; COUNT]).expect("send");
             answers(nodes.fronts[place], &["GET", "nothing"], "nil");
             (0..COUNT).for_each(|_| assert_eq!(deaf.reply().as_ref(), Some(&long), "{asked:?}"));
         }
         let more = nodes.process(place).most_memory() - before;
-        assert!(more < 100 << 20, "{more} bytes more, of {} asked for", 2 * COUNT * long.len());
+        assert!(more < 100 << 20, "grew by {more} bytes for {} requested", 2 * COUNT * long.len());
     }
 }
 
-/// Though there are as many pipelines as the node has its map at work at the same time, and whether their writes go by
-/// few because there are reads between them, or because they ask what was there before.
+/// Starts as many pipelines as the node executes concurrently. Their writes run in small batches, either because reads
+/// separate them or because they return the old value.
 #[test]
-fn who_asks_little_does_not_wait_for_who_asks_much() {
+fn long_pipelines_do_not_block_other_clients() {
     let nodes = Nodes::start();
     answers(nodes.fronts[0], &["SET", "sea", "green"], "+OK");
     for (sky, asked) in [("dawn", "SET KEY dawn\r\nGET KEY\r\n"), ("dusk", "SET KEY dusk GET\r\n")]
     {
         let pipelines = ["a", "b", "c"].map(|key| {
-            let mut stream = TcpStream::connect(nodes.fronts[0]).expect("it listens");
+            let mut stream = TcpStream::connect(nodes.fronts[0]).expect("connect");
             let asked = asked.replace("KEY", key).repeat(30_000) + &format!("SET {sky} over\r\n");
-            stream.write_all(asked.as_bytes()).expect("it is sent");
+            stream.write_all(asked.as_bytes()).expect("send");
             answers(nodes.fronts[1], &["GET", key], sky);
             stream
         });
-        let mut redis = Redis::connect(nodes.fronts[0]).expect("it listens");
-        assert_eq!(redis.ask(&["GET", sky]).as_deref(), Some("nil"), "one has ended");
+        let mut redis = Redis::connect(nodes.fronts[0]).expect("connect");
+        assert_eq!(redis.ask(&["GET", sky]).as_deref(), Some("nil"), "a pipeline finished first");
         drop(pipelines);
     }
 }

@@ -11,7 +11,7 @@ const DAY: i64 = 86_400;
 /// A date in the year 2100.
 const FAR: &str = "4102444800";
 
-/// Restarts the node at `place` with its wall clock shifted by `offset`, such as `+365d`.
+/// Restarts the node at index `place` with its wall clock shifted by `offset`, such as `+365d`.
 fn restart(nodes: &mut Nodes, place: usize, offset: &str) {
     // `faketime` forks, so the node is started directly with the library that it would preload.
     let mut faketime = Command::new("faketime");
@@ -75,7 +75,7 @@ fn one_wrong_clock_does_not_affect_expiry() {
 }
 
 #[test]
-fn a_map_whose_clock_is_ahead_recovers() {
+fn expiry_recovers_after_the_clock_was_ahead() {
     if !has("faketime") {
         return;
     }

@@ -1,4 +1,4 @@
-//! What Redis clients ask of the map, and are answered as by Redis 7.0.
+//! Tests that Redis commands behave as in Redis 7.0.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use crate::processes::{Nodes, Redis, answers};
 use crate::wait::LONG;
 
-/// One node by itself.
+/// Starts a single-node cluster with an empty map.
 pub(crate) fn alone() -> Nodes {
     let nodes = Nodes::start_each(1, |_| Vec::new());
     answers(nodes.fronts[0], &["PING"], "+PONG");
@@ -14,21 +14,21 @@ pub(crate) fn alone() -> Nodes {
     nodes
 }
 
-/// All replies to these lines, on one connection, without the lengths of strings.
+/// Sends the commands in `lines` on one connection, and returns all replies without their bulk-string length lines.
 pub(crate) fn said(front: SocketAddr, lines: &str) -> String {
-    let mut stream = TcpStream::connect(front).expect("it listens");
+    let mut stream = TcpStream::connect(front).expect("connect");
     stream.set_read_timeout(Some(LONG)).expect("a timeout");
     stream
         .write_all(format!("{}\r\nquit\r\n", lines.replace(" | ", "\r\n")).as_bytes())
-        .expect("it is sent");
+        .expect("send");
     let mut replies = String::new();
-    stream.read_to_string(&mut replies).expect("it is answered");
+    stream.read_to_string(&mut replies).expect("read replies");
     let is_length = |line: &str| line.starts_with('$') && line != "$-1";
     let lines: Vec<_> = replies.lines().filter(|line| !is_length(line)).collect();
     lines[..lines.len() - 1].join(" ")
 }
 
-/// Whether `replies` hold an error that a busy machine can cause.
+/// Returns `true` if `replies` contains an error that a busy machine can cause.
 pub(crate) fn is_timeout(replies: &str) -> bool {
     ["-UNKNOWN ", "-TRYAGAIN ", "-CLUSTERDOWN ", "took too long"]
         .iter()
@@ -41,7 +41,7 @@ pub(crate) fn check(nodes: &Nodes, lines: &str, replies: &str) {
 }
 
 #[test]
-fn values_are_written_and_read_in_parts() {
+fn string_commands_read_and_modify_values() {
     let nodes = alone();
     check(&nodes, "set a 1 | getset a 2 | getdel a | get a", "+OK 1 2 $-1");
     check(
@@ -65,7 +65,7 @@ fn values_are_written_and_read_in_parts() {
 }
 
 #[test]
-fn keys_expire_when_they_are_told_to() {
+fn expiry_commands_set_and_clear_the_ttl() {
     let nodes = alone();
     check(
         &nodes,
@@ -92,9 +92,9 @@ fn keys_expire_when_they_are_told_to() {
     answers(nodes.fronts[0], &["DBSIZE"], ":1");
 }
 
-/// Reads among writes, at one moment, as one entry of the log.
+/// The reads and writes of a transaction execute together, as one log entry.
 #[test]
-fn a_transaction_is_carried_out_whole_or_not_at_all() {
+fn transaction_executes_atomically() {
     let nodes = alone();
     check(
         &nodes,
@@ -122,9 +122,9 @@ fn a_transaction_is_carried_out_whole_or_not_at_all() {
 }
 
 #[test]
-fn a_transaction_is_not_carried_out_once_what_it_watches_was_touched() {
+fn transaction_aborts_if_a_watched_key_was_modified() {
     let nodes = alone();
-    let mut watcher = Redis::connect(nodes.fronts[0]).expect("it listens");
+    let mut watcher = Redis::connect(nodes.fronts[0]).expect("connect");
     let mut exec = |meanwhile: &str| {
         assert_eq!(watcher.ask(&["WATCH", "a", "b"]).as_deref(), Some("+OK"));
         said(nodes.fronts[0], meanwhile);
@@ -141,7 +141,7 @@ fn a_transaction_is_not_carried_out_once_what_it_watches_was_touched() {
     {
         assert_eq!(exec(touched), "*-1", "{touched}");
     }
-    // It was set to last for a moment before, and is gone without anybody's doing.
+    // A watched key that expires also aborts the transaction, although no client modified it.
     said(nodes.fronts[0], "set a 1 px 300");
     assert_eq!(watcher.ask(&["WATCH", "a"]).as_deref(), Some("+OK"));
     answers(nodes.fronts[0], &["GET", "a"], "nil");
@@ -152,20 +152,20 @@ fn a_transaction_is_not_carried_out_once_what_it_watches_was_touched() {
 fn a_key_that_expired_before_watch_does_not_stop_the_transaction() {
     let nodes = alone();
     check(&nodes, "set a 1 px 1", "+OK");
-    // Asking the node whether the key is gone would remove it.
+    // Wait by the clock, because querying the expired key would remove it.
     let set = std::time::Instant::now();
-    crate::wait::eventually("time stands still", || (set.elapsed().as_millis() > 5).then_some(()));
+    crate::wait::eventually("the clock is stuck", || (set.elapsed().as_millis() > 5).then_some(()));
     check(&nodes, "watch a | multi | ping | exec", "+OK +OK +QUEUED *1 +PONG");
 }
 
-/// Whatever else comes and goes.
+/// Other keys are added and removed during the scan.
 #[test]
-fn scan_returns_what_is_there_all_the_time() {
+fn scan_returns_every_key_that_exists_throughout() {
     let nodes = alone();
     let front = nodes.fronts[0];
-    let mut client = Redis::connect(front).expect("it listens");
+    let mut client = Redis::connect(front).expect("connect");
     for number in 0..300 {
-        client.ask(&["SET", &format!("here:{number}"), "1"]).expect("it is set");
+        client.ask(&["SET", &format!("here:{number}"), "1"]).expect("SET reply");
     }
     let (mut cursor, mut found) = ("0".to_owned(), Vec::new());
     for turn in 0.. {
@@ -190,13 +190,13 @@ fn scan_returns_what_is_there_all_the_time() {
     assert_eq!(client.ask(&["KEYS", "here:*"]).as_deref(), Some("*300"));
 }
 
-/// Load balancers wait for a second; clients, at their least patient, for two.
+/// Load balancers time out after one second, and the least tolerant clients after two.
 #[test]
-fn a_node_that_is_alone_answers_before_clients_give_up() {
+fn isolated_node_replies_before_clients_time_out() {
     let mut nodes = Nodes::start();
     answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
     [1, 2].into_iter().for_each(|place| nodes.process(place).signal("STOP"));
-    let mut client = Redis::connect(nodes.fronts[0]).expect("it listens");
+    let mut client = Redis::connect(nodes.fronts[0]).expect("connect");
     for (words, patience) in
         [(&["INFO", "replication"][..], 1), (&["INCR", "n"], 2), (&["GET", "n"], 2)]
     {
@@ -209,9 +209,9 @@ fn a_node_that_is_alone_answers_before_clients_give_up() {
     [1, 2].into_iter().for_each(|place| nodes.process(place).signal("CONT"));
 }
 
-/// For clients that are given all addresses, and look for the one master among them; others may write anywhere.
+/// Some clients take a list of addresses and search it for the single master. Other clients can write to any node.
 #[test]
-fn all_nodes_are_masters_unless_only_the_leader_is_to_be() {
+fn redis_masters_option_selects_which_nodes_report_master() {
     let masters = |nodes: &Nodes| {
         answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
         nodes.leader();
@@ -220,4 +220,16 @@ fn all_nodes_are_masters_unless_only_the_leader_is_to_be() {
     };
     assert_eq!(masters(&Nodes::start()), 3);
     assert_eq!(masters(&Nodes::start_with(&["--redis-masters", "leader"])), 1);
+}
+
+/// A cursor is a partition number, so nodes of different builds must assign each key to the same partition.
+#[test]
+fn scan_cursors_are_stable_across_builds() {
+    let nodes = alone();
+    for (key, partition) in
+        [("", 7749), ("sky", 11973), ("a key that is longer than one block", 10876)]
+    {
+        let lines = format!("flushall | set \"{key}\" 1 | scan 0 count 1");
+        check(&nodes, &lines, &format!("+OK +OK *2 {} *1 {key}", partition + 1));
+    }
 }

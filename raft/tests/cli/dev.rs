@@ -1,4 +1,4 @@
-//! A cluster in one terminal.
+//! Tests of `raft dev`, which runs a cluster in one terminal.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::process::Stdio;
@@ -15,7 +15,7 @@ struct Dev {
     process: Process,
     directory: tempfile::TempDir,
     fronts: Vec<SocketAddr>,
-    /// What it has said so far.
+    /// The standard output captured so far.
     said: Arc<Mutex<String>>,
 }
 
@@ -25,7 +25,7 @@ fn start(from: u16, words: &[&str]) -> Dev {
     let mut command = raft(["dev", "--port", &port.to_string(), "--data"]);
     command.arg(directory.path()).args(words).stdout(Stdio::piped());
     let mut process = Process::start(command);
-    let said = listen(process.0.stdout.take().expect("it is piped"));
+    let said = listen(process.0.stdout.take().expect("piped"));
     let fronts = (port..port + 3).map(|port| (Ipv4Addr::LOCALHOST, port).into()).collect();
     let dev = Dev { process, directory, fronts, said };
     answers(dev.fronts[0], &["SET", "sky", "blue"], "+OK");
@@ -34,43 +34,41 @@ fn start(from: u16, words: &[&str]) -> Dev {
 }
 
 impl Dev {
-    /// Waits until it has said this so many times.
+    /// Waits until the output contains `expected` exactly `times` times.
     #[track_caller]
     fn says(&self, expected: &str, times: usize) {
-        let said = || self.said.lock().expect("nobody panics");
-        eventually(&format!("it does not say {expected:?}"), || {
+        let said = || self.said.lock().expect("not poisoned");
+        eventually(&format!("the output lacks {expected:?}"), || {
             (said().matches(expected).count() == times).then_some(())
         });
     }
 }
 
-/// It serves, and leaves nobody behind: its nodes end with it, on Ctrl-C and when it is killed. Who ends it so
-/// is not warned of anything.
+/// The nodes exit with `raft dev`, both on Ctrl-C and when it is killed. A graceful shutdown logs no warnings.
 #[test]
-fn it_leaves_no_process_behind() {
+fn dev_leaves_no_process_behind() {
     for (signal, from) in [("INT", 11_000), ("TERM", 11_100), ("KILL", 11_200)] {
         let mut dev = start(from, &[]);
-        assert_eq!(in_directory(dev.directory.path()), 4, "three nodes, and who started them");
+        assert_eq!(in_directory(dev.directory.path()), 4, "three nodes and their parent");
         dev.process.signal(signal);
         let ended = dev.process.ended();
         assert_eq!(ended.success(), signal != "KILL");
         if ended.success() {
             dev.says(" │ ended\n", 3);
-            let said = dev.said.lock().expect("nobody panics");
-            let (_, ending) = said.split_once("ending: ").expect("it says so first");
+            let said = dev.said.lock().expect("not poisoned");
+            let (_, ending) = said.split_once("ending: ").expect("a shutdown message");
             assert!(!ending.contains(" WARN "), "{ending}");
         }
         eventually("nodes are left", || (in_directory(dev.directory.path()) == 0).then_some(()));
     }
 }
 
-/// A node that is killed is told of, once by whoever misses it, and the others go on; with `--restart` it comes
-/// back.
+/// Each surviving node reports the lost connection once and keeps serving. `--restart` restarts the killed node.
 #[test]
-fn a_node_that_is_killed_is_told_of_and_comes_back_if_wanted() {
+fn dev_reports_and_restarts_a_killed_node() {
     let dev = start(11_300, &["--restart"]);
     let killed = dev.directory.path().join("n2");
-    let id = processes_in(&killed).pop().expect("it runs");
+    let id = processes_in(&killed).pop().expect("running");
     let sent = std::process::Command::new("kill").arg("-9").arg(&id).status();
     assert!(sent.expect("kill starts").success());
     dev.says("n2 │ died, signal: 9 (SIGKILL); starting it again\n", 1);
@@ -80,7 +78,7 @@ fn a_node_that_is_killed_is_told_of_and_comes_back_if_wanted() {
 }
 
 #[test]
-fn the_latency_of_calls_is_a_histogram() {
+fn call_latency_is_exported_as_a_histogram() {
     let dev = start(8_700, &[]);
     let page = metrics::scrape(dev.fronts[0].port() + 20_000);
     assert!(page.contains("# TYPE raft_call_seconds histogram\n"), "{page}");
@@ -88,15 +86,14 @@ fn the_latency_of_calls_is_a_histogram() {
     assert!(metrics::value(&page, writes) >= 1.0, "{page}");
 }
 
-/// By its number.
 #[test]
-fn a_port_in_use_is_named() {
+fn error_names_the_port_that_is_in_use() {
     let port = first_port(11_400);
-    let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, port + 10_001)).expect("it was free");
+    let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, port + 10_001)).expect("free port");
     let mut command = raft(["dev", "--port", &port.to_string()]);
     command.stdin(Stdio::null());
     let (ended, said) = output(command);
     assert!(!ended.status.success(), "{said}");
-    let number = taken.local_addr().expect("it is bound").port().to_string();
+    let number = taken.local_addr().expect("local address").port().to_string();
     assert!(said.contains(&number) && said.contains("--port"), "{said}");
 }

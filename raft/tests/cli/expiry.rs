@@ -1,4 +1,4 @@
-//! The map of the program: when its keys expire, whatever the clocks of the nodes say, and its snapshots.
+//! Tests of the binary's replicated map: key expiry under clock skew, and snapshots.
 
 #[path = "../../src/bin/raft/map/mod.rs"]
 #[allow(dead_code)]
@@ -12,9 +12,10 @@ use raft::{LogIndex, Part, Snapshot as _, StateMachine};
 
 const HOUR: Millis = 3_600_000;
 
-/// A clock that is an hour ahead was heard of once. A lock that is taken after that is held for its time all the same.
+/// The map has seen one timestamp from a clock that is an hour ahead. A lock taken afterwards still lasts for its full
+/// duration.
 #[test]
-fn a_key_lives_though_another_clock_is_ahead() {
+fn key_keeps_its_ttl_after_a_clock_was_ahead() {
     let mut map = Map::default();
     let mut locks = |now, span| {
         let pair = Pair::new(b"lock", b"mine");
@@ -28,9 +29,9 @@ fn a_key_lives_though_another_clock_is_ahead() {
     assert_eq!(locks(HOUR + 30_001, 1), [Outcome::Done]);
 }
 
-/// Were millions dropped at once, their node would be silent meanwhile.
+/// Removing millions of keys at once would make the node unresponsive.
 #[test]
-fn keys_that_expire_together_go_in_parts_and_are_seen_no_more() {
+fn expired_keys_are_hidden_at_once_and_removed_incrementally() {
     const KEYS: u64 = 5_000;
     let mut map = Map::default();
     let apply = |map: &mut Map, now, writes| map.apply(LogIndex::new(1), &Batch { now, writes });
@@ -66,17 +67,17 @@ fn keys_that_expire_together_go_in_parts_and_are_seen_no_more() {
             (0..KEYS).map(|number| set(number + now * KEYS, When::Always, 1, false)).collect(),
         );
     }
-    assert!(size(&mut map) < 3 * KEYS as usize * 20, "they gather");
+    assert!(size(&mut map) < 3 * KEYS as usize * 20, "expired keys accumulate");
 }
 
-/// How many bytes of a snapshot are of its keys, and not of when they were touched.
+/// Returns the size of the part of a snapshot that holds the keys, excluding their modification indexes.
 fn bytes_held(snapshot: &[u8]) -> usize {
     type Held = (u64, Vec<(Vec<u8>, (Vec<u8>, Option<u64>))>, Vec<(u64, Vec<u8>)>);
-    let (_, rest) = postcard::take_from_bytes::<Held>(snapshot).expect("it can be read");
+    let (_, rest) = postcard::take_from_bytes::<Held>(snapshot).expect("readable");
     snapshot.len() - rest.len()
 }
 
-/// What the snapshot of `map` reads as, if `between` happens after each piece.
+/// Returns the bytes of a snapshot of `map`, and calls `between` after reading each piece.
 fn written(map: &mut Map, mut between: impl FnMut(&mut Map)) -> Vec<u8> {
     let mut snapshot = <Map as StateMachine>::Snapshot::take(map);
     let mut bytes = Vec::new();
@@ -87,9 +88,9 @@ fn written(map: &mut Map, mut between: impl FnMut(&mut Map)) -> Vec<u8> {
     bytes
 }
 
-/// Keys, locks and the map's clock come back as they were, whatever is written while a snapshot is.
+/// Writes made while a snapshot is being read do not affect the keys, expiry times or clock that it restores.
 #[test]
-fn a_snapshot_is_of_one_moment() {
+fn snapshot_is_unaffected_by_concurrent_writes() {
     let set = |number: u64, span| {
         let [key, value] = [number, number * 2].map(|it| it.to_string());
         let pair = Pair::new(key.as_bytes(), value.as_bytes());
@@ -108,7 +109,7 @@ fn a_snapshot_is_of_one_moment() {
     assert!(calm == busy && number > 1_000);
 
     let mut back = Map::default();
-    <Map as StateMachine>::Snapshot::restore(&mut back, &calm).expect("it can be read");
+    <Map as StateMachine>::Snapshot::restore(&mut back, &calm).expect("readable");
     let look = |map: &Map, now, key: &'static str| {
         map.query(&Look { now, keys: vec![Wanted::Value(key.into())] })
     };
@@ -124,14 +125,14 @@ fn a_snapshot_is_of_one_moment() {
     assert!(<Map as StateMachine>::Snapshot::restore(&mut back, &calm[..calm.len() - 1]).is_err());
 }
 
-/// As it was written before it came in parts, and as postcard's users read it elsewhere.
+/// The streamed format matches the earlier non-streamed format, and any postcard decoder can read it.
 #[test]
-fn a_snapshot_is_a_map_in_postcards_format() {
+fn snapshot_is_a_postcard_encoded_map() {
     let held = BTreeMap::from([("sky", ("blue", Some(5_u64))), ("sun", ("red", None))]);
     let bytes = postcard::to_allocvec(&(1_u64, held, [(5_u64, "sky")].as_slice()));
-    let bytes = bytes.expect("it can be written");
+    let bytes = bytes.expect("encodable");
     let mut map = Map::default();
-    <Map as StateMachine>::Snapshot::restore(&mut map, &bytes).expect("it can be read");
+    <Map as StateMachine>::Snapshot::restore(&mut map, &bytes).expect("readable");
     let mut again = written(&mut map, |_| {});
     assert_eq!(again.len(), bytes.len());
     map.apply(LogIndex::new(1), &Batch { now: 5, writes: vec![] });
@@ -139,10 +140,10 @@ fn a_snapshot_is_a_map_in_postcards_format() {
     assert_eq!(again[..bytes_held(&again)], *b"\x05\x01\x03sun\x03red\0\0");
 }
 
-/// What a transaction watches is touched or not at every node alike, also at one that begins with a snapshot; and what
-/// was written before there was such a thing is known to be older.
+/// `WATCH` must give the same result on every node, including a node restored from a snapshot. Keys from snapshots that
+/// predate modification indexes count as older than any watch.
 #[test]
-fn a_snapshot_knows_when_keys_were_touched() {
+fn snapshot_preserves_modification_indexes_for_watch() {
     let apply = |map: &mut Map, index, now, write| {
         map.apply(LogIndex::new(index), &Batch { now, writes: vec![write] }).remove(0)
     };
@@ -156,21 +157,21 @@ fn a_snapshot_knows_when_keys_were_touched() {
     };
     let moment = |map: &Map| map.query(&Look { now: 0, keys: vec![Wanted::Moment] });
     let mut map = Map::default();
-    assert_eq!(moment(&map), Answer::Late, "it has to learn its place first");
+    assert_eq!(moment(&map), Answer::Late, "the map has no log index yet");
     apply(&mut map, 1, 1, set("sky", HOUR));
     apply(&mut map, 2, 1, set("sea", 10));
     apply(&mut map, 3, 1, Write::Remove(vec!["sun".into()]));
     assert_eq!(moment(&map), Answer::Values(vec![Some("3".into())]));
     let mut back = Map::default();
     let snapshot = written(&mut map, |_| {});
-    <Map as StateMachine>::Snapshot::restore(&mut back, &snapshot).expect("it can be read");
+    <Map as StateMachine>::Snapshot::restore(&mut back, &snapshot).expect("readable");
     let seen = Outcome::Each(vec![Outcome::Found(vec![Some("".into())])]);
     let gone = Outcome::Each(vec![Outcome::Found(vec![None])]);
     for map in [&mut map, &mut back] {
         assert_eq!(apply(map, 4, 1, atomic("sky", 0)), Outcome::Touched);
         assert_eq!(apply(map, 5, 1, atomic("sky", 1)), seen);
         assert_eq!(apply(map, 6, 1, atomic("sea", 2)), seen);
-        assert_eq!(apply(map, 7, 1, atomic("sun", 2)), gone, "it was not there to be removed");
+        assert_eq!(apply(map, 7, 1, atomic("sun", 2)), gone, "the removal was a no-op");
         assert_eq!(apply(map, 8, 11, atomic("sea", 2)), Outcome::Touched, "it has expired");
         apply(map, 9, 11, Write::Clear);
         assert_eq!(apply(map, 10, 11, atomic("sky", 8)), Outcome::Touched);
@@ -178,9 +179,9 @@ fn a_snapshot_knows_when_keys_were_touched() {
     }
 }
 
-/// An entry means what it meant when it was written, whatever is a number by now.
+/// An old entry must replay as it did when it was written, although number parsing has become stricter.
 #[test]
-fn only_new_entries_are_strict_with_numbers() {
+fn only_new_entries_parse_numbers_strictly() {
     let key = || bytes::Bytes::from("count");
     let (by, mut map) = (1, Map::default());
     for text in ["007", "+7"] {
@@ -191,9 +192,9 @@ fn only_new_entries_are_strict_with_numbers() {
     }
 }
 
-/// Logs hold writes by their places among all.
+/// The log encodes a write by its variant index, so the order of the variants must not change.
 #[test]
-fn writes_are_stored_as_they_were() {
+fn write_encoding_is_stable() {
     let pair = Pair::new(b"k", b"v");
     let write = Write::SetFor { pair, when: When::IfPresent, span: 5, returns_old: true };
     let batch = |write| postcard::to_allocvec(&Batch { now: 1, writes: vec![write] });
@@ -203,7 +204,7 @@ fn writes_are_stored_as_they_were() {
 }
 
 #[test]
-fn a_rewind_keeps_lifetimes_and_is_undone_by_a_step_of_its_size() {
+fn rewind_keeps_ttls_and_is_undone_by_an_equal_step_forward() {
     let apply = |map: &mut Map, now, writes| map.apply(LogIndex::new(1), &Batch { now, writes });
     let set = |key: &str, span| {
         let pair = Pair::new(key.as_bytes(), b"1");
@@ -221,14 +222,14 @@ fn a_rewind_keeps_lifetimes_and_is_undone_by_a_step_of_its_size() {
     apply(&mut map, 7, vec![Write::Rewind { from: 3 * HOUR, to: 7 }]);
     check(&map, [HOUR + 500, 12 * HOUR]);
     let (snapshot, mut back) = (written(&mut map, |_| {}), Map::default());
-    <Map as StateMachine>::Snapshot::restore(&mut back, &snapshot).expect("it can be read");
+    <Map as StateMachine>::Snapshot::restore(&mut back, &snapshot).expect("readable");
     for map in [&mut map, &mut back] {
         apply(map, 3 * HOUR, Vec::new());
         check(map, [3 * HOUR + 500, 12 * HOUR]);
     }
 }
 
-/// Logs of releases must replay to the state that they had.
+/// Logs written by earlier releases must replay to the same state.
 #[test]
 fn old_entries_append_and_clear_as_they_did() {
     let (key, value) = (|| bytes::Bytes::from("k"), bytes::Bytes::new);

@@ -1,4 +1,4 @@
-//! What was acknowledged outlives its leaders.
+//! Tests that acknowledged writes survive leader crashes.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,7 +9,7 @@ use crate::wait::eventually;
 const KILLS: u64 = 50;
 const CLIENTS: u64 = 3;
 
-/// Sets key after key until it is over, at any node that takes it; which were acknowledged.
+/// Sets new keys through any available node until `over` is set. Returns the acknowledged keys.
 fn write(
     fronts: &[SocketAddr],
     client: u64,
@@ -37,7 +37,7 @@ fn write(
                 keys.push(key);
                 acknowledged.fetch_add(1, Ordering::Relaxed);
             }
-            // The node was killed, or knows nobody who would take it: the next one may.
+            // The node was killed or knows no leader. Try the next node.
             _ => {
                 redis = None;
                 turn += 1;
@@ -47,8 +47,8 @@ fn write(
     keys
 }
 
-/// The leader is killed, and again the next, fifty times under load; each is started again. Every node
-/// has every write that any node has acknowledged.
+/// Kills and restarts the current leader fifty times under load. Afterwards every node must have every acknowledged
+/// write.
 #[test]
 fn no_acknowledged_write_is_lost_when_leaders_are_killed_fifty_times() {
     let mut nodes = Nodes::start();
@@ -67,19 +67,19 @@ fn no_acknowledged_write_is_lost_when_leaders_are_killed_fifty_times() {
             nodes.process(leader).kill();
             nodes.running[leader] = None;
             let before = acknowledged.load(Ordering::Relaxed);
-            eventually("nobody serves on", || {
+            eventually("writes did not resume", || {
                 (acknowledged.load(Ordering::Relaxed) > before + CLIENTS).then_some(())
             });
             nodes.boot(leader);
             answers(nodes.fronts[leader], &["PING"], "+PONG");
         }
         over.store(true, Ordering::Relaxed);
-        clients.into_iter().flat_map(|client| client.join().expect("it writes")).collect()
+        clients.into_iter().flat_map(|client| client.join().expect("no panic")).collect()
     });
     assert!(keys.len() as u64 > KILLS, "{} writes were acknowledged", keys.len());
     for &front in &nodes.fronts {
         answers(front, &["GET", "first"], "1");
-        let mut redis = Redis::connect(front).expect("it listens");
+        let mut redis = Redis::connect(front).expect("connect");
         for key in &keys {
             assert_eq!(redis.ask(&["GET", key]).as_ref(), Some(key), "at {front}");
         }

@@ -1,14 +1,14 @@
-//! The limits on what one Redis client can make a node do.
+//! Tests of the limits on the resources that one Redis client can use on a node.
 
 use crate::commands::{alone, is_timeout};
 use crate::processes::{Nodes, Redis, answers};
 use crate::wait::eventually;
 
 fn connect(nodes: &Nodes, place: usize) -> Redis {
-    Redis::connect(nodes.fronts[place]).expect("it listens")
+    Redis::connect(nodes.fronts[place]).expect("connect")
 }
 
-/// Repeats the command while a busy machine makes it time out instead.
+/// Sends a command, and retries it after timeouts caused by a busy machine.
 #[track_caller]
 fn ask_in_time(client: &mut Redis, words: &[&str]) -> String {
     eventually("it times out", || client.ask(words).filter(|reply| !is_timeout(reply)))
@@ -51,12 +51,12 @@ fn scripts_are_stopped_at_their_memory_limits() {
         ("for i = 1, 999 do redis.call('setrange', i, 2^22, 'x') end", "too much data"),
         (
             "local t, v = {}, ('x'):rep(2^20) for i = 1, 999 do t[i] = v end return t",
-            "too long a reply",
+            "reply is too long",
         ),
         (
             "local t = {} for i = 1, 999 do t[i] = 'k' end redis.call('setrange', 'k', 2^20, 'x') \
           redis.call('mget', unpack(t))",
-            "too long a reply",
+            "reply is too long",
         ),
     ] {
         check_refused(&mut client, &["EVAL", script, "0"], why);
@@ -90,7 +90,7 @@ fn the_script_cache_evicts_the_oldest_script() {
 fn a_running_script_does_not_outlive_its_node() {
     let mut nodes = alone();
     let node = nodes.process(0).0.id().to_string();
-    // The state and the parent of a process.
+    // Returns the state and the parent id of a process.
     let stat = |process: &std::path::Path| {
         let stat = std::fs::read_to_string(process.join("stat")).ok()?;
         let mut fields = stat.rsplit_once(") ")?.1.split(' ').map(str::to_owned);
@@ -101,7 +101,7 @@ fn a_running_script_does_not_outlive_its_node() {
     let mut processes = std::fs::read_dir("/proc").expect("Linux").flatten().map(|it| it.path());
     let worker = processes.find(|it| stat(it).is_some_and(|(_, parent)| parent == node));
     let worker = worker.expect("a child process");
-    client.send_all(&[&["EVAL", "while true do end", "0"]]).expect("it is sent");
+    client.send_all(&[&["EVAL", "while true do end", "0"]]).expect("send");
     answers(nodes.fronts[0], &["GET", "k"], "nil");
     nodes.process(0).kill();
     eventually("the worker still runs", || {
@@ -110,10 +110,10 @@ fn a_running_script_does_not_outlive_its_node() {
 }
 
 #[test]
-fn a_value_may_have_8_mib() {
+fn values_are_limited_to_8_mib() {
     let (nodes, value) = (alone(), "x".repeat(8 << 20));
     let mut client = connect(&nodes, 0);
-    // On a busy machine the write may take longer than the node waits for it.
+    // On a busy machine the write may exceed the node's timeout.
     let reply = client.ask(&["SET", "k", &value]).expect("an answer");
     assert!(reply == "+OK" || reply.starts_with("-UNKNOWN "), "{reply}");
     answers(nodes.fronts[0], &["STRLEN", "k"], ":8388608");
@@ -156,5 +156,5 @@ fn the_old_values_of_a_transaction_count_towards_its_reply() {
     let (mut client, old) = (connect(&nodes, 0), &["SET", "k", "", "NX", "GET"][..]);
     let replies = client.ask_all(&[&["MULTI"], old, old, &["EXEC"]]).expect("answers");
     assert_eq!((&*replies[3], client.reply().map(|it| it.len())), ("*2", Some(5_000_000)));
-    assert!(client.reply().is_some_and(|it| it.starts_with("-ERR too long a reply")));
+    assert!(client.reply().is_some_and(|it| it.starts_with("-ERR reply is too long")));
 }

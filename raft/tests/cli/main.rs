@@ -1,4 +1,4 @@
-//! The binary `raft`, as its users meet it: real processes, a real terminal's signals, real Redis clients.
+//! End-to-end tests of the `raft` binary, with real processes, signals and Redis clients.
 
 #![allow(clippy::print_stdout)]
 

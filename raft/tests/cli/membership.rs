@@ -1,15 +1,15 @@
-//! Who takes part: what an operator wishes, and what is left to do when a majority is lost.
+//! Tests of the membership commands, and of recovery after the loss of a majority.
 
 use crate::processes::{Nodes, answers, output, raft};
 
-/// `wish` is granted, and this is who takes part then.
+/// Asserts that the `members` subcommand `wish` succeeds and prints the configuration `members`.
 #[track_caller]
 fn granted(nodes: &Nodes, wish: &[&str], members: &str) {
     let (granted, said) = nodes.ask(&[&["members"], wish].concat());
     assert_eq!((granted, without_disks(&said)), (true, format!("{members}\n")), "{wish:?}");
 }
 
-/// Which disk a node has, `1:d5a6`, is different each time.
+/// Removes the disk ids, as in `1:d5a6`, which differ on every run.
 fn without_disks(said: &str) -> String {
     let mut parts = said.split(":d");
     let first = parts.next().unwrap_or_default().to_owned();
@@ -23,9 +23,9 @@ fn refused(nodes: &Nodes, wish: &[&str], why: &str) {
     assert!(!granted && said.contains(why), "{wish:?}: {said}");
 }
 
-/// Every wish, one after the other, on a cluster that serves all the while.
+/// Runs each kind of change in turn while the cluster keeps serving.
 #[test]
-fn every_wish_is_granted_while_the_cluster_serves() {
+fn every_membership_change_succeeds_while_the_cluster_serves() {
     let mut nodes = Nodes::start_each(4, |_| vec!["--voters".into(), "1,2,3".into()]);
     answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
     refused(&nodes, &["promote", "4"], "no such member");
@@ -38,32 +38,32 @@ fn every_wish_is_granted_while_the_cluster_serves() {
     answers(nodes.fronts[1], &["SET", "sky", "grey"], "+OK");
     granted(&nodes, &["voters", "1,2,3"], "voters=(1 2 3)");
     granted(&nodes, &["add", "4"], "voters=(1 2 3 4)");
-    // Its disk is lost: it has no vote until somebody says that it may have one.
+    // A node that lost its disk cannot vote until an operator renews it.
     nodes.process(1).kill();
-    std::fs::remove_dir_all(nodes.data(1)).expect("it was there");
+    std::fs::remove_dir_all(nodes.data(1)).expect("remove");
     nodes.boot(1);
     granted(&nodes, &["renew", "2"], "voters=(1 2 3 4)");
     answers(nodes.fronts[1], &["GET", "sky"], "grey");
-    // Its vote counts: with one more gone, three of four are needed.
+    // The renewed node counts: with another node down, all three remaining voters are needed.
     nodes.process(2).kill();
     nodes.running[2] = None;
     answers(nodes.fronts[1], &["SET", "sky", "red"], "+OK");
 }
 
-/// Two of three are gone for good. The third is not touched while it runs, tells what it holds, and goes on
-/// by itself when it is told to; then others join it.
+/// Two of three nodes are permanently lost. `recover` refuses to modify the survivor while it runs. Once the survivor
+/// is stopped, `recover` reports its state and, on request, makes it the only voter. Other nodes can then join.
 #[test]
-fn a_node_goes_on_when_the_others_are_lost_for_good() {
+fn survivor_recovers_after_permanent_loss_of_the_majority() {
     let mut nodes = Nodes::start();
     answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
-    // What it holds is known, whoever led.
+    // The read ensures that n1 has the write, regardless of which node is the leader.
     answers(nodes.fronts[0], &["GET", "sky"], "blue");
     let (led, said) = nodes.ask(&["transfer", "--to", "1"]);
     assert!(led || nodes.leader() == 0, "{said}");
     for place in [1, 2] {
         nodes.process(place).kill();
         nodes.running[place] = None;
-        std::fs::remove_dir_all(nodes.data(place)).expect("it was there");
+        std::fs::remove_dir_all(nodes.data(place)).expect("remove");
     }
     let data = nodes.data(0);
     let recover_as = |id: &str, words: &[&str]| {
@@ -73,18 +73,18 @@ fn a_node_goes_on_when_the_others_are_lost_for_good() {
         (output.status.success(), without_disks(&said))
     };
     let recover = |words: &[&str]| recover_as("1", words);
-    let (done, said) = recover(&["--go-on-with", "1"]);
+    let (done, said) = recover(&["--survivors", "1"]);
     assert!(!done && said.contains("locked, expected nobody else"), "{said}");
-    nodes.running[0].take().expect("it runs").kill();
+    nodes.running[0].take().expect("running").kill();
     let (done, said) = recover_as("2", &["--go-on-with", "2"]);
     assert!(!done && said.contains("is that of n1, expected that of n2"), "{said}");
     let (done, said) = recover(&[]);
     assert!(done && said.contains("n1 knows term"), "{said}");
-    assert!(said.contains("it is to go on with voters=(1 2 3)"), "{said}");
-    assert!(!said.contains("from now on"), "it was only looked at: {said}");
+    assert!(said.contains("its configuration is voters=(1 2 3)"), "{said}");
+    assert!(!said.contains("from now on"), "expected a dry run: {said}");
     let (done, said) = recover(&["--go-on-with", "2"]);
-    assert!(!done && said.contains("n1 is not among those to go on with"), "{said}");
-    let (done, said) = recover(&["--go-on-with", "1"]);
+    assert!(!done && said.contains("n1 is not among the nodes to keep"), "{said}");
+    let (done, said) = recover(&["--survivors", "1"]);
     assert!(done && said.contains("from now on with voters=(1)\n"), "{said}");
     nodes.boot(0);
     answers(nodes.fronts[0], &["GET", "sky"], "blue");
@@ -94,9 +94,9 @@ fn a_node_goes_on_when_the_others_are_lost_for_good() {
     answers(nodes.fronts[1], &["GET", "sky"], "grey");
 }
 
-/// Each command begins at a random node, so twelve of them begin at the hung one at least once in 99 runs of 100.
+/// Each command starts at a random node. With twelve commands, at least one starts at the hung node in 99 % of runs.
 #[test]
-fn a_hung_member_holds_up_neither_a_transfer_nor_its_removal() {
+fn hung_member_blocks_neither_a_transfer_nor_its_own_removal() {
     let mut nodes = Nodes::start_with(&["--election-timeout", "1s"]);
     answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
     let leader = nodes.leader();

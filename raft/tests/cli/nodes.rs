@@ -1,13 +1,13 @@
-//! Single nodes: how they end, and whom they refuse.
+//! Tests of individual nodes: shutdown, restart and error reporting.
 
 use std::time::{Duration, Instant};
 
 use crate::processes::{Nodes, Process, Redis, answers, free_addresses, output, raft};
 use crate::wait::eventually;
 
-/// The others do not wait until it is missed, which would take them four seconds at least.
+/// Without a leadership transfer, the followers would wait for the election timeout of at least four seconds.
 #[test]
-fn a_leader_that_is_told_to_end_hands_over_first() {
+fn leader_transfers_leadership_on_sigterm() {
     let mut nodes = Nodes::start_with(&["--election-timeout", "4s"]);
     answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
     let leader = nodes.leader();
@@ -20,19 +20,19 @@ fn a_leader_that_is_told_to_end_hands_over_first() {
     answers(nodes.fronts[(leader + 1) % 3], &["GET", "sky"], "blue");
 }
 
-/// Once so much was written that the first file of each log is gone, only snapshots tell of what it held.
+/// Writes until the first segment of every log is deleted, so that only snapshots contain the first keys.
 #[test]
-fn what_the_log_has_dropped_is_there_after_a_restart_of_all() {
+fn compacted_writes_survive_a_full_cluster_restart() {
     let mut nodes = Nodes::start();
     answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
     answers(nodes.fronts[0], &["MSET", "sea", "green", "sun", "red"], "+OK");
-    let mut client = Redis::connect(nodes.fronts[0]).expect("it listens");
+    let mut client = Redis::connect(nodes.fronts[0]).expect("connect");
     let long = "x".repeat(900_000);
     for _ in 0..80 {
         assert_eq!(client.ask(&["SET", "long", &long]).as_deref(), Some("+OK"));
     }
     let first = "journal/segment-00000000000000000001";
-    eventually("logs keep all", || {
+    eventually("the logs were not compacted", || {
         client.ask(&["SET", "short", "x"])?;
         (0..3).all(|place| !nodes.data(place).join(first).exists()).then_some(())
     });
@@ -43,7 +43,7 @@ fn what_the_log_has_dropped_is_there_after_a_restart_of_all() {
     }
 }
 
-/// It is told so, and by what; and the peers of the first do not hear of it.
+/// The error names the lock file, and the peers of the first process are not affected.
 #[test]
 fn a_second_process_in_a_directory_is_refused() {
     let mut nodes = Nodes::start();
@@ -57,19 +57,19 @@ fn a_second_process_in_a_directory_is_refused() {
     let locked = format!("{} is locked, expected nobody else", lock.display());
     assert!(said.contains(&locked), "{said}");
     answers(nodes.fronts[0], &["GET", "sky"], "blue");
-    assert!(nodes.process(0).0.try_wait().expect("a child").is_none(), "the first runs on");
-    // Two are a majority only while each hears the other.
+    assert!(nodes.process(0).0.try_wait().expect("a child").is_none(), "the first exited");
+    // The two remaining nodes form a majority only if they are still connected.
     nodes.process(2).kill();
     answers(nodes.fronts[1], &["SET", "sky", "grey"], "+OK");
 }
 
-/// Whoever deletes it may believe that all is well: the others help it out.
+/// The node catches up from its peers, so without a warning the operator might not notice the loss.
 #[test]
-fn a_node_whose_journal_is_gone_says_so() {
+fn node_warns_about_a_missing_journal() {
     let mut nodes = Nodes::start();
     answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
     nodes.process(2).kill();
-    std::fs::remove_dir_all(nodes.data(2).join("journal")).expect("it was there");
+    std::fs::remove_dir_all(nodes.data(2).join("journal")).expect("remove");
     let log = nodes.directory.path().join("log");
     let mut command = nodes.command(2);
     command.stderr(std::fs::File::create(&log).expect("a file"));
@@ -79,10 +79,11 @@ fn a_node_whose_journal_is_gone_says_so() {
     assert!(said.contains("was started here before, but there is no journal"), "{said}");
 }
 
-/// What it lacks is only in snapshots any more, and those name a node that it was not told of.
+/// The entries that the node needs exist only in snapshots, which include a member that is missing from its `--nodes`.
 #[test]
-fn a_node_that_was_started_with_an_old_list_says_why_it_stays_behind() {
-    // The one that is not told of is not to lead: it would be refused, and send nothing.
+fn node_with_an_outdated_node_list_logs_why_it_cannot_catch_up() {
+    // The unlisted node must not become leader, because its connections would be rejected and it would send no
+    // snapshot.
     let mut nodes = Nodes::start_each(4, |place| {
         let patience = if place == 3 { "5s" } else { "150ms" };
         ["--snapshot-every", "10", "--election-timeout", patience].map(Into::into).into()
@@ -92,7 +93,7 @@ fn a_node_that_was_started_with_an_old_list_says_why_it_stays_behind() {
     for number in 0..20 {
         answers(nodes.fronts[0], &["SET", "number", &number.to_string()], "+OK");
     }
-    // Only a restart forgets entries before a snapshot that are so few.
+    // Such a short log is compacted only by a restart.
     for place in [0, 1, 3] {
         nodes.process(place).kill();
         nodes.boot(place);
@@ -105,39 +106,39 @@ fn a_node_that_was_started_with_an_old_list_says_why_it_stays_behind() {
     let log = nodes.directory.path().join("log");
     command.stderr(std::fs::File::create(&log).expect("a file"));
     nodes.running[2] = Some(Process::start(command));
-    eventually("it does not say why", || {
+    eventually("the reason was not logged", || {
         let said = std::fs::read_to_string(&log).expect("text");
-        said.contains("n4 takes part, and is not in the list of nodes").then_some(())
+        said.contains("n4 is in the configuration, but not in the list of nodes").then_some(())
     });
 }
 
-/// The last `--redis` would be a second one, which is refused: so it is taken out.
+/// Replaces the value of `--redis` in `command`. Passing the option a second time would be an error.
 fn second_front(command: std::process::Command, front: &str) -> std::process::Command {
     let mut words: Vec<_> = command.get_args().map(ToOwned::to_owned).collect();
-    let place = words.iter().position(|word| word == "--redis").expect("it has one");
+    let place = words.iter().position(|word| word == "--redis").expect("a --redis option");
     words[place + 1] = front.into();
     raft(words)
 }
 
-/// Nobody waits for ever: with no majority, a command is answered by what Redis says in such a case.
+/// Without a majority, a command fails with the corresponding Redis error instead of blocking forever.
 #[test]
-fn a_node_without_a_leader_says_so() {
+fn node_without_a_leader_replies_clusterdown() {
     let mut nodes = Nodes::start();
     answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
     for place in [1, 2] {
         nodes.process(place).kill();
         nodes.running[place] = None;
     }
-    let mut redis = Redis::connect(nodes.fronts[0]).expect("it listens");
-    let answer = redis.ask(&["GET", "sky"]).expect("it answers");
+    let mut redis = Redis::connect(nodes.fronts[0]).expect("connect");
+    let answer = redis.ask(&["GET", "sky"]).expect("a reply");
     assert!(answer.starts_with("-CLUSTERDOWN "), "{answer}");
-    let answer = redis.ask(&["SET", "sky", "grey"]).expect("it answers");
+    let answer = redis.ask(&["SET", "sky", "grey"]).expect("a reply");
     assert!(answer.starts_with("-CLUSTERDOWN ") || answer.starts_with("-UNKNOWN "), "{answer}");
     assert_eq!(redis.ask(&["PING"]).as_deref(), Some("+PONG"));
 }
 
 #[test]
-fn status_tells_of_each_node_and_transfer_moves_the_lead() {
+fn status_lists_each_node_and_transfer_changes_the_leader() {
     let mut nodes = Nodes::start();
     answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
     let leader = nodes.leader();
@@ -153,5 +154,5 @@ fn status_tells_of_each_node_and_transfer_moves_the_lead() {
     let lines: Vec<_> = said.lines().collect();
     assert_eq!(lines.len(), 4, "{said}");
     assert!(lines[to + 1].contains(" leader "), "{said}");
-    assert!(lines[leader + 1].contains("nobody could serve"), "{said}");
+    assert!(lines[leader + 1].contains("no node could serve"), "{said}");
 }

@@ -9,19 +9,19 @@ use crate::processes::{Process, Redis, answers, free_addresses};
 use crate::program::has;
 use crate::wait::{LONG, eventually};
 
-/// Returns the replies to the commands of `line`, in this version of the protocol.
+/// Returns the replies to the commands of `line`, using the given RESP version.
 fn replies(server: SocketAddr, version: u8, line: &str) -> String {
-    let mut stream = TcpStream::connect(server).expect("it listens");
+    let mut stream = TcpStream::connect(server).expect("connect");
     stream.set_read_timeout(Some(LONG)).expect("a timeout");
     let commands = format!("hello {version} | flushall | echo START | {line} | quit | ");
-    stream.write_all(commands.replace(" | ", "\r\n").as_bytes()).expect("it is sent");
+    stream.write_all(commands.replace(" | ", "\r\n").as_bytes()).expect("send");
     let mut replies = String::new();
-    stream.read_to_string(&mut replies).expect("it is answered");
+    stream.read_to_string(&mut replies).expect("read replies");
     replies.split_once("START\r\n").expect("the marker").1.to_owned()
 }
 
 #[test]
-fn replies_are_those_of_redis() {
+fn replies_match_a_real_redis_server() {
     if !has("redis-server") {
         return;
     }

@@ -1,4 +1,4 @@
-//! Processes, and what is asked of them.
+//! Helpers that start `raft` processes and send commands to them.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use crate::wait::{LONG, eventually};
 
-/// The binary, told these words.
+/// Returns a command that runs the `raft` binary with the given arguments.
 pub(crate) fn raft<W: AsRef<std::ffi::OsStr>>(words: impl IntoIterator<Item = W>) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_raft"));
     command.args(words).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -16,79 +16,89 @@ pub(crate) fn raft<W: AsRef<std::ffi::OsStr>>(words: impl IntoIterator<Item = W>
     command
 }
 
-/// What the command says, and how it ends.
+/// Runs `command` to completion. Returns its output, and its stdout and stderr as one string.
 pub(crate) fn output(mut command: Command) -> (Output, String) {
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
-    let output = command.output().expect("it starts");
+    let output = command.output().expect("start");
     let said = [&output.stdout[..], &output.stderr[..]].concat();
     (output, String::from_utf8_lossy(&said).into_owned())
 }
 
-/// So many addresses on loopback that nobody listened at a moment ago, and that the system gives to no
-/// connection: a node that was killed finds its own again.
+/// Returns `count` unused loopback addresses. The ports are outside the ephemeral range, so a killed node can bind its
+/// port again.
 pub(crate) fn free_addresses(count: usize) -> Vec<SocketAddr> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Apart from those of another run of these tests, as a rule.
+    // Derive the range from the process id, so that concurrent test runs rarely collide.
     let first = 12_000 + (std::process::id() % 100) as u16 * 80;
     let next =
         || SocketAddr::from((Ipv4Addr::LOCALHOST, first + NEXT.fetch_add(1, Ordering::Relaxed)));
-    // As in `first_port`.
+    // Probe by connecting, as `first_port` does.
     let free = |address: &SocketAddr| TcpStream::connect(address).is_err();
     std::iter::repeat_with(next).filter(free).take(count).collect()
 }
 
-/// A process that ends with the test.
+/// A child process that is killed on drop.
 pub(crate) struct Process(pub(crate) Child);
 
 impl Process {
     pub(crate) fn start(mut command: Command) -> Self {
-        Self(command.spawn().expect("it starts"))
+        Self(command.spawn().expect("start"))
     }
 
-    /// The most memory that it has held, in bytes.
+    /// Returns the peak resident memory of the process, in bytes.
     #[cfg(target_os = "linux")]
     pub(crate) fn most_memory(&self) -> usize {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.0.id()));
-        let status = status.expect("a system that has it");
+        let status = status.expect("procfs");
         let most = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
-        most.and_then(|most| most.trim().parse::<usize>().ok()).expect("it is told") << 10
+        most.and_then(|most| most.trim().parse::<usize>().ok()).expect("a VmHWM line") << 10
     }
 
-    /// SIGTERM, or another signal by its name.
+    /// Sends the signal called `name`, such as `TERM`. After `STOP`, waits until every thread has stopped.
     pub(crate) fn signal(&self, name: &str) {
         let id = self.0.id().to_string();
         let sent = Command::new("kill").args(["-s", name, &id]).status().expect("kill starts");
         assert!(sent.success(), "kill -s {name} {id}");
+        if name == "STOP" {
+            // Linux stops each thread when the thread next runs. `-L` lists the threads.
+            let mut ps = Command::new("ps");
+            ps.args(["-o", "state=", "-p", &id]).args(cfg!(target_os = "linux").then_some("-L"));
+            eventually("the process did not stop", || {
+                let states = ps.output().expect("ps starts").stdout;
+                let states = String::from_utf8_lossy(&states);
+                states.lines().all(|state| state.trim_start().starts_with('T')).then_some(())
+            });
+        }
     }
 
-    /// SIGKILL.
+    /// Sends SIGKILL and waits for the process to exit.
     pub(crate) fn kill(&mut self) {
-        self.0.kill().expect("it runs");
-        self.0.wait().expect("it ends");
+        self.0.kill().expect("running");
+        self.0.wait().expect("exit");
     }
 
-    /// Waits for its end; what it ended with.
+    /// Waits for the process to exit, and returns the exit status.
     #[track_caller]
     pub(crate) fn ended(&mut self) -> std::process::ExitStatus {
-        eventually("it does not end", || self.0.try_wait().expect("it is a child"))
+        eventually("the process did not exit", || self.0.try_wait().expect("child status"))
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // One that has ended already is let be.
+        // Ignore errors, because the process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// Nodes, each a process behind a port for Redis clients, in directories that go away.
+/// A cluster of node processes, each with a Redis port and a temporary data directory.
 pub(crate) struct Nodes {
     pub(crate) directory: tempfile::TempDir,
     pub(crate) peers: Vec<SocketAddr>,
     pub(crate) fronts: Vec<SocketAddr>,
     pub(crate) running: Vec<Option<Process>>,
-    /// What the node at a place is told besides.
+    /// Returns the extra arguments for the node with the given index.
     besides: Box<dyn Fn(usize) -> Vec<String>>,
 }
 
@@ -97,12 +107,12 @@ impl Nodes {
         Self::start_with(&[])
     }
 
-    /// Three, which are all told this besides.
+    /// Starts three nodes with the same extra arguments.
     pub(crate) fn start_with(besides: &'static [&'static str]) -> Self {
         Self::start_each(3, move |_| besides.iter().map(ToString::to_string).collect())
     }
 
-    /// So many, of which each is told what `besides` has for its place.
+    /// Starts `count` nodes. `besides` returns the extra arguments for each node index.
     pub(crate) fn start_each(
         count: usize,
         besides: impl Fn(usize) -> Vec<String> + 'static,
@@ -115,7 +125,7 @@ impl Nodes {
         nodes
     }
 
-    /// What the binary says to a command about these nodes, and whether it is content.
+    /// Runs a `raft` subcommand against this cluster. Returns whether it succeeded, and its output.
     pub(crate) fn ask(&self, words: &[&str]) -> (bool, String) {
         let named = self.named();
         let whom = ["--cluster", "tests", "--nodes", &named];
@@ -123,19 +133,19 @@ impl Nodes {
         (output.status.success(), said)
     }
 
-    /// Where the node at `place` keeps what it has promised.
+    /// Returns the data directory of the node at index `place`.
     pub(crate) fn data(&self, place: usize) -> PathBuf {
         self.directory.path().join((place + 1).to_string())
     }
 
-    /// All nodes, as the command line has them.
+    /// Returns the value of the `--nodes` option.
     pub(crate) fn named(&self) -> String {
         let named = |(place, address)| format!("{}={address}", place + 1);
         let nodes: Vec<_> = self.peers.iter().enumerate().map(named).collect();
         nodes.join(",")
     }
 
-    /// How the node at `place` is started.
+    /// Returns the command that starts the node at index `place`.
     pub(crate) fn command(&self, place: usize) -> Command {
         let mut command = raft(["run", "--cluster", "tests", "--nodes", &self.named()]);
         command.args([
@@ -145,7 +155,7 @@ impl Nodes {
             &self.fronts[place].to_string(),
         ]);
         let data = self.data(place);
-        std::fs::create_dir_all(&data).expect("it can be made");
+        std::fs::create_dir_all(&data).expect("create directory");
         command.arg("--data").arg(data).args((self.besides)(place));
         command
     }
@@ -155,10 +165,10 @@ impl Nodes {
     }
 
     pub(crate) fn process(&mut self, place: usize) -> &mut Process {
-        self.running[place].as_mut().expect("it runs")
+        self.running[place].as_mut().expect("running")
     }
 
-    /// The place of the node that leads, among those that run.
+    /// Waits for a leader among the running nodes, and returns its index.
     #[track_caller]
     pub(crate) fn leader(&self) -> usize {
         eventually("no leader", || {
@@ -173,7 +183,7 @@ impl Nodes {
     }
 }
 
-/// A client that speaks just enough RESP.
+/// A minimal RESP client.
 pub(crate) struct Redis(BufReader<TcpStream>);
 
 impl Redis {
@@ -184,18 +194,19 @@ impl Redis {
         Some(Self(BufReader::new(stream)))
     }
 
-    /// The reply, as its first line or, of a string, what it holds; none if the connection is lost.
+    /// Sends a command. Returns the contents of a bulk-string reply, the first line of any other reply, or `None` if
+    /// the connection is lost.
     pub(crate) fn ask(&mut self, words: &[&str]) -> Option<String> {
         self.ask_all(&[words])?.pop()
     }
 
-    /// The same for several commands, sent together.
+    /// Sends several commands as a pipeline, and returns their replies.
     pub(crate) fn ask_all(&mut self, commands: &[&[&str]]) -> Option<Vec<String>> {
         self.send_all(commands)?;
         commands.iter().map(|_| self.reply()).collect()
     }
 
-    /// Sends several commands together, and reads nothing.
+    /// Sends several commands as a pipeline without reading the replies.
     pub(crate) fn send_all(&mut self, commands: &[&[&str]]) -> Option<()> {
         let mut request = String::new();
         for words in commands {
@@ -207,7 +218,7 @@ impl Redis {
         self.0.get_mut().write_all(request.as_bytes()).ok()
     }
 
-    /// The next reply, as [`ask`](Self::ask) tells it.
+    /// Reads the next reply, in the same form as [`ask`](Self::ask).
     pub(crate) fn reply(&mut self) -> Option<String> {
         let mut line = String::new();
         self.0.read_line(&mut line).ok().filter(|&length| length > 0)?;
@@ -221,7 +232,7 @@ impl Redis {
     }
 }
 
-/// Asks whoever is at `address` until it answers what is expected.
+/// Repeats a command at `address` until the reply is `expected`.
 #[track_caller]
 pub(crate) fn answers(address: SocketAddr, words: &[&str], expected: &str) {
     eventually(&format!("{words:?} at {address} is not {expected}"), || {

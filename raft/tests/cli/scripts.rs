@@ -1,9 +1,9 @@
-//! Scripts of Redis clients: their locks stand on them.
+//! Tests of Lua scripts, which Redis clients use to implement locks.
 
 use crate::commands::{alone, check, said};
 use crate::processes::{Nodes, Redis, answers};
 
-/// As Python's client gives a lock back, prolongs it, and takes it anew.
+/// The scripts with which the Python client releases and extends a lock.
 const RELEASE: &str = "local token = redis.call('get', KEYS[1]) \
     if not token or token ~= ARGV[1] then return 0 end redis.call('del', KEYS[1]) return 1";
 const EXTEND: &str = "local token = redis.call('get', KEYS[1]) \
@@ -14,9 +14,9 @@ const EXTEND: &str = "local token = redis.call('get', KEYS[1]) \
     redis.call('pexpire', KEYS[1], newttl) return 1";
 
 #[test]
-fn a_lock_is_given_back_by_its_holder_alone() {
+fn only_the_holder_can_release_or_extend_a_lock() {
     let nodes = alone();
-    let mut client = Redis::connect(nodes.fronts[0]).expect("it listens");
+    let mut client = Redis::connect(nodes.fronts[0]).expect("connect");
     let mut ask = |words: &[&str]| client.ask(words).expect("an answer");
     assert_eq!(ask(&["SET", "lock", "me", "NX", "PX", "20000"]), "+OK");
     let digest = ask(&["SCRIPT", "LOAD", RELEASE]);
@@ -31,7 +31,7 @@ fn a_lock_is_given_back_by_its_holder_alone() {
 }
 
 #[test]
-fn scripts_are_answered_as_by_redis() {
+fn script_replies_match_redis() {
     let nodes = alone();
     check(
         &nodes,
@@ -61,7 +61,7 @@ fn scripts_are_answered_as_by_redis() {
     );
 }
 
-/// Neither forever, nor in any memory, nor half.
+/// Covers errors, endless loops and unbounded allocation. None of them may leave a partial write.
 #[test]
 fn a_script_that_fails_writes_nothing() {
     let nodes = alone();
@@ -81,9 +81,9 @@ fn a_script_that_fails_writes_nothing() {
     }
 }
 
-/// Each reads and writes at one moment, though they run at different nodes.
+/// Each script is atomic, although the scripts run on different nodes.
 #[test]
-fn scripts_that_touch_the_same_key_lose_nothing() {
+fn concurrent_scripts_on_one_key_lose_no_update() {
     const EACH: usize = 50;
     let nodes = Nodes::start();
     answers(nodes.fronts[0], &["SET", "count", "0"], "+OK");
@@ -91,7 +91,7 @@ fn scripts_that_touch_the_same_key_lose_nothing() {
     std::thread::scope(|scope| {
         for &front in &nodes.fronts {
             scope.spawn(move || {
-                let mut client = Redis::connect(front).expect("it listens");
+                let mut client = Redis::connect(front).expect("connect");
                 let mut done = 0;
                 while done < EACH {
                     match client.ask(&["EVAL", add, "0"]).expect("an answer").as_str() {

@@ -1,4 +1,4 @@
-//! Certificates, from the command line on.
+//! Tests of the TLS command-line options.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use crate::authority::Authority;
 use crate::processes::{Nodes, answers};
 use crate::wait::eventually;
 
-/// The options that name a certificate, and the authority that others are signed by.
+/// Returns the TLS options that present the certificate `name` and trust the CA certificate `ca`.
 fn shown(authority: &Authority, name: &str, ca: PathBuf) -> Vec<String> {
     let file = |kind| authority.path(&format!("{name}.{kind}"));
     let files = [("--tls-cert", file("pem")), ("--tls-key", file("key")), ("--tls-ca", ca)];
@@ -15,11 +15,10 @@ fn shown(authority: &Authority, name: &str, ca: PathBuf) -> Vec<String> {
     words.concat()
 }
 
-/// Nodes that speak to nobody without a certificate of theirs tell a client why; one that was refused for
-/// its certificate is served once there is a better one; and a node shows what was put in place of its own
-/// while it runs.
+/// A client without a valid certificate logs the reason for its rejection, and is served once its certificate is
+/// replaced. A running node also reloads its own certificate when the file changes.
 #[test]
-fn whoever_shows_no_good_certificate_is_told_so() {
+fn invalid_certificates_are_rejected_with_a_reason() {
     let (authority, other) = (Arc::new(Authority::new()), Authority::new());
     for (name, host, year) in [
         ("n1", "n1.tests", 4000),
@@ -48,13 +47,13 @@ fn whoever_shows_no_good_certificate_is_told_so() {
         let (served, said) = status(certificate);
         assert!(!served && said.contains("no node leads"), "{said}");
         let told =
-            said.lines().filter(|line| line.contains("cluster::net: refused")).collect::<Vec<_>>();
-        // By each of the nodes.
+            said.lines().filter(|line| line.contains("a node was refused")).collect::<Vec<_>>();
+        // Each of the three nodes rejects the client.
         assert!(told.len() >= 3 && told.iter().all(|line| line.contains(why)), "{why:?}: {said}");
     };
-    // What it is answered is TLS, which it does not speak.
+    // A plaintext client receives TLS bytes, which it cannot parse.
     refused(Vec::new(), "reason=foreign detail=\"these bytes are no frame\"");
-    // The nodes find fault with an authority that has the name of theirs and is not it; then with a date.
+    // The nodes reject a certificate from a different CA with the same name, and then an expired certificate.
     refused(
         shown(&other, "eve", ca()),
         "reason=certificate detail=\"received fatal alert: DecryptError\"",
@@ -63,18 +62,18 @@ fn whoever_shows_no_good_certificate_is_told_so() {
         shown(&authority, "late", ca()),
         "reason=certificate detail=\"received fatal alert: CertificateExpired\"",
     );
-    // And so does the client.
+    // The client also verifies the certificates of the nodes.
     let trusts_other = shown(&authority, "ann", other.path("ca.pem"));
     refused(trusts_other, "reason=certificate detail=\"invalid peer certificate: BadSignature\"");
     authority.sign("late", "late", 4000);
-    eventually("it is not served", || status(shown(&authority, "late", ca())).0.then_some(()));
+    eventually("still rejected", || status(shown(&authority, "late", ca())).0.then_some(()));
     let ann_is_told = |what: &str, told: &dyn Fn(&str) -> bool| {
         eventually(what, || told(&status(shown(&authority, "ann", ca())).1).then_some(()));
     };
     authority.sign("n3", "n3.tests", 2020);
-    ann_is_told("n3 does not show it", &|said| {
+    ann_is_told("n3 did not reload its certificate", &|said| {
         said.contains("invalid peer certificate: certificate expired")
     });
     authority.sign("n3", "n3.tests", 4000);
-    ann_is_told("n3 is not served", &|said| !said.contains("nobody could serve"));
+    ann_is_told("n3 is still rejected", &|said| !said.contains("no node could serve"));
 }

@@ -1,4 +1,4 @@
-//! What is typed wrong.
+//! Tests of invalid command lines.
 
 use crate::processes::{output, raft};
 use crate::unheard;
@@ -13,13 +13,13 @@ fn check(words: &[&str], expected: &[&str]) {
 }
 
 #[test]
-fn nobody_has_to_take_what_it_prints() {
+fn status_handles_a_closed_or_full_stdout() {
     unheard::check(env!("CARGO_BIN_EXE_raft"), 1);
 }
 
-/// Each error names the argument, what it held and what was expected.
+/// Each error names the argument, the given value and the expected value.
 #[test]
-fn wrong_arguments_are_named() {
+fn errors_name_the_invalid_argument() {
     let directory = tempfile::tempdir().expect("a directory");
     let data = directory.path().to_str().expect("text");
     let nodes = "1=127.0.0.1:1";

@@ -1,7 +1,7 @@
-//! The clients that applications use for Redis, at their defaults, on three nodes of the binary `raft`. What each
-//! script expects, Redis itself answers too.
+//! Runs popular Redis client libraries, with default settings, against three nodes of the `raft` binary. Every reply
+//! that a script expects is also the reply of a real Redis server.
 
-#[allow(dead_code)] // tests of the binary use all of it
+#[allow(dead_code)] // only the `cli` tests use the whole module
 #[path = "../cli/processes.rs"]
 mod processes;
 #[path = "../../../cluster/tests/support/wait.rs"]
@@ -15,31 +15,33 @@ use std::process::{Command, Stdio};
 use processes::{Nodes, Process, answers};
 use wait::eventually;
 
-/// Where clients are installed that the system does not have.
+/// Returns the directory for client libraries that are not installed system-wide.
 fn installed() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/clients")
 }
 
-/// `program`, which finds installed clients.
+/// Returns a command that runs `program` with the locally installed libraries on its search path.
 fn command(program: &str) -> Command {
     let mut command = Command::new(program);
     command.env("PYTHONPATH", installed().join("python")).stdin(Stdio::null());
-    // Node looks for packages in the current folder and those above it.
+    // Node.js searches for packages in the current directory and its ancestors.
     if installed().exists() {
         command.current_dir(installed());
     }
     command
 }
 
-/// Whether the client is there: whether `program` ends well with these `words`. If not, the test says how to
-/// install it and passes, unless `CI_REQUIRE_ENGINES` is set.
+/// Returns `true` if the client library is installed, that is, if `program` succeeds with the arguments `words`.
+///
+/// Otherwise prints installation instructions, so that the test can be skipped. Panics instead if `CI_REQUIRE_ENGINES`
+/// is set.
 #[track_caller]
 fn has(client: &str, program: &str, words: [&str; 2], install: &str) -> bool {
     let there = command(program).args(words).output().is_ok_and(|output| output.status.success());
     if !there {
         let required = std::env::var_os("CI_REQUIRE_ENGINES").is_some();
         assert!(!required, "{client} not found, and CI_REQUIRE_ENGINES is set: {install}");
-        // Not by `println!`, which a test that passes keeps to itself.
+        // Avoid `println!`, whose output is hidden when the test passes.
         let _ =
             writeln!(std::io::stderr(), "skipped: {client} not found; to install it: {install}");
     }
@@ -56,7 +58,7 @@ fn has_node(client: &str, package: &str) -> bool {
     has(client, "node", ["-e", &format!("require('{package}')")], &install)
 }
 
-/// Runs `script`, which is told the address of a follower, and kills the leader when it says so.
+/// Runs `script` against a follower, and kills the leader when the script prints `kill`.
 #[track_caller]
 fn run(program: &str, script: &str) {
     let mut nodes = Nodes::start();
@@ -69,10 +71,10 @@ fn run(program: &str, script: &str) {
     command.arg(nodes.fronts[place].to_string()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut process = Process::start(command);
     let mut steps = Vec::new();
-    let out = process.0.stdout.take().expect("it is piped");
+    let out = process.0.stdout.take().expect("piped");
     for step in BufReader::new(out).lines().map_while(Result::ok) {
         if step == "kill" {
-            let leader = eventually("the client's own node keeps the lead", || {
+            let leader = eventually("the client's own node is still the leader", || {
                 let leader = nodes.leader();
                 if leader == place {
                     nodes.ask(&["transfer"]);
@@ -82,41 +84,41 @@ fn run(program: &str, script: &str) {
             });
             nodes.process(leader).kill();
             nodes.running[leader] = None;
-            let is_asking = process.0.try_wait().expect("it is a child").is_none();
+            let is_asking = process.0.try_wait().expect("child status").is_none();
             assert!(is_asking, "{script} ended before the leader was killed");
         }
         steps.push(step);
     }
     let mut error = String::new();
-    let _ = process.0.stderr.take().expect("it is piped").read_to_string(&mut error);
+    let _ = process.0.stderr.take().expect("piped").read_to_string(&mut error);
     let ended = process.ended();
     assert!(ended.success(), "{script} ended ({ended}) after {steps:?}:\n{error}");
     assert_eq!(steps.last().map(String::as_str), Some("failover"), "{steps:?}");
 }
 
 #[test]
-fn redis_py_is_served_as_by_redis() {
+fn redis_py_client_works() {
     if has_python("redis-py", "redis", "redis") {
         run("python3", "redis_py.py");
     }
 }
 
 #[test]
-fn valkey_glide_is_served_as_by_redis() {
+fn valkey_glide_client_works() {
     if has_python("valkey-glide", "glide", "valkey-glide") {
         run("python3", "valkey_glide.py");
     }
 }
 
 #[test]
-fn node_redis_is_served_as_by_redis() {
+fn node_redis_client_works() {
     if has_node("node-redis", "redis") {
         run("node", "node_redis.mjs");
     }
 }
 
 #[test]
-fn ioredis_is_served_as_by_redis() {
+fn ioredis_client_works() {
     if has_node("ioredis", "ioredis") {
         run("node", "ioredis.mjs");
     }

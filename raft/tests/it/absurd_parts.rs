@@ -1,15 +1,16 @@
-//! Parts of snapshots, and answers to them, that make no sense.
+//! Tests with invalid snapshot chunks and invalid replies to chunks.
 
 use raft::{Appended, Identity, Installed, Message, Position, Round, Term};
 
-use crate::bed::config;
+use crate::manual_cluster::n;
 use crate::paper::{append, at, last_appended, table};
+use crate::sim_cluster::config;
 use crate::snapshots::{HEARTBEAT, captured, gauge, half, heartbeats, install, led, small, values};
-use crate::table::n;
 
-/// What makes no sense is dropped and counted: of another cluster's term, or longer than it says.
+/// A chunk is dropped and counted if it extends past the snapshot's declared size, if that size is zero, or if the
+/// snapshot's term is later than the leader's.
 #[test]
-fn an_absurd_part_is_dropped() {
+fn invalid_snapshot_chunks_are_dropped() {
     let mut donor = led(small(config()), &[1, 2], 13);
     let part = captured(&mut donor).remove(0);
     let mut table = table(3, config());
@@ -25,15 +26,15 @@ fn an_absurd_part_is_dropped() {
         table.inject(n(2), n(1), Message::Install(part));
         assert_eq!(gauge(&table, 1, "messages dropped"), count as u64 + 1);
     }
-    // An older leader is told that it is none.
+    // A chunk from a leader of an older term is rejected as stale.
     table.inject(n(2), n(1), append(3, at(0, 0), &[], 0));
     table.inject(n(3), n(1), Message::Install(part));
     assert_eq!(last_appended(&table), (3, Appended::Stale));
 }
 
-/// Answers that come of no transfer, or of another one, change nothing.
+/// The replies belong to no transfer, or to the transfer of a different snapshot.
 #[test]
-fn strange_answers_to_parts_change_nothing() {
+fn unexpected_snapshot_replies_are_ignored() {
     let mut table = led(small(config()), &[1, 2], 23);
     let id = {
         let mut donor = led(small(config()), &[1, 2], 13);
@@ -53,13 +54,13 @@ fn strange_answers_to_parts_change_nothing() {
     assert_eq!(values(&table, 3), values(&table, 1));
 }
 
-/// Nor does one that says it has more than there is: the transfer goes on.
+/// The follower reports an offset beyond the end of the snapshot.
 #[test]
-fn a_follower_that_claims_too_much_is_sent_the_rest() {
+fn transfer_completes_after_an_out_of_range_offset() {
     let mut table = led(small(config()), &[1, 2], 23);
     half(&mut table, 3);
     table.tick_after(n(1), HEARTBEAT);
-    let id = table.wires.iter().find_map(install).expect("it asks").id;
+    let id = table.wires.iter().find_map(install).expect("a probe").id;
     let (term, round, by) = (Term::new(1), Round::ZERO, Identity::default());
     for _ in 0..2 {
         let outcome = Installed::Lacks(u64::MAX);

@@ -1,34 +1,34 @@
-//! Three nodes by hand, every message delivered, dropped, doubled or kept back at will, crashes and
-//! restarts at will, and a look at figure 3 after every step.
+//! Property tests on a manually driven cluster. Messages are delivered, dropped, duplicated or delayed arbitrarily, and
+//! nodes crash and restart. The safety properties of figure 3 of the paper are checked after every step.
 
 use std::time::Duration;
 
 use proptest::prelude::*;
 
-use crate::bed::{config, plain};
-use crate::table::{Table, n};
+use crate::manual_cluster::{ManualCluster, n};
+use crate::sim_cluster::{config, plain};
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// A node's deadline comes.
+    /// A node's timer fires.
     Tick(u32),
-    /// A client writes at a node, leader or not.
+    /// A client sends a write to a node, which need not be the leader.
     Write(u32),
-    /// One of the messages that lie there arrives: the oldest of few, or any.
+    /// An arbitrary pending message is delivered.
     Deliver(prop::sample::Index),
-    /// Many of them arrive, oldest first.
+    /// Up to this many pending messages are delivered, oldest first.
     DeliverMany(u8),
-    /// One arrives, and stays to arrive again.
+    /// A copy of a pending message is delivered, and the original stays pending.
     Repeat(prop::sample::Index),
-    /// One is lost.
+    /// A pending message is lost.
     Drop(prop::sample::Index),
     /// A node's disk syncs.
     Sync(u32),
-    /// A node dies; so many of its unsynced records survive.
+    /// A node crashes, and the given number of its unsynced records survive.
     Crash(u32, usize),
-    /// A node starts again.
+    /// A node restarts.
     Restart(u32),
-    /// A node dies, and starts again with an empty disk.
+    /// A node crashes and restarts with an empty disk.
     Wipe(u32),
 }
 
@@ -47,8 +47,8 @@ fn step(nodes: u32) -> impl Strategy<Value = Step> {
     ]
 }
 
-fn take(table: &mut Table, step: &Step, value: &mut u64) {
-    let any = |table: &Table, index: &prop::sample::Index| {
+fn take(table: &mut ManualCluster, step: &Step, value: &mut u64) {
+    let any = |table: &ManualCluster, index: &prop::sample::Index| {
         (!table.wires.is_empty()).then(|| index.index(table.wires.len()))
     };
     match step {
@@ -94,10 +94,10 @@ fn take(table: &mut Table, step: &Step, value: &mut u64) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 800, failure_persistence: None, ..Default::default() })]
 
-    /// Log matching and the rest of figure 3 hold after every step, whatever the order of messages;
-    /// and when the network and the disks behave again, the cluster serves.
+    /// Log matching and the other properties of figure 3 hold after every step. Once the network and the disks recover,
+    /// the cluster commits writes again.
     #[test]
-    fn figure_3_holds_whatever_arrives(
+    fn figure_3_holds_under_any_message_schedule(
         nodes in prop_oneof![3 => Just(3u32), 1 => Just(2), 1 => Just(4), 1 => Just(5)],
         seed in any::<u64>(),
         textbook in any::<bool>(),
@@ -111,7 +111,7 @@ proptest! {
         let elections = if textbook { plain() } else { config() };
         let config = elections.with_inflight_max(window).with_entries_max(window);
         let config = config.with_snapshot_every(every).with_keep_behind(keep).with_lag_max(8);
-        let mut table = Table::new(nodes as usize, config.with_chunk_bytes(chunk), seed);
+        let mut table = ManualCluster::new(nodes as usize, config.with_chunk_bytes(chunk), seed);
         table.drops_percent = drops;
         table.instant_disks = false;
         let mut value = 0;
@@ -133,9 +133,10 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 600, failure_persistence: None, ..Default::default() })]
 
-    /// The same, from before the founders have met, and a minority loses its disks at any moment.
+    /// raft-rs#571. The properties also hold if a minority loses its disks at any time, even before the initial voters
+    /// have contacted each other.
     #[test]
-    fn rr_571_figure_3_holds_whatever_disks_are_lost(
+    fn figure_3_holds_when_a_minority_loses_its_disks(
         (nodes, lost) in prop_oneof![
             3 => (Just(3u32), prop::collection::vec(Just(2u32), 1..4)),
             2 => (Just(5), prop::collection::vec(2..4u32, 1..5)),
@@ -152,7 +153,7 @@ proptest! {
         }
         let elections = if textbook { plain() } else { config() };
         let config = elections.with_snapshot_every(every).with_keep_behind(0).with_lag_max(8);
-        let mut table = Table::checked(nodes as usize, config, seed);
+        let mut table = ManualCluster::checked(nodes as usize, config, seed);
         if met {
             table.settle(&(1..=nodes).collect::<Vec<_>>());
         }
@@ -173,8 +174,8 @@ proptest! {
     }
 }
 
-/// Everything works from now on: within some elections a write is committed at every node.
-fn heal(table: &mut Table, nodes: u32, value: u64) -> Result<(), TestCaseError> {
+/// Removes all faults, and checks that every node commits a write within a bounded number of elections.
+fn heal(table: &mut ManualCluster, nodes: u32, value: u64) -> Result<(), TestCaseError> {
     let all: Vec<u32> = (1..=nodes).collect();
     table.instant_disks = true;
     for &id in &all {
@@ -182,9 +183,9 @@ fn heal(table: &mut Table, nodes: u32, value: u64) -> Result<(), TestCaseError> 
         table.sync(n(id));
     }
     for attempt in 0..20 {
-        let leads = |table: &Table, id: u32| table.node(n(id)).is_leader();
+        let leads = |table: &ManualCluster, id: u32| table.node(n(id)).is_leader();
         let leader = all.iter().copied().find(|&id| leads(table, id));
-        // A leader of an earlier term learns of the later one.
+        // If the leader is stale, this makes it learn the later term.
         table.tick(n(leader.unwrap_or(1 + attempt % nodes)));
         table.settle(&all);
         let key = |id: &u32| (table.node(n(*id)).term(), leads(table, *id));
@@ -194,15 +195,15 @@ fn heal(table: &mut Table, nodes: u32, value: u64) -> Result<(), TestCaseError> 
         }
         table.write(n(highest), value);
         table.settle(&all);
-        // One heartbeat finds out what is missing, one tells what is committed; and those behind need
-        // two for a snapshot of which they lost a part.
+        // One heartbeat finds the missing entries, and one propagates the commit index. A lagging follower needs two
+        // more if it lost a snapshot chunk.
         for _ in 0..5 {
             table.tick_after(n(highest), Duration::from_millis(50));
             table.settle(&all);
         }
         prop_assert_eq!(&table.violation, &None);
         if !leads(table, highest) {
-            // So long had it not heard a majority that it gave up.
+            // The leader stepped down because it had no contact with a majority for too long.
             continue;
         }
         for &id in &all {
@@ -214,5 +215,5 @@ fn heal(table: &mut Table, nodes: u32, value: u64) -> Result<(), TestCaseError> 
         }
         return Ok(());
     }
-    Err(TestCaseError::fail("no leader that stays in twenty attempts"))
+    Err(TestCaseError::fail("no stable leader after twenty attempts"))
 }

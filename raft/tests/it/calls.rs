@@ -1,4 +1,5 @@
-//! Calls, turn by turn: what is asked of whom, and what the caller is told.
+//! Tests of client calls against a mock cluster: the requests that a call sends to each node, and the result it
+//! returns.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -14,8 +15,8 @@ use raft::{
 };
 
 use crate::journal::Journal;
-use crate::stage::{Asked, LONG, Stage};
-use crate::table::n;
+use crate::manual_cluster::n;
+use crate::mock_cluster::{Asked, LONG, MockCluster};
 
 const SHORT: Duration = Duration::from_millis(60);
 
@@ -26,7 +27,7 @@ fn not_leader(leader: Option<u32>) -> Error {
 #[track_caller]
 fn unknown<T: std::fmt::Debug>(result: Result<T, CallError>) {
     match result {
-        Err(error @ CallError::Unknown { .. }) => assert!(!error.nothing_done()),
+        Err(error @ CallError::Unknown { .. }) => assert!(!error.is_without_effect()),
         other => panic!("expected unknown, got {other:?}"),
     }
 }
@@ -34,12 +35,12 @@ fn unknown<T: std::fmt::Debug>(result: Result<T, CallError>) {
 #[track_caller]
 fn unavailable<T: std::fmt::Debug>(result: Result<T, CallError>) {
     match result {
-        Err(error @ CallError::Unavailable { .. }) => assert!(error.nothing_done()),
+        Err(error @ CallError::Unavailable { .. }) => assert!(error.is_without_effect()),
         other => panic!("expected unavailable, got {other:?}"),
     }
 }
 
-/// Answers a request for the node's status. The node leads if `leader` names it.
+/// Replies to a status request. The node reports itself as leader if `leader` is its id.
 #[track_caller]
 fn answer_status(asked: Asked, leader: Option<NodeId>) {
     assert!(matches!(asked.request, Request::Status), "{:?}", asked.request);
@@ -62,195 +63,194 @@ fn answer_status(asked: Asked, leader: Option<NodeId>) {
     asked.answer(Ok(Reply::Status(Box::new(status))));
 }
 
-/// A redirection is followed; whoever served is asked first from then on.
+/// The call follows a redirect, and later calls start at the node that served it.
 #[test]
 fn the_leader_is_found_and_remembered() {
-    let stage = Stage::new();
-    let call = stage.handle.write_sessionless(5);
-    let first = stage.next();
+    let mock = MockCluster::new();
+    let call = mock.handle.write_sessionless(5);
+    let first = mock.next();
     assert_eq!(first.node, n(1));
     first.refuse(not_leader(Some(3)));
-    let second = stage.next();
+    let second = mock.next();
     assert_eq!(second.node, n(3));
     second.written(4);
     assert_eq!(call.wait(), Ok(4));
-    let call = stage.handle.read(());
-    let third = stage.next();
+    let call = mock.handle.read(());
+    let third = mock.next();
     assert_eq!(third.node, n(3));
     third.answer(Ok(Reply::Answer(8)));
     assert_eq!(call.wait(), Ok(8));
 }
 
-/// A node that takes no part answers no reads, and the next one may.
+/// A node outside the configuration rejects reads, so the call tries the next node.
 #[test]
-fn who_takes_no_part_is_passed_over() {
-    let stage = Stage::new();
-    let call = stage.handle.read_at(ReadLevel::Follower, ());
-    let first = stage.next();
+fn follower_read_skips_a_non_member() {
+    let mock = MockCluster::new();
+    let call = mock.handle.read_at(ReadLevel::Follower, ());
+    let first = mock.next();
     let after = n(1 + first.node.get() % 3);
     first.refuse(Error::NoSuchMember);
-    let second = stage.next();
+    let second = mock.next();
     assert_eq!(second.node, after);
     second.answer(Ok(Reply::Answer(8)));
     assert_eq!(call.wait(), Ok(8));
-    // It is asked again, as long as it answers; and who leads is another matter.
-    let call = stage.handle.read_at(ReadLevel::Follower, ());
-    let third = stage.next();
+    // Follower reads stay with that node while it responds. The cached leader is tracked separately.
+    let call = mock.handle.read_at(ReadLevel::Follower, ());
+    let third = mock.next();
     assert_eq!(third.node, after);
     third.answer(Ok(Reply::Answer(9)));
     assert_eq!(call.wait(), Ok(9));
-    let call = stage.handle.read(());
-    let fourth = stage.next();
+    let call = mock.handle.read(());
+    let fourth = mock.next();
     assert_eq!(fourth.node, n(1));
     fourth.answer(Ok(Reply::Answer(9)));
     assert_eq!(call.wait(), Ok(9));
-    // Whom to hand over to is another matter.
-    let call = stage.handle.transfer(Some(n(9)));
-    stage.next().refuse(Error::NoSuchMember);
+    // For a transfer, `NoSuchMember` refers to the target, so the call fails.
+    let call = mock.handle.transfer(Some(n(9)));
+    mock.next().refuse(Error::NoSuchMember);
     assert_eq!(call.wait().err(), Some(CallError::NoSuchMember));
 }
 
-/// A node that hangs costs one call its time, and not each: whether that runs out, or is given up by its owner.
+/// A hung node delays only one call, whether that call times out or is dropped.
 #[test]
-fn the_call_after_one_in_vain_begins_elsewhere() {
-    let stage = Stage::new();
+fn call_after_an_unanswered_call_starts_at_another_node() {
+    let mock = MockCluster::new();
     let after = |node: NodeId| n(1 + node.get() % 3);
-    let given_up = stage.handle.read_at(ReadLevel::Follower, ());
-    let silent_reader = stage.next();
-    let hasty = stage.handle.with_timeout(4 * SHORT);
+    let given_up = mock.handle.read_at(ReadLevel::Follower, ());
+    let silent_reader = mock.next();
+    let hasty = mock.handle.with_timeout(4 * SHORT);
     unavailable(hasty.read(()).wait());
-    let silent = stage.next();
+    let silent = mock.next();
     assert_eq!(silent.node, n(1));
     drop(given_up);
     for (level, expected) in
         [(ReadLevel::Index, n(2)), (ReadLevel::Follower, after(silent_reader.node))]
     {
-        let call = stage.handle.read_at(level, ());
-        let next = stage.next();
+        let call = mock.handle.read_at(level, ());
+        let next = mock.next();
         assert_eq!(next.node, expected, "{level:?}");
         next.answer(Ok(Reply::Answer(8)));
         assert_eq!(call.wait(), Ok(8));
     }
 }
 
-/// A call without any time asks no node.
 #[test]
-fn a_call_without_time_does_nothing() {
-    let stage = Stage::with_session();
-    unavailable(stage.handle.with_timeout(Duration::ZERO).write(5).wait());
-    stage.nothing_asked();
+fn call_with_a_zero_timeout_sends_nothing() {
+    let mock = MockCluster::with_session();
+    unavailable(mock.handle.with_timeout(Duration::ZERO).write(5).wait());
+    mock.nothing_asked();
 }
 
-/// However little time that is.
+/// The next call moves to another node even if the timeout of the first call was very short.
 #[test]
-fn a_call_with_little_time_leaves_a_node_that_hangs() {
-    let stage = Stage::new();
-    unavailable(stage.handle.with_timeout(SHORT).read(()).wait());
-    let silent = stage.next();
-    let call = stage.handle.read(());
-    let next = stage.next();
+fn calls_with_short_timeouts_move_past_a_hung_node() {
+    let mock = MockCluster::new();
+    unavailable(mock.handle.with_timeout(SHORT).read(()).wait());
+    let silent = mock.next();
+    let call = mock.handle.read(());
+    let next = mock.next();
     assert_eq!((silent.node, next.node), (n(1), n(2)));
     next.answer(Ok(Reply::Answer(8)));
     assert_eq!(call.wait(), Ok(8));
 }
 
-/// However soon each is given up.
+/// Calls eventually move to another node even if each call is dropped immediately.
 #[test]
-fn calls_that_are_dropped_at_once_leave_a_node_that_hangs() {
-    let (stage, begun) = (Stage::new(), Instant::now());
+fn immediately_dropped_calls_move_past_a_hung_node() {
+    let (mock, begun) = (MockCluster::new(), Instant::now());
     loop {
-        let call = stage.handle.read(());
-        let asked = stage.next();
+        let call = mock.handle.read(());
+        let asked = mock.next();
         if asked.node == n(2) {
             asked.answer(Ok(Reply::Answer(8)));
             assert_eq!(call.wait(), Ok(8));
             break;
         }
-        assert!(begun.elapsed() < LONG, "{} is asked for ever", asked.node);
+        assert!(begun.elapsed() < LONG, "calls keep going to {}", asked.node);
         drop(call);
     }
 }
 
-/// What no connection takes is not tried again, and the caller learns which it was.
+/// A message that exceeds the connection's limit is not retried. The error distinguishes requests from responses.
 #[test]
-fn what_no_connection_takes_ends_at_once() {
-    let stage = Stage::with_session();
+fn oversized_message_fails_without_a_retry() {
+    let mock = MockCluster::with_session();
     let (bytes, limit) = (30, 20);
-    let write = stage.handle.write(5);
-    stage.next().fail(TooLong::Request { bytes, limit }.into());
+    let write = mock.handle.write(5);
+    mock.next().fail(TooLong::Request { bytes, limit }.into());
     assert_eq!(write.wait(), Err(CallError::TooLarge { bytes, limit }));
-    let read = stage.handle.read(());
-    stage.next().fail(TooLong::Answer { bytes, limit }.into());
+    let read = mock.handle.read(());
+    mock.next().fail(TooLong::Answer { bytes, limit }.into());
     assert_eq!(read.wait(), Err(CallError::AnswerTooLarge { bytes, limit }));
-    // Another node takes less than the one that may have had it.
-    let write = stage.handle.write(5);
-    stage.next().fail(NoAnswer::Lost);
-    stage.next().fail(TooLong::Request { bytes, limit }.into());
+    // The first node may have received the write, and the second node has a lower limit.
+    let write = mock.handle.write(5);
+    mock.next().fail(NoAnswer::Lost);
+    mock.next().fail(TooLong::Request { bytes, limit }.into());
     unknown(write.wait());
-    stage.nothing_asked();
+    mock.nothing_asked();
 }
 
-/// While there is no leader it asks around, and rests in between; so do nodes that are down.
+/// The call tries the nodes round-robin, with a backoff, while they know no leader or are unreachable.
 #[test]
-fn without_a_leader_it_asks_around() {
-    let stage = Stage::new();
-    let call = stage.handle.write_sessionless(5);
+fn call_tries_each_node_while_there_is_no_leader() {
+    let mock = MockCluster::new();
+    let call = mock.handle.write_sessionless(5);
     for turn in 0..7 {
-        let asked = stage.next();
+        let asked = mock.next();
         assert_eq!(asked.node, n(1 + turn % 3));
         match turn % 2 {
             0 => asked.refuse(not_leader(None)),
             _ => asked.fail(NoAnswer::Unreachable),
         }
     }
-    stage.next().written(1);
+    mock.next().written(1);
     assert_eq!(call.wait(), Ok(1));
 }
 
-/// Two nodes that take each other for the leader do not keep a call running.
+/// Two nodes that each report the other as leader must not cause a busy loop.
 #[test]
-fn it_rests_between_nodes_that_name_each_other() {
-    let stage = Stage::new();
+fn call_backs_off_in_a_redirect_loop() {
+    let mock = MockCluster::new();
     let begun = Instant::now();
-    let call = stage.handle.write_sessionless(5);
+    let call = mock.handle.write_sessionless(5);
     for _ in 0..16 {
-        let asked = stage.next();
+        let asked = mock.next();
         let other = if asked.node == n(1) { 2 } else { 1 };
         asked.refuse(not_leader(Some(other)));
     }
-    assert!(begun.elapsed() >= Duration::from_millis(2 + 4 + 8), "four at once, then a rest");
+    assert!(begun.elapsed() >= Duration::from_millis(2 + 4 + 8), "no backoff after four tries");
     drop(call);
 }
 
-/// A write in a session is sent again after its leader was deposed, died, or lost it without a word
-/// (complaint 13: openraft#1810, #1816, #1761; braft#531), under the same number each time.
+/// A write in a session is resent with the same sequence number if the leader is deposed, crashes or silently drops it
+/// (openraft#1810, #1816, #1761; braft#531).
 #[test]
-fn complaint_13_a_write_whose_answer_is_lost_is_sent_again() {
-    let stage = Stage::with_session();
-    let call = stage.handle.write(5);
-    let number = stage.next();
+fn session_write_is_resent_after_a_lost_reply() {
+    let mock = MockCluster::with_session();
+    let call = mock.handle.write(5);
+    let number = mock.next();
     let submission = number.submission();
     assert_eq!(submission, (SessionId::new(7), Sequence::new(2), Sequence::new(2), 5));
     number.refuse(Error::Deposed);
-    let second = stage.next();
+    let second = mock.next();
     assert_eq!(second.submission(), submission);
     second.fail(NoAnswer::Lost);
-    let third = stage.next();
+    let third = mock.next();
     assert_eq!(third.submission(), submission);
     drop(third);
-    let fourth = stage.next();
+    let fourth = mock.next();
     assert_eq!(fourth.submission(), submission);
     fourth.written(3);
     assert_eq!(call.wait(), Ok(3));
 }
 
-/// Without a session it is not: that could apply it twice. Nor is a transfer.
+/// Resending a write without a session could apply it twice. A leadership transfer is not resent either.
 #[test]
-fn what_may_have_happened_outside_a_session_is_unknown() {
-    let stage = Stage::new();
+fn sessionless_call_with_a_lost_reply_fails_as_unknown() {
+    let mock = MockCluster::new();
     for how in 0..3 {
-        let call = stage.handle.write_sessionless(5);
-        let asked = stage.next();
+        let call = mock.handle.write_sessionless(5);
+        let asked = mock.next();
         match how {
             0 => asked.refuse(Error::Deposed),
             1 => asked.fail(NoAnswer::Lost),
@@ -258,23 +258,24 @@ fn what_may_have_happened_outside_a_session_is_unknown() {
         }
         unknown(call.wait());
     }
-    let call = stage.handle.transfer(None);
-    answer_status(stage.next(), Some(n(1)));
-    stage.next().refuse(Error::NotTransferred);
+    let call = mock.handle.transfer(None);
+    answer_status(mock.next(), Some(n(1)));
+    mock.next().refuse(Error::NotTransferred);
     unknown(call.wait());
-    stage.nothing_asked();
+    mock.nothing_asked();
 }
 
-/// The hung node could carry it out later, so the call could neither move on nor say that nothing was done.
+/// The hung node could execute the change later, so the call could neither try another node nor report that nothing was
+/// done.
 #[test]
 fn a_change_is_not_sent_to_a_node_that_hangs() {
-    let stage = Stage::new();
+    let mock = MockCluster::new();
     std::thread::scope(|scope| {
-        let call = stage.handle.change(Change::Remove(n(1)));
+        let call = mock.handle.change(Change::Remove(n(1)));
         let waiting = scope.spawn(|| call.wait());
         let mut unanswered = Vec::new();
         let change = loop {
-            match stage.next() {
+            match mock.next() {
                 asked if !matches!(asked.request, Request::Status) => break asked,
                 asked if asked.node == n(1) => unanswered.push(asked),
                 asked => answer_status(asked, Some(n(3))),
@@ -284,57 +285,57 @@ fn a_change_is_not_sent_to_a_node_that_hangs() {
         change.refuse(Error::LastVoter);
         assert_eq!(waiting.join().expect("no panic"), Err(CallError::LastVoter));
     });
-    unavailable(stage.handle.with_timeout(SHORT).change(Change::Remove(n(1))).wait());
+    unavailable(mock.handle.with_timeout(SHORT).change(Change::Remove(n(1))).wait());
 }
 
-/// A node that is silent: the write goes on to the next one after a while, and after a longer one to
-/// the third. If the first answers after all, that is an answer too.
+/// If a node does not respond, the write is sent to the next node after a delay, and to the third after a longer delay.
+/// A late reply from the first node still completes the call.
 #[test]
-fn a_silent_node_is_left_and_its_late_answer_taken() {
-    let stage = Stage::with_session();
+fn write_moves_past_a_silent_node_but_accepts_its_late_reply() {
+    let mock = MockCluster::with_session();
     std::thread::scope(|scope| {
-        let call = stage.handle.write(5);
+        let call = mock.handle.write(5);
         let waiting = scope.spawn(|| call.wait());
-        let (first, begun) = (stage.next(), Instant::now());
-        let (second, left) = (stage.next(), Instant::now());
-        let third = stage.next();
-        assert!(left.elapsed() > (left - begun).mul_f64(1.2), "a cluster that is slow is spared");
+        let (first, begun) = (mock.next(), Instant::now());
+        let (second, left) = (mock.next(), Instant::now());
+        let third = mock.next();
+        assert!(left.elapsed() > (left - begun).mul_f64(1.2), "the delay did not grow");
         let asked = [&first, &second, &third].map(|asked| (asked.node, asked.submission()));
         assert_eq!(asked.map(|(node, _)| node), [n(1), n(2), n(3)]);
         assert!(asked.iter().all(|(_, submission)| *submission == asked[0].1));
         first.written(9);
         assert_eq!(waiting.join().unwrap(), Ok(9));
-        // What the others say then, nobody waits for.
+        // The later replies of the other nodes are ignored.
         second.written(77);
         third.refuse(Error::Deposed);
     });
-    stage.nothing_asked();
+    mock.nothing_asked();
 }
 
-/// Deadlines: of a write that a node has taken the end is unknown; of one that nobody took, and of a
-/// read, it is known that nothing was done.
+/// At the deadline, a write that a node has received fails with `Unknown`. A read, or a write that every node rejected,
+/// fails with `Unavailable`.
 #[test]
-fn deadlines_are_kept_and_honest() {
-    let stage = Stage::with_session();
-    let hasty = stage.handle.with_timeout(SHORT);
+fn timeout_error_reports_whether_the_call_may_have_taken_effect() {
+    let mock = MockCluster::with_session();
+    let hasty = mock.handle.with_timeout(SHORT);
     let begun = Instant::now();
     let write = hasty.write(5);
-    let taken = stage.next();
+    let taken = mock.next();
     unknown(write.wait());
     assert!(begun.elapsed() >= SHORT && begun.elapsed() < LONG);
     taken.written(0);
     let read = hasty.read(());
-    let taken = stage.next();
+    let taken = mock.next();
     unavailable(read.wait());
     drop(taken);
     let turned_away = Handle::over(Arc::new(Refusing::default()));
     unavailable(turned_away.with_timeout(SHORT).write(6).wait());
 }
 
-/// Where all nodes refuse at once, as those do that have shut down, a write that has no session yet is
-/// not sent faster and faster as its time runs out.
+/// All nodes reject requests immediately, as they do after shutdown. A write that is waiting for a session must not
+/// retry faster as its deadline approaches.
 #[test]
-fn a_session_is_asked_for_no_faster_at_the_end() {
+fn session_retries_do_not_speed_up_near_the_deadline() {
     let nodes = Arc::new(Refusing::default());
     let handle = Handle::over(Arc::clone(&nodes) as Arc<dyn Port<Raft<Journal>>>);
     let handle = handle.with_timeout(SHORT);
@@ -344,8 +345,8 @@ fn a_session_is_asked_for_no_faster_at_the_end() {
     assert!((1..100).contains(&asked), "asked {asked} times within {SHORT:?}");
 }
 
-/// Nodes of which none leads, or knows who does. They say so at once: an attempt that is under way when
-/// time is up leaves the end unknown.
+/// A cluster in which no node knows a leader. The nodes reply synchronously, because an attempt still in flight at the
+/// deadline would make the outcome unknown.
 #[derive(Default)]
 struct Refusing {
     asked: AtomicUsize,
@@ -362,37 +363,36 @@ impl Port<Raft<Journal>> for Refusing {
     }
 }
 
-/// A session that ended before the first attempt got anywhere is replaced; one that ended after an
-/// attempt that may have taken effect leaves that unknown (thesis §6.3).
+/// An expired session is replaced if no attempt can have taken effect. Otherwise the outcome is unknown (thesis §6.3).
 #[test]
-fn thesis_6_3_an_expired_session_is_replaced_or_tells_the_truth() {
-    let stage = Stage::with_session();
-    let call = stage.handle.write(5);
-    stage.next().refuse(Error::SessionExpired);
-    stage.open(11);
-    let again = stage.next();
+fn thesis_6_3_expired_session_is_replaced_unless_a_write_is_in_doubt() {
+    let mock = MockCluster::with_session();
+    let call = mock.handle.write(5);
+    mock.next().refuse(Error::SessionExpired);
+    mock.open(11);
+    let again = mock.next();
     assert_eq!(again.submission(), (SessionId::new(11), Sequence::new(1), Sequence::new(1), 5));
     again.written(1);
     assert_eq!(call.wait(), Ok(1));
-    let call = stage.handle.write(6);
-    stage.next().refuse(Error::Deposed);
-    stage.next().refuse(Error::SessionExpired);
+    let call = mock.handle.write(6);
+    mock.next().refuse(Error::Deposed);
+    mock.next().refuse(Error::SessionExpired);
     unknown(call.wait());
-    stage.nothing_asked();
+    mock.nothing_asked();
 }
 
-/// The leader is told from where on answers are awaited: the lowest number that has none, whatever
-/// order they come in, and be it that one is given up.
+/// Each write carries the lowest sequence number that still awaits a reply. This holds when replies arrive out of
+/// order, and when a call is dropped.
 #[test]
-fn unanswered_is_the_lowest_that_is() {
-    let stage = Stage::with_session();
-    let calls = [stage.handle.write(1), stage.handle.write(2), stage.handle.write(3)];
-    let asked = [stage.next(), stage.next(), stage.next()];
+fn write_carries_the_lowest_unanswered_sequence_number() {
+    let mock = MockCluster::with_session();
+    let calls = [mock.handle.write(1), mock.handle.write(2), mock.handle.write(3)];
+    let asked = [mock.next(), mock.next(), mock.next()];
     let numbers = asked.each_ref().map(|it| it.submission().1.get());
     assert_eq!(numbers, [2, 3, 4]);
     let unanswered = || {
-        let call = stage.handle.write(9);
-        let asked = stage.next();
+        let call = mock.handle.write(9);
+        let asked = mock.next();
         let unanswered = asked.submission().2.get();
         asked.written(0);
         call.wait().unwrap();
@@ -409,19 +409,19 @@ fn unanswered_is_the_lowest_that_is() {
     drop(three);
     assert_eq!(unanswered(), 7);
     drop(third);
-    stage.nothing_asked();
+    mock.nothing_asked();
 }
 
-/// One session for all who wait for one, and for all clones; another handle has its own.
+/// Concurrent writes through a handle and its clones wait for the same session.
 #[test]
 fn clones_share_a_session() {
-    let stage = Stage::new();
-    let clone = stage.handle.clone();
-    let calls = [stage.handle.write(1), clone.write(2), stage.handle.write(3)];
-    stage.open(5);
+    let mock = MockCluster::new();
+    let clone = mock.handle.clone();
+    let calls = [mock.handle.write(1), clone.write(2), mock.handle.write(3)];
+    mock.open(5);
     let mut sent: Vec<_> = (0..3)
         .map(|_| {
-            let asked = stage.next();
+            let asked = mock.next();
             let (session, sequence, _, command) = asked.submission();
             asked.written(command as usize);
             (session.get(), sequence.get())
@@ -432,107 +432,105 @@ fn clones_share_a_session() {
     assert_eq!(calls.map(|call| call.wait()), [Ok(1), Ok(2), Ok(3)]);
 }
 
-/// What the leader refuses for good is told as it is.
 #[test]
-fn refusals_are_told() {
-    let stage = Stage::with_session();
+fn permanent_errors_are_returned_to_the_caller() {
+    let mock = MockCluster::with_session();
     let too_large = Error::TooLarge { bytes: 9, limit: 8 };
     for (error, expected) in [
         (Error::Overloaded, CallError::Overloaded),
         (too_large, CallError::TooLarge { bytes: 9, limit: 8 }),
     ] {
-        let call = stage.handle.write(5);
-        stage.next().refuse(error);
-        assert!(expected.nothing_done());
+        let call = mock.handle.write(5);
+        mock.next().refuse(error);
+        assert!(expected.is_without_effect());
         assert_eq!(call.wait(), Err(expected));
     }
-    let call = stage.handle.transfer(Some(n(9)));
-    stage.next().refuse(Error::NoSuchMember);
+    let call = mock.handle.transfer(Some(n(9)));
+    mock.next().refuse(Error::NoSuchMember);
     assert_eq!(call.wait(), Err(CallError::NoSuchMember));
-    // When no session can be opened, nothing was written.
-    let other = Stage::new();
+    // If no session can be opened, nothing was written.
+    let other = MockCluster::new();
     let call = other.handle.write(5);
     other.next().refuse(Error::Overloaded);
     assert_eq!(call.wait(), Err(CallError::Overloaded));
     other.nothing_asked();
 }
 
-/// An overloaded leader does not hide what an earlier attempt came to.
+/// An earlier attempt may have taken effect, so the call must retry instead of reporting `Overloaded`.
 #[test]
-fn a_doubtful_write_outlasts_an_overload() {
-    let stage = Stage::with_session();
-    let call = stage.handle.write(5);
-    stage.next().refuse(Error::Deposed);
-    stage.next().refuse(Error::Overloaded);
-    stage.next().written(6);
+fn in_doubt_write_is_retried_after_an_overload() {
+    let mock = MockCluster::with_session();
+    let call = mock.handle.write(5);
+    mock.next().refuse(Error::Deposed);
+    mock.next().refuse(Error::Overloaded);
+    mock.next().written(6);
     assert_eq!(call.wait(), Ok(6));
 }
 
-/// A call that is dropped is not sent again, and holds nothing up.
+/// A dropped call is not resent, and does not hold back the lowest unanswered sequence number.
 #[test]
-fn a_dropped_call_is_given_up() {
-    let stage = Stage::with_session();
-    let call = stage.handle.write(5);
-    let asked = stage.next();
+fn dropped_call_is_not_retried() {
+    let mock = MockCluster::with_session();
+    let call = mock.handle.write(5);
+    let asked = mock.next();
     drop(call);
     asked.refuse(Error::Deposed);
-    let resting = stage.handle.write(6);
-    stage.next().refuse(not_leader(None));
+    let resting = mock.handle.write(6);
+    mock.next().refuse(not_leader(None));
     drop(resting);
-    let next = stage.handle.write(7);
-    let asked = stage.next();
-    assert_eq!(asked.submission().3, 7, "and not 5 or 6");
-    assert_eq!(asked.submission().2, asked.submission().1, "nobody waits for 5 and 6");
+    let next = mock.handle.write(7);
+    let asked = mock.next();
+    assert_eq!(asked.submission().3, 7, "a dropped write was resent");
+    assert_eq!(asked.submission().2, asked.submission().1, "5 and 6 are not pending");
     asked.written(1);
     assert_eq!(next.wait(), Ok(1));
 }
 
-/// A call to one node goes to no other, and does not wait for one that is down.
+/// The call never tries another node, and fails immediately if its node is down.
 #[test]
-fn a_call_to_one_node_stays_there() {
-    let stage = Stage::new();
-    let call = stage.handle.status(n(3));
-    let asked = stage.next();
+fn call_to_a_specific_node_is_not_redirected() {
+    let mock = MockCluster::new();
+    let call = mock.handle.status(n(3));
+    let asked = mock.next();
     assert_eq!((asked.node, matches!(asked.request, Request::Status)), (n(3), true));
     asked.fail(NoAnswer::Unreachable);
     unavailable(call.wait());
-    let call = stage.handle.read_from(n(2), raft::ReadLevel::Follower, ());
+    let call = mock.handle.read_from(n(2), raft::ReadLevel::Follower, ());
     for _ in 0..3 {
-        let asked = stage.next();
+        let asked = mock.next();
         assert_eq!(asked.node, n(2));
         asked.refuse(not_leader(Some(1)));
     }
-    stage.next().answer(Ok(Reply::Answer(5)));
+    mock.next().answer(Ok(Reply::Answer(5)));
     assert_eq!(call.wait(), Ok(5));
 }
 
-/// The session is closed when nobody can use it any more: not while a clone or a call is left.
+/// The session stays open while a clone of the handle or a call exists.
 #[test]
-fn the_last_to_leave_closes_the_session() {
-    let stage = Stage::with_session();
-    let (clone, call) = (stage.handle.clone(), stage.handle.write(5));
-    let asked = stage.next();
-    let stage = stage.without_handle();
+fn session_closes_after_the_last_handle_and_call_are_dropped() {
+    let mock = MockCluster::with_session();
+    let (clone, call) = (mock.handle.clone(), mock.handle.write(5));
+    let asked = mock.next();
+    let mock = mock.without_handle();
     drop(clone);
-    stage.nothing_asked();
+    mock.nothing_asked();
     asked.written(2);
     assert_eq!(call.wait(), Ok(2));
-    let close = stage.next();
+    let close = mock.next();
     assert!(matches!(close.request, Request::Close(it) if it == SessionId::new(7)));
     close.refuse(Error::NotLeader { leader: Some(n(2)) });
-    let close = stage.next();
+    let close = mock.next();
     assert_eq!(close.node, n(2));
     close.answer(Ok(Reply::Closed));
 }
 
-/// A session that is opened for somebody who is gone by then is closed at once.
 #[test]
-fn a_session_that_comes_too_late_is_closed() {
-    let stage = Stage::new();
-    drop(stage.handle.write(5));
-    let stage = stage.without_handle();
-    stage.open(5);
-    let close = stage.next();
+fn session_opened_after_its_handle_was_dropped_is_closed() {
+    let mock = MockCluster::new();
+    drop(mock.handle.write(5));
+    let mock = mock.without_handle();
+    mock.open(5);
+    let close = mock.next();
     assert!(matches!(close.request, Request::Close(it) if it == SessionId::new(5)));
 }
 
@@ -544,12 +542,12 @@ impl Wake for Wakes {
     }
 }
 
-/// A call that moves from one task to another wakes the one that polled it last, once.
+/// A call that moves between tasks wakes only the task that polled it last, exactly once.
 #[test]
-fn the_last_to_poll_is_woken() {
-    let stage = Stage::new();
-    let mut call = stage.handle.read(());
-    let asked = stage.next();
+fn call_wakes_only_the_most_recent_waker() {
+    let mock = MockCluster::new();
+    let mut call = mock.handle.read(());
+    let asked = mock.next();
     let wakes = [Arc::new(Wakes(AtomicUsize::new(0))), Arc::new(Wakes(AtomicUsize::new(0)))];
     for wakes in &wakes {
         let waker = Waker::from(Arc::clone(wakes));
@@ -561,11 +559,10 @@ fn the_last_to_poll_is_woken() {
     assert_eq!(poll, Poll::Ready(Ok(3)));
 }
 
-/// A cluster that answers what was not asked does no harm.
 #[test]
-fn a_reply_to_something_else_is_no_answer() {
-    let stage = Stage::new();
-    let call = stage.handle.write_sessionless(5);
-    stage.next().answer(Ok(Reply::Closed));
+fn reply_of_the_wrong_type_fails_as_unknown() {
+    let mock = MockCluster::new();
+    let call = mock.handle.write_sessionless(5);
+    mock.next().answer(Ok(Reply::Closed));
     unknown(call.wait());
 }

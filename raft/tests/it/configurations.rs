@@ -1,5 +1,5 @@
-//! Configurations as pure functions: the scripts of etcd-io/raft (Apache-2.0), replayed, and what
-//! must hold of every step from one configuration to the next.
+//! Tests of configuration changes as pure functions. Replays the test scripts of etcd-io/raft (Apache-2.0), and checks
+//! the invariants of every transition between configurations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use raft::quorum::{Tally, joint_tally};
 use raft::{Change, Configuration, ConfigurationError, Error, Step};
 
+use crate::manual_cluster::n;
 use crate::scripts::{Command, commands, steps};
-use crate::table::n;
 
-/// The text of each script of changes that is there.
+/// Returns the path and text of each available `confchange` script.
 fn scripts() -> Vec<(PathBuf, String)> {
     let folder = crate::etcd_data("confchange");
     let Ok(files) = std::fs::read_dir(&folder) else {
@@ -22,7 +22,7 @@ fn scripts() -> Vec<(PathBuf, String)> {
     texts.map(|path| (path.clone(), std::fs::read_to_string(&path).expect("a text"))).collect()
 }
 
-/// What etcd's library says where ours gives this reason.
+/// Returns etcd's error message for the given error.
 fn in_their_words(misstep: ConfigurationError, command: &str) -> &'static str {
     match misstep {
         ConfigurationError::NoVoters => "removed all voters",
@@ -39,7 +39,7 @@ fn in_their_words(misstep: ConfigurationError, command: &str) -> &'static str {
     }
 }
 
-/// A configuration that follows a script, and where the log of whoever is in it began.
+/// The state of a script: the current configuration, and each member's initial next index.
 #[derive(Default)]
 struct Changer {
     configuration: Configuration,
@@ -48,7 +48,7 @@ struct Changer {
 }
 
 impl Changer {
-    /// Carries a command out, and prints what came of it as etcd does.
+    /// Executes a command, and returns the result in etcd's output format.
     fn carry_out(&mut self, line: &str, arguments: &str) -> String {
         let mut words = line.split_whitespace();
         let command = words.next().expect("a command");
@@ -60,7 +60,7 @@ impl Changer {
             "enter-joint" => self.configuration.enter_joint(auto_leave, &steps),
             "leave-joint" if !steps.is_empty() => return "this command takes no input".to_owned(),
             "leave-joint" => self.configuration.leave_joint(),
-            other => panic!("a command {other:?}"),
+            other => panic!("unknown command {other:?}"),
         };
         let began = self.commands.max(1);
         self.commands += 1;
@@ -85,7 +85,7 @@ impl Changer {
     }
 }
 
-/// Replays a script, and counts its commands.
+/// Replays a script, and returns the number of commands.
 #[track_caller]
 fn replay(name: &str, text: &str) -> usize {
     let mut changer = Changer::default();
@@ -98,7 +98,7 @@ fn replay(name: &str, text: &str) -> usize {
 }
 
 #[test]
-fn etcd_changes() {
+fn etcd_confchange_scripts_replay_identically() {
     for (path, text) in scripts() {
         let replayed = replay(&path.display().to_string(), &text);
         assert!(replayed > 0, "{} is empty", path.display());
@@ -106,9 +106,9 @@ fn etcd_changes() {
     }
 }
 
-/// Joint configurations, in the form of etcd's scripts.
+/// A script for joint configurations, in etcd's format.
 #[test]
-fn joint_changes() {
+fn joint_changes_match_etcd_output() {
     let text = "\
         simple\nv1\n----\nvoters=(1)\n1: StateProbe match=0 next=1\n\n\
         leave-joint\n----\ncan't leave a non-joint config\n\n\
@@ -131,13 +131,13 @@ fn joint_changes() {
     assert_eq!(replay("nothing", nothing), 1);
 }
 
-/// All configurations over `count` nodes that can come of others, with those that may come next.
+/// Returns every reachable configuration of `count` nodes, each with its possible successors.
 fn all(count: u32) -> BTreeMap<String, (Configuration, Vec<Configuration>)> {
     let steps: Vec<Step> = (1..=count)
         .map(n)
         .flat_map(|id| [Step::Voter(id), Step::Learner(id), Step::Remove(id)])
         .collect();
-    // What becomes of each node, or nothing.
+    // Every combination of one step or no step per node.
     let whole: Vec<Vec<Step>> = (0..4_u32.pow(count))
         .map(|which| {
             let choice = |place: u32| (which / 4_u32.pow(place)) % 4;
@@ -164,7 +164,7 @@ fn all(count: u32) -> BTreeMap<String, (Configuration, Vec<Configuration>)> {
     found
 }
 
-/// Whether the nodes whose bits are set decide for `configuration`.
+/// Returns `true` if the nodes in the bit set `set` form a quorum of `configuration`.
 fn decide(configuration: &Configuration, set: u32) -> bool {
     let votes = |voters: &BTreeSet<_>| -> Vec<Option<bool>> {
         let has = |node: &cluster::NodeId| set & (1 << node.get()) != 0;
@@ -173,9 +173,8 @@ fn decide(configuration: &Configuration, set: u32) -> bool {
     joint_tally(&votes(configuration.voters()), &votes(configuration.outgoing())) == Tally::Won
 }
 
-/// "For any configuration change, any majority of the old one overlaps with any majority of the new
-/// one" (§4.1 of the thesis), and what the type promises: of every configuration of four nodes, and
-/// every one that may follow.
+/// "For any configuration change, any majority of the old one overlaps with any majority of the new one" (§4.1 of the
+/// thesis). Checks this and the type's invariants for every configuration of four nodes and each of its successors.
 #[test]
 fn thesis_4_1_majorities_of_successive_configurations_overlap() {
     let all = all(4);
@@ -199,9 +198,9 @@ fn thesis_4_1_majorities_of_successive_configurations_overlap() {
     assert!(all.len() > 500 && pairs > 5_000, "{} configurations, {pairs} pairs", all.len());
 }
 
-/// What overlaps in no way may not follow; nor one joint configuration another.
+/// A successor is rejected if its quorums need not overlap with the old quorums, or if both configurations are joint.
 #[test]
-fn what_may_not_follow() {
+fn may_follow_rejects_unsafe_transitions() {
     let of = |nodes: &[u32]| Configuration::of(nodes.iter().map(|&id| n(id)));
     let joint = of(&[1, 2, 3]).enter_joint(true, &[Step::Voter(n(4))]).unwrap();
     assert!(!of(&[4, 5]).may_follow(&of(&[1, 2, 3])));
@@ -222,10 +221,9 @@ fn check(from: &[Change], change: &Change, expected: Result<&str, Error>) {
     assert_eq!(next, expected.map(str::to_owned), "{change:?} of {configuration}");
 }
 
-/// Complaint 12: one call for each thing that an operator wants, each a goal, so that it may be asked
-/// for twice.
+/// Each operator task takes a single `Change`. A change describes the target state, so repeating it is harmless.
 #[test]
-fn complaint_12_one_call_for_each_wish() {
+fn each_membership_operation_is_one_idempotent_change() {
     let voters = |ids: &[u32]| Change::Voters(ids.iter().map(|&id| n(id)).collect());
     check(&[], &Change::AddVoter(n(4)), Ok("voters=(1 2 3 4)"));
     check(&[], &Change::AddVoter(n(3)), Ok("voters=(1 2 3)"));

@@ -1,4 +1,4 @@
-//! The core, as a crate that wraps it sees it: with its own answers and events.
+//! Tests of the core API, as used by a crate that wraps `Raft` with its own responses and events.
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use raft::{
     Message, Payload, Position, Raft, ReadLevel, Record, Reply, Request, Round, StateMachine, Term,
 };
 
-use crate::bed::plain;
 use crate::journal::{HEAVY, Journal};
+use crate::manual_cluster::n;
+use crate::sim_cluster::plain;
 use crate::snapshots::{captured, led, small};
-use crate::table::n;
 
-/// What the wrapper answers and emits; the core knows neither.
+/// Effects with the wrapper's own response and event types, which the core never produces.
 type Out = Effects<Message<u64>, Record<u64>, &'static str, char>;
 
 struct Wrapper {
@@ -36,7 +36,7 @@ impl Wrapper {
         }
     }
 
-    /// Flushes, and lets the disk sync everything; returns what is sent.
+    /// Flushes and syncs until all records are durable. Returns the messages sent.
     fn flush(&mut self) -> Vec<Message<u64>> {
         let mut sent = Vec::new();
         let mut synced = PersistCount(0);
@@ -46,7 +46,7 @@ impl Wrapper {
                 match effect {
                     Effect::Send { message, .. } => sent.push(message),
                     Effect::Persist(_) | Effect::Forget { .. } => {}
-                    Effect::Respond { .. } | Effect::Emit(_) => panic!("the core answers nobody"),
+                    Effect::Respond { .. } | Effect::Emit(_) => panic!("unexpected effect"),
                 }
             }
             if synced == self.out.persisted() {
@@ -65,7 +65,7 @@ impl Wrapper {
 }
 
 #[test]
-fn commands_settle_in_order_with_their_requests() {
+fn commands_complete_in_order_with_their_request_ids() {
     let mut node = Wrapper::new(1);
     node.tick();
     assert_eq!(node.core.take_events(), [Event::ElectedLeader { term: Term::new(1) }]);
@@ -84,7 +84,7 @@ fn commands_settle_in_order_with_their_requests() {
 }
 
 #[test]
-fn one_flush_is_one_record_and_one_append_a_follower() {
+fn flush_writes_one_record_and_sends_one_append_per_follower() {
     let mut node = Wrapper::new(3);
     node.tick();
     let vote = Message::Vote { term: Term::new(1), granted: true, by: Identity::default() };
@@ -114,9 +114,9 @@ fn one_flush_is_one_record_and_one_append_a_follower() {
     }
 }
 
-/// A disk takes records up to a size, and is lost if it is handed a larger one.
+/// Storage limits the size of a record, and a larger record makes the disk fail.
 #[test]
-fn what_is_proposed_at_once_may_take_several_records() {
+fn large_batch_is_split_into_several_records() {
     let mut node = Wrapper::new(1);
     node.tick();
     let before = node.out.persisted();
@@ -124,13 +124,13 @@ fn what_is_proposed_at_once_may_take_several_records() {
         node.core.propose(node.now, None, HEAVY + value).unwrap();
     }
     node.flush();
-    // Of 64 MiB at most; and a snapshot's two.
+    // Four records of at most 64 MiB, plus two records for a snapshot.
     assert_eq!(node.out.persisted().0 - before.0, 4 + 2);
     assert_eq!(node.core.machine().values, (HEAVY..HEAVY + 200).collect::<Vec<_>>());
 }
 
 #[test]
-fn a_deposed_core_says_what_became_of_each_request() {
+fn deposed_leader_fails_each_pending_request() {
     let mut node = Wrapper::new(3);
     let refused = Err(Error::NotLeader { leader: None });
     assert_eq!(node.core.propose(node.now, None, 1), refused);
@@ -158,27 +158,28 @@ fn a_deposed_core_says_what_became_of_each_request() {
         node.core.take_events(),
         [Event::ElectedLeader { term }, Event::SteppedDown { term }]
     );
-    // What it had not flushed is on its disk all the same: its log has no holes.
+    // The entry that was unflushed at step-down is still persisted, so the log has no gap.
     assert_eq!(node.core.last_index(), LogIndex::new(2));
 }
 
-/// It was started with a list that lacks one of the members: without the reason nobody would know what to do.
+/// The node's member list lacks a member of the snapshot. The operator needs the reason to fix this.
 #[test]
-fn why_a_snapshot_is_refused_is_told() {
+fn snapshot_refused_event_includes_the_reason() {
     let parts = captured(&mut led(small(plain()), &[1, 2], 13));
     let mut node = Wrapper::new(2);
     for part in &parts {
         node.core.receive(node.now, n(2), Message::Install(part.clone()), &mut node.out);
     }
     let events = format!("{:?}", node.core.take_events());
-    for expected in ["SnapshotRefused { upto: i10", "n3 takes part", "[n1, n2]", "whole list"] {
+    for expected in
+        ["SnapshotRefused { upto: i10", "n3 is in the configuration", "[n1, n2]", "whole list"]
+    {
         assert!(events.contains(expected), "{events}");
     }
 }
 
-/// What a node says of itself is what it is.
 #[test]
-fn a_node_tells_how_it_is_doing() {
+fn status_reflects_the_state_of_the_node() {
     let mut node = Wrapper::new(1);
     node.tick();
     node.core.propose(node.now, None, 5).unwrap();
@@ -196,7 +197,7 @@ fn a_node_tells_how_it_is_doing() {
     assert_eq!(status.followers, []);
 }
 
-/// A machine of several megabytes.
+/// A state machine with several megabytes of state.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 struct Large(Vec<u8>);
 
@@ -212,9 +213,10 @@ impl StateMachine for Large {
     fn query(&self, (): &()) {}
 }
 
-/// A world syncs and flushes again for as long as there is something to sync.
+/// The runtime keeps syncing and flushing while there is data to sync, so the node must pause the snapshot to receive
+/// other inputs.
 #[test]
-fn a_node_listens_between_the_parts_of_its_snapshot() {
+fn node_handles_inputs_between_snapshot_chunks() {
     const STATE: usize = 5 << 20;
     let now = Now { monotonic: cluster::Timestamp::ZERO, wall: WallTime::from_nanos(0) };
     let members = Members::first(1).unwrap();
@@ -244,11 +246,11 @@ fn a_node_listens_between_the_parts_of_its_snapshot() {
             synced = out.persisted();
             node.handle(now, Input::Durable(synced), &mut out);
         }
-        assert!(written < STATE / 2, "{written} bytes before anything else is heard");
+        assert!(written < STATE / 2, "{written} bytes written without yielding");
     }
 }
 
-/// Whose commands take their time: nobody waits here for anything, this is the work.
+/// A state machine with slow commands. The sleep simulates work and is not used for synchronization.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 struct Slow(usize);
 
@@ -269,9 +271,9 @@ impl StateMachine for Slow {
     }
 }
 
-/// Its heartbeats would be late otherwise, and under load each leader would be deposed.
+/// Otherwise heartbeats would be late, and every leader would be deposed under load.
 #[test]
-fn a_slow_machine_leaves_its_node_time_for_others() {
+fn slow_state_machine_is_applied_over_several_flushes() {
     const COMMANDS: usize = 200;
     let mut now = Now { monotonic: cluster::Timestamp::ZERO, wall: WallTime::from_nanos(0) };
     let members = Members::first(1).unwrap();
@@ -306,13 +308,13 @@ fn a_slow_machine_leaves_its_node_time_for_others() {
             _ => None,
         }));
     }
-    assert!(flushes > 2, "all in {flushes}");
-    assert_eq!(answers, [COMMANDS; 2], "what was committed before the question is in the answer");
+    assert!(flushes > 2, "only {flushes} flushes");
+    assert_eq!(answers, [COMMANDS; 2], "a read must see all earlier commits");
 }
 
-/// Were it to acknowledge whatever it is sent, it would gather entries until its memory is full.
+/// If the follower acknowledged every append, unapplied entries would accumulate until it ran out of memory.
 #[test]
-fn a_follower_whose_machine_is_too_slow_acknowledges_no_more_than_it_may_hold() {
+fn follower_with_an_apply_backlog_withholds_acknowledgements() {
     let now = Now { monotonic: cluster::Timestamp::ZERO, wall: WallTime::from_nanos(0) };
     let members = Members::first(3).unwrap();
     let boot = Boot { id: n(1), members, now, seed: 3, records: Vec::new() };
@@ -325,7 +327,7 @@ fn a_follower_whose_machine_is_too_slow_acknowledges_no_more_than_it_may_hold() 
         0 => Position::default(),
         _ => Position { term, index: LogIndex::new(index) },
     };
-    // What the follower acknowledges then.
+    // Sends `count` entries after index `sent`, and returns the highest acknowledged index.
     let mut append = |node: &mut Raft<Slow>, sent: u64, count: u64| {
         let entry =
             |index| Entry { term, index: LogIndex::new(index), payload: Payload::Command(()) };
@@ -352,16 +354,17 @@ fn a_follower_whose_machine_is_too_slow_acknowledges_no_more_than_it_may_hold() 
     assert_eq!(append(&mut node, 200, 3), Some(203), "it may catch up");
     let applied = node.applied_index().get();
     assert!(applied < 200);
-    assert_eq!(append(&mut node, 203, 100), Some(applied), "it has enough to do");
+    assert_eq!(append(&mut node, 203, 100), Some(applied), "the backlog is full");
     while node.applied_index() < node.commit_index() {
-        assert!(append(&mut node, 303, 0).is_some_and(|index| index < 303), "it is there");
+        assert!(append(&mut node, 303, 0).is_some_and(|index| index < 303), "bad heartbeat reply");
     }
     assert_eq!(append(&mut node, 303, 3), Some(306), "it has caught up");
 }
 
-/// As many as may wait are there already, from before the restart: they are not its clients'.
+/// The log already has `pending_max` uncommitted entries from before the restart. They do not count against the limit
+/// for new writes.
 #[test]
-fn a_leader_that_has_just_begun_takes_writes_whatever_it_has_found() {
+fn new_leader_accepts_writes_despite_inherited_pending_entries() {
     let now = Now { monotonic: cluster::Timestamp::ZERO, wall: WallTime::from_nanos(0) };
     let config = plain().trusting_disks().with_pending_max(3);
     let mut records = Vec::new();
@@ -373,11 +376,11 @@ fn a_leader_that_has_just_begun_takes_writes_whatever_it_has_found() {
         let now = Now { monotonic: core.deadline().unwrap(), ..now };
         core.tick(now, &mut out);
         core.flush_core(now, &mut out);
-        // Its vote.
+        // The node's own vote becomes durable.
         core.durable(now, out.persisted(), &mut out);
         assert!(core.is_leader() && core.commit_index() == LogIndex::ZERO);
         let taken = (0..9).map(|value| core.propose(now, None, value)).take_while(Result::is_ok);
-        assert_eq!(taken.count(), 3, "in life {life}");
+        assert_eq!(taken.count(), 3, "on boot {life}");
         core.flush_core(now, &mut out);
         records.extend(out.drain().filter_map(|effect| match effect {
             Effect::Persist(record) => Some(record),

@@ -1,15 +1,15 @@
-//! Leaving (§4.2.2 and §4.2.3 of the thesis): leaders that go, and nodes that do not know that they
-//! went.
+//! Tests of removing nodes (§4.2.2 and §4.2.3 of the thesis): leaders that are removed, and nodes that are unaware of
+//! their removal.
 
 use std::time::Duration;
 
 use raft::{Change, Config, Error, LogIndex, Message, ReadLevel, Reply, Request, Term};
 
-use crate::bed::{config, plain};
 use crate::journal::Journal;
+use crate::manual_cluster::n;
 use crate::membership::{change, check, check_changed, check_failed, led, voters};
 use crate::paper::{at, request_vote, table};
-use crate::table::n;
+use crate::sim_cluster::{config, plain};
 
 const MILLI: Duration = Duration::from_millis(1);
 
@@ -23,7 +23,7 @@ pub(crate) fn a_leader_that_goes_does_not_count_itself(config: Config<Journal>) 
     table.settle(&[1, 2]);
     check(&table, &[1, 2], "voters=(2 3)");
     assert_eq!(table.commit(1), 1, "one of two voters holds it");
-    assert!(table.node(n(1)).is_leader(), "it leads until then");
+    assert!(table.node(n(1)).is_leader(), "n1 leads until the change commits");
     assert!(table.answer(request).is_none());
     table.tick(n(1));
     table.settle(&[1, 2, 3]);
@@ -32,12 +32,12 @@ pub(crate) fn a_leader_that_goes_does_not_count_itself(config: Config<Journal>) 
 }
 
 #[test]
-fn thesis_4_2_2_a_leader_that_goes_does_not_count_itself() {
+fn thesis_4_2_2_leader_being_removed_does_not_count_itself() {
     a_leader_that_goes_does_not_count_itself(plain());
 }
 
-/// "The leader steps down once C_new is committed", and its successor stands at once; a demoted leader
-/// goes on as a learner.
+/// "The leader steps down once C_new is committed", and its successor starts an election immediately. A demoted leader
+/// continues as a learner.
 pub(crate) fn a_leader_that_is_out_steps_down(config: Config<Journal>) {
     for wish in [Change::Remove(n(1)), Change::Demote(n(1)), voters(&[2, 3, 4])] {
         let mut table = led(config.clone());
@@ -50,9 +50,9 @@ pub(crate) fn a_leader_that_is_out_steps_down(config: Config<Journal>) {
         }
         table.settle(&everyone);
         assert!(matches!(table.answer(request), Some(Ok(Reply::Changed { .. }))));
-        assert!(!table.node(n(1)).is_leader(), "after {wish:?} it leads on");
+        assert!(!table.node(n(1)).is_leader(), "n1 still leads after {wish:?}");
         let successor = [2, 3, 4].into_iter().find(|&id| table.node(n(id)).is_leader());
-        let successor = successor.expect("somebody was told to stand");
+        let successor = successor.expect("a successor was elected");
         table.write(n(successor), 10);
         table.settle(&everyone);
         assert!(table.log(2).ends_with(&[(2, 0), (2, 10)]), "{:?}", table.log(2));
@@ -64,7 +64,7 @@ pub(crate) fn a_leader_that_is_out_steps_down(config: Config<Journal>) {
 }
 
 #[test]
-fn thesis_4_2_2_a_leader_that_is_out_steps_down_and_hands_over() {
+fn thesis_4_2_2_removed_leader_steps_down_and_transfers_leadership() {
     a_leader_that_is_out_steps_down(plain());
     a_leader_that_is_out_steps_down(config());
 }
@@ -73,7 +73,7 @@ fn thesis_4_2_2_a_leader_that_is_out_steps_down_and_hands_over() {
 /// might still be needed until the C_new entry is committed (as in figure 4.6). It does not count its
 /// own vote."
 #[test]
-fn thesis_4_2_2_figure_4_6_a_node_that_goes_may_be_needed() {
+fn thesis_4_2_2_figure_4_6_node_being_removed_can_still_be_elected() {
     let mut table = table(2, plain());
     table.elect(1, &[2]);
     table.settle(&[1, 2]);
@@ -83,13 +83,13 @@ fn thesis_4_2_2_figure_4_6_a_node_that_goes_may_be_needed() {
     table.restart(n(1));
     check(&table, &[1], "voters=(2)");
     check(&table, &[2], "voters=(1 2)");
-    // n2 needs n1, whose log is longer.
+    // n2 needs the vote of n1, whose log is longer.
     for _ in 0..3 {
         table.tick(n(2));
         table.settle(&[1, 2]);
         assert!(!table.node(n(2)).is_leader());
     }
-    // n1 stands, and wins by n2's vote, which is the only one; then it goes.
+    // n1 wins an election with the vote of n2, the only voter, and then steps down.
     table.tick(n(1));
     assert!(!table.node(n(1)).is_leader(), "its own vote does not count");
     for _ in 0..3 {
@@ -99,16 +99,16 @@ fn thesis_4_2_2_figure_4_6_a_node_that_goes_may_be_needed() {
     assert!(table.node(n(2)).is_leader() && !table.node(n(1)).is_leader());
     check(&table, &[1, 2], "voters=(2)");
     assert!(table.answer(request).is_none());
-    // Now it is not needed any more, and knows.
+    // n1 knows that its removal is committed, and starts no more elections.
     table.wires.clear();
     table.tick(n(1));
     assert!(table.wires.is_empty());
 }
 
-/// A node that is removed while it is there learns of it: it is sent the entry that leaves it out, and
-/// that this is committed, and nothing after that.
+/// A reachable node receives the entry that removes it and learns that the entry is committed. It receives nothing
+/// after that.
 #[test]
-fn removed_nodes_learn_that_they_are() {
+fn removed_node_learns_of_its_removal() {
     let mut table = led(plain());
     table.settle(&[1, 2, 3]);
     for (id, left) in [(3, "voters=(1 2)"), (2, "voters=(1)")] {
@@ -119,37 +119,37 @@ fn removed_nodes_learn_that_they_are() {
         assert!(table.node(n(id)).commit_index() >= table.node(n(id)).configured_at());
         table.write(n(1), 10);
         table.tick(n(1));
-        assert!(table.wires.iter().all(|wire| wire.to != n(id)), "n{id} is sent more");
+        assert!(table.wires.iter().all(|wire| wire.to != n(id)), "n{id} still gets messages");
         table.settle(&[1, 2, 3]);
         table.tick(n(id));
-        assert!(table.wires.is_empty(), "n{id} stands");
+        assert!(table.wires.is_empty(), "n{id} started an election");
     }
 }
 
-/// One that is not there is not waited for, nor kept in mind for long.
+/// The removal does not wait for an unreachable node, and the leader soon stops contacting it.
 #[test]
-fn a_removed_node_that_is_away_is_forgotten() {
+fn leader_stops_contacting_an_unreachable_removed_node() {
     let mut table = led(plain());
     table.settle(&[1, 2, 3]);
     let request = change(&mut table, 1, Change::Remove(n(3)));
     table.settle(&[1, 2]);
     check_changed(&table, request, "voters=(1 2)");
     table.tick(n(1));
-    assert!(table.wires.iter().any(|wire| wire.to == n(3)), "it is told again");
+    assert!(table.wires.iter().any(|wire| wire.to == n(3)), "the leader did not retry");
     table.beat(1, &[2], 310 * MILLI);
     table.tick(n(1));
-    assert!(table.wires.iter().all(|wire| wire.to != n(3)), "it is told for ever");
-    // It may come back all the same.
+    assert!(table.wires.iter().all(|wire| wire.to != n(3)), "the leader still retries");
+    // The node can still be added again.
     let request = change(&mut table, 1, Change::AddVoter(n(3)));
     table.settle(&[1, 2, 3]);
     check_changed(&table, request, "voters=(1 2 3)");
     check(&table, &[3], "voters=(1 2 3)");
 }
 
-/// Complaint 12 (hr#524, db#195): "servers that are not in C_new will not receive heartbeats, so they
-/// will time out and start new elections" and must disturb nobody (§4.2.3 of the thesis).
+/// §4.2.3 of the thesis: "servers that are not in C_new will not receive heartbeats, so they will time out and start
+/// new elections". These elections must not disrupt the cluster (hashicorp/raft#524, dragonboat#195).
 #[test]
-fn complaint_12_a_removed_node_that_does_not_know_disturbs_nobody() {
+fn node_unaware_of_its_removal_does_not_disrupt_the_cluster() {
     let mut table = led(config());
     table.settle(&[1, 2, 3]);
     let request = change(&mut table, 1, Change::Remove(n(3)));
@@ -159,10 +159,10 @@ fn complaint_12_a_removed_node_that_does_not_know_disturbs_nobody() {
     let term = table.node(n(1)).term();
     for round in 0..30 {
         table.beat(1, &[2], 60 * MILLI);
-        // Whenever its time has come it asks, and gets no encouragement.
+        // On each timeout n3 requests pre-votes, and none is granted.
         table.tick_after(n(3), Duration::ZERO);
         table.settle(&[1, 2, 3]);
-        // Even one that does not ask before it stands is ignored.
+        // A vote request without a preceding pre-vote is ignored as well.
         table.inject(n(3), n(2), request_vote(50 + round, at(40, 40)));
         table.inject(n(3), n(1), request_vote(50 + round, at(40, 40)));
         table.wires.clear();
@@ -174,13 +174,12 @@ fn complaint_12_a_removed_node_that_does_not_know_disturbs_nobody() {
     let write = table.write(n(1), 10);
     table.settle(&[1, 2]);
     assert!(matches!(table.answer(write), Some(Ok(Reply::Written { .. }))));
-    assert!(table.gauge(n(3), "canvasses") > 3, "it did ask");
+    assert!(table.gauge(n(3), "canvasses") > 3, "n3 requested too few pre-votes");
     assert_eq!(table.node(n(3)).term(), Term::new(1));
 }
 
-/// Nothing is kept in the log for who is out.
 #[test]
-fn the_log_is_not_kept_for_those_who_are_out() {
+fn log_is_not_retained_for_removed_nodes() {
     let config = plain().with_snapshot_every(4).with_keep_behind(0).with_lag_max(1_000);
     let mut table = led(config);
     table.settle(&[1, 2, 3]);
@@ -195,10 +194,10 @@ fn the_log_is_not_kept_for_those_who_are_out() {
     assert!(table.node(n(1)).base().index >= LogIndex::new(20), "{:?}", table.node(n(1)).base());
 }
 
-/// The target of a transfer is told to stand by a leader that it may not know any more: it stands only
-/// if it has a vote.
+/// A removed node may still receive `TimeoutNow` from its former leader. Only a voter may start an election in
+/// response.
 #[test]
-fn an_order_to_stand_does_not_give_a_vote() {
+fn removed_node_ignores_timeout_now() {
     let mut table = led(plain());
     table.settle(&[1, 2, 3]);
     change(&mut table, 1, Change::Remove(n(3)));
@@ -211,8 +210,8 @@ fn an_order_to_stand_does_not_give_a_vote() {
     assert!(matches!(table.answer(transfer), Some(Ok(Reply::Transferred { to })) if *to == n(2)));
 }
 
-/// A node that is out is sent nothing that a read there could wait for: it refuses, whether its leader
-/// is still known to it or not, and says that it is no member as soon as it knows.
+/// A removed node receives no more entries, so a follower read there would wait forever. The node rejects the read
+/// whether or not it knows a leader. The error is `NoSuchMember` once the node knows of its removal.
 pub(crate) fn who_is_out_answers_no_reads(config: Config<Journal>) {
     for knows in [true, false] {
         let mut table = led(config.clone());
@@ -236,7 +235,7 @@ pub(crate) fn who_is_out_answers_no_reads(config: Config<Journal>) {
 }
 
 #[test]
-fn who_is_out_refuses_reads_by_name() {
+fn removed_node_rejects_follower_reads() {
     who_is_out_answers_no_reads(plain());
     who_is_out_answers_no_reads(config());
 }

@@ -1,4 +1,5 @@
-//! On the journals that people run: the power fails, or the disk, at each operation of a small run.
+//! Durability tests on the production write-ahead log. A power failure or disk error is injected at each disk operation
+//! of a short run.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -12,13 +13,13 @@ use raft::{Config, Group, Image, LogIndex, Raft, Record, Reply, Request, StateMa
 use serde::{Deserialize, Serialize};
 use wal::{Restart, SimDirectory, Trouble};
 
-/// Every value written, in order.
+/// A state machine that stores every written value, in order.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct List(pub(crate) Vec<u64>);
 
 impl StateMachine for List {
     type Command = u64;
-    /// The place of the value.
+    /// The index of the value in the list.
     type Output = usize;
     type Query = ();
     type Answer = Vec<u64>;
@@ -36,7 +37,7 @@ impl StateMachine for List {
 
 type Log = Journal<Record<u64>, SimDirectory>;
 
-/// So small that segments end, and snapshots are taken and let the log go, again and again.
+/// Uses small limits, so that the run includes many segment rollovers, snapshots and compactions.
 fn config() -> Config<List> {
     Config::new(List::default()).with_snapshot_every(8).with_keep_behind(4).with_lag_max(8)
 }
@@ -45,8 +46,8 @@ fn log_options() -> wal::Options {
     Journal::<()>::options().segment_bytes(4096).prepare_bytes(512)
 }
 
-/// A node, while it lives: its disk is a journal.
-struct BootId {
+/// One incarnation of a node, with its write-ahead log.
+struct Incarnation {
     raft: Raft<List>,
     log: Log,
     out: EffectsOf<Raft<List>>,
@@ -55,18 +56,18 @@ struct BootId {
 struct Host {
     id: NodeId,
     directory: SimDirectory,
-    life: Option<BootId>,
+    incarnation: Option<Incarnation>,
     inbox: VecDeque<InputOf<Raft<List>>>,
 }
 
-/// What goes wrong, once.
+/// The single fault to inject in a run.
 #[derive(Clone, Copy, Debug)]
 struct Plan {
     trouble: Trouble,
     restart: Restart,
-    /// The power fails for all nodes at that moment, not for one.
+    /// Whether all nodes fail at that moment, instead of only the first.
     all: bool,
-    /// At which operation of the first node's disk.
+    /// The number of the operation on the first node's disk at which the fault occurs.
     number: u64,
 }
 
@@ -78,9 +79,9 @@ struct Room {
     seed: u64,
     asked: u64,
     answers: BTreeMap<RequestId, Reply<List>>,
-    /// Values that were ever sent.
+    /// Every value that was submitted.
     sent: BTreeSet<u64>,
-    /// Values by the place that they were acknowledged to be at.
+    /// The acknowledged values, keyed by their index in the list.
     acknowledged: BTreeMap<usize, u64>,
     plan: Plan,
     struck: bool,
@@ -88,11 +89,11 @@ struct Room {
 
 impl Room {
     fn new(plan: Plan) -> Self {
-        let members = Members::first(3).expect("three are some");
+        let members = Members::first(3).expect("three members");
         let seed = plan.number;
         let host = |id: NodeId| {
             let directory = SimDirectory::new(seed << 8 | u64::from(id.get()));
-            Host { id, directory, life: None, inbox: VecDeque::new() }
+            Host { id, directory, incarnation: None, inbox: VecDeque::new() }
         };
         let hosts: Vec<Host> = members.iter().map(host).collect();
         hosts[0].directory.trouble_at(plan.number, plan.trouble);
@@ -104,7 +105,7 @@ impl Room {
         Self { hosts, members, now, seed, asked, answers, sent, acknowledged, plan, struck }
     }
 
-    /// The node at `place` starts on what its disk holds. Its disk may fail it there, too.
+    /// Boots the node at index `place` from its disk. The fault can also occur during the boot.
     fn boot(&mut self, place: usize) {
         self.seed += 1;
         let host = &mut self.hosts[place];
@@ -114,32 +115,32 @@ impl Room {
                 let boot = Boot { id: host.id, members, now: self.now, seed: self.seed, records };
                 let mut out = EffectsOf::<Raft<List>>::new();
                 let raft = Raft::boot(&config(), boot, &mut out).expect("the records are sound");
-                host.life = Some(BootId { raft, log, out });
+                host.incarnation = Some(Incarnation { raft, log, out });
                 host.inbox.clear();
             }
             Err(error) => {
-                assert!(!self.struck, "nothing is wrong any more: {error}");
+                assert!(!self.struck, "boot failed after the fault: {error}");
                 self.strike(place);
             }
         }
     }
 
-    /// The trouble has come: the node at `place` dies of it, and perhaps the others.
+    /// Crashes the node at index `place` after the fault, and also the other nodes if the plan requires it.
     fn strike(&mut self, place: usize) {
-        assert!(!std::mem::replace(&mut self.struck, true), "there is one trouble");
+        assert!(!std::mem::replace(&mut self.struck, true), "a second fault");
         for (other, host) in self.hosts.iter_mut().enumerate() {
             if other == place || self.plan.all {
-                host.life = None;
+                host.incarnation = None;
                 host.directory.restart(self.plan.restart);
             }
         }
     }
 
-    /// A millisecond: every node handles what has come, and carries out what comes of it.
+    /// Advances by one millisecond. Every node handles its inputs and executes the resulting effects.
     fn pass(&mut self) {
         self.now.monotonic += Duration::from_millis(1);
         for place in 0..self.hosts.len() {
-            if self.hosts[place].life.is_none() {
+            if self.hosts[place].incarnation.is_none() {
                 self.boot(place);
             }
             if self.turn(place).is_err() {
@@ -148,26 +149,29 @@ impl Room {
         }
     }
 
-    /// One batch, as a world does it: what waits for nothing leaves before the sync.
+    /// Runs one batch as a runtime would. Ungated effects are released before the sync.
     fn turn(&mut self, place: usize) -> Result<(), StoreError> {
         let now = self.now;
-        let Host { id: from, life: Some(life), inbox, .. } = &mut self.hosts[place] else {
+        let Host { id: from, incarnation: Some(incarnation), inbox, .. } = &mut self.hosts[place]
+        else {
             return Ok(());
         };
         let from = *from;
         let mut leave = Vec::new();
         for input in inbox.drain(..) {
-            life.raft.handle(now, input, &mut life.out);
+            incarnation.raft.handle(now, input, &mut incarnation.out);
         }
-        if life.raft.deadline().is_some_and(|at| at <= now.monotonic) {
-            life.raft.handle(now, Input::Timer, &mut life.out);
+        if incarnation.raft.deadline().is_some_and(|at| at <= now.monotonic) {
+            incarnation.raft.handle(now, Input::Timer, &mut incarnation.out);
         }
         let mut result = Ok(());
         loop {
-            life.raft.flush(now, &mut life.out);
-            let before = life.out.persisted();
-            match carry_out(life, &mut leave) {
-                Ok(true) => life.raft.handle(now, Input::Durable(before), &mut life.out),
+            incarnation.raft.flush(now, &mut incarnation.out);
+            let before = incarnation.out.persisted();
+            match carry_out(incarnation, &mut leave) {
+                Ok(true) => {
+                    incarnation.raft.handle(now, Input::Durable(before), &mut incarnation.out);
+                }
                 Ok(false) => break,
                 Err(error) => {
                     result = Err(error);
@@ -185,7 +189,7 @@ impl Room {
                     self.answers.insert(request, reply);
                 }
                 Effect::Respond { .. } | Effect::Emit(_) => {}
-                Effect::Persist(_) | Effect::Forget { .. } => unreachable!("they do not leave"),
+                Effect::Persist(_) | Effect::Forget { .. } => unreachable!("already executed"),
             }
         }
         result
@@ -200,15 +204,14 @@ impl Room {
 
     fn leader(&self) -> Option<usize> {
         let leads = |host: &Host| {
-            host.life
+            host.incarnation
                 .as_ref()
                 .is_some_and(|it| it.raft.standing(self.now).role == cluster::Role::Leader)
         };
         self.hosts.iter().position(leads)
     }
 
-    /// Writes values in batches until so many are acknowledged. What brings no answer in a while is
-    /// given up, and never written again.
+    /// Writes values in batches until `count` more are acknowledged. A value that times out is never retried.
     fn write(&mut self, first: u64, count: usize) {
         let enough = self.acknowledged.len() + count;
         let mut value = first;
@@ -238,7 +241,7 @@ impl Room {
         panic!("{:?}: no progress", self.plan);
     }
 
-    /// What each node holds, once all hold the same.
+    /// Waits until all nodes have the same values, and returns them.
     fn settle(&mut self) -> Vec<u64> {
         for _ in 0..400 {
             (0..50).for_each(|_| self.pass());
@@ -256,17 +259,20 @@ impl Room {
     }
 }
 
-/// Carries out what a node wants, with one sync. Whether that made anything durable.
-fn carry_out(life: &mut BootId, leave: &mut Vec<EffectOf<Raft<List>>>) -> Result<bool, StoreError> {
+/// Executes a node's effects with at most one sync. Returns `true` if any record became durable.
+fn carry_out(
+    incarnation: &mut Incarnation,
+    leave: &mut Vec<EffectOf<Raft<List>>>,
+) -> Result<bool, StoreError> {
     let mut waiting = Vec::new();
     let mut wrote = false;
-    for effect in life.out.drain() {
+    for effect in incarnation.out.drain() {
         match effect {
             Effect::Persist(record) => {
-                life.log.append(record)?;
+                incarnation.log.append(record)?;
                 wrote = true;
             }
-            Effect::Forget { before } => life.log.forget(before)?,
+            Effect::Forget { before } => incarnation.log.forget(before)?,
             Effect::Send { gate: Gate::Durable, .. }
             | Effect::Respond { gate: Gate::Durable, .. }
                 if wrote =>
@@ -277,13 +283,14 @@ fn carry_out(life: &mut BootId, leave: &mut Vec<EffectOf<Raft<List>>>) -> Result
         }
     }
     if wrote {
-        life.log.sync()?;
+        incarnation.log.sync()?;
     }
     leave.extend(waiting);
     Ok(wrote)
 }
 
-/// A run with that trouble. How many operations the first node's disk saw, if it did not come.
+/// Runs one plan. If the fault was not reached in the first phase, returns the number of operations that the first
+/// node's disk performed in that phase.
 fn run(plan: Plan) -> Option<u64> {
     let mut room = Room::new(plan);
     room.write(0, 100);
@@ -291,10 +298,10 @@ fn run(plan: Plan) -> Option<u64> {
     room.write(1_000, 12);
     let names = room.hosts[0].directory.names();
     let first = "segment-00000000000000000001";
-    assert!(!names.iter().any(|name| name == first), "{plan:?}: nothing was let go");
-    // All are gone at once, and come back.
+    assert!(!names.iter().any(|name| name == first), "{plan:?}: no segment was deleted");
+    // All nodes lose power at once and restart.
     for host in &mut room.hosts {
-        host.life = None;
+        host.incarnation = None;
         host.directory.restart(Restart::Power);
     }
     room.struck = true;
@@ -304,8 +311,8 @@ fn run(plan: Plan) -> Option<u64> {
         assert_eq!(values.get(place), Some(&value), "{plan:?}: acknowledged at place {place}");
     }
     let distinct: BTreeSet<u64> = values.iter().copied().collect();
-    assert_eq!(distinct.len(), values.len(), "{plan:?}: something is there twice");
-    assert!(distinct.is_subset(&room.sent), "{plan:?}: something is there that was never sent");
+    assert_eq!(distinct.len(), values.len(), "{plan:?}: duplicate value");
+    assert!(distinct.is_subset(&room.sent), "{plan:?}: found a value that was never sent");
     (operations < plan.number).then_some(operations)
 }
 
@@ -324,52 +331,52 @@ fn check(trouble: Trouble, restart: Restart, all: bool) {
 }
 
 #[test]
-fn the_power_of_one_node_fails_at_each_operation_of_its_disk() {
+fn writes_survive_power_loss_on_one_node_at_any_disk_operation() {
     check(Trouble::Crash, Restart::Power, false);
 }
 
 #[test]
-fn complaint_2_the_power_of_all_fails_at_each_operation_of_a_disk() {
+fn writes_survive_power_loss_on_all_nodes_at_any_disk_operation() {
     check(Trouble::Crash, Restart::Power, true);
 }
 
 #[test]
-fn a_process_dies_at_each_operation_of_its_disk() {
+fn writes_survive_a_process_crash_at_any_disk_operation() {
     check(Trouble::Crash, Restart::Process, false);
 }
 
-/// A write or a sync fails, and the node with it; what the page cache shows is not trusted.
+/// A failed write or sync crashes the node, which must not trust the page cache afterwards.
 #[test]
-fn a_disk_fails_at_each_of_its_operations() {
+fn writes_survive_an_io_error_at_any_disk_operation() {
     check(Trouble::Error, Restart::Process, false);
     check(Trouble::Error, Restart::Power, true);
 }
 
 #[test]
-fn a_disk_is_full_at_each_of_its_operations() {
+fn writes_survive_a_full_disk_at_any_disk_operation() {
     check(Trouble::Full, Restart::Power, false);
 }
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// Three nodes in a directory: whatever dies, one node or the whole cluster, all is there.
+/// Three nodes store their logs in a real directory. No write is lost when one node or the whole cluster restarts.
 #[test]
-fn a_cluster_in_a_directory_outlives_its_process() {
+fn group_with_a_directory_keeps_its_data_across_restarts() {
     let directory = tempfile::TempDir::new().expect("a directory");
     let config = || config().with_election_timeout(LIMIT / 40..=LIMIT / 20);
-    for life in 0..3 {
+    for incarnation in 0..3 {
         let builder = Group::builder(List::default()).directory(directory.path()).timeout(LIMIT);
         let mut group = builder.config(|_| config()).start().expect("valid");
         let list = group.handle();
-        let before: Vec<u64> = (0..life * 40).collect();
-        assert_eq!(list.read(()).wait().expect("it serves"), before);
-        for value in life * 40..life * 40 + 40 {
+        let before: Vec<u64> = (0..incarnation * 40).collect();
+        assert_eq!(list.read(()).wait().expect("call succeeds"), before);
+        for value in incarnation * 40..incarnation * 40 + 40 {
             if value % 20 == 10 {
                 let node = NodeId::new(1 + value as u32 / 20 % 3);
-                group.cluster().inject(&Fault::Crash { node }).expect("taken");
-                group.cluster().inject(&Fault::Restart { node }).expect("taken");
+                group.cluster().inject(&Fault::Crash { node }).expect("accepted");
+                group.cluster().inject(&Fault::Restart { node }).expect("accepted");
             }
-            let place = list.write(value).wait().expect("it serves");
+            let place = list.write(value).wait().expect("call succeeds");
             assert_eq!(place as u64, value);
         }
     }
@@ -381,12 +388,12 @@ fn a_group_without_a_majority_of_journals_does_not_start() {
     let start = || Group::builder(List::default()).directory(directory.path()).start();
     let spoil = |node| {
         let path = directory.path().join(node);
-        std::fs::remove_dir_all(&path).expect("it was there");
-        std::fs::write(&path, "no journal").expect("it is written");
+        std::fs::remove_dir_all(&path).expect("remove");
+        std::fs::write(&path, "no journal").expect("write");
         path.display().to_string()
     };
-    let write = |group: Group<List>| group.handle().write(1).wait().expect("it serves");
-    write(start().expect("all is well"));
+    let write = |group: Group<List>| group.handle().write(1).wait().expect("call succeeds");
+    write(start().expect("all journals are valid"));
     spoil("n2");
     write(start().expect("the others are a majority"));
     let path = spoil("n3");

@@ -1,4 +1,4 @@
-//! What followers do when they are told that the process of their leader has ended.
+//! Tests of fast failover: followers receive a hint (`Input::Ended`) that the leader's process has exited.
 
 use std::time::Duration;
 
@@ -6,64 +6,64 @@ use cluster::sim::Options;
 use cluster::{Cluster, Fault, Input};
 use raft::Config;
 
-use crate::bed::{Bed, SECOND, config};
 use crate::journal::Journal;
+use crate::manual_cluster::n;
 use crate::paper::{at, last_vote, request_vote, table};
-use crate::table::n;
+use crate::sim_cluster::{SECOND, SimCluster, config};
 
 const MILLI: Duration = Duration::from_millis(1);
 
-/// How long it took to the next leader, over many crashes, in a cluster of so many whose elections come
-/// after a second or two of silence.
+/// Returns the time from a leader crash to the next leader, for each of 50 seeds. The election timeout is one to two
+/// seconds.
 #[track_caller]
 fn outages(nodes: usize, tells_ends: bool) -> Vec<Duration> {
     let outage = |seed| {
         let config = config().with_election_timeout(SECOND..=2 * SECOND);
         let options = Options { tells_ends, ..Options::seeded(seed) };
-        let mut bed = Bed::with(nodes, config, options);
-        let leader = bed.await_leader();
-        bed.run(SECOND);
-        let crash = bed.sim_now();
-        bed.sim.inject(&Fault::Crash { node: leader }).expect("it can");
-        bed.wait("another leader", 10 * SECOND, |bed| bed.leader().is_some());
-        bed.sim_now().since(crash)
+        let mut cluster = SimCluster::with(nodes, config, options);
+        let leader = cluster.await_leader();
+        cluster.run(SECOND);
+        let crash = cluster.sim_now();
+        cluster.sim.inject(&Fault::Crash { node: leader }).expect("inject");
+        cluster.wait("another leader", 10 * SECOND, |cluster| cluster.leader().is_some());
+        cluster.sim_now().since(crash)
     };
     (0..50).map(outage).collect()
 }
 
 #[test]
-fn who_is_told_of_the_end_of_its_leader_does_not_wait_until_it_is_missed() {
+fn exit_hint_triggers_failover_before_the_election_timeout() {
     for nodes in [3, 5] {
-        let told = outages(nodes, true).into_iter().max().expect("there are some");
+        let told = outages(nodes, true).into_iter().max().expect("non-empty");
         assert!(told < 500 * MILLI, "{told:?} of {nodes} nodes");
-        let untold = outages(nodes, false).into_iter().min().expect("there are some");
+        let untold = outages(nodes, false).into_iter().min().expect("non-empty");
         assert!(untold > 700 * MILLI, "{untold:?} of {nodes} nodes");
     }
 }
 
-/// Voters stand one after the other, and who has been told votes for whom it hears.
+/// Voters start elections in turn. A voter that has received the hint grants its vote despite leader stickiness.
 #[test]
-fn each_stands_at_its_turn_and_helps_the_one_before() {
+fn hinted_voters_campaign_in_turn_and_grant_votes() {
     let mut table = table(5, config());
     table.elect(5, &[1, 2, 3, 4]);
     let told = table.clock();
     for node in [1, 3] {
         table.input(n(node), Input::Ended { node: n(5) });
     }
-    // An eighth of 150 ms each: the first voter at once, the third after two others.
+    // Each turn lasts an eighth of 150 ms. n1 has the first turn and n3 the third.
     assert_eq!(table.deadline(n(1)).since(told), 150 * MILLI / 8);
     assert_eq!(table.deadline(n(3)).since(told), 150 * MILLI / 8 * 3);
     table.inject(n(1), n(3), request_vote(2, at(1, 1)));
     assert_eq!(last_vote(&table), (2, true));
-    // Who has not been told stays.
+    // A voter that has not received the hint ignores the request.
     table.wires.clear();
     table.inject(n(1), n(2), request_vote(2, at(1, 1)));
     assert!(table.wires.is_empty());
 }
 
-/// What was lost is asked again when everybody has had a turn: here the answer of the only other.
+/// The replies of the only other live voter are lost. The candidate retries after every voter has had a turn.
 #[test]
-fn who_is_not_answered_asks_again_after_the_turns_of_all() {
+fn hinted_voter_retries_after_a_full_round_of_turns() {
     let mut table = table(3, config());
     table.elect(3, &[1, 2]);
     let told = table.clock();
@@ -82,13 +82,13 @@ fn who_is_not_answered_asks_again_after_the_turns_of_all() {
     }
     table.settle(&[1, 2]);
     assert!(table.node(n(1)).is_leader());
-    assert!(table.deadline(n(2)).since(table.clock()) >= 150 * MILLI, "and waits as ever");
+    assert!(table.deadline(n(2)).since(table.clock()) >= 150 * MILLI, "normal timeout");
     table.assert_safe();
 }
 
-/// One who alone is told is refused by who is loyal, and no longer than that.
+/// If only one node receives the hint, the other voters reject it only until their leader stickiness expires.
 #[test]
-fn who_alone_is_told_is_elected_when_the_others_miss_the_leader() {
+fn sole_hinted_voter_is_elected_once_stickiness_expires() {
     let mut table = table(3, config());
     table.elect(3, &[1, 2]);
     let told = table.clock();
@@ -96,14 +96,14 @@ fn who_alone_is_told_is_elected_when_the_others_miss_the_leader() {
     while !table.node(n(1)).is_leader() {
         table.tick(n(1));
         table.settle(&[1, 2]);
-        assert!(table.clock().since(told) <= 150 * MILLI * 5 / 4, "it waits as if it knew nothing");
+        assert!(table.clock().since(told) <= 150 * MILLI * 5 / 4, "the hint had no effect");
     }
     table.assert_safe();
 }
 
-/// It hurries only until it hears of a leader, be it the one that was said to have ended.
+/// Any message from a leader restores the normal timeout, even from the leader that was reported as exited.
 #[test]
-fn who_hears_from_its_leader_hurries_no_more() {
+fn message_from_the_leader_cancels_the_exit_hint() {
     let mut table = table(3, config());
     table.elect(3, &[1, 2]);
     table.input(n(1), Input::Ended { node: n(3) });
@@ -116,9 +116,9 @@ fn who_hears_from_its_leader_hurries_no_more() {
     assert!(table.deadline(n(1)).since(table.clock()) >= 150 * MILLI);
 }
 
-/// What its leader has sent is on its disk a little later: that is no word from a leader.
+/// Entries from the exited leader become durable after the hint. The sync must not count as contact with a leader.
 #[test]
-fn a_disk_that_is_slow_does_not_make_one_forget_what_it_was_told() {
+fn late_sync_does_not_cancel_the_exit_hint() {
     let mut table = table(3, config());
     table.elect(1, &[2, 3]);
     table.instant_disks = false;
@@ -130,9 +130,9 @@ fn a_disk_that_is_slow_does_not_make_one_forget_what_it_was_told() {
     assert_eq!(table.deadline(n(2)), stands);
 }
 
-/// A witness never stands, so nobody waits for its turn.
+/// A witness never starts an election, so the other voters do not wait for its turn.
 #[test]
-fn witnesses_have_no_turn() {
+fn witnesses_are_skipped_in_the_campaign_order() {
     let mut table = table(3, config().with_witnesses([n(1)]));
     table.elect(3, &[1, 2]);
     let told = table.clock();
@@ -141,7 +141,7 @@ fn witnesses_have_no_turn() {
 }
 
 #[test]
-fn the_end_of_another_than_the_leader_changes_nothing() {
+fn exit_hint_for_a_follower_is_ignored() {
     let mut table = table(3, config());
     table.elect(1, &[2, 3]);
     let before = table.deadline(n(2));
@@ -152,7 +152,7 @@ fn the_end_of_another_than_the_leader_changes_nothing() {
     assert!(table.wires.is_empty());
 }
 
-/// A leader counts on it that who has heard it elects nobody else for a while.
+/// A leader's lease relies on its followers not electing another node for a while, so they must ignore the hint.
 pub(crate) fn a_lease_outlives_hints(config: Config<Journal>) {
     let mut table = table(3, config.with_lease(1_000));
     table.pass(SECOND);
@@ -160,36 +160,35 @@ pub(crate) fn a_lease_outlives_hints(config: Config<Journal>) {
     table.input(n(2), Input::Ended { node: n(1) });
     table.wires.clear();
     table.inject(n(3), n(2), request_vote(9, at(9, 9)));
-    assert!(table.wires.is_empty(), "it is disloyal");
+    assert!(table.wires.is_empty(), "n2 replied during the lease");
 }
 
 #[test]
-fn thesis_6_4_1_a_lease_outlives_hints() {
+fn thesis_6_4_1_exit_hint_does_not_break_a_lease() {
     a_lease_outlives_hints(config());
 }
 
-/// The others are told of a crash when the leader is back, or another one leads: there may be an election
-/// more, and that is all.
+/// The hint may arrive after the leader has restarted or been replaced. At worst this causes one extra election.
 #[test]
 fn a_wrong_hint_costs_an_election_at_most() {
     for seed in 0..50 {
         let options = Options { tells_ends: true, ..Options::seeded(seed) };
-        let mut bed = Bed::with(3, config(), options);
-        bed.await_leader();
-        let place = bed.write(1);
+        let mut cluster = SimCluster::with(3, config(), options);
+        cluster.await_leader();
+        let place = cluster.write(1);
         let late = cluster::LinkFault {
             delay_ppm: 1_000_000,
             delay_max: 100 * MILLI,
             ..cluster::LinkFault::default()
         };
-        bed.sim.inject(&Fault::Links(late)).expect("it can");
-        let leader = bed.leader().expect("it leads");
-        bed.sim.inject(&Fault::Crash { node: leader }).expect("it can");
-        bed.sim.inject(&Fault::Restart { node: leader }).expect("it can");
-        bed.run(SECOND);
-        bed.sim.inject(&Fault::Links(cluster::LinkFault::default())).expect("it can");
-        bed.await_leader();
-        assert!(bed.write(2) > place, "seed {seed}");
-        bed.assert_safe();
+        cluster.sim.inject(&Fault::Links(late)).expect("inject");
+        let leader = cluster.leader().expect("a leader");
+        cluster.sim.inject(&Fault::Crash { node: leader }).expect("inject");
+        cluster.sim.inject(&Fault::Restart { node: leader }).expect("inject");
+        cluster.run(SECOND);
+        cluster.sim.inject(&Fault::Links(cluster::LinkFault::default())).expect("inject");
+        cluster.await_leader();
+        assert!(cluster.write(2) > place, "seed {seed}");
+        cluster.assert_safe();
     }
 }

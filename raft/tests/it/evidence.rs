@@ -1,4 +1,4 @@
-//! What `EVIDENCE.md` and the README say of the tests is so.
+//! Checks the claims that `EVIDENCE.md` and the README make about tests and examples.
 
 use std::path::Path;
 
@@ -7,15 +7,15 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// All files of this folder, one after the other. What is in folders below it holds no tests.
+/// Returns the concatenated files of `folder`. Subdirectories are skipped, because they contain no tests.
 fn texts(folder: &str) -> String {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
     let files = std::fs::read_dir(folder).expect("the suite is there");
-    let paths = files.map(|file| file.expect("it can be read").path()).filter(|it| it.is_file());
+    let paths = files.map(|file| file.expect("readable").path()).filter(|it| it.is_file());
     paths.map(|path| std::fs::read_to_string(path).expect("text")).collect()
 }
 
-/// All tests in `text`, by name.
+/// Returns the names of all tests in `text`.
 fn tests(text: &str) -> Vec<&str> {
     let mut names = Vec::new();
     let mut lines = text.lines();
@@ -29,13 +29,14 @@ fn tests(text: &str) -> Vec<&str> {
     names
 }
 
-/// What `test` does, in `text`.
+/// Returns the body of the function `test` in `text`.
 fn body<'a>(text: &'a str, test: &str) -> &'a str {
     let found = text.split_once(&format!("fn {test}()"));
-    found.and_then(|(_, rest)| rest.split("\n}\n").next()).expect("it is there")
+    found.and_then(|(_, rest)| rest.split("\n}\n").next()).expect("present")
 }
 
-/// What catches `mutant`, as `mutants.rs` has it: `Mutant::Name => Some(file::function)`.
+/// Returns the function that catches the planted bug `mutant`. Parses arms of the form
+/// `Mutant::Name => Some(file::function)` in `mutants.rs`.
 fn catcher<'a>(mutants: &'a str, mutant: &str) -> Option<&'a str> {
     let named = format!("Mutant::{mutant}");
     mutants.match_indices(&named).find_map(|(at, _)| {
@@ -47,25 +48,25 @@ fn catcher<'a>(mutants: &'a str, mutant: &str) -> Option<&'a str> {
     })
 }
 
-/// The rows of the tables of `text`, without their first cells.
+/// Returns each table row of `text` as its first cell and the remainder. Header rows are skipped.
 fn rows(text: &str) -> impl Iterator<Item = (&str, &str)> {
     let rows = text.lines().filter_map(|line| line.strip_prefix("| ")?.split_once(" | "));
     rows.filter(|(_, shown)| !shown.starts_with("shown by"))
 }
 
-/// What stands between backticks.
+/// Returns the spans of `text` that are enclosed in backticks.
 fn quoted(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
 
 #[test]
-fn the_evidence_is_there() {
+fn every_test_and_bug_named_in_the_evidence_exists() {
     let (own, world) = (texts("tests/it"), texts("../cluster/tests/it"));
     let (own, world, mutants) = (tests(&own), tests(&world), read("src/mutants.rs"));
     let evidence = read("EVIDENCE.md");
     let mut count = 0;
     for (row, shown) in rows(&evidence) {
-        assert!(shown.contains('`') || shown.contains("not yet"), "nothing shows: {row}");
+        assert!(shown.contains('`') || shown.contains("not yet"), "no evidence for: {row}");
         let tests = if shown.starts_with("cluster/tests/it: ") { &world } else { &own };
         for name in quoted(shown) {
             count += 1;
@@ -81,12 +82,13 @@ fn the_evidence_is_there() {
     assert!(count > 90, "only {count} names were found");
 }
 
-/// A bug of a row is caught by what one of the row's own tests does.
+/// For each planted bug in a row, a test in the same row must call the function that catches the bug.
 #[test]
 fn each_bug_is_caught_by_a_test_of_its_row() {
     let (own, mutants) = (texts("tests/it"), read("tests/it/mutants.rs"));
     let evidence = read("EVIDENCE.md");
-    let (_, mistakes) = evidence.split_once("## What toys get wrong").expect("the last table");
+    let (_, mistakes) =
+        evidence.split_once("## Common implementation mistakes").expect("the last table");
     let mut count = 0;
     for (row, shown) in rows(mistakes) {
         let (tests, bugs): (Vec<_>, Vec<_>) =
@@ -94,7 +96,7 @@ fn each_bug_is_caught_by_a_test_of_its_row() {
         assert!(!bugs.is_empty(), "{row}: no bug is planted");
         for bug in bugs {
             count += 1;
-            let catcher = catcher(&mutants, &bug["Mutant::".len()..]).expect("somebody catches it");
+            let catcher = catcher(&mutants, &bug["Mutant::".len()..]).expect("a catcher");
             let catches = |test: &&str| body(&own, test).contains(&format!("{catcher}("));
             assert!(tests.iter().any(catches), "{row}: {bug} is caught by {catcher} elsewhere");
         }
@@ -102,9 +104,10 @@ fn each_bug_is_caught_by_a_test_of_its_row() {
     assert!(count > 20, "only {count} bugs were found");
 }
 
-/// "Too much to write before anything runs" (openraft's example of such a map has some 1,640 lines).
+/// A common complaint about Raft libraries is "Too much to write before anything runs". openraft's equivalent example
+/// has about 1,640 lines.
 #[test]
-fn the_example_is_short() {
+fn readme_example_is_at_most_40_lines() {
     let readme = read("README.md");
     let example = readme.split("```").nth(1).expect("the README has an example");
     let lines = example.lines().skip(1).filter(|line| !line.trim().is_empty()).count();

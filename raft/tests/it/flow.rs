@@ -1,4 +1,4 @@
-//! How much is sent ahead, by count and by bytes, and what happens when some of it is lost.
+//! Tests of flow control: the limits on appends and bytes in flight, and recovery from lost messages.
 
 use std::time::Duration;
 
@@ -6,18 +6,18 @@ use cluster::sim::Options;
 use cluster::{Cluster, LinkFault};
 use raft::{Change, Config, Error, Message, Reply, Request};
 
-use crate::bed::{Bed, SECOND, config};
 use crate::journal::Journal;
+use crate::manual_cluster::{ManualCluster, n};
 use crate::paper::table;
-use crate::table::{Table, n};
+use crate::sim_cluster::{SECOND, SimCluster, config};
 
-/// A command of the journal takes eight bytes.
+/// Limits an append to three commands and the window to eight. A `Journal` command has eight bytes.
 fn small(config: Config<Journal>) -> Config<Journal> {
     config.with_append_bytes_max(24).with_inflight_bytes_max(64)
 }
 
-/// How many entries each append to `id` carries.
-fn appends_to(table: &Table, id: u32) -> Vec<usize> {
+/// Returns the number of entries in each pending append to node `id`.
+fn appends_to(table: &ManualCluster, id: u32) -> Vec<usize> {
     let of = |message: &Message<u64>| match message {
         Message::Append(append) => Some(append.entries.len()),
         _ => None,
@@ -30,7 +30,7 @@ fn appends_to(table: &Table, id: u32) -> Vec<usize> {
         .collect()
 }
 
-fn written(table: &Table, id: u32) -> usize {
+fn written(table: &ManualCluster, id: u32) -> usize {
     table.node(n(id)).last_index().get() as usize - 1
 }
 
@@ -52,14 +52,14 @@ fn appends_and_windows_are_bounded_by_bytes() {
     for value in 1..=50 {
         table.write(n(1), value);
     }
-    // Eight of eight bytes each, and no more.
+    // The window holds exactly eight entries of eight bytes.
     assert_eq!(appends_to(&table, 2), [1; 8]);
     table.wires.clear();
     table.tick(n(1));
-    // The window is full, so an empty append shows that the leader is there.
+    // The window is full, so the heartbeat is an empty append.
     assert_eq!(appends_to(&table, 2), [0]);
     assert_eq!(appends_to(&table, 3), [0]);
-    // It is refused; then one append probes, and the rest follows, by three entries each.
+    // The followers reject the heartbeat. The leader sends one probe, and then the rest in appends of three entries.
     let mut largest = 0;
     while !table.wires.is_empty() {
         let (two, three) = (appends_to(&table, 2), appends_to(&table, 3));
@@ -72,7 +72,7 @@ fn appends_and_windows_are_bounded_by_bytes() {
     assert_eq!(table.commit(1), 51);
 }
 
-/// One entry is sent, however large it is: a limit must not stop what it cannot shrink.
+/// An entry cannot be split, so one entry is always allowed regardless of its size.
 #[test]
 fn a_window_smaller_than_an_entry_lets_one_through_at_a_time() {
     let mut table = table(3, config().with_append_bytes_max(1).with_inflight_bytes_max(1));
@@ -85,9 +85,9 @@ fn a_window_smaller_than_an_entry_lets_one_through_at_a_time() {
     assert_eq!(table.commit(1), 6);
 }
 
-/// What a toy gets wrong, 13: what was in flight when it was lost takes no room for ever.
+/// A common mistake is to let lost appends occupy the window forever.
 #[test]
-fn lost_appends_free_their_bytes() {
+fn lost_appends_do_not_block_the_window() {
     windows_open_again(config());
 }
 
@@ -98,7 +98,7 @@ pub(crate) fn windows_open_again(config: Config<Journal>) {
         for value in 1..=8 {
             table.write(n(1), round * 10 + value);
         }
-        // All is lost, the probe after it too.
+        // All appends are lost, and so is the following probe.
         table.wires.clear();
         table.tick(n(1));
         table.wires.clear();
@@ -108,9 +108,9 @@ pub(crate) fn windows_open_again(config: Config<Journal>) {
     }
 }
 
-/// The same when the answers are lost.
+/// The window also reopens if the appends arrive but their acknowledgements are lost.
 #[test]
-fn lost_answers_free_their_bytes() {
+fn lost_acknowledgements_do_not_block_the_window() {
     let mut table = table(3, small(config()));
     table.elect(1, &[2, 3]);
     for round in 1..=20 {
@@ -126,16 +126,16 @@ fn lost_answers_free_their_bytes() {
     }
 }
 
-/// hr#541, hr#612: a follower whose link is bad gets heartbeats and starves. Here it keeps up while that lasts, with
-/// a window of two and of a thousand.
+/// hashicorp/raft#541 and #612: a follower on a lossy link received heartbeats but no entries. Here the follower must
+/// keep up while the link is lossy, with windows of 2 and 1000.
 #[test]
-fn hr_541_hr_612_a_follower_behind_a_bad_link_does_not_starve() {
+fn follower_on_a_lossy_link_does_not_starve() {
     for seed in 0..10 {
         for window in [2, 1000] {
             let config = config().with_inflight_max(window).with_entries_max(16);
-            let mut bed = Bed::with(3, config, Options::seeded(seed));
-            bed.await_leader();
-            bed.inject(&cluster::Fault::Links(LinkFault {
+            let mut cluster = SimCluster::with(3, config, Options::seeded(seed));
+            cluster.await_leader();
+            cluster.inject(&cluster::Fault::Links(LinkFault {
                 loss_ppm: 100_000,
                 duplicate_ppm: 50_000,
                 delay_ppm: 300_000,
@@ -143,55 +143,58 @@ fn hr_541_hr_612_a_follower_behind_a_bad_link_does_not_starve() {
             }));
             let mut value = 0;
             for _ in 0..200 {
-                if let Some(leader) = bed.leader() {
+                if let Some(leader) = cluster.leader() {
                     for _ in 0..10 {
                         value += 1;
-                        bed.submit(leader, value);
+                        cluster.submit(leader, value);
                     }
                 }
-                bed.run(Duration::from_millis(10));
+                cluster.run(Duration::from_millis(10));
             }
-            let came: Vec<u64> =
-                bed.members().into_iter().map(|id| bed.node(id).last_index().get()).collect();
+            let came: Vec<u64> = cluster
+                .members()
+                .into_iter()
+                .map(|id| cluster.node(id).last_index().get())
+                .collect();
             let (least, most) = (came.iter().min().unwrap(), came.iter().max().unwrap());
-            // A fifth of a second's, at most.
+            // The lag is less than 200 ms worth of writes.
             assert!(most - least < 200, "seed {seed}, window {window}: {least} of {most}");
-            bed.inject(&cluster::Fault::Links(LinkFault::default()));
-            let healed = bed.sim.now();
-            let journal = bed.await_convergence();
-            let took = bed.sim.now().since(healed);
+            cluster.inject(&cluster::Fault::Links(LinkFault::default()));
+            let healed = cluster.sim.now();
+            let journal = cluster.await_convergence();
+            let took = cluster.sim.now().since(healed);
             assert!(took < SECOND, "seed {seed}, window {window}: {took:?}");
             assert!(journal.len() > 1_000, "only {} were written", journal.len());
         }
     }
 }
 
-/// A follower that says nothing costs its leader no memory, and the others no time; nor does it when it is removed,
-/// which is what openraft waited for (or#1810).
+/// An unresponsive follower must not consume leader memory or delay writes. Its removal must not wait for it either, as
+/// it did in openraft#1810.
 #[test]
-fn or_1810_a_follower_that_hangs_holds_up_nobody() {
-    let mut bed =
-        Bed::with(3, config().with_entries_max(8).with_inflight_max(4), Options::seeded(5));
-    bed.write(1);
-    let leader = bed.await_leader();
-    let hung = bed.members().into_iter().find(|&id| id != leader).unwrap();
-    bed.inject(&cluster::Fault::Pause { node: hung });
-    let (before, _) = bed.sim.messages();
+fn hung_follower_blocks_neither_writes_nor_its_removal() {
+    let mut cluster =
+        SimCluster::with(3, config().with_entries_max(8).with_inflight_max(4), Options::seeded(5));
+    cluster.write(1);
+    let leader = cluster.await_leader();
+    let hung = cluster.members().into_iter().find(|&id| id != leader).unwrap();
+    cluster.inject(&cluster::Fault::Pause { node: hung });
+    let (before, _) = cluster.sim.messages();
     for value in 2..500 {
-        let answer = bed.ask(leader, Request::Write(value), SECOND);
+        let answer = cluster.ask(leader, Request::Write(value), SECOND);
         assert!(matches!(answer, Some(Ok(Ok(Reply::Written { .. })))), "{answer:?}");
     }
-    let (after, _) = bed.sim.messages();
-    // One append and one answer for each write, four appends to the one that hangs, heartbeats.
+    let (after, _) = cluster.sim.messages();
+    // One append and one reply per write, plus four appends to the hung follower, plus heartbeats.
     assert!(after - before < 500 * 2 + 200, "{}", after - before);
-    let removed = bed.ask(leader, Request::Change(Change::Remove(hung)), SECOND);
+    let removed = cluster.ask(leader, Request::Change(Change::Remove(hung)), SECOND);
     assert!(matches!(removed, Some(Ok(Ok(Reply::Changed { .. })))), "{removed:?}");
     for value in 500..600 {
-        let answer = bed.ask(leader, Request::Write(value), SECOND);
+        let answer = cluster.ask(leader, Request::Write(value), SECOND);
         assert!(matches!(answer, Some(Ok(Ok(Reply::Written { .. })))), "{answer:?}");
     }
-    let added = bed.ask(leader, Request::Change(Change::AddVoter(hung)), SECOND / 10);
+    let added = cluster.ask(leader, Request::Change(Change::AddVoter(hung)), SECOND / 10);
     assert!(added.is_none(), "it cannot catch up: {added:?}");
-    bed.inject(&cluster::Fault::Resume { node: hung });
-    assert_eq!(bed.await_convergence().len(), 599);
+    cluster.inject(&cluster::Fault::Resume { node: hung });
+    assert_eq!(cluster.await_convergence().len(), 599);
 }

@@ -1,4 +1,4 @@
-//! Going on by hand with those that are left, when a majority is lost.
+//! Tests of manual recovery, which forms a new cluster from the survivors after the loss of a majority.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,13 +11,13 @@ use raft::{
     Builder, Change, Config, DiskId, Error, Group, MemberStatus, ReadLevel, Record, Request,
 };
 
-use crate::bed::{config, plain};
 use crate::journal::Journal;
+use crate::manual_cluster::{ManualCluster, n};
+use crate::mock_cluster::LONG;
 use crate::sessions::{answer, open_among, submission};
-use crate::stage::LONG;
-use crate::table::{Table, n};
+use crate::sim_cluster::{config, plain};
 
-/// A store in memory, for the table, and how often it was closed.
+/// An in-memory store for use with `ManualCluster`. The second field counts the calls to `close`.
 #[derive(Default)]
 struct Shelf(Vec<Record<u64>>, u32);
 
@@ -42,13 +42,13 @@ impl Store<Record<u64>> for &mut Shelf {
 }
 
 fn members() -> Members {
-    Members::first(5).expect("five are some")
+    Members::first(5).expect("five members")
 }
 
 fn group(directory: &Path) -> Group<Journal> {
     let builder: Builder<Journal> = Group::builder(Journal::default()).nodes(5);
     let builder = builder.directory(directory).timeout(LONG).options(Options::default());
-    builder.start().expect("it makes sense")
+    builder.start().expect("valid config")
 }
 
 fn open(
@@ -59,12 +59,12 @@ fn open(
 }
 
 fn survey(directory: &Path, id: u32) -> Survey {
-    open(directory, id).map(|it| it.survey()).expect("its journal is sound")
+    open(directory, id).map(|it| it.survey()).expect("valid journal")
 }
 
-/// Five nodes on journals, of which three are gone.
+/// Five nodes use write-ahead logs on disk, and three of the logs are deleted.
 #[test]
-fn manual_recovery_goes_on_with_the_two_that_are_left() {
+fn manual_recovery_continues_with_two_of_five_nodes() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
     let running = group(path);
@@ -74,9 +74,9 @@ fn manual_recovery_goes_on_with_the_two_that_are_left() {
     }
     assert!(
         matches!(open(path, 1), Err(RecoveryError::Open(_))),
-        "a node has it open: nobody else may touch it"
+        "recovery must not open the journal of a running node"
     );
-    // Both of those that will be left hold everything: what only the lost ones held would be lost.
+    // Wait for both survivors to catch up, because entries stored only on the lost nodes would be lost.
     for id in [1, 2] {
         while handle.status(n(id)).wait().unwrap().applied
             < handle.status(n(3)).wait().unwrap().applied
@@ -94,29 +94,29 @@ fn manual_recovery_goes_on_with_the_two_that_are_left() {
     assert!(best.votes_here());
     let on_another_disk = Survey { disk: DiskId::new(7), ..best.clone() };
     assert!(!on_another_disk.votes_here());
-    let chosen = open(path, best.node.get()).expect("its journal is sound");
+    let chosen = open(path, best.node.get()).expect("valid journal");
     let next = chosen.go_on_with(&[n(1), n(2)]).expect("two voters are left");
     assert_eq!(next.voters(), &BTreeSet::from([n(1), n(2)]));
     let running = group(path);
     let handle = running.handle();
     let count = handle.write(51).wait().expect("the two serve");
-    assert!(count >= 50, "all that was acknowledged is there");
+    assert!(count >= 50, "acknowledged writes were lost");
     let held = handle.read_at(ReadLevel::Index, ()).wait().unwrap();
     assert!(held > count);
-    // The lost ones are back, with empty disks, and have no part in it until they are added.
+    // The lost nodes have restarted with empty disks, and are not voters until they are added.
     for id in 3..=5 {
         let recognition = handle.status(n(id)).wait().unwrap().recognition;
         assert_ne!(recognition, MemberStatus::Voter);
     }
-    let configuration = handle.change(Change::AddVoter(n(3))).wait().expect("it catches up");
+    let configuration = handle.change(Change::AddVoter(n(3))).wait().expect("node catches up");
     assert_eq!(configuration.voters().len(), 3);
     assert_eq!(handle.status(n(3)).wait().unwrap().recognition, MemberStatus::Voter);
-    handle.write(52).wait().expect("they serve on");
+    handle.write(52).wait().expect("still serving");
 }
 
-/// The directory of one node, copied while nobody uses it, is enough to begin anew elsewhere.
+/// An offline copy of one node's directory is enough to restore the cluster elsewhere.
 #[test]
-fn a_copy_of_one_directory_brings_all_back() {
+fn cluster_is_restored_from_a_copy_of_one_directory() {
     let (before, after) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let running = group(before.path());
     let handle = running.handle();
@@ -130,12 +130,12 @@ fn a_copy_of_one_directory_brings_all_back() {
     drop(handle);
     running.shutdown();
     copy(&before.path().join("n2"), &after.path().join("n2"));
-    let copied = open(after.path(), 2).expect("its journal is sound");
+    let copied = open(after.path(), 2).expect("valid journal");
     copied.go_on_with(&[n(2)]).expect("it has a vote");
     let running = group(after.path());
     let handle = running.handle();
     for id in [1, 3] {
-        handle.change(Change::AddVoter(n(id))).wait().expect("it is sent all of it");
+        handle.change(Change::AddVoter(n(id))).wait().expect("the node catches up");
     }
     let held = handle.read(()).wait().unwrap();
     assert!(held >= 50, "{held} of 50 are there");
@@ -155,35 +155,35 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-fn manual_recovery_refuses_what_makes_no_sense() {
+fn manual_recovery_rejects_invalid_input() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
-    assert!(matches!(open(path, 1), Err(RecoveryError::Open(_))), "there is nothing");
-    assert!(!path.join("n1").exists(), "and nothing is made");
+    assert!(matches!(open(path, 1), Err(RecoveryError::Open(_))), "no journal exists");
+    assert!(!path.join("n1").exists(), "a directory was created");
     let refused = |keep: &[NodeId], shelf: &mut Shelf| {
         let records = shelf.0.clone();
         let config = plain().with_voters([n(1), n(2), n(3)]);
         let survivor = Survivor::on(&mut *shelf, records, n(1), members(), &config).unwrap();
-        let refusal = survivor.go_on_with(keep).expect_err("it makes no sense");
+        let refusal = survivor.go_on_with(keep).expect_err("invalid input");
         refusal.to_string()
     };
     let empty = refused(&[n(1)], &mut Shelf::default());
     assert!(empty.contains("empty"), "{empty}");
-    let mut table = Table::new(5, plain().with_voters([n(1), n(2), n(3)]), 1);
+    let mut table = ManualCluster::new(5, plain().with_voters([n(1), n(2), n(3)]), 1);
     table.elect(1, &[2, 3]);
     let mut shelf = Shelf(table.records(n(1)).to_vec(), 0);
     let before = shelf.0.len();
     let kept = refused(&[n(2), n(3)], &mut shelf);
-    assert!(kept.contains("n1 is not among those"), "{kept}");
+    assert!(kept.contains("n1 is not among the nodes to keep"), "{kept}");
     let voter = refused(&[n(1), n(4)], &mut shelf);
     assert!(voter.contains("n4 has no vote"), "{voter}");
     assert_eq!(shelf.0.len(), before, "nothing was done");
 }
 
-/// Five nodes on a table, founded; two hold what the others hold, and one entry more; three are thought
-/// lost. Then those return, with their disks.
+/// Three of five nodes are presumed lost, and the other two are recovered. The three then return with their disks
+/// intact.
 #[test]
-fn manual_recovery_keeps_out_the_lost_ones_that_return() {
+fn manual_recovery_fences_lost_nodes_that_return() {
     for config in
         [plain(), config(), plain().with_snapshot_every(3).with_keep_behind(0).with_lag_max(0)]
     {
@@ -191,13 +191,13 @@ fn manual_recovery_keeps_out_the_lost_ones_that_return() {
     }
 }
 
-/// Has the first two go on, of whom the first one knows most, and leads then. All are down.
-fn go_on_with_two(table: &mut Table, config: &Config<Journal>) {
+/// Recovers with n1 and n2 as the voters, and elects n1, which has the longer log. All nodes must be down.
+fn go_on_with_two(table: &mut ManualCluster, config: &Config<Journal>) {
     let mut shelf = Shelf(table.records(n(1)).to_vec(), 0);
     let records = shelf.0.clone();
     let survivor = Survivor::on(&mut shelf, records, n(1), members(), config).unwrap();
     survivor.go_on_with(&[n(1), n(2)]).unwrap();
-    assert_eq!(shelf.1, 1, "what it wrote has a proof");
+    assert_eq!(shelf.1, 1, "recovery must close the store");
     table.wires.clear();
     table.replace_disk(n(1), shelf.0);
     table.restart(n(2));
@@ -210,7 +210,7 @@ fn go_on_with_two(table: &mut Table, config: &Config<Journal>) {
 }
 
 fn lost_ones_return(config: Config<Journal>) {
-    let mut table = Table::checked(5, config.clone(), 1);
+    let mut table = ManualCluster::checked(5, config.clone(), 1);
     let all = [1, 2, 3, 4, 5];
     table.settle(&all);
     table.elect(3, &all);
@@ -223,18 +223,18 @@ fn lost_ones_return(config: Config<Journal>) {
     for id in all {
         table.crash(n(id), 0);
     }
-    let survey = |table: &Table, id: u32| {
+    let survey = |table: &ManualCluster, id: u32| {
         let mut shelf = Shelf(table.records(n(id)).to_vec(), 0);
         let records = shelf.0.clone();
         Survivor::on(&mut shelf, records, n(id), members(), &config).unwrap().survey()
     };
-    assert!(survey(&table, 1).last > survey(&table, 2).last, "the first is the one to choose");
+    assert!(survey(&table, 1).last > survey(&table, 2).last, "n1 has the longer log");
     go_on_with_two(&mut table, &config);
     table.write(n(1), 8);
     table.settle(&[1, 2]);
-    let values = |table: &Table, id: u32| table.node(n(id)).machine().values.clone();
+    let values = |table: &ManualCluster, id: u32| table.node(n(id)).machine().values.clone();
     assert_eq!(values(&table, 1), [1, 2, 3, 4, 5, 6, 7, 8]);
-    // A majority of the old configuration is back, and elects a leader before it hears of the others.
+    // A majority of the old configuration returns, and elects a leader before it contacts the recovered nodes.
     for id in [3, 4, 5] {
         table.restart(n(id));
     }
@@ -247,10 +247,10 @@ fn lost_ones_return(config: Config<Journal>) {
         3
     });
     let term = table.node(n(1)).term();
-    // Then it does, and that is the end of it.
+    // That leader steps down as soon as it contacts the recovered nodes.
     table.tick(n(lost_leader));
     table.settle(&all);
-    assert!(!table.node(n(lost_leader)).is_leader(), "it has heard of a later generation");
+    assert!(!table.node(n(lost_leader)).is_leader(), "a later generation deposes it");
     for _ in 0..3 {
         for id in [3, 4, 5] {
             table.tick(n(id));
@@ -258,7 +258,7 @@ fn lost_ones_return(config: Config<Journal>) {
         }
     }
     assert!(table.node(n(1)).is_leader());
-    assert_eq!(table.node(n(1)).term(), term, "they disturb nobody");
+    assert_eq!(table.node(n(1)).term(), term, "the lost nodes changed the term");
     for id in [3, 4, 5] {
         assert!(table.node(n(id)).term() <= term && !table.node(n(id)).is_leader());
     }
@@ -267,11 +267,12 @@ fn lost_ones_return(config: Config<Journal>) {
     assert_eq!(values(&table, 1), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
 }
 
-/// What the survivors open stands where sessions stood of which only the lost ones knew.
+/// The survivors open new sessions at log indexes where the lost nodes had opened other sessions. The clients of the
+/// lost sessions must not be mistaken for the new clients.
 #[test]
-fn manual_recovery_takes_nobody_for_the_client_of_a_lost_session() {
+fn manual_recovery_does_not_reuse_the_ids_of_lost_sessions() {
     let config = plain();
-    let mut table = Table::new(5, config.clone(), 1);
+    let mut table = ManualCluster::new(5, config.clone(), 1);
     let all = [1, 2, 3, 4, 5];
     table.elect(3, &all);
     let lost = [3, 4, 5];
@@ -282,7 +283,7 @@ fn manual_recovery_takes_nobody_for_the_client_of_a_lost_session() {
     }
     go_on_with_two(&mut table, &config);
     let session = open_among(&mut table, 1, &[1, 2]);
-    assert!(table.commit(1) <= end, "it stands where a lost one stood");
+    assert!(table.commit(1) <= end, "the index of a lost session is reused");
     let mut submit = |session, value| {
         let request = table.ask(n(1), submission(session, 1, 1, value));
         table.settle(&[1, 2]);

@@ -1,4 +1,4 @@
-//! Many groups in one process: apart in what they hold, together in what they cost.
+//! Tests of many groups in one process. The groups have separate state and share resources.
 
 use std::time::{Duration, Instant};
 
@@ -10,8 +10,8 @@ use raft::{
     Message, Payload, Position, Raft, Request, Round, Term,
 };
 
-use crate::bed::{SECOND, config};
 use crate::journal::Journal;
+use crate::sim_cluster::{SECOND, config};
 
 pub(crate) type Node = Many<Raft<Journal>>;
 
@@ -23,15 +23,15 @@ fn groups(nodes: usize, count: u32, config: Config<Journal>) -> GroupsBuilder<Jo
 }
 
 fn sim(nodes: usize, groups: GroupsBuilder<Journal>) -> Sim<Node> {
-    let members = Members::first(nodes).expect("some");
+    let members = Members::first(nodes).expect("non-empty");
     Sim::new(groups.configuration(), members, Options::seeded(1)).expect("valid")
 }
 
 pub(crate) fn of(sim: &Sim<Node>, node: NodeId, group: GroupId) -> Option<&Raft<Journal>> {
-    sim.node(node).map(|node| node.group(group).expect("it is configured"))
+    sim.node(node).map(|node| node.group(group).expect("known group"))
 }
 
-/// The leader of the latest term.
+/// Returns the group's leader with the highest term.
 pub(crate) fn leader(sim: &Sim<Node>, group: GroupId) -> Option<NodeId> {
     let leads = |&id: &NodeId| of(sim, id, group).is_some_and(Raft::is_leader);
     let leaders = sim.members().iter().copied().filter(leads);
@@ -43,8 +43,8 @@ fn pass(sim: &mut Sim<Node>, span: Duration) {
     while sim.poll(until).is_some() {}
 }
 
-/// How many messages a thousand groups of three nodes that are asked nothing send in each interval of
-/// heartbeats, if they share deadlines by `tick`.
+/// Returns the number of network messages per heartbeat interval for 1000 idle three-node groups whose deadlines are
+/// rounded to `tick`.
 fn idle_cost(tick: Duration) -> u64 {
     let count = 1000;
     let builder = groups(3, count, config()).share(|config| config.with_tick(tick));
@@ -59,26 +59,26 @@ fn idle_cost(tick: Duration) -> u64 {
     };
     let told_before = told(&sim);
     pass(&mut sim, heartbeats * Duration::from_millis(50));
-    // Two heartbeats and two answers of each group: they are alive.
+    // Each group still exchanges two heartbeats and two replies per interval.
     let each = (told(&sim) - told_before) / u64::from(heartbeats);
-    assert!((3_900..4_100).contains(&each), "{each} messages of groups a heartbeat");
+    assert!((3_900..4_100).contains(&each), "{each} group messages per heartbeat");
     (sim.messages().0 - before) / u64::from(heartbeats)
 }
 
-/// Alone they would send four thousand: two heartbeats each, and two answers.
+/// Without bundling there would be 4000 messages per interval: two heartbeats and two replies per group.
 #[test]
-fn a_thousand_idle_groups_cost_few_messages() {
-    // Ten ticks an interval; at each, any of the nodes may have something to say to any other, and to
-    // answer it.
+fn thousand_idle_groups_send_few_messages() {
+    // There are ten ticks per interval. On each tick, every node may send one bundle to every other node and receive
+    // one reply.
     let shared = idle_cost(Duration::from_millis(5));
-    assert!(shared <= 10 * 6 * 2 + 20, "{shared} messages a heartbeat");
+    assert!(shared <= 10 * 6 * 2 + 20, "{shared} messages per heartbeat");
     let apart = idle_cost(Duration::ZERO);
-    assert!(apart > 10 * shared, "{apart} where each deadline is kept as it is");
+    assert!(apart > 10 * shared, "{apart} messages with unrounded deadlines");
 }
 
-/// What an append or a part of a snapshot is counted as, where several messages are put into one.
+/// `message_size` determines how many messages fit into one bundle.
 #[test]
-fn a_message_is_as_large_as_what_it_carries() {
+fn message_size_grows_with_the_number_of_entries() {
     let size = Raft::<Journal>::message_size;
     let entry = |index| {
         let (term, index) = (Term::new(1), LogIndex::new(index));
@@ -94,7 +94,8 @@ fn a_message_is_as_large_as_what_it_carries() {
     assert!(one >= empty + 8 && many - empty == 100 * (one - empty), "{empty}, {one}, {many}");
 }
 
-/// Of nine groups on three nodes each node leads three; and who leads anew is spread too.
+/// With nine groups on three nodes, each node leads three. After a crash, each affected group elects its next preferred
+/// node.
 #[test]
 fn leaders_are_spread_over_the_nodes() {
     let mut sim = sim(3, groups(3, 9, config()));
@@ -104,7 +105,7 @@ fn leaders_are_spread_over_the_nodes() {
         assert_eq!(leader(&sim, group), Some(preferred), "{group}");
     }
     let dead = sim.members()[0];
-    sim.inject(&Fault::Crash { node: dead }).expect("taken");
+    sim.inject(&Fault::Crash { node: dead }).expect("accepted");
     pass(&mut sim, 3 * SECOND);
     for group in GroupId::first(9) {
         let next = sim.members()[(group.get() as usize % 3).max(1)];
@@ -112,13 +113,14 @@ fn leaders_are_spread_over_the_nodes() {
     }
 }
 
-/// A group that cannot commit takes what it may hold, and refuses the rest; the others serve on.
+/// A group that cannot commit accepts writes up to its pending limit and rejects the rest. The other groups keep
+/// serving.
 #[test]
-fn a_group_that_hangs_holds_up_nobody() {
+fn stalled_group_does_not_block_other_groups() {
     let [one, two] = [1, 2].map(NodeId::new);
     let hung = GroupId::new(1);
     let builder = groups(5, 4, config()).config(|group, config| match group == hung {
-        // Of these, the first leads; without a check of the quorum it goes on for ever.
+        // n1 leads this group. With CheckQuorum disabled, it never steps down.
         true => config
             .with_voters([one, two])
             .with_rank(move |node| u32::from(node != one))
@@ -129,7 +131,7 @@ fn a_group_that_hangs_holds_up_nobody() {
     let mut sim = sim(5, builder);
     pass(&mut sim, 2 * SECOND);
     assert_eq!(leader(&sim, hung), Some(one));
-    sim.inject(&Fault::Crash { node: two }).expect("taken");
+    sim.inject(&Fault::Crash { node: two }).expect("accepted");
     pass(&mut sim, 2 * SECOND);
     let mut refused = 0;
     for round in 0..50 {
@@ -140,13 +142,13 @@ fn a_group_that_hangs_holds_up_nobody() {
         let mut open: Vec<_> = GroupId::first(4)
             .filter(|&group| group != hung)
             .map(|group| {
-                let leader = leader(&sim, group).expect("they serve on");
+                let leader = leader(&sim, group).expect("still serving");
                 sim.submit(leader, Tagged { group, body: Request::Write(round) })
             })
             .collect();
         let until = sim.now() + Duration::from_millis(40);
         while let Some(completion) = sim.poll(until) {
-            match completion.outcome.expect("up").expect("here") {
+            match completion.outcome.expect("up").expect("known group") {
                 Ok(_) => open.retain(|&id| id != completion.request),
                 Err(Error::Overloaded) => refused += 1,
                 Err(other) => panic!("{other}"),
@@ -154,16 +156,16 @@ fn a_group_that_hangs_holds_up_nobody() {
         }
         assert!(open.is_empty(), "round {round}: {open:?} have no answer");
     }
-    assert_eq!(refused, 50 * 100 - 100, "of the hung group's");
+    assert_eq!(refused, 50 * 100 - 100, "writes rejected by the stalled group");
 }
 
-/// Calls, sessions and reads of one group know nothing of another's.
+/// The calls, sessions and reads of different groups are independent.
 #[test]
-fn groups_have_handles_of_their_own() {
+fn each_group_has_an_independent_handle() {
     let groups = groups(3, 5, config()).start().expect("valid");
     assert!(groups.handle(GroupId::new(9)).is_none());
     let handles: Vec<Handle<Journal>> =
-        groups.ids().map(|id| groups.handle(id).expect("it is there")).collect();
+        groups.ids().map(|id| groups.handle(id).expect("present")).collect();
     let calls: Vec<_> =
         (0..200).map(|value| (value, handles[value as usize % 5].write(value))).collect();
     let mut places = [0; 5];
@@ -182,9 +184,9 @@ fn groups_have_handles_of_their_own() {
     assert!(matches!(over, Err(CallError::Unavailable { .. } | CallError::Unknown { .. })));
 }
 
-/// On one journal a node: whatever dies, what each group acknowledged is there.
+/// The groups on a node share one write-ahead log. Acknowledged writes survive restarts of one node and of all nodes.
 #[test]
-fn groups_in_a_directory_outlive_their_process() {
+fn groups_with_a_directory_keep_their_data_across_restarts() {
     let directory = tempfile::TempDir::new().expect("a directory");
     let config = || {
         let patient = config().with_election_timeout(LIMIT / 40..=LIMIT / 20);
@@ -197,25 +199,25 @@ fn groups_in_a_directory_outlive_their_process() {
         for round in 0..30 {
             if round % 10 == 5 {
                 let node = NodeId::new(1 + round % 3);
-                groups.cluster().inject(&Fault::Crash { node }).expect("taken");
-                groups.cluster().inject(&Fault::Restart { node }).expect("taken");
+                groups.cluster().inject(&Fault::Crash { node }).expect("accepted");
+                groups.cluster().inject(&Fault::Restart { node }).expect("accepted");
             }
-            let handles = groups.ids().map(|id| groups.handle(id).expect("there"));
-            // The first group is idle, but for one write in each life.
+            let handles = groups.ids().map(|id| groups.handle(id).expect("present"));
+            // The first group is idle except for one write per cluster start.
             let handles: Vec<_> = handles.skip(usize::from(round > 0)).collect();
             let begun = Instant::now();
             let calls: Vec<_> = handles.iter().map(|handle| handle.write_sessionless(1)).collect();
             for (handle, call) in handles.iter().zip(calls) {
                 match call.wait() {
                     Ok(_) => {}
-                    // Its leader died; a session would have had it sent again.
+                    // The leader crashed. A write in a session would have been resent automatically.
                     Err(CallError::Unknown { .. }) => drop(handle.write(1).wait()),
                     Err(error) => panic!("after {:?}: {error}", begun.elapsed()),
                 }
             }
         }
         for (place, id) in groups.ids().enumerate() {
-            let count = groups.handle(id).expect("there").read(()).wait().expect("it serves");
+            let count = groups.handle(id).expect("present").read(()).wait().expect("call succeeds");
             let least = (life + 1) * if place == 0 { 1 } else { 30 };
             assert!(count as u64 >= least, "{id} holds {count} of {least}");
         }

@@ -1,4 +1,5 @@
-//! Each of many groups keeps what one promises, under every fault that the simulated world has.
+//! Randomized fault tests of many groups on shared nodes. Each group must keep the guarantees of a single group under
+//! every fault that the simulator supports.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,20 +10,20 @@ use cluster::{Cluster, Fault, LinkFault, Members, NodeId, RequestId, Rng, Timest
 use raft::invariants::Monitor;
 use raft::{Config, Reply, Request};
 
-use crate::bed::config;
 use crate::groups::{Node, leader, of};
-use crate::journal::{ConfigurationHistory, Journal, What};
+use crate::journal::{History, Journal, What};
+use crate::sim_cluster::config;
 use crate::storm::any_fault;
 
 const MILLI: Duration = Duration::from_millis(1);
 const GROUPS: u32 = 4;
 
-/// What is seen of one group.
+/// The observations of one group.
 #[derive(Default)]
 struct Seen {
     monitor: Monitor<Journal>,
-    history: ConfigurationHistory,
-    /// It has answered since it is calm.
+    history: History,
+    /// Whether the group has served a request since the faults ended.
     served: bool,
 }
 
@@ -31,24 +32,24 @@ struct Storm {
     rng: Rng,
     groups: BTreeMap<GroupId, Seen>,
     asked: BTreeMap<RequestId, (GroupId, Timestamp, Request<Journal>)>,
-    /// The remainder by `GROUPS` says to which group a value was sent.
+    /// The base of the last written value. A value modulo `GROUPS` identifies the group that it was sent to.
     values: u64,
     violation: Option<String>,
 }
 
-/// What came of a storm.
+/// The statistics of a run.
 struct Weather {
     answered: usize,
     copied: u64,
     digest: u64,
 }
 
-/// Three seconds of storm and the calm after it. An error says what did not hold.
+/// Injects random faults for three seconds, then heals the cluster. An error describes the violated property.
 fn storm(seed: u64) -> Result<Weather, String> {
     storm_as(seed, |config| config)
 }
 
-/// The same, with something changed in what the groups share.
+/// Like `storm`, but applies `change` to the shared configuration.
 fn storm_as(
     seed: u64,
     change: impl FnOnce(many::Config<Config<Journal>>) -> many::Config<Config<Journal>>,
@@ -70,7 +71,8 @@ fn storm_as(
     storm.calm()
 }
 
-/// Small snapshots, often, in half of the groups: these let go of records, the others hold on to them.
+/// Returns a random configuration. Half of the groups take frequent small snapshots and release their records, while
+/// the others retain theirs.
 fn any_config(rng: &mut Rng) -> Config<Journal> {
     let config = match rng.below(3) {
         0 => config().with_textbook_elections(),
@@ -92,7 +94,7 @@ impl Storm {
         options: Options,
         rng: Rng,
     ) -> Self {
-        let members = Members::first(nodes).expect("some");
+        let members = Members::first(nodes).expect("non-empty");
         Self {
             sim: Sim::new(config, members, options).expect("valid"),
             rng,
@@ -111,7 +113,7 @@ impl Storm {
             let some = GroupId::new(1 + self.rng.below(GROUPS.into()) as u32);
             let leader = leader(&self.sim, some);
             let fault = any_fault(&mut self.rng, self.sim.members().to_vec(), leader);
-            self.sim.inject(&fault).expect("taken");
+            self.sim.inject(&fault).expect("accepted");
             if fault == Fault::PowerLoss {
                 self.restart_all();
             }
@@ -120,16 +122,16 @@ impl Storm {
 
     fn restart_all(&mut self) {
         for node in self.sim.members().to_vec() {
-            self.sim.inject(&Fault::Restart { node }).expect("taken");
+            self.sim.inject(&Fault::Restart { node }).expect("accepted");
         }
     }
 
-    /// Everything heals. Each group must serve soon, and its nodes become equal.
+    /// Heals all faults. Each group must then serve a request and converge within six seconds.
     fn calm(mut self) -> Result<Weather, String> {
-        self.sim.inject(&Fault::Heal).expect("taken");
-        self.sim.inject(&Fault::Links(LinkFault::default())).expect("taken");
+        self.sim.inject(&Fault::Heal).expect("accepted");
+        self.sim.inject(&Fault::Links(LinkFault::default())).expect("accepted");
         for node in self.sim.members().to_vec() {
-            self.sim.inject(&Fault::Resume { node }).expect("taken");
+            self.sim.inject(&Fault::Resume { node }).expect("accepted");
         }
         self.restart_all();
         self.asked.clear();
@@ -140,7 +142,7 @@ impl Storm {
                 return Err(violation);
             }
             if self.sim.now() >= limit {
-                return Err(format!("six seconds of calm, and {group} is not well"));
+                return Err(format!("{group} did not recover within six seconds"));
             }
             if let Some(leader) = leader(&self.sim, group).filter(|_| !self.groups[&group].served) {
                 self.ask(group, leader);
@@ -156,11 +158,11 @@ impl Storm {
         }
         let mut answered = 0;
         for (&group, seen) in &self.groups {
-            let leader = leader(&self.sim, group).expect("it has served");
+            let leader = leader(&self.sim, group).expect("a leader");
             let values = &of(&self.sim, leader, group).expect("up").machine().values;
             let mixed = values.iter().find(|&value| value % u64::from(GROUPS) != own(group));
             if let Some(value) = mixed {
-                return Err(format!("{value} is none of {group}"));
+                return Err(format!("{value} does not belong to {group}"));
             }
             seen.history.judge(values).map_err(|what| format!("{group}: {what}"))?;
             answered += seen.history.done.len();
@@ -171,7 +173,7 @@ impl Storm {
         Ok(Weather { answered, copied, digest: self.sim.digest() })
     }
 
-    /// A group that has not answered since, or whose nodes are not equal.
+    /// Returns a group that has not served a request since the faults ended, or whose nodes have not converged.
     fn unsettled(&self) -> Option<GroupId> {
         let completed = |group: GroupId| {
             let leader = leader(&self.sim, group)?;
@@ -187,16 +189,16 @@ impl Storm {
         self.groups.keys().copied().find(|&group| completed(group).is_none())
     }
 
-    /// Clients ask now and then, mostly whom they think leads, until `until`.
+    /// Sends requests at random intervals until `until`. Each goes to the group's leader, if there is one.
     fn work(&mut self, until: Timestamp) {
         while self.sim.now() < until {
             for _ in 0..1 + self.rng.below(6) {
                 let group = GroupId::new(1 + self.rng.below(GROUPS.into()) as u32);
-                // The last one is idle most of the time.
+                // The last group is idle most of the time.
                 if group.get() == GROUPS && self.rng.chance(950_000) {
                     continue;
                 }
-                let any = *self.rng.pick(self.sim.members()).expect("there are some");
+                let any = *self.rng.pick(self.sim.members()).expect("non-empty");
                 self.ask(group, leader(&self.sim, group).unwrap_or(any));
             }
             let pause = self.rng.span(Duration::ZERO..=8 * MILLI);
@@ -223,7 +225,7 @@ impl Storm {
                 let Stepped::Node(id) = step else { return };
                 let Some(node) = sim.node(id) else { return };
                 for (&group, seen) in groups.iter_mut() {
-                    let raft = node.group(group).expect("it is configured");
+                    let raft = node.group(group).expect("known group");
                     if let Err(broken) = seen.monitor.observe_node(id, raft) {
                         violation.get_or_insert_with(|| format!("{group}: {broken}"));
                     }
@@ -248,13 +250,13 @@ impl Storm {
     }
 }
 
-/// What the values of `group` leave, divided by `GROUPS`.
+/// Returns the remainder modulo `GROUPS` of the values written to `group`.
 fn own(group: GroupId) -> u64 {
     u64::from(group.get()) % u64::from(GROUPS)
 }
 
 #[test]
-fn storms_over_many_groups_end_well() {
+fn many_groups_stay_safe_and_recover_under_random_faults() {
     let seeds = 120;
     let (mut answered, mut copied) = (0, 0);
     for seed in 0..seeds {
@@ -266,7 +268,7 @@ fn storms_over_many_groups_end_well() {
             Err(what) => panic!("seed {seed}: {what}"),
         }
     }
-    // No vacuous pass.
+    // Guard against a vacuous pass.
     assert!(
         answered > 60 * seeds as usize && copied > seeds,
         "{answered} answers, {copied} copies"
@@ -274,14 +276,14 @@ fn storms_over_many_groups_end_well() {
 }
 
 #[test]
-fn a_storm_over_many_groups_is_decided_by_its_seed() {
+fn many_group_fault_run_is_deterministic() {
     let play = |seed| storm(seed).unwrap_or_else(|what| panic!("seed {seed}: {what}")).digest;
     assert_eq!(play(3), play(3));
     assert_ne!(play(3), play(4));
 }
 
-/// One node dies after so many effects, in a run in which groups write, take snapshots and are copied;
-/// then the power of all fails. Whether it died.
+/// Crashes one node after `effects` effects, while the groups write, take snapshots and have their records copied. Then
+/// cuts the power to all nodes. Returns `true` if the crash point was reached.
 fn struck(effects: u32) -> Result<bool, String> {
     let frequent = config().with_snapshot_every(5).with_keep_behind(2).with_lag_max(8);
     let configs = GroupId::first(GROUPS).map(|group| {
@@ -293,10 +295,10 @@ fn struck(effects: u32) -> Result<bool, String> {
     let mut storm = Storm::new(3, config, Options::seeded(5), Rng::from_seed(5));
     let (first, end) = (NodeId::new(1), Timestamp::from_millis(600));
     storm.work(end);
-    storm.sim.inject(&Fault::CrashAfter { node: first, effects }).expect("taken");
+    storm.sim.inject(&Fault::CrashAfter { node: first, effects }).expect("accepted");
     storm.work(end + 60 * MILLI);
     let died = storm.sim.node(first).is_none();
-    storm.sim.inject(&Fault::PowerLoss).expect("taken");
+    storm.sim.inject(&Fault::PowerLoss).expect("accepted");
     storm.restart_all();
     let weather = storm.calm()?;
     assert!(weather.answered > 50, "{} answers", weather.answered);
@@ -304,7 +306,7 @@ fn struck(effects: u32) -> Result<bool, String> {
 }
 
 #[test]
-fn the_power_fails_after_each_effect_of_a_node_of_many_groups() {
+fn many_groups_survive_a_crash_after_any_effect() {
     for effects in 0.. {
         match struck(effects) {
             Ok(true) => {}
@@ -316,19 +318,19 @@ fn the_power_fails_after_each_effect_of_a_node_of_many_groups() {
 
 #[cfg(feature = "mutants")]
 #[test]
-fn mutants_of_sharing_are_seen_in_storms() {
+fn random_faults_catch_the_planted_bugs_in_group_sharing() {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
     use cluster::many::Mutant;
 
     for mutant in Mutant::ALL {
         let broken = |seed| {
-            // A node may meet with what it asserts never to be.
+            // A planted bug may also trigger an assertion in a node.
             let played = catch_unwind(AssertUnwindSafe(|| storm_as(seed, |it| it.plant(mutant))));
             played.map_or_else(|_| Some("a panic".to_owned()), Result::err)
         };
         let caught = (0..120).find_map(|seed| broken(seed).map(|what| (seed, what)));
         println!("{mutant:?}: {caught:?}");
-        assert!(caught.is_some(), "{mutant:?} was not seen");
+        assert!(caught.is_some(), "{mutant:?} was not caught");
     }
 }

@@ -1,17 +1,17 @@
-//! What grows and what does not while snapshots are taken, sent and read.
+//! Tests of memory use and availability while snapshots are taken, sent and read.
 
 use std::time::Duration;
 
 use raft::{Config, LogIndex};
 
-use crate::bed::config;
+use crate::sim_cluster::config;
 
 const HEARTBEAT: Duration = Duration::from_millis(50);
 
-/// Complaint 10 (dragonboat#103, NuRaft#295): with compaction on, nothing grows
-/// but the machine: not the log, not the disk, not the sessions.
+/// With compaction enabled, the log, the stored records and the session table stay bounded (dragonboat#103,
+/// NuRaft#295).
 #[test]
-fn db_103_nr_295_memory_stays_flat() {
+fn memory_stays_bounded_with_compaction() {
     use cluster::sim::{Options, Sim};
     use cluster::{Cluster, Members};
     use raft::{Raft, Reply, Request, Sequence, Submission};
@@ -31,7 +31,7 @@ fn db_103_nr_295_memory_stays_flat() {
     while answered < COMMANDS {
         while asked < COMMANDS && asked < answered + 200 {
             asked += 1;
-            // Every other one in a session, once that is open.
+            // Once the session is open, every second write uses it.
             let (sequence, unanswered) = (Sequence::new(asked), Sequence::new(answered));
             let request = match session {
                 Some(session) if asked % 2 == 0 => {
@@ -46,7 +46,7 @@ fn db_103_nr_295_memory_stays_flat() {
         match completion.outcome.unwrap().unwrap() {
             Reply::Written { .. } => answered += 1,
             Reply::Opened(opened) => session = Some(opened),
-            reply => panic!("nobody asked for {reply:?}"),
+            reply => panic!("unexpected reply: {reply:?}"),
         }
         if answered % 1_000 == 0 {
             for &id in &sim.members().to_vec() {
@@ -62,7 +62,7 @@ fn db_103_nr_295_memory_stays_flat() {
         }
     }
     assert_eq!(sim.node(leader).unwrap().machine(), &Sum(COMMANDS));
-    // It boots from what is left.
+    // The nodes can boot from the compacted records.
     sim.inject(&cluster::Fault::PowerLoss).unwrap();
     for id in sim.members().to_vec() {
         sim.inject(&cluster::Fault::Restart { node: id }).unwrap();
@@ -74,7 +74,7 @@ fn db_103_nr_295_memory_stays_flat() {
     }
 }
 
-/// A machine that does not grow.
+/// A state machine of constant size.
 #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 struct Sum(u64);
 
@@ -95,46 +95,50 @@ impl raft::StateMachine for Sum {
     }
 }
 
-/// A follower that was away for long catches up by a snapshot while clients are served: no request
-/// waits longer than before.
+/// A follower that is far behind catches up from a snapshot, and the cluster keeps serving writes in the meantime.
 #[test]
-fn a_laggard_catches_up_without_stopping_service() {
-    use crate::bed::Bed;
+fn lagging_follower_catches_up_without_interrupting_writes() {
+    use crate::sim_cluster::SimCluster;
     use cluster::Cluster;
     use cluster::sim::Options;
 
     let config = config().with_snapshot_every(200).with_keep_behind(20).with_lag_max(2_000);
-    let mut bed = Bed::with(3, config.with_chunk_bytes(100), Options::seeded(5));
-    let leader = bed.await_leader();
-    let away = bed.members().into_iter().find(|&id| id != leader).unwrap();
-    bed.cut_off(&[away]);
+    let mut cluster = SimCluster::with(3, config.with_chunk_bytes(100), Options::seeded(5));
+    let leader = cluster.await_leader();
+    let away = cluster.members().into_iter().find(|&id| id != leader).unwrap();
+    cluster.cut_off(&[away]);
     for value in 1..=1_500 {
-        bed.submit(leader, value);
-        bed.run(Duration::from_micros(500));
+        cluster.submit(leader, value);
+        cluster.run(Duration::from_micros(500));
     }
-    bed.run(Duration::from_secs(2));
-    assert!(bed.node(leader).base().index > bed.node(away).last_index(), "it needs a snapshot");
-    bed.cut_off(&[]);
+    cluster.run(Duration::from_secs(2));
+    assert!(
+        cluster.node(leader).base().index > cluster.node(away).last_index(),
+        "it needs a snapshot"
+    );
+    cluster.cut_off(&[]);
     let mut value = 1_500;
-    let until = bed.sim.now() + Duration::from_secs(5);
-    // It hears of the last commit with the next append.
-    while bed.node(away).machine().values.len() + 1 < bed.node(leader).machine().values.len() {
-        assert!(bed.sim.now() < until, "it has not caught up");
+    let until = cluster.sim.now() + Duration::from_secs(5);
+    // The follower lags by one entry, because it learns of the last commit only with the next append.
+    while cluster.node(away).machine().values.len() + 1
+        < cluster.node(leader).machine().values.len()
+    {
+        assert!(cluster.sim.now() < until, "it has not caught up");
         value += 1;
-        let leader = bed.await_leader();
-        let answered = bed.ask(leader, raft::Request::Write(value), Duration::from_millis(700));
+        let leader = cluster.await_leader();
+        let answered = cluster.ask(leader, raft::Request::Write(value), Duration::from_millis(700));
         assert!(answered.is_some(), "{value} was not served");
     }
-    let gauges = cluster::Node::gauges(bed.node(away));
+    let gauges = cluster::Node::gauges(cluster.node(away));
     let installs = gauges.iter().find(|(name, _)| *name == "snapshots installed").unwrap().1;
     assert_eq!(installs, 1);
     assert!(value < 1_500 + 150, "{value}");
 }
 
-/// No node keeps the bytes of a large snapshot in memory. So the leader takes another one for a follower that needs it,
-/// also while no client writes.
+/// Nodes do not keep large snapshots in memory. The leader must therefore take a new snapshot for a follower that needs
+/// it, even if there are no writes.
 #[test]
-fn a_large_snapshot_is_taken_anew_for_a_follower_that_needs_it() {
+fn leader_retakes_a_large_snapshot_for_a_lagging_follower() {
     use cluster::sim::{Options, Sim};
     use cluster::{Cluster, Fault, Members};
     use raft::{Raft, Request};
@@ -170,7 +174,7 @@ fn a_large_snapshot_is_taken_anew_for_a_follower_that_needs_it() {
     assert_eq!(sim.node(away).unwrap().machine().0.len(), 20 * Blob::MORE);
 }
 
-/// Grows by much with each command.
+/// A state machine that grows by 200 kB with each command.
 #[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 struct Blob(Vec<u8>);
 
@@ -196,21 +200,22 @@ impl raft::StateMachine for Blob {
     }
 }
 
-/// A machine too large to be encoded at once is read piece by piece, and the node serves meanwhile;
-/// and one whose snapshot is made elsewhere says so.
+/// A large state machine can provide its snapshot in pieces, and can return `Part::Later` while a piece is produced in
+/// the background. The node keeps serving in the meantime.
 #[test]
-fn a_snapshot_may_be_read_piece_by_piece_and_late() {
+fn node_keeps_serving_while_a_slow_snapshot_is_read() {
     let answered = check_late_snapshots(1);
     assert!(answered > 5, "{answered}");
 }
 
-/// More than was asked for is taken too.
+/// The node accepts a piece that is larger than it requested.
 #[test]
 fn a_snapshot_may_be_read_in_one_piece() {
     check_late_snapshots(1_000);
 }
 
-/// How many commands were answered while the leader wrote a snapshot. All nodes come back from theirs.
+/// Checks that all nodes restart from their snapshots. Returns the number of commands that completed while the leader
+/// was writing a snapshot.
 #[track_caller]
 fn check_late_snapshots(at_once: usize) -> usize {
     use cluster::sim::{Options, Sim};
@@ -255,7 +260,7 @@ fn check_late_snapshots(at_once: usize) -> usize {
 #[derive(Clone, Debug)]
 struct Slow {
     values: Vec<u64>,
-    /// How many of them a snapshot gives at a time.
+    /// The number of values in each piece of a snapshot.
     at_once: usize,
 }
 
@@ -273,7 +278,8 @@ impl raft::StateMachine for Slow {
     fn query(&self, (): &()) {}
 }
 
-/// Eight bytes a value, so many at once, of which it is said twice that they are not there yet.
+/// A snapshot with eight bytes per value and `at_once` values per piece. It returns `Part::Later` twice before each
+/// piece.
 #[derive(Clone, Debug)]
 struct Late {
     values: std::vec::IntoIter<u64>,

@@ -1,4 +1,4 @@
-//! Groups and their handles, on real threads. Waits are for conditions, with deadlines.
+//! Tests of `Group` and `Handle` on real threads. The tests wait for conditions with a deadline, and never sleep.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{LazyLock, Mutex};
@@ -10,10 +10,10 @@ use raft::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::journal::{ConfigurationHistory, Journal, What};
-use crate::table::n;
+use crate::journal::{History, Journal, What};
+use crate::manual_cluster::n;
 
-/// Longer than anything takes here.
+/// A timeout that no correct run reaches.
 const LONG: Duration = Duration::from_secs(30);
 
 fn start(nodes: usize) -> Group<Journal> {
@@ -24,7 +24,7 @@ fn start_with(
     nodes: usize,
     change: impl FnOnce(Config<Journal>) -> Config<Journal>,
 ) -> Group<Journal> {
-    // Long, so that a busy machine does not depose a leader without need.
+    // A long timeout avoids spurious elections on a busy machine.
     let timeout = Duration::from_millis(300)..=Duration::from_millis(600);
     let builder = Group::builder(Journal::default()).nodes(nodes).timeout(LONG);
     builder.config(|config| change(config.with_election_timeout(timeout))).start().unwrap()
@@ -48,7 +48,7 @@ pub(crate) fn eventually<T>(what: &str, mut found: impl FnMut() -> Option<T>) ->
     }
 }
 
-/// Who leads, as nodes say that are up.
+/// Waits until a node reports itself as leader, and returns its status.
 #[track_caller]
 pub(crate) fn await_leader(handle: &Handle<Journal>) -> Status {
     eventually("no leader", || {
@@ -57,13 +57,13 @@ pub(crate) fn await_leader(handle: &Handle<Journal>) -> Status {
     })
 }
 
-/// Writes and reads from four threads, two of them with clones of one handle, while leaders die in the
-/// middle of what they do: every write takes effect once, and every answer fits one order of them all
-/// (MIT 6.5840, "many clients, unreliable servers").
+/// Four threads write and read while leaders crash in mid-batch. Two of the threads use clones of the same handle.
+/// Every write must take effect exactly once, and the history must be linearizable (MIT 6.5840, "many clients,
+/// unreliable servers").
 #[test]
-fn many_threads_write_once_while_leaders_die() {
+fn concurrent_writes_apply_exactly_once_while_leaders_crash() {
     let mut group = start(3);
-    let (history, over) = (Mutex::new(ConfigurationHistory::default()), AtomicBool::new(false));
+    let (history, over) = (Mutex::new(History::default()), AtomicBool::new(false));
     let shared = group.handle();
     std::thread::scope(|scope| {
         let clients: Vec<_> = (0..4)
@@ -77,7 +77,7 @@ fn many_threads_write_once_while_leaders_die() {
             let node = await_leader(&shared).node;
             let cluster = group.cluster();
             cluster.inject(&Fault::CrashAfter { node, effects: 5 + 17 * round }).unwrap();
-            eventually("it lives on", || (cluster.state(node) == NodeState::Down).then_some(()));
+            eventually("no crash", || (cluster.state(node) == NodeState::Down).then_some(()));
             cluster.inject(&Fault::Restart { node }).unwrap();
         }
         shared.read(()).wait().unwrap();
@@ -88,7 +88,7 @@ fn many_threads_write_once_while_leaders_die() {
     let mut writes: Vec<_> = history.writes().map(|(value, place)| (place, value)).collect();
     writes.sort_unstable();
     let (places, values): (Vec<_>, Vec<_>) = writes.into_iter().unzip();
-    assert!(places.iter().copied().eq(0..places.len()), "each once, and nothing else: {places:?}");
+    assert!(places.iter().copied().eq(0..places.len()), "lost or duplicate writes: {places:?}");
     assert_eq!(shared.read(()).wait(), Ok(places.len()));
     history.judge(&values).unwrap();
     group.shutdown();
@@ -97,7 +97,7 @@ fn many_threads_write_once_while_leaders_die() {
 fn write_and_read(
     handle: &Handle<Journal>,
     first: u64,
-    history: &Mutex<ConfigurationHistory>,
+    history: &Mutex<History>,
     over: &AtomicBool,
 ) {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
@@ -115,7 +115,7 @@ fn write_and_read(
     }
 }
 
-/// A window of calls of one handle, awaited in tasks of two executors that know nothing of raft.
+/// Many concurrent calls are awaited on two unrelated executors.
 #[test]
 fn calls_are_awaited_in_any_executor() {
     let group = start(3);
@@ -140,9 +140,9 @@ fn calls_are_awaited_in_any_executor() {
     group.shutdown();
 }
 
-/// A handle takes so many calls at once and no more; a call that is dropped leaves its place.
+/// A handle and its clones allow at most `outstanding_max` calls. Dropping a call frees its slot.
 #[test]
-fn a_handle_bounds_its_calls() {
+fn handle_limits_the_number_of_outstanding_calls() {
     let builder = Group::builder(Journal::default()).outstanding_max(2).timeout(LONG);
     let mut group = builder.start().unwrap();
     crash_all(&mut group);
@@ -163,10 +163,9 @@ fn a_handle_bounds_its_calls() {
     group.shutdown();
 }
 
-/// Whoever waits when a group goes is told at once, and so is whoever asks later: nothing is promised
-/// that is not known.
+/// Pending and later calls fail immediately. A write that may have been received can fail as `Unknown`.
 #[test]
-fn the_end_of_a_group_ends_its_calls() {
+fn group_shutdown_fails_pending_calls() {
     let mut group = start(3);
     let handle = group.handle();
     handle.write(1).wait().unwrap();
@@ -191,12 +190,12 @@ fn the_end_of_a_group_ends_its_calls() {
     for ended in [handle.write(5).wait().err(), handle.read(()).wait().err()] {
         assert!(matches!(ended, Some(CallError::Unavailable { .. })), "{ended:?}");
     }
-    assert!(begun.elapsed() < LONG, "long before their deadlines");
+    assert!(begun.elapsed() < LONG, "the calls waited for their deadlines");
 }
 
-/// Each node tells how it is doing; followers answer reads of their own; the lead is handed over.
+/// Covers the calls that name a node: `status`, `read_from` and `transfer`.
 #[test]
-fn nodes_are_asked_one_by_one() {
+fn calls_can_address_individual_nodes() {
     let group = start(3);
     let handle = group.handle();
     let place = handle.write(7).wait().unwrap();
@@ -215,7 +214,7 @@ fn nodes_are_asked_one_by_one() {
     group.shutdown();
 }
 
-/// A machine that cannot stand one of its questions.
+/// A state machine that panics on the query `true`.
 #[derive(Clone, Serialize, Deserialize)]
 struct Touchy;
 
@@ -229,13 +228,13 @@ impl StateMachine for Touchy {
     fn apply(&mut self, _: LogIndex, (): &()) {}
 
     fn query(&self, is_touched: &bool) {
-        assert!(!is_touched, "not that one");
+        assert!(!is_touched, "deliberate panic");
     }
 }
 
-/// Else the call would be repeated at the next node, and then at the next.
+/// Otherwise the retries of the call would crash one node after another.
 #[test]
-fn a_query_that_panics_costs_no_node() {
+fn panicking_query_does_not_crash_the_node() {
     let group = Group::builder(Touchy).nodes(3).timeout(LONG).start().unwrap();
     let handle = group.handle();
     for level in [ReadLevel::Index, ReadLevel::Follower, ReadLevel::Local] {
@@ -247,7 +246,7 @@ fn a_query_that_panics_costs_no_node() {
     group.shutdown();
 }
 
-/// Clients that leave do not linger: their sessions end at once, on every node, while others stay.
+/// Dropping a handle closes its session on every node. The sessions of other handles stay open.
 #[test]
 fn sessions_end_with_their_handles() {
     let group = start(3);
@@ -266,13 +265,13 @@ fn sessions_end_with_their_handles() {
 
 #[track_caller]
 fn refused(builder: raft::Builder<Journal>, field: &str) {
-    let error = builder.start().err().expect("it makes no sense");
+    let error = builder.start().err().expect("invalid settings");
     assert!(error.to_string().contains(field), "{error}");
 }
 
-/// What makes no sense is refused by name, before anything is started.
+/// The error names the invalid field, and no node is started.
 #[test]
-fn nonsense_is_refused() {
+fn builder_rejects_invalid_settings() {
     let builder = || Group::builder(Journal::default());
     refused(builder().nodes(0), "members");
     refused(builder().timeout(Duration::ZERO), "timeout");
@@ -284,10 +283,9 @@ fn nonsense_is_refused() {
     group.handle().write(1).wait().unwrap();
 }
 
-/// Who takes part is changed by calls, while others write: a node takes the place of another, even of
-/// the leader, and has all that was written.
+/// A new node replaces the leader during continuous writes, and ends up with every write.
 #[test]
-fn members_change_by_calls_while_others_write() {
+fn leader_can_be_replaced_during_writes() {
     let group = start_with(4, |config| config.with_voters([1, 2, 3].map(n)));
     let (handle, over) = (group.handle(), AtomicBool::new(false));
     std::thread::scope(|scope| {
@@ -295,7 +293,7 @@ fn members_change_by_calls_while_others_write() {
             (0..)
                 .take_while(|_| !over.load(Ordering::Relaxed))
                 .map(|value| {
-                    handle.write(value).wait().expect("service goes on");
+                    handle.write(value).wait().expect("writes keep succeeding");
                 })
                 .count()
         });
@@ -305,12 +303,12 @@ fn members_change_by_calls_while_others_write() {
         assert!(configuration.votes(n(4)) && !configuration.contains(leader));
         assert!(!configuration.is_joint());
         over.store(true, Ordering::Relaxed);
-        let written = writer.join().expect("it ends");
+        let written = writer.join().expect("exit");
         let caught_up = || {
             let read = handle.read_from(n(4), ReadLevel::Local, ()).wait();
             (read == Ok(written)).then_some(())
         };
-        eventually("n4 has not all of it", caught_up);
+        eventually("n4 did not catch up", caught_up);
         let strange = Change::Promote(leader);
         assert_eq!(handle.change(strange).wait(), Err(CallError::NoSuchMember));
     });

@@ -1,18 +1,19 @@
-//! A member is a node with its disk: who comes back on another one, or as a copy, does not count.
+//! Tests of disk identity. A member is identified by its node id and its disk, so a node that returns with a different
+//! disk or an old copy does not count towards a quorum.
 
 use std::time::Instant;
 
 use cluster::{Cluster, Fault};
 use raft::{Change, Config, DiskId, Group, MemberStatus, Message, Position, Reply, Request, Term};
 
-use crate::bed::plain;
 use crate::journal::Journal;
-use crate::stage::LONG;
-use crate::table::{Table, n};
+use crate::manual_cluster::{ManualCluster, n};
+use crate::mock_cluster::LONG;
+use crate::sim_cluster::plain;
 
-/// Nodes that check each other's disks, and have met.
-fn founded(count: u32, config: Config<Journal>) -> Table {
-    let mut table = Table::checked(count as usize, config, 1);
+/// Returns a cluster with disk checks enabled, whose initial voters have exchanged their disk ids.
+fn founded(count: u32, config: Config<Journal>) -> ManualCluster {
+    let mut table = ManualCluster::checked(count as usize, config, 1);
     let all: Vec<u32> = (1..=count).collect();
     table.settle(&all);
     for &id in &all {
@@ -21,23 +22,23 @@ fn founded(count: u32, config: Config<Journal>) -> Table {
     table
 }
 
-pub(crate) fn recognition(table: &Table, id: u32) -> MemberStatus {
+pub(crate) fn recognition(table: &ManualCluster, id: u32) -> MemberStatus {
     table.node(n(id)).recognition()
 }
 
-pub(crate) fn wipe(table: &mut Table, id: u32) {
+pub(crate) fn wipe(table: &mut ManualCluster, id: u32) {
     table.replace_disk(n(id), Vec::new());
 }
 
-/// The first message that fits arrives; whatever else lies there stays.
+/// Delivers the oldest pending message from `from` to `to`.
 #[track_caller]
-fn deliver(table: &mut Table, from: u32, to: u32) {
-    let fits = |wire: &crate::table::Wire| wire.from == n(from) && wire.to == n(to);
-    let place = table.wires.iter().position(fits).expect("a message on that way");
+fn deliver(table: &mut ManualCluster, from: u32, to: u32) {
+    let fits = |wire: &crate::manual_cluster::Wire| wire.from == n(from) && wire.to == n(to);
+    let place = table.wires.iter().position(fits).expect("a message on that link");
     table.deliver(place);
 }
 
-fn beat(table: &mut Table, leader: u32, nodes: &[u32]) {
+fn beat(table: &mut ManualCluster, leader: u32, nodes: &[u32]) {
     for _ in 0..6 {
         table.tick(n(leader));
         table.settle(nodes);
@@ -45,10 +46,10 @@ fn beat(table: &mut Table, leader: u32, nodes: &[u32]) {
 }
 
 #[test]
-fn founders_meet_before_the_first_election() {
-    let mut table = Table::checked(3, plain(), 1);
+fn initial_voters_exchange_disk_ids_before_the_first_election() {
+    let mut table = ManualCluster::checked(3, plain(), 1);
     assert_eq!(recognition(&table, 1), MemberStatus::Awaited);
-    // The third is not there yet: nobody stands, nobody votes.
+    // While n3 has not been contacted, no node starts an election or votes.
     table.settle(&[1, 2]);
     for _ in 0..4 {
         table.tick(n(1));
@@ -62,7 +63,7 @@ fn founders_meet_before_the_first_election() {
     table.settle(&[1, 2, 3]);
     table.elect(1, &[2, 3]);
     let configuration = table.node(n(1)).configuration().clone();
-    assert_eq!(table.node(n(1)).configured_at().get(), 1, "the first entry says who they are");
+    assert_eq!(table.node(n(1)).configured_at().get(), 1, "the first entry is the configuration");
     for id in [1, 2, 3] {
         let disk = table.node(n(id)).status().disk;
         assert_ne!(disk, DiskId::UNNAMED);
@@ -73,7 +74,7 @@ fn founders_meet_before_the_first_election() {
 }
 
 #[test]
-fn a_founder_remembers_that_it_has_met_the_others() {
+fn initial_voter_remembers_the_disk_ids_across_a_restart() {
     let mut table = founded(3, plain());
     let disk = table.node(n(1)).status().disk;
     for id in [1, 2] {
@@ -81,12 +82,12 @@ fn a_founder_remembers_that_it_has_met_the_others() {
         table.restart(n(id));
     }
     table.wires.clear();
-    assert_eq!(table.node(n(1)).status().disk, disk, "the disk keeps its name");
+    assert_eq!(table.node(n(1)).status().disk, disk, "the disk keeps its id");
     table.elect(1, &[2]);
 }
 
 #[test]
-fn a_single_node_needs_nobody_to_meet() {
+fn single_node_bootstraps_without_peers() {
     let mut table = founded(1, plain());
     table.elect(1, &[]);
     table.write(n(1), 7);
@@ -94,12 +95,11 @@ fn a_single_node_needs_nobody_to_meet() {
 }
 
 #[test]
-fn rr_571_a_wiped_node_votes_once_in_a_term() {
+fn raft_rs_571_wiped_node_does_not_vote_twice_in_a_term() {
     wiped_founders_abstain(plain());
 }
 
-/// Two of five vote for the first, and lose their disks; then the others, and they, are asked for their
-/// votes in the same term.
+/// Two of five nodes vote for n1 and then lose their disks. Other candidates then request their votes in the same term.
 pub(crate) fn wiped_founders_abstain(config: Config<Journal>) {
     let mut table = founded(5, config);
     table.tick(n(1));
@@ -125,11 +125,11 @@ pub(crate) fn wiped_founders_abstain(config: Config<Journal>) {
 }
 
 #[test]
-fn rr_571_what_is_promised_on_another_disk_does_not_count() {
+fn raft_rs_571_votes_and_acks_from_a_replaced_disk_do_not_count() {
     another_disk_does_not_count(plain());
 }
 
-/// `n1` and `n2` have committed what `n3` lacks, and `n2` loses its disk.
+/// `n1` and `n2` commit an entry that `n3` lacks, and then `n2` loses its disk.
 pub(crate) fn another_disk_does_not_count(config: Config<Journal>) {
     let mut table = founded(3, config.with_entries_max(1));
     table.elect(1, &[2, 3]);
@@ -139,16 +139,16 @@ pub(crate) fn another_disk_does_not_count(config: Config<Journal>) {
     }
     assert_eq!(table.commit(1), 4);
     wipe(&mut table, 2);
-    // It gets some of the log again; what it acknowledges commits nothing.
+    // n2 receives the log again, but its acknowledgements do not commit anything.
     beat(&mut table, 1, &[1, 2]);
     table.write(n(1), 4);
     table.settle(&[1, 2]);
     assert_eq!(table.node(n(2)).last_index().get(), 5, "it is caught up");
     assert_eq!(recognition(&table, 2), MemberStatus::Replaced);
-    assert_eq!(table.commit(1), 4, "one of three holds it who counts");
+    assert_eq!(table.commit(1), 4, "only one valid voter has the entry");
     wipe(&mut table, 2);
     let first = table.wires.iter().position(|wire| matches!(wire.message, Message::Hello { .. }));
-    assert!(first.is_some(), "it says hello again");
+    assert!(first.is_some(), "n2 sends a new hello");
     table.wires.clear();
     while table.node(n(2)).last_index().get() < 2 {
         table.tick(n(1));
@@ -156,7 +156,7 @@ pub(crate) fn another_disk_does_not_count(config: Config<Journal>) {
         deliver(&mut table, 2, 1);
         table.wires.retain(|wire| wire.to != n(3));
     }
-    // It holds less than `n3` now, and would vote for it.
+    // At this point `n2` has a shorter log than `n3`, so the log check alone would let it vote for `n3`.
     table.crash(n(1), 0);
     table.wires.clear();
     for _ in 0..2 {
@@ -164,7 +164,7 @@ pub(crate) fn another_disk_does_not_count(config: Config<Journal>) {
         table.settle(&[2, 3]);
     }
     table.assert_safe();
-    assert!(!table.node(n(3)).is_leader(), "two of three, and one of them on another disk");
+    assert!(!table.node(n(3)).is_leader(), "a vote from a replaced disk counted");
     table.restart(n(1));
     table.settle(&[1, 3]);
     for _ in 0..2 {
@@ -176,12 +176,12 @@ pub(crate) fn another_disk_does_not_count(config: Config<Journal>) {
 }
 
 #[test]
-fn or_898_rr_314_a_wiped_node_rejoins_without_a_panic() {
+fn openraft_898_raft_rs_314_wiped_node_rejoins_without_a_panic() {
     a_wiped_node_catches_up(plain());
     a_wiped_node_catches_up(plain().with_snapshot_every(3).with_keep_behind(0).with_lag_max(0));
 }
 
-/// What it acknowledged before is forgotten, and it gets everything again.
+/// The leader must discard the wiped node's earlier progress and replicate everything again.
 pub(crate) fn a_wiped_node_catches_up(config: Config<Journal>) {
     let mut table = founded(3, config);
     table.elect(1, &[2, 3]);
@@ -193,21 +193,21 @@ pub(crate) fn a_wiped_node_catches_up(config: Config<Journal>) {
     beat(&mut table, 1, &[1, 2, 3]);
     assert_eq!(table.node(n(2)).last(), table.node(n(1)).last());
     assert_eq!(table.node(n(2)).machine().values, table.node(n(1)).machine().values);
-    assert_eq!(recognition(&table, 2), MemberStatus::Replaced, "as one that learns");
+    assert_eq!(recognition(&table, 2), MemberStatus::Replaced, "n2 is not a voter");
     let before = table.node(n(1)).term();
     table.tick(n(2));
     table.settle(&[1, 2, 3]);
-    assert_eq!(table.node(n(1)).term(), before, "it disturbs nobody");
+    assert_eq!(table.node(n(1)).term(), before, "n2 changed the term");
     table.assert_safe();
 }
 
 #[test]
-fn rr_571_a_wiped_node_is_renewed_by_the_others() {
+fn raft_rs_571_wiped_node_is_renewed_through_a_joint_configuration() {
     renewal_is_a_joint_change(plain());
 }
 
-/// The third disk never comes to count beside the first: whatever is committed on the way has a majority
-/// before and after.
+/// A renewal swaps the old disk for the new disk through a joint configuration, so every entry committed during the
+/// change has a majority in both configurations.
 pub(crate) fn renewal_is_a_joint_change(config: Config<Journal>) {
     let mut table = founded(3, config);
     table.elect(1, &[2, 3]);
@@ -219,7 +219,7 @@ pub(crate) fn renewal_is_a_joint_change(config: Config<Journal>) {
     let disk = table.node(n(2)).status().disk;
     assert_ne!(disk, lost);
     let request = table.ask(n(1), Request::Change(Change::Renew(n(2))));
-    // While it is under way, the node counts with neither disk in the half that names the lost one.
+    // During the change, the node does not count in the outgoing half, which names the lost disk.
     let mut joint = None;
     for _ in 0..6 {
         table.tick(n(1));
@@ -239,10 +239,10 @@ pub(crate) fn renewal_is_a_joint_change(config: Config<Journal>) {
             assert_eq!(configuration.disk(n(2)), disk);
             assert!(!configuration.is_joint());
         }
-        other => panic!("no change but {other:?}"),
+        other => panic!("expected a change, got {other:?}"),
     }
     assert_eq!(recognition(&table, 2), MemberStatus::Voter);
-    // Its word counts: the third is not needed.
+    // The acknowledgements of n2 count again, so n3 is not needed for a commit.
     table.write(n(1), 2);
     table.settle(&[1, 2]);
     assert_eq!(table.commit(1), table.node(n(1)).last_index().get());
@@ -270,9 +270,8 @@ fn a_wiped_node_is_renewed_while_another_is_down() {
     table.assert_safe();
 }
 
-/// Whoever adds it means that it is to vote.
 #[test]
-fn to_add_a_voter_that_was_wiped_is_to_renew_it() {
+fn add_voter_renews_a_wiped_voter() {
     let mut table = founded(3, plain());
     table.elect(1, &[2, 3]);
     wipe(&mut table, 2);
@@ -286,45 +285,45 @@ fn to_add_a_voter_that_was_wiped_is_to_renew_it() {
 }
 
 #[test]
-fn who_does_not_vote_cannot_be_renewed() {
-    let mut table = Table::new(3, plain().with_voters([n(1), n(2)]), 1);
+fn non_voter_cannot_be_renewed() {
+    let mut table = ManualCluster::new(3, plain().with_voters([n(1), n(2)]), 1);
     table.elect(1, &[2]);
     let request = table.ask(n(1), Request::Change(Change::Renew(n(3))));
     assert!(matches!(table.answer(request), Some(Err(raft::Error::UnfitMember))));
 }
 
 #[test]
-fn a_founder_that_another_knows_is_written_down() {
+fn initial_voter_persists_a_peer_disk_id_before_replying() {
     founders_are_written_down_first(plain());
 }
 
-/// A crash must not undo what was said.
+/// A node must persist another initial voter's disk id before replying, so that a crash cannot undo the reply.
 pub(crate) fn founders_are_written_down_first(config: Config<Journal>) {
-    let mut table = Table::checked(3, config, 1);
+    let mut table = ManualCluster::checked(3, config, 1);
     table.wires.clear();
     table.instant_disks = false;
     table.tick(n(1));
     deliver(&mut table, 1, 2);
     let answered =
-        |table: &Table| table.wires.iter().any(|wire| (wire.from, wire.to) == (n(2), n(1)));
-    assert!(!answered(&table), "it is on no disk yet");
+        |table: &ManualCluster| table.wires.iter().any(|wire| (wire.from, wire.to) == (n(2), n(1)));
+    assert!(!answered(&table), "n2 replied before the sync");
     table.sync(n(2));
     assert!(answered(&table));
 }
 
 #[test]
-fn a_cloned_disk_is_not_heard_beside_the_later_one() {
+fn messages_from_an_old_copy_of_a_disk_are_ignored() {
     an_old_copy_is_not_heard(plain());
 }
 
-/// `n2` has voted for `n1`, and comes back as it was before.
+/// `n2` votes for `n1`, and is then restored from a copy of its disk taken before the vote.
 pub(crate) fn an_old_copy_is_not_heard(config: Config<Journal>) {
     let mut table = founded(3, config);
     let copy = table.records(n(2)).to_vec();
     table.crash(n(2), 0);
     table.restart(n(2));
     table.wires.clear();
-    // n3 hears of its second boot, n1 gets its vote.
+    // n3 learns of the second boot of n2, and n1 receives the vote of n2.
     let (term, last) = (Term::ZERO, Position::ZERO);
     table.inject(n(3), n(2), Message::PreVote { term, last, agrees: last });
     deliver(&mut table, 2, 3);
@@ -332,7 +331,7 @@ pub(crate) fn an_old_copy_is_not_heard(config: Config<Journal>) {
     deliver(&mut table, 1, 2);
     deliver(&mut table, 2, 1);
     assert!(table.node(n(1)).is_leader());
-    // n3 stands in the same term.
+    // n3 starts an election in the same term.
     table.replace_disk(n(2), copy);
     table.wires.clear();
     table.tick(n(3));
@@ -343,7 +342,7 @@ pub(crate) fn an_old_copy_is_not_heard(config: Config<Journal>) {
 }
 
 #[test]
-fn a_cloned_disk_that_boots_again_is_heard_again() {
+fn restarted_node_is_not_mistaken_for_an_old_copy() {
     let mut table = founded(3, plain());
     for _ in 0..3 {
         table.crash(n(2), 0);
@@ -355,27 +354,26 @@ fn a_cloned_disk_that_boots_again_is_heard_again() {
 }
 
 #[test]
-fn strange_hellos_are_dropped() {
+fn invalid_hello_messages_are_dropped() {
     let hello = |disk| Message::Hello { disk, known: Some(DiskId::new(9)), asks: true };
-    let mut table = Table::new(3, plain(), 1);
+    let mut table = ManualCluster::new(3, plain(), 1);
     table.inject(n(2), n(1), hello(DiskId::new(7)));
-    assert_eq!(table.gauge(n(1), "messages dropped"), 1, "whoever trusts disks meets nobody");
-    let mut table = Table::checked(3, plain().with_voters([n(1), n(2)]), 1);
+    assert_eq!(table.gauge(n(1), "messages dropped"), 1, "hellos need disk checks");
+    let mut table = ManualCluster::checked(3, plain().with_voters([n(1), n(2)]), 1);
     table.wires.clear();
     for (from, disk) in [(3, DiskId::new(7)), (2, DiskId::UNNAMED), (9, DiskId::new(7))] {
         table.inject(n(from), n(1), hello(disk));
     }
     assert_eq!(table.gauge(n(1), "messages dropped"), 3);
-    assert!(table.wires.is_empty(), "and not answered");
+    assert!(table.wires.is_empty(), "an invalid hello got a reply");
     assert_eq!(recognition(&table, 1), MemberStatus::Awaited);
 }
 
-/// A group on threads, as a user has it: one of its disks is lost, which its status says, and one call
-/// makes it whole.
+/// The end-to-end test for raft-rs#571, on threads. The status reports the lost disk, and one call restores the node as
+/// a voter.
 #[test]
-fn rr_571_a_wiped_node_of_a_group_is_renewed_by_a_call() {
-    let mut group =
-        Group::builder(Journal::default()).timeout(LONG).start().expect("it makes sense");
+fn wiped_node_is_renewed_through_a_handle() {
+    let mut group = Group::builder(Journal::default()).timeout(LONG).start().expect("valid config");
     let handle = group.handle();
     for value in 0..20 {
         handle.write(value).wait().expect("all are up");
@@ -389,7 +387,7 @@ fn rr_571_a_wiped_node_of_a_group_is_renewed_by_a_call() {
             if status.as_ref().is_ok_and(|it| it.recognition == expected) {
                 return;
             }
-            assert!(Instant::now() < until, "{id} is no {expected:?} but {status:?}");
+            assert!(Instant::now() < until, "{id} is not {expected:?}: {status:?}");
             std::thread::yield_now();
         }
     };
@@ -399,11 +397,11 @@ fn rr_571_a_wiped_node_of_a_group_is_renewed_by_a_call() {
     }
     await_status(lost, MemberStatus::Replaced);
     handle.write(20).wait().expect("two of three serve");
-    let configuration = handle.change(Change::Renew(lost)).wait().expect("two of three can");
+    let configuration = handle.change(Change::Renew(lost)).wait().expect("two voters suffice");
     await_status(lost, MemberStatus::Voter);
     assert_eq!(configuration.disk(lost), handle.status(lost).wait().unwrap().disk);
     let other = [1, 2, 3].map(n).into_iter().find(|&id| id != lost && Some(id) != leader);
     let other = other.expect("there are three");
     group.cluster().inject(&Fault::Crash { node: other }).unwrap();
-    assert_eq!(handle.write(21).wait(), Ok(21), "it counts");
+    assert_eq!(handle.write(21).wait(), Ok(21), "the renewed node counts");
 }

@@ -1,25 +1,25 @@
-//! Nodes to which snapshots are sent in vain, on a table of nodes moved by hand.
+//! Tests of snapshot transfers that cannot succeed, on a manually driven cluster.
 
 use raft::{
     Appended, Change, Config, Error, Identity, Install, Installed, Message, Position, Reply,
     Request, Round, Term,
 };
 
-use crate::bed::config;
 use crate::journal::Journal;
+use crate::manual_cluster::{ManualCluster, Wire, n};
 use crate::paper::table;
+use crate::sim_cluster::config;
 use crate::snapshots::{HEARTBEAT, small, write};
-use crate::table::{Table, Wire, n};
 
-/// What a follower says that cannot read what it is sent.
+/// Returns the reply of a follower that receives every chunk but cannot restore the snapshot.
 fn unreadable(install: &Install) -> Installed {
     let end = install.offset + install.chunk.len() as u64;
     if end < install.id.bytes { Installed::Holds(end) } else { Installed::Unreadable }
 }
 
-/// Delivers what lies there, and has `n4` answer each part of a snapshot by what `outcome` says. Returns how many
-/// times it was sent the first.
-fn answer_for_n4(table: &mut Table, outcome: impl Fn(&Install) -> Installed) -> usize {
+/// Delivers all pending messages, and replies on behalf of `n4` to each snapshot chunk with `outcome`. Returns the
+/// number of times that the first chunk was sent.
+fn answer_for_n4(table: &mut ManualCluster, outcome: impl Fn(&Install) -> Installed) -> usize {
     let mut parts = 0;
     while !table.wires.is_empty() {
         let Wire { from, to, message } = table.wires.remove(0);
@@ -45,17 +45,18 @@ fn answer_for_n4(table: &mut Table, outcome: impl Fn(&Install) -> Installed) -> 
     parts
 }
 
-/// `n1` leads three of four, and has a snapshot.
-fn four(config: Config<Journal>) -> Table {
+/// Returns four nodes, three of which are voters. `n1` is the leader and has a snapshot.
+fn four(config: Config<Journal>) -> ManualCluster {
     let mut table = table(4, small(config).with_voters((1..=3).map(n)));
     table.elect(1, &[2, 3]);
     write(&mut table, &[1, 2, 3], 1..=23);
     table
 }
 
-/// A node that cannot read the snapshot, since it runs another program, say, does not hold up changes for ever.
+/// A node that cannot restore the snapshot, for example because it runs a different program, must not block membership
+/// changes forever.
 #[test]
-fn a_node_that_cannot_read_the_snapshot_is_given_up() {
+fn add_voter_fails_if_the_node_cannot_restore_the_snapshot() {
     let mut table = four(config());
     let asked = table.ask(n(1), Request::Change(Change::AddVoter(n(4))));
     for _ in 0..10 {
@@ -68,9 +69,9 @@ fn a_node_that_cannot_read_the_snapshot_is_given_up() {
     assert!(matches!(table.answer(asked), Some(Err(Error::NotCaughtUp))));
 }
 
-/// Nor does one that takes so long for a snapshot that the log has gone on too far by then.
+/// The transfer is so slow that the log moves too far ahead before it completes.
 #[test]
-fn a_node_that_is_too_slow_for_snapshots_is_given_up() {
+fn add_voter_fails_if_the_snapshot_transfer_is_too_slow() {
     let mut table = four(config());
     let asked = table.ask(n(1), Request::Change(Change::AddVoter(n(4))));
     let mut value = 24;
@@ -81,17 +82,17 @@ fn a_node_that_is_too_slow_for_snapshots_is_given_up() {
             table.write(n(1), value);
             value += 1;
         }
-        assert!(value < 300, "for ever");
+        assert!(value < 300, "the change never ended");
     }
     assert!(matches!(table.answer(asked), Some(Err(Error::NotCaughtUp))));
 }
 
-/// A learner that cannot read the snapshot is sent it less and less often, and no more once it is removed.
+/// The leader retries with exponential backoff, and stops once the learner is removed.
 #[test]
-fn a_snapshot_that_cannot_be_read_is_not_sent_for_ever() {
+fn unreadable_snapshot_is_resent_with_backoff() {
     let mut table = four(config());
     let asked = table.ask(n(1), Request::Change(Change::AddLearner(n(4))));
-    let beats = |table: &mut Table, count| {
+    let beats = |table: &mut ManualCluster, count| {
         let beat = |_| {
             table.tick_after(n(1), HEARTBEAT);
             answer_for_n4(table, unreadable)
@@ -105,5 +106,5 @@ fn a_snapshot_that_cannot_be_read_is_not_sent_for_ever() {
     assert_eq!(beats(&mut table, 1_000), 0);
     assert!(matches!(table.answer(removed), Some(Ok(Reply::Changed { .. }))));
     table.tick_after(n(1), HEARTBEAT);
-    assert!(table.wires.iter().all(|wire| wire.to != n(4)), "it is sent more");
+    assert!(table.wires.iter().all(|wire| wire.to != n(4)), "n4 still gets messages");
 }

@@ -1,16 +1,16 @@
-//! The machine that the tests replicate: a list that grows.
+//! The state machine that the tests replicate: an append-only list.
 //!
-//! What a write returns is the place it got, so a history of writes and reads can be judged exactly:
-//! see [`ConfigurationHistory::judge`].
+//! A write returns the index of its value, so a history of writes and reads can be checked exactly. See
+//! [`History::judge`].
 
 use cluster::Timestamp;
 use raft::{Image, LogIndex, StateMachine};
 use serde::{Deserialize, Serialize};
 
-/// Values from here on count as a mebibyte each.
+/// Each value greater than or equal to this has a nominal size of 1 MiB.
 pub(crate) const HEAVY: u64 = 1 << 40;
 
-/// Every value appended, in order.
+/// A state machine that stores every written value, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Journal {
     pub(crate) values: Vec<u64>,
@@ -19,10 +19,10 @@ pub(crate) struct Journal {
 
 impl StateMachine for Journal {
     type Command = u64;
-    /// The place of the value, from zero.
+    /// The zero-based index of the value.
     type Output = usize;
     type Query = ();
-    /// How many values there are.
+    /// The number of values.
     type Answer = usize;
     type Snapshot = Image<Self>;
 
@@ -41,7 +41,7 @@ impl StateMachine for Journal {
     }
 }
 
-/// A write or read that was answered.
+/// A completed write or read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Done {
     pub(crate) asked: Timestamp,
@@ -55,13 +55,13 @@ pub(crate) enum What {
     Read { len: usize },
 }
 
-/// What clients saw.
+/// The history of the operations that clients completed.
 #[derive(Default)]
-pub(crate) struct ConfigurationHistory {
+pub(crate) struct History {
     pub(crate) done: Vec<Done>,
 }
 
-impl ConfigurationHistory {
+impl History {
     pub(crate) fn push(&mut self, asked: Timestamp, answered: Timestamp, what: What) {
         self.done.push(Done { asked, answered, what });
     }
@@ -73,17 +73,16 @@ impl ConfigurationHistory {
         })
     }
 
-    /// Whether the answers are those of one journal that each request met at one moment between
-    /// its beginning and its end, and that ended as `values`.
+    /// Checks that the history is linearizable and consistent with the final contents `values`.
     ///
-    /// Each answer says how long the journal was at that moment: a write at place `p` found `p`
-    /// values and left `p + 1`; a read of `n` found and left `n`. So it is enough that no answer
-    /// found less than an earlier one left.
+    /// Each response reveals the length of the list at the operation's linearization point. A write at index `p` found
+    /// `p` values and left `p + 1`. A read that returned `n` found and left `n`. It is therefore enough to check that
+    /// no operation found fewer values than an earlier operation left.
     pub(crate) fn judge(&self, values: &[u64]) -> Result<(), String> {
         for (value, place) in self.writes() {
             if values.get(place) != Some(&value) {
                 let found = values.get(place);
-                return Err(format!("{value} was written at place {place}, where {found:?} is"));
+                return Err(format!("{value} was written at index {place}, found {found:?}"));
             }
         }
         let mut by_end: Vec<&Done> = self.done.iter().collect();
@@ -101,7 +100,7 @@ impl ConfigurationHistory {
             if let Some(earlier) = left
                 && later.what.found() < earlier.what.left()
             {
-                return Err(format!("{later:?} does not know of {earlier:?}"));
+                return Err(format!("{later:?} did not observe {earlier:?}"));
             }
         }
         Ok(())
@@ -129,7 +128,7 @@ mod tests {
 
     #[track_caller]
     fn check(done: &[(u64, u64, What)], legal: bool) {
-        let mut history = ConfigurationHistory::default();
+        let mut history = History::default();
         for &(asked, answered, what) in done {
             let at = Timestamp::from_millis;
             history.push(at(asked), at(answered), what);
@@ -137,9 +136,9 @@ mod tests {
         assert_eq!(history.judge(&[10, 11, 12]).is_ok(), legal, "{done:?}");
     }
 
-    /// The judge itself: it must not pass everything.
+    /// Guards against a checker that accepts every history.
     #[test]
-    fn the_judge_tells_right_from_wrong() {
+    fn checker_accepts_only_linearizable_histories() {
         let wrote = |value, place| What::Wrote { value, place };
         check(&[(0, 1, wrote(10, 0)), (2, 3, wrote(11, 1))], true);
         check(&[(0, 3, wrote(11, 1)), (1, 2, wrote(10, 0))], true);

@@ -1,4 +1,4 @@
-//! Read levels: by lease (§6.4.1 of the thesis), and at followers (§6.4).
+//! Tests of the read levels: lease reads (§6.4.1 of the thesis) and follower reads (§6.4).
 
 use std::time::Duration;
 
@@ -8,20 +8,20 @@ use raft::{
     Change, Config, Error, Identity, LogIndex, Message, ReadLevel, ReadTag, Reply, Request, Term,
 };
 
-use crate::bed::{Bed, config};
 use crate::journal::Journal;
+use crate::manual_cluster::{ManualCluster, n};
 use crate::paper::{at, last_vote, request_vote, table};
-use crate::table::{Table, n};
+use crate::sim_cluster::{SimCluster, config};
 
 const MILLI: Duration = Duration::from_millis(1);
 
-/// Clocks may differ by half: a lease lasts 100 of 150 ms.
+/// Returns a configuration that tolerates 50 % clock drift. A lease lasts 100 ms of the 150 ms election timeout.
 pub(crate) fn leased() -> Config<Journal> {
     config().with_lease(500_000)
 }
 
 #[track_caller]
-fn check_answer(table: &Table, request: RequestId, expected: Option<usize>) {
+fn check_answer(table: &ManualCluster, request: RequestId, expected: Option<usize>) {
     match (table.answer(request), expected) {
         (None, None) => {}
         (Some(Ok(Reply::Answer(len))), Some(expected)) => assert_eq!(*len, expected),
@@ -29,14 +29,14 @@ fn check_answer(table: &Table, request: RequestId, expected: Option<usize>) {
     }
 }
 
-fn read(table: &mut Table, id: u32, level: ReadLevel) -> RequestId {
+fn read(table: &mut ManualCluster, id: u32, level: ReadLevel) -> RequestId {
     table.ask(n(id), Request::ReadAt(level, ()))
 }
 
-/// `n1` leads, and everyone has heard that one value is committed.
-fn led(nodes: usize, config: Config<Journal>) -> Table {
+/// Returns a cluster led by `n1`, in which every node knows that one value is committed.
+fn led(nodes: usize, config: Config<Journal>) -> ManualCluster {
     let mut table = table(nodes, config);
-    // Where there are leases, nobody votes right after the boot.
+    // With leases enabled, nodes do not vote immediately after booting.
     table.pass(200 * MILLI);
     let others: Vec<u32> = (2..=nodes as u32).collect();
     table.elect(1, &others);
@@ -46,7 +46,7 @@ fn led(nodes: usize, config: Config<Journal>) -> Table {
 }
 
 #[test]
-fn each_level_answers() {
+fn each_read_level_returns_the_committed_state() {
     let mut table = led(3, leased());
     for level in [ReadLevel::Index, ReadLevel::Lease, ReadLevel::Follower, ReadLevel::Local] {
         for id in 1..=3 {
@@ -63,15 +63,15 @@ fn each_level_answers() {
     }
 }
 
-/// A leader answers by its lease without a word to anyone, and no longer than the lease lasts: the
-/// shortest election timeout, less what clocks may drift apart.
+/// The leader serves lease reads without sending messages until the lease expires. A lease lasts for the minimum
+/// election timeout, reduced by the drift bound.
 pub(crate) fn leases_end(config: Config<Journal>) {
     let mut table = led(3, config);
     let messages = table.wires.len();
     let now = read(&mut table, 1, ReadLevel::Lease);
     check_answer(&table, now, Some(1));
-    assert_eq!(table.wires.len(), messages, "it asked somebody");
-    // The last round that was answered began at the last heartbeat.
+    assert_eq!(table.wires.len(), messages, "a lease read sent a message");
+    // The lease runs from the last heartbeat, which started the last acknowledged round.
     table.pass(99 * MILLI);
     let late = read(&mut table, 1, ReadLevel::Lease);
     check_answer(&table, late, Some(1));
@@ -83,11 +83,11 @@ pub(crate) fn leases_end(config: Config<Journal>) {
 }
 
 #[test]
-fn thesis_6_4_1_a_lease_ends_in_time() {
+fn thesis_6_4_1_lease_expires_before_the_election_timeout() {
     leases_end(leased());
 }
 
-/// Words without an answer make no lease, nor do answers of a minority.
+/// Heartbeats renew the lease only if a majority acknowledges them.
 #[test]
 fn thesis_6_4_1_a_lease_needs_a_majority() {
     let mut table = led(5, leased());
@@ -97,13 +97,13 @@ fn thesis_6_4_1_a_lease_needs_a_majority() {
 }
 
 #[test]
-fn without_a_bound_on_drift_there_are_no_leases() {
+fn leases_are_disabled_without_a_drift_bound() {
     let mut table = led(3, config());
     let request = read(&mut table, 1, ReadLevel::Lease);
     check_answer(&table, request, None);
     table.settle(&[1, 2, 3]);
     check_answer(&table, request, Some(1));
-    // Nor without what leases rest on.
+    // Leases also require leader stickiness and CheckQuorum.
     for config in [leased().with_stickiness(false), leased().with_check_quorum(false)] {
         let InvalidConfig { field, .. } = config.validate(&Members::first(3).unwrap()).unwrap_err();
         assert_eq!(field, "lease");
@@ -111,13 +111,13 @@ fn without_a_bound_on_drift_there_are_no_leases() {
 }
 
 #[test]
-fn er_397_each_round_is_a_fresh_one() {
+fn etcd_raft_397_read_is_not_confirmed_by_an_earlier_round() {
     let mut table = led(3, leased());
     table.wires.clear();
     let first = read(&mut table, 1, ReadLevel::Index);
     let asked: Vec<_> = table.wires.drain(..).collect();
-    // Heartbeats renew the lease meanwhile; their answers say nothing of an earlier read that
-    // they do not follow, and everything of one that they do.
+    // The replies to the first round confirm only the first read. The second read arrives after that round was sent, so
+    // it needs a new round.
     let second = read(&mut table, 1, ReadLevel::Index);
     for wire in asked {
         table.inject(wire.from, wire.to, wire.message);
@@ -131,17 +131,17 @@ fn er_397_each_round_is_a_fresh_one() {
     check_answer(&table, second, Some(1));
 }
 
-/// Whoever has granted a lease may hear of a higher term before the candidate that stands in it: he votes for
-/// that one no sooner.
+/// A follower that has granted a lease may learn of a higher term before it receives the candidate's request. It must
+/// still withhold its vote until the lease expires.
 #[test]
-fn thesis_6_4_1_a_lease_outlasts_news_of_a_higher_term() {
+fn thesis_6_4_1_follower_honors_a_lease_after_seeing_a_higher_term() {
     let mut table = led(3, leased());
     let (term, by) = (Term::new(9), Identity::default());
     table.inject(n(3), n(2), Message::Vote { term, granted: false, by });
     assert_eq!(table.node(n(2)).term(), term);
     table.wires.clear();
     table.inject(n(3), n(2), request_vote(9, at(9, 9)));
-    assert!(table.wires.is_empty(), "it votes");
+    assert!(table.wires.is_empty(), "n2 voted during the lease");
     let request = read(&mut table, 1, ReadLevel::Lease);
     check_answer(&table, request, Some(1));
     table.pass(150 * MILLI);
@@ -149,54 +149,55 @@ fn thesis_6_4_1_a_lease_outlasts_news_of_a_higher_term() {
     assert_eq!(last_vote(&table), (9, true));
 }
 
-/// A lease that a node granted before it went down binds it after it comes up.
+/// A node must honor a lease that it granted before a restart.
 pub(crate) fn a_boot_forgets_no_lease(config: Config<Journal>) {
     let mut table = led(3, config);
     table.crash(n(2), 0);
     table.restart(n(2));
     table.inject(n(3), n(2), request_vote(9, at(9, 9)));
-    assert!(table.wires.is_empty(), "it votes");
+    assert!(table.wires.is_empty(), "n2 voted during the lease");
     table.pass(150 * MILLI);
     table.inject(n(3), n(2), request_vote(9, at(9, 9)));
     assert!(!table.wires.is_empty());
 }
 
 #[test]
-fn thesis_6_4_1_a_boot_forgets_no_lease() {
+fn thesis_6_4_1_follower_honors_a_lease_after_a_restart() {
     a_boot_forgets_no_lease(leased());
 }
 
-/// Clients write at one leader and read by lease at another that does not know it is deposed, with
-/// clocks as far apart as was promised.
+/// Clients write to the new leader and send lease reads to the old, isolated leader. The clocks drift by almost the
+/// configured bound.
 #[test]
-fn no_stale_read_by_lease_while_clocks_keep_their_promise() {
+fn lease_reads_are_not_stale_within_the_drift_bound() {
     let mut by_lease = 0;
     for seed in 0..60 {
-        let mut bed = Bed::with(5, leased(), Options::seeded(seed));
-        let leader = bed.await_leader();
-        bed.write(1);
-        bed.run(300 * MILLI);
-        // The leader's clock is slow, and everyone else's is fast.
-        for node in bed.members() {
+        let mut cluster = SimCluster::with(5, leased(), Options::seeded(seed));
+        let leader = cluster.await_leader();
+        cluster.write(1);
+        cluster.run(300 * MILLI);
+        // The leader's clock is slow, and all other clocks are fast.
+        for node in cluster.members() {
             let drift_ppm = if node == leader { -200_000 } else { 190_000 };
             let clock = ClockFault { drift_ppm, jump_nanos: 0 };
-            bed.inject(&Fault::Clock { node, clock });
+            cluster.inject(&Fault::Clock { node, clock });
         }
-        bed.run(300 * MILLI);
-        let old = bed.await_leader();
-        bed.cut_off(&[old]);
+        cluster.run(300 * MILLI);
+        let old = cluster.await_leader();
+        cluster.cut_off(&[old]);
         let mut written = 1;
         for _ in 0..1_000 {
-            let next = bed.leader();
+            let next = cluster.leader();
             if let Some(next) = next.filter(|&next| next != old) {
                 let write = Request::Write(written as u64 + 1);
-                if let Some(Ok(Ok(Reply::Written { output, .. }))) = bed.ask(next, write, MILLI * 5)
+                if let Some(Ok(Ok(Reply::Written { output, .. }))) =
+                    cluster.ask(next, write, MILLI * 5)
                 {
                     written = written.max(output + 1);
                 }
             }
             let lease = Request::ReadAt(ReadLevel::Lease, ());
-            if let Some(Ok(Ok(Reply::Answer(len)))) = bed.ask(old, lease, 3 * MILLI) {
+            if let Some(Ok(Ok(Reply::Answer(len)))) = cluster.ask(old, lease, 3 * MILLI) {
                 assert!(len >= written, "seed {seed}: {len} of {written}");
                 by_lease += 1;
             }
@@ -209,18 +210,18 @@ fn no_stale_read_by_lease_while_clocks_keep_their_promise() {
     assert!(by_lease > 60, "{by_lease} reads by lease");
 }
 
-// At followers.
+// Follower reads.
 
 #[track_caller]
-fn asked(table: &Table) -> ReadTag {
+fn asked(table: &ManualCluster) -> ReadTag {
     let asked = table.wires.iter().rev().find_map(|wire| match wire.message {
         Message::AskIndex { tag, .. } => Some(tag),
         _ => None,
     });
-    asked.expect("a question")
+    asked.expect("a read index request")
 }
 
-/// The leader makes sure that it leads before it says how far it has committed.
+/// The leader confirms its leadership before it returns a read index to the follower.
 pub(crate) fn a_follower_read_waits_for_a_majority(config: Config<Journal>) {
     let mut table = led(5, config);
     let request = read(&mut table, 2, ReadLevel::Follower);
@@ -244,7 +245,7 @@ pub(crate) fn a_follower_read_waits_until_it_has_applied(config: Config<Journal>
     table.settle(&[1, 3]);
     assert_eq!(table.commit(1), 3);
     let request = read(&mut table, 2, ReadLevel::Follower);
-    // The appends of the round reach n3 alone; n2 hears the answer.
+    // The appends of the round reach only n3, while n2 receives only the read index.
     loop {
         table.wires.retain(|wire| !(wire.to == n(2) && matches!(wire.message, Message::Append(_))));
         if table.wires.is_empty() {
@@ -265,7 +266,7 @@ fn thesis_6_4_a_follower_read_waits_until_it_has_applied() {
     a_follower_read_waits_until_it_has_applied(config());
 }
 
-/// An answer that comes late, or twice, is none to a later question.
+/// A late or duplicate read index must not satisfy a later read (etcd-io/raft#397).
 pub(crate) fn an_old_answer_is_no_answer(config: Config<Journal>) {
     let mut table = led(3, config);
     let first = read(&mut table, 2, ReadLevel::Follower);
@@ -283,16 +284,16 @@ pub(crate) fn an_old_answer_is_no_answer(config: Config<Journal>) {
 }
 
 #[test]
-fn er_397_an_old_answer_is_no_answer() {
+fn etcd_raft_397_stale_read_index_reply_is_ignored() {
     an_old_answer_is_no_answer(config());
 }
 
 #[test]
-fn follower_reads_share_questions_and_ask_again() {
+fn follower_reads_share_and_retry_read_index_requests() {
     let mut table = led(3, config());
     let requests: Vec<_> = (0..50).map(|_| read(&mut table, 2, ReadLevel::Follower)).collect();
-    assert_eq!(table.wires.len(), 1, "the first asked; the others wait");
-    // The question is lost.
+    assert_eq!(table.wires.len(), 1, "the reads share one request");
+    // The read index request is lost.
     table.wires.clear();
     table.tick(n(2));
     assert_eq!(table.wires.len(), 1);
@@ -303,7 +304,7 @@ fn follower_reads_share_questions_and_ask_again() {
 }
 
 #[test]
-fn follower_reads_end_with_their_leader() {
+fn follower_reads_fail_when_the_leader_is_lost() {
     let mut table = led(3, config());
     let request = read(&mut table, 2, ReadLevel::Follower);
     table.wires.clear();
@@ -318,9 +319,9 @@ fn follower_reads_end_with_their_leader() {
     assert!(matches!(table.answer(refused), Some(Err(Error::NotLeader { leader: None }))));
 }
 
-/// Who is removed while it waits until it has applied what others have will never have it.
+/// A node that is removed while waiting to apply the read index would otherwise wait forever.
 #[test]
-fn follower_reads_end_where_their_node_is_out() {
+fn follower_reads_fail_when_the_node_is_removed() {
     let mut table = led(3, config());
     let request = read(&mut table, 3, ReadLevel::Follower);
     let tag = asked(&table);
@@ -339,7 +340,7 @@ fn a_follower_that_becomes_leader_serves_its_own_reads() {
     let mut table = led(3, config());
     let request = read(&mut table, 2, ReadLevel::Follower);
     table.wires.clear();
-    // Told to stand, it loses its leader, and with it the question.
+    // On `TimeoutNow`, n2 forgets its leader and fails the pending read.
     table.ask(n(1), Request::Transfer { to: Some(n(2)) });
     table.settle(&[1, 2, 3]);
     assert!(table.node(n(2)).is_leader());

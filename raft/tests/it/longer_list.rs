@@ -1,22 +1,22 @@
-//! A cluster that has begun is started anew with a longer list of nodes. Those that are new in it are
-//! empty, and may be a majority of it.
+//! Tests that restart an existing cluster with a longer node list. The new nodes have empty disks, and may be a
+//! majority of the list.
 
 use raft::{Change, MemberStatus};
 
-use crate::bed::plain;
 use crate::identity::{recognition, wipe};
+use crate::manual_cluster::{ManualCluster, n};
 use crate::membership::change;
-use crate::table::{Table, n};
+use crate::sim_cluster::plain;
 
-/// `count` nodes, of which the first `few` hold the log that they wrote when there were no others.
-fn longer(few: u32, count: u32) -> Table {
+/// Returns `count` nodes. The first `few` have the log that they wrote as a cluster of their own.
+fn longer(few: u32, count: u32) -> ManualCluster {
     let old: Vec<u32> = (1..=few).collect();
-    let mut before = Table::checked(old.len(), plain(), 1);
+    let mut before = ManualCluster::checked(old.len(), plain(), 1);
     before.settle(&old);
     before.elect(1, &old);
     before.write(n(1), 7);
     before.settle(&old);
-    let mut table = Table::checked(count as usize, plain(), 2);
+    let mut table = ManualCluster::checked(count as usize, plain(), 2);
     for id in old {
         table.replace_disk(n(id), before.records(n(id)).to_vec());
     }
@@ -24,10 +24,10 @@ fn longer(few: u32, count: u32) -> Table {
     table
 }
 
-/// All hear each other while everyone's time passes, and nobody comes to lead who lacks what was
-/// acknowledged.
+/// Fires every node's timer several times on a fully connected network. Asserts that every leader has the acknowledged
+/// write.
 #[track_caller]
-fn pass(table: &mut Table, count: u32) {
+fn pass(table: &mut ManualCluster, count: u32) {
     let all: Vec<u32> = (1..=count).collect();
     for id in all.repeat(4) {
         table.tick(n(id));
@@ -40,7 +40,7 @@ fn pass(table: &mut Table, count: u32) {
 }
 
 #[test]
-fn a_longer_list_of_nodes_founds_no_second_cluster() {
+fn longer_node_list_does_not_bootstrap_a_second_cluster() {
     for (few, count) in [(1, 3), (2, 5), (3, 5), (3, 7)] {
         let mut table = longer(few, count);
         pass(&mut table, count);
@@ -58,9 +58,9 @@ fn a_longer_list_of_nodes_founds_no_second_cluster() {
     }
 }
 
-/// It has met them while it was empty, too; and the one that had not is gone.
+/// The added node contacted the other new nodes while it was still empty. The original node is then removed and wiped.
 #[test]
-fn a_node_that_was_added_founds_no_second_cluster_with_the_others() {
+fn added_node_does_not_bootstrap_a_second_cluster_with_empty_nodes() {
     let mut table = longer(1, 5);
     pass(&mut table, 5);
     for (leader, next) in [(1, Change::AddVoter(n(2))), (1, Change::Remove(n(1)))] {
@@ -75,10 +75,11 @@ fn a_node_that_was_added_founds_no_second_cluster_with_the_others() {
     }
 }
 
-/// One of them was added, and the others had met it while it was empty, but never the old node, which is removed and
-/// comes back on an empty disk: then it is nobody who could keep them from founding a cluster.
+/// The new nodes contact each other while they are empty, but not the original node. One new node is added, and the
+/// original node is removed and wiped. The wiped node cannot prevent a second bootstrap, so the others must query the
+/// added node again.
 #[test]
-fn who_has_got_the_log_since_is_asked_again() {
+fn bootstrap_rechecks_a_peer_that_has_since_received_the_log() {
     let mut table = longer(1, 5);
     let new = [2, 3, 4, 5];
     for id in new.repeat(2) {
@@ -98,9 +99,9 @@ fn who_has_got_the_log_since_is_asked_again() {
     pass(&mut table, 5);
 }
 
-/// The first node has never met them with the disks that they lost: its log names those.
+/// The first node knows the lost disks only from its log, and never exchanged hellos with them.
 #[test]
-fn nodes_that_were_added_and_lost_their_disks_found_no_second_cluster() {
+fn added_nodes_that_lose_their_disks_do_not_bootstrap_a_cluster() {
     let mut table = longer(1, 3);
     table.elect(1, &[]);
     for (id, expected) in [(2, 2), (3, 3)] {
@@ -120,11 +121,11 @@ fn nodes_that_were_added_and_lost_their_disks_found_no_second_cluster() {
     }
 }
 
-/// Two of five have not met when the others elect a leader, and one of them gets its first entry. Then
-/// two are gone, and the other one's vote is needed.
+/// n4 and n5 have not contacted each other when the other three nodes elect a leader, and n4 receives the first entry.
+/// Two nodes then crash, so that the vote of n5 is needed.
 #[test]
-fn a_founder_is_known_to_those_who_have_the_log_before_they_meet_it() {
-    let mut table = Table::checked(5, plain(), 1);
+fn late_initial_voter_is_recognized_from_the_log() {
+    let mut table = ManualCluster::checked(5, plain(), 1);
     table.settle(&[1, 2, 3, 4]);
     table.tick(n(5));
     table.settle(&[1, 2, 3, 5]);

@@ -1,10 +1,9 @@
-//! The tests of `raft`, in one binary.
+//! The integration tests of `raft`, in one binary.
 
 #![allow(clippy::print_stdout)]
 
 mod absurd_parts;
 mod arbitrary;
-mod bed;
 mod calls;
 mod complaints;
 mod configurations;
@@ -25,8 +24,10 @@ mod journal;
 mod levels;
 mod longer_list;
 mod loyalty;
+mod manual_cluster;
 mod membership;
 mod mit;
+mod mock_cluster;
 #[cfg(feature = "mutants")]
 mod mutants;
 #[cfg(all(feature = "metrics", feature = "tracing"))]
@@ -46,12 +47,11 @@ mod retention;
 mod safety;
 mod scripts;
 mod sessions;
+mod sim_cluster;
 mod sizes;
 mod skip;
 mod snapshots;
-mod stage;
 mod storm;
-mod table;
 mod threads;
 mod transfer;
 mod unreadable;
@@ -64,21 +64,21 @@ mod witness_sim;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-/// Cases and scripts from the tests of etcd-io/raft: `name` in the folder that `ETCD_RAFT_DATA` names, or in the one
-/// beside this workspace.
+/// Returns the path of `name` in the test data from etcd-io/raft. The data directory is `ETCD_RAFT_DATA` if that
+/// variable is set, and otherwise a directory next to this workspace.
 fn etcd_data(name: &str) -> PathBuf {
     let beside =
         || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../shared/data/raft-scripts");
     std::env::var_os("ETCD_RAFT_DATA").map_or_else(beside, PathBuf::from).join(name)
 }
 
-/// Says that a test is skipped, or fails where nothing may be.
+/// Reports that a test is skipped for lack of data. Panics instead if `CI_REQUIRE_DATA` is set.
 fn skipped(path: &Path) {
     let why = format!(
-        "cases from the tests of etcd-io/raft are not at {}; ETCD_RAFT_DATA may name their folder",
+        "etcd-io/raft test data not found at {}; set ETCD_RAFT_DATA to its directory",
         path.display()
     );
-    assert!(std::env::var_os("CI_REQUIRE_ENGINES").is_none(), "{why}");
-    // Not by `println!`, which a test that passes keeps to itself.
+    assert!(std::env::var_os("CI_REQUIRE_DATA").is_none(), "{why}");
+    // Avoid `println!`, whose output is hidden when the test passes.
     let _ = writeln!(std::io::stderr(), "skipped: {why}");
 }

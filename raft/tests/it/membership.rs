@@ -1,27 +1,28 @@
-//! Changing who takes part (chapter 4 of the thesis; §6), on a table of nodes moved by hand. The
-//! section is in the name. Those that take a configuration are also run with planted bugs, in
-//! `mutants.rs`. What becomes of those who go is in `departure.rs`.
+//! Tests of membership changes (chapter 4 of the thesis, §6 of the paper) on a manually driven cluster.
+//!
+//! Test names start with the section that they cover. `mutants.rs` also runs the functions that take a `Config` with
+//! planted bugs. Node removal is tested in `departure.rs`.
 
 use std::time::Duration;
 
 use cluster::{InvalidConfig, Members, RequestId, Role};
 use raft::{Change, Config, Error, LogIndex, Message, ReadLevel, Reply, Request, Term};
 
-use crate::bed::{config, plain};
 use crate::journal::{HEAVY, Journal};
+use crate::manual_cluster::{ManualCluster, Wire, n};
 use crate::paper::{append, at, last_vote, request_vote, table};
-use crate::table::{Table, Wire, n};
+use crate::sim_cluster::{config, plain};
 
 const MILLI: Duration = Duration::from_millis(1);
 
-/// Five nodes, of which the first three vote, and `n1` leads.
-pub(crate) fn led(config: Config<Journal>) -> Table {
+/// Returns five nodes. The first three are voters, and `n1` is the leader.
+pub(crate) fn led(config: Config<Journal>) -> ManualCluster {
     let mut table = table(5, config.with_voters((1..=3).map(n)));
     table.elect(1, &[2, 3]);
     table
 }
 
-pub(crate) fn change(table: &mut Table, leader: u32, change: Change) -> RequestId {
+pub(crate) fn change(table: &mut ManualCluster, leader: u32, change: Change) -> RequestId {
     table.ask(n(leader), Request::Change(change))
 }
 
@@ -29,18 +30,18 @@ pub(crate) fn voters(ids: &[u32]) -> Change {
     Change::Voters(ids.iter().map(|&id| n(id)).collect())
 }
 
-/// That each of `ids` uses the configuration that prints so.
+/// Asserts that the configuration of each node in `ids` is displayed as `expected`.
 #[track_caller]
-pub(crate) fn check(table: &Table, ids: &[u32], expected: &str) {
+pub(crate) fn check(table: &ManualCluster, ids: &[u32], expected: &str) {
     for &id in ids {
         assert_eq!(table.node(n(id)).configuration().to_string(), expected, "n{id}");
     }
     table.assert_safe();
 }
 
-/// That the change was made, and to this.
+/// Asserts that the change succeeded and resulted in the configuration `expected`.
 #[track_caller]
-pub(crate) fn check_changed(table: &Table, request: RequestId, expected: &str) {
+pub(crate) fn check_changed(table: &ManualCluster, request: RequestId, expected: &str) {
     match table.answer(request) {
         Some(Ok(Reply::Changed { configuration, .. })) => {
             assert_eq!(configuration.to_string(), expected);
@@ -51,7 +52,7 @@ pub(crate) fn check_changed(table: &Table, request: RequestId, expected: &str) {
 }
 
 #[track_caller]
-pub(crate) fn check_failed(table: &Table, request: RequestId, expected: Error) {
+pub(crate) fn check_failed(table: &ManualCluster, request: RequestId, expected: Error) {
     match table.answer(request) {
         Some(Err(error)) => assert_eq!(*error, expected),
         other => panic!("{other:?}, not {expected:?}"),
@@ -60,7 +61,7 @@ pub(crate) fn check_failed(table: &Table, request: RequestId, expected: Error) {
 }
 
 #[test]
-fn the_first_configuration_is_all_members_or_those_named() {
+fn initial_voters_are_a_nonempty_subset_of_the_members() {
     let table = led(plain());
     check(&table, &[1, 2, 3, 4, 5], "voters=(1 2 3)");
     let members = Members::first(3).unwrap();
@@ -68,14 +69,14 @@ fn the_first_configuration_is_all_members_or_those_named() {
         |ids: &[u32]| config().with_voters(ids.iter().map(|&id| n(id))).validate(&members);
     assert_eq!(validate(&[2, 3]), Ok(()));
     let refused = |found: &str| {
-        let expected = "at least one, and all of Members([n1, n2, n3])";
+        let expected = "a non-empty subset of Members([n1, n2, n3])";
         Err(InvalidConfig::new("voters", found, expected))
     };
     assert_eq!(validate(&[]), refused("voters=()"));
     assert_eq!(validate(&[1, 4]), refused("voters=(1 4)"));
 }
 
-/// A node outside the configuration waits to be added, and a learner to be promoted.
+/// A non-member starts no election until it is added, and a learner starts none until it is promoted.
 pub(crate) fn who_has_no_vote_does_not_stand(config: Config<Journal>) {
     let mut table = led(config);
     let request = change(&mut table, 1, Change::AddLearner(n(4)));
@@ -91,33 +92,33 @@ pub(crate) fn who_has_no_vote_does_not_stand(config: Config<Journal>) {
 }
 
 #[test]
-fn learners_and_outsiders_do_not_stand() {
+fn learners_and_non_members_do_not_start_elections() {
     who_has_no_vote_does_not_stand(plain());
     who_has_no_vote_does_not_stand(config());
 }
 
-/// "A server grants its vote to a candidate that is not part of the server's current configuration",
-/// and "accepts AppendEntries requests from a leader that is not part of it": it may be behind.
+/// "A server grants its vote to a candidate that is not part of the server's current configuration", and "accepts
+/// AppendEntries requests from a leader that is not part of it". The server's own configuration may be out of date.
 #[test]
-fn thesis_4_1_votes_and_appends_do_not_ask_for_the_configuration() {
+fn thesis_4_1_votes_and_appends_are_accepted_from_non_members() {
     let mut table = table(5, plain().with_voters((1..=3).map(n)));
     table.inject(n(4), n(2), request_vote(3, at(0, 0)));
     assert_eq!(last_vote(&table), (3, true));
     table.inject(n(1), n(5), request_vote(3, at(0, 0)));
-    assert_eq!(last_vote(&table), (3, true), "though it has no vote itself");
+    assert_eq!(last_vote(&table), (3, true), "a non-voter also grants votes");
     table.inject(n(4), n(3), append(3, at(0, 0), &[(3, 0), (3, 7)], 2));
     assert_eq!(table.log(3), [(3, 0), (3, 7)]);
     assert_eq!(table.node(n(3)).leader(), Some(n(4)));
 }
 
-/// "The new configuration takes effect on each server as soon as it is added to that server's log":
-/// what is under way is committed by the new majority, of the new voters.
+/// "The new configuration takes effect on each server as soon as it is added to that server's log". Pending entries
+/// therefore need a majority of the new voters.
 #[test]
 fn thesis_4_1_a_configuration_takes_effect_when_it_is_appended() {
     let mut table = led(plain());
     table.settle(&[1, 2, 3]);
     let request = change(&mut table, 1, Change::AddVoter(n(4)));
-    // Nobody but the leader and the new node hears of it.
+    // Only the leader and the new node receive the entry.
     table.settle(&[1, 4]);
     check(&table, &[1, 4], "voters=(1 2 3 4)");
     check(&table, &[2, 3], "voters=(1 2 3)");
@@ -136,7 +137,7 @@ pub(crate) fn overwritten_configurations_are_undone(config: Config<Journal>) {
     change(&mut table, 1, Change::Demote(n(3)));
     table.wires.clear();
     check(&table, &[1], "voters=(1 2) learners=(3)");
-    // n2 leads without it.
+    // n2 is elected without the configuration entry.
     while !table.node(n(2)).is_leader() {
         table.tick(n(2));
         table.settle(&[2, 3]);
@@ -152,8 +153,8 @@ fn thesis_4_1_an_overwritten_configuration_is_undone() {
     overwritten_configurations_are_undone(plain());
 }
 
-/// "A leader must not append a new configuration until it has committed an entry of its term" (the
-/// correction of 2015; what a toy gets wrong, 5).
+/// "A leader must not append a new configuration until it has committed an entry of its term". This is the 2015
+/// correction to the thesis, which implementations often miss.
 pub(crate) fn changes_wait_for_the_noop(config: Config<Journal>) {
     let mut table = table(5, config.with_voters((1..=3).map(n)));
     table.tick(n(1));
@@ -177,23 +178,24 @@ pub(crate) fn changes_wait_for_the_noop(config: Config<Journal>) {
 }
 
 #[test]
-fn the_bug_of_2015_no_change_before_an_entry_of_the_term_is_committed() {
+fn change_is_rejected_until_the_leader_commits_in_its_term() {
     changes_wait_for_the_noop(plain());
 }
 
-/// Who takes up a whole window of large entries, and writes them to its disk, is silent for as long as that takes.
+/// A node sends no reply while it receives and persists a full window of large entries. The leader must allow for that
+/// time.
 #[test]
-fn a_new_voter_that_is_busy_is_waited_for() {
+fn catch_up_waits_for_a_node_that_is_persisting_large_entries() {
     let mut table = led(plain());
     for value in 0..20 {
         table.write(n(1), HEAVY + value);
         table.settle(&[1, 2, 3]);
     }
     let request = change(&mut table, 1, Change::AddVoter(n(4)));
-    // It takes the first part, and is sent all others.
+    // n4 acknowledges the first append, and the leader sends all the rest.
     while table.wires.iter().filter(|wire| wire.to == n(4)).count() < 2 {
         let place = table.wires.iter().position(|wire| [wire.from, wire.to].contains(&n(4)));
-        table.deliver(place.expect("they probe"));
+        table.deliver(place.expect("a probe"));
     }
     let (sent, rest) = table.wires.drain(..).partition(|wire| wire.to == n(4));
     table.wires = rest;
@@ -231,8 +233,8 @@ fn thesis_4_1_one_change_at_a_time() {
     one_at_a_time(plain());
 }
 
-/// "New servers join as non-voting members": service goes on, and who does not come is not waited
-/// for.
+/// "New servers join as non-voting members". Writes continue during catch-up, and the change fails if the new node does
+/// not respond.
 pub(crate) fn a_new_voter_catches_up_first(config: Config<Journal>) {
     let mut table = led(config);
     table.settle(&[1, 2, 3]);
@@ -247,7 +249,7 @@ pub(crate) fn a_new_voter_catches_up_first(config: Config<Journal>) {
     table.beat(1, &[2, 3], 310 * MILLI);
     check_failed(&table, request, Error::NotCaughtUp);
     assert_eq!(table.node(n(1)).last_index(), LogIndex::new(2), "nothing was done");
-    // It is sent nothing any more.
+    // The leader stops sending to n4.
     table.tick(n(1));
     assert!(table.wires.iter().all(|wire| wire.to != n(4)));
     let again = change(&mut table, 1, Change::AddVoter(n(4)));
@@ -260,9 +262,10 @@ fn thesis_4_2_1_a_new_voter_catches_up_first() {
     a_new_voter_catches_up_first(plain());
 }
 
-/// With one of three down, a change could leave two of whom one is heard: nobody could serve, nor undo it.
+/// With one of three voters down, a change could leave two voters of which only one is reachable. The cluster could
+/// then neither serve nor undo the change.
 #[test]
-fn complaint_12_no_change_leaves_a_majority_that_is_not_heard() {
+fn change_is_rejected_if_the_new_majority_is_unreachable() {
     let mut table = table(3, plain().with_check_quorum(true));
     table.elect(1, &[2, 3]);
     table.settle(&[1, 2, 3]);
@@ -280,9 +283,9 @@ fn complaint_12_no_change_leaves_a_majority_that_is_not_heard() {
     check_failed(&table, mistyped, Error::NoSuchMember);
 }
 
-/// What it acknowledged while it lived does not say that it is there, though nothing was written since.
+/// The learner has the whole log, but its earlier acknowledgements do not prove that it is still running.
 #[test]
-fn a_learner_that_is_gone_gets_no_vote() {
+fn unreachable_learner_is_not_promoted() {
     let mut table = table(2, plain().with_voters([n(1)]));
     table.elect(1, &[]);
     let added = change(&mut table, 1, Change::AddLearner(n(2)));
@@ -293,7 +296,7 @@ fn a_learner_that_is_gone_gets_no_vote() {
     table.beat(1, &[], 310 * MILLI);
     check_failed(&table, promoted, Error::NotCaughtUp);
     assert_eq!(table.node(n(1)).last_index(), last, "nothing was done");
-    // It is back: one round trip is enough, and no heartbeat is waited for.
+    // Once the learner is back, promotion takes one round trip and does not wait for a heartbeat.
     let again = change(&mut table, 1, Change::Promote(n(2)));
     table.settle(&[1, 2]);
     check_changed(&table, again, "voters=(1 2)");
@@ -303,19 +306,19 @@ fn a_learner_that_is_gone_gets_no_vote() {
 /// election timeout, then the leader adds the new server to the cluster […]. Otherwise, the leader
 /// aborts the configuration changes with an error."
 #[test]
-fn thesis_4_2_1_a_slow_node_has_ten_rounds() {
+fn thesis_4_2_1_catch_up_is_aborted_after_ten_slow_rounds() {
     let mut table = led(plain());
     table.settle(&[1, 2, 3]);
     let request = change(&mut table, 1, Change::AddVoter(n(4)));
     for round in 1..=10 {
         assert!(table.answer(request).is_none(), "given up in round {round}");
-        // n4 hears nothing for longer than an election timeout, and then everything; but the log has
-        // grown when its answer comes.
+        // n4 receives nothing for longer than an election timeout, and then receives the whole log. The log grows again
+        // before its reply arrives.
         table.beat(1, &[2, 3], 160 * MILLI);
         table.tick(n(1));
         while table.node(n(4)).last() < table.node(n(1)).last() {
             let between = |wire: &Wire| [wire.from, wire.to].contains(&n(4));
-            let place = table.wires.iter().position(between).expect("more to tell");
+            let place = table.wires.iter().position(between).expect("a pending message");
             table.deliver(place);
         }
         table.write(n(1), round);
@@ -325,15 +328,15 @@ fn thesis_4_2_1_a_slow_node_has_ten_rounds() {
     }
     check_failed(&table, request, Error::NotCaughtUp);
     check(&table, &[1, 2, 3, 4], "voters=(1 2 3)");
-    // What it has it keeps, and the next time it is quick.
+    // n4 keeps its entries, so the second attempt is fast.
     let again = change(&mut table, 1, Change::AddVoter(n(4)));
     table.settle(&[1, 2, 3, 4]);
     check_changed(&table, again, "voters=(1 2 3 4)");
 }
 
-/// A change that is not yet in the log dies with the leadership, and does nothing.
+/// A change that is not in the log yet has no effect after the leader steps down.
 #[test]
-fn a_leader_that_falls_forgets_a_change_that_it_has_not_appended() {
+fn deposed_leader_discards_a_change_that_is_not_in_the_log() {
     let mut table = led(plain());
     let request = change(&mut table, 1, Change::AddVoter(n(4)));
     table.inject(n(2), n(1), request_vote(9, at(0, 0)));
@@ -343,7 +346,7 @@ fn a_leader_that_falls_forgets_a_change_that_it_has_not_appended() {
     check_failed(&table, there, Error::NotLeader { leader: Some(n(1)) });
 }
 
-/// "Learners" get the log and count for nothing.
+/// Learners receive the log, but count towards no quorum.
 pub(crate) fn learners_do_not_count(config: Config<Journal>) {
     let mut table = led(config);
     for id in [4, 5] {
@@ -359,7 +362,7 @@ pub(crate) fn learners_do_not_count(config: Config<Journal>) {
     assert_eq!(table.commit(1), before, "one of three voters holds it");
     let read = table.ask(n(1), Request::Read(()));
     table.settle(&[1, 4, 5]);
-    assert!(table.answer(read).is_none(), "nor do they confirm that it leads");
+    assert!(table.answer(read).is_none(), "learners confirmed a read");
     table.tick(n(1));
     table.settle(&[1, 2, 4, 5]);
     assert!(matches!(table.answer(write), Some(Ok(Reply::Written { .. }))));
@@ -367,11 +370,11 @@ pub(crate) fn learners_do_not_count(config: Config<Journal>) {
 }
 
 #[test]
-fn learners_have_no_word() {
+fn learners_do_not_count_for_commits_or_reads() {
     learners_do_not_count(plain());
 }
 
-/// A learner serves reads like any follower; it does not get the lead.
+/// A learner serves follower reads, but cannot be the target of a leadership transfer.
 #[test]
 fn learners_serve_reads_and_never_lead() {
     let mut table = led(plain());
@@ -399,10 +402,10 @@ pub(crate) fn joint_consensus_needs_both_majorities(config: Config<Journal>) {
         let mut table = led(config.clone());
         table.settle(&[1, 2, 3]);
         let request = change(&mut table, 1, voters(&[1, 4, 5]));
-        // The new ones catch up, and nobody gets the entry.
+        // Let the new voters catch up, then drop the messages that carry the joint configuration.
         while !table.node(n(1)).configuration().is_joint() {
-            let place = table.wires.iter().position(|wire| !few.contains(&0) && wire.to != n(2));
-            table.deliver(place.expect("it catches up"));
+            let place = table.wires.iter().position(|wire| wire.to != n(2));
+            table.deliver(place.expect("node catches up"));
         }
         table.wires.clear();
         let joint = "voters=(1 4 5)&&(1 2 3) autoleave";
@@ -410,7 +413,11 @@ pub(crate) fn joint_consensus_needs_both_majorities(config: Config<Journal>) {
         table.settle(&[1, few[0], few[1]]);
         check(&table, &[1, few[0], few[1]], joint);
         assert!(table.answer(request).is_none(), "with n{few:?} and the leader");
-        assert_eq!(table.commit(1), 1, "n{few:?} and the leader are one of two majorities");
+        assert_eq!(
+            table.commit(1),
+            1,
+            "n{few:?} and the leader are only one of the two majorities"
+        );
         let others = if few[0] == 2 { [4, 5] } else { [2, 3] };
         table.tick(n(1));
         table.settle(&[1, few[0], others[0]]);
@@ -425,8 +432,8 @@ fn section_6_joint_consensus_needs_separate_majorities() {
     joint_consensus_needs_both_majorities(plain());
 }
 
-/// More than one voter at a time goes through a joint configuration, and no further before that is
-/// committed (§4.3 of the thesis).
+/// A change of more than one voter goes through a joint configuration, which must be committed before the leader leaves
+/// it (§4.3 of the thesis).
 pub(crate) fn many_voters_go_through_a_joint_configuration(config: Config<Journal>) {
     let mut table = led(config);
     table.settle(&[1, 2, 3]);
@@ -443,12 +450,12 @@ pub(crate) fn many_voters_go_through_a_joint_configuration(config: Config<Journa
 }
 
 #[test]
-fn complaint_12_replace_is_one_call_and_safe() {
+fn replace_goes_through_a_joint_configuration_in_one_call() {
     many_voters_go_through_a_joint_configuration(plain());
 }
 
-/// A candidate needs both majorities too, and whoever leads then leaves the joint configuration: the
-/// operator's request may be forgotten, the change is not.
+/// A candidate also needs both majorities. The new leader then leaves the joint configuration, so the change completes
+/// even though the operator's request was lost.
 pub(crate) fn the_next_leader_leaves_the_joint_configuration(config: Config<Journal>) {
     let mut table = led(config);
     table.settle(&[1, 2, 3]);
@@ -457,7 +464,7 @@ pub(crate) fn the_next_leader_leaves_the_joint_configuration(config: Config<Jour
     let joint = "voters=(1 4 5)&&(1 2 3) autoleave";
     check(&table, &[1, 4, 5], joint);
     table.crash(n(1), 0);
-    // n4 and n5 are a majority of the new voters, and of the old ones none.
+    // n4 and n5 are a majority of the new voters, but not of the old voters.
     table.tick(n(4));
     table.settle(&[4, 5]);
     assert!(!table.node(n(4)).is_leader());
@@ -481,9 +488,9 @@ fn section_6_a_later_leader_leaves_the_joint_configuration() {
     the_next_leader_leaves_the_joint_configuration(plain());
 }
 
-/// A request whose change is in the log when its leader falls is answered truly: it may yet be done.
+/// A change that is already in the log may still be committed, so its outcome is unknown.
 #[test]
-fn a_leader_that_falls_does_not_know_of_what_it_has_appended() {
+fn appended_change_fails_as_deposed_when_the_leader_steps_down() {
     for wish in [Change::Demote(n(3)), voters(&[1, 4, 5])] {
         let mut table = led(plain());
         table.settle(&[1, 2, 3]);
@@ -495,8 +502,8 @@ fn a_leader_that_falls_does_not_know_of_what_it_has_appended() {
     }
 }
 
-/// "What is the configuration" survives as the log does: by entries, and by snapshots (§7; §5.1.1 of
-/// the thesis: "the latest configuration in the prefix").
+/// The configuration is recovered from log entries or from the snapshot (§7 of the paper, and §5.1.1 of the thesis:
+/// "the latest configuration in the prefix").
 #[test]
 fn a_restart_remembers_the_configuration() {
     let small = plain().with_snapshot_every(4).with_keep_behind(0).with_lag_max(0);
@@ -519,8 +526,8 @@ fn a_restart_remembers_the_configuration() {
     }
 }
 
-/// "The snapshot also includes the latest configuration as of lastIncludedIndex" (§7): who installs it
-/// uses it (what a toy gets wrong, 14).
+/// "The snapshot also includes the latest configuration as of lastIncludedIndex" (§7). A node that installs the
+/// snapshot must adopt that configuration, which implementations often miss.
 pub(crate) fn snapshots_carry_the_configuration(config: Config<Journal>) {
     let config = config.with_snapshot_every(4).with_keep_behind(0).with_lag_max(0);
     let mut table = led(config);
@@ -549,9 +556,8 @@ fn section_7_a_snapshot_carries_the_configuration() {
     snapshots_carry_the_configuration(plain());
 }
 
-/// What is asked for twice is answered alike.
 #[test]
-fn a_change_that_is_made_already_is_made_again() {
+fn repeating_a_completed_change_succeeds() {
     let mut table = led(plain());
     table.settle(&[1, 2, 3]);
     for _ in 0..2 {

@@ -1,4 +1,4 @@
-//! The behaviours that the labs of MIT 6.5840 test a Raft for, in virtual time, over many seeds.
+//! The scenarios of the MIT 6.5840 Raft labs, run in virtual time over many seeds.
 
 use std::time::Duration;
 
@@ -6,26 +6,26 @@ use cluster::sim::Options;
 use cluster::{Cluster, Fault, LinkFault, NodeId, Rng};
 use raft::{Error, Reply, Request};
 
-use crate::bed::{Bed, SECOND, config, plain};
+use crate::sim_cluster::{SECOND, SimCluster, config, plain};
 
 const MILLI: Duration = Duration::from_millis(1);
 
-/// Runs `test` on beds of `nodes` nodes, for seeds from zero.
-fn over_seeds(seeds: u64, nodes: usize, test: impl Fn(&mut Bed, &mut Rng)) {
+/// Runs `test` on a simulated cluster of `nodes` nodes for each seed in `0..seeds`.
+fn over_seeds(seeds: u64, nodes: usize, test: impl Fn(&mut SimCluster, &mut Rng)) {
     for seed in 0..seeds {
-        let mut bed = Bed::new(nodes, seed);
-        test(&mut bed, &mut Rng::from_seed(seed));
-        bed.assert_safe();
+        let mut cluster = SimCluster::new(nodes, seed);
+        test(&mut cluster, &mut Rng::from_seed(seed));
+        cluster.assert_safe();
     }
 }
 
-fn write_all(bed: &mut Bed, values: impl IntoIterator<Item = u64>) {
+fn write_all(cluster: &mut SimCluster, values: impl IntoIterator<Item = u64>) {
     for value in values {
-        bed.write(value);
+        cluster.write(value);
     }
 }
 
-/// `count` of `nodes`, by chance.
+/// Returns `count` randomly chosen elements of `nodes`.
 fn some(nodes: &[NodeId], count: usize, rng: &mut Rng) -> Vec<NodeId> {
     let mut nodes = nodes.to_vec();
     rng.shuffle(&mut nodes);
@@ -34,90 +34,90 @@ fn some(nodes: &[NodeId], count: usize, rng: &mut Rng) -> Vec<NodeId> {
 }
 
 #[test]
-fn initial_election_and_no_other_without_failures() {
-    over_seeds(50, 3, |bed, _| {
-        bed.await_leader();
-        bed.run(SECOND / 2);
-        let elections = bed.monitor.leaders().len();
-        bed.run(10 * SECOND);
-        assert_eq!(bed.monitor.leaders().len(), elections);
+fn leader_is_stable_without_failures() {
+    over_seeds(50, 3, |cluster, _| {
+        cluster.await_leader();
+        cluster.run(SECOND / 2);
+        let elections = cluster.monitor.leaders().len();
+        cluster.run(10 * SECOND);
+        assert_eq!(cluster.monitor.leaders().len(), elections);
     });
 }
 
 #[test]
-fn election_after_network_failure() {
-    over_seeds(50, 3, |bed, _| {
-        let first = bed.await_leader();
-        bed.cut_off(&[first]);
-        let second = bed.await_leader();
+fn new_leader_is_elected_after_a_partition() {
+    over_seeds(50, 3, |cluster, _| {
+        let first = cluster.await_leader();
+        cluster.cut_off(&[first]);
+        let second = cluster.await_leader();
         assert_ne!(first, second);
-        // The old leader comes back, and gives way.
-        bed.cut_off(&[]);
-        bed.run(SECOND);
-        assert_eq!(bed.await_leader(), second);
-        assert!(!bed.node(first).is_leader());
+        // The old leader rejoins and steps down.
+        cluster.cut_off(&[]);
+        cluster.run(SECOND);
+        assert_eq!(cluster.await_leader(), second);
+        assert!(!cluster.node(first).is_leader());
         // Without a majority there is no new leader.
-        let other = bed.members().into_iter().find(|&id| id != second && id != first).unwrap();
-        let before = bed.monitor.leaders().len();
-        bed.cut_off(&[second, other]);
-        bed.run(2 * SECOND);
-        assert_eq!(bed.monitor.leaders().len(), before);
-        bed.cut_off(&[second]);
-        bed.await_leader();
-        bed.cut_off(&[]);
-        bed.await_leader();
+        let other = cluster.members().into_iter().find(|&id| id != second && id != first).unwrap();
+        let before = cluster.monitor.leaders().len();
+        cluster.cut_off(&[second, other]);
+        cluster.run(2 * SECOND);
+        assert_eq!(cluster.monitor.leaders().len(), before);
+        cluster.cut_off(&[second]);
+        cluster.await_leader();
+        cluster.cut_off(&[]);
+        cluster.await_leader();
     });
 }
 
 #[test]
-fn many_elections_with_seven_nodes() {
-    over_seeds(10, 7, |bed, rng| {
+fn seven_nodes_elect_leaders_through_repeated_partitions() {
+    over_seeds(10, 7, |cluster, rng| {
         for _ in 0..10 {
-            bed.await_leader();
-            bed.cut_off(&some(&bed.members(), 3, rng));
-            bed.await_leader();
+            cluster.await_leader();
+            cluster.cut_off(&some(&cluster.members(), 3, rng));
+            cluster.await_leader();
         }
-        bed.cut_off(&[]);
-        bed.write(1);
-        assert_eq!(bed.await_convergence(), [1]);
+        cluster.cut_off(&[]);
+        cluster.write(1);
+        assert_eq!(cluster.await_convergence(), [1]);
     });
 }
 
 #[test]
-fn basic_agreement_and_its_messages() {
-    over_seeds(20, 3, |bed, _| {
-        bed.await_leader();
-        bed.run(SECOND);
-        let (before, _) = bed.sim.messages();
+fn agreement_uses_a_bounded_number_of_messages() {
+    over_seeds(20, 3, |cluster, _| {
+        cluster.await_leader();
+        cluster.run(SECOND);
+        let (before, _) = cluster.sim.messages();
         let entries = 10;
         for value in 0..entries {
-            assert_eq!(bed.write(value), value as usize);
+            assert_eq!(cluster.write(value), value as usize);
         }
-        let (after, _) = bed.sim.messages();
-        // MIT allows (n + 1 + 2) · 3 calls, each of two messages.
+        let (after, _) = cluster.sim.messages();
+        // The MIT test allows (n + 1 + 2) · 3 RPCs, and each RPC is two messages.
         assert!(after - before <= (entries + 1 + 2) * 3 * 2, "{}", after - before);
-        bed.run(SECOND);
-        let (idle_from, _) = bed.sim.messages();
-        bed.run(SECOND);
-        let (idle_to, _) = bed.sim.messages();
+        cluster.run(SECOND);
+        let (idle_from, _) = cluster.sim.messages();
+        cluster.run(SECOND);
+        let (idle_to, _) = cluster.sim.messages();
         assert!(idle_to - idle_from <= 60 * 2, "{} in an idle second", idle_to - idle_from);
-        assert_eq!(bed.await_convergence(), (0..entries).collect::<Vec<_>>());
+        assert_eq!(cluster.await_convergence(), (0..entries).collect::<Vec<_>>());
     });
 }
 
 #[test]
-fn agreement_goes_on_without_a_minority_and_with_it_again() {
-    over_seeds(30, 3, |bed, _| {
-        let leader = bed.await_leader();
-        bed.write(1);
-        let follower = bed.members().into_iter().find(|&id| id != leader).unwrap();
-        bed.cut_off(&[follower]);
-        write_all(bed, 2..=6);
-        bed.run(SECOND);
-        bed.cut_off(&[]);
-        write_all(bed, 7..=9);
-        let journal = bed.await_convergence();
-        // A write that was cut off by the follower's return may have been retried.
+fn agreement_continues_while_a_follower_disconnects_and_rejoins() {
+    over_seeds(30, 3, |cluster, _| {
+        let leader = cluster.await_leader();
+        cluster.write(1);
+        let follower = cluster.members().into_iter().find(|&id| id != leader).unwrap();
+        cluster.cut_off(&[follower]);
+        write_all(cluster, 2..=6);
+        cluster.run(SECOND);
+        cluster.cut_off(&[]);
+        write_all(cluster, 7..=9);
+        let journal = cluster.await_convergence();
+        // A write may have been retried if the follower's return interrupted it.
         let mut once = journal.clone();
         once.dedup();
         assert_eq!(once, (1..=9).collect::<Vec<_>>());
@@ -126,31 +126,32 @@ fn agreement_goes_on_without_a_minority_and_with_it_again() {
 
 #[test]
 fn no_agreement_without_a_majority() {
-    over_seeds(30, 5, |bed, _| {
-        // The first election may be a race of several.
-        bed.run(SECOND);
-        let leader = bed.await_leader();
-        bed.write(1);
+    over_seeds(30, 5, |cluster, _| {
+        // Several candidates may compete in the first election.
+        cluster.run(SECOND);
+        let leader = cluster.await_leader();
+        cluster.write(1);
         let others: Vec<NodeId> =
-            bed.members().into_iter().filter(|&id| id != leader).take(3).collect();
-        bed.cut_off(&others);
-        // The leader notices that it has no majority, and cannot know what became of the write.
-        let answer = bed.ask(leader, Request::Write(2), 2 * SECOND);
+            cluster.members().into_iter().filter(|&id| id != leader).take(3).collect();
+        cluster.cut_off(&others);
+        // The leader steps down without a majority, so the outcome of the write is unknown.
+        let answer = cluster.ask(leader, Request::Write(2), 2 * SECOND);
         assert!(matches!(answer, Some(Ok(Err(Error::Deposed)))), "{answer:?}");
-        bed.cut_off(&[]);
-        bed.write(3);
-        let journal = bed.await_convergence();
+        cluster.cut_off(&[]);
+        cluster.write(3);
+        let journal = cluster.await_convergence();
         assert!(journal.starts_with(&[1]) && journal.contains(&3), "{journal:?}");
     });
 }
 
 #[test]
-fn concurrent_writes_each_get_their_place() {
-    over_seeds(30, 3, |bed, _| {
-        let leader = bed.await_leader();
-        let mut asked: Vec<_> = (0..100).map(|value| (bed.submit(leader, value), value)).collect();
+fn concurrent_writes_each_return_their_own_index() {
+    over_seeds(30, 3, |cluster, _| {
+        let leader = cluster.await_leader();
+        let mut asked: Vec<_> =
+            (0..100).map(|value| (cluster.submit(leader, value), value)).collect();
         let mut places = Vec::new();
-        while let Some(completion) = bed.poll(bed.sim.now() + SECOND) {
+        while let Some(completion) = cluster.poll(cluster.sim.now() + SECOND) {
             let Ok(Ok(Reply::Written { output, .. })) = completion.outcome else {
                 panic!("{completion:?}");
             };
@@ -159,64 +160,64 @@ fn concurrent_writes_each_get_their_place() {
         }
         assert!(asked.is_empty());
         places.sort_unstable();
-        let journal = bed.await_convergence();
+        let journal = cluster.await_convergence();
         let expected: Vec<_> = journal.into_iter().enumerate().collect();
         assert_eq!(places, expected);
     });
 }
 
 #[test]
-fn a_partitioned_leader_rejoins_and_forgets_what_it_could_not_commit() {
-    over_seeds(30, 3, |bed, _| {
-        bed.write(101);
-        let first = bed.await_leader();
-        bed.cut_off(&[first]);
+fn rejoining_leader_discards_its_uncommitted_entries() {
+    over_seeds(30, 3, |cluster, _| {
+        cluster.write(101);
+        let first = cluster.await_leader();
+        cluster.cut_off(&[first]);
         for value in [102, 103, 104] {
-            bed.submit(first, value);
+            cluster.submit(first, value);
         }
-        bed.await_leader();
-        bed.write(203);
-        let second = bed.await_leader();
-        bed.cut_off(&[second]);
-        bed.sim.inject(&Fault::Heal).unwrap();
-        bed.cut_off(&[second]);
-        bed.await_leader();
-        bed.write(304);
-        bed.cut_off(&[]);
-        bed.write(405);
-        assert_eq!(bed.await_convergence(), [101, 203, 304, 405]);
+        cluster.await_leader();
+        cluster.write(203);
+        let second = cluster.await_leader();
+        cluster.cut_off(&[second]);
+        cluster.sim.inject(&Fault::Heal).unwrap();
+        cluster.cut_off(&[second]);
+        cluster.await_leader();
+        cluster.write(304);
+        cluster.cut_off(&[]);
+        cluster.write(405);
+        assert_eq!(cluster.await_convergence(), [101, 203, 304, 405]);
     });
 }
 
 #[test]
-fn fast_backup_over_long_divergences() {
-    over_seeds(10, 5, |bed, rng| {
-        bed.write(1);
+fn long_divergent_logs_are_repaired_quickly() {
+    over_seeds(10, 5, |cluster, rng| {
+        cluster.write(1);
         for round in 0..6 {
-            // A leader with one follower takes fifty entries that go nowhere.
-            let leader = bed.await_leader();
+            // A leader with only one follower appends fifty entries that are never committed.
+            let leader = cluster.await_leader();
             let mut others: Vec<NodeId> =
-                bed.members().into_iter().filter(|&id| id != leader).collect();
+                cluster.members().into_iter().filter(|&id| id != leader).collect();
             rng.shuffle(&mut others);
             let (with_leader, without) = others.split_at(1);
             let minority = vec![leader, with_leader[0]];
-            bed.cut_off(&[]);
-            bed.inject(&Fault::Partition { groups: vec![minority.clone(), without.to_vec()] });
+            cluster.cut_off(&[]);
+            cluster.inject(&Fault::Partition { groups: vec![minority.clone(), without.to_vec()] });
             for value in 0..50 {
-                bed.submit(leader, 1_000 + round * 100 + value);
+                cluster.submit(leader, 1_000 + round * 100 + value);
             }
-            bed.run(SECOND);
-            bed.cut_off(&minority);
+            cluster.run(SECOND);
+            cluster.cut_off(&minority);
             for value in 0..50 {
-                bed.write(10_000 + round * 100 + value);
+                cluster.write(10_000 + round * 100 + value);
             }
         }
-        bed.cut_off(&[]);
-        let healed = bed.sim.now();
-        bed.await_leader();
-        bed.write(2);
-        let journal = bed.await_convergence();
-        let took = bed.sim.now().since(healed);
+        cluster.cut_off(&[]);
+        let healed = cluster.sim.now();
+        cluster.await_leader();
+        cluster.write(2);
+        let journal = cluster.await_convergence();
+        let took = cluster.sim.now().since(healed);
         assert!(took < 2 * SECOND, "{took:?} to back up");
         assert_eq!(journal.iter().filter(|&&value| value >= 10_000).count(), 300);
         assert!(journal.iter().all(|&value| !(1_000..10_000).contains(&value)));
@@ -224,85 +225,88 @@ fn fast_backup_over_long_divergences() {
 }
 
 #[test]
-fn what_was_written_survives_crashes_of_all() {
-    over_seeds(30, 5, |bed, rng| {
+fn writes_survive_crashes_of_all_nodes() {
+    over_seeds(30, 5, |cluster, rng| {
         let mut expected = Vec::new();
         for value in 0..8 {
-            bed.write(value);
+            cluster.write(value);
             expected.push(value);
             match rng.below(3) {
-                0 => bed.inject(&Fault::PowerLoss),
+                0 => cluster.inject(&Fault::PowerLoss),
                 1 => {
-                    for id in bed.members() {
-                        bed.crash(id);
+                    for id in cluster.members() {
+                        cluster.crash(id);
                     }
                 }
                 _ => {
-                    let leader = bed.await_leader();
-                    bed.crash(leader);
+                    let leader = cluster.await_leader();
+                    cluster.crash(leader);
                 }
             }
-            for id in bed.members() {
-                bed.restart(id);
+            for id in cluster.members() {
+                cluster.restart(id);
             }
         }
-        bed.write(100);
-        let mut journal = bed.await_convergence();
+        cluster.write(100);
+        let mut journal = cluster.await_convergence();
         assert_eq!(journal.pop(), Some(100));
-        // A write is retried when its answer was lost.
+        // A write is retried if its reply was lost.
         journal.dedup();
         assert_eq!(journal, expected);
     });
 }
 
-/// Figure 8: leaders crash right after they took a command, often before it is replicated.
+/// The figure 8 scenario: leaders crash right after accepting a command, often before replicating it.
 fn figure_8(seed: u64, links: LinkFault, rounds: u64) {
     let mut options = Options::seeded(seed);
     options.sync = Duration::from_micros(50)..=10 * MILLI;
-    let mut bed = Bed::with(5, config(), options);
+    let mut cluster = SimCluster::with(5, config(), options);
     let mut rng = Rng::from_seed(seed);
-    bed.inject(&Fault::Links(links));
-    let mut up = bed.members().len();
+    cluster.inject(&Fault::Links(links));
+    let mut up = cluster.members().len();
     for round in 0..rounds {
         let leaders: Vec<NodeId> =
-            bed.members().into_iter().filter(|&id| bed.sim.peek(id).leads()).collect();
+            cluster.members().into_iter().filter(|&id| cluster.sim.peek(id).leads()).collect();
         for leader in leaders {
-            bed.submit(leader, round);
+            cluster.submit(leader, round);
             if up > 3 && rng.chance(700_000) {
                 let wait = rng.span(Duration::ZERO..=8 * MILLI);
-                bed.run(wait);
-                bed.crash(leader);
+                cluster.run(wait);
+                cluster.crash(leader);
                 up -= 1;
             }
         }
-        bed.run(rng.span(MILLI..=250 * MILLI));
+        cluster.run(rng.span(MILLI..=250 * MILLI));
         if up < 4 || rng.chance(200_000) {
-            let down: Vec<NodeId> =
-                bed.members().into_iter().filter(|&id| bed.sim.node(id).is_none()).collect();
+            let down: Vec<NodeId> = cluster
+                .members()
+                .into_iter()
+                .filter(|&id| cluster.sim.node(id).is_none())
+                .collect();
             if let Some(&id) = rng.pick(&down) {
-                bed.restart(id);
+                cluster.restart(id);
                 up += 1;
             }
         }
     }
-    bed.inject(&Fault::Links(LinkFault::default()));
-    for id in bed.members() {
-        bed.restart(id);
+    cluster.inject(&Fault::Links(LinkFault::default()));
+    for id in cluster.members() {
+        cluster.restart(id);
     }
-    bed.write(u64::MAX);
-    bed.await_convergence();
-    assert!(bed.monitor.leaders().len() > 3, "{} leaders", bed.monitor.leaders().len());
+    cluster.write(u64::MAX);
+    cluster.await_convergence();
+    assert!(cluster.monitor.leaders().len() > 3, "{} leaders", cluster.monitor.leaders().len());
 }
 
 #[test]
-fn figure_8_over_many_seeds() {
+fn figure_8_is_safe_over_many_seeds() {
     for seed in 0..60 {
         figure_8(seed, LinkFault::default(), 60);
     }
 }
 
 #[test]
-fn figure_8_on_an_unreliable_network() {
+fn figure_8_is_safe_on_an_unreliable_network() {
     let links = LinkFault {
         loss_ppm: 100_000,
         duplicate_ppm: 50_000,
@@ -314,52 +318,52 @@ fn figure_8_on_an_unreliable_network() {
     }
 }
 
-/// A node that was away comes with a high term in the paper, and disturbs; the cluster recovers.
+/// Without pre-vote, a partitioned node rejoins with a high term and disrupts the leader. The cluster must recover.
 #[test]
-fn a_disrupted_node_rejoins() {
+fn cluster_recovers_after_a_node_rejoins_with_a_higher_term() {
     for seed in 0..30 {
-        let mut bed = Bed::with(5, plain(), Options::seeded(seed));
-        let leader = bed.await_leader();
-        let away = bed.members().into_iter().find(|&id| id != leader).unwrap();
-        bed.cut_off(&[away]);
-        bed.run(5 * SECOND);
-        bed.write(1);
-        assert!(bed.node(away).term() > bed.node(leader).term());
-        bed.cut_off(&[]);
-        bed.run(SECOND);
-        bed.write(2);
-        let journal = bed.await_convergence();
+        let mut cluster = SimCluster::with(5, plain(), Options::seeded(seed));
+        let leader = cluster.await_leader();
+        let away = cluster.members().into_iter().find(|&id| id != leader).unwrap();
+        cluster.cut_off(&[away]);
+        cluster.run(5 * SECOND);
+        cluster.write(1);
+        assert!(cluster.node(away).term() > cluster.node(leader).term());
+        cluster.cut_off(&[]);
+        cluster.run(SECOND);
+        cluster.write(2);
+        let journal = cluster.await_convergence();
         assert!(journal.contains(&1) && journal.contains(&2));
     }
 }
 
 #[test]
 fn a_restarted_node_catches_up_over_thousands_of_entries() {
-    over_seeds(3, 3, |bed, _| {
-        let leader = bed.await_leader();
-        let away = bed.members().into_iter().find(|&id| id != leader).unwrap();
-        bed.crash(away);
+    over_seeds(3, 3, |cluster, _| {
+        let leader = cluster.await_leader();
+        let away = cluster.members().into_iter().find(|&id| id != leader).unwrap();
+        cluster.crash(away);
         for value in 0..5_000 {
-            bed.submit(leader, value);
+            cluster.submit(leader, value);
         }
-        bed.run(SECOND);
-        bed.restart(away);
-        let (before, _) = bed.sim.messages();
-        assert_eq!(bed.await_convergence().len(), 5_000);
-        let (after, _) = bed.sim.messages();
+        cluster.run(SECOND);
+        cluster.restart(away);
+        let (before, _) = cluster.sim.messages();
+        assert_eq!(cluster.await_convergence().len(), 5_000);
+        let (after, _) = cluster.sim.messages();
         assert!(after - before < 100, "{} messages to catch up", after - before);
     });
 }
 
 #[test]
-fn the_same_seed_is_the_same_run() {
+fn same_seed_produces_the_same_run() {
     let run = |seed| {
-        let mut bed = Bed::new(5, seed);
-        let leader = bed.await_leader();
-        write_all(&mut bed, 0..20);
-        bed.crash(leader);
-        bed.write(20);
-        bed.sim.digest()
+        let mut cluster = SimCluster::new(5, seed);
+        let leader = cluster.await_leader();
+        write_all(&mut cluster, 0..20);
+        cluster.crash(leader);
+        cluster.write(20);
+        cluster.sim.digest()
     };
     assert_eq!(run(3), run(3));
     assert_ne!(run(3), run(4));

@@ -1,18 +1,18 @@
-//! Every planted bug is caught: by a sentence of the paper, or by a storm.
+//! Checks that every planted bug is caught, either by a targeted test or by a randomized fault run (`storm`).
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use raft::{Config, Mutant};
 
-use crate::bed::{config, plain};
 use crate::journal::Journal;
+use crate::sim_cluster::{config, plain};
 use crate::storm::{storm, storm_as_it_is};
 use crate::{
     departure, ended, flow, identity, levels, loyalty, membership, paper, prevote, reads, renewal,
     replication, retention, safety, sessions, snapshots, transfer, witness,
 };
 
-/// The tests that tell each bug from its absence.
+/// Returns the targeted test for a planted bug in the basic algorithm of the paper.
 fn sentence(mutant: Mutant) -> Option<fn(Config<Journal>)> {
     match mutant {
         Mutant::VotesTwice => Some(paper::one_vote_a_term),
@@ -109,13 +109,13 @@ fn sentence(mutant: Mutant) -> Option<fn(Config<Journal>)> {
         | Mutant::GreetsOnce
         | Mutant::LaterCheckpointsForgetTail
         | Mutant::IgnoresReadLevel => None,
-        // No bugs.
+        // These variants are harmless.
         Mutant::HeartbeatsTwiceAsOften | Mutant::NoopTwice => None,
     }
 }
 
-/// Bugs that `harness` catches, where faults last for long, clients send every request and each checkpoint is compared
-/// with its node.
+/// The planted bugs that are left to `harness`. Its faults last longer, its clients send every kind of request, and it
+/// compares each checkpoint with the node's state.
 const LEFT_TO_THE_SUITE: [Mutant; 9] = [
     Mutant::BacksOffForEver,
     Mutant::CheckpointForgetsVote,
@@ -128,7 +128,7 @@ const LEFT_TO_THE_SUITE: [Mutant; 9] = [
     Mutant::IgnoresReadLevel,
 ];
 
-/// The tests that tell each bug in what the thesis adds from its absence.
+/// Returns the targeted test for a planted bug in an extension from the thesis.
 fn sentence_of_the_thesis(mutant: Mutant) -> Option<fn(Config<Journal>)> {
     match mutant {
         Mutant::PreVoteRaisesTerm | Mutant::PreVoteResetsTimer => {
@@ -158,7 +158,7 @@ fn sentence_of_the_thesis(mutant: Mutant) -> Option<fn(Config<Journal>)> {
     }
 }
 
-/// The tests that tell each bug in a change of the configuration from its absence.
+/// Returns the targeted test for a planted bug in membership changes.
 fn sentence_on_membership(mutant: Mutant) -> Option<fn(Config<Journal>)> {
     match mutant {
         Mutant::CountsOutgoingOnly => Some(membership::joint_consensus_needs_both_majorities),
@@ -183,7 +183,7 @@ fn sentence_on_membership(mutant: Mutant) -> Option<fn(Config<Journal>)> {
     }
 }
 
-/// The tests that tell each bug in who counts for whom from its absence.
+/// Returns the targeted test for a planted bug in disk identity.
 fn sentence_on_identity(mutant: Mutant) -> Option<fn(Config<Journal>)> {
     match mutant {
         Mutant::CountsAnyDisk => Some(identity::another_disk_does_not_count),
@@ -196,7 +196,7 @@ fn sentence_on_identity(mutant: Mutant) -> Option<fn(Config<Journal>)> {
     }
 }
 
-/// The tests that tell each bug in what concerns witnesses from its absence.
+/// Returns the targeted test for a planted bug in witness support.
 fn sentence_on_witnesses(mutant: Mutant) -> Option<fn(Config<Journal>)> {
     match mutant {
         Mutant::WitnessStands => Some(witness::it_does_not_stand),
@@ -209,10 +209,11 @@ fn sentence_on_witnesses(mutant: Mutant) -> Option<fn(Config<Journal>)> {
     }
 }
 
-/// What tells a bug from its absence, if that is among these tests.
+/// A function that maps a planted bug to its targeted test, if there is one.
 type Sentence = fn(Mutant) -> Option<fn(Config<Journal>)>;
 
-/// Each of these tests passes as configured, and fails with its bug. How many were tried.
+/// Asserts that each targeted test passes without its planted bug and fails with it. Returns the number of bugs
+/// checked.
 #[track_caller]
 fn catch(sentence: Sentence, configured: fn(Mutant) -> Config<Journal>) -> usize {
     let mut tried = 0;
@@ -227,17 +228,17 @@ fn catch(sentence: Sentence, configured: fn(Mutant) -> Config<Journal>) -> usize
 }
 
 #[test]
-fn sentences_on_witnesses_catch_what_they_forbid() {
+fn targeted_tests_catch_the_planted_witness_bugs() {
     assert_eq!(catch(sentence_on_witnesses, |_| plain()), 6);
 }
 
 #[test]
-fn sentences_on_identity_catch_what_they_forbid() {
+fn targeted_tests_catch_the_planted_disk_identity_bugs() {
     assert_eq!(catch(sentence_on_identity, |_| plain()), 6);
 }
 
 #[test]
-fn sentences_of_the_thesis_catch_what_they_forbid() {
+fn targeted_tests_catch_the_planted_bugs_in_thesis_extensions() {
     const LEASES: [Mutant; 4] = [
         Mutant::KeepsLeaseAfterTransfer,
         Mutant::LeaseNeverEnds,
@@ -253,15 +254,16 @@ fn sentences_of_the_thesis_catch_what_they_forbid() {
 }
 
 #[test]
-fn sentences_of_the_paper_catch_what_they_forbid() {
+fn targeted_tests_catch_the_planted_bugs_in_the_basic_algorithm() {
     assert!(catch(sentence, |_| plain()) > 0);
 }
 
-/// Bugs that a storm need not find: one only delays an election; two need a vote or a snapshot to be
-/// lost in a crash within the moment before its sync, and then one more event of a kind; no storm
-/// damages messages or closes sessions, has an answer come a term late, or opens many sessions; a read is answered
-/// too soon only where its leader has been deposed in that moment; and what is sent too often or too late, or
-/// refused and sent again, is only slow.
+/// The planted bugs in the basic algorithm that random fault runs need not catch, for one of these reasons:
+///
+/// - The bug only slows the cluster: it delays an election, or causes late, redundant or rejected messages.
+/// - A crash must lose a vote or a snapshot just before its sync, and another specific event must follow.
+/// - Random runs never corrupt messages, close sessions, open many sessions or delay a reply by a whole term.
+/// - A premature read is visible only if the leader is deposed at that moment.
 const LEFT_TO_THE_PAPER: [Mutant; 15] = [
     Mutant::CountsOldAnswers,
     Mutant::HintsByOne,
@@ -280,8 +282,8 @@ const LEFT_TO_THE_PAPER: [Mutant; 15] = [
     Mutant::ClosesWhereAsked,
 ];
 
-/// Bugs that cost time or peace, or that need clocks, crashes and changes of the configuration to meet
-/// as they seldom do.
+/// The planted bugs in the extensions that random fault runs need not catch. They only cause delays or extra elections,
+/// or need a rare combination of clock drift, crashes and membership changes.
 const LEFT_TO_THE_THESIS: [Mutant; 23] = [
     Mutant::PreVoteRaisesTerm,
     Mutant::PreVoteResetsTimer,
@@ -309,7 +311,7 @@ const LEFT_TO_THE_THESIS: [Mutant; 23] = [
 ];
 
 #[test]
-fn storms_catch_what_breaks_clients_or_logs() {
+fn random_faults_catch_the_planted_bugs_that_affect_clients_or_logs() {
     for mutant in Mutant::ALL {
         if LEFT_TO_THE_SUITE.contains(&mutant) {
             continue;
@@ -326,10 +328,10 @@ fn storms_catch_what_breaks_clients_or_logs() {
             continue;
         }
         let caught = (0..2_000).find_map(|seed| {
-            // A planted bug may break an assertion too.
+            // A planted bug may also trigger an assertion.
             let weather = catch_unwind(AssertUnwindSafe(|| match sentence_of_the_thesis(mutant) {
                 Some(_) => storm(seed, config().plant(mutant)),
-                // There is more to see where elections are many.
+                // Textbook elections are more frequent, which exposes more bugs.
                 None => storm_as_it_is(seed, plain().plant(mutant)),
             }));
             match weather {
@@ -338,7 +340,7 @@ fn storms_catch_what_breaks_clients_or_logs() {
                 Err(_) => Some((seed, "a panic".to_owned())),
             }
         });
-        let Some((seed, what)) = caught else { panic!("{mutant:?} escaped every storm") };
+        let Some((seed, what)) = caught else { panic!("{mutant:?} was not caught with any seed") };
         println!("{mutant:?}, seed {seed}: {what}");
     }
 }

@@ -1,4 +1,4 @@
-//! What operators see: a recorder of figures and a subscriber to news, and what reaches them.
+//! Tests of the metrics and log events that a group emits.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,14 +13,14 @@ use raft::{CallError, Change, Group};
 
 use crate::handles::{await_leader, crash_all, eventually};
 use crate::journal::Journal;
+use crate::manual_cluster::n;
 use crate::news;
-use crate::table::n;
 
-/// Remembers every figure, by its name and labels.
+/// A metrics recorder that stores every metric by name and labels.
 #[derive(Clone, Default)]
 struct Figures(Arc<Mutex<BTreeMap<String, Arc<AtomicU64>>>>);
 
-/// Counts what is recorded.
+/// A histogram that only counts its samples.
 struct Count(Arc<AtomicU64>);
 
 impl HistogramFn for Count {
@@ -38,12 +38,12 @@ impl Figures {
         Arc::clone(self.0.lock().unwrap().entry(name).or_default())
     }
 
-    /// The sum of those whose name and labels begin with `name`, as they are stored.
+    /// Returns the raw values of all metrics whose name and labels start with `name`.
     fn raw(&self, name: &str) -> Vec<u64> {
         let figures = self.0.lock().unwrap();
         let named = figures.iter().filter(|(key, _)| key.starts_with(name));
         let values: Vec<_> = named.map(|(_, value)| value.load(Ordering::SeqCst)).collect();
-        assert!(!values.is_empty(), "no figure {name}");
+        assert!(!values.is_empty(), "no metric {name}");
         values
     }
 
@@ -74,13 +74,13 @@ impl Recorder for Figures {
     }
 }
 
-/// Whether something was told of the group of this name that holds all of these.
+/// Returns `Some` if a log event of `group` contains all of `parts`.
 fn told(group: &str, parts: &[&str]) -> Option<()> {
     let group = format!(" group={group:?}");
     news::told(&[&[&*group], parts].concat()).map(|_| ())
 }
 
-/// A group of that name, whose figures and news are kept.
+/// Starts a group called `name`, and captures its metrics and log events.
 fn start(name: &str, outstanding_max: usize) -> (Group<Journal>, Figures) {
     news::listen("raft");
     let figures = Figures::default();
@@ -90,7 +90,7 @@ fn start(name: &str, outstanding_max: usize) -> (Group<Journal>, Figures) {
     (group, figures)
 }
 
-/// Calls are counted by how they end, and those that are answered are timed.
+/// Calls are counted by outcome, and the latency of answered calls is recorded.
 #[test]
 fn calls_are_counted_and_timed() {
     let (mut group, figures) = start("calls", 1);
@@ -107,7 +107,7 @@ fn calls_are_counted_and_timed() {
     assert_eq!((ended("write", "answered"), ended("read", "answered")), (5, 1));
     assert_eq!(figures.count("raft_call_seconds group=calls call=write"), 5);
     assert_eq!((ended("session", "answered"), ended("transfer", "refused")), (1, 1));
-    assert_eq!(ended("status", ""), 0, "the watch's own calls are nobody's business");
+    assert_eq!(ended("status", ""), 0, "the observer's own calls are not counted");
     assert!(told("calls", &["WARN", "call=transfer", "call refused"]).is_some());
     crash_all(&mut group);
     let held = handle.write(9);
@@ -122,9 +122,9 @@ fn calls_are_counted_and_timed() {
     assert!(told("calls", &["WARN", "call=write", "call failed"]).is_some());
 }
 
-/// Elections, snapshots and nodes that come and go are told of, by node.
+/// Elections, snapshots, crashes and restarts are reported per node.
 #[test]
-fn nodes_are_watched() {
+fn node_state_is_reported_in_metrics_and_logs() {
     let (mut group, figures) = start("nodes", 100);
     let handle = group.handle();
     for value in 0..50 {
@@ -132,37 +132,37 @@ fn nodes_are_watched() {
     }
     let leader = await_leader(&handle);
     let node = format!("node={}", leader.node);
-    eventually("the election is told", || told("nodes", &["INFO", &node, "elected leader"]));
-    eventually("snapshots are told", || {
+    eventually("no election event", || told("nodes", &["INFO", &node, "elected leader"]));
+    eventually("no snapshot event", || {
         told("nodes", &["DEBUG", &node, "snapshot taken", "upto=40"])
     });
     let changes = || figures.count("raft_leader_changes_total group=nodes");
     assert!(changes() >= 1 && figures.count("raft_snapshots_taken_total group=nodes") >= 1);
-    eventually("all nodes are seen to be up and to apply", || {
+    eventually("not all nodes are reported as up and caught up", || {
         let applied = figures.gauges("raft_applied_index group=nodes");
         let up = figures.gauges("raft_up group=nodes");
         (up == [1.0; 3] && applied.iter().all(|&index| index >= 50.0)).then_some(())
     });
     let before = changes();
     group.cluster().inject(&Fault::Crash { node: leader.node }).unwrap();
-    eventually("another leads", || (changes() > before).then_some(()));
+    eventually("no leader change", || (changes() > before).then_some(()));
     let of_leader = |figure: &str| figures.gauges(&format!("{figure} group=nodes {node}"));
-    eventually("the dead node is missed", || (of_leader("raft_up") == [0.0]).then_some(()));
+    eventually("still reported as up", || (of_leader("raft_up") == [0.0]).then_some(()));
     let why = ["WARN", &node, "does not answer", "error="];
-    eventually("and that is told", || told("nodes", &why));
+    eventually("the crash was not logged", || told("nodes", &why));
     group.cluster().inject(&Fault::Restart { node: leader.node }).unwrap();
-    eventually("it is back", || told("nodes", &["INFO", &node, "message=up"]));
-    eventually("its term is seen", || {
+    eventually("the restart was not logged", || told("nodes", &["INFO", &node, "message=up"]));
+    eventually("the new term was not reported", || {
         (of_leader("raft_term")[0] > leader.term.get() as f64).then_some(())
     });
-    eventually("elections are counted", || {
+    eventually("elections were not counted", || {
         (figures.count("raft_elections_total group=nodes") >= 2).then_some(())
     });
     let leader = await_leader(&handle).node;
     let other = if leader == n(1) { n(2) } else { n(1) };
     handle.change(Change::Demote(other)).wait().unwrap();
     let node = format!("node={other}");
-    eventually("who has no vote is told", || told("nodes", &["INFO", &node, "has no vote"]));
+    eventually("no demotion event", || told("nodes", &["INFO", &node, "has no vote"]));
     group.shutdown();
-    assert_eq!(figures.gauges("raft_up group=nodes"), [0.0; 3], "nobody is left");
+    assert_eq!(figures.gauges("raft_up group=nodes"), [0.0; 3], "all nodes are down");
 }

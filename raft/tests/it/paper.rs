@@ -1,7 +1,8 @@
-//! The paper's sentences, one test each, on a table of nodes moved by hand. The section is in the
-//! name. Those that take a configuration are also run with planted bugs, in `mutants.rs`.
+//! Tests of the paper's rules for terms and elections (§5.1, §5.2) on a manually driven cluster, and helpers shared
+//! with other modules.
 //!
-//! Here: terms and elections (§5.1, §5.2), and what all of them need.
+//! Each test covers one rule, and its name starts with the section. `mutants.rs` also runs the functions that take a
+//! `Config` with planted bugs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,19 +12,19 @@ use raft::{
     Position, Round, Term,
 };
 
-use crate::bed::plain;
 use crate::journal::Journal;
-use crate::table::{Table, n};
+use crate::manual_cluster::{ManualCluster, n};
+use crate::sim_cluster::plain;
 
-pub(crate) fn table(count: usize, config: Config<Journal>) -> Table {
-    Table::new(count, config, 7)
+pub(crate) fn table(count: usize, config: Config<Journal>) -> ManualCluster {
+    ManualCluster::new(count, config, 7)
 }
 
 pub(crate) fn at(term: u64, index: u64) -> Position {
     Position { term: Term::new(term), index: LogIndex::new(index) }
 }
 
-/// Entries of these terms and values, after index `prev`.
+/// Returns entries that follow index `prev`, built from `(term, value)` pairs. The value 0 stands for a no-op.
 pub(crate) fn entries(prev: u64, list: &[(u64, u64)]) -> Entries<u64> {
     let entry = |(place, &(term, value)): (usize, &(u64, u64))| {
         let payload = if value == 0 { Payload::Noop } else { Payload::Command(value) };
@@ -48,18 +49,18 @@ pub(crate) fn request_vote(term: u64, last: Position) -> Message<u64> {
     Message::RequestVote { term: Term::new(term), last, transfer: false }
 }
 
-/// What the last message says: a vote, and in which term.
-pub(crate) fn last_vote(table: &Table) -> (u64, bool) {
+/// Returns the term of the last pending message, which must be a vote, and whether the vote was granted.
+pub(crate) fn last_vote(table: &ManualCluster) -> (u64, bool) {
     match table.wires.last().map(|wire| &wire.message) {
         Some(Message::Vote { term, granted, .. }) => (term.get(), *granted),
-        other => panic!("no vote but {other:?}"),
+        other => panic!("expected a vote, got {other:?}"),
     }
 }
 
-pub(crate) fn last_appended(table: &Table) -> (u64, Appended) {
+pub(crate) fn last_appended(table: &ManualCluster) -> (u64, Appended) {
     match table.wires.last().map(|wire| &wire.message) {
         Some(Message::Appended { term, outcome, .. }) => (term.get(), *outcome),
-        other => panic!("no answer to an append but {other:?}"),
+        other => panic!("expected an append reply, got {other:?}"),
     }
 }
 
@@ -70,7 +71,7 @@ pub(crate) fn matched(index: u64) -> Appended {
 // Figure 2 and §5.1: terms.
 
 #[test]
-fn figure_2_a_lower_term_is_refused_and_told_the_higher_one() {
+fn figure_2_stale_request_is_rejected_with_the_current_term() {
     let mut table = table(3, plain());
     table.inject(n(2), n(1), append(5, at(0, 0), &[], 0));
     table.inject(n(3), n(1), append(4, at(0, 0), &[(4, 1)], 1));
@@ -89,20 +90,20 @@ pub(crate) fn higher_term_deposes(config: Config<Journal>) {
     table.wires.clear();
     let message = Message::Vote { term: Term::new(9), granted: false, by: Identity::default() };
     table.inject(n(3), n(1), message);
-    assert!(!table.node(n(1)).is_leader(), "it leads on");
+    assert!(!table.node(n(1)).is_leader(), "n1 is still the leader");
     assert_eq!(table.node(n(1)).term(), Term::new(9));
     assert!(matches!(table.answer(request), Some(Err(Error::Deposed))));
 }
 
 #[test]
-fn section_5_1_a_higher_term_deposes() {
+fn section_5_1_leader_steps_down_on_a_higher_term() {
     higher_term_deposes(plain());
 }
 
 // §5.2: leader election.
 
 #[test]
-fn section_5_2_a_node_stands_only_after_its_whole_timeout() {
+fn section_5_2_election_starts_only_after_the_full_timeout() {
     let mut table = table(3, plain());
     table.tick_after(n(1), Duration::from_millis(149));
     assert!(table.wires.is_empty());
@@ -111,7 +112,7 @@ fn section_5_2_a_node_stands_only_after_its_whole_timeout() {
     assert_eq!(table.wires.len(), 2);
 }
 
-/// "Raft uses randomized election timeouts" (§5.2), and draws them anew each time.
+/// "Raft uses randomized election timeouts" (§5.2). Each election draws a new timeout.
 pub(crate) fn timeouts_are_random(config: Config<Journal>) {
     let mut table = table(3, config);
     let mut spans = BTreeSet::new();
@@ -138,13 +139,13 @@ pub(crate) fn one_vote_a_term(config: Config<Journal>) {
     assert_eq!(last_vote(&table), (1, true));
     table.inject(n(3), n(1), request_vote(1, at(0, 0)));
     assert_eq!(last_vote(&table), (1, false));
-    // The same candidate asks again, because the answer was lost.
+    // The same candidate retries because the reply was lost.
     table.inject(n(2), n(1), request_vote(1, at(0, 0)));
     assert_eq!(last_vote(&table), (1, true));
 }
 
 #[test]
-fn section_5_2_one_vote_a_term() {
+fn section_5_2_node_votes_once_per_term() {
     one_vote_a_term(plain());
 }
 
@@ -174,11 +175,11 @@ fn figure_2_votes_wait_for_the_disk() {
 }
 
 #[test]
-fn figure_2_a_candidate_asks_and_counts_itself_only_once_its_vote_is_durable() {
+fn figure_2_candidate_persists_its_own_vote_before_campaigning() {
     let mut table = table(3, plain());
     table.instant_disks = false;
     table.tick(n(1));
-    assert!(table.wires.is_empty(), "it asked: {:?}", table.wires);
+    assert!(table.wires.is_empty(), "sent before the sync: {:?}", table.wires);
     let vote = Message::Vote { term: Term::new(1), granted: true, by: Identity::default() };
     table.inject(n(2), n(1), vote);
     assert!(!table.node(n(1)).is_leader(), "one durable vote of three");
@@ -221,9 +222,9 @@ fn section_5_2_a_vote_of_an_earlier_term_does_not_count() {
 }
 
 #[test]
-fn section_5_2_the_timer_starts_again_on_granting_a_vote_and_not_on_refusing() {
+fn section_5_2_only_a_granted_vote_resets_the_election_timer() {
     let mut table = table(3, plain());
-    let deadline = |table: &Table| cluster::Node::deadline(table.node(n(1))).unwrap();
+    let deadline = |table: &ManualCluster| cluster::Node::deadline(table.node(n(1))).unwrap();
     table.tick_after(n(1), Duration::from_millis(100));
     let first = deadline(&table);
     table.inject(n(2), n(1), request_vote(1, at(0, 0)));
@@ -241,7 +242,7 @@ pub(crate) fn candidate_accepts_leader_of_its_term(config: Config<Journal>) {
     table.inject(n(2), n(1), append(1, at(0, 0), &[(1, 0)], 0));
     assert_eq!(last_appended(&table), (1, matched(1)));
     assert_eq!(table.node(n(1)).leader(), Some(n(2)));
-    assert_eq!(table.node(n(1)).vote(), Some(n(1)), "its vote in the term stays");
+    assert_eq!(table.node(n(1)).vote(), Some(n(1)), "the vote is kept for the term");
 }
 
 #[test]
@@ -250,7 +251,7 @@ fn section_5_2_a_candidate_accepts_the_leader_of_its_term() {
 }
 
 #[test]
-fn section_5_2_a_split_vote_ends_with_the_next_term() {
+fn section_5_2_split_vote_is_resolved_in_the_next_term() {
     let mut table = table(4, plain());
     table.tick(n(1));
     table.tick(n(2));

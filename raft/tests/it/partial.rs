@@ -1,6 +1,5 @@
-//! Partial connectivity (H. Ng, S. Haridi, P. Carbone, *Omni-Paxos*, EuroSys 2023, §2): links fail
-//! between some nodes and not between others. A stable leader must be there within a few election
-//! timeouts, and stay.
+//! Tests of partial connectivity, in which only some links fail (H. Ng, S. Haridi, P. Carbone, *Omni-Paxos*, EuroSys
+//! 2023, §2). The cluster must elect a stable leader within a few election timeouts.
 
 use std::time::Duration;
 
@@ -8,52 +7,52 @@ use cluster::sim::Options;
 use cluster::{Cluster, Fault, NodeId};
 use raft::Config;
 
-use crate::bed::{Bed, SECOND, config};
 use crate::journal::Journal;
+use crate::sim_cluster::{SECOND, SimCluster, config};
 
 /// The longest election timeout.
 const TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Cuts the link between `a` and `b`, both ways.
-fn cut(bed: &mut Bed, a: NodeId, b: NodeId) {
-    bed.inject(&Fault::Partition { groups: vec![vec![a], vec![b]] });
+/// Cuts the link between `a` and `b` in both directions.
+fn cut(cluster: &mut SimCluster, a: NodeId, b: NodeId) {
+    cluster.inject(&Fault::Partition { groups: vec![vec![a], vec![b]] });
 }
 
-/// Writes at whichever of `nodes` leads, until one is written; then nobody may be elected for five
-/// seconds. Returns how long it took.
+/// Retries a write at the leader among `nodes` until it succeeds, and returns the time that took. Also asserts that no
+/// new leader is elected in the following five seconds.
 #[track_caller]
-fn settles(bed: &mut Bed, nodes: &[NodeId], value: u64) -> Duration {
-    let start = bed.sim.now();
+fn settles(cluster: &mut SimCluster, nodes: &[NodeId], value: u64) -> Duration {
+    let start = cluster.sim.now();
     loop {
-        let took = bed.sim.now().since(start);
+        let took = cluster.sim.now().since(start);
         assert!(took < 10 * TIMEOUT, "no leader serves after {took:?}");
-        let leader = nodes.iter().copied().filter(|&id| bed.sim.peek(id).leads());
-        let leader = leader.max_by_key(|&id| bed.node(id).term());
+        let leader = nodes.iter().copied().filter(|&id| cluster.sim.peek(id).leads());
+        let leader = leader.max_by_key(|&id| cluster.node(id).term());
         let Some(leader) = leader else {
-            bed.run(Duration::from_millis(5));
+            cluster.run(Duration::from_millis(5));
             continue;
         };
-        let written = bed.ask(leader, raft::Request::Write(value), Duration::from_millis(50));
+        let written = cluster.ask(leader, raft::Request::Write(value), Duration::from_millis(50));
         if let Some(Ok(Ok(raft::Reply::Written { .. }))) = written {
             break;
         }
     }
-    let took = bed.sim.now().since(start);
-    let elections = bed.monitor.leaders().len();
-    bed.run(5 * SECOND);
-    assert_eq!(bed.monitor.leaders().len(), elections, "the leader is not stable");
+    let took = cluster.sim.now().since(start);
+    let elections = cluster.monitor.leaders().len();
+    cluster.run(5 * SECOND);
+    assert_eq!(cluster.monitor.leaders().len(), elections, "the leader is not stable");
     took
 }
 
-fn bed(nodes: usize, config: Config<Journal>, seed: u64) -> (Bed, NodeId, Vec<NodeId>) {
-    let mut bed = Bed::with(nodes, config, Options::seeded(seed));
-    bed.write(1);
-    let leader = bed.await_leader();
-    let others = bed.members().into_iter().filter(|&id| id != leader).collect();
-    (bed, leader, others)
+fn cluster(nodes: usize, config: Config<Journal>, seed: u64) -> (SimCluster, NodeId, Vec<NodeId>) {
+    let mut cluster = SimCluster::with(nodes, config, Options::seeded(seed));
+    cluster.write(1);
+    let leader = cluster.await_leader();
+    let others = cluster.members().into_iter().filter(|&id| id != leader).collect();
+    (cluster, leader, others)
 }
 
-/// Runs `scenario` over seeds, and demands that the slowest is done in time.
+/// Runs `scenario` for 60 seeds, and asserts that every run settles within `timeouts` election timeouts.
 #[track_caller]
 fn over_seeds(timeouts: u32, scenario: impl Fn(u64) -> Duration) {
     let mut all: Vec<Duration> = (0..60).map(scenario).collect();
@@ -63,109 +62,107 @@ fn over_seeds(timeouts: u32, scenario: impl Fn(u64) -> Duration) {
     assert!(worst <= timeouts * TIMEOUT, "{worst:?}");
 }
 
-/// Three nodes in a chain: the leader loses its link to one of the others, and the third sees both.
+/// Three nodes form a chain. The leader loses its link to one follower, and the other follower reaches both.
 #[test]
-fn partial_connectivity_chained() {
+fn leader_is_stable_in_a_chain_of_three() {
     over_seeds(1, |seed| {
-        let (mut bed, leader, others) = bed(3, config(), seed);
-        bed.run(SECOND);
-        let before = bed.monitor.leaders().len();
-        cut(&mut bed, leader, others[1]);
-        let all = bed.members();
-        let took = settles(&mut bed, &all, 2);
-        assert_eq!(bed.monitor.leaders().len(), before, "nobody had to be elected");
+        let (mut cluster, leader, others) = cluster(3, config(), seed);
+        cluster.run(SECOND);
+        let before = cluster.monitor.leaders().len();
+        cut(&mut cluster, leader, others[1]);
+        let all = cluster.members();
+        let took = settles(&mut cluster, &all, 2);
+        assert_eq!(cluster.monitor.leaders().len(), before, "unnecessary election");
         took
     });
 }
 
-/// A longer chain, whose leader stands at its end: it loses its majority, and one in the middle
-/// has one.
+/// The leader is at the end of the chain and loses its majority. Each inner node still reaches a majority.
 #[test]
-fn partial_connectivity_chain_of_five() {
+fn chain_of_five_elects_a_stable_leader() {
     over_seeds(8, |seed| {
-        let (mut bed, leader, others) = bed(5, config(), seed);
+        let (mut cluster, leader, others) = cluster(5, config(), seed);
         let chain = [&[leader][..], &others].concat();
         for (place, &a) in chain.iter().enumerate() {
             for &b in &chain[(place + 2).min(chain.len())..] {
-                cut(&mut bed, a, b);
+                cut(&mut cluster, a, b);
             }
         }
-        let all = bed.members();
-        settles(&mut bed, &all, 2)
+        let all = cluster.members();
+        settles(&mut cluster, &all, 2)
     });
 }
 
-/// Every node is connected to one, the hub, and to nobody else; the leader is not the hub, and has
-/// lost its majority, but its heartbeats still reach the hub.
+/// Every node is connected only to a hub. The leader is not the hub and has lost its majority, but its heartbeats still
+/// reach the hub.
 #[test]
-fn partial_connectivity_quorum_loss() {
+fn hub_is_elected_after_the_leader_loses_its_quorum() {
     over_seeds(5, |seed| {
-        let (mut bed, leader, others) = bed(5, config(), seed);
+        let (mut cluster, leader, others) = cluster(5, config(), seed);
         let hub = others[0];
         let ends = [&[leader][..], &others[1..]].concat();
         for (place, &a) in ends.iter().enumerate() {
-            ends[place + 1..].iter().for_each(|&b| cut(&mut bed, a, b));
+            ends[place + 1..].iter().for_each(|&b| cut(&mut cluster, a, b));
         }
-        let all = bed.members();
-        let took = settles(&mut bed, &all, 2);
-        assert!(bed.node(hub).is_leader());
+        let all = cluster.members();
+        let took = settles(&mut cluster, &all, 2);
+        assert!(cluster.node(hub).is_leader());
         took
     });
 }
 
-/// The leader is gone, and the only node that is connected to a majority lacks entries that are
-/// committed.
+/// The leader is isolated, and the only node that reaches a majority lacks committed entries.
 pub(crate) fn constrained_election(config: Config<Journal>) {
     over_seeds(5, |seed| {
-        let (mut bed, leader, others) = bed(5, config.clone(), seed);
+        let (mut cluster, leader, others) = cluster(5, config.clone(), seed);
         let hub = others[0];
-        // The hub is away while something is committed.
-        bed.cut_off(&[hub]);
+        // Commit some entries while the hub is disconnected.
+        cluster.cut_off(&[hub]);
         for value in 2..50 {
-            bed.write(value);
+            cluster.write(value);
         }
-        bed.run(Duration::from_millis(100));
-        bed.cut_off(&[]);
-        // Before it hears of that, the leader is cut off, and the others see the hub alone.
-        bed.cut_off(&[leader]);
+        cluster.run(Duration::from_millis(100));
+        cluster.cut_off(&[]);
+        // Before the hub catches up, isolate the leader and connect the other nodes only to the hub.
+        cluster.cut_off(&[leader]);
         for (place, &a) in others[1..].iter().enumerate() {
-            others[1..][place + 1..].iter().for_each(|&b| cut(&mut bed, a, b));
+            others[1..][place + 1..].iter().for_each(|&b| cut(&mut cluster, a, b));
         }
-        let took = settles(&mut bed, &others, 100);
-        assert!(bed.node(hub).is_leader());
-        assert!(bed.node(hub).machine().values.contains(&49), "committed, and lost");
+        let took = settles(&mut cluster, &others, 100);
+        assert!(cluster.node(hub).is_leader());
+        assert!(cluster.node(hub).machine().values.contains(&49), "a committed entry was lost");
         took
     });
 }
 
 #[test]
-fn partial_connectivity_constrained_election() {
+fn hub_with_a_stale_log_catches_up_and_is_elected() {
     constrained_election(config());
 }
 
-/// One-way links: the leader is heard by all, and hears from nobody.
+/// With one-way links, the leader can send to every node but receives nothing.
 #[test]
-fn partial_connectivity_a_leader_that_is_deaf() {
+fn leader_that_cannot_receive_is_replaced() {
     over_seeds(5, |seed| {
-        let (mut bed, leader, others) = bed(5, config(), seed);
-        bed.inject(&Fault::Cut { from: others.clone(), to: vec![leader] });
-        settles(&mut bed, &others, 2)
+        let (mut cluster, leader, others) = cluster(5, config(), seed);
+        cluster.inject(&Fault::Cut { from: others.clone(), to: vec![leader] });
+        settles(&mut cluster, &others, 2)
     });
 }
 
-/// Flapping: the links of one follower come and go, and the leader stays.
+/// The links of one follower repeatedly fail and recover.
 #[test]
-fn partial_connectivity_a_flapping_follower() {
+fn flapping_follower_does_not_depose_the_leader() {
     for seed in 0..20 {
-        let (mut bed, leader, others) = bed(5, config(), seed);
-        let elections = bed.monitor.leaders().len();
+        let (mut cluster, leader, others) = cluster(5, config(), seed);
+        let elections = cluster.monitor.leaders().len();
         for round in 0..20 {
-            bed.cut_off(&[others[0]]);
-            bed.run(Duration::from_millis(350));
-            bed.cut_off(&[]);
-            bed.run(Duration::from_millis(20 + round));
+            cluster.cut_off(&[others[0]]);
+            cluster.run(Duration::from_millis(350));
+            cluster.cut_off(&[]);
+            cluster.run(Duration::from_millis(20 + round));
         }
-        assert_eq!(bed.monitor.leaders().len(), elections, "seed {seed}");
-        assert!(bed.sim.peek(leader).leads());
+        assert_eq!(cluster.monitor.leaders().len(), elections, "seed {seed}");
+        assert!(cluster.sim.peek(leader).leads());
     }
 }

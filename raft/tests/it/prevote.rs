@@ -1,13 +1,14 @@
-//! Asking before standing (§9.6 of the thesis), and what a voter lends to whoever asks.
+//! Tests of pre-vote (§9.6 of the thesis), and of log catch-up, in which a voter sends a pre-candidate the entries that
+//! it lacks.
 
 use std::time::Duration;
 
 use raft::{Change, Config, Identity, LogIndex, Message, Position, Reply, Request, Term};
 
-use crate::bed::config;
 use crate::journal::Journal;
+use crate::manual_cluster::{ManualCluster, n};
 use crate::paper::{append, at, entries, last_vote, request_vote, table};
-use crate::table::{Table, n};
+use crate::sim_cluster::config;
 
 const MILLI: Duration = Duration::from_millis(1);
 
@@ -19,9 +20,9 @@ fn vote(term: u64) -> Message<u64> {
     Message::Vote { term: Term::new(term), granted: false, by: Identity::default() }
 }
 
-/// What the last answer to a pre-vote says: the voter's term, and whether it would vote so.
+/// Returns the voter's term in the last pre-vote reply, and whether the pre-vote was granted.
 #[track_caller]
-fn last_pre_voted(table: &Table) -> (u64, bool) {
+fn last_pre_voted(table: &ManualCluster) -> (u64, bool) {
     let said = table.wires.iter().rev().find_map(|wire| match wire.message {
         Message::PreVoted { term, granted, .. } => Some((term.get(), granted)),
         _ => None,
@@ -30,7 +31,7 @@ fn last_pre_voted(table: &Table) -> (u64, bool) {
 }
 
 #[test]
-fn thesis_9_6_a_node_asks_before_it_stands() {
+fn thesis_9_6_node_requests_pre_votes_before_an_election() {
     let mut table = table(3, config());
     table.tick(n(1));
     assert_eq!(table.node(n(1)).term(), Term::ZERO, "its term has not changed");
@@ -38,7 +39,7 @@ fn thesis_9_6_a_node_asks_before_it_stands() {
     table.deliver(0);
     let answer = table.wires.len() - 1;
     table.deliver(answer);
-    // Two of three would vote for it.
+    // With two of three pre-votes, the real election starts.
     assert_eq!(table.node(n(1)).term(), Term::new(1));
     assert!(table.wires.iter().any(|wire| matches!(wire.message, Message::RequestVote { .. })));
     table.settle(&[1, 2, 3]);
@@ -46,28 +47,28 @@ fn thesis_9_6_a_node_asks_before_it_stands() {
     table.assert_safe();
 }
 
-/// "It does not change the receiver's term or vote": nor does it hold back the receiver's own
-/// candidacy (what a toy gets wrong, 7; hr#609: followers that had granted one took it for a leader's word).
+/// "It does not change the receiver's term or vote". A pre-vote must not delay the receiver's own election either. In
+/// hashicorp/raft#609, followers treated a granted pre-vote as contact with a leader.
 pub(crate) fn pre_vote_does_not_reset_election_timers(config: Config<Journal>) {
     let mut table = table(3, config);
     table.pass(100 * MILLI);
     let before = table.deadline(n(1));
     table.inject(n(2), n(1), pre_vote(7, at(3, 9)));
     assert!(last_pre_voted(&table).1);
-    assert_eq!(table.deadline(n(1)), before, "its timer started again");
-    assert_eq!(table.node(n(1)).term(), Term::ZERO, "it took over the term");
+    assert_eq!(table.deadline(n(1)), before, "the timer was reset");
+    assert_eq!(table.node(n(1)).term(), Term::ZERO, "n1 adopted the term");
     assert_eq!(table.node(n(1)).vote(), None);
-    // The others may be granted one as well: it is no vote.
+    // Unlike a vote, a pre-vote can be granted to several nodes.
     table.inject(n(3), n(1), pre_vote(7, at(3, 9)));
     assert!(last_pre_voted(&table).1);
 }
 
 #[test]
-fn hr_609_a_pre_vote_does_not_reset_election_timers() {
+fn hashicorp_609_pre_vote_does_not_reset_election_timers() {
     pre_vote_does_not_reset_election_timers(config());
 }
 
-/// Otherwise whoever fell behind in terms asks for ever in a term that is over (ee#8243).
+/// Otherwise a node with a stale term would request pre-votes for that term forever (etcd#8243).
 pub(crate) fn pre_vote_rejection_carries_the_higher_term(config: Config<Journal>) {
     let mut table = table(3, config);
     table.inject(n(3), n(1), vote(5));
@@ -78,13 +79,13 @@ pub(crate) fn pre_vote_rejection_carries_the_higher_term(config: Config<Journal>
 }
 
 #[test]
-fn ee_8243_a_pre_vote_rejection_carries_the_higher_term() {
+fn etcd_8243_pre_vote_rejection_carries_the_higher_term() {
     pre_vote_rejection_carries_the_higher_term(config());
 }
 
-/// Who votes for another one while it asks for itself does not stand against it.
+/// A pre-candidate that votes for another node must not start a competing election.
 #[test]
-fn a_pre_candidate_that_votes_gives_up() {
+fn pre_candidate_withdraws_after_granting_a_vote() {
     let mut table = table(5, config());
     let last = at(0, 0);
     let said = |asked, granted| {
@@ -93,28 +94,27 @@ fn a_pre_candidate_that_votes_gives_up() {
     };
     table.tick(n(1));
     table.inject(n(5), n(1), said(0, false));
-    assert_eq!(table.node(n(1)).term(), Term::new(1), "it asks anew in that term");
+    assert_eq!(table.node(n(1)).term(), Term::new(1), "n1 retries in the new term");
     table.inject(n(2), n(1), request_vote(1, last));
     assert_eq!(last_vote(&table), (1, true));
     for id in [3, 4] {
         table.inject(n(id), n(1), said(1, true));
     }
-    assert_eq!(table.node(n(1)).term(), Term::new(1), "it stands in the next one");
+    assert_eq!(table.node(n(1)).term(), Term::new(1), "n1 started an election");
 }
 
-/// A leader that restarts, or steps down, is not kept from standing by its followers' loyalty to it
-/// (hr#606).
+/// Leader stickiness must not block the leader itself after it restarts or steps down (hashicorp/raft#606).
 pub(crate) fn pre_vote_does_not_reject_the_leader_one_follows(config: Config<Journal>) {
     let mut table = table(3, config);
     table.elect(1, &[2, 3]);
     table.inject(n(3), n(2), pre_vote(1, at(1, 1)));
-    assert_eq!(last_pre_voted(&table), (1, false), "it has just heard of n1");
+    assert_eq!(last_pre_voted(&table), (1, false), "n2 has a live leader");
     table.inject(n(1), n(2), pre_vote(1, at(1, 1)));
     assert_eq!(last_pre_voted(&table), (1, true), "n1 itself");
 }
 
 #[test]
-fn hr_606_a_pre_vote_does_not_reject_the_leader_one_follows() {
+fn hashicorp_606_follower_grants_a_pre_vote_to_its_own_leader() {
     pre_vote_does_not_reject_the_leader_one_follows(config());
 }
 
@@ -131,12 +131,12 @@ fn a_leader_that_restarts_at_once_is_elected_again() {
 }
 
 #[test]
-fn thesis_9_6_a_node_behind_gets_no_pre_vote_and_disturbs_nobody() {
+fn thesis_9_6_lagging_node_does_not_disrupt_the_leader() {
     let mut table = table(3, config());
     table.elect(1, &[2, 3]);
     table.write(n(1), 10);
     table.settle(&[1, 2]);
-    // Away from the leader for a hundred timeouts.
+    // n3 is partitioned from the leader for a hundred election timeouts.
     for _ in 0..100 {
         while table.clock() < table.deadline(n(3)) {
             table.beat(1, &[2], MILLI);
@@ -158,22 +158,22 @@ fn thesis_9_6_a_node_behind_gets_no_pre_vote_and_disturbs_nobody() {
     assert_eq!(table.log(3), table.log(1));
 }
 
-/// A node with the longest log and a higher term than the leader that the rest has: it heals when
-/// they meet, and nobody waits for ever.
+/// A node with a longer log and a higher term than the current leader rejoins. The cluster must converge instead of
+/// stalling.
 #[test]
-fn a_node_with_a_higher_term_and_a_longer_log_heals() {
+fn cluster_converges_with_a_node_that_has_a_higher_term_and_longer_log() {
     for alone_with in [2, 3] {
         let mut table = table(3, config());
         table.elect(1, &[2, 3]);
-        // n3 has been in t5, and has entries of t4 that nobody else has.
+        // n3 is in term 5, and has entries of term 4 that no other node has.
         table.inject(n(2), n(3), append(4, at(1, 1), &[(4, 1), (4, 2)], 0));
         table.inject(n(2), n(3), vote(5));
         table.wires.clear();
-        // The leader reaches a majority without it; n3 asks, and gets nothing.
+        // The leader has a majority without n3, so the pre-votes of n3 are rejected.
         table.beat(1, &[2], 200 * MILLI);
         table.tick(n(3));
         table.settle(&[1, 2, 3]);
-        // It is told of the leader, and tells the leader of its term.
+        // n3 receives a heartbeat, and its reply reveals the higher term to the leader.
         for _ in 0..40 {
             let up: Vec<u32> = if alone_with == 2 { vec![1, 2, 3] } else { vec![1, 3] };
             let next = up.iter().copied().min_by_key(|&id| table.deadline(n(id))).unwrap();
@@ -190,10 +190,10 @@ fn a_node_with_a_higher_term_and_a_longer_log_heals() {
     }
 }
 
-/// In the midst of a change of voters, half of them have its entry, and the other half a higher term: neither half
-/// would vote for the other, and no rejection said of which term it was (or#1796).
+/// During a membership change, half of the voters have the configuration entry and the other half have a higher term.
+/// In openraft#1796 neither half would vote for the other, because rejections did not carry the term.
 #[test]
-fn or_1796_terms_and_logs_that_differ_during_a_change_heal() {
+fn openraft_1796_split_terms_and_logs_during_a_change_elect_a_leader() {
     let all = [1, 2, 3, 4, 5, 6];
     let mut table = table(6, config());
     table.elect(1, &all[1..]);
@@ -222,9 +222,9 @@ fn or_1796_terms_and_logs_that_differ_during_a_change_heal() {
     table.assert_safe();
 }
 
-/// Two nodes are enough, whatever their terms: the one behind in terms is ahead in its log (ee#8501).
+/// Two of three nodes elect a leader even if the node with the lower term has the longer log (etcd#8501).
 #[test]
-fn ee_8501_mixed_terms_heal() {
+fn etcd_8501_two_nodes_with_different_terms_elect_a_leader() {
     let mut table = table(3, config());
     table.crash(n(1), 0);
     table.inject(n(1), n(2), append(3, at(0, 0), &[(3, 0), (3, 1)], 0));
@@ -241,7 +241,7 @@ fn ee_8501_mixed_terms_heal() {
     assert!(table.log(2).starts_with(&[(3, 0), (3, 1)]), "{:?}", table.log(2));
 }
 
-/// A lone node can only ask; when it hears its leader again, it follows as if nothing had been.
+/// An isolated node only requests pre-votes, so it follows the same leader in the same term once it reconnects.
 #[test]
 fn thesis_9_6_a_pre_candidate_returns_to_the_leader_of_its_term() {
     let mut table = table(3, config());
@@ -256,7 +256,7 @@ fn thesis_9_6_a_pre_candidate_returns_to_the_leader_of_its_term() {
 }
 
 #[test]
-fn thesis_9_6_an_answer_of_another_term_or_from_the_same_voter_counts_once() {
+fn thesis_9_6_stale_and_duplicate_pre_votes_are_not_counted() {
     let mut table = table(5, config());
     table.tick(n(1));
     table.wires.clear();
@@ -277,17 +277,17 @@ fn thesis_9_6_an_answer_of_another_term_or_from_the_same_voter_counts_once() {
     assert_eq!(table.node(n(1)).term(), Term::new(1));
 }
 
-// Loans.
+// Log catch-up.
 
-/// Gives `id` this log, as a leader of the last of these terms would have.
-fn give(table: &mut Table, id: u32, list: &[(u64, u64)]) {
+/// Gives node `id` the log `list`, by injecting an append from a leader of the last entry's term.
+fn give(table: &mut ManualCluster, id: u32, list: &[(u64, u64)]) {
     let term = list.last().map_or(1, |&(term, _)| term);
     let from = if id == 1 { n(2) } else { n(1) };
     table.inject(from, n(id), append(term, at(0, 0), list, 0));
     table.wires.clear();
 }
 
-/// The only node that reaches a majority is behind: it is lent what it lacks, and wins.
+/// The only node that reaches a majority has a stale log. It receives the missing entries from the voters and wins.
 pub(crate) fn a_voter_lends_what_the_asker_lacks(config: Config<Journal>) {
     let mut table = table(5, config);
     let full: Vec<(u64, u64)> = (0..40).map(|value| (1 + value / 20, value)).collect();
@@ -297,7 +297,7 @@ pub(crate) fn a_voter_lends_what_the_asker_lacks(config: Config<Journal>) {
     give(&mut table, 1, &full[..7]);
     table.pass(400 * MILLI);
     table.tick(n(1));
-    // n5 is away, and the others hear of n1 alone.
+    // n5 is unreachable, and the other nodes are connected only to n1.
     while let Some(place) = table.wires.iter().position(|wire| {
         [wire.from, wire.to].contains(&n(1)) && ![wire.from, wire.to].contains(&n(5))
     }) {
@@ -309,15 +309,15 @@ pub(crate) fn a_voter_lends_what_the_asker_lacks(config: Config<Journal>) {
 }
 
 #[test]
-fn constrained_election_a_voter_lends_what_the_asker_lacks() {
+fn voter_sends_missing_entries_to_a_pre_candidate() {
     a_voter_lends_what_the_asker_lacks(config());
     a_voter_lends_what_the_asker_lacks(config().with_entries_max(3));
 }
 
-/// Logs that differ in several terms are brought together, and the borrower goes into a later term
-/// before it drops what a leader of its own may count on.
+/// Catch-up reconciles logs that differ in several terms. The pre-candidate moves to a later term before truncating,
+/// because a leader of its current term may rely on the truncated entries.
 #[test]
-fn constrained_election_a_loan_replaces_a_conflict_in_a_later_term() {
+fn log_catch_up_truncates_conflicts_only_in_a_later_term() {
     let mut table = table(3, config().with_entries_max(2));
     give(&mut table, 1, &[(1, 1), (1, 2), (2, 3), (2, 4), (4, 5), (4, 6), (4, 7), (4, 8)]);
     give(&mut table, 2, &[(1, 1), (1, 2), (3, 9), (3, 10), (5, 11)]);
@@ -329,7 +329,7 @@ fn constrained_election_a_loan_replaces_a_conflict_in_a_later_term() {
     table.settle(&[1, 2]);
     assert!(table.log(1).starts_with(&[(1, 1), (1, 2), (3, 9), (3, 10), (5, 11)]));
     assert!(table.gauge(n(1), "entries borrowed") >= 3);
-    // In t6 it dropped, so it stood in t7.
+    // n1 truncated its log in term 6, so it runs for election in term 7.
     table.tick(n(1));
     table.settle(&[1, 2]);
     assert!(table.node(n(1)).is_leader());
@@ -338,7 +338,7 @@ fn constrained_election_a_loan_replaces_a_conflict_in_a_later_term() {
 }
 
 #[test]
-fn a_loan_is_taken_by_whoever_asks_and_nobody_else() {
+fn only_a_pre_candidate_accepts_catch_up_entries() {
     let mut table = table(3, config());
     let loan = || Message::Lent {
         term: Term::new(1),
@@ -346,10 +346,10 @@ fn a_loan_is_taken_by_whoever_asks_and_nobody_else() {
         entries: entries(0, &[(1, 0), (1, 5)]),
     };
     table.inject(n(2), n(1), loan());
-    assert_eq!(table.log(1), [], "a follower takes none");
+    assert_eq!(table.log(1), [], "a follower ignores catch-up entries");
     table.inject(n(2), n(1), vote(1));
     table.tick(n(1));
-    // One that gains nothing, one that does not fit, one with a gap.
+    // Three unusable messages: without entries, with an unknown previous entry, and with a gap.
     let empty = Message::Lent { term: Term::new(1), prev: at(0, 0), entries: entries(0, &[]) };
     table.inject(n(2), n(1), empty);
     let far = Message::Lent { term: Term::new(1), prev: at(1, 9), entries: entries(9, &[(1, 5)]) };
@@ -362,5 +362,5 @@ fn a_loan_is_taken_by_whoever_asks_and_nobody_else() {
     assert_eq!(table.gauge(n(1), "messages dropped"), dropped + 1);
     table.inject(n(2), n(1), loan());
     assert_eq!(table.log(1), [(1, 0), (1, 5)]);
-    assert_eq!(table.node(n(1)).commit_index(), LogIndex::ZERO, "a loan commits nothing");
+    assert_eq!(table.node(n(1)).commit_index(), LogIndex::ZERO, "catch-up commits nothing");
 }

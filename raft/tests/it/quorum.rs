@@ -1,11 +1,11 @@
-//! The arithmetic of majorities, against the cases of etcd's data-driven tests.
+//! Tests of the quorum arithmetic against etcd's data-driven test cases.
 
 use raft::LogIndex;
 use raft::quorum::{Tally, joint_tally, reached_by_joint, reached_by_majority, tally};
 
-/// Columns: source, kind, members, joint members, what is known, expected.
+/// The columns are source, kind, members, joint members, each member's index or vote, and the expected result.
 #[test]
-fn etcd_quorum_cases() {
+fn quorum_arithmetic_matches_etcd_cases() {
     let path = crate::etcd_data("quorum_cases.tsv");
     let Ok(cases) = std::fs::read_to_string(&path) else {
         crate::skipped(&path);
@@ -15,10 +15,10 @@ fn etcd_quorum_cases() {
     assert!(checked >= 35, "only {checked} cases found");
 }
 
-/// Joint configurations, in the form of etcd's cases: a majority of each is needed, and an empty one
-/// asks for nothing.
+/// Cases in etcd's format. A joint configuration needs a majority of each half, and an empty half imposes no
+/// requirement.
 #[test]
-fn joint_configurations() {
+fn joint_quorum_needs_a_majority_of_each_half() {
     let cases = "source\tkind\tcfg\tcfgj\tknown\texpected\n\
         joint\tcommitted\t1\t2\t1:100,2:20\t20\n\
         joint\tcommitted\t1,2,3\t4,5,6\t1:12,2:12,3:12,4:1,5:2,6:3\t2\n\
@@ -35,7 +35,7 @@ fn joint_configurations() {
     assert_eq!(check_cases(cases), 12);
 }
 
-/// Checks every case, and counts them.
+/// Checks every case, and returns the number of cases.
 #[track_caller]
 fn check_cases(cases: &str) -> usize {
     let ids = |members: &str| -> Vec<String> {
@@ -55,7 +55,7 @@ fn check_cases(cases: &str) -> usize {
         match kind {
             "committed" => check_committed([ids(old), ids(new)], known, expected),
             "vote" => check_vote([ids(old), ids(new)], known, expected),
-            other => panic!("a case of kind {other}"),
+            other => panic!("unknown case kind {other}"),
         }
         checked += 1;
     }
@@ -92,7 +92,7 @@ fn check_vote<'a>(
         "VoteWon" => Tally::Won,
         "VoteLost" => Tally::Lost,
         "VotePending" => Tally::Pending,
-        other => panic!("an expected vote of {other}"),
+        other => panic!("unknown vote result {other}"),
     };
     assert_eq!(joint_tally(&old, &new), expected, "{members:?}");
     if new.is_empty() {

@@ -1,14 +1,14 @@
-//! Linearizable reads (§8; ReadIndex, §6.4 of the thesis).
+//! Tests of linearizable reads (§8 of the paper, and ReadIndex in §6.4 of the thesis).
 
 use raft::{Config, Error, LogIndex, Payload, Reply, Request};
 
-use crate::bed::plain;
 use crate::journal::Journal;
+use crate::manual_cluster::{ManualCluster, n};
 use crate::paper::table;
-use crate::table::{Table, n};
+use crate::sim_cluster::plain;
 
 #[track_caller]
-fn check_answer(table: &Table, request: cluster::RequestId, expected: Option<usize>) {
+fn check_answer(table: &ManualCluster, request: cluster::RequestId, expected: Option<usize>) {
     match (table.answer(request), expected) {
         (None, None) => {}
         (Some(Ok(Reply::Answer(len))), Some(expected)) => assert_eq!(*len, expected),
@@ -43,14 +43,14 @@ fn section_8_a_deposed_leader_does_not_answer_reads() {
     table.elect(2, &[3]);
     table.write(n(2), 10);
     table.settle(&[2, 3]);
-    assert!(table.node(n(1)).is_leader(), "it does not know better");
+    assert!(table.node(n(1)).is_leader(), "n1 is unaware of the new leader");
     let read = table.ask(n(1), Request::Read(()));
     check_answer(&table, read, None);
     table.settle(&[1, 2, 3]);
     assert!(matches!(table.answer(read), Some(Err(Error::NotLeader { .. }))));
 }
 
-/// Each round is a fresh one: an answer to what was sent before the read arrived proves nothing.
+/// Each read needs a new round. A reply to a message sent before the read arrived does not confirm leadership.
 pub(crate) fn a_later_read_asks_anew(config: Config<Journal>) {
     let mut table = table(3, config);
     table.elect(1, &[2, 3]);
@@ -61,14 +61,14 @@ pub(crate) fn a_later_read_asks_anew(config: Config<Journal>) {
     let late = table.wires.clone();
     table.settle(&[1, 2]);
     check_answer(&table, first, Some(0));
-    // The same answer again, and nothing else, after the second read.
+    // After the second read, deliver only a duplicate of the earlier reply.
     let second = table.ask(n(1), Request::Read(()));
     table.wires.clear();
     for wire in late {
         table.inject(wire.from, wire.to, wire.message);
     }
     check_answer(&table, second, None);
-    // A heartbeat asks again.
+    // The next heartbeat repeats the round.
     table.tick(n(1));
     table.settle(&[1, 2]);
     check_answer(&table, second, Some(0));
@@ -79,8 +79,8 @@ fn section_8_an_earlier_answer_does_not_confirm_a_later_read() {
     a_later_read_asks_anew(plain());
 }
 
-/// "Raft handles this by having each leader commit a blank no-op entry at the start of its term"
-/// (§8): before that, it does not know what is committed, and whoever reads then reads the past (etcd#7331).
+/// "Raft handles this by having each leader commit a blank no-op entry at the start of its term" (§8). Until then the
+/// leader does not know the commit index, and a read could be stale (etcd#7331).
 pub(crate) fn a_new_leader_reads_after_its_noop(config: Config<Journal>) {
     let mut table = table(3, config);
     table.elect(1, &[2, 3]);
@@ -88,7 +88,7 @@ pub(crate) fn a_new_leader_reads_after_its_noop(config: Config<Journal>) {
     table.settle(&[1, 2, 3]);
     assert!(table.answer(write).is_some(), "it is acknowledged");
     table.crash(n(1), 0);
-    // Node 2 has the entry, does not know that it is committed, and wins.
+    // n2 has the entry but does not know that it is committed, and wins the election.
     assert_eq!(table.commit(2), 1);
     table.tick(n(2));
     let request = table.wires.iter().position(|wire| wire.to == n(3)).unwrap();
@@ -97,14 +97,14 @@ pub(crate) fn a_new_leader_reads_after_its_noop(config: Config<Journal>) {
     table.deliver(vote);
     assert!(table.node(n(2)).is_leader());
     let read = table.ask(n(2), Request::Read(()));
-    // Whatever was sent last arrives first.
+    // Deliver the messages in reverse order.
     table.wires.reverse();
     table.settle(&[2, 3]);
     check_answer(&table, read, Some(1));
 }
 
 #[test]
-fn ee_7331_a_new_leader_reads_after_its_noop() {
+fn etcd_7331_new_leader_serves_reads_only_after_its_noop() {
     a_new_leader_reads_after_its_noop(plain());
 }
 
@@ -122,7 +122,7 @@ fn reads_that_arrive_together_share_a_round() {
     let mut table = table(3, plain());
     table.elect(1, &[2, 3]);
     let reads: Vec<_> = (0..100).map(|_| table.ask(n(1), Request::Read(()))).collect();
-    // The first began a round; the others wait for the next.
+    // The first read started a round, and the others wait for the next round.
     assert_eq!(table.wires.len(), 2);
     let mut delivered = 0;
     while !table.wires.is_empty() {
@@ -136,7 +136,7 @@ fn reads_that_arrive_together_share_a_round() {
 }
 
 #[test]
-fn followers_redirect_and_serve_what_they_know() {
+fn follower_redirects_to_the_leader_but_serves_local_reads() {
     let mut table = table(3, plain());
     table.elect(1, &[2, 3]);
     table.write(n(1), 10);
@@ -150,7 +150,7 @@ fn followers_redirect_and_serve_what_they_know() {
         let redirect = <raft::Raft<Journal> as cluster::Node>::redirect;
         assert_eq!(redirect(table.answer(request).unwrap()).unwrap().to, Some(n(1)));
     }
-    // It has not heard of the commit, so it serves the past.
+    // n2 has not learned of the commit yet, so a local read is stale.
     let local = table.ask(n(2), Request::ReadLocal(()));
     check_answer(&table, local, Some(0));
     table.tick(n(1));

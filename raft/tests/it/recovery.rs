@@ -1,4 +1,4 @@
-//! Booting from what a disk held, and refusing what no run can have written.
+//! Tests of booting from stored records, and of rejecting records that a correct node cannot have written.
 
 use cluster::{Boot, InvalidConfig, Members, Node, NodeId, Now, Timestamp, WallTime};
 use raft::{
@@ -6,10 +6,10 @@ use raft::{
     StateMachine, Term,
 };
 
-use crate::bed::config;
 use crate::journal::Journal;
+use crate::manual_cluster::n;
 use crate::paper::entries;
-use crate::table::n;
+use crate::sim_cluster::config;
 
 fn ballot(term: u64, vote: Option<u32>) -> Record<u64> {
     Record::Ballot { term: Term::new(term), vote: vote.map(NodeId::new) }
@@ -25,8 +25,8 @@ fn metadata(disk: u64, boot: u32) -> Record<u64> {
     Record::Papers(NodeMetadata { own, ..NodeMetadata::default() })
 }
 
-/// Boots from `records`; `expected` is the term, the terms of the log, and the vote, or a part of
-/// what is said against it.
+/// Boots from `records`. `expected` holds either the term, the terms of the log entries and the vote, or a substring of
+/// the error.
 #[track_caller]
 fn check(records: Vec<Record<u64>>, expected: Result<(u64, &[u64], Option<u32>), &str>) {
     let now = Now { monotonic: Timestamp::from_millis(5), wall: WallTime::from_nanos(0) };
@@ -38,7 +38,7 @@ fn check(records: Vec<Record<u64>>, expected: Result<(u64, &[u64], Option<u32>),
             let found: Vec<u64> = log.map(|entry| entry.term.get()).collect();
             assert_eq!((node.term().get(), &found[..]), (term, terms));
             assert_eq!(node.vote(), vote.map(NodeId::new));
-            assert_eq!(node.commit_index(), LogIndex::ZERO, "commit is not remembered");
+            assert_eq!(node.commit_index(), LogIndex::ZERO, "commit is not persisted");
             assert!(!node.is_leader());
         }
         (Err(refusal), Err(part)) => {
@@ -49,18 +49,18 @@ fn check(records: Vec<Record<u64>>, expected: Result<(u64, &[u64], Option<u32>),
 }
 
 #[test]
-fn boots_from_what_a_run_can_have_written() {
+fn node_boots_from_valid_records() {
     check(vec![], Ok((0, &[], None)));
     check(vec![ballot(1, Some(2)), list(0, &[1, 1])], Ok((1, &[1, 1], Some(2))));
     check(vec![ballot(3, None), ballot(3, Some(1))], Ok((3, &[], Some(1))));
     check(vec![metadata(7, 1), ballot(2, None), metadata(7, 2)], Ok((2, &[], None)));
-    // A tail was replaced.
+    // The tail of the log was overwritten.
     let records = vec![ballot(1, None), list(0, &[1, 1, 1]), ballot(2, Some(3)), list(1, &[2])];
     check(records, Ok((2, &[1, 2], Some(3))));
 }
 
 #[test]
-fn refuses_what_no_run_can_have_written() {
+fn boot_rejects_inconsistent_records() {
     check(vec![ballot(2, None), ballot(1, None)], Err("t1 after t2"));
     check(vec![ballot(2, Some(1)), ballot(2, Some(3))], Err("two votes in t2"));
     check(vec![ballot(2, Some(1)), ballot(2, None)], Err("two votes in t2"));
@@ -82,7 +82,7 @@ fn check_config(config: Config<Journal>, field: Option<&str>) {
 }
 
 #[test]
-fn a_configuration_that_makes_no_sense_is_refused() {
+fn invalid_config_is_rejected() {
     use std::time::Duration;
     let millis = Duration::from_millis;
     check_config(config(), None);
@@ -101,9 +101,9 @@ fn a_configuration_that_makes_no_sense_is_refused() {
     check_config(config().with_pending_max(0), Some("pending_max"));
 }
 
-/// One whose snapshots could not be read is refused before anything is lost by it.
+/// A state machine that cannot restore its own snapshot is rejected at startup, before any data can be lost.
 #[test]
-fn a_machine_that_would_not_come_back_is_refused() {
+fn state_machine_with_unrestorable_snapshots_is_rejected() {
     #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
     #[serde(untagged)]
     enum Vague {

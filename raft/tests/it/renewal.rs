@@ -1,20 +1,20 @@
-//! Leaders that outlive the higher term of a node that has no vote (§4.2.3 of the thesis says what such
-//! nodes may not do). They take a configuration, so that they are also run with planted bugs.
+//! Tests that a non-voter with a higher term does not disrupt the leader (§4.2.3 of the thesis). `mutants.rs` also runs
+//! the function that takes a `Config` with planted bugs.
 
 use raft::{
     Appended, Change, Config, Error, Identity, Message, Reply, Request, Response, Round, Term,
 };
 
-use crate::bed::{config, plain};
 use crate::journal::Journal;
+use crate::manual_cluster::{ManualCluster, n};
 use crate::membership::{change, check, led, voters};
 use crate::paper::{at, request_vote};
-use crate::table::{Table, n};
+use crate::sim_cluster::{config, plain};
 
 const EVERYONE: [u32; 5] = [1, 2, 3, 4, 5];
 
-/// `n1` leads `n2` and `n3` in term 1; `n4`, who has no vote, is in term 9.
-fn with_a_guest_ahead(config: Config<Journal>) -> Table {
+/// Returns a cluster in which `n1` leads `n2` and `n3` in term 1, and the non-member `n4` is in term 9.
+fn with_a_guest_ahead(config: Config<Journal>) -> ManualCluster {
     let mut table = led(config);
     table.settle(&[1, 2, 3]);
     table.inject(n(5), n(4), request_vote(9, at(0, 0)));
@@ -27,16 +27,15 @@ fn is_written(response: Option<&Response<Journal>>) -> bool {
     matches!(response, Some(Ok(Reply::Written { .. })))
 }
 
-/// A node that is put in with a higher term refuses the leader's appends. The leader leads on, and takes
-/// nothing new; what is under way is committed and answered; then it leads in a term above that, and the
-/// node follows.
+/// A new node with a higher term rejects the leader's appends. The leader stops accepting writes, completes the pending
+/// writes, and is re-elected in a still higher term. The new node then follows it.
 pub(crate) fn nothing_under_way_is_lost(config: Config<Journal>) {
     let learner = Change::AddLearner(n(4));
     for wish in [Change::AddVoter(n(4)), learner, voters(&[1, 4, 5])] {
         let mut table = with_a_guest_ahead(config.clone());
         let write = table.write(n(1), 10);
         change(&mut table, 1, wish.clone());
-        // The guest's refusal is there first; what went to the voters is lost.
+        // The rejection from n4 arrives first, and the appends to the voters are lost.
         table.settle(&[1, 4]);
         assert!(table.node(n(1)).is_leader(), "{wish:?}: it was deposed");
         assert_eq!(table.node(n(1)).term(), Term::new(1));
@@ -61,7 +60,7 @@ pub(crate) fn nothing_under_way_is_lost(config: Config<Journal>) {
 }
 
 #[test]
-fn thesis_4_2_3_a_node_without_a_vote_deposes_nobody() {
+fn thesis_4_2_3_non_voter_with_a_higher_term_does_not_depose_the_leader() {
     nothing_under_way_is_lost(plain());
     nothing_under_way_is_lost(config());
 }
@@ -71,15 +70,15 @@ fn refusal(term: Term) -> Message<u64> {
     Message::Appended { term, round: Round::ZERO, outcome: Appended::Stale, by }
 }
 
-/// If it is cut off from its voters when it hears of the term, they may have another leader, which it must not
-/// depose by a term above that when it returns.
+/// The leader learns of the higher term while it is partitioned from its voters, which may elect another leader. It
+/// must not return with an even higher term and depose that leader.
 #[test]
-fn a_leader_that_is_cut_off_does_not_outbid_its_successor() {
+fn partitioned_leader_does_not_depose_its_successor() {
     let mut table = with_a_guest_ahead(config());
     table.inject(n(4), n(1), refusal(Term::new(9)));
     table.wires.clear();
     table.elect(2, &[3]);
-    assert_eq!(table.node(n(1)).term(), Term::new(1), "it waits to hear from its voters");
+    assert_eq!(table.node(n(1)).term(), Term::new(1), "n1 waits for its voters");
     for _ in 0..3 {
         table.tick(n(2));
         table.settle(&[1, 2, 3]);
@@ -88,10 +87,10 @@ fn a_leader_that_is_cut_off_does_not_outbid_its_successor() {
     assert_eq!(table.node(n(1)).leader(), Some(n(2)));
 }
 
-/// After a recovery by hand, those who are out of it must not come back through a node that they have as a guest,
-/// and the others as a voter.
+/// After a manual recovery, the excluded nodes must not regain control through a node that is a non-member in their
+/// configuration and a voter in the recovered cluster.
 #[test]
-fn nobody_stands_beyond_a_later_generation() {
+fn leader_steps_down_for_a_term_of_a_later_generation() {
     for config in [plain(), config()] {
         let mut table = with_a_guest_ahead(config);
         let later = Term::new((1 << 40) + 1);
@@ -106,13 +105,13 @@ fn nobody_stands_beyond_a_later_generation() {
     }
 }
 
-/// A leader that hands over does that first, and one that goes from one configuration to another; the
-/// node is put in after that.
+/// A leadership transfer or configuration change in progress completes first. The new node's term is handled
+/// afterwards.
 #[test]
-fn what_is_under_way_comes_before_a_guests_term() {
+fn pending_transfer_completes_before_a_non_voters_term_is_handled() {
     let mut table = with_a_guest_ahead(plain());
     change(&mut table, 1, Change::AddLearner(n(4)));
-    // It is not heard of at first, and is put in all the same.
+    // The learner is added even though it has not responded yet.
     while !table.node(n(1)).configuration().contains(n(4)) {
         table.settle(&[1, 2, 3]);
         table.tick(n(1));
@@ -131,22 +130,22 @@ fn what_is_under_way_comes_before_a_guests_term() {
     check(&table, &[1, 2, 3, 4], "voters=(1 2 3) learners=(4)");
 }
 
-/// A leader that hears of a guest's term while its own departure is being committed goes, as if it had
-/// not heard; its successor does not know of that term.
+/// A leader that learns of a non-member's higher term while committing its own removal steps down as usual. Its
+/// successor is unaffected by that term.
 #[test]
-fn a_leader_that_goes_does_not_stand_again() {
+fn leader_being_removed_does_not_seek_reelection() {
     let mut table = with_a_guest_ahead(plain());
     change(&mut table, 1, voters(&[2, 3]));
     let wires = std::mem::take(&mut table.wires);
     table.inject(n(4), n(1), refusal(Term::new(9)));
     table.wires.splice(0..0, wires);
-    assert_eq!(table.node(n(1)).transferring(), Some(n(1)), "it is to stand again");
+    assert_eq!(table.node(n(1)).transferring(), Some(n(1)), "n1 plans a re-election");
     for _ in 0..2 {
         table.settle(&EVERYONE);
         table.tick(n(1));
     }
     table.settle(&EVERYONE);
-    assert!(!table.node(n(1)).is_leader(), "it is out");
+    assert!(!table.node(n(1)).is_leader(), "n1 was removed");
     let successor = [2, 3].into_iter().find(|&id| table.node(n(id)).is_leader());
     assert_eq!(successor.map(|id| table.node(n(id)).term()), Some(Term::new(2)));
     check(&table, &[1, 2, 3], "voters=(2 3)");

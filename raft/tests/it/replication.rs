@@ -1,15 +1,15 @@
-//! The paper on log replication (§5.3, figures 2 and 7), and what no correct peer sends; see
-//! `paper.rs`.
+//! Tests of the paper's rules for log replication (§5.3, figures 2 and 7), and of invalid messages. See `paper.rs` for
+//! the conventions.
 
 use raft::{
     Append, Appended, Config, Error, Identity, Kind, LogIndex, Message, Position, Reply, Round,
     Term,
 };
 
-use crate::bed::plain;
 use crate::journal::Journal;
+use crate::manual_cluster::n;
 use crate::paper::{append, at, entries, last_appended, matched, request_vote, table};
-use crate::table::n;
+use crate::sim_cluster::plain;
 
 #[test]
 fn section_5_3_a_write_is_answered_once_a_majority_holds_it() {
@@ -30,14 +30,13 @@ fn section_5_3_a_write_is_answered_once_a_majority_holds_it() {
     table.assert_safe();
 }
 
-/// The leader's own disk is one of the majority, and not before it has synced (§10.2.1 of the
-/// thesis).
+/// The leader counts towards the majority only after its own disk has synced (§10.2.1 of the thesis).
 pub(crate) fn leader_counts_itself_once_durable(config: Config<Journal>) {
     let mut table = table(3, config);
     table.elect(1, &[2, 3]);
     table.instant_disks = false;
     let request = table.write(n(1), 10);
-    assert_eq!(table.wires.len(), 2, "it sends while it writes");
+    assert_eq!(table.wires.len(), 2, "appends are sent before the sync");
     table.wires.retain(|wire| wire.to == n(2));
     table.deliver(0);
     table.sync(n(2));
@@ -53,7 +52,7 @@ fn section_5_3_a_leader_counts_itself_once_durable() {
     leader_counts_itself_once_durable(plain());
 }
 
-/// A follower "responds to the leader" once the entries are in its log, that is, on its disk.
+/// A follower "responds to the leader" only once the entries are durable in its log.
 pub(crate) fn acknowledgements_wait_for_the_disk(config: Config<Journal>) {
     let mut table = table(3, config);
     table.instant_disks = false;
@@ -69,7 +68,7 @@ fn figure_2_acknowledgements_wait_for_the_disk() {
 }
 
 #[test]
-fn ee_14370_a_single_node_commits_when_its_disk_has_synced() {
+fn etcd_14370_single_node_commits_only_after_its_disk_has_synced() {
     let mut table = table(1, plain());
     table.instant_disks = false;
     table.tick(n(1));
@@ -82,17 +81,17 @@ fn ee_14370_a_single_node_commits_when_its_disk_has_synced() {
     assert!(matches!(table.answer(request), Some(Ok(Reply::Written { .. }))));
 }
 
-/// "Reply false if log doesn't contain an entry at prevLogIndex whose term matches prevLogTerm"
-/// (figure 2), and commit nothing by it.
+/// "Reply false if log doesn't contain an entry at prevLogIndex whose term matches prevLogTerm" (figure 2). A rejected
+/// append must not advance the commit index.
 pub(crate) fn refuses_without_the_previous_entry(config: Config<Journal>) {
     let mut table = table(3, config);
     table.inject(n(2), n(1), append(1, at(0, 0), &[(1, 0), (1, 5)], 0));
-    // Too short.
+    // The follower's log is too short.
     table.inject(n(2), n(1), append(1, at(1, 4), &[(1, 8)], 4));
     let refused = |prev, hint| Appended::Refused { prev: LogIndex::new(prev), hint };
     assert_eq!(last_appended(&table), (1, refused(4, at(1, 2))));
     assert_eq!(table.commit(1), 0);
-    // Another term there.
+    // The previous entry has a different term.
     table.inject(n(3), n(1), append(3, at(2, 2), &[(3, 0)], 3));
     assert_eq!(last_appended(&table), (3, refused(2, at(1, 2))));
     assert_eq!(table.log(1), [(1, 0), (1, 5)]);
@@ -104,19 +103,19 @@ fn figure_2_an_append_without_its_previous_entry_is_refused() {
     refuses_without_the_previous_entry(plain());
 }
 
-/// "If an existing entry conflicts with a new one, delete the existing entry and all that follow
-/// it" (figure 2): if, and only if.
+/// "If an existing entry conflicts with a new one, delete the existing entry and all that follow it" (figure 2).
+/// Without a conflict, nothing may be deleted.
 pub(crate) fn truncates_on_conflict_only(config: Config<Journal>) {
     let mut table = table(3, config);
     table.inject(n(2), n(1), append(1, at(0, 0), &[(1, 0), (1, 5), (1, 6)], 0));
-    // The first of two appends comes again, after the second: nothing is lost.
+    // A delayed, shorter append must not truncate the log.
     table.inject(n(2), n(1), append(1, at(0, 0), &[(1, 0), (1, 5)], 0));
     assert_eq!(table.log(1), [(1, 0), (1, 5), (1, 6)]);
-    assert_eq!(last_appended(&table), (1, matched(2)), "what that append verified");
-    // So does a heartbeat.
+    assert_eq!(last_appended(&table), (1, matched(2)), "only the verified prefix");
+    // A delayed heartbeat must not truncate it either.
     table.inject(n(2), n(1), append(1, at(1, 1), &[], 0));
     assert_eq!(table.log(1).len(), 3);
-    // A leader of a later term knows better.
+    // A conflicting entry from a later term truncates the log.
     table.inject(n(3), n(1), append(2, at(1, 1), &[(2, 0)], 0));
     assert_eq!(table.log(1), [(1, 0), (2, 0)]);
     assert_eq!(last_appended(&table), (2, matched(2)));
@@ -131,21 +130,21 @@ fn figure_2_truncates_on_conflict_only() {
 pub(crate) fn commits_only_what_was_verified(config: Config<Journal>) {
     let mut table = table(3, config);
     table.inject(n(2), n(1), append(1, at(0, 0), &[(1, 0), (1, 5), (1, 6)], 0));
-    // The leader of term 2 shares one entry with it, and has committed three of its own.
+    // The leader of term 2 shares only the first entry with the follower, and has commit index 3.
     table.inject(n(3), n(1), append(2, at(1, 1), &[], 3));
     assert_eq!(table.commit(1), 1);
     assert_eq!(last_appended(&table), (2, matched(1)), "not its own last index");
 }
 
 #[test]
-fn figure_2_a_follower_commits_only_what_was_verified() {
+fn figure_2_follower_commits_only_verified_entries() {
     commits_only_what_was_verified(plain());
 }
 
-/// Figure 7: followers (a) to (f) and the leader for term 8. After its election all logs are equal
-/// to its own.
+/// Figure 7 shows the leader of term 8 and the followers (a) to (f). After the election, each follower's log must match
+/// the leader's.
 #[test]
-fn figure_7_a_new_leader_brings_any_follower_into_line() {
+fn figure_7_new_leader_repairs_every_follower_log() {
     let leader: &[u64] = &[1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
     let followers: [&[u64]; 6] = [
         &[1, 1, 1, 4, 4, 5, 5, 6, 6],
@@ -158,16 +157,16 @@ fn figure_7_a_new_leader_brings_any_follower_into_line() {
     for (name, terms) in ["a", "b", "c", "d", "e", "f"].iter().zip(followers) {
         let mut table = table(3, plain());
         for (id, terms) in [(1, leader), (2, terms)] {
-            // The value tells the place and the term, so that equal entries are equal.
+            // Derive the value from the index and the term, so that matching entries have equal values.
             let list: Vec<(u64, u64)> =
                 (1..).zip(terms).map(|(place, &term)| (term, place * 100 + term)).collect();
-            // The last leader of term 7 got no further than (d).
+            // Install the log with one append from a leader of term 7, the highest term in the figure.
             table.inject(n(3), n(id), append(7, at(0, 0), &list, 0));
         }
         table.wires.clear();
         table.tick(n(1));
         table.wires.clear();
-        // A majority of the seven elects it; here the third node alone does.
+        // In the figure a majority of seven nodes elects the leader. Here the vote of n3 is enough.
         table.inject(
             n(3),
             n(1),
@@ -182,20 +181,21 @@ fn figure_7_a_new_leader_brings_any_follower_into_line() {
     }
 }
 
-/// "The protocol can be optimized to reduce the number of rejected AppendEntries RPCs" (§5.3): one
-/// for each conflicting term, at most.
+/// "The protocol can be optimized to reduce the number of rejected AppendEntries RPCs" (§5.3). There is at most one
+/// rejection per conflicting term.
 #[test]
 fn section_5_3_backtracking_skips_whole_terms() {
     backtracking_skips_whole_terms(plain());
 }
 
 pub(crate) fn backtracking_skips_whole_terms(config: Config<Journal>) {
-    // The leader goes back over a term that the follower lacks, and the follower over one that the leader does.
+    // First the leader skips a term that the follower lacks, then the follower skips a term that the leader lacks.
     backtracks(config.clone(), 3, 2);
     backtracks(config, 2, 3);
 }
 
-/// After five entries that they share, `n1` and `n2` have long tails of those terms. `n1` is elected.
+/// `n1` and `n2` share five entries, followed by long tails with the terms `of_leader` and `of_follower`. `n1` is
+/// elected.
 fn backtracks(config: Config<Journal>, of_leader: u64, of_follower: u64) {
     let mut table = table(3, config);
     let common: Vec<(u64, u64)> = (1..=5).map(|value| (1, value)).collect();
@@ -225,7 +225,7 @@ fn backtracks(config: Config<Journal>, of_leader: u64, of_follower: u64) {
     assert!(refusals <= 2, "{refusals} refusals for one term");
 }
 
-/// That the log of whoever sends it matches up to `index`, said in `term`.
+/// Returns a reply in `term` that acknowledges the log up to `index`.
 pub(crate) fn ack(term: u64, index: u64) -> Message<u64> {
     let (term, round) = (Term::new(term), Round::ZERO);
     Message::Appended { term, round, outcome: matched(index), by: Identity::default() }
@@ -242,7 +242,8 @@ pub(crate) fn acknowledgements_count_once(config: Config<Journal>) {
     assert_eq!(table.commit(1), 1);
     table.inject(n(3), n(1), ack(1, 2));
     assert_eq!(table.commit(1), 2);
-    // In a later term, with other entries, it hears what was said of those that it had in the first.
+    // In a later term, the leader receives delayed acknowledgements from term 1, which must not count for its new
+    // entries.
     let (term, by) = (Term::new(2), Identity::default());
     table.inject(n(2), n(1), Message::Vote { term, granted: false, by });
     table.elect(1, &[2, 3, 4, 5]);
@@ -256,7 +257,7 @@ pub(crate) fn acknowledgements_count_once(config: Config<Journal>) {
 }
 
 #[test]
-fn section_5_3_an_old_or_repeated_acknowledgement_counts_once() {
+fn section_5_3_stale_and_duplicate_acknowledgements_are_not_counted() {
     acknowledgements_count_once(plain());
 }
 
@@ -309,10 +310,10 @@ fn overloaded_leaders_refuse_and_recover() {
     assert_eq!(table.log(2).iter().map(|entry| entry.1).collect::<Vec<_>>(), [0, 1, 2, 3, 5]);
 }
 
-// What no correct peer sends.
+// Messages that no correct peer sends.
 
 #[test]
-fn or_1795_nonsense_is_dropped_and_counted() {
+fn openraft_1795_invalid_messages_are_dropped_and_counted() {
     let mut table = table(3, plain());
     table.elect(1, &[2, 3]);
     let huge = LogIndex::new(u64::MAX);
@@ -366,7 +367,7 @@ fn or_1795_nonsense_is_dropped_and_counted() {
 }
 
 #[test]
-fn nr_185_a_conflict_with_what_is_committed_is_refused() {
+fn nuraft_185_append_that_conflicts_with_committed_entries_is_dropped() {
     let mut table = table(3, plain());
     table.elect(1, &[2, 3]);
     table.write(n(1), 10);

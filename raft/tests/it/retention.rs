@@ -1,14 +1,14 @@
-//! How much of the log a leader keeps for a follower that is behind, on a table of nodes moved by hand.
+//! Tests of the log entries that a leader retains for a lagging follower, on a manually driven cluster.
 
 use raft::{Config, LogIndex};
 
-use crate::bed::config;
 use crate::journal::Journal;
+use crate::manual_cluster::n;
+use crate::sim_cluster::config;
 use crate::snapshots::{HEARTBEAT, gauge, heartbeats, led, small, values, write};
-use crate::table::n;
 
-/// Complaint 9 (hashicorp/raft#212, braft#423): while a follower installs a snapshot, its leader
-/// takes writes and snapshots, and the follower needs no second one.
+/// While a follower installs a snapshot, the leader keeps accepting writes and taking snapshots. The follower must not
+/// need a second snapshot afterwards (hashicorp/raft#212, braft#423).
 pub(crate) fn no_loop(config: Config<Journal>) {
     let config = small(config).with_lag_max(1_000);
     let mut table = led(config, &[1, 2], 23);
@@ -18,7 +18,7 @@ pub(crate) fn no_loop(config: Config<Journal>) {
         if gauge(&table, 3, "snapshots installed") > 0 && table.wires.is_empty() {
             break;
         }
-        // For each part that arrives, the leader takes two writes: a snapshot every few parts.
+        // The leader accepts a write for every second message, so it takes a new snapshot every few chunks.
         let Some(place) = table.wires.iter().position(|wire| wire.to == n(3) || wire.from == n(3))
         else {
             table.tick_after(n(1), HEARTBEAT);
@@ -43,29 +43,29 @@ pub(crate) fn no_loop(config: Config<Journal>) {
 }
 
 #[test]
-fn hr_212_br_423_no_snapshot_loop_while_the_leader_takes_writes() {
+fn follower_needs_only_one_snapshot_despite_continuous_writes() {
     no_loop(config());
 }
 
-/// What is kept for a follower has an end, and so has the wait for one that does not answer.
+/// The leader retains at most `lag_max` entries for a follower, and none once the follower stops responding.
 #[test]
 fn the_log_kept_for_a_follower_is_bounded() {
     let config = small(config()).with_lag_max(15);
     let mut table = led(config.clone(), &[1, 2], 3);
     heartbeats(&mut table, 1, &[1, 2, 3], 3);
     write(&mut table, &[1, 2], 4..=12);
-    assert_eq!(table.node(n(1)).base().index.get(), 4, "n3 has that much");
+    assert_eq!(table.node(n(1)).base().index.get(), 4, "n3's match index");
     write(&mut table, &[1, 2], 13..=40);
     assert_eq!(table.node(n(1)).base().index.get(), 40 - 15, "not more than lag_max");
     heartbeats(&mut table, 1, &[1, 2], 20);
     assert_eq!(table.node(n(1)).base().index.get(), 40, "n3 does not answer");
-    assert_eq!(table.node(n(2)).base().index.get(), 40, "followers keep for nobody");
+    assert_eq!(table.node(n(2)).base().index.get(), 40, "followers retain nothing");
 }
 
-/// A follower that restores a snapshot answers nothing meanwhile: what it needs next is kept a little longer, by
-/// the size of the snapshot.
+/// A follower does not respond while it restores a snapshot. The leader retains the following entries for an extra
+/// period that depends on the snapshot's size.
 #[test]
-fn a_follower_that_restores_is_not_taken_for_dead() {
+fn log_is_retained_while_a_follower_restores_a_snapshot() {
     let mut table = led(small(config()), &[1, 2], 23);
     let base = table.node(n(1)).base();
     table.tick_after(n(1), HEARTBEAT);
@@ -81,9 +81,9 @@ fn a_follower_that_restores_is_not_taken_for_dead() {
     assert!(table.node(n(1)).base() > base);
 }
 
-/// A follower a little behind needs no snapshot.
+/// A follower within `keep_behind` entries needs no snapshot.
 #[test]
-fn a_follower_a_little_behind_is_sent_entries() {
+fn slightly_lagging_follower_catches_up_without_a_snapshot() {
     let config = small(config()).with_keep_behind(8).with_lag_max(8);
     let mut table = led(config, &[1, 2, 3], 8);
     write(&mut table, &[1, 2], 9..=14);

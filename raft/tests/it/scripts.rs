@@ -1,14 +1,16 @@
-//! The interaction scripts of etcd-io/raft (Apache-2.0), replayed on this core.
+//! Replays the interaction test scripts of etcd-io/raft (Apache-2.0) on this implementation.
 //!
-//! A script is a list of commands, each followed by `----` and by what etcd's library then printed.
-//! Here the commands are carried out, and of what was printed, what is said of any Raft is compared
-//! with what these nodes came to: who was granted what, the terms, who leads, who takes part, how far
-//! the logs reach and are committed. Log indexes are shifted, because etcd's nodes start from a
-//! snapshot, and ours from nothing.
+//! A script is a list of commands, each followed by `----` and the output of etcd's library. The replay executes the
+//! commands and compares the parts of the output that apply to any Raft implementation: granted votes, terms, the
+//! leader, the configuration, and the last and committed log indexes. Indexes are shifted, because etcd's nodes start
+//! from a snapshot and ours start with an empty log.
 //!
-//! Left out, because it is that library's own: the texts of its log (`log-level`), over how many
-//! messages and `Ready` batches it spreads entries (`process-ready` lets a node's messages go), its
-//! heartbeats apart from appends, and in which states a leader holds its followers to be.
+//! Details that are specific to etcd are not compared:
+//!
+//! - its log messages (`log-level`)
+//! - the split of entries into messages and `Ready` batches (`process-ready` just releases a node's messages)
+//! - heartbeats as messages distinct from appends
+//! - the progress states that a leader assigns to its followers
 
 mod compare;
 mod replay;
@@ -20,28 +22,28 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use replay::Replay;
 pub(crate) use text::{Command, commands, steps};
 
-/// Where our library differs by design: the script (any, if none is named), a word of its command,
-/// what that prints, and why. A script is replayed up to there.
+/// The intentional differences from etcd. Each has a script name (empty for any script), a word of the command, a
+/// substring of the command's output, and the reason. A replay stops at the first matching command.
 const DIFFERENCES: [[&str; 4]; 4] = [
-    ["", "forget-leader", "", "nobody can be told here to forget its leader"],
-    ["", "send-snapshot", "", "a leader sends a snapshot here to who needs it, and to nobody else"],
-    ["", "raft-state", "StateLeader (Non-Voter)", "a leader steps down here that is out"],
+    ["", "forget-leader", "", "there is no command to forget the leader"],
+    ["", "send-snapshot", "", "a snapshot is sent only to a follower that needs it"],
+    ["", "raft-state", "StateLeader (Non-Voter)", "a removed leader always steps down"],
     [
         "async_storage_writes_append_aba_race.txt",
         "raft-log",
         "3/12",
-        "to answer a heartbeat waits for the disk here, so this entry comes later",
+        "heartbeat replies wait for the disk, so this entry arrives later",
     ],
 ];
 
-/// What came of a script.
+/// The result of replaying a script.
 struct Outcome {
     replay: Replay,
-    /// Why not all of it was replayed.
+    /// The reason why the replay stopped early, if it did.
     left_out: Option<&'static str>,
 }
 
-/// Why a command cannot be compared, if that is known.
+/// Returns the reason if `command` matches an intentional difference.
 fn difference(name: &str, command: &Command<'_>) -> Option<&'static str> {
     let prints = |part: &str| command.printed.iter().any(|line| line.contains(part));
     let known = DIFFERENCES.iter().find(|[script, line, printed, _]| {
@@ -52,7 +54,7 @@ fn difference(name: &str, command: &Command<'_>) -> Option<&'static str> {
     known.map(|[.., why]| *why)
 }
 
-/// Does `what`; if it panics, returns the message, and where in the scripts that was.
+/// Calls `what`. If it panics, returns the panic message prefixed with the script location `place`.
 fn attempt<T>(place: &str, what: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(what)).map_err(|panic| {
         let fixed = panic.downcast_ref::<&str>().map(|&message| message.to_owned());
@@ -61,7 +63,7 @@ fn attempt<T>(place: &str, what: impl FnOnce() -> T) -> Result<T, String> {
     })
 }
 
-/// Replays a script, or says where it differs, and how.
+/// Replays a script. An error gives the location and the details of the first mismatch.
 fn replay(name: &str, text: &str) -> Result<Outcome, String> {
     let commands = commands(text);
     let mut replay = attempt(name, || Replay::new(&commands))?;
@@ -77,7 +79,7 @@ fn replay(name: &str, text: &str) -> Result<Outcome, String> {
     Ok(Outcome { replay, left_out: None })
 }
 
-/// The text of each script that is there, by its name.
+/// Returns the text of each available script, by file name.
 fn scripts() -> BTreeMap<String, String> {
     let folder = crate::etcd_data("");
     let Ok(files) = std::fs::read_dir(&folder) else {
@@ -93,9 +95,9 @@ fn scripts() -> BTreeMap<String, String> {
     named.collect()
 }
 
-/// Every script that is there. One that cannot be followed fails, unless it is known why.
+/// Every available script must match up to its end, or up to an intentional difference.
 #[test]
-fn etcd_scripts() {
+fn etcd_interaction_scripts_replay_identically() {
     let mut failed = Vec::new();
     for (name, text) in scripts() {
         match replay(&name, &text) {
@@ -113,13 +115,13 @@ fn etcd_scripts() {
     assert!(failed.is_empty(), "{}", failed.join("\n"));
 }
 
-/// What the script complains of does not happen here: a heartbeat is an append, and brings the
-/// commit index whatever the leader knows of the follower.
+/// The script demonstrates a lagging commit index in etcd. That cannot happen here, because a heartbeat is an append
+/// and carries the commit index regardless of the follower's known progress.
 #[test]
-fn etcd_lagging_commit() {
+fn commit_index_does_not_lag_as_in_the_etcd_script() {
     let name = "lagging_commit.txt";
     let Some(text) = scripts().remove(name) else { return };
-    let Outcome { replay, .. } = replay(name, &text).expect("it is followed");
+    let Outcome { replay, .. } = replay(name, &text).expect("the replay matches");
     for id in 1..=3 {
         assert_eq!(replay.table.commit(id), 3, "n{id}");
     }
@@ -127,32 +129,32 @@ fn etcd_lagging_commit() {
 
 const REPLACEMENT: &str = include_str!("scripts/replacement.txt");
 
-/// A script of our own, so that there is always one.
+/// This script is part of the repository, so the replay is tested even without etcd's data.
 #[test]
-fn a_leader_is_replaced() {
+fn leader_replacement_script_replays() {
     let Outcome { replay, left_out } =
-        replay("replacement.txt", REPLACEMENT).expect("it is followed");
+        replay("replacement.txt", REPLACEMENT).expect("the replay matches");
     assert_eq!((replay.compared, left_out), (40, None));
 }
 
 #[test]
-fn what_is_printed_may_have_empty_lines() {
+fn script_output_may_contain_blank_lines() {
     let text = "one\n----\n----\na\n\nb\n----\n----\n\ntwo\n3\n----\nc\n\nfour\n----\n";
     let read = commands(text).into_iter().map(|it| (it.line, it.arguments, it.printed.join(" ")));
     let expected = [("one", "", "a b"), ("two", "3", "c"), ("four", "", "")];
     assert!(read.eq(expected.map(|(line, below, out)| (line, below.to_owned(), out.to_owned()))));
 }
 
-/// What their nodes do not do for each other: help who was not sent an entry, or a candidate that is behind; and they
-/// speak one after the other.
+/// The replay must imitate etcd, whose nodes do not spontaneously resend dropped entries, do not help a lagging
+/// candidate catch up, and send their messages one node at a time.
 #[test]
-fn those_who_are_behind_stay_behind() {
+fn replay_leaves_lagging_nodes_behind_as_etcd_does() {
     for (name, text) in [
         ("dropped.txt", include_str!("scripts/dropped.txt")),
         ("behind.txt", include_str!("scripts/behind.txt")),
         ("two_candidates.txt", include_str!("scripts/two_candidates.txt")),
     ] {
-        let Outcome { replay, left_out } = replay(name, text).expect("it is followed");
+        let Outcome { replay, left_out } = replay(name, text).expect("the replay matches");
         assert!(replay.compared > 0 && left_out.is_none(), "{name}");
     }
 }
@@ -160,12 +162,12 @@ fn those_who_are_behind_stay_behind() {
 #[track_caller]
 fn notices(text: &str, part: &str) {
     let message = replay("replacement.txt", text).err().unwrap_or_default();
-    assert!(message.contains(part), "not {part:?}, but {message:?}");
+    assert!(message.contains(part), "expected {part:?} in {message:?}");
 }
 
-/// Whatever is compared can fail, and what is not understood does.
+/// Every comparison can fail, and unknown commands and options are errors.
 #[test]
-fn a_replay_notices_what_differs() {
+fn replay_detects_every_kind_of_mismatch() {
     let state = "2: StateFollower (Voter) Term:1 Lead:1";
     let changed = "INFO 2 switched to configuration voters=(2 3 4)";
     for (right, wrong, message) in [
@@ -174,7 +176,7 @@ fn a_replay_notices_what_differs() {
         ("Term:1 Vote:1 Commit:3", "Term:1 Commit:3", "the vote of n1"),
         ("Vote:1 Commit:5", "Vote:1 Commit:4", "the commit of n1"),
         ("Vote:4 Commit:8", "Vote:4 Commit:9", "the commit of n2"),
-        ("INFO 4 became leader", "INFO 3 became leader", "who leads"),
+        ("INFO 4 became leader", "INFO 3 became leader", "the current leader"),
         ("3->4 MsgVoteResp Term:2", "3->1 MsgVoteResp Term:2", "the votes that were granted"),
         ("3->4 MsgVoteResp Term:2 Log:0/0", "ok", "the votes that were granted"),
         ("(2 3 4)&&(1 2 3)", "(2 3 4)&&(1 2 3) autoleave", "n2 was not compared"),
@@ -187,12 +189,12 @@ fn a_replay_notices_what_differs() {
         (
             changed,
             &format!("INFO 2 switched to configuration voters=(1 4)\n{changed}"),
-            "n2 came to",
+            "n2 went through",
         ),
         (state, "2: StateCandidate (Voter) Term:1 Lead:1", "n2 is a StateFollower"),
         (state, "2: StateFollower (Non-Voter) Term:1 Lead:1", "whether n2 votes"),
         (state, "2: StateFollower (Voter) Term:2 Lead:1", "the term of n2"),
-        (state, "2: StateFollower (Voter) Term:1 Lead:3", "whom n2 follows"),
+        (state, "2: StateFollower (Voter) Term:1 Lead:3", "the leader of n2"),
         ("2: match=4", "2: match=5", "the log of n2 reaches"),
         ("3: match=4", "3: match=3", "the log of n3 reaches"),
         ("1/4 EntryNormal \"one\"", "1/4 EntryNormal \"\"", "the log of n3"),
@@ -207,15 +209,15 @@ fn a_replay_notices_what_differs() {
         notices(&REPLACEMENT.replace(right, wrong), message);
     }
     let end = REPLACEMENT.find("stabilize\n----\nINFO 4 became follower").expect("a last change");
-    notices(&REPLACEMENT[..end], "a change that was never through");
+    notices(&REPLACEMENT[..end], "a change never completed");
 }
 
-/// It says on which line what differs, and both values.
+/// The error includes the line number, the compared property and both values.
 #[test]
-fn a_replay_tells_where_it_differs() {
+fn replay_error_reports_the_line_and_both_values() {
     let text = REPLACEMENT.replace("3: match=4", "3: match=3");
     let message = replay("replacement.txt", &text).err();
     let place = "replacement.txt:52: status 1: ";
-    let what = "the log of n3 reaches to 2, not 1: 3: match=3";
+    let what = "the log of n3 reaches index 2, not 1: 3: match=3";
     assert_eq!(message, Some(format!("{place}{what}")));
 }

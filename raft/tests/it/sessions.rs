@@ -1,4 +1,4 @@
-//! Commands that take effect once (§8; thesis §6.3).
+//! Tests of client sessions, which give commands exactly-once semantics (§8 of the paper, §6.3 of the thesis).
 
 use std::time::Duration;
 
@@ -7,24 +7,24 @@ use raft::{
     Config, Error, LogIndex, Record, Reply, Request, Sequence, SessionId, Submission, Term,
 };
 
-use crate::bed::config;
 use crate::journal::Journal;
+use crate::manual_cluster::{ManualCluster, n};
 use crate::paper::table;
-use crate::table::{Table, n};
+use crate::sim_cluster::config;
 
 const ALL: [u32; 3] = [1, 2, 3];
 
-fn open(table: &mut Table, leader: u32) -> SessionId {
+fn open(table: &mut ManualCluster, leader: u32) -> SessionId {
     open_among(table, leader, &ALL)
 }
 
-/// Opens a session at `leader`, of which only `nodes` hear.
-pub(crate) fn open_among(table: &mut Table, leader: u32, nodes: &[u32]) -> SessionId {
+/// Opens a session at `leader`, and delivers messages only among `nodes`.
+pub(crate) fn open_among(table: &mut ManualCluster, leader: u32, nodes: &[u32]) -> SessionId {
     let request = table.ask(n(leader), Request::Open);
     table.settle(nodes);
     match table.answer(request) {
         Some(Ok(Reply::Opened(session))) => *session,
-        other => panic!("no session but {other:?}"),
+        other => panic!("expected a session, got {other:?}"),
     }
 }
 
@@ -38,9 +38,9 @@ pub(crate) fn submission(
     Request::Submit(Submission { session, sequence, unanswered, command })
 }
 
-/// What `leader` answers to a command in `session`, once all is settled.
+/// Submits a command in `session`, delivers all messages, and returns the response of `leader`.
 fn submit(
-    table: &mut Table,
+    table: &mut ManualCluster,
     leader: u32,
     session: SessionId,
     (sequence, unanswered, command): (u64, u64, u64),
@@ -50,15 +50,18 @@ fn submit(
     answer(table, request)
 }
 
-pub(crate) fn answer(table: &Table, request: RequestId) -> Result<(LogIndex, usize), Error> {
+pub(crate) fn answer(
+    table: &ManualCluster,
+    request: RequestId,
+) -> Result<(LogIndex, usize), Error> {
     match table.answer(request) {
         Some(Ok(Reply::Written { index, output })) => Ok((*index, *output)),
         Some(Err(error)) => Err(*error),
-        other => panic!("no answer to a write but {other:?}"),
+        other => panic!("expected a write response, got {other:?}"),
     }
 }
 
-fn heartbeats(table: &mut Table, leader: u32) {
+fn heartbeats(table: &mut ManualCluster, leader: u32) {
     for _ in 0..4 {
         table.tick_after(n(leader), Duration::from_millis(50));
         table.settle(&ALL);
@@ -66,9 +69,9 @@ fn heartbeats(table: &mut Table, leader: u32) {
     table.assert_safe();
 }
 
-/// "If it receives a command whose serial number has already been executed, it responds immediately
-/// without re-executing the request" (§8): at the same leader, at the next one, after a restart of
-/// all, and at a node that knows of it by a snapshot.
+/// "If it receives a command whose serial number has already been executed, it responds immediately without
+/// re-executing the request" (§8). The retry is sent to the same leader, to the next leader, and to a leader restored
+/// from a snapshot after a full restart.
 pub(crate) fn applied_once(config: Config<Journal>) {
     let config = config.with_snapshot_every(6).with_keep_behind(0).with_chunk_bytes(16);
     let mut table = table(3, config);
@@ -102,7 +105,7 @@ fn section_8_a_command_sent_again_is_applied_once() {
     applied_once(config());
 }
 
-/// The same at a node that was away, and was sent the sessions in a snapshot (item 15).
+/// A node that received the session table in a leader's snapshot also deduplicates retries.
 pub(crate) fn known_by_snapshot(config: Config<Journal>) {
     let config = config.with_snapshot_every(6).with_keep_behind(0).with_chunk_bytes(16);
     let mut table = table(3, config.with_lag_max(0));
@@ -124,13 +127,13 @@ pub(crate) fn known_by_snapshot(config: Config<Journal>) {
 }
 
 #[test]
-fn item_15_sessions_come_with_a_snapshot() {
+fn sessions_are_installed_with_a_snapshot() {
     known_by_snapshot(config());
 }
 
-/// Two copies of a command in one log, as after a leader that was deposed and came back: one effect.
+/// A log can contain a command twice, for example after a leader is deposed and re-elected.
 #[test]
-fn two_copies_under_way_at_once_are_applied_once() {
+fn concurrent_duplicates_of_a_command_are_applied_once() {
     let mut table = table(3, config());
     table.elect(1, &[2, 3]);
     let session = open(&mut table, 1);
@@ -142,10 +145,11 @@ fn two_copies_under_way_at_once_are_applied_once() {
     assert_eq!(table.node(n(1)).machine().values, [70]);
 }
 
-/// Commands of a session need not come in order, and a client that has its answers says so.
+/// The commands of a session may arrive out of order. Each command reports the lowest sequence number that the client
+/// still waits for.
 #[test]
-fn outputs_go_when_the_client_has_them() {
-    let outputs = |table: &Table, id: u32| {
+fn cached_outputs_are_dropped_once_the_client_acknowledges_them() {
+    let outputs = |table: &ManualCluster, id: u32| {
         let gauges = cluster::Node::gauges(table.node(n(id)));
         gauges.into_iter().find(|(name, _)| *name == "session outputs").unwrap().1
     };
@@ -159,7 +163,7 @@ fn outputs_go_when_the_client_has_them() {
     let third = submit(&mut table, 1, session, (3, 3, 30));
     assert_eq!(third.map(|(_, place)| place), Ok(0));
     assert_eq!(outputs(&table, 1), 1);
-    // What it has given up is not applied, whether it was before or not.
+    // A command below that number is rejected, whether or not it was applied before.
     assert_eq!(submit(&mut table, 1, session, (2, 1, 20)), Err(Error::SessionExpired));
     assert_eq!(submit(&mut table, 1, session, (0, 0, 99)), Err(Error::SessionExpired));
     heartbeats(&mut table, 1);
@@ -167,10 +171,10 @@ fn outputs_go_when_the_client_has_them() {
     assert_eq!(table.node(n(2)).machine().values, [30, 10, 20]);
 }
 
-/// Thesis §6.3: "all servers must agree on when to expire a client's session": the one in longest
-/// disuse goes, by the limit of the leader that opened another.
+/// Thesis §6.3: "all servers must agree on when to expire a client's session". The least recently used session is
+/// evicted, according to the limit of the leader that opened the new session.
 #[test]
-fn thesis_6_3_the_session_in_longest_disuse_ends_on_all_nodes_alike() {
+fn thesis_6_3_all_nodes_evict_the_least_recently_used_session() {
     expire_alike(config());
 }
 
@@ -190,28 +194,28 @@ pub(crate) fn expire_alike(config: Config<Journal>) {
     }
 }
 
-fn close(table: &mut Table, leader: u32, session: SessionId) {
+fn close(table: &mut ManualCluster, leader: u32, session: SessionId) {
     let request = table.ask(n(leader), Request::Close(session));
     table.settle(&ALL);
     let answer = table.answer(request);
     assert!(matches!(answer, Some(Ok(Reply::Closed))), "{answer:?}");
 }
 
-/// A session that its client ends is gone on all nodes, and leaves its place to others: nobody who is
-/// still there is evicted for one who has left. What comes of it after that is not applied.
+/// A closed session is removed on all nodes and frees its slot, so no live session is evicted in its place. Later
+/// commands in the closed session are rejected.
 pub(crate) fn closed_everywhere(config: Config<Journal>) {
     let mut table = table(3, config.with_sessions_max(2));
     table.elect(1, &[2, 3]);
     let (stays, leaves) = (open(&mut table, 1), open(&mut table, 1));
     submit(&mut table, 1, leaves, (1, 1, 10)).unwrap();
     close(&mut table, 1, leaves);
-    // To close it again does no harm, as a client does that had no answer.
+    // Closing is idempotent, because a client may retry after a lost reply.
     close(&mut table, 1, leaves);
     let third = open(&mut table, 1);
     heartbeats(&mut table, 1);
     table.elect(2, &[1, 3]);
     assert_eq!(submit(&mut table, 2, leaves, (2, 1, 99)), Err(Error::SessionExpired));
-    assert!(submit(&mut table, 2, stays, (1, 1, 20)).is_ok(), "evicted for a closed one");
+    assert!(submit(&mut table, 2, stays, (1, 1, 20)).is_ok(), "a live session was evicted");
     assert!(submit(&mut table, 2, third, (1, 1, 30)).is_ok());
     heartbeats(&mut table, 2);
     for id in ALL {
@@ -220,11 +224,11 @@ pub(crate) fn closed_everywhere(config: Config<Journal>) {
     }
 }
 
-/// As after all nodes have lost their disks: the second cluster opens its first session where the first one did.
+/// If all nodes lose their disks, the new cluster opens its first session at the same log index as the old cluster did.
 #[test]
-fn a_cluster_that_begins_anew_knows_no_session_of_the_old_one() {
+fn recreated_cluster_rejects_sessions_of_the_old_cluster() {
     let [(_, old), (mut table, new)] = [1, 2].map(|seed| {
-        let mut table = Table::checked(3, config(), seed);
+        let mut table = ManualCluster::checked(3, config(), seed);
         table.settle(&ALL);
         table.elect(1, &[2, 3]);
         let session = open(&mut table, 1);
@@ -234,14 +238,15 @@ fn a_cluster_that_begins_anew_knows_no_session_of_the_old_one() {
     assert_eq!(submit(&mut table, 1, old, (1, 1, 80)), Err(Error::SessionExpired));
 }
 
-/// Byte by byte, the log of a build whose sessions had no disk in their names: a no-op, a session, a command in it.
+/// The bytes are a log record from a build whose session ids did not include a disk id. It holds a no-op, an open
+/// session and a command in that session.
 #[test]
-fn a_session_that_an_earlier_build_opened_goes_on() {
+fn session_opened_by_an_earlier_build_still_works() {
     let bytes = [&[1, 3][..], &[1, 1, 0], &[1, 2, 2, 128, 32], &[1, 3, 3, 2, 1, 1, 70]].concat();
     let (ballot, log) =
         (Record::Ballot { term: Term::new(1), vote: None }, postcard::from_bytes(&bytes));
     let log = [ballot, log.expect("a record")];
-    let mut table = Table::checked(3, config(), 1);
+    let mut table = ManualCluster::checked(3, config(), 1);
     table.settle(&ALL);
     for id in ALL.map(n) {
         table.replace_disk(id, [table.records(id), &log].concat());
@@ -252,7 +257,7 @@ fn a_session_that_an_earlier_build_opened_goes_on() {
     for id in ALL {
         assert_eq!(submit(&mut table, 1, old, (1, 1, 70)), Ok((LogIndex::new(3), 0)));
         assert_eq!(submit(&mut table, 1, new, (1, 1, 80)).map(|(_, place)| place), Ok(1));
-        // Both kinds are in the log that it reads now.
+        // The log that the node replays contains both kinds of session.
         table.crash(n(id), 0);
         table.restart(n(id));
         table.elect(1, &[2, 3]);
@@ -261,11 +266,11 @@ fn a_session_that_an_earlier_build_opened_goes_on() {
 }
 
 #[test]
-fn a_closed_session_is_gone_everywhere() {
+fn closed_session_is_removed_on_all_nodes() {
     closed_everywhere(config());
 }
 
-/// "If there is no session, it returns an error" (thesis §6.3), and applies nothing.
+/// "If there is no session, it returns an error" (thesis §6.3). The command is not applied.
 #[test]
 fn thesis_6_3_a_command_without_a_session_is_refused() {
     let mut table = table(3, config());
@@ -275,9 +280,8 @@ fn thesis_6_3_a_command_without_a_session_is_refused() {
     assert_eq!(table.node(n(1)).machine().values, []);
 }
 
-/// Sessions and their commands are taken by a leader alone.
 #[test]
-fn followers_redirect() {
+fn followers_redirect_session_requests() {
     let mut table = table(3, config());
     table.elect(1, &[2, 3]);
     heartbeats(&mut table, 1);

@@ -1,26 +1,26 @@
-//! Large commands: what is put together of them stays of a size that a disk and a message take.
+//! Tests with large commands. Batches of them must stay within the size limits of records and messages.
 
 use raft::{Error, Image, LogIndex, Message, Position, Record, Reply, Request, StateMachine, Term};
 
-use crate::bed::{config, plain};
 use crate::journal::HEAVY;
+use crate::manual_cluster::{ManualCluster, n};
 use crate::paper::{entries, table};
-use crate::table::{Table, n};
+use crate::sim_cluster::{config, plain};
 
-/// So many entries of t1, of a mebibyte each.
+/// Returns a record with `count` entries of term 1, each with a nominal size of 1 MiB.
 fn heavy(count: u64) -> Record<u64> {
     Record::Entries(entries(0, &(0..count).map(|value| (1, HEAVY + value)).collect::<Vec<_>>()))
 }
 
-/// A disk that holds them.
+/// Returns the records of a disk that holds `count` such entries.
 fn disk(count: u64) -> Vec<Record<u64>> {
     vec![Record::Ballot { term: Term::new(1), vote: None }, heavy(count)]
 }
 
-/// When much of a log becomes committed at once, as after a boot, the first snapshot that is due takes nearly all
-/// of it along, in several records. Whichever of them a crash leaves, nothing is lost.
+/// When a long log is committed at once, as after a boot, the checkpoint of the first snapshot carries almost the whole
+/// log and spans several records. A crash after any of these records must lose nothing.
 #[test]
-fn a_checkpoint_may_take_several_records() {
+fn checkpoint_that_spans_several_records_survives_a_crash() {
     for lucky in 0.. {
         let mut table = table(1, plain().with_snapshot_every(50));
         table.replace_disk(n(1), disk(190));
@@ -49,9 +49,9 @@ fn a_checkpoint_may_take_several_records() {
     }
 }
 
-/// n1 asks for pre-votes, and n2, whose log is ahead, lends it no more than one message takes.
+/// n1 requests pre-votes, and n2 has the longer log. The catch-up entries must fit into one append.
 #[test]
-fn a_loan_is_no_larger_than_an_append() {
+fn catch_up_entries_respect_the_append_size_limit() {
     let mut table = table(3, config());
     table.replace_disk(n(2), disk(10));
     let (term, last) = (Term::new(1), Position::ZERO);
@@ -63,9 +63,10 @@ fn a_loan_is_no_larger_than_an_append() {
     assert_eq!(lent, Some(4));
 }
 
-/// Unless the asker's log gains nothing by so little; but what no disk takes as one record is lent to nobody.
+/// Catch-up may exceed the append limit if fewer entries would not improve the pre-candidate's log. It is skipped if
+/// the entries would not fit into one record.
 #[test]
-fn no_loan_is_larger_than_a_record() {
+fn catch_up_is_skipped_if_it_exceeds_the_record_size_limit() {
     let mut table = table(3, config());
     table.replace_disk(n(2), disk(80));
     let (term, last) = (Term::new(1), Position { term: Term::new(1), index: LogIndex::new(70) });
@@ -73,10 +74,10 @@ fn no_loan_is_larger_than_a_record() {
     assert!(table.wires.iter().all(|wire| !matches!(wire.message, Message::Lent { .. })));
 }
 
-/// What waits for a majority has an end in bytes (etcd#10167: a leader without one took ever more), but one command
-/// may wait however large it is.
+/// Uncommitted entries are limited in bytes (in etcd#10167, a leader without a majority accepted unlimited proposals).
+/// A single command is accepted regardless of that limit.
 #[test]
-fn ee_10167_a_leader_takes_no_more_than_it_may_hold() {
+fn etcd_10167_leader_limits_the_bytes_of_uncommitted_entries() {
     let mut table = table(3, plain().with_pending_bytes_max(3 << 20));
     table.elect(1, &[2, 3]);
     let requests: Vec<_> = (0..4).map(|value| table.write(n(1), HEAVY + value)).collect();
@@ -90,9 +91,9 @@ fn ee_10167_a_leader_takes_no_more_than_it_may_hold() {
     assert!(matches!(narrow.answer(large), Some(Ok(Reply::Written { .. }))));
 }
 
-/// Few large entries take as much memory as many small ones (dragonboat#128).
+/// A few large entries use as much memory as many small entries (dragonboat#128).
 #[test]
-fn db_128_the_log_that_is_kept_for_followers_is_bounded_in_bytes() {
+fn dragonboat_128_log_retained_for_followers_is_bounded_in_bytes() {
     let config = plain().with_snapshot_every(5).with_kept_bytes_max(12 << 20);
     let mut table = table(3, config);
     table.elect(1, &[2, 3]);
@@ -103,11 +104,11 @@ fn db_128_the_log_that_is_kept_for_followers_is_bounded_in_bytes() {
     table.tick(n(1));
     for id in 1..=3 {
         let base = table.node(n(id)).base().index.get();
-        assert!((30..=40).contains(&base), "n{id} holds what is after {base}");
+        assert!((30..=40).contains(&base), "the log of n{id} starts after {base}");
     }
 }
 
-fn committed(table: &mut Table, from: u64) -> usize {
+fn committed(table: &mut ManualCluster, from: u64) -> usize {
     let request = Request::Committed { from: LogIndex::new(from), max: usize::MAX };
     let asked = table.ask(n(1), request);
     match table.answer(asked) {
@@ -116,9 +117,9 @@ fn committed(table: &mut Table, from: u64) -> usize {
     }
 }
 
-/// Nor may a client have a node write down all of its log for one answer.
+/// A client must not be able to make a node encode its whole log in one response.
 #[test]
-fn committed_entries_are_read_in_parts() {
+fn committed_entries_are_returned_in_bounded_pages() {
     let mut table = table(1, plain());
     table.replace_disk(n(1), disk(10));
     table.tick(n(1));
@@ -126,7 +127,7 @@ fn committed_entries_are_read_in_parts() {
     assert_eq!(committed(&mut table, 9), 3, "two, and the no-op");
 }
 
-/// A machine whose author has not thought of sizes.
+/// A state machine that does not override `size_of`.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 struct Plain;
 
@@ -143,7 +144,7 @@ impl StateMachine for Plain {
 }
 
 #[test]
-fn a_command_counts_with_all_that_it_owns() {
+fn default_size_of_includes_heap_data() {
     let command = ("sky".to_owned(), vec!["b".repeat(100), "l".repeat(1_000)]);
     assert!((1_103..1_120).contains(&Plain::size_of(&command)));
 }

@@ -1,4 +1,4 @@
-//! A log that holds a command which cannot be read, and the way out.
+//! Tests of recovering from a log that contains a command that cannot be decoded.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ enum Old {
     Add(u64),
 }
 
-/// What a later release knows.
+/// The command type of a later release.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
 enum New {
     Add(u64),
@@ -91,16 +91,16 @@ fn start<C: Command>(path: &Path) -> Result<Group<Sum<C>>, StartError> {
 }
 
 #[test]
-fn a_group_starts_again_without_the_command_that_kept_it_from_that() {
+fn group_restarts_after_an_undecodable_command_is_skipped() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path();
-    let group = start::<New>(path).expect("it is new");
+    let group = start::<New>(path).expect("fresh directory");
     let sum = group.handle();
-    // At once, so that they share records.
+    // Submit the commands concurrently, so that they share records.
     let numbers = (1..=20).map(New::Add);
     let commands = numbers.clone().chain([New::Name("sky".repeat(9))]).chain(numbers);
     let calls: Vec<_> = commands.map(|command| sum.write(command)).collect();
-    calls.into_iter().for_each(|call| call.wait().expect("it serves"));
+    calls.into_iter().for_each(|call| call.wait().expect("call succeeds"));
     group.shutdown();
 
     let refusal = start::<Old>(path).map(drop).expect_err("no node can read it").to_string();
@@ -112,7 +112,7 @@ fn a_group_starts_again_without_the_command_that_kept_it_from_that() {
     let wrong = skip::<Sum<Old>>(path.join("n1"), index.next());
     assert!(matches!(wrong, Err(SkipError::Open(_))), "{wrong:?}");
     for node in ["n1", "n2", "n3"] {
-        let skipped = skip::<Sum<Old>>(path.join(node), index).expect("it is there");
+        let skipped = skip::<Sum<Old>>(path.join(node), index).expect("present");
         assert!(skipped.backup.is_dir() && !skipped.is_in_snapshot, "{skipped:?}");
     }
     let group = start::<Old>(path).expect("all can be read");
@@ -120,10 +120,10 @@ fn a_group_starts_again_without_the_command_that_kept_it_from_that() {
 }
 
 #[test]
-fn after_a_field_is_added_the_advice_keeps_the_acknowledged_write() {
+fn error_after_adding_a_field_advises_the_old_build_instead_of_skip() {
     let directory = tempfile::tempdir().expect("a directory");
-    let group = start::<Old>(directory.path()).expect("it is new");
-    group.handle().write_sessionless(Old::Add(7)).wait().expect("it serves");
+    let group = start::<Old>(directory.path()).expect("fresh directory");
+    group.handle().write_sessionless(Old::Add(7)).wait().expect("call succeeds");
     group.shutdown();
 
     let refusal = start::<Widened>(directory.path()).map(drop).expect_err("it cannot be read");
@@ -143,7 +143,7 @@ fn entries<C>(commands: Vec<Payload<C>>) -> raft::Entries<C> {
     commands.into_iter().enumerate().map(entry).collect()
 }
 
-/// All records that hold entries; `command` is the one at i6.
+/// Returns every kind of record that contains entries. `command` provides the entry at index 6.
 fn records<C>(
     metadata: &NodeMetadata,
     add: fn(u64) -> C,
@@ -177,13 +177,13 @@ fn records<C>(
 fn check_left_out(metadata: &NodeMetadata) {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("n1");
-    let (mut journal, _) = Journal::open(&path).expect("it is new");
+    let (mut journal, _) = Journal::open(&path).expect("fresh directory");
     for record in records(metadata, New::Add, || Payload::Command(New::Name("6".repeat(300)))) {
-        journal.append(record).expect("taken");
+        journal.append(record).expect("accepted");
     }
     Box::new(journal).close().expect("a sound disk");
     assert!(Journal::<Record<Old>>::open(&path).is_err());
-    skip::<Sum<Old>>(&path, LogIndex::new(6)).expect("it is there");
+    skip::<Sum<Old>>(&path, LogIndex::new(6)).expect("present");
     let (journal, mended) = Journal::<Record<Old>>::open(&path).expect("all can be read");
     assert_eq!(mended, records(metadata, Old::Add, || Payload::Noop));
     drop(journal);
@@ -192,7 +192,7 @@ fn check_left_out(metadata: &NodeMetadata) {
 }
 
 #[test]
-fn an_entry_is_left_out_wherever_a_journal_has_it() {
+fn skip_replaces_the_entry_in_every_kind_of_record() {
     check_left_out(&NodeMetadata::default());
     let life = BootId { boot: 3, nonce: u32::MAX / 5 };
     let own = Identity { disk: DiskId::new(u64::MAX / 3), life };

@@ -1,34 +1,38 @@
-//! Snapshots and compaction (§7; thesis §5), on a table of nodes moved by hand.
+//! Tests of snapshots and log compaction (§7 of the paper, chapter 5 of the thesis) on a manually driven cluster.
 
 use std::time::Duration;
 
 use raft::{Config, Error, Identity, Install, Installed, LogIndex, Message, Record, Request, Term};
 
-use crate::bed::{config, plain};
 use crate::journal::Journal;
+use crate::manual_cluster::{ManualCluster, Wire, n};
 use crate::paper::{append, at, last_appended, matched, table};
-use crate::table::{Table, Wire, n};
+use crate::sim_cluster::{config, plain};
 
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(50);
 
-/// Snapshots every five entries, nothing kept before them, in parts of a few bytes.
+/// Configures a snapshot every five entries, no retained entries behind it, and chunks of eight bytes.
 pub(crate) fn small(config: Config<Journal>) -> Config<Journal> {
     config.with_snapshot_every(5).with_keep_behind(0).with_lag_max(40).with_chunk_bytes(8)
 }
 
-/// `n1` leads three nodes, and all but those away have `count` values, and know of it.
-pub(crate) fn led(config: Config<Journal>, there: &[u32], count: u64) -> Table {
+/// Returns three nodes led by `n1`. The nodes in `there` have applied `count` values, and the others are disconnected.
+pub(crate) fn led(config: Config<Journal>, there: &[u32], count: u64) -> ManualCluster {
     let mut table = table(3, config);
     table.elect(1, &[2, 3]);
     write(&mut table, there, 1..=count);
     if there.len() < 3 {
-        // Until nothing is kept any more for the one that is away.
+        // Wait until the leader stops retaining entries for the disconnected node.
         heartbeats(&mut table, 1, there, 20);
     }
     table
 }
 
-pub(crate) fn write(table: &mut Table, there: &[u32], values: std::ops::RangeInclusive<u64>) {
+pub(crate) fn write(
+    table: &mut ManualCluster,
+    there: &[u32],
+    values: std::ops::RangeInclusive<u64>,
+) {
     for value in values {
         table.write(n(1), value);
         table.settle(there);
@@ -36,7 +40,7 @@ pub(crate) fn write(table: &mut Table, there: &[u32], values: std::ops::RangeInc
     heartbeats(table, 1, there, 2);
 }
 
-pub(crate) fn heartbeats(table: &mut Table, leader: u32, there: &[u32], count: usize) {
+pub(crate) fn heartbeats(table: &mut ManualCluster, leader: u32, there: &[u32], count: usize) {
     for _ in 0..count {
         table.tick_after(n(leader), HEARTBEAT);
         table.settle(there);
@@ -44,11 +48,11 @@ pub(crate) fn heartbeats(table: &mut Table, leader: u32, there: &[u32], count: u
     table.assert_safe();
 }
 
-pub(crate) fn values(table: &Table, id: u32) -> &[u64] {
+pub(crate) fn values(table: &ManualCluster, id: u32) -> &[u64] {
     &table.node(n(id)).machine().values
 }
 
-pub(crate) fn gauge(table: &Table, id: u32, name: &str) -> u64 {
+pub(crate) fn gauge(table: &ManualCluster, id: u32, name: &str) -> u64 {
     let gauges = cluster::Node::gauges(table.node(n(id)));
     gauges.into_iter().find(|(it, _)| *it == name).expect("a gauge").1
 }
@@ -62,7 +66,7 @@ pub(crate) fn install(wire: &Wire) -> Option<&Install> {
 
 /// "Each server takes snapshots independently, covering just the committed entries in its log" (§7).
 #[test]
-fn section_7_each_node_drops_what_its_snapshot_covers() {
+fn section_7_each_node_discards_the_entries_its_snapshot_covers() {
     let table = led(small(config()), &[1, 2, 3], 13);
     for id in [1, 2, 3] {
         let node = table.node(n(id));
@@ -77,8 +81,8 @@ fn section_7_each_node_drops_what_its_snapshot_covers() {
     }
 }
 
-/// A restart brings machine, applied index and log back together, and goes on. What is committed after the snapshot it
-/// learns from a leader: no disk says so, before the entries are on it or after.
+/// A restart restores the state machine, the applied index and the log consistently. The commit index is not persisted,
+/// so the node learns of commits after the snapshot from a leader.
 #[test]
 fn section_7_a_restart_begins_at_the_snapshot() {
     restarts(config());
@@ -107,8 +111,8 @@ pub(crate) fn restarts(config: Config<Journal>) {
     }
 }
 
-/// Between any two records of a snapshot, and whether or not older records are dropped: a node that
-/// dies comes back with all it had acknowledged.
+/// A node that crashes between any two records of a snapshot recovers every entry that it acknowledged, whether or not
+/// older records were discarded.
 pub(crate) fn crashes_between_records(config: Config<Journal>) {
     for drops_percent in [0, 100] {
         for lucky in 0..30 {
@@ -116,7 +120,7 @@ pub(crate) fn crashes_between_records(config: Config<Journal>) {
             table.drops_percent = drops_percent;
             table.elect(1, &[2, 3]);
             write(&mut table, &[1, 2, 3], 1..=7);
-            // What follows is written and not synced: entries, and the snapshot up to i10.
+            // The following entries and the snapshot up to index 10 are written but not synced.
             table.instant_disks = false;
             let acknowledged = table.node(n(2)).last_index();
             write(&mut table, &[1, 2], 8..=8);
@@ -134,7 +138,7 @@ pub(crate) fn crashes_between_records(config: Config<Journal>) {
             assert_eq!(table.node(n(2)).applied_index(), LogIndex::new(14));
             table.crash(n(2), lucky);
             table.restart(n(2));
-            assert!(table.is_up(n(2)), "it boots with {lucky} records more");
+            assert!(table.is_up(n(2)), "no boot with {lucky} unsynced records");
             assert!(table.node(n(2)).last_index() >= acknowledged);
             table.instant_disks = true;
             for id in [1, 2, 3] {
@@ -151,7 +155,8 @@ fn a_crash_at_any_point_of_a_snapshot_is_harmless() {
     crashes_between_records(config());
 }
 
-/// Item 10: an append that begins before the snapshot is acknowledged as far as it goes.
+/// An append that starts before the snapshot is acknowledged up to its last entry, or up to the snapshot if that is
+/// later.
 pub(crate) fn acknowledged_below(config: Config<Journal>) {
     let mut table = led(small(config), &[1, 2, 3], 13);
     assert_eq!(table.node(n(2)).base(), at(1, 10));
@@ -167,11 +172,11 @@ pub(crate) fn acknowledged_below(config: Config<Journal>) {
 }
 
 #[test]
-fn or_511_an_append_below_the_snapshot_is_acknowledged() {
+fn openraft_511_append_below_the_snapshot_is_acknowledged() {
     acknowledged_below(config());
 }
 
-/// What contradicts a snapshot was sent by no leader.
+/// No correct leader sends entries that contradict a snapshot.
 #[test]
 fn an_append_that_contradicts_the_snapshot_is_dropped() {
     let mut table = led(small(config()), &[1, 2, 3], 13);
@@ -186,10 +191,10 @@ fn an_append_that_contradicts_the_snapshot_is_dropped() {
     assert_eq!(gauge(&table, 2, "messages dropped"), 1);
 }
 
-/// "The leader must occasionally send snapshots to followers that lag behind" (§7): in parts, each
-/// acknowledged, a few ahead.
+/// "The leader must occasionally send snapshots to followers that lag behind" (§7). Each chunk is acknowledged, and
+/// only a few are in flight.
 #[test]
-fn ee_9000_a_follower_far_behind_is_sent_the_snapshot_in_parts() {
+fn etcd_9000_lagging_follower_receives_the_snapshot_in_chunks() {
     let mut table = led(small(config()), &[1, 2], 23);
     assert_eq!(values(&table, 3), [], "it was away");
     let mut parts = 0;
@@ -207,12 +212,12 @@ fn ee_9000_a_follower_far_behind_is_sent_the_snapshot_in_parts() {
     assert_eq!(gauge(&table, 3, "snapshots installed"), 1);
 }
 
-/// Delivers what lies there until the follower `n3` holds some parts of a snapshot, not all, and
-/// returns how many bytes its leader knows it to have. All that is under way then is lost.
-pub(crate) fn half(table: &mut Table, parts: usize) -> u64 {
+/// Delivers messages until `n3` has received `parts` chunks of an incomplete snapshot, and then drops all pending
+/// messages. Returns the number of bytes that the leader knows `n3` to have.
+pub(crate) fn half(table: &mut ManualCluster, parts: usize) -> u64 {
     let mut held = 0;
     let mut seen = 0;
-    // The leader must find out what is missing first. Answers arrive before more is sent.
+    // The leader must first discover that entries are missing. Replies are delivered before further chunks.
     for _ in 0..3 {
         table.tick_after(n(1), HEARTBEAT);
         let next = |wires: &[Wire]| {
@@ -237,9 +242,9 @@ pub(crate) fn half(table: &mut Table, parts: usize) -> u64 {
     held
 }
 
-/// Item 14: a lost part is sent again, from where the follower is, and nothing before it.
+/// The chunks that the follower has already acknowledged are not resent.
 #[test]
-fn a_lost_part_is_sent_again_from_where_the_follower_is() {
+fn transfer_resumes_at_the_followers_offset_after_a_lost_chunk() {
     only_what_is_lacking(config());
 }
 
@@ -258,9 +263,9 @@ pub(crate) fn only_what_is_lacking(config: Config<Journal>) {
     assert_eq!(values(&table, 3), values(&table, 1));
 }
 
-/// Item 14: who led, and is sent a snapshot in the place of what it was asked for, has said so to whoever asked.
+/// A former leader installs a snapshot that replaces its pending entries. Every pending request must receive an error.
 #[test]
-fn a_snapshot_in_the_place_of_what_was_asked_leaves_nobody_waiting() {
+fn former_leader_that_installs_a_snapshot_fails_its_pending_requests() {
     let mut table = led(small(config()), &[1, 2, 3], 7);
     let asked: Vec<_> = (100..105).map(|value| table.write(n(1), value)).collect();
     let read = table.ask(n(1), Request::Read(()));
@@ -280,13 +285,13 @@ fn a_snapshot_in_the_place_of_what_was_asked_leaves_nobody_waiting() {
     assert!(matches!(table.answer(read), Some(Err(Error::NotLeader { .. }))));
 }
 
-/// Item 14: what is only slow is not sent again, however often the leader shows itself meanwhile.
+/// Chunks that are merely delayed are not resent, regardless of the number of heartbeats in the meantime.
 #[test]
-fn parts_that_are_under_way_are_not_sent_again() {
+fn chunks_in_flight_are_not_resent() {
     let mut table = led(small(config()), &[1, 2], 23);
     let (mut parts, mut bytes) = (Vec::new(), 0);
     while gauge(&table, 3, "snapshots installed") == 0 {
-        // Long as it takes one message to arrive, reads begin their rounds, and heartbeats pass.
+        // Several read rounds and heartbeats occur during the delivery of each message.
         for _ in 0..3 {
             table.ask(n(1), Request::Read(()));
             table.tick_after(n(1), HEARTBEAT);
@@ -305,9 +310,8 @@ fn parts_that_are_under_way_are_not_sent_again() {
     assert_eq!(parts, (0..bytes).step_by(8).collect::<Vec<_>>());
 }
 
-/// Parts that come twice, or late, change nothing.
 #[test]
-fn doubled_and_late_parts_change_nothing() {
+fn duplicate_and_reordered_chunks_are_harmless() {
     let mut table = led(small(config()), &[1, 2], 23);
     half(&mut table, 2);
     table.tick_after(n(1), HEARTBEAT);
@@ -316,7 +320,7 @@ fn doubled_and_late_parts_change_nothing() {
         if table.wires.is_empty() {
             table.tick_after(n(1), HEARTBEAT);
         }
-        // The last first, and each once more.
+        // Deliver in reverse order, and keep each chunk to deliver it again later.
         let wire = table.wires.last().cloned().expect("something is under way");
         table.deliver(table.wires.len() - 1);
         if install(&wire).is_some() {
@@ -331,9 +335,8 @@ fn doubled_and_late_parts_change_nothing() {
     assert_eq!(gauge(&table, 3, "snapshots begun to install"), 1);
 }
 
-/// A follower that restarts in the middle begins anew.
 #[test]
-fn a_follower_that_restarts_begins_the_transfer_anew() {
+fn transfer_starts_over_after_the_follower_restarts() {
     let mut table = led(small(config()), &[1, 2], 23);
     half(&mut table, 3);
     table.crash(n(3), 0);
@@ -342,9 +345,9 @@ fn a_follower_that_restarts_begins_the_transfer_anew() {
     assert_eq!(values(&table, 3), values(&table, 1));
 }
 
-/// All nodes take the same snapshots, so another leader goes on where the first one stopped.
+/// All nodes take identical snapshots, so a new leader can resume the old leader's transfer.
 #[test]
-fn another_leader_goes_on_with_the_same_snapshot() {
+fn new_leader_resumes_the_transfer_of_the_same_snapshot() {
     let mut table = led(small(config()), &[1, 2], 23);
     let held = half(&mut table, 4);
     table.crash(n(1), 0);
@@ -361,12 +364,12 @@ fn another_leader_goes_on_with_the_same_snapshot() {
     table.assert_safe();
     assert_eq!(values(&table, 3), values(&table, 2));
     assert_eq!(gauge(&table, 3, "snapshots begun to install"), 1);
-    assert!(beginnings <= 1, "one part asks; {beginnings} repeat what is there");
+    assert!(beginnings <= 1, "expected only a probe, but {beginnings} chunks were repeated");
 }
 
-/// What a follower was sent of a snapshot is let go when another leader has the entries for it.
+/// A follower discards a partial snapshot if another leader still has the entries and sends those instead.
 #[test]
-fn half_a_snapshot_is_let_go_when_entries_come_instead() {
+fn partial_snapshot_is_discarded_when_entries_arrive_instead() {
     let mut table = led(small(config()), &[1, 2], 23);
     half(&mut table, 3);
     assert!(gauge(&table, 3, "snapshot bytes arrived") > 0);
@@ -384,9 +387,9 @@ fn half_a_snapshot_is_let_go_when_entries_come_instead() {
     assert_eq!(gauge(&table, 3, "snapshot bytes arrived"), 0);
 }
 
-/// Another snapshot is another transfer.
+/// A different snapshot starts a new transfer.
 #[test]
-fn parts_of_two_snapshots_are_not_mixed() {
+fn chunks_of_two_snapshots_are_not_mixed() {
     let mut table = led(small(config()), &[1, 2], 23);
     half(&mut table, 3);
     write(&mut table, &[1, 2], 24..=34);
@@ -398,7 +401,7 @@ fn parts_of_two_snapshots_are_not_mixed() {
     assert_eq!(gauge(&table, 3, "snapshots unreadable"), 0);
 }
 
-/// A snapshot that is not what its id names is dropped, counted, and sent again.
+/// A snapshot whose contents do not match its id is dropped, counted and sent again.
 pub(crate) fn damaged(config: Config<Journal>) {
     let mut table = led(small(config), &[1, 2], 23);
     let mut damage = 2;
@@ -412,7 +415,7 @@ pub(crate) fn damaged(config: Config<Journal>) {
             {
                 damage -= 1;
                 let mut bytes = install.chunk.to_vec();
-                // Still a number, and another one.
+                // The byte still decodes, but to a different number.
                 bytes[0] ^= 1;
                 install.chunk = bytes.into();
             }
@@ -430,8 +433,8 @@ fn a_damaged_snapshot_is_refused_and_sent_again() {
     damaged(config());
 }
 
-/// All parts of `n1`'s snapshot, as sent to `n3`, which takes none of them.
-pub(crate) fn captured(table: &mut Table) -> Vec<Install> {
+/// Intercepts and returns all chunks of the snapshot that `n1` sends to `n3`.
+pub(crate) fn captured(table: &mut ManualCluster) -> Vec<Install> {
     let mut parts: Vec<Install> = Vec::new();
     for _ in 0..60 {
         table.tick_after(n(1), HEARTBEAT);
@@ -468,8 +471,8 @@ pub(crate) fn captured(table: &mut Table) -> Vec<Install> {
     parts
 }
 
-/// Item 14; figure 13: "If existing log entry has same index and term as snapshot's last included
-/// entry, retain log entries following it", else "discard the entire log".
+/// Figure 13: "If existing log entry has same index and term as snapshot's last included entry, retain log entries
+/// following it", and otherwise "discard the entire log".
 pub(crate) fn conflicts(config: Config<Journal>) {
     let mut donor = led(small(config.clone()), &[1, 2], 13);
     let parts = captured(&mut donor);
@@ -477,7 +480,7 @@ pub(crate) fn conflicts(config: Config<Journal>) {
     assert_eq!(position, at(1, 10));
     for (term_there, kept) in [(1, 12), (2, 10)] {
         let mut table = table(3, config.clone());
-        // What stands at i10 to i12 is of this term.
+        // The entries at indexes 10 to 12 have the term `term_there`.
         let mut list = vec![(1, 7); 9];
         list.extend([(term_there, 8); 3]);
         table.inject(n(2), n(1), append(term_there, at(0, 0), &list, 0));
@@ -499,13 +502,13 @@ pub(crate) fn conflicts(config: Config<Journal>) {
 }
 
 #[test]
-fn figure_13_a_conflicting_log_goes_and_a_matching_suffix_stays() {
+fn figure_13_install_discards_a_conflicting_log_but_keeps_a_matching_one() {
     conflicts(config());
 }
 
-/// A snapshot of what is committed here already, in part or in full, is acknowledged like entries.
+/// A snapshot that covers only committed entries is acknowledged like an append, and is not installed.
 #[test]
-fn a_snapshot_of_the_past_is_acknowledged() {
+fn outdated_snapshot_is_acknowledged_without_being_installed() {
     let mut table = led(small(plain()), &[1, 2], 13);
     let parts = captured(&mut table);
     write(&mut table, &[1, 2], 14..=23);
@@ -516,7 +519,7 @@ fn a_snapshot_of_the_past_is_acknowledged() {
     assert_eq!(gauge(&table, 2, "snapshots begun to install"), 0);
 }
 
-/// A snapshot is acknowledged once it is on the disk.
+/// A follower acknowledges a snapshot only once the snapshot is durable.
 pub(crate) fn durable_first(config: Config<Journal>) {
     let mut donor = led(small(config.clone()), &[1, 2], 13);
     let parts = captured(&mut donor);
@@ -527,7 +530,7 @@ pub(crate) fn durable_first(config: Config<Journal>) {
     for part in &parts {
         table.inject(n(3), n(1), Message::Install(part.clone()));
     }
-    let acknowledged = |table: &Table| {
+    let acknowledged = |table: &ManualCluster| {
         let is = |wire: &Wire| matches!(wire.message, Message::Appended { .. });
         table.wires.iter().any(is)
     };

@@ -1,4 +1,5 @@
-//! Clients under every fault that the simulated world has, chosen by seed; then calm.
+//! Randomized fault tests, called storms. Clients send requests while the simulator injects faults chosen by a seed.
+//! The cluster is then healed and checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,42 +13,42 @@ use raft::{
     Submission,
 };
 
-use crate::bed::{Bed, config};
-use crate::journal::{ConfigurationHistory, Journal, What};
+use crate::journal::{History, Journal, What};
+use crate::sim_cluster::{SimCluster, config};
 
 const MILLI: Duration = Duration::from_millis(1);
 const SEEDS_OF_CHANGES: u64 = 300;
 
-/// What happened in one storm.
+/// The statistics of one run.
 pub(crate) struct Weather {
     pub(crate) answered: usize,
     pub(crate) leaders: usize,
-    /// How many changes of the configuration were answered.
+    /// The number of completed membership changes.
     pub(crate) changes: usize,
-    /// How many disks were lost.
+    /// The number of wiped disks.
     pub(crate) wipes: usize,
 }
 
 struct Storm {
-    bed: Bed,
+    cluster: SimCluster,
     rng: Rng,
-    history: ConfigurationHistory,
+    history: History,
     asked: BTreeMap<RequestId, (Timestamp, Asked)>,
     values: u64,
-    /// Leaders come and go faster than they can replicate, as in figure 8.
+    /// Whether leaders are replaced faster than they can replicate, as in figure 8 of the paper.
     is_restless: bool,
     with_session: bool,
     session: Option<SessionId>,
-    /// The command of the session that is not answered yet, and when it was first asked.
+    /// The session's pending command: its sequence number, its value and the time at which it was first sent.
     unanswered: Option<(Sequence, u64, Timestamp)>,
     sequence: Sequence,
     /// Every value that was sent in a session.
     once: Vec<u64>,
-    /// Where somebody changes who takes part: what decides how.
+    /// The random source for membership changes, in runs that have them.
     operator: Option<Rng>,
-    /// Where disks are lost: what decides which.
+    /// The random source for disk wipes, in runs that have them.
     wiper: Option<Rng>,
-    /// Who has lost a disk, and was not a voter on the new one when last looked at.
+    /// The nodes that have lost a disk and are not yet known to be renewed.
     wiped: BTreeSet<NodeId>,
     wipes: usize,
     changes: usize,
@@ -63,9 +64,9 @@ enum Asked {
     Change,
 }
 
-/// Four seconds of storm and the calm after it. An error says what did not hold.
+/// Injects random faults for four seconds, then heals the cluster. An error describes the violated property.
 pub(crate) fn storm(seed: u64, config: Config<Journal>) -> Result<Weather, String> {
-    // Clocks below differ by less than half.
+    // The injected clock drift stays within the lease's bound of 50 %.
     let config = match seed % 4 {
         0 => config.with_textbook_elections(),
         1 => config,
@@ -76,7 +77,7 @@ pub(crate) fn storm(seed: u64, config: Config<Journal>) -> Result<Weather, Strin
     storm_of(seed, config, operator, wiper)
 }
 
-/// The same, with elections as `config` has them, and nobody who changes who takes part.
+/// Like `storm`, but keeps the election settings of `config`, and makes no membership changes or disk wipes.
 #[cfg(feature = "mutants")]
 pub(crate) fn storm_as_it_is(seed: u64, config: Config<Journal>) -> Result<Weather, String> {
     storm_of(seed, config, None, None)
@@ -96,8 +97,8 @@ fn storm_of(
         options.sync = MILLI..=(if is_restless { 6 } else { 20 }) * MILLI;
     }
     let config = if is_restless {
-        // So few at a time that a new leader's no-op comes well after what others began. (Disks are
-        // quicker then, or those behind would never catch up.)
+        // Replicate few entries at a time, so that a new leader's no-op arrives well after the entries of earlier
+        // terms. These runs use faster disks, because lagging nodes would otherwise never catch up.
         config.with_entries_max(1 + rng.index(2)).with_inflight_max(1)
     } else if rng.chance(300_000) {
         config.with_entries_max(8 + rng.index(8)).with_inflight_max(1 + rng.index(3))
@@ -116,10 +117,10 @@ fn storm_of(
         Some(operator) => config.with_voters(some(nodes, operator)),
         None => config,
     };
-    let bed = Bed::with(nodes, config, options);
-    let (history, asked) = (ConfigurationHistory::default(), BTreeMap::new());
+    let cluster = SimCluster::with(nodes, config, options);
+    let (history, asked) = (History::default(), BTreeMap::new());
     let mut storm = Storm {
-        bed,
+        cluster,
         rng,
         history,
         asked,
@@ -143,52 +144,52 @@ fn storm_of(
 impl Storm {
     fn rage(&mut self) {
         let end = Timestamp::from_millis(4_000);
-        while self.bed.sim.now() < end && self.bed.violation.is_none() {
+        while self.cluster.sim.now() < end && self.cluster.violation.is_none() {
             let longest = if self.is_restless { 60 } else { 250 };
             let pause = self.rng.span(20 * MILLI..=longest * MILLI);
-            self.work(self.bed.sim.now() + pause);
+            self.work(self.cluster.sim.now() + pause);
             let fault = if self.is_restless { self.coup() } else { self.fault() };
             let fault = self.loss().unwrap_or(fault);
-            self.bed.inject(&fault);
+            self.cluster.inject(&fault);
             if fault == Fault::PowerLoss {
-                for node in self.bed.members() {
-                    self.bed.restart(node);
+                for node in self.cluster.members() {
+                    self.cluster.restart(node);
                 }
             }
         }
     }
 
-    /// Everything heals. There must be one leader soon, who serves, and all must become equal.
+    /// Heals all faults. Within five seconds a leader must serve a request, and all nodes must converge.
     fn calm(mut self) -> Result<Weather, String> {
-        self.bed.inject(&Fault::Heal);
-        self.bed.inject(&Fault::Links(LinkFault::default()));
-        for node in self.bed.members() {
-            self.bed.inject(&Fault::Resume { node });
-            self.bed.restart(node);
+        self.cluster.inject(&Fault::Heal);
+        self.cluster.inject(&Fault::Links(LinkFault::default()));
+        for node in self.cluster.members() {
+            self.cluster.inject(&Fault::Resume { node });
+            self.cluster.restart(node);
         }
-        let limit = self.bed.sim.now() + Duration::from_secs(5);
+        let limit = self.cluster.sim.now() + Duration::from_secs(5);
         let mut served = false;
         while !(served && self.all_vote() && self.is_equal()) {
             self.verdict()?;
-            if self.bed.sim.now() >= limit {
-                return Err(format!("five seconds of calm, and served: {served}"));
+            if self.cluster.sim.now() >= limit {
+                return Err(format!("no recovery within five seconds (served: {served})"));
             }
-            let leader = self.bed.leader();
+            let leader = self.cluster.leader();
             let before = self.history.done.len();
             if let Some(leader) = leader.filter(|_| !self.all_vote()) {
-                let all = self.bed.members().into_iter().collect();
+                let all = self.cluster.members().into_iter().collect();
                 let change = self.replaced().map_or(Change::Voters(all), Change::Renew);
-                self.bed.sim.submit(leader, Request::Change(change));
+                self.cluster.sim.submit(leader, Request::Change(change));
             }
             if let Some(leader) = leader.filter(|_| !served) {
                 self.ask(leader);
             }
-            self.listen(self.bed.sim.now() + 20 * MILLI);
+            self.listen(self.cluster.sim.now() + 20 * MILLI);
             served |= self.history.done.len() > before;
         }
         self.verdict()?;
-        let leader = self.bed.leader().expect("it has served");
-        let values = &self.bed.node(leader).machine().values;
+        let leader = self.cluster.leader().expect("a leader");
+        let values = &self.cluster.node(leader).machine().values;
         self.history.judge(values)?;
         for once in &self.once {
             let count = values.iter().filter(|&value| value == once).count();
@@ -197,38 +198,38 @@ impl Storm {
             }
         }
         let answered = self.history.done.len();
-        let leaders = self.bed.monitor.leaders().len();
+        let leaders = self.cluster.monitor.leaders().len();
         Ok(Weather { answered, leaders, changes: self.changes, wipes: self.wipes })
     }
 
-    /// Somebody whose disk was lost, and who is up and knows it.
+    /// Returns a running node that reports its disk as replaced.
     fn replaced(&self) -> Option<NodeId> {
         let is_replaced = |id: &NodeId| {
-            let node = self.bed.sim.node(*id);
+            let node = self.cluster.sim.node(*id);
             node.is_some_and(|node| node.recognition() == MemberStatus::Replaced)
         };
-        self.bed.members().into_iter().find(is_replaced)
+        self.cluster.members().into_iter().find(is_replaced)
     }
 
-    /// Now and then, the loss of a disk: of so few that most have theirs, or were renewed since.
+    /// Occasionally returns a disk wipe. At most a minority of the nodes is wiped and not yet renewed at any time.
     fn loss(&mut self) -> Option<Fault> {
         if !self.wiper.as_mut()?.chance(80_000) {
             return None;
         }
-        if let Some(leader) = self.bed.leader() {
-            let leader = self.bed.node(leader);
+        if let Some(leader) = self.cluster.leader() {
+            let leader = self.cluster.node(leader);
             let completed = leader.configured_at() <= leader.commit_index();
             let configuration = leader.configuration();
             let votes = |id: &NodeId| {
-                let disk = self.bed.sim.node(*id).map(|node| node.status().disk);
+                let disk = self.cluster.sim.node(*id).map(|node| node.status().disk);
                 disk.is_some_and(|disk| configuration.disk(*id) == disk)
             };
             if completed && !configuration.is_joint() {
                 self.wiped.retain(|id| !votes(id));
             }
         }
-        let members = self.bed.members();
-        let node = *self.wiper.as_mut()?.pick(&members).expect("there are some");
+        let members = self.cluster.members();
+        let node = *self.wiper.as_mut()?.pick(&members).expect("non-empty");
         let others = self.wiped.iter().filter(|&&id| id != node).count();
         if others + 1 > (members.len() - 1) / 2 {
             return None;
@@ -238,43 +239,49 @@ impl Storm {
         Some(Fault::Wipe { node })
     }
 
-    /// Whether all nodes vote, as far as the leader's log is committed.
+    /// Returns `true` if every node is a valid voter in the leader's configuration, and that configuration is
+    /// committed.
     fn all_vote(&self) -> bool {
-        self.bed.leader().is_some_and(|leader| {
-            let node = self.bed.node(leader);
+        self.cluster.leader().is_some_and(|leader| {
+            let node = self.cluster.node(leader);
             let configuration = node.configuration();
             let committed = node.configured_at() <= node.commit_index();
             committed
                 && !configuration.is_joint()
-                && self.bed.members().iter().all(|member| configuration.voters().contains(member))
+                && self
+                    .cluster
+                    .members()
+                    .iter()
+                    .all(|member| configuration.voters().contains(member))
                 && self.replaced().is_none()
         })
     }
 
     fn verdict(&self) -> Result<(), String> {
-        match &self.bed.violation {
+        match &self.cluster.violation {
             Some(violation) => Err(violation.to_string()),
             None => Ok(()),
         }
     }
 
-    /// Whether all nodes are up, and have applied the same journal up to the leader's end.
+    /// Returns `true` if all nodes are up, have applied the leader's whole log, and have the same values.
     fn is_equal(&self) -> bool {
-        let Some(leader) = self.bed.leader() else { return false };
-        let first = self.bed.node(leader);
-        self.bed.members().iter().all(|&id| {
-            self.bed.sim.node(id).is_some_and(|node| {
+        let Some(leader) = self.cluster.leader() else { return false };
+        let first = self.cluster.node(leader);
+        self.cluster.members().iter().all(|&id| {
+            self.cluster.sim.node(id).is_some_and(|node| {
                 node.applied_index() == first.last_index()
                     && node.machine().values == first.machine().values
             })
         })
     }
 
-    /// A leader falls, or reaches one follower only; who fell before comes back with what it had begun.
+    /// Returns a fault for the figure 8 scenario. It crashes the leader, leaves the leader in a minority, heals the
+    /// network, or restarts a node with its uncommitted entries.
     fn coup(&mut self) -> Fault {
-        let mut members = self.bed.members();
-        let any = *self.rng.pick(&members).expect("there are some");
-        let leader = members.iter().copied().find(|&id| self.bed.sim.peek(id).leads());
+        let mut members = self.cluster.members();
+        let any = *self.rng.pick(&members).expect("non-empty");
+        let leader = members.iter().copied().find(|&id| self.cluster.sim.peek(id).leads());
         match (self.rng.below(4), leader) {
             (0, Some(node)) => Fault::Crash { node },
             (1, Some(leader)) => {
@@ -289,45 +296,45 @@ impl Storm {
     }
 
     fn fault(&mut self) -> Fault {
-        let members = self.bed.members();
-        let leader = members.iter().copied().find(|&id| self.bed.sim.peek(id).leads());
+        let members = self.cluster.members();
+        let leader = members.iter().copied().find(|&id| self.cluster.sim.peek(id).leads());
         any_fault(&mut self.rng, members, leader)
     }
 
-    /// Clients ask now and then, mostly whom they think leads, until `until`.
+    /// Sends requests at random intervals until `until`. Most go to a node that acts as leader.
     fn work(&mut self, until: Timestamp) {
-        while self.bed.sim.now() < until {
-            let members = self.bed.members();
+        while self.cluster.sim.now() < until {
+            let members = self.cluster.members();
             let leaders: Vec<NodeId> =
-                members.iter().copied().filter(|&id| self.bed.sim.peek(id).leads()).collect();
-            let any = *self.rng.pick(&members).expect("there are some");
+                members.iter().copied().filter(|&id| self.cluster.sim.peek(id).leads()).collect();
+            let any = *self.rng.pick(&members).expect("non-empty");
             let node = self.rng.pick(&leaders).copied().unwrap_or(any);
             for _ in 0..1 + self.rng.below(4) {
                 self.ask(node);
             }
             let pause = self.rng.span(Duration::ZERO..=8 * MILLI);
-            self.listen((self.bed.sim.now() + pause).min(until));
+            self.listen((self.cluster.sim.now() + pause).min(until));
         }
     }
 
     fn ask(&mut self, node: NodeId) {
-        let now = self.bed.sim.now();
+        let now = self.cluster.sim.now();
         if self.rng.chance(5_000) {
-            let to = self.rng.pick(&self.bed.members()).copied().filter(|&to| to != node);
-            self.bed.sim.submit(node, Request::Transfer { to });
+            let to = self.rng.pick(&self.cluster.members()).copied().filter(|&to| to != node);
+            self.cluster.sim.submit(node, Request::Transfer { to });
             return;
         }
         if let Some(change) = self.change() {
-            let id = self.bed.sim.submit(node, Request::Change(change));
+            let id = self.cluster.sim.submit(node, Request::Change(change));
             self.asked.insert(id, (now, Asked::Change));
             return;
         }
         let mut node = node;
         let (request, asked) = if self.rng.chance(400_000) {
             let levels = [ReadLevel::Index, ReadLevel::Lease, ReadLevel::Follower];
-            let level = *self.rng.pick(&levels).expect("there are some");
+            let level = *self.rng.pick(&levels).expect("non-empty");
             if level == ReadLevel::Follower {
-                node = *self.rng.pick(&self.bed.members()).expect("there are some");
+                node = *self.rng.pick(&self.cluster.members()).expect("non-empty");
             }
             (Request::ReadAt(level, ()), Asked::Read)
         } else if self.with_session && self.rng.chance(300_000) {
@@ -336,11 +343,11 @@ impl Storm {
             self.values += 1;
             (Request::Write(self.values), Asked::Write(self.values))
         };
-        let id = self.bed.sim.submit(node, request);
+        let id = self.cluster.sim.submit(node, request);
         self.asked.insert(id, (now, asked));
     }
 
-    /// Now and then, what an operator might want.
+    /// Occasionally returns a membership change.
     fn change(&mut self) -> Option<Change> {
         if let Some(wiper) = &mut self.wiper
             && wiper.chance(60_000)
@@ -351,8 +358,8 @@ impl Storm {
         if !operator.chance(60_000) {
             return None;
         }
-        let members = self.bed.members();
-        let mut any = || *operator.pick(&members).expect("there are some");
+        let members = self.cluster.members();
+        let mut any = || *operator.pick(&members).expect("non-empty");
         let (node, other) = (any(), any());
         Some(match operator.below(8) {
             0 => Change::AddLearner(node),
@@ -365,11 +372,11 @@ impl Storm {
         })
     }
 
-    /// A command that is sent until it is answered.
+    /// Returns the session's next request. A command is resent until it is answered.
     fn session_request(&mut self, now: Timestamp) -> (Request<Journal>, Asked) {
         let Some(session) = self.session else { return (Request::Open, Asked::Open) };
         if self.unanswered.is_none() && self.rng.chance(30_000) {
-            // It leaves, and late copies of what it sent come after that.
+            // The client closes its session. Delayed copies of its commands may arrive afterwards.
             self.session = None;
             return (Request::Close(session), Asked::Close);
         }
@@ -384,7 +391,7 @@ impl Storm {
     }
 
     fn listen(&mut self, until: Timestamp) {
-        while let Some(completion) = self.bed.poll(until) {
+        while let Some(completion) = self.cluster.poll(until) {
             self.note(completion);
         }
     }
@@ -421,16 +428,16 @@ impl Storm {
             }
             (Ok(Ok(Reply::Closed)), Asked::Close) => return,
             (Ok(Ok(Reply::Answer(len))), Asked::Read) => What::Read { len },
-            (Ok(Ok(reply)), _) => panic!("a strange answer: {reply:?}"),
+            (Ok(Ok(reply)), _) => panic!("unexpected reply: {reply:?}"),
             (Ok(Err(_)) | Err(_), _) => return,
         };
         self.history.push(asked, completion.at, what);
     }
 }
 
-/// Any of the faults, of `leader` rather than of another.
+/// Returns a random fault, with a bias towards targeting `leader`.
 pub(crate) fn any_fault(rng: &mut Rng, members: Vec<NodeId>, leader: Option<NodeId>) -> Fault {
-    let any = *rng.pick(&members).expect("there are some");
+    let any = *rng.pick(&members).expect("non-empty");
     let node = leader.filter(|_| rng.chance(500_000)).unwrap_or(any);
     match rng.below(12) {
         0 | 1 => Fault::Crash { node },
@@ -460,7 +467,7 @@ pub(crate) fn any_fault(rng: &mut Rng, members: Vec<NodeId>, leader: Option<Node
     }
 }
 
-/// One node or more of so many.
+/// Returns a random non-empty subset of the first `count` nodes.
 fn some(count: usize, rng: &mut Rng) -> Vec<NodeId> {
     let mut nodes: Vec<NodeId> = (1..).take(count).map(NodeId::new).collect();
     rng.shuffle(&mut nodes);
@@ -473,7 +480,7 @@ fn others(members: &[NodeId], node: NodeId) -> Vec<NodeId> {
 }
 
 #[test]
-fn storms_end_well() {
+fn cluster_stays_safe_and_recovers_under_random_faults() {
     let (mut answered, mut leaders, mut changes) = (0, 0, 0);
     for seed in 0..150 {
         match storm(seed, config()) {
@@ -485,15 +492,15 @@ fn storms_end_well() {
             Err(what) => panic!("seed {seed}: {what}"),
         }
     }
-    // No vacuous pass.
+    // Guard against a vacuous pass.
     assert!(answered > 150 * 20 && leaders > 150 * 2, "{answered} answers, {leaders} leaders");
-    assert!(changes > 50 * 5, "{changes} changes of who takes part");
+    assert!(changes > 50 * 5, "{changes} membership changes");
 }
 
-/// Disks are lost, of a minority at a time, and an operator has those nodes renewed when he hears of it.
-/// `RAFT_STORMS` says how many storms.
+/// raft-rs#571. At most a minority of the disks is lost at a time, and an operator renews the affected nodes.
+/// `RAFT_STORMS` sets the number of runs.
 #[test]
-fn rr_571_storms_of_lost_disks_end_well() {
+fn cluster_stays_safe_under_random_faults_with_disk_loss() {
     let storms = std::env::var("RAFT_STORMS").ok().and_then(|it| it.parse().ok()).unwrap_or(300);
     let mut wipes = 0;
     for seed in (0..storms).map(|place| 2_000 + 3 * place) {
@@ -505,10 +512,10 @@ fn rr_571_storms_of_lost_disks_end_well() {
     assert!(wipes > storms, "{wipes} disks lost");
 }
 
-/// "Disjoint majorities": an operator adds, removes and replaces nodes, many at once, at any leader,
-/// in every storm.
+/// Checks for "disjoint majorities". In every run, an operator adds, removes and replaces nodes, several at a time and
+/// through any leader.
 #[test]
-fn storms_of_changes_end_well() {
+fn cluster_stays_safe_under_random_faults_with_membership_changes() {
     let mut changes = 0;
     for seed in (0..SEEDS_OF_CHANGES).map(|place| 1_000 + 3 * place) {
         match storm(seed, config()) {
@@ -516,5 +523,5 @@ fn storms_of_changes_end_well() {
             Err(what) => panic!("seed {seed}: {what}"),
         }
     }
-    assert!(changes > SEEDS_OF_CHANGES * 5, "{changes} changes of who takes part");
+    assert!(changes > SEEDS_OF_CHANGES * 5, "{changes} membership changes");
 }

@@ -1,4 +1,4 @@
-//! On real threads: what only they can show. Waits are for conditions, with deadlines.
+//! Tests that need real threads. They wait for conditions with a deadline, and never sleep.
 
 use std::time::{Duration, Instant};
 
@@ -6,13 +6,13 @@ use cluster::threads::{Options, Threads};
 use cluster::{Cluster, Fault, Members, NodeId};
 use raft::{LogIndex, Payload, Raft, Reply, Request};
 
-use crate::bed::config;
 use crate::journal::Journal;
+use crate::sim_cluster::config;
 
 const LIMIT: Duration = Duration::from_secs(10);
 
 fn start(nodes: usize) -> Threads<Raft<Journal>> {
-    // Long, so that a busy machine does not depose a leader in the middle of a write.
+    // A long timeout keeps a busy machine from deposing the leader during a write.
     let timeout = Duration::from_millis(500)..=Duration::from_secs(1);
     let config = config().with_election_timeout(timeout);
     Threads::start(config, Members::first(nodes).unwrap(), Options::default()).unwrap()
@@ -32,7 +32,7 @@ fn await_leader(cluster: &mut Threads<Raft<Journal>>) -> NodeId {
 }
 
 #[test]
-fn writes_and_reads_survive_the_leader() {
+fn writes_and_reads_continue_after_a_leader_crash() {
     let mut cluster = start(3);
     let client = cluster.caller();
     for value in 0..100 {
@@ -73,7 +73,7 @@ fn writes_and_reads_survive_the_leader() {
 }
 
 #[test]
-fn many_clients_at_once() {
+fn concurrent_clients_have_each_write_applied_once() {
     let cluster = start(5);
     let places: Vec<usize> = std::thread::scope(|scope| {
         let clients: Vec<_> = (0..8)

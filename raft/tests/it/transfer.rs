@@ -1,4 +1,4 @@
-//! Handing over the lead (§3.10 of the thesis).
+//! Tests of leadership transfer (§3.10 of the thesis).
 
 use std::time::Duration;
 
@@ -6,14 +6,14 @@ use cluster::sim::Options;
 use cluster::{Node, RequestId};
 use raft::{Config, Error, Message, Raft, ReadLevel, Reply, Request, Response, Term};
 
-use crate::bed::{Bed, SECOND, config};
 use crate::journal::Journal;
+use crate::manual_cluster::{ManualCluster, n};
 use crate::paper::table;
-use crate::table::{Table, n};
+use crate::sim_cluster::{SECOND, SimCluster, config};
 
 const MILLI: Duration = Duration::from_millis(1);
 
-fn hand_over(table: &mut Table, to: u32) -> RequestId {
+fn hand_over(table: &mut ManualCluster, to: u32) -> RequestId {
     table.ask(n(1), Request::Transfer { to: Some(n(to)) })
 }
 
@@ -29,15 +29,15 @@ fn check_redirect(response: Option<&Response<Journal>>, to: u32) {
     assert_eq!(redirect.to, Some(n(to)));
 }
 
-/// "The leader's TimeoutNow makes the target start an election at once", and voters "do not stay
-/// with the leader" then (what a toy gets wrong, 9).
+/// "The leader's TimeoutNow makes the target start an election at once", and voters "do not stay with the leader" in
+/// that election. A common mistake is to apply leader stickiness to it.
 pub(crate) fn transfer_bypasses_loyalty(config: Config<Journal>) {
     let mut table = table(5, config);
     table.elect(1, &[2, 3, 4, 5]);
     table.write(n(1), 10);
     table.settle(&[1, 2, 3, 4, 5]);
     let request = hand_over(&mut table, 3);
-    // All have just heard of n1.
+    // Every follower has had recent contact with n1.
     table.settle(&[1, 2, 3, 4, 5]);
     assert!(table.node(n(3)).is_leader(), "it was not elected");
     assert_eq!(table.node(n(3)).term(), Term::new(2));
@@ -49,19 +49,19 @@ pub(crate) fn transfer_bypasses_loyalty(config: Config<Journal>) {
 }
 
 #[test]
-fn thesis_3_10_a_transfer_bypasses_loyalty() {
+fn thesis_3_10_transfer_bypasses_leader_stickiness() {
     transfer_bypasses_loyalty(config());
 }
 
-/// "The target's log is brought up to date first": otherwise it could not win, and would only depose
-/// the leader.
+/// "The target's log is brought up to date first". Otherwise the target could not win, and would only depose the
+/// leader.
 pub(crate) fn transfer_waits_for_the_whole_log(config: Config<Journal>) {
     let mut table = table(3, config);
     table.elect(1, &[2, 3]);
     for value in 0..5 {
         table.write(n(1), value);
     }
-    // n3 gets none of them for now.
+    // n3 receives none of the entries yet.
     table.settle(&[1, 2]);
     hand_over(&mut table, 3);
     assert!(!table.wires.iter().any(|wire| is_timeout_now(&wire.message)), "too early");
@@ -77,8 +77,8 @@ fn thesis_3_10_a_transfer_waits_until_the_target_has_the_whole_log() {
     transfer_waits_for_the_whole_log(config());
 }
 
-/// "The prior leader stops accepting new client requests": with an error that says that nothing was
-/// done, and where to go.
+/// "The prior leader stops accepting new client requests". The error guarantees that the request had no effect, and
+/// redirects to the target.
 pub(crate) fn a_leader_that_hands_over_takes_no_commands(config: Config<Journal>) {
     let mut table = table(3, config);
     table.elect(1, &[2, 3]);
@@ -88,7 +88,7 @@ pub(crate) fn a_leader_that_hands_over_takes_no_commands(config: Config<Journal>
     check_redirect(table.answer(write), 3);
     let again = table.ask(n(1), Request::Transfer { to: Some(n(2)) });
     check_redirect(table.answer(again), 3);
-    // It leads until somebody else does, and reads change nothing.
+    // Reads are still served until the target is elected.
     let read = table.ask(n(1), Request::Read(()));
     table.wires.retain(|wire| !is_timeout_now(&wire.message));
     table.settle(&[1, 2, 3]);
@@ -96,14 +96,14 @@ pub(crate) fn a_leader_that_hands_over_takes_no_commands(config: Config<Journal>
 }
 
 #[test]
-fn thesis_3_10_a_leader_that_hands_over_takes_no_commands() {
+fn thesis_3_10_leader_rejects_writes_during_a_transfer() {
     a_leader_that_hands_over_takes_no_commands(config());
 }
 
 /// "If leadership transfer does not complete after about an election timeout, the prior leader aborts
 /// the transfer and resumes accepting client requests."
 #[test]
-fn thesis_3_10_a_transfer_is_given_up_after_an_election_timeout() {
+fn thesis_3_10_transfer_is_aborted_after_an_election_timeout() {
     let mut table = table(3, config());
     table.elect(1, &[2, 3]);
     let request = hand_over(&mut table, 3);
@@ -118,7 +118,7 @@ fn thesis_3_10_a_transfer_is_given_up_after_an_election_timeout() {
 }
 
 #[test]
-fn thesis_3_10_a_target_that_loses_its_order_is_told_again() {
+fn thesis_3_10_lost_timeout_now_is_resent() {
     let mut table = table(3, config());
     table.elect(1, &[2, 3]);
     hand_over(&mut table, 2);
@@ -130,7 +130,7 @@ fn thesis_3_10_a_target_that_loses_its_order_is_told_again() {
 }
 
 #[test]
-fn thesis_3_10_another_leader_than_the_target_is_a_failure() {
+fn thesis_3_10_transfer_fails_if_another_node_is_elected() {
     let mut table = table(3, config().with_stickiness(false));
     table.elect(1, &[2, 3]);
     let request = hand_over(&mut table, 3);
@@ -140,7 +140,7 @@ fn thesis_3_10_another_leader_than_the_target_is_a_failure() {
 }
 
 #[test]
-fn orders_that_are_not_the_leaders_are_ignored() {
+fn timeout_now_is_accepted_only_from_the_current_leader() {
     let mut table = table(3, config());
     table.elect(1, &[2, 3]);
     let order = |term| Message::TimeoutNow { term: Term::new(term) };
@@ -152,7 +152,7 @@ fn orders_that_are_not_the_leaders_are_ignored() {
 }
 
 #[test]
-fn whom_to_hand_over_to() {
+fn transfer_validates_or_chooses_its_target() {
     let mut table = table(3, config());
     let refused = table.ask(n(1), Request::Transfer { to: None });
     assert!(matches!(table.answer(refused), Some(Err(Error::NotLeader { .. }))));
@@ -163,7 +163,7 @@ fn whom_to_hand_over_to() {
     assert!(matches!(table.answer(own), Some(Ok(Reply::Transferred { to })) if *to == n(1)));
     let strange = hand_over(&mut table, 9);
     assert!(matches!(table.answer(strange), Some(Err(Error::NoSuchMember))));
-    // Whoever has come furthest.
+    // Without a target, the leader chooses the most up-to-date follower.
     table.ask(n(1), Request::Transfer { to: None });
     assert_eq!(table.node(n(1)).transferring(), Some(n(3)));
     let mut alone = crate::paper::table(1, config());
@@ -172,11 +172,11 @@ fn whom_to_hand_over_to() {
     assert!(matches!(alone.answer(nobody), Some(Err(Error::NoSuchMember))));
 }
 
-/// er#99: an order may arrive at any later time, so the lease is gone for the rest of the term, even
-/// when the transfer was given up.
+/// etcd-io/raft#99: `TimeoutNow` may arrive arbitrarily late. The leader must not use a lease for the rest of its term,
+/// even if the transfer is aborted.
 pub(crate) fn the_lease_ends_with_a_transfer(config: Config<Journal>) {
     let mut table = table(3, config);
-    // Nobody votes right after the boot.
+    // With leases enabled, nodes do not vote immediately after booting.
     table.pass(200 * MILLI);
     table.elect(1, &[2, 3]);
     table.beat(1, &[2, 3], 100 * MILLI);
@@ -188,7 +188,7 @@ pub(crate) fn the_lease_ends_with_a_transfer(config: Config<Journal>) {
     table.beat(1, &[3], 400 * MILLI);
     assert_eq!(table.node(n(1)).transferring(), None);
     table.beat(1, &[2, 3], 100 * MILLI);
-    // Now the order arrives, and n2 is elected and written to, unknown to n1.
+    // The delayed `TimeoutNow` arrives, and n2 is elected without n1 noticing.
     table.inject(late.from, late.to, late.message);
     table.wires.retain(|wire| wire.to == n(3));
     while let Some(place) = table.wires.iter().position(|wire| wire.to != n(1)) {
@@ -196,49 +196,48 @@ pub(crate) fn the_lease_ends_with_a_transfer(config: Config<Journal>) {
     }
     assert!(table.node(n(2)).is_leader() && table.node(n(1)).is_leader());
     let read = table.ask(n(1), Request::ReadAt(ReadLevel::Lease, ()));
-    assert!(table.answer(read).is_none(), "it reads by a lease that others have left");
+    assert!(table.answer(read).is_none(), "n1 served a read with an invalid lease");
 }
 
 #[test]
-fn er_99_the_lease_ends_with_a_transfer() {
+fn etcd_raft_99_transfer_disables_the_lease_for_the_term() {
     the_lease_ends_with_a_transfer(config().with_lease(100_000));
 }
 
-/// What to do before a leader is shut down: the gap in service is some messages long, not an
-/// election timeout.
+/// A transfer before shutting down the leader interrupts service for a few messages instead of an election timeout.
 #[test]
-fn a_graceful_handover_leaves_no_gap() {
+fn transfer_before_shutdown_avoids_an_election_timeout() {
     for seed in 0..40 {
-        let mut bed = Bed::with(5, config(), Options::seeded(seed));
-        bed.write(1);
-        let leader = bed.await_leader();
-        let before = bed.sim_now();
-        let answer = bed.ask(leader, Request::Transfer { to: None }, SECOND);
+        let mut cluster = SimCluster::with(5, config(), Options::seeded(seed));
+        cluster.write(1);
+        let leader = cluster.await_leader();
+        let before = cluster.sim_now();
+        let answer = cluster.ask(leader, Request::Transfer { to: None }, SECOND);
         let Some(Ok(Ok(Reply::Transferred { to }))) = answer else { panic!("{answer:?}") };
-        bed.crash(leader);
-        let written = bed.ask(to, Request::Write(2), SECOND);
+        cluster.crash(leader);
+        let written = cluster.ask(to, Request::Write(2), SECOND);
         assert!(matches!(written, Some(Ok(Ok(Reply::Written { .. })))), "{written:?}");
-        let took = bed.sim_now().since(before);
+        let took = cluster.sim_now().since(before);
         assert!(took < 50 * MILLI, "seed {seed}: {took:?}");
-        bed.restart(leader);
-        assert_eq!(bed.await_convergence(), [1, 2]);
+        cluster.restart(leader);
+        assert_eq!(cluster.await_convergence(), [1, 2]);
     }
 }
 
-/// Under load, what was refused is written by the next leader, and nothing is lost or doubled.
+/// Every acknowledged write is applied exactly once, and no rejected write is applied.
 #[test]
 fn transfers_under_load_lose_nothing() {
     for seed in 0..20 {
-        let mut bed = Bed::new(3, seed);
+        let mut cluster = SimCluster::new(3, seed);
         let (mut written, mut refused, mut moved) = (0, 0, 0);
         for round in 0..30 {
-            let leader = bed.await_leader();
+            let leader = cluster.await_leader();
             for value in 0..20 {
-                bed.submit(leader, round * 100 + value);
+                cluster.submit(leader, round * 100 + value);
             }
-            cluster::Cluster::submit(&mut bed.sim, leader, Request::Transfer { to: None });
-            let until = bed.sim_now() + 100 * MILLI;
-            while let Some(completion) = bed.poll(until) {
+            cluster::Cluster::submit(&mut cluster.sim, leader, Request::Transfer { to: None });
+            let until = cluster.sim_now() + 100 * MILLI;
+            while let Some(completion) = cluster.poll(until) {
                 match completion.outcome {
                     Ok(Ok(Reply::Written { .. })) => written += 1,
                     Ok(Ok(Reply::Transferred { .. })) => moved += 1,
@@ -249,12 +248,12 @@ fn transfers_under_load_lose_nothing() {
         }
         assert_eq!(moved, 30, "seed {seed}");
         assert!(written > 100 && refused > 100, "{written} written, {refused} refused");
-        bed.run(SECOND);
-        let journal = bed.await_convergence();
+        cluster.run(SECOND);
+        let journal = cluster.await_convergence();
         let mut once = journal.clone();
         once.sort_unstable();
         once.dedup();
-        assert_eq!(once.len(), journal.len(), "seed {seed}: something is there twice");
-        assert_eq!(journal.len(), written, "seed {seed}: what was refused was not done");
+        assert_eq!(once.len(), journal.len(), "seed {seed}: duplicate value");
+        assert_eq!(journal.len(), written, "seed {seed}: applied and acknowledged writes differ");
     }
 }

@@ -1,5 +1,5 @@
-//! Types that postcard writes and does not read: no command with one is taken, no snapshot with one replaces the
-//! log, and no query with one costs a connection.
+//! Tests with types that postcard cannot round-trip. Such a command is rejected, such a snapshot never replaces the
+//! log, and such a query does not break the connection.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, TcpListener};
@@ -9,13 +9,13 @@ use cluster::{Cluster as _, Fault, NodeId, Port as _};
 use raft::{CallError, Config, Group, Handle, Image, LogIndex, Raft, StateMachine};
 use serde::{Deserialize, Serialize};
 
-/// How a number is encoded.
+/// The encoding of a number as a `Word`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 enum Form {
     Plain,
-    /// From this number on it is written, and cannot be read.
+    /// Numbers from this value upwards can be serialized but not deserialized.
     VagueFrom(u64),
-    /// From this number on it cannot even be written.
+    /// Numbers from this value upwards cannot be serialized.
     FlatFrom(u64),
 }
 
@@ -30,7 +30,8 @@ impl Form {
     }
 }
 
-/// Holds every command in one form, and returns it in another. Empty, it could be read back.
+/// A state machine that stores each command in the form `holds` and returns it in the form `returns`. The empty state
+/// always round-trips.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Seen {
     values: Vec<Word>,
@@ -55,7 +56,7 @@ impl StateMachine for Seen {
     }
 }
 
-/// Some snapshots are due, and the node restarts.
+/// Writes enough commands for several snapshots, restarts the node, and checks that no command was lost.
 #[track_caller]
 fn check(holds: Form, returns: Form, is_readable: bool) {
     let machine = Seen { values: Vec::new(), holds, returns };
@@ -63,18 +64,18 @@ fn check(holds: Form, returns: Form, is_readable: bool) {
     let mut group = builder.start().expect("the machine is empty");
     let (seen, node) = (group.handle(), NodeId::new(1));
     for value in 0..20 {
-        seen.write(value).wait().expect("it serves");
+        seen.write(value).wait().expect("call succeeds");
     }
-    let status = seen.status(node).wait().expect("it is up");
+    let status = seen.status(node).wait().expect("node is up");
     assert_eq!(status.gauge("snapshots unreadable") == 0, is_readable, "{status:?}");
     for fault in [Fault::Crash { node }, Fault::Restart { node }] {
-        group.cluster().inject(&fault).expect("taken");
+        group.cluster().inject(&fault).expect("accepted");
     }
     assert_eq!(seen.read(()).wait(), Ok(20));
 }
 
 #[test]
-fn a_snapshot_that_could_not_be_read_back_lets_no_log_go() {
+fn unreadable_snapshot_does_not_compact_the_log() {
     check(Form::Plain, Form::Plain, true);
     check(Form::VagueFrom(0), Form::Plain, false);
     check(Form::VagueFrom(7), Form::Plain, false);
@@ -84,7 +85,7 @@ fn a_snapshot_that_could_not_be_read_back_lets_no_log_go() {
     check(Form::Plain, Form::FlatFrom(7), false);
 }
 
-/// Each variant is refused for a reason of its own, but for the first.
+/// Every variant except `Plain` can fail to round-trip, each for a different reason.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
 enum Put {
     Plain(String),
@@ -117,7 +118,7 @@ struct OneWay {
     written_only: u64,
 }
 
-/// Counts commands.
+/// A state machine that counts commands.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Count(u64);
 
@@ -142,11 +143,11 @@ fn partial(note: Option<&str>, length: usize) -> Put {
     Put::Partial { key: "k".into(), note: note.map(Into::into), value: vec![0; length] }
 }
 
-/// Each unreadable command, and what its refusal must name.
+/// Returns each unreadable command with the serde attribute that its error must mention.
 fn unreadable() -> [(Put, &'static str); 5] {
     [
         (partial(None, 1), "skip_serializing_if"),
-        // Longer than what a busy journal reads back.
+        // This exceeds the size that a busy journal verifies by decoding.
         (partial(None, 5000), "skip_serializing_if"),
         (Put::Flat(Flattened { numbers: BTreeMap::from([("n".into(), 1)]) }), "flatten"),
         (Put::Vague(Untagged::Number(1)), "untagged"),
@@ -157,18 +158,19 @@ fn unreadable() -> [(Put, &'static str); 5] {
 #[track_caller]
 fn check_refused<T: std::fmt::Debug>(outcome: Result<T, CallError>, attribute: &str) {
     let error = outcome.expect_err("it could not be read back");
-    assert!(error.nothing_done(), "{error}");
+    assert!(error.is_without_effect(), "{error}");
+    assert_eq!(error.kind(), raft::CallErrorKind::Undecodable);
     let text = error.to_string();
     assert!(text.contains("unreadable::Put`") && text.contains(attribute), "{text}");
 }
 
 #[test]
-fn a_command_that_could_not_be_read_back_is_refused_and_changes_nothing() {
+fn unreadable_command_is_rejected_without_effect() {
     let directory = tempfile::tempdir().expect("a directory");
-    let start = || Group::builder(Count(0)).directory(directory.path()).start().expect("it starts");
+    let start = || Group::builder(Count(0)).directory(directory.path()).start().expect("start");
     let mut group = start();
     let count = group.handle();
-    // To it, the nodes might be other processes.
+    // This handle treats the nodes as if they were remote.
     let remote = Handle::over(group.cluster().port());
     assert_eq!(count.write(Put::Plain("first".into())).wait(), Ok(1));
     assert_eq!(count.write(partial(Some("filled"), 1)).wait(), Ok(2));
@@ -183,11 +185,11 @@ fn a_command_that_could_not_be_read_back_is_refused_and_changes_nothing() {
     assert_eq!(start().handle().read(()).wait(), Ok(3));
 }
 
-/// Returns the queries that it is asked; its output is one, too.
+/// A state machine that echoes its queries. A command's output is the answer to the corresponding query.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Echo;
 
-/// The second cannot be written, the third not be read.
+/// `Flat` cannot be serialized, and `Vague` cannot be deserialized.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
 enum Word {
     Plain(u64),
@@ -202,7 +204,7 @@ impl Word {
     }
 }
 
-/// What is asked for: a plain number may be answered by an unreadable word.
+/// The plain numbers 0 and 1 are answered with an unreadable `Word`.
 impl StateMachine for Echo {
     type Command = u64;
     type Output = Word;
@@ -222,16 +224,16 @@ impl StateMachine for Echo {
     }
 }
 
-/// Over the network, what cannot be read fails by itself: the connection and the other calls on it go on.
+/// Over the network, only the affected call fails. The connection and its other calls continue.
 #[test]
-fn an_unreadable_query_or_answer_is_refused_by_name_and_costs_no_connection() {
+fn unreadable_query_or_answer_fails_without_closing_the_connection() {
     let door = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    let nodes = [(NodeId::new(1), door.local_addr().expect("it is bound"))];
+    let nodes = [(NodeId::new(1), door.local_addr().expect("local address"))];
     let cluster = || ClusterId::new("echo").expect("a name");
     let config = Config::new(Echo).with_voters([NodeId::new(1)]);
     let builder = Server::<Raft<Echo>>::builder(cluster(), NodeId::new(1), config);
-    let _server = builder.nodes(nodes).listener(door).start().expect("it starts");
-    let port = Remote::<Raft<Echo>>::builder(cluster(), nodes).connect().expect("it starts");
+    let _server = builder.nodes(nodes).listener(door).start().expect("start");
+    let port = Remote::<Raft<Echo>>::builder(cluster(), nodes).connect().expect("start");
     let handle = Handle::over(port.clone());
     assert_eq!(handle.read(Word::Plain(7)).wait(), Ok(Word::Plain(7)));
 
@@ -239,19 +241,22 @@ fn an_unreadable_query_or_answer_is_refused_by_name_and_costs_no_connection() {
     for query in asked {
         let error = handle.read(query.clone()).wait().expect_err("it cannot be read");
         let text = error.to_string();
-        assert!(error.nothing_done() && text.contains("unreadable::Word`"), "{query:?}: {text}");
+        assert!(
+            error.is_without_effect() && text.contains("unreadable::Word`"),
+            "{query:?}: {text}"
+        );
         assert_eq!(port.obstacle(NodeId::new(1)), None, "{query:?}: the connection is gone");
     }
     for which in 0..2 {
         let error = handle.write(which).wait().expect_err("its output cannot be read");
         let is_told = matches!(error, CallError::AnswerTooLarge { bytes: usize::MAX, .. });
-        assert!(is_told && !error.nothing_done(), "{error}");
+        assert!(is_told && !error.is_without_effect(), "{error}");
         assert_eq!(port.obstacle(NodeId::new(1)), None, "the connection is gone");
     }
     assert_eq!(handle.write(7).wait(), Ok(Word::Plain(7)));
 }
 
-/// A machine whose commands and queries are of the type `C`.
+/// A state machine whose commands and queries have the type `C`.
 #[derive(Clone, Serialize, Deserialize)]
 struct Sink<C>(std::marker::PhantomData<C>);
 
@@ -284,21 +289,21 @@ macro_rules! sinks {
 sinks!(Earlier, Later);
 
 #[test]
-fn a_variant_that_the_node_does_not_know_is_refused_as_such() {
+fn unknown_variant_is_rejected_with_a_specific_error() {
     let door = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    let nodes = [(NodeId::new(1), door.local_addr().expect("it is bound"))];
+    let nodes = [(NodeId::new(1), door.local_addr().expect("local address"))];
     let cluster = || ClusterId::new("sink").expect("a name");
     let config = Config::new(Sink(std::marker::PhantomData));
     let builder = Server::<Raft<Sink<Earlier>>>::builder(cluster(), NodeId::new(1), config);
-    let _server = builder.nodes(nodes).listener(door).start().expect("it starts");
+    let _server = builder.nodes(nodes).listener(door).start().expect("start");
     let port = Remote::<Raft<Sink<Later>>>::builder(cluster(), nodes).connect();
-    let handle = Handle::over(port.expect("it starts"));
+    let handle = Handle::over(port.expect("start"));
     assert_eq!(handle.write(Later::Known).wait(), Ok(()));
     let added = || Later::Added;
     for call in [handle.write(added()), handle.write_sessionless(added()), handle.read(added())] {
         let error = call.wait().expect_err("the node cannot decode it");
         let text = error.to_string();
-        assert!(error.nothing_done(), "{text}");
+        assert!(error.is_without_effect(), "{text}");
         assert!(text.contains("unreadable::Later`") && text.contains("unknown variant"), "{text}");
     }
     assert_eq!(handle.write(Later::Known).wait(), Ok(()));

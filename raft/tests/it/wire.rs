@@ -1,23 +1,23 @@
-//! Nodes that are reached by TCP, on journals, in one process: a server each, on loopback.
+//! Tests over TCP. Each node is a server in this process, with a loopback address and a write-ahead log.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use cluster::net::{ClusterId, Server};
+use cluster::net::{ClusterId, Server, StartError};
 use cluster::{NodeId, Role, Timestamp};
 use raft::{Change, Config, Handle, Raft, ReadLevel, hand_over};
 
 use crate::durable::List;
 use crate::handles::eventually;
-use crate::journal::{ConfigurationHistory, What};
-use crate::table::n;
+use crate::journal::{History, What};
+use crate::manual_cluster::n;
 
-/// Longer than anything takes here.
+/// A timeout that no correct run reaches.
 const LONG: Duration = Duration::from_secs(30);
 
-/// Three servers, each in a directory of its own.
+/// Three servers, each with its own directory.
 struct Rack {
     directory: tempfile::TempDir,
     nodes: Vec<(NodeId, SocketAddr)>,
@@ -34,7 +34,7 @@ impl Rack {
         let doors: Vec<_> = (0..3)
             .map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port"))
             .collect();
-        let addresses = doors.iter().map(|door| door.local_addr().expect("it is bound"));
+        let addresses = doors.iter().map(|door| door.local_addr().expect("local address"));
         let nodes: Vec<_> = (1..).map(n).zip(addresses).collect();
         let mut rack = Self { directory, nodes, servers: vec![None, None, None] };
         for (place, door) in doors.into_iter().enumerate() {
@@ -45,8 +45,8 @@ impl Rack {
 
     fn boot(&mut self, place: usize, door: Option<TcpListener>) {
         let (id, _) = self.nodes[place];
-        // Long, so that a busy machine does not depose a leader without need. So small that logs are let
-        // go, and snapshots sent to whoever was away.
+        // A long election timeout avoids spurious elections on a busy machine. The small snapshot interval forces log
+        // compaction, so that restarted nodes need snapshots.
         let config = Config::new(List::default())
             .with_voters((1..=3).map(n))
             .with_election_timeout(Duration::from_millis(300)..=Duration::from_millis(600))
@@ -60,15 +60,15 @@ impl Rack {
             Some(door) => builder.listener(door),
             None => builder,
         };
-        self.servers[place] = Some(builder.start().expect("it starts"));
+        self.servers[place] = Some(builder.start().expect("start"));
     }
 
     fn handle(&self) -> Handle<List> {
         let handle = Handle::connect(cluster_id(), self.nodes.iter().copied());
-        handle.expect("it starts").with_timeout(LONG)
+        handle.expect("start").with_timeout(LONG)
     }
 
-    /// Waits until the node has all that was committed when this was called.
+    /// Waits until the node has applied every entry that was committed at the time of the call.
     #[track_caller]
     fn await_caught_up(&self, place: usize, handle: &Handle<List>) {
         let (id, _) = self.nodes[place];
@@ -76,12 +76,12 @@ impl Rack {
             let asked = self.nodes.iter().map(|&(id, _)| handle.status(id).wait());
             asked.flatten().find(|status| status.role == Role::Leader).map(|it| it.commit)
         });
-        eventually("it does not catch up", || {
+        eventually("the node did not catch up", || {
             handle.status(id).wait().ok().filter(|status| status.applied >= commit)
         });
     }
 
-    /// The leader's place.
+    /// Waits for a leader and returns its index.
     #[track_caller]
     fn leader(&self) -> usize {
         eventually("no leader", || {
@@ -91,15 +91,15 @@ impl Rack {
     }
 }
 
-/// Calls from several clients while `disturb` does what it does: none fails, no write that was answered
-/// is lost or applied twice, and all answers fit one order.
+/// Runs several clients while `disturb` runs. Asserts that no call fails, that every write is applied exactly once, and
+/// that the history is linearizable.
 #[track_caller]
 fn check(disturb: impl FnOnce(&mut Rack, &Handle<List>)) {
     let mut rack = Rack::start();
     let start = Instant::now();
     let now = || Timestamp::ZERO + start.elapsed();
     let (over, next) = (AtomicBool::new(false), AtomicU64::new(0));
-    let mut history = ConfigurationHistory::default();
+    let mut history = History::default();
     std::thread::scope(|scope| {
         let clients: Vec<_> = (0..3)
             .map(|client| {
@@ -111,10 +111,10 @@ fn check(disturb: impl FnOnce(&mut Rack, &Handle<List>)) {
                         let value = next.fetch_add(1, Ordering::Relaxed);
                         let asked = now();
                         let what = if value % 4 == client {
-                            let values = handle.read(()).wait().expect("it is read in time");
+                            let values = handle.read(()).wait().expect("read in time");
                             What::Read { len: values.len() }
                         } else {
-                            let place = handle.write(value).wait().expect("it is written in time");
+                            let place = handle.write(value).wait().expect("write in time");
                             What::Wrote { value, place }
                         };
                         done.push((asked, now(), what));
@@ -132,18 +132,18 @@ fn check(disturb: impl FnOnce(&mut Rack, &Handle<List>)) {
             }
         }
     });
-    let values = rack.handle().read(()).wait().expect("it is read in time");
+    let values = rack.handle().read(()).wait().expect("read in time");
     assert_eq!(values.len(), history.writes().count(), "each write took effect once");
     assert_eq!(history.judge(&values), Ok(()));
 }
 
-/// Each server is stopped as one stops a process that is wanted again, and started in its directory.
+/// Each server in turn is shut down gracefully and restarted from its directory.
 #[test]
 fn a_rolling_restart_under_load_fails_no_call_and_loses_no_write() {
     check(|rack, handle| {
         for place in 0..3 {
             rack.await_caught_up(place, handle);
-            let server = rack.servers[place].take().expect("it runs");
+            let server = rack.servers[place].take().expect("running");
             server.retire(LONG, hand_over);
             rack.boot(place, None);
             rack.await_caught_up(place, handle);
@@ -151,9 +151,9 @@ fn a_rolling_restart_under_load_fails_no_call_and_loses_no_write() {
     });
 }
 
-/// The leader's process ends without a word, four times, and what its journal had not synced with it.
+/// The leader is dropped four times without a graceful shutdown, and loses its unsynced records.
 #[test]
-fn leaders_that_end_without_a_word_fail_no_call_and_lose_no_write() {
+fn leader_crashes_fail_no_call_and_lose_no_write() {
     check(|rack, handle| {
         for _ in 0..4 {
             let place = rack.leader();
@@ -164,9 +164,8 @@ fn leaders_that_end_without_a_word_fail_no_call_and_lose_no_write() {
     });
 }
 
-/// All end at one moment, and everything is there again.
 #[test]
-fn what_was_written_outlives_all_processes() {
+fn writes_survive_a_crash_of_all_servers() {
     let mut rack = Rack::start();
     for value in 0..20 {
         assert_eq!(rack.handle().write(value).wait(), Ok(value as usize));
@@ -185,49 +184,62 @@ fn what_was_written_outlives_all_processes() {
     }
 }
 
-/// A client in the process of a server needs no connection to it, and reaches the others.
+/// A client in a server's process reaches that server without a connection, and can also reach the other servers.
 #[test]
-fn a_server_has_a_port_of_its_own() {
+fn in_process_client_can_use_the_port_of_any_server() {
     let rack = Rack::start();
     for server in rack.servers.iter().flatten() {
-        let handle = Handle::over(server.port().expect("it starts")).with_timeout(LONG);
-        handle.write(u64::from(server.id().get())).wait().expect("it is written");
+        let handle = Handle::over(server.port().expect("start")).with_timeout(LONG);
+        handle.write(u64::from(server.id().get())).wait().expect("write");
         assert_eq!(handle.status(server.id()).wait().map(|it| it.node), Ok(server.id()));
     }
-    let values = rack.handle().read(()).wait().expect("it is read");
+    let values = rack.handle().read(()).wait().expect("read");
     assert_eq!(values, [1, 2, 3]);
 }
 
-/// A cluster grows beyond the nodes that it was started with, while it serves: each is started again, one after the
-/// other, with the longer list, and then the new one is added.
+/// The cluster keeps serving while each node in turn restarts with a longer node list. The new node is then added.
 #[test]
-fn a_cluster_takes_in_nodes_that_it_did_not_know() {
+fn cluster_grows_beyond_its_initial_node_list() {
     check(|rack, handle| {
         let door = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-        rack.nodes.push((n(4), door.local_addr().expect("it is bound")));
+        rack.nodes.push((n(4), door.local_addr().expect("local address")));
         rack.servers.push(None);
         for place in 0..3 {
-            let server = rack.servers[place].take().expect("it runs");
+            let server = rack.servers[place].take().expect("running");
             server.retire(LONG, hand_over);
             rack.boot(place, None);
             rack.await_caught_up(place, handle);
         }
         rack.boot(3, Some(door));
-        let voters = rack.handle().change(Change::AddVoter(n(4))).wait().expect("it catches up");
+        let voters = rack.handle().change(Change::AddVoter(n(4))).wait().expect("node catches up");
         assert_eq!(voters.voters().len(), 4);
         rack.await_caught_up(3, &rack.handle());
     });
 }
 
-/// Or a command that is allowed could never be sent, and would keep back all that come after it.
+/// Otherwise a valid command could never be sent, and would block all later commands.
 #[test]
-fn frames_must_take_the_largest_command() {
+fn server_rejects_an_entry_limit_that_exceeds_the_frame_limit() {
     let start = |config: Config<List>| {
         let own = [(n(1), SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))];
         Server::<Raft<List>>::builder(cluster_id(), n(1), config).nodes(own).start()
     };
     assert!(start(Config::new(List::default())).is_ok());
     let refusal = start(Config::new(List::default()).with_entry_bytes_max(16 << 20));
-    let refusal = refusal.expect_err("16 MiB is what a frame takes in all").to_string();
+    let refusal = refusal.expect_err("a whole frame is limited to 16 MiB").to_string();
     assert!(refusal.contains("frame_max"), "{refusal}");
+}
+
+#[test]
+fn connect_to_reaches_the_listed_nodes() {
+    let rack = Rack::start();
+    let nodes = rack.nodes.iter().map(|(id, address)| format!("{}={address}", id.get()));
+    let nodes = nodes.collect::<Vec<_>>().join(",");
+    let list = Handle::<List>::connect_to("lists", &nodes).expect("valid").with_timeout(LONG);
+    list.write(7).wait().expect("the write succeeds");
+    assert_eq!(list.read(()).wait(), Ok(vec![7]));
+    for (cluster, nodes) in [("", &*nodes), ("lists", "1")] {
+        let result = Handle::<List>::connect_to(cluster, nodes);
+        assert!(matches!(result, Err(StartError::Invalid { .. })), "{cluster:?} {nodes:?}");
+    }
 }

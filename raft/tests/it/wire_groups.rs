@@ -1,4 +1,4 @@
-//! Many groups on nodes that are reached by TCP.
+//! Tests of many groups over TCP.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
@@ -11,9 +11,9 @@ use cluster::{NodeId, Port, Role};
 use raft::{Group, GroupId, Handle, Raft, hand_over_groups};
 
 use crate::durable::List;
-use crate::table::n;
+use crate::manual_cluster::n;
 
-/// Longer than anything takes here.
+/// A timeout that no correct run reaches.
 const LONG: Duration = Duration::from_secs(30);
 const GROUPS: u32 = 8;
 
@@ -29,7 +29,7 @@ fn boot(
     path: &Path,
     door: Option<TcpListener>,
 ) -> Server<Lists> {
-    // Long, so that a busy machine does not depose a leader without need.
+    // A long timeout avoids spurious elections on a busy machine.
     let timeout = Duration::from_millis(300)..=Duration::from_millis(600);
     let config = Group::builder(List::default())
         .nodes(nodes.len())
@@ -43,22 +43,22 @@ fn boot(
         Some(door) => builder.listener(door),
         None => builder,
     };
-    builder.start().expect("it starts")
+    builder.start().expect("start")
 }
 
-/// Each server is stopped as one stops a process that is wanted again, and started in its directory.
+/// Each server in turn is shut down gracefully and restarted from its directory.
 #[test]
-fn many_groups_outlive_a_rolling_restart_of_their_servers() {
+fn many_groups_survive_a_rolling_restart() {
     let directory = tempfile::tempdir().expect("a directory");
     let doors: Vec<_> =
         (0..3).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port")).collect();
-    let addresses = doors.iter().map(|door| door.local_addr().expect("it is bound"));
+    let addresses = doors.iter().map(|door| door.local_addr().expect("local address"));
     let nodes: Vec<_> = (1..).map(n).zip(addresses).collect();
     let boot = |(place, door): (usize, _)| boot(nodes[place].0, &nodes, directory.path(), door);
     let mut servers: Vec<_> = doors.into_iter().map(Some).enumerate().map(boot).collect();
 
     let port = Remote::<Lists>::builder(cluster_id(), nodes.iter().copied()).connect();
-    let port: Arc<dyn Port<Lists>> = port.expect("it starts");
+    let port: Arc<dyn Port<Lists>> = port.expect("start");
     let handles = Handle::over_groups(&port, GroupId::first(GROUPS));
     let handles: Vec<_> = handles.into_iter().map(|it| it.with_timeout(LONG)).collect();
     let write = |round: usize| {
@@ -74,8 +74,8 @@ fn many_groups_outlive_a_rolling_restart_of_their_servers() {
         server.retire(LONG, |server| {
             hand_over_groups(server, GroupId::first(GROUPS));
             for handle in &handles {
-                let status = handle.status(here).wait().expect("it is up");
-                assert_ne!(status.role, Role::Leader, "it has given all away");
+                let status = handle.status(here).wait().expect("node is up");
+                assert_ne!(status.role, Role::Leader, "the server still leads a group");
             }
         });
         servers.insert(place, boot((place, None)));

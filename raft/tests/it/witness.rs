@@ -1,6 +1,8 @@
-//! Voters that hold no commands (J.-F. Pâris, "Voting with Witnesses", ICDCS 1986), on a table of nodes
-//! moved by hand. Those that take a configuration are also run with planted bugs, in `mutants.rs`. What
-//! becomes of whole clusters is in `witness_sim.rs`.
+//! Tests of witnesses, which are voters that store no commands (J.-F. Pâris, "Voting with Witnesses", ICDCS 1986), on a
+//! manually driven cluster.
+//!
+//! `mutants.rs` also runs the functions that take a `Config` with planted bugs. The simulator tests are in
+//! `witness_sim.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,17 +15,17 @@ use raft::{
 
 use serde::Serialize;
 
-use crate::bed::{config, plain};
 use crate::journal::Journal;
+use crate::manual_cluster::{ManualCluster, n};
 use crate::membership::{change, check, check_changed, check_failed};
 use crate::paper::{append, at, entries, last_vote, request_vote, table};
-use crate::table::{Table, n};
+use crate::sim_cluster::{config, plain};
 
-/// Longer than a leader waits for anybody.
+/// A period longer than any of the leader's timeouts.
 const LONG: Duration = Duration::from_millis(700);
 
-/// Nodes of which the last `witnesses` are that; `n1` leads, and all hold what it does.
-fn led(config: Config<Journal>, nodes: u32, witnesses: u32) -> Table {
+/// Returns `nodes` nodes, of which the last `witnesses` are witnesses. `n1` is the leader, and all nodes are caught up.
+fn led(config: Config<Journal>, nodes: u32, witnesses: u32) -> ManualCluster {
     let witnesses = (nodes - witnesses + 1..=nodes).map(n);
     let mut table = table(nodes as usize, config.with_witnesses(witnesses));
     let others: Vec<u32> = (2..=nodes).collect();
@@ -32,7 +34,7 @@ fn led(config: Config<Journal>, nodes: u32, witnesses: u32) -> Table {
     table
 }
 
-fn payloads(table: &Table, id: u32) -> Vec<Payload<u64>> {
+fn payloads(table: &ManualCluster, id: u32) -> Vec<Payload<u64>> {
     let entries = table.node(n(id)).entries(LogIndex::new(1), usize::MAX);
     entries.map(|entry| entry.payload.clone()).collect()
 }
@@ -45,9 +47,9 @@ fn other_kind(node: u32) -> Error {
     Error::Witness(WitnessRefusal::OtherKind { node: n(node) })
 }
 
-/// How many entries lie on the way from `n1` to `to`.
-fn under_way(table: &Table, to: u32) -> usize {
-    let count = |wire: &crate::table::Wire| match &wire.message {
+/// Returns the number of entries in pending appends to node `to`.
+fn under_way(table: &ManualCluster, to: u32) -> usize {
+    let count = |wire: &crate::manual_cluster::Wire| match &wire.message {
         Message::Append(append) if wire.to == n(to) => append.entries.len(),
         _ => 0,
     };
@@ -66,11 +68,11 @@ fn paris_1986_a_witness_votes_and_holds_no_commands() {
     assert_eq!(payloads(&table, 3), [Payload::Noop, Payload::Withheld, Payload::Withheld]);
     assert_eq!(payloads(&table, 2), payloads(&table, 1));
     assert_eq!(table.node(n(3)).last(), table.node(n(1)).last());
-    assert_eq!(table.commit(3), 3, "it knows what is committed");
-    assert_eq!(table.node(n(3)).machine(), &Journal::default(), "and applies nothing");
+    assert_eq!(table.commit(3), 3, "a witness tracks the commit index");
+    assert_eq!(table.node(n(3)).machine(), &Journal::default(), "a witness applies nothing");
     let status = table.node(n(3)).status();
     assert_eq!((status.kind, table.node(n(2)).status().kind), (Kind::Witness, Kind::Full));
-    // It counts: without n2, what n1 and n3 hold is committed.
+    // The witness counts towards the quorum, so n1 and n3 can commit without n2.
     table.beat(1, &[3], LONG);
     table.write(n(1), 8);
     table.settle(&[1, 3]);
@@ -79,7 +81,7 @@ fn paris_1986_a_witness_votes_and_holds_no_commands() {
 }
 
 #[test]
-fn a_witness_answers_no_query_by_name() {
+fn witness_rejects_reads_with_a_specific_error() {
     let mut table = led(plain(), 3, 1);
     for request in [
         Request::ReadLocal(()),
@@ -100,7 +102,7 @@ fn a_witness_never_leads() {
     it_does_not_stand(config());
 }
 
-/// It holds all, and hears no leader; it is even told to stand.
+/// An up-to-date witness starts no election, neither on a timeout nor on `TimeoutNow`.
 pub(crate) fn it_does_not_stand(config: Config<Journal>) {
     let mut table = led(config, 3, 1);
     let term = table.node(n(1)).term();
@@ -110,7 +112,7 @@ pub(crate) fn it_does_not_stand(config: Config<Journal>) {
         assert_eq!(table.node(n(3)).role(), Role::Follower);
         assert_eq!(table.node(n(3)).term(), term);
     }
-    assert!(table.wires.is_empty(), "it asks nobody: {:?}", table.wires);
+    assert!(table.wires.is_empty(), "the witness sent {:?}", table.wires);
     let transfer = table.ask(n(1), Request::Transfer { to: Some(n(3)) });
     check_failed(&table, transfer, refused(3));
     let transfer = table.ask(n(1), Request::Transfer { to: None });
@@ -124,7 +126,7 @@ fn section_5_4_1_a_witness_votes_by_the_usual_rule() {
     it_refuses_shorter_logs(plain());
 }
 
-/// `n3` holds an entry that `n2` has not.
+/// The witness `n3` has an entry that `n2` lacks, so it must not vote for `n2`.
 pub(crate) fn it_refuses_shorter_logs(config: Config<Journal>) {
     let mut table = led(config, 3, 1);
     table.beat(1, &[3], LONG);
@@ -148,18 +150,20 @@ fn at_most_half_of_the_voters_are_witnesses() {
     };
     assert!(validated(&[3]).is_ok());
     for witnesses in [&[2, 3], &[3, 4]] {
-        let refused = validated(witnesses).expect_err("too many, or none of them");
+        let refused = validated(witnesses).expect_err("too many witnesses, or a non-member");
         assert!(refused.to_string().contains("witnesses"), "{refused}");
     }
 }
 
-/// Neither by one step nor by a joint change.
+/// Neither a single-step change nor a joint change may leave a majority that consists only of witnesses.
 pub(crate) fn a_majority_holds_a_full_replica(config: Config<Journal>) {
     let mut table = led(config, 4, 2);
     let too_many =
         |witnesses, voters| Error::Witness(WitnessRefusal::TooMany { witnesses, voters });
     let request = change(&mut table, 1, Change::Remove(n(2)));
     check_failed(&table, request, too_many(2, 3));
+    let request = change(&mut table, 1, Change::Voters([3, 4].map(n).into()));
+    check_failed(&table, request, too_many(2, 2));
     let voters = Change::Voters([1, 3].map(n).into());
     let request = change(&mut table, 1, voters);
     table.beat(1, &[2, 3, 4], LONG);
@@ -167,17 +171,18 @@ pub(crate) fn a_majority_holds_a_full_replica(config: Config<Journal>) {
 }
 
 #[test]
-fn a_leader_sends_witnesses_what_another_full_replica_holds() {
+fn witness_receives_an_entry_only_after_another_full_replica() {
     it_sends_them_last(plain());
     it_sends_them_last(config());
 }
 
-/// So its own crash stops nothing.
+/// The leader sends an entry to witnesses only after another full replica has it. Otherwise a leader crash could leave
+/// no electable node.
 pub(crate) fn it_sends_them_last(config: Config<Journal>) {
     let mut table = led(config, 3, 1);
     table.write(n(1), 7);
     assert_eq!((under_way(&table, 2), under_way(&table, 3)), (1, 0));
-    // n2 is slow: what n1 has sent is lost with n1.
+    // n2 is slow, so the append to it is lost when n1 crashes.
     table.tick(n(1));
     table.settle(&[1, 3]);
     table.crash(n(1), 0);
@@ -191,26 +196,27 @@ pub(crate) fn it_sends_them_last(config: Config<Journal>) {
 }
 
 #[test]
-fn a_leader_sends_witnesses_what_a_full_replicas_disk_holds() {
+fn witness_receives_only_entries_that_are_durable_on_a_full_replica() {
     it_sends_them_what_a_disk_holds(plain());
 }
 
-/// Or, after a loss of power, the witness would hold more than all that may lead.
+/// The leader sends a witness only entries that are durable on a full replica. Otherwise the witness could be ahead of
+/// every electable node after a power loss.
 pub(crate) fn it_sends_them_what_a_disk_holds(config: Config<Journal>) {
     let mut table = led(config, 3, 1);
     table.beat(1, &[3], LONG);
     table.instant_disks = false;
     table.write(n(1), 7);
-    assert_eq!(under_way(&table, 3), 0, "it is on no disk");
+    assert_eq!(under_way(&table, 3), 0, "the entry is not durable yet");
     table.sync(n(1));
     assert_eq!(under_way(&table, 3), 1);
     table.assert_safe();
 }
 
-/// What a full replica holds on another disk than that on which it votes, it cannot lead with.
+/// A full replica on a replaced disk cannot be elected, so its copy of an entry does not count.
 #[test]
-fn what_a_replaced_disk_holds_is_held_by_nobody() {
-    let mut table = Table::checked(3, plain().with_witnesses([n(3)]), 1);
+fn copy_on_a_replaced_disk_does_not_release_an_entry_to_witnesses() {
+    let mut table = ManualCluster::checked(3, plain().with_witnesses([n(3)]), 1);
     table.settle(&[1, 2, 3]);
     table.elect(1, &[2, 3]);
     table.beat(1, &[2, 3], LONG);
@@ -219,10 +225,10 @@ fn what_a_replaced_disk_holds_is_held_by_nobody() {
     assert_eq!(table.log(2), table.log(1), "it has caught up");
     table.instant_disks = false;
     table.write(n(1), 7);
-    let to_2 = table.wires.iter().position(|wire| wire.to == n(2)).expect("it is sent all");
+    let to_2 = table.wires.iter().position(|wire| wire.to == n(2)).expect("an append to n2");
     table.deliver(to_2);
     table.sync(n(2));
-    let answer = table.wires.iter().position(|wire| wire.from == n(2)).expect("it has it");
+    let answer = table.wires.iter().position(|wire| wire.from == n(2)).expect("a reply from n2");
     table.deliver(answer);
     assert_eq!(under_way(&table, 3), 0, "neither n1 nor a voter has it on its disk");
     table.sync(n(1));
@@ -230,9 +236,9 @@ fn what_a_replaced_disk_holds_is_held_by_nobody() {
     table.assert_safe();
 }
 
-/// Nobody waits for a full replica that is silent, or that is far behind.
+/// The leader does not wait for a full replica that is unresponsive or far behind.
 #[test]
-fn witnesses_are_sent_all_when_no_other_full_replica_keeps_pace() {
+fn witness_receives_all_entries_if_no_other_full_replica_keeps_up() {
     let mut table = led(plain(), 3, 1);
     table.beat(1, &[3], LONG);
     for value in 0..600 {
@@ -240,7 +246,7 @@ fn witnesses_are_sent_all_when_no_other_full_replica_keeps_pace() {
         table.settle(&[1, 3]);
     }
     assert_eq!(table.commit(1), 601, "n2 is silent");
-    // It answers again, and gets nowhere.
+    // n2 responds again, but makes no progress.
     table.beat(1, &[3], LONG);
     for value in 600..606 {
         table.write(n(1), value);
@@ -256,8 +262,8 @@ fn witnesses_are_sent_all_when_no_other_full_replica_keeps_pace() {
     table.assert_safe();
 }
 
-/// An acknowledgement by `n2` of the first `index` entries.
-fn answer(table: &Table, index: u64) -> Message<u64> {
+/// Returns an acknowledgement from `n2` for the first `index` entries.
+fn answer(table: &ManualCluster, index: u64) -> Message<u64> {
     Message::Appended {
         term: table.node(n(1)).term(),
         round: Round::ZERO,
@@ -267,11 +273,11 @@ fn answer(table: &Table, index: u64) -> Message<u64> {
 }
 
 #[test]
-fn kinds_do_not_change_in_place() {
+fn changing_between_witness_and_full_replica_requires_a_wipe() {
     a_disk_without_commands_is_not_promoted(plain());
 }
 
-/// Not as it is, and not after it was removed either; a wiped one is.
+/// A node cannot change between witness and full replica, even after being removed, unless its disk is wiped.
 pub(crate) fn a_disk_without_commands_is_not_promoted(config: Config<Journal>) {
     let mut table = led(config, 4, 1);
     table.write(n(1), 7);
@@ -305,15 +311,15 @@ pub(crate) fn a_disk_without_commands_is_not_promoted(config: Config<Journal>) {
     let request = change(&mut table, 1, Change::AddWitness(n(3)));
     table.beat(1, &[2, 3, 4], LONG);
     check_changed(&table, request, "voters=(1 2 3 4) witnesses=(3)");
-    assert_eq!(payloads(&table, 4), payloads(&table, 1), "n4 is whole");
-    assert!(payloads(&table, 3).contains(&Payload::Withheld), "n3 is not");
+    assert_eq!(payloads(&table, 4), payloads(&table, 1), "n4 has every payload");
+    assert!(payloads(&table, 3).contains(&Payload::Withheld), "n3 is a witness");
     table.assert_safe();
 }
 
-/// Who is to learn is asked before anything is appended. One that was not there then is refused when it is
-/// asked again, and when it is to vote.
+/// The leader checks a new learner's kind before appending the change. A node that was unreachable at that time is
+/// rejected when the change is repeated, or on promotion.
 #[test]
-fn a_disk_without_commands_is_no_learners() {
+fn former_witness_disk_is_rejected_as_a_full_learner() {
     let mut table = led(plain(), 4, 1);
     table.write(n(1), 7);
     change(&mut table, 1, Change::Remove(n(4)));
@@ -344,9 +350,9 @@ fn a_disk_without_commands_is_no_learners() {
     table.assert_safe();
 }
 
-/// A learner that is promoted, a voter that is demoted, replaced or renewed: what it is, it stays.
+/// Promotion, demotion, replacement and renewal preserve whether a member is a witness.
 #[test]
-fn changes_keep_the_kind() {
+fn membership_changes_preserve_the_witness_role() {
     let mut table = led(plain(), 4, 1);
     table.write(n(1), 7);
     for (wish, expected) in [
@@ -367,7 +373,7 @@ fn changes_keep_the_kind() {
     check_failed(&table, full, other_kind(3));
 }
 
-/// Whatever a leader sends, nothing of it is on the disk of a witness but its place.
+/// A witness stores only the position of a command, even if the leader sends the payload.
 #[test]
 fn a_witness_that_is_sent_a_command_strips_it() {
     let mut table = led(plain(), 3, 1);
@@ -386,9 +392,9 @@ fn a_witness_that_is_sent_a_command_strips_it() {
     assert!(!written.contains("77"), "{written}");
 }
 
-/// A full replica never holds what is withheld, nor starts on it.
+/// A full replica neither accepts entries with withheld payloads nor boots from a log that contains them.
 #[test]
-fn a_full_replica_refuses_what_is_withheld() {
+fn full_replica_rejects_withheld_payloads() {
     let mut table = led(plain(), 3, 1);
     let term = table.node(n(1)).term();
     let withheld = Entry { term, index: LogIndex::new(2), payload: Payload::Withheld };
@@ -408,16 +414,16 @@ fn a_full_replica_refuses_what_is_withheld() {
     let mut records = table.records(n(2)).to_vec();
     records.push(Record::Entries(vec![withheld].into()));
     table.replace_disk(n(2), records);
-    assert!(!table.is_up(n(2)), "no full replica wrote that");
+    assert!(!table.is_up(n(2)), "n2 booted with a withheld payload");
 }
 
-/// The mark is on the disk before the first entry is.
+/// The witness flag is persisted before the first entry.
 #[test]
-fn a_witness_is_one_after_any_crash() {
+fn witness_stays_a_witness_after_any_crash() {
     let mut table = table(3, plain().with_voters([n(1), n(2)]));
     table.elect(1, &[2]);
     table.instant_disks = false;
-    assert!(!table.node(n(3)).is_witness(), "it is nothing yet");
+    assert!(!table.node(n(3)).is_witness(), "an empty node has no kind yet");
     let message = match append(1, at(0, 0), &[(1, 0), (1, 7)], 0) {
         Message::Append(append) => Message::Append(Append { kind: Kind::Witness, ..append }),
         other => panic!("{other:?}"),
@@ -434,7 +440,7 @@ fn a_witness_is_one_after_any_crash() {
     table.assert_safe();
 }
 
-/// One that is far behind is sent no state: where its log begins, and who takes part.
+/// A lagging witness receives only the snapshot's position and configuration.
 #[test]
 fn a_snapshot_for_a_witness_holds_no_state() {
     let config = plain().with_snapshot_every(10).with_keep_behind(0).with_lag_max(0);
@@ -445,7 +451,7 @@ fn a_snapshot_for_a_witness_holds_no_state() {
         table.write(n(1), value);
         table.settle(&[1, 2]);
     }
-    // Too long silent to be kept anything for.
+    // n4 is unresponsive for so long that the leader stops retaining entries for it.
     table.beat(1, &[2], 4 * LONG);
     assert!(table.node(n(1)).base().index.get() >= 100);
     let mut sent = 0;
@@ -459,7 +465,7 @@ fn a_snapshot_for_a_witness_holds_no_state() {
         }
     }
     assert!((1..100).contains(&sent), "{sent} bytes");
-    let witness = |table: &Table| {
+    let witness = |table: &ManualCluster| {
         let node = table.node(n(4));
         assert_eq!(node.last(), table.node(n(1)).last());
         assert_eq!(node.configuration().to_string(), "voters=(1 2 4) witnesses=(4)");
@@ -471,7 +477,7 @@ fn a_snapshot_for_a_witness_holds_no_state() {
     table.restart(n(4));
     table.beat(1, &[2, 4], LONG);
     witness(&table);
-    // It compacts its own log as well.
+    // The witness also compacts its own log.
     let before = table.node(n(4)).base().index;
     for value in 2_000..2_050 {
         table.write(n(1), value);
@@ -484,11 +490,10 @@ fn a_snapshot_for_a_witness_holds_no_state() {
     table.assert_safe();
 }
 
-/// What was written before there were witnesses is read as it was, and is written so where there are
-/// none.
+/// Data written before witnesses existed can still be read, and a cluster without witnesses still writes that format.
 #[test]
-fn the_format_is_the_one_before_where_nobody_is_a_witness() {
-    /// A configuration as it was.
+fn encoding_is_unchanged_without_witnesses() {
+    /// The layout of a configuration before witnesses existed.
     #[derive(Serialize)]
     struct Before {
         voters: Vec<NodeId>,
@@ -502,7 +507,7 @@ fn the_format_is_the_one_before_where_nobody_is_a_witness() {
     let disk = |node: NodeId| DiskId::new(node.get().into());
     let simple = Configuration::of([n(1), n(2), n(3)]).named(disk);
     let steps = [Step::Voter(n(4)), Step::Remove(n(1)), Step::Learner(n(2)), Step::Learner(n(5))];
-    let joint = simple.enter_joint(true, &steps).expect("it makes sense");
+    let joint = simple.enter_joint(true, &steps).expect("valid config");
     for configuration in [&simple, &joint] {
         let list = |nodes: &BTreeSet<NodeId>| nodes.iter().copied().collect::<Vec<_>>();
         let before = Before {

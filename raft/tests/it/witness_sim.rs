@@ -1,4 +1,4 @@
-//! Whole clusters with witnesses, in simulated worlds.
+//! Simulator tests of clusters with witnesses.
 
 use std::time::Duration;
 
@@ -6,130 +6,131 @@ use cluster::sim::Options;
 use cluster::{Fault, NodeId};
 use raft::{Change, Config, MemberStatus, Reply, Request};
 
-use crate::bed::{Bed, SECOND, config};
 use crate::journal::Journal;
-use crate::table::n;
+use crate::manual_cluster::n;
+use crate::sim_cluster::{SECOND, SimCluster, config};
 
-fn bed(nodes: usize, config: Config<Journal>, seed: u64) -> Bed {
-    Bed::with(nodes, config, Options::seeded(seed))
+fn cluster(nodes: usize, config: Config<Journal>, seed: u64) -> SimCluster {
+    SimCluster::with(nodes, config, Options::seeded(seed))
 }
 
-/// That each of these full replicas comes to hold `values`.
+/// Waits until each of the full replicas in `nodes` has applied exactly `values`.
 #[track_caller]
-fn await_values(bed: &mut Bed, nodes: &[NodeId], values: &[u64]) {
-    bed.wait("equal replicas", 5 * SECOND, |bed| {
-        nodes.iter().all(|&id| bed.node(id).machine().values == values)
+fn await_values(cluster: &mut SimCluster, nodes: &[NodeId], values: &[u64]) {
+    cluster.wait("equal replicas", 5 * SECOND, |cluster| {
+        nodes.iter().all(|&id| cluster.node(id).machine().values == values)
     });
 }
 
-/// Whoever leads, as soon as somebody does.
+/// Waits for a leader and returns its id.
 #[track_caller]
-fn led_by(bed: &mut Bed) -> NodeId {
-    bed.wait("leader", 5 * SECOND, |bed| bed.leader().is_some());
-    bed.leader().expect("just seen")
+fn led_by(cluster: &mut SimCluster) -> NodeId {
+    cluster.wait("leader", 5 * SECOND, |cluster| cluster.leader().is_some());
+    cluster.leader().expect("just seen")
 }
 
-/// The change is made, however often it has to be asked for.
+/// Retries `change` until it succeeds, and returns the resulting configuration.
 #[track_caller]
-fn make(bed: &mut Bed, change: &Change) -> String {
-    let until = bed.sim_now() + 10 * SECOND;
+fn make(cluster: &mut SimCluster, change: &Change) -> String {
+    let until = cluster.sim_now() + 10 * SECOND;
     loop {
-        assert!(bed.sim_now() < until, "{change:?} was not made");
-        let leader = led_by(bed);
-        match bed.ask(leader, Request::Change(change.clone()), SECOND) {
+        assert!(cluster.sim_now() < until, "{change:?} was not made");
+        let leader = led_by(cluster);
+        match cluster.ask(leader, Request::Change(change.clone()), SECOND) {
             Some(Ok(Ok(Reply::Changed { configuration, .. }))) => return configuration.to_string(),
-            _ => bed.run(Duration::from_millis(20)),
+            _ => cluster.run(Duration::from_millis(20)),
         }
     }
 }
 
-/// Whichever of the two full replicas dies, leader or not, the other one and the witness serve on, and
-/// nothing is lost.
+/// If either full replica crashes, the other replica and the witness keep serving, and no write is lost.
 #[test]
-fn service_goes_on_without_either_full_replica() {
+fn cluster_keeps_serving_without_either_full_replica() {
     for seed in 0..30 {
-        let mut bed = bed(3, config().with_witnesses([n(3)]), seed);
+        let mut cluster = cluster(3, config().with_witnesses([n(3)]), seed);
         let mut values = Vec::new();
         for turn in 0..6 {
-            let leader = led_by(&mut bed);
+            let leader = led_by(&mut cluster);
             assert!(leader != n(3), "seed {seed}");
             for _ in 0..5 {
                 values.push(values.len() as u64);
-                bed.write(values.len() as u64 - 1);
+                cluster.write(values.len() as u64 - 1);
             }
             let victim = n(1 + (turn + seed as u32) % 2);
-            // At once, while followers may be behind.
-            bed.submit(leader, 1_000);
-            bed.crash(victim);
+            // Crash right after a write, while the followers may be behind.
+            cluster.submit(leader, 1_000);
+            cluster.crash(victim);
             let survivor = n(3 - victim.get());
-            let place = bed.write(values.len() as u64);
+            let place = cluster.write(values.len() as u64);
             values.push(values.len() as u64);
-            let held = bed.node(survivor).machine().values.clone();
+            let held = cluster.node(survivor).machine().values.clone();
             let known: Vec<u64> = held.iter().copied().filter(|&value| value < 1_000).collect();
             assert_eq!(known, values, "seed {seed}");
             assert_eq!(held[place], values.len() as u64 - 1);
-            bed.restart(victim);
-            bed.run(Duration::from_millis(400));
+            cluster.restart(victim);
+            cluster.run(Duration::from_millis(400));
         }
-        assert_eq!(bed.node(n(3)).machine(), &Journal::default());
+        assert_eq!(cluster.node(n(3)).machine(), &Journal::default());
     }
 }
 
-/// Of five, two of which are witnesses, any one node may be down.
 #[test]
-fn five_with_two_witnesses_serve_without_any_one() {
+fn five_nodes_with_two_witnesses_tolerate_any_single_crash() {
     for seed in 0..10 {
-        let mut bed = bed(5, config().with_witnesses([n(4), n(5)]), seed);
+        let mut cluster = cluster(5, config().with_witnesses([n(4), n(5)]), seed);
         let mut values = Vec::new();
         for victim in (1..=5).map(n) {
-            led_by(&mut bed);
-            bed.write(values.len() as u64);
+            led_by(&mut cluster);
+            cluster.write(values.len() as u64);
             values.push(values.len() as u64);
-            bed.crash(victim);
-            bed.write(values.len() as u64);
+            cluster.crash(victim);
+            cluster.write(values.len() as u64);
             values.push(values.len() as u64);
-            bed.restart(victim);
-            bed.run(Duration::from_millis(500));
+            cluster.restart(victim);
+            cluster.run(Duration::from_millis(500));
         }
-        await_values(&mut bed, &[n(1), n(2), n(3)], &values);
-        // Both witnesses, which are a minority.
-        bed.crash(n(4));
-        bed.crash(n(5));
-        bed.write(77);
+        await_values(&mut cluster, &[n(1), n(2), n(3)], &values);
+        // The cluster also serves without both witnesses, which are a minority.
+        cluster.crash(n(4));
+        cluster.crash(n(5));
+        cluster.write(77);
     }
 }
 
-/// A witness whose disk is lost counts nowhere until it is renewed, as a witness.
+/// A witness that lost its disk counts towards no quorum until it is renewed, and remains a witness afterwards.
 #[test]
 fn a_wiped_witness_is_renewed() {
     for seed in 0..10 {
-        let mut bed = bed(3, config().with_witnesses([n(3)]), seed);
-        led_by(&mut bed);
-        bed.write(1);
-        bed.inject(&Fault::Wipe { node: n(3) });
-        bed.restart(n(3));
-        bed.wait("a stranger", 5 * SECOND, |bed| {
-            let node = bed.node(n(3));
+        let mut cluster = cluster(3, config().with_witnesses([n(3)]), seed);
+        led_by(&mut cluster);
+        cluster.write(1);
+        cluster.inject(&Fault::Wipe { node: n(3) });
+        cluster.restart(n(3));
+        cluster.wait("replaced status", 5 * SECOND, |cluster| {
+            let node = cluster.node(n(3));
             node.recognition() == MemberStatus::Replaced && node.last_index().get() > 1
         });
-        assert!(bed.node(n(3)).is_witness());
-        bed.write(2);
-        make(&mut bed, &Change::Renew(n(3)));
-        bed.wait("its vote", 5 * SECOND, |bed| bed.node(n(3)).recognition() == MemberStatus::Voter);
-        let leader = led_by(&mut bed);
+        assert!(cluster.node(n(3)).is_witness());
+        cluster.write(2);
+        make(&mut cluster, &Change::Renew(n(3)));
+        cluster.wait("voter status", 5 * SECOND, |cluster| {
+            cluster.node(n(3)).recognition() == MemberStatus::Voter
+        });
+        let leader = led_by(&mut cluster);
         let other = n(3 - leader.get());
-        bed.crash(leader);
-        bed.write(3);
-        await_values(&mut bed, &[other], &[1, 2, 3]);
-        assert_eq!(bed.node(n(3)).machine(), &Journal::default());
+        cluster.crash(leader);
+        cluster.write(3);
+        await_values(&mut cluster, &[other], &[1, 2, 3]);
+        assert_eq!(cluster.node(n(3)).machine(), &Journal::default());
     }
 }
 
-/// A witness is put in and taken out, and another one in its place, while clients write.
+/// A witness is added, removed, added again and replaced while clients write.
 #[test]
-fn witnesses_come_and_go_under_load() {
+fn witnesses_can_be_added_and_removed_under_load() {
     for seed in 0..10 {
-        let mut bed = bed(4, config().with_voters([n(1), n(2)]).with_snapshot_every(20), seed);
+        let mut cluster =
+            cluster(4, config().with_voters([n(1), n(2)]).with_snapshot_every(20), seed);
         let mut values = Vec::new();
         let wishes = [
             Change::AddWitness(n(3)),
@@ -139,47 +140,47 @@ fn witnesses_come_and_go_under_load() {
         ];
         for wish in &wishes {
             for _ in 0..15 {
-                bed.write(values.len() as u64);
+                cluster.write(values.len() as u64);
                 values.push(values.len() as u64);
             }
-            let leader = led_by(&mut bed);
+            let leader = led_by(&mut cluster);
             for late in 0..20 {
-                bed.submit(leader, 1_000 + late);
+                cluster.submit(leader, 1_000 + late);
             }
-            make(&mut bed, wish);
+            make(&mut cluster, wish);
         }
-        let leader = led_by(&mut bed);
-        assert_eq!(bed.node(leader).configuration().witnesses().iter().next(), Some(&n(4)));
-        bed.crash(leader);
-        bed.write(values.len() as u64);
+        let leader = led_by(&mut cluster);
+        assert_eq!(cluster.node(leader).configuration().witnesses().iter().next(), Some(&n(4)));
+        cluster.crash(leader);
+        cluster.write(values.len() as u64);
         values.push(values.len() as u64);
         let survivor = n(3 - leader.get());
-        let held = bed.node(survivor).machine().values.iter().copied();
+        let held = cluster.node(survivor).machine().values.iter().copied();
         assert_eq!(held.filter(|&value| value < 1_000).collect::<Vec<_>>(), values, "{seed}");
     }
 }
 
-/// When an entry is in one full replica and the witness, and that replica dies, nothing is answered
-/// wrongly: service waits.
+/// An entry is stored only on one full replica and the witness. If that replica crashes, the cluster must stay
+/// unavailable until it returns.
 #[test]
-fn what_one_full_replica_alone_holds_waits_for_it() {
-    let mut bed = bed(3, config().with_witnesses([n(3)]), 1);
-    let leader = led_by(&mut bed);
+fn cluster_waits_for_the_only_full_replica_with_a_committed_entry() {
+    let mut cluster = cluster(3, config().with_witnesses([n(3)]), 1);
+    let leader = led_by(&mut cluster);
     let other = n(3 - leader.get());
-    bed.crash(other);
-    bed.write(1);
-    bed.crash(leader);
-    bed.restart(other);
-    let request = bed.submit(other, 2);
-    let until = bed.sim_now() + 3 * SECOND;
-    while let Some(completion) = bed.poll(until) {
+    cluster.crash(other);
+    cluster.write(1);
+    cluster.crash(leader);
+    cluster.restart(other);
+    let request = cluster.submit(other, 2);
+    let until = cluster.sim_now() + 3 * SECOND;
+    while let Some(completion) = cluster.poll(until) {
         let served = matches!(completion.outcome, Ok(Ok(_)));
         assert!(completion.request != request || !served, "{completion:?}");
     }
-    assert_eq!(bed.leader(), None, "nobody may lead");
-    bed.restart(leader);
-    bed.write(3);
-    bed.wait("both", 5 * SECOND, |bed| {
-        [leader, other].iter().all(|&id| bed.node(id).machine().values.starts_with(&[1]))
+    assert_eq!(cluster.leader(), None, "no node is electable");
+    cluster.restart(leader);
+    cluster.write(3);
+    cluster.wait("catch-up on both replicas", 5 * SECOND, |cluster| {
+        [leader, other].iter().all(|&id| cluster.node(id).machine().values.starts_with(&[1]))
     });
 }

@@ -1,5 +1,5 @@
-//! `examples/postgres` in short: a real PostgreSQL primary is killed, and its agent hangs. Without PostgreSQL it says so and
-//! passes, unless `CI_REQUIRE_ENGINES` is set.
+//! A short version of `examples/postgres`, which kills a real PostgreSQL primary and pauses its agent. The tests are
+//! skipped if PostgreSQL is not installed, unless `CI_REQUIRE_ENGINES` is set.
 
 #![allow(clippy::print_stderr, clippy::print_stdout)]
 
@@ -14,10 +14,10 @@ mod election;
 
 use election::Election;
 
-/// The other life of this binary: an agent. As a test it does nothing.
+/// The entry point when the drill re-executes this binary as an agent. In a normal test run it does nothing.
 #[test]
 fn agent_process() {
-    election::run_agent().expect("an agent ends when it was replaced, and is started again");
+    election::run_agent().expect("a replaced agent exits and is restarted");
 }
 
 fn is_installed() -> bool {
@@ -34,7 +34,7 @@ fn is_installed() -> bool {
 fn check(election: Election) {
     if is_installed() {
         let report = drill::run(election, 1, true).expect("the servers come back");
-        report.check().expect("it keeps its promises");
+        report.check().expect("the guarantees hold");
         assert!(report.primaries >= 3, "{} primaries", report.primaries);
     }
 }
@@ -45,12 +45,12 @@ fn the_next_primary_has_every_acknowledged_row() {
 }
 
 #[test]
-fn with_bully_too() {
+fn next_primary_has_every_acknowledged_row_with_bully() {
     check(Election::Bully);
 }
 
 #[test]
-fn rows_that_wait_for_no_standby_are_lost() {
+fn asynchronous_replication_loses_acknowledged_rows() {
     if is_installed() {
         let report = drill::run(Election::Raft, 0, false).expect("the servers come back");
         assert!(report.lost > 0, "{} rows, and none is lost", report.rows);

@@ -25,7 +25,7 @@ fn send(stream: &mut TcpStream, request: &str, count: usize) {
 
 fn read_all(mut stream: &TcpStream) -> String {
     let mut replies = String::new();
-    stream.read_to_string(&mut replies).expect("the connection ends in order");
+    stream.read_to_string(&mut replies).expect("the connection closes cleanly");
     replies
 }
 
@@ -34,12 +34,12 @@ fn a_pipeline_within_the_limit_is_answered_completely() {
     let (_server, mut stream, get, value) = prepare();
     let count = BACKLOG_MAX / get.len();
     send(&mut stream, &get, count);
-    stream.shutdown(Shutdown::Write).expect("no more is sent");
+    stream.shutdown(Shutdown::Write).expect("shutdown succeeds");
     assert!(read_all(&stream) == value.repeat(count));
 }
 
 #[test]
-fn a_pipeline_beyond_the_limit_ends_with_an_error_that_names_it() {
+fn a_pipeline_beyond_the_limit_fails_with_an_error_naming_the_limit() {
     let (server, mut stream, get, value) = prepare();
     send(&mut stream, &get, 3 * BACKLOG_MAX / get.len());
     send(&mut stream, "SET late 1\r\n", 1);

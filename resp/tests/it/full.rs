@@ -1,4 +1,4 @@
-//! What is asked is short, and what is answered long.
+//! Tests of backpressure, with short requests that have large replies.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -9,14 +9,14 @@ use resp::{Command, Limits, Pipeline, REPLY_MAX, Reply, Server, Store, together}
 
 use crate::{connect, said, until};
 
-/// How long each value is.
+/// The length of each value, in bytes.
 const VALUE: usize = 64 << 10;
-/// How much the system keeps of what was written to a client that does not read, at most; more than it does.
+/// A generous upper bound on the bytes that the kernel buffers for a client that does not read.
 const SOCKETS: usize = 48 << 20;
-/// So many values are 256 MiB.
+/// The number of values that each client requests, 256 MiB in total.
 const COUNT: usize = 4096;
 
-/// Holds a long value under every key, and knows how many of them were told and are yet to be read.
+/// Returns a large value for every key, and tracks the peak number of values returned but not yet read by a client.
 #[derive(Default)]
 struct Long {
     told: AtomicUsize,
@@ -33,7 +33,8 @@ impl Long {
     }
 }
 
-/// The same one as a store that has its clients' commands together, or one client's after the other's.
+/// Implements `Store` for `Long`. If `together` is set, the clients' commands are merged into batches. Otherwise the
+/// clients are served one after another.
 struct Behind {
     long: Arc<Long>,
     together: bool,
@@ -65,61 +66,61 @@ impl Store for Behind {
     }
 }
 
-/// Reads what was asked for by [`ask`], and checks it.
+/// Reads and checks the replies to the requests sent by [`ask`].
 fn read_all(stream: &mut TcpStream, long: &Long) {
     let mut reply = vec![0; format!("${VALUE}\r\n").len() + VALUE + 2];
     for number in 0..COUNT {
-        stream.read_exact(&mut reply).expect("it is answered");
+        stream.read_exact(&mut reply).expect("a reply");
         assert!(reply.starts_with(b"$65536\r\nx") && reply.ends_with(b"x\r\n"), "{number}");
         long.read.fetch_add(1, Ordering::SeqCst);
     }
     let mut last = [0; 4];
-    stream.read_exact(&mut last).expect("it is answered");
+    stream.read_exact(&mut last).expect("a reply");
     assert_eq!(&last, b"$2\r\n", "the order is kept");
 }
 
-/// Asks for more than anybody is to hold in memory, in few bytes.
+/// Sends a short pipeline whose replies are too large to buffer in memory.
 fn ask(server: &Server) -> TcpStream {
     let mut stream = connect(server);
-    stream.write_all("get a\r\n".repeat(COUNT).as_bytes()).expect("it is sent");
-    stream.write_all(b"echo ab\r\n").expect("it is sent");
+    stream.write_all("get a\r\n".repeat(COUNT).as_bytes()).expect("the write succeeds");
+    stream.write_all(b"echo ab\r\n").expect("the write succeeds");
     stream
 }
 
-/// The clients read nothing at first: then it is carried out no further than replies may be held. Whoever
-/// asks meanwhile is answered.
+/// Two clients read nothing at first. The server must stop executing their commands once the reply buffers are full,
+/// and must still answer another client.
 fn check(together: bool) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let long = Arc::new(Long::default());
     let store = Behind { long: Arc::clone(&long), together };
-    let server = Server::start(store, listener, Limits::default()).expect("it starts");
+    let server = Server::start(store, listener, Limits::default()).expect("the server starts");
     let mut deaf = [ask(&server), ask(&server)];
-    until("it is at work for them", || long.told.load(Ordering::SeqCst) > 0);
+    until("the store is called", || long.told.load(Ordering::SeqCst) > 0);
     assert!(said(&server, b"get a\r\n").ends_with("x\r\n"));
     long.read.fetch_add(1, Ordering::SeqCst);
     deaf.iter_mut().for_each(|stream| read_all(stream, &long));
     let most = long.most.load(Ordering::SeqCst) * VALUE;
     let each = REPLY_MAX + VALUE + SOCKETS;
-    assert!(most <= 2 * each, "{most} bytes were told and not read, of {}", 2 * COUNT * VALUE);
-    assert_eq!(long.told.load(Ordering::SeqCst), 2 * COUNT + 1, "nothing is carried out twice");
+    assert!(most <= 2 * each, "{most} bytes of unread replies, out of {}", 2 * COUNT * VALUE);
+    assert_eq!(long.told.load(Ordering::SeqCst), 2 * COUNT + 1, "no command is executed twice");
 }
 
 #[test]
-fn a_pipeline_of_long_replies_is_carried_out_as_far_as_they_are_written() {
+fn unread_replies_pause_a_pipeline() {
     check(false);
 }
 
 #[test]
-fn pipelines_of_several_clients_are_carried_out_as_far_as_their_replies_are_written() {
+fn unread_replies_pause_batched_pipelines() {
     check(true);
 }
 
-/// Though its end is there before all that came before it is carried out.
+/// The server sees the end of the input before it has executed the earlier commands.
 #[test]
-fn all_that_was_asked_before_the_end_is_answered_before_it() {
+fn all_large_replies_are_sent_before_the_connection_closes() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let store = Behind { long: Arc::default(), together: true };
-    let server = Server::start(store, listener, Limits::default()).expect("it starts");
+    let server = Server::start(store, listener, Limits::default()).expect("the server starts");
     let count = 3 * REPLY_MAX / VALUE;
     for last in ["quit\r\nget a\r\n", "*1\r\n*1\r\n", "echo ab\r\n"] {
         let answer = said(&server, ("get a\r\n".repeat(count) + last).as_bytes());

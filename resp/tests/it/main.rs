@@ -1,4 +1,4 @@
-//! Conversations, byte by byte.
+//! Byte-level tests of the server over TCP.
 
 mod backlog;
 mod busy;
@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use resp::{Command, Condition, Limits, Pipeline, Reply, Server, Store};
 
-/// Long enough for anything here.
+/// A timeout that is long enough for any operation in these tests.
 const LONG: Duration = Duration::from_secs(20);
 
-/// A map that forgets nothing in time, and how many commands were handed over together.
+/// An in-memory store without expiry. The session records the size of each batch of commands.
 #[derive(Default)]
 struct Map {
     values: Mutex<BTreeMap<Vec<u8>, Vec<u8>>>,
@@ -36,7 +36,7 @@ impl Store for Map {
                 Command::Get(key) if key == b"batches" => {
                     Reply::Bytes(format!("{:?}", pipeline.session).into_bytes())
                 }
-                Command::Get(key) if key == b"panic" => panic!("it was asked to"),
+                Command::Get(key) if key == b"panic" => panic!("deliberate panic"),
                 Command::Get(key) if key == b"silence" => continue,
                 Command::Get(key) => found(values.get(&key)),
                 Command::Set { key, condition: Condition::IfAbsent, .. }
@@ -74,22 +74,22 @@ impl Store for Map {
 
 fn start(limits: Limits) -> Server {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    Server::start(Map::default(), listener, limits).expect("it starts")
+    Server::start(Map::default(), listener, limits).expect("the server starts")
 }
 
 fn connect(server: &Server) -> TcpStream {
-    let stream = TcpStream::connect(server.addr()).expect("it listens");
+    let stream = TcpStream::connect(server.addr()).expect("the server is listening");
     stream.set_read_timeout(Some(LONG)).expect("a timeout");
     stream
 }
 
-/// All that is answered to `bytes` by the time the connection ends.
+/// Sends `bytes` on a new connection, and returns all replies until the connection closes.
 fn said(server: &Server, bytes: &[u8]) -> String {
     let mut stream = connect(server);
-    stream.write_all(bytes).expect("it is sent");
-    stream.shutdown(Shutdown::Write).expect("no more is sent");
+    stream.write_all(bytes).expect("the write succeeds");
+    stream.shutdown(Shutdown::Write).expect("shutdown succeeds");
     let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).expect("it is answered");
+    stream.read_to_end(&mut answer).expect("a reply");
     String::from_utf8_lossy(&answer).into_owned()
 }
 
@@ -98,9 +98,9 @@ fn check(bytes: &str, answer: &str) {
     assert_eq!(said(&start(Limits::default()), bytes.as_bytes()), answer);
 }
 
-/// It is read in several pieces, and the end comes with the last one.
+/// The pipeline takes several reads, and the EOF arrives with the last read.
 #[test]
-fn all_that_was_asked_before_the_end_is_answered() {
+fn all_requests_before_eof_are_answered() {
     const COUNT: usize = 30_000;
     check(&"SET a 1\r\n".repeat(COUNT), &"+OK\r\n".repeat(COUNT));
 }
@@ -111,7 +111,7 @@ fn array(words: &[&str]) -> String {
 }
 
 #[test]
-fn commands_are_answered_in_their_order() {
+fn commands_are_answered_in_order() {
     let asked = [
         array(&["SET", "a", "1"]),
         array(&["PING"]),
@@ -130,13 +130,13 @@ fn commands_are_answered_in_their_order() {
 }
 
 #[test]
-fn people_type_lines() {
+fn inline_commands_are_supported() {
     check("set a 1\r\nget a\nquit\r\nget a\r\n", "+OK\r\n$1\r\n1\r\n+OK\r\n");
     check("set a \"b c\"\r\nget 'a'\r\n", "+OK\r\n$3\r\nb c\r\n");
 }
 
 #[test]
-fn a_store_has_commands_of_its_own() {
+fn a_store_can_add_its_own_commands() {
     check(
         "temper a b\r\nTemper\r\ntempest\r\n",
         "$8\r\nTEMPER 2\r\n$8\r\nTEMPER 0\r\n-ERR unknown command 'tempest', with args beginning with: \r\n",
@@ -144,14 +144,14 @@ fn a_store_has_commands_of_its_own() {
 }
 
 #[test]
-fn mistakes_do_not_end_a_connection() {
+fn command_errors_do_not_close_the_connection() {
     check(
         "frob\r\nget\r\nping\r\n",
         "-ERR unknown command 'frob', with args beginning with: \r\n-ERR wrong number of arguments for 'get' command\r\n+PONG\r\n",
     );
 }
 
-/// A page that a browser shows may have it send anything to any address, headers first.
+/// A web page can make a browser send any body to any address, but the HTTP headers come first.
 #[test]
 fn a_web_page_cannot_write() {
     let server = start(Limits::default());
@@ -163,17 +163,17 @@ fn a_web_page_cannot_write() {
     assert_eq!(said_to("GET k\r\n"), "$-1\r\n");
 }
 
-/// A client that wants no answers would take each for that to a later question.
+/// A client that turned replies off would match each reply to a later request.
 #[test]
-fn a_client_that_wants_no_answers_is_let_go() {
+fn a_client_that_turns_replies_off_is_disconnected() {
     check("client setname a\r\nclient reply on\r\n", "+OK\r\n+OK\r\n");
     check("client reply skip\r\nset a 1\r\nget b\r\n", "+OK\r\n");
     check("client tracking on\r\n", "-ERR unknown subcommand 'tracking'. Try CLIENT HELP.\r\n");
 }
 
-/// Clients of today begin with it, and some know no way back.
+/// Modern clients start with `HELLO 3`, and some cannot fall back to RESP2.
 #[test]
-fn hello_3_is_answered_by_a_map_and_what_comes_next_in_version_3() {
+fn hello_3_returns_a_map_and_switches_to_resp3() {
     let server = start(Limits::default());
     let greeted = said(&server, b"get a\r\nhello 3 auth default x setname me\r\nget a\r\nclient getname\r\nhello 2\r\nget a\r\n");
     let (before, after) =
@@ -189,12 +189,12 @@ fn hello_3_is_answered_by_a_map_and_what_comes_next_in_version_3() {
     );
 }
 
-/// A client that sends all at once does not wait to see that there are no transactions.
+/// A pipelining client sends the whole transaction before it learns that transactions are not supported.
 #[test]
-fn what_depends_on_a_refused_command_is_refused_too() {
+fn commands_that_depend_on_a_rejected_command_are_rejected() {
     let server = start(Limits::default());
     let unknown = "-ERR unknown command 'multi', with args beginning with: \r\n";
-    let refused = "-ERR MULTI was refused: this is not carried out before DISCARD\r\n";
+    let refused = "-ERR MULTI was refused: commands are rejected until DISCARD\r\n";
     let over = "-EXECABORT Transaction discarded because of previous errors.\r\n";
     let said = |lines: &str| said(&server, lines.as_bytes());
     assert_eq!(
@@ -206,14 +206,14 @@ fn what_depends_on_a_refused_command_is_refused_too() {
         [unknown, refused, "+OK\r\n$-1\r\n"].concat()
     );
     let lost =
-        "-ERR DB index is out of range, expected 0: this is not carried out before SELECT 0\r\n";
+        "-ERR DB index is out of range, expected 0: commands are rejected until SELECT 0\r\n";
     let answers = said("select 1\r\nset a 1\r\nselect 0\r\nget a\r\n");
     assert_eq!(answers, ["-ERR DB index is out of range\r\n", lost, "+OK\r\n$-1\r\n"].concat());
     assert_eq!(said("exec\r\n"), "-ERR EXEC without MULTI\r\n");
 }
 
 #[test]
-fn reset_forgets_what_a_connection_has_chosen_once_all_before_it_is_answered() {
+fn reset_clears_connection_state_after_earlier_requests_finish() {
     check(
         "set a 1\r\nhello 3 setname me\r\nselect 1\r\nreset\r\nget batches\r\nclient getname\r\n",
         &format!(
@@ -223,7 +223,7 @@ fn reset_forgets_what_a_connection_has_chosen_once_all_before_it_is_answered() {
     );
 }
 
-/// What `HELLO` answers in that version to the first client.
+/// Returns the expected reply to the first client's `HELLO`, in RESP `version`.
 fn greeting(version: u8) -> String {
     let head = if version == 3 { "%7" } else { "*14" };
     let pairs = [
@@ -240,66 +240,71 @@ fn greeting(version: u8) -> String {
 }
 
 #[test]
-fn what_is_no_request_ends_it_after_what_came_before() {
+fn a_protocol_error_closes_the_connection_after_earlier_replies() {
     check("ping\r\n*1\r\n*1\r\n", "+PONG\r\n-ERR Protocol error: expected '$', got '*'\r\n");
 }
 
-/// Though most of what it has sent was not read by then.
+/// Most of the client's input is still unread when the server detects the error.
 #[test]
-fn a_client_that_is_refused_can_read_why() {
+fn a_client_can_read_the_protocol_error_despite_unread_input() {
     let server = start(Limits::default());
     let mut stream = send(&server, "*2\r\n$3\r\nGET\r\n$99999999\r\n");
-    stream.write_all(&vec![b'x'; 4 << 20]).expect("it is read");
+    stream.write_all(&vec![b'x'; 4 << 20]).expect("the server keeps reading");
     let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("it ends in order");
+    stream.read_to_string(&mut answer).expect("the connection closes cleanly");
     assert_eq!(answer, "-ERR Protocol error: invalid bulk length, expected 0 to 16777216\r\n");
 }
 
-/// Whether it is silent, or sends on and on.
+/// Covers both a silent client and a client that keeps sending.
 #[test]
-fn a_refused_client_that_stays_is_disconnected() {
+fn a_client_that_stays_after_a_protocol_error_is_disconnected() {
     let (quiet, busy) = (start(Limits::default()), start(Limits::default()));
     let mut silent = send(&quiet, "*1\r\n*1\r\n");
-    silent.read_to_end(&mut Vec::new()).expect("it is told so");
+    silent.read_to_end(&mut Vec::new()).expect("an error reply");
     let mut endless = send(&busy, "*1\r\n*1\r\n");
-    until("it is cut off", || endless.write_all(&[b'x'; 1 << 16]).is_err());
+    until("the client is disconnected", || endless.write_all(&[b'x'; 1 << 16]).is_err());
     await_connections(&busy, 0);
     await_connections(&quiet, 0);
 }
 
 #[test]
-fn a_pipeline_is_handed_over_together() {
+fn a_pipeline_is_passed_to_the_store_in_batches() {
     let server = start(Limits::default());
     let mut stream = connect(&server);
-    stream.write_all(&array(&["SET", "a", "1"]).repeat(50).into_bytes()).expect("it is sent");
+    stream
+        .write_all(&array(&["SET", "a", "1"]).repeat(50).into_bytes())
+        .expect("the write succeeds");
     let mut answers = vec![0; 5 * 50];
     stream.read_exact(&mut answers).expect("all are answered");
     let batches = said_in(&mut stream, "get batches\r\n");
     let handed = batches.split([',', '[', ']']).filter_map(|it| it.trim().parse().ok());
     let handed: Vec<usize> = handed.collect();
     assert_eq!(handed.iter().sum::<usize>(), 51, "{batches}");
-    assert!(handed.len() < 51, "one by one: {batches}");
+    assert!(handed.len() < 51, "no batching: {batches}");
 }
 
-/// The string that is answered to `line`.
+/// Sends `line` and returns the reply, which must be a bulk string.
 fn said_in(stream: &mut TcpStream, line: &str) -> String {
-    stream.write_all(line.as_bytes()).expect("it is sent");
+    stream.write_all(line.as_bytes()).expect("the write succeeds");
     let mut answer = Vec::new();
     let mut byte = [0];
     while !(answer.starts_with(b"$") && answer.iter().filter(|&&it| it == b'\n').count() == 2) {
-        stream.read_exact(&mut byte).expect("it is answered");
+        stream.read_exact(&mut byte).expect("a reply");
         answer.push(byte[0]);
     }
     String::from_utf8_lossy(&answer).into_owned()
 }
 
 #[test]
-fn a_reply_that_is_missing_is_told_as_an_error() {
-    check("get silence\r\nping\r\n", "-ERR no reply; it may have had an effect\r\n+PONG\r\n");
+fn a_missing_reply_is_reported_as_an_error() {
+    check(
+        "get silence\r\nping\r\n",
+        "-ERR no reply; the command may have taken effect\r\n+PONG\r\n",
+    );
 }
 
 #[test]
-fn one_client_too_many_is_told_so_and_there_is_room_again() {
+fn clients_beyond_the_limit_are_rejected_until_a_slot_is_free() {
     let server = start(Limits { connections_max: 1, ..Limits::default() });
     let mut first = connect(&server);
     said_in(&mut first, "echo here\r\n");
@@ -309,9 +314,8 @@ fn one_client_too_many_is_told_so_and_there_is_room_again() {
     assert_eq!(said(&server, b"ping\r\n"), "+PONG\r\n");
 }
 
-/// A store that panics costs that one connection.
 #[test]
-fn a_panic_ends_one_connection() {
+fn a_panic_in_the_store_closes_only_the_affected_connection() {
     let server = start(Limits { connections_max: 1, ..Limits::default() });
     assert_eq!(said(&server, b"get panic\r\n"), "");
     await_connections(&server, 0);
@@ -319,7 +323,7 @@ fn a_panic_ends_one_connection() {
 }
 
 #[test]
-fn info_tells_the_sections_that_are_asked_for() {
+fn info_returns_the_requested_sections() {
     check(
         "info map\r\ninfo sea\r\nrole\r\n",
         "$17\r\n# Map\r\nkind:map\r\n\r\n$0\r\n\r\n*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n",
@@ -327,12 +331,12 @@ fn info_tells_the_sections_that_are_asked_for() {
 }
 
 #[test]
-fn what_comes_after_info_is_carried_out() {
+fn commands_after_info_are_executed() {
     check("info\r\nget a\r\n", "$17\r\n# Map\r\nkind:map\r\n\r\n$-1\r\n");
 }
 
 #[test]
-fn a_server_that_ends_ends_its_connections() {
+fn dropping_the_server_closes_its_connections() {
     let server = start(Limits::default());
     let mut stream = connect(&server);
     said_in(&mut stream, "echo here\r\n");
@@ -340,29 +344,29 @@ fn a_server_that_ends_ends_its_connections() {
     assert_eq!(stream.read(&mut [0]).ok(), Some(0));
 }
 
-/// One client gets more replies than any socket buffers, and reads none.
+/// One client requests more data than the socket buffers hold, and does not read the replies.
 #[test]
-fn only_a_client_that_does_not_read_waits() {
+fn a_client_that_does_not_read_does_not_block_others() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let limits = Limits { threads: 1, ..Limits::default() };
-    let server = Server::start(Map::default(), listener, limits).expect("it starts");
+    let server = Server::start(Map::default(), listener, limits).expect("the server starts");
     let (long, count) = ("x".repeat(1 << 20), 64);
     let mut deaf = send(&server, &array(&["SET", "long", &long]));
-    deaf.read_exact(&mut [0; 5]).expect("it is answered");
-    deaf.write_all(array(&["GET", "long"]).repeat(count).as_bytes()).expect("it is sent");
-    deaf.write_all(b"ping\r\n").expect("it is sent");
+    deaf.read_exact(&mut [0; 5]).expect("a reply");
+    deaf.write_all(array(&["GET", "long"]).repeat(count).as_bytes()).expect("the write succeeds");
+    deaf.write_all(b"ping\r\n").expect("the write succeeds");
     assert_eq!(said(&server, b"ping\r\n"), "+PONG\r\n");
     let mut rest = vec![0; count * ("$1048576\r\n".len() + long.len() + 2) + "+PONG\r\n".len()];
-    deaf.read_exact(&mut rest).expect("all is there once it reads");
+    deaf.read_exact(&mut rest).expect("all replies arrive once the client reads");
     assert!(rest.ends_with(b"x\r\n+PONG\r\n"));
 }
 
-/// Connections cost no thread.
+/// A connection does not need a thread of its own.
 #[test]
 fn many_connections_are_served_by_few_threads() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let limits = Limits { connections_max: 400, ..Limits::default() };
-    let server = Server::start(Map::default(), listener, limits).expect("it starts");
+    let server = Server::start(Map::default(), listener, limits).expect("the server starts");
     let mut streams: Vec<_> = (0..400).map(|_| connect(&server)).collect();
     for stream in &mut streams {
         assert_eq!(said_in(stream, "echo here\r\n"), "$4\r\nhere\r\n");
@@ -374,7 +378,7 @@ fn many_connections_are_served_by_few_threads() {
 
 #[track_caller]
 fn await_connections(server: &Server, count: usize) {
-    until("as many are connected", || server.connections() == count);
+    until("the number of connections is as expected", || server.connections() == count);
 }
 
 #[track_caller]
@@ -388,6 +392,6 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
 
 fn send(server: &Server, line: &str) -> TcpStream {
     let mut stream = connect(server);
-    stream.write_all(line.as_bytes()).expect("it is sent");
+    stream.write_all(line.as_bytes()).expect("the write succeeds");
     stream
 }

@@ -1,4 +1,4 @@
-//! Appending past the page cache.
+//! Appending with direct I/O, which bypasses the page cache.
 
 use std::fs::File;
 use std::io;
@@ -11,20 +11,20 @@ use rustix::fs::{FsWord, Mode, OFlags, fstatfs, open};
 use super::PAGE;
 
 const PAGE_LEN: usize = PAGE as usize;
-/// The most that is written this way, in bytes.
+/// The maximum length of a direct write, in bytes.
 const LEN_MAX: usize = 1 << 20;
 /// The size of a buffer for a few small records, in bytes.
 const ROOM_SMALL: usize = 2 * PAGE_LEN;
-/// The length of a huge page on most machines, in bytes.
+/// The size of a huge page on most machines, in bytes.
 const HUGE: usize = 2 << 20;
-/// The file systems that are known to flush the disk after such a write, by their numbers in `statfs(2)`: ext4 and xfs.
-/// Some network and guest file systems leave that to their server.
+/// The `statfs(2)` magic numbers of ext4 and xfs, which are known to flush the disk cache after a direct write. Some
+/// network and guest file systems leave the flush to their server.
 const KNOWN: [FsWord; 2] = [0xef53, 0x5846_5342];
 
-/// What is known of a file that may be written to past the page cache.
+/// The direct I/O state of a file.
 #[derive(Debug, Default)]
 pub(super) struct Direct {
-    /// Whether something waits in the page cache that was written and not synced.
+    /// Whether the page cache holds unsynced writes to the file.
     unsynced: bool,
     state: DirectState,
 }
@@ -33,24 +33,24 @@ pub(super) struct Direct {
 enum DirectState {
     #[default]
     Untried,
-    /// The system does not have it for this file.
+    /// Direct I/O is not supported for this file.
     Unsupported,
     Open(DirectFile),
 }
 
-/// The same file, opened once more with `O_DIRECT` and `O_DSYNC`: what is written here is on the disk when the call
-/// returns. That is one call where there were two, and no page of the cache is made dirty, found and cleaned again.
+/// A second handle to the file, opened with `O_DIRECT` and `O_DSYNC`, so that a write is durable when it returns. This
+/// takes one system call instead of two, and avoids dirtying and writing back pages in the page cache.
 #[derive(Debug)]
 struct DirectFile {
     file: File,
-    /// How long the file is at least.
+    /// A lower bound on the file's length.
     len: u64,
-    /// Where the page begins in which the last write ended, and what is in it.
+    /// The offset and the contents of the page in which the last write ended.
     last: Option<(u64, Box<[u8]>)>,
 }
 
 impl Direct {
-    /// Something was written through the page cache.
+    /// Records a write through the page cache.
     pub(super) fn written(&mut self) {
         self.unsynced = true;
         if let DirectState::Open(direct_file) = &mut self.state {
@@ -58,13 +58,14 @@ impl Direct {
         }
     }
 
-    /// All that was written is safe.
+    /// Records that all earlier writes are durable.
     pub(super) fn synced(&mut self) {
         self.unsynced = false;
     }
 
-    /// Whether it wrote `bytes` to `file` at `offset`, with zeroes after them up to the end of the page, and all is
-    /// safe now. If not, it is to be done through the page cache.
+    /// Tries to write `bytes` to `file` at `offset` with direct I/O, padded with zeroes to the end of the page. Returns
+    /// `true` if the write succeeded and the whole file is durable. Returns `false` if the caller must write through
+    /// the page cache instead.
     pub(super) fn append(
         &mut self,
         file: &File,
@@ -80,7 +81,7 @@ impl Direct {
         }
         let DirectState::Open(direct_file) = &mut self.state else { return Ok(false) };
         match direct_file.append(file, offset, bytes, buffer) {
-            // Some file systems open a file so, and then take no writes.
+            // Some file systems accept `O_DIRECT` on open, but then reject the writes.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                 self.state = DirectState::Unsupported;
                 Ok(false)
@@ -95,14 +96,14 @@ impl DirectFile {
         if !is_known(file) {
             return None;
         }
-        // Its name may have changed since it was opened.
+        // Reopen by descriptor, because the file may have been renamed.
         let path = format!("/proc/self/fd/{}", file.as_raw_fd());
         let flags = OFlags::WRONLY | OFlags::CLOEXEC | OFlags::DIRECT | OFlags::DSYNC;
         let file = open(path, flags, Mode::empty()).ok()?.into();
         Some(Self { file, len: 0, last: None })
     }
 
-    /// See [`Direct::append`]. Not if the file would grow, which changes more than bytes.
+    /// See [`Direct::append`]. Returns `false` if the file would grow, because that also changes metadata.
     fn append(
         &mut self,
         file: &File,
@@ -110,7 +111,7 @@ impl DirectFile {
         bytes: &[u8],
         buffer: &mut AlignedBuffer,
     ) -> io::Result<bool> {
-        // Whole pages are written, so what is before the bytes on the first one is written again.
+        // Direct I/O writes whole pages, so the start of the first page is rewritten with its old contents.
         let start = offset / PAGE * PAGE;
         let before = (offset - start) as usize;
         let end = before + bytes.len();
@@ -142,16 +143,16 @@ fn is_known(file: &File) -> bool {
     fstatfs(file).is_ok_and(|it| KNOWN.contains(&it.f_type))
 }
 
-/// A page-aligned buffer for direct writes: a few pages, or up to [`LEN_MAX`] in one huge page. Many small pieces would
-/// take the disk longer than a write through the page cache.
+/// A page-aligned buffer for direct writes: either a few pages, or up to [`LEN_MAX`] bytes in one huge page. A large
+/// write from many small pages would be slower than a write through the page cache.
 #[derive(Debug, Default)]
 pub(super) struct AlignedBuffer {
     map: Option<MmapMut>,
-    /// Where in it a huge page begins, if it is so long.
+    /// The offset of the first huge page in `map`, or 0 for a small buffer.
     start: usize,
 }
 
-/// What is in it need not be copied: a clone begins empty.
+/// The contents are scratch data, so a clone starts empty.
 impl Clone for AlignedBuffer {
     fn clone(&self) -> Self {
         Self::default()
@@ -159,7 +160,8 @@ impl Clone for AlignedBuffer {
 }
 
 impl AlignedBuffer {
-    /// `len` bytes of any content; none if that is too many, or the system has none.
+    /// Returns a buffer of `len` bytes with arbitrary contents, or `None` if `len` is too large or the allocation
+    /// fails.
     fn of(&mut self, len: usize) -> Option<&mut [u8]> {
         if len > LEN_MAX {
             return None;
@@ -169,7 +171,7 @@ impl AlignedBuffer {
                 (self.map, self.start) = (MmapMut::map_anon(ROOM_SMALL).ok(), 0);
             } else {
                 let map = MmapMut::map_anon(2 * HUGE).ok()?;
-                // Without huge pages it is room as well.
+                // The buffer also works without huge pages.
                 let _ = map.advise(Advice::HugePage);
                 self.start = map.as_ptr().align_offset(HUGE);
                 self.map = Some(map);
@@ -184,19 +186,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_used_where_the_system_has_it_and_nothing_else_waits() {
+    fn direct_io_is_used_if_supported_and_no_writes_are_unsynced() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         let file = file.as_file();
         let has = is_known(file);
-        file.set_len(3 * PAGE).expect("it grows");
+        file.set_len(3 * PAGE).expect("the file grows");
         let (mut direct, mut buffer) = (Direct::default(), AlignedBuffer::default());
         let mut append = |direct: &mut Direct, offset| {
-            direct.append(file, offset, &[7; 5000], &mut buffer).expect("it is written")
+            direct.append(file, offset, &[7; 5000], &mut buffer).expect("no I/O error")
         };
         assert_eq!(append(&mut direct, 0), has);
         assert!(!append(&mut direct, 2 * PAGE), "the file would grow");
         direct.written();
-        assert!(!append(&mut direct, 5000), "what was written before would not be safe");
+        assert!(!append(&mut direct, 5000), "the earlier write would not be durable");
         direct.synced();
         assert_eq!(append(&mut direct, 5000), has);
     }

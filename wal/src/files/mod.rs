@@ -1,4 +1,4 @@
-//! What a log asks of a directory: small, so that a directory can be simulated.
+//! The file system interface that a log uses. The interface is small so that it can be simulated.
 
 #[cfg_attr(not(target_os = "linux"), path = "no_direct.rs")]
 mod direct;
@@ -16,113 +16,115 @@ pub use os::{Os, OsFile, OsLock};
 #[cfg(feature = "sim")]
 pub use sim::{Restart, SimDirectory, SimFile, Trouble};
 
-/// What a damaged disk may lose at once, in bytes: a page of flash, or a sector; and the least that
-/// the system reads.
+/// The page size in bytes. This is the most that a damaged disk is assumed to lose at once (a flash page or a sector),
+/// and the smallest unit that the OS reads.
 pub(crate) const PAGE: u64 = 4096;
-/// What a Unix says of a place that the disk does not read.
+/// The Unix error code for an unreadable disk region.
 pub(crate) const EIO: i32 = 5;
 
-/// One flat directory that belongs to one log.
+/// A flat directory that belongs to one log.
 ///
-/// Names are file names without a path. What an implementation may forget at a power loss, and a log
-/// counts on nothing else:
-/// 1. what was written to a file is safe once [`sync`](Files::sync) of it has returned;
-/// 2. that a file has its name is safe once [`sync_dir`](Files::sync_dir) has returned;
-/// 3. a rename is atomic: one of the two names leads to the file;
-/// 4. of a write that was not synced, any subset of the 512-byte sectors may be there; a sector is
-///    either old or new, and sectors that were not written are not touched.
+/// Names are file names without a path. The log relies only on the following guarantees in a power loss:
+/// 1. Data written to a file is durable once [`sync`](Files::sync) has returned for that file.
+/// 2. A file's name is durable once [`sync_dir`](Files::sync_dir) has returned.
+/// 3. A rename is atomic: the file is found under either the old or the new name.
+/// 4. Any subset of the 512-byte sectors of an unsynced write may survive. Each sector has either the old or the new
+///    contents, and sectors that were not written are unchanged.
 pub trait Files: Send {
     /// An open file.
     type File: Send;
-    /// A lock that is held.
+    /// A lock guard.
     type Lock: Send;
 
-    /// The names of all files, in any order. Directories are left out.
+    /// Returns the names of all files, in any order. Subdirectories are omitted.
     ///
     /// # Errors
-    /// Those of the system; nothing is done then.
+    /// Returns any I/O error. Nothing is changed.
     fn list(&mut self) -> io::Result<Vec<String>>;
 
-    /// Takes the lock `name`, a file that is made if need be, until what is returned is dropped. None if it is taken.
+    /// Locks the file `name`, creating it if necessary. Returns a guard that releases the lock when dropped, or `None`
+    /// if the lock is already held.
     ///
     /// # Errors
-    /// Those of the system; the lock is not held then.
+    /// Returns any I/O error. The lock is not acquired.
     fn lock(&mut self, name: &str) -> io::Result<Option<Self::Lock>>;
 
-    /// Makes a new, empty file; an existing one of that name is emptied.
+    /// Creates an empty file. An existing file with the same name is truncated.
     ///
     /// # Errors
-    /// Those of the system; the file may have been made.
+    /// Returns any I/O error. The file may have been created.
     fn create(&mut self, name: &str) -> io::Result<Self::File>;
 
     /// Opens an existing file for reading and writing.
     ///
     /// # Errors
-    /// Those of the system; nothing is done then.
+    /// Returns any I/O error. Nothing is changed.
     fn open(&mut self, name: &str) -> io::Result<Self::File>;
 
-    /// How many bytes the file has.
+    /// Returns the length of the file, in bytes.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Returns any I/O error.
     fn len(&mut self, file: &Self::File) -> io::Result<u64>;
 
-    /// Fills `bytes` from `offset` on, as far as the file goes; returns how many bytes that were.
+    /// Reads from `offset` until `bytes` is full or the file ends. Returns the number of bytes read.
     ///
     /// # Errors
-    /// Those of the system; what is in `bytes` means nothing then.
+    /// Returns any I/O error. The contents of `bytes` are then unspecified.
     fn read_at(&mut self, file: &Self::File, offset: u64, bytes: &mut [u8]) -> io::Result<usize>;
 
-    /// Writes all of `bytes` at `offset`; the file grows as needed, with zeroes in between.
+    /// Writes all of `bytes` at `offset`. The file grows as needed, and any gap is filled with zeroes.
     ///
     /// # Errors
-    /// Those of the system; any part may have been written.
+    /// Returns any I/O error. Any part of the data may have been written.
     fn write_at(&mut self, file: &Self::File, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Makes what was written to the file safe, and its length (`fdatasync`).
+    /// Makes the file's contents and length durable (`fdatasync`).
     ///
     /// # Errors
-    /// Those of the system; any part of what was written since the last sync may be lost for good,
-    /// even if a later sync succeeds.
+    /// Returns any I/O error. Any part of the data written since the last sync may be permanently lost, even if a later
+    /// sync succeeds.
     fn sync(&mut self, file: &Self::File) -> io::Result<()>;
 
-    /// [`write_at`](Files::write_at) and [`sync`](Files::sync) in one, for bytes after which nothing counts: up to the
-    /// next multiple of 4096, as far as the file goes, there may be zeroes then. What is before them on the same 4096
-    /// may be written again: so no other handle may write to the file.
+    /// Combines [`write_at`](Files::write_at) and [`sync`](Files::sync) for a write at the end of the valid data.
+    ///
+    /// An implementation may overwrite the following bytes with zeroes, up to the next multiple of 4096 or the end of
+    /// the file. It may also rewrite the preceding bytes in the same 4096-byte page, so no other handle may write to
+    /// the file.
     ///
     /// # Errors
-    /// Those of the two.
+    /// Returns the errors of `write_at` and `sync`.
     fn append(&mut self, file: &Self::File, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.write_at(file, offset, bytes)?;
         self.sync(file)
     }
 
-    /// Gives a file another name, in place of the file that has it now, if any.
+    /// Renames a file, replacing any existing file named `to`.
     ///
     /// # Errors
-    /// Those of the system; it may have been done.
+    /// Returns any I/O error. The file may have been renamed.
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()>;
 
     /// Removes a file.
     ///
     /// # Errors
-    /// Those of the system; it may have been done.
+    /// Returns any I/O error. The file may have been removed.
     fn remove(&mut self, name: &str) -> io::Result<()>;
 
-    /// Makes all names safe: what was made, renamed and removed.
+    /// Syncs the directory, which makes all earlier creations, renames and removals durable.
     ///
     /// # Errors
-    /// Those of the system; any part may be lost.
+    /// Returns any I/O error. Any of the changes may be lost.
     fn sync_dir(&mut self) -> io::Result<()>;
 
-    /// A number that no other log is likely to get.
+    /// Returns a random number for use as a log ID, which is unlikely to collide with that of another log.
     fn random(&mut self) -> u64;
 
-    /// Has `work` done by another thread, with a handle of its own on the same directory; or at once,
-    /// before it returns, where everything is to happen on one thread. This does it at once.
+    /// Runs `work` on a background thread, with a separate handle to the same directory. A single-threaded
+    /// implementation runs `work` before returning, as the default implementation does.
     ///
     /// # Errors
-    /// Those of the system, which has no thread for it; nothing is done then.
+    /// Returns an error if the thread cannot be spawned. `work` is then not run.
     fn beside<T, W>(&mut self, work: W) -> io::Result<BackgroundJob<T>>
     where
         Self: Sized,

@@ -1,4 +1,4 @@
-//! What stands for `direct.rs` where there is no such way: everything goes through the page cache.
+//! A stub for `direct.rs` on platforms without direct I/O. All writes go through the page cache.
 
 use std::fs::File;
 use std::io;

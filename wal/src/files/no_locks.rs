@@ -1,9 +1,9 @@
-//! What stands for `fs4` in a browser, where there are no files to lock.
+//! A stub for `fs4` on WebAssembly, which has no file locks.
 
 use std::fs::File;
 use std::io;
 
-#[allow(dead_code)] // where nothing can be locked, nothing is locked already
+#[allow(dead_code)] // the stub never returns `WouldBlock`
 pub(super) enum TryLockError {
     WouldBlock,
     Error(io::Error),

@@ -1,4 +1,4 @@
-//! A directory of the operating system.
+//! The implementation of `Files` for the real file system.
 
 use std::cell::RefCell;
 use std::fs::{self, File, Metadata, OpenOptions};
@@ -15,11 +15,11 @@ use super::direct::{AlignedBuffer, Direct};
 use super::no_locks as fs4;
 use crate::BackgroundJob;
 
-/// A directory of the operating system. Missing parents are made.
+/// A directory in the real file system. Missing parent directories are created.
 ///
 /// On Unix, a new directory has mode 0700 and new files have mode 0600.
 ///
-/// Two locks in one directory exclude each other, whether one process wants them or two.
+/// Locks are exclusive both between processes and within a process.
 #[derive(Clone, Debug)]
 pub struct Os {
     path: PathBuf,
@@ -27,10 +27,10 @@ pub struct Os {
 }
 
 impl Os {
-    /// The directory at `path`, made if it is not there, durably.
+    /// Opens the directory at `path`. If the directory does not exist, it is created and synced.
     ///
     /// # Errors
-    /// Those of the system; some of the missing directories may have been made.
+    /// Returns any I/O error. Some of the missing directories may have been created.
     pub fn open(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = path.as_ref().to_owned();
         let missing: Vec<&Path> = path.ancestors().take_while(|it| !it.exists()).collect();
@@ -48,25 +48,25 @@ impl Os {
         Ok(Self { path, buffer: AlignedBuffer::default() })
     }
 
-    /// Where it is.
+    /// Returns the path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 }
 
-/// A lock in a directory of the operating system.
+/// A file lock in the real file system, which is released when dropped.
 #[derive(Debug)]
 pub struct OsLock(File);
 
 impl Drop for OsLock {
     fn drop(&mut self) {
-        // Closing is not enough: a process that another thread begins has all open files of this one for a moment, and
-        // the lock with them.
+        // Closing the file is not enough. A child process spawned by another thread briefly inherits all open files,
+        // and would keep the lock.
         let _ = fs4::FileExt::unlock(&self.0);
     }
 }
 
-/// An open file of the operating system.
+/// An open file in the real file system.
 #[derive(Debug)]
 pub struct OsFile {
     file: File,
@@ -78,10 +78,10 @@ impl OsFile {
         Self { file, direct: RefCell::default() }
     }
 
-    /// What the system knows of it.
+    /// Returns the file's metadata.
     ///
     /// # Errors
-    /// Those of the system.
+    /// Returns any I/O error.
     pub fn metadata(&self) -> io::Result<Metadata> {
         self.file.metadata()
     }
@@ -170,7 +170,7 @@ impl Files for Os {
     }
 
     fn random(&mut self) -> u64 {
-        // The keys of the standard library's hash maps come from the system's randomness.
+        // The standard library seeds `RandomState` from the OS's random number generator.
         RandomState::new().build_hasher().finish()
     }
 
@@ -185,7 +185,7 @@ impl Files for Os {
     }
 }
 
-/// Returns options that open a file for writing, and create it with access for its owner only.
+/// Returns options that open a file for writing, and create the file with owner-only permissions.
 fn create_private() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.create(true).write(true);
@@ -223,7 +223,8 @@ fn write_all(mut file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)
 }
 
-/// Where directories cannot be opened as files, the file system's journal must keep names in order.
+/// Does nothing, because directories cannot be opened as files on this platform. The log relies on the file system's
+/// journal to order directory changes.
 #[cfg(not(unix))]
 fn sync_dir(_path: &Path) -> io::Result<()> {
     Ok(())

@@ -1,4 +1,4 @@
-//! A directory in memory that misbehaves as disks do, from a seed.
+//! An in-memory directory that simulates disk faults, deterministically for a given seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -9,55 +9,55 @@ use rand_xoshiro::rand_core::{Rng as _, SeedableRng};
 
 use super::{EIO, Files, PAGE};
 
-/// What a disk writes all of or nothing of.
+/// The sector size in bytes. A disk writes each sector atomically.
 const SECTOR: usize = 512;
 
-/// A directory in memory. Clones are the same directory, so that a test keeps one and a log another.
+/// An in-memory directory with fault injection. Clones share the same directory, so a test can keep a clone while the
+/// log owns another.
 ///
-/// - What was written but not synced is lost at a power loss in any subset of its sectors; bytes by
-///   which a file had grown may then hold anything.
-/// - After a failed sync the page cache holds what was written, takes it for clean, and no later sync
-///   writes it out (Rebello et al., USENIX ATC 2020).
-/// - Names that were not synced are lost in any subset at a power loss; a rename stays atomic.
-/// - A page that cannot be read ([`SimDirectory::spoil`]) cannot be written in part either.
+/// - A power loss drops any subset of the unsynced sectors. If a file had grown, the new region may contain garbage.
+/// - After a failed sync, the written data stays in the page cache but is marked clean, so no later sync writes it to
+///   the disk (Rebello et al., USENIX ATC 2020).
+/// - A power loss drops any subset of the unsynced directory changes. A rename stays atomic.
+/// - An unreadable page ([`SimDirectory::spoil`]) cannot be partially written either.
 ///
-/// Nothing is slow here: a log blocks, so that a slow sync is a sync.
+/// Latency is not simulated. The log blocks on I/O, so a slow sync behaves like any other sync.
 ///
-/// Every operation that changes something has a number; [`SimDirectory::trouble_at`] makes one fail.
+/// Mutating operations are numbered. [`SimDirectory::trouble_at`] injects a fault into a given operation.
 #[derive(Clone, Debug)]
 pub struct SimDirectory(Arc<Mutex<State>>);
 
-/// What goes wrong at an operation.
+/// A fault to inject into an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Trouble {
-    /// The machine stops: of a write any first part is done, of anything else nothing. Every later
-    /// operation fails until [`SimDirectory::restart`].
+    /// The machine crashes. A write applies a random prefix of its data, and any other operation has no effect. All
+    /// later operations fail until [`SimDirectory::restart`].
     Crash,
-    /// The disk is full, from now on: whatever makes a file or has it grow fails, a write after a
-    /// first part.
+    /// The disk becomes full and stays full. Creating or growing a file fails. A write first applies the prefix that
+    /// fits.
     Full,
-    /// The operation fails with an I/O error; see the type for what a sync leaves behind.
+    /// The operation fails with an I/O error. See `SimDirectory` for the effect of a failed sync.
     Error,
-    /// A write goes to another place of the same file, and is reported done.
+    /// A write goes to the wrong offset in the same file, but reports success.
     Misdirected,
-    /// A write is reported done, and so is its sync, but it never reaches the disk.
+    /// A write and the following sync report success, but the data never reaches the disk.
     Lost,
 }
 
-/// What a crash takes.
+/// The kind of crash, which determines the data that is lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Restart {
-    /// Only the process died: all that it wrote is still in the page cache, not on the disk.
+    /// Only the process crashed. Unsynced writes are still in the page cache, but not on the disk.
     Process,
-    /// The power went: what was not synced is lost in part.
+    /// The power failed. A random subset of the unsynced changes is lost.
     Power,
 }
 
-/// An open file. A lock is released when it is dropped.
+/// An open file or a lock guard. A lock is released when the guard is dropped.
 #[derive(Debug)]
 pub struct SimFile {
     inode: usize,
-    /// The owner of the lock, and the life of the machine that it is of.
+    /// For a lock guard, the locked directory and the incarnation of the machine in which the lock was acquired.
     held: Option<(SimDirectory, u64)>,
 }
 
@@ -71,7 +71,7 @@ struct State {
     locked: bool,
     life: u64,
     down: bool,
-    /// By how many bytes files may yet grow.
+    /// The free disk space, in bytes.
     room: usize,
     operations: u64,
     read: u64,
@@ -80,13 +80,13 @@ struct State {
 
 #[derive(Clone, Debug, Default)]
 struct Inode {
-    /// What a read returns.
+    /// The contents of the page cache, which reads return.
     cache: Vec<u8>,
-    /// What is on the platter.
+    /// The contents of the disk.
     platter: Vec<u8>,
     /// The sectors that the next sync writes out.
     dirty: BTreeSet<usize>,
-    /// The pages that the disk does not read, unless they were written anew.
+    /// The pages that are unreadable until they are completely rewritten.
     unreadable: BTreeSet<usize>,
 }
 
@@ -98,7 +98,7 @@ enum Change {
 }
 
 impl SimDirectory {
-    /// An empty directory that misbehaves as `seed` decides.
+    /// Creates an empty directory. `seed` determines the random effects of faults.
     pub fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(State {
             rng: Xoshiro256PlusPlus::seed_from_u64(seed),
@@ -120,29 +120,29 @@ impl SimDirectory {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How many operations that change something there have been.
+    /// Returns the number of mutating operations so far.
     pub fn operations(&self) -> u64 {
         self.state().operations
     }
 
-    /// How many bytes have been read.
+    /// Returns the number of bytes read so far.
     pub fn bytes_read(&self) -> u64 {
         self.state().read
     }
 
-    /// `trouble` befalls the operation that makes [`operations`](Self::operations) `number`, or the
-    /// first one after it that it can befall. One trouble at a time.
+    /// Injects `trouble` into the operation that raises [`operations`](Self::operations) to `number`, or into the first
+    /// later operation to which the fault applies. Replaces any fault that is still scheduled.
     pub fn trouble_at(&self, number: u64, trouble: Trouble) {
         self.state().trouble = Some((number, trouble));
     }
 
-    /// All files may grow by `bytes` more in all, then the disk is full until [`restart`](Self::restart).
+    /// Sets the free disk space to `bytes`. Once that space is used, the disk is full until [`restart`](Self::restart).
     pub fn leave_room(&self, bytes: usize) {
         self.state().room = bytes;
     }
 
-    /// The machine, or the process, stops if it has not, and is there again: locks are free, the disk
-    /// has room, no trouble is planned, and what `restart` takes is gone.
+    /// Simulates a crash, unless the machine is already down, and a restart. Releases locks, removes the space limit,
+    /// cancels any scheduled fault, and drops data as specified by `restart`.
     pub fn restart(&self, restart: Restart) {
         let mut state = self.state();
         state.life += 1;
@@ -155,18 +155,18 @@ impl SimDirectory {
         }
     }
 
-    /// What is in file `name`, as a read would return it; none if there is no such file.
+    /// Returns the contents of file `name` as a read would see them, or `None` if the file does not exist.
     pub fn contents(&self, name: &str) -> Option<Vec<u8>> {
         let state = self.state();
         Some(state.inodes[*state.names.get(name)?].cache.clone())
     }
 
-    /// The names of all files.
+    /// Returns the names of all files.
     pub fn names(&self) -> Vec<String> {
         self.state().names.keys().cloned().collect()
     }
 
-    /// Puts `contents` in file `name`, safely; this counts as no operation.
+    /// Durably creates or replaces file `name` with `contents`. This does not count as an operation.
     pub fn put(&self, name: &str, contents: &[u8]) {
         let mut state = self.state();
         let (cache, platter) = (contents.to_vec(), contents.to_vec());
@@ -176,8 +176,8 @@ impl SimDirectory {
         state.safe_names.insert(name.to_owned(), inode);
     }
 
-    /// From now on the disk does not read the page of 4 KiB around byte `offset` of file `name`,
-    /// nor write a part of it, until all of it was written and synced.
+    /// Makes the 4 KiB page that contains byte `offset` of file `name` unreadable. Reads and partial writes of the page
+    /// fail until the whole page is rewritten and synced.
     pub fn spoil(&self, name: &str, offset: usize) {
         let mut state = self.state();
         if let Some(&inode) = state.names.get(name) {
@@ -185,7 +185,7 @@ impl SimDirectory {
         }
     }
 
-    /// Takes file `name` away; this counts as no operation.
+    /// Durably removes file `name`. This does not count as an operation.
     pub fn take(&self, name: &str) {
         let mut state = self.state();
         state.names.remove(name);
@@ -228,7 +228,7 @@ impl State {
         self.names = self.safe_names.clone();
     }
 
-    /// Counts an operation; says what befalls it.
+    /// Counts an operation, and returns the fault to inject into it, if any.
     fn begin(&mut self, can: fn(Trouble) -> bool) -> io::Result<Option<Trouble>> {
         self.up()?;
         self.operations += 1;
@@ -247,7 +247,7 @@ impl State {
         if self.down { Err(io::Error::other("the machine is down")) } else { Ok(()) }
     }
 
-    /// Counts an operation on names; an error if trouble befalls it.
+    /// Applies a directory change and counts it as an operation. Fails if a fault is injected.
     fn change(&mut self, change: Change) -> io::Result<()> {
         let plain = |trouble| matches!(trouble, Trouble::Crash | Trouble::Error);
         if self.begin(plain)?.is_some() {
@@ -286,13 +286,13 @@ impl Change {
 }
 
 impl Inode {
-    /// Whether all of a page is about to be written.
+    /// Returns `true` if all sectors of `page` are dirty.
     fn is_anew(&self, page: usize) -> bool {
         let sectors = PAGE as usize / SECTOR;
         (page * sectors..(page + 1) * sectors).all(|sector| self.dirty.contains(&sector))
     }
 
-    /// An error if the disk would have to read a page that it does not, as for a write of a part.
+    /// Fails if the access requires reading an unreadable page. This includes a partial write of such a page.
     fn reach(&self, offset: usize, len: usize, writes: bool) -> io::Result<()> {
         let fails = |&page: &usize| {
             let (start, end) = (page * PAGE as usize, (page + 1) * PAGE as usize);
@@ -426,7 +426,7 @@ impl Files for SimDirectory {
         Ok(())
     }
 
-    /// Every other time there are zeroes after it.
+    /// Pads every other append with zeroes, as direct I/O does.
     fn append(&mut self, file: &SimFile, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let (end, len) = (offset + bytes.len() as u64, self.len(file)?);
         let zeroes = end.next_multiple_of(PAGE).min(len).saturating_sub(end);

@@ -1,4 +1,4 @@
-//! Trouble at every single operation on the directory.
+//! Tests that inject a fault into each file system operation in turn.
 
 use anyhow::{Context as _, Result};
 use wal::{Options, Restart, Trouble};
@@ -6,7 +6,7 @@ use wal::{Options, Restart, Trouble};
 use crate::world::{Step, World};
 use crate::{check, small};
 
-/// Makes segments, recycles them, compacts, closes, opens.
+/// Returns a workload that creates and recycles segments, compacts, closes and reopens the log.
 fn script() -> Vec<Step> {
     let mut steps = Vec::new();
     for round in 0..9 {
@@ -21,8 +21,8 @@ fn script() -> Vec<Step> {
     steps
 }
 
-/// Runs the script with `trouble` at operation `number`, which ends in `restart`; then goes on.
-/// Returns whether the script has so many operations.
+/// Runs the script with the fault `trouble` at operation `number`. After the failure, simulates `restart` and
+/// continues. Returns whether the run reached that operation.
 fn run(
     options: &Options,
     (number, trouble, restart): (u64, Trouble, Restart),
@@ -38,11 +38,11 @@ fn run(
             }
             troubled = true;
             world.crash(restart);
-            // Before anything else happens, and again after the power went.
-            world.open().context("after trouble")?;
+            // Check the log immediately, and again after a power loss.
+            world.open().context("after the fault")?;
             world.step(Step::Append(33))?;
             world.step(Step::Sync)?;
-            world.step(Step::Crash(Restart::Power)).context("after trouble, and a power loss")?;
+            world.step(Step::Crash(Restart::Power)).context("after the fault and a power loss")?;
         }
     }
     world.step(Step::Crash(Restart::Power))?;
@@ -69,28 +69,28 @@ pub(crate) fn at_every_operation(options: Options) -> Result<()> {
 }
 
 #[test]
-fn at_every_operation_test() {
+fn the_log_recovers_from_a_fault_at_any_operation() {
     check(at_every_operation);
 }
 
 #[test]
-fn the_script_is_within_what_is_tried() {
+fn fault_injection_covers_every_operation_of_the_script() {
     let within = run(&small(), (190, Trouble::Crash, Restart::Power), 0);
-    assert!(!within.expect("it runs"), "try more operations");
+    assert!(!within.expect("the script runs"), "try more operations");
 }
 
-/// A write that the disk dropped or put elsewhere: refused, or no more than the last batch is gone.
+/// After a lost or misdirected write, the open must either fail or lose at most the last batch.
 #[test]
-fn a_write_that_went_astray_at_every_operation() {
+fn a_lost_or_misdirected_write_is_detected_or_loses_only_the_last_batch() {
     let (mut refused, mut opened) = (0, 0);
     for trouble in [Trouble::Lost, Trouble::Misdirected] {
         for number in 1..150 {
             let mut world = World::new(number, small()).expect("a world");
             world.directory.trouble_at(number, trouble);
             let done = script().into_iter().try_for_each(|step| match step {
-                // It would be refused right there, or the model would have to know what is gone.
+                // Skip reopening. The open would fail here, or the model would have to know which records were lost.
                 Step::Close | Step::Reopen => Ok(()),
-                // Soon, or the damaged segment is dropped before anybody reads it.
+                // Stop soon after the fault, or compaction drops the damaged segment before recovery reads it.
                 _ if world.directory.operations() > number + 8 => Ok(()),
                 step => world.step(step),
             });
@@ -112,9 +112,9 @@ fn a_write_that_went_astray_at_every_operation() {
     assert!(refused > 20 && opened > 20, "{refused} refused, {opened} opened");
 }
 
-/// The machine stops again while the log is being opened after the first time.
+/// The machine crashes a second time while the log is recovering from the first crash.
 #[test]
-fn at_every_operation_of_a_recovery() {
+fn recovery_survives_a_crash_at_any_operation() {
     let mut within = 0;
     for number in (1..120).step_by(2) {
         for again in 1..12 {
@@ -129,18 +129,18 @@ fn at_every_operation_of_a_recovery() {
             within += u32::from(opened.is_err());
             world.crash(Restart::Power);
             let told = || format!("crashes at {number}, and at {again} of opening");
-            world.open().with_context(told).expect("it opens");
+            world.open().with_context(told).expect("the log opens");
         }
     }
     assert!(within > 100, "{within} crashes within a recovery");
 }
 
-/// What is durable is there, and can be compacted, which is how room is made.
+/// Durable records must remain readable, and compaction, which frees space, must still work.
 #[test]
-fn a_disk_that_fills_up_at_every_operation_and_stays_full() {
+fn the_log_opens_and_compacts_on_a_disk_that_stays_full() {
     for prepare in [0, 1024] {
         let (mut stopped, mut went_on) = (0, 0);
-        // The first segment must be there.
+        // Skip the operations that create the first segment.
         for (number, seed) in (6..190).flat_map(|number| (0..4).map(move |seed| (number, seed))) {
             let told = || format!("{prepare} bytes ahead, full at {number}, seed {seed}");
             let mut world = World::new(seed, small().prepare_bytes(prepare)).expect("a world");
@@ -149,62 +149,65 @@ fn a_disk_that_fills_up_at_every_operation_and_stays_full() {
             for restart in [Restart::Process, Restart::Power] {
                 world.crash(restart);
                 world.directory.leave_room(0);
-                world.open().with_context(told).expect("it opens");
+                world.open().with_context(told).expect("the log opens");
             }
             for keep in [5, 2, 0] {
-                world.step(Step::Compact(keep)).with_context(told).expect("it is compacted");
+                world.step(Step::Compact(keep)).with_context(told).expect("compaction succeeds");
             }
             let spare = world.directory.names().iter().any(|name| name.starts_with("spare-"));
             if prepare > 0 && spare {
-                world.step(Step::Append(100)).expect("it is taken");
+                world.step(Step::Append(100)).expect("append succeeds");
                 world.step(Step::Sync).with_context(told).expect("there is room");
                 went_on += 1;
             }
-            world.step(Step::Crash(Restart::Power)).with_context(told).expect("it opens");
+            world.step(Step::Crash(Restart::Power)).with_context(told).expect("the log opens");
         }
         assert!(stopped > 100, "{stopped} stopped");
-        assert!(went_on > 100 || prepare == 0, "{went_on} went on");
+        assert!(went_on > 100 || prepare == 0, "{went_on} runs continued");
     }
 }
 
-/// Each compaction is written down, and the segment that is written to has room for one.
+/// Each compaction writes a mark, but the active segment reserves space for only a single mark.
 #[test]
-fn one_compaction_follows_another_on_a_full_disk() {
+fn repeated_compactions_succeed_on_a_full_disk() {
     let mut world = World::new(0, small().prepare_bytes(0)).expect("a world");
     for _ in 0..8 {
         for step in [Step::Append(100), Step::RollOver] {
-            world.step(step).expect("it works");
+            world.step(step).expect("the step succeeds");
         }
     }
     for step in [Step::Append(100), Step::Sync] {
-        world.step(step).expect("it works");
+        world.step(step).expect("the step succeeds");
     }
     world.directory.leave_room(0);
     for keep in (0..8).rev() {
-        world.step(Step::Compact(keep)).with_context(|| format!("{keep} kept")).expect("it works");
+        world
+            .step(Step::Compact(keep))
+            .with_context(|| format!("{keep} kept"))
+            .expect("the step succeeds");
     }
 }
 
-/// However little room is left in the segment that is written to.
+/// Varies the space that is left in the active segment when the disk fills up.
 #[test]
-fn a_full_disk_stops_nobody_while_a_file_lies_ready() {
+fn appends_succeed_on_a_full_disk_while_a_spare_is_ready() {
     for len in (2000..4000).step_by(4) {
         let mut world = World::new(0, small()).expect("a world");
         for step in [Step::Append(len), Step::Sync] {
-            world.step(step).expect("it works");
+            world.step(step).expect("the step succeeds");
         }
         world.directory.leave_room(0);
         while world.wal.as_ref().is_some_and(|wal| wal.segments() == 1) {
             for step in [Step::Append(100), Step::Sync] {
-                world.step(step).with_context(|| format!("after {len} bytes")).expect("it fits");
+                world.step(step).with_context(|| format!("after {len} bytes")).expect("no error");
             }
         }
     }
 }
 
-/// What is written ahead needs more room than there is; the batches do not.
+/// The free space is too small for a preallocation step, but large enough for more batches.
 #[test]
-fn what_room_is_left_is_used() {
+fn batches_use_all_remaining_disk_space() {
     let options = small().segment_bytes(1 << 20).spares_max(0);
     for room in (0..3000).step_by(56) {
         let mut world = World::new(0, options.clone()).expect("a world");
@@ -215,11 +218,11 @@ fn what_room_is_left_is_used() {
         assert!(world.step(Step::Append(100)).and_then(|()| world.step(Step::Sync)).is_ok());
         world.directory.leave_room(room);
         let count = fill(&mut world);
-        // The file had 1024 bytes. A batch has 168, the segment begins with 160, and a mark and a seal have their room.
+        // The file had 1024 bytes. A batch takes 168, the segment's start 160, and the reserved mark and seal 64 each.
         let due = (1024 + room - 160 - 168 - 2 * 64) / 168;
         assert_eq!(count, due, "{room} bytes are left");
         world.crash(Restart::Process);
         world.directory.leave_room(0);
-        world.open().expect("it opens");
+        world.open().expect("the log opens");
     }
 }

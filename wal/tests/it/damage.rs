@@ -1,4 +1,4 @@
-//! Damaged bytes: cut, refused, or given up when asked.
+//! Tests of damaged segments, which are truncated as torn, rejected as corrupt, or repaired on request.
 
 use std::slice;
 
@@ -10,19 +10,19 @@ use crate::{check, small};
 
 const FIRST: &str = "segment-00000000000000000001";
 const SECOND: &str = "segment-00000000000000000002";
-/// Where the first batch begins: after the segment's header and the frame with the head.
+/// The offset of the first batch, after the segment header and the start frame.
 const BATCHES: usize = 96 + 64;
 
 fn one_segment(options: &Options) -> Options {
     options.clone().segment_bytes(1 << 20).spares_max(0)
 }
 
-/// How long a frame with one record of `len` bytes is, up to the next.
+/// Returns the length, including padding, of a frame with one record of `len` bytes.
 fn frame(len: usize) -> usize {
     (64 + 4 + len).next_multiple_of(8)
 }
 
-/// A log of so many batches of one record of 100 bytes, whose process died.
+/// Creates a log of `count` batches, each with one 100-byte record, and then simulates a power loss.
 fn batches(options: &Options, count: usize) -> Result<World> {
     let mut world = World::new(5, options.clone())?;
     for _ in 0..count {
@@ -34,7 +34,7 @@ fn batches(options: &Options, count: usize) -> Result<World> {
 }
 
 #[test]
-fn damage_before_what_is_proven_is_refused_test() {
+fn damage_to_provably_durable_data_is_rejected() {
     check(damage_before_what_is_proven_is_refused);
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn damage_before_what_is_proven_is_refused(options: Options) -> Resul
     for at in 0..3 {
         for damage in damages {
             let world = batches(&one_segment(&options), 4)?;
-            let mut bytes = world.directory.contents(FIRST).context("it is there")?;
+            let mut bytes = world.directory.contents(FIRST).context("the file exists")?;
             let start = BATCHES + at * frame(100);
             damage(&mut bytes[start..start + frame(100)]);
             world.directory.put(FIRST, &bytes);
@@ -60,48 +60,48 @@ pub(crate) fn damage_before_what_is_proven_is_refused(options: Options) -> Resul
     Ok(())
 }
 
-/// Records are whatever clients send: a value that is full of what begins as frames do must not make an open read it
-/// once for each.
+/// Records contain arbitrary client data. A record full of fake frame headers must not make recovery read the data once
+/// per header.
 #[test]
-fn what_looks_like_frames_is_read_once() {
+fn fake_frame_headers_in_records_do_not_cause_repeated_reads() {
     let options = small().segment_bytes(1 << 22).record_bytes_max(1 << 21).batch_bytes_max(1 << 22);
     let directory = SimDirectory::new(5);
-    let (mut wal, ..) = read(&directory, &options).expect("it opens");
-    wal.append(b"to be damaged").expect("it is taken");
-    wal.sync().expect("it is durable");
+    let (mut wal, ..) = read(&directory, &options).expect("the log opens");
+    wal.append(b"to be damaged").expect("append succeeds");
+    wal.sync().expect("the sync succeeds");
     let claim = [b"walf".to_owned(), (1u32 << 20).to_le_bytes()].concat();
-    // Frames begin at multiples of eight, and before the record stands its length.
-    wal.append(&[&[0; 4], &claim.repeat(140_000)[..]].concat()).expect("it is taken");
-    wal.sync().expect("it is durable");
+    // Pad by 4 bytes, because frames are 8-byte aligned and the record has a 4-byte length prefix.
+    wal.append(&[&[0; 4], &claim.repeat(140_000)[..]].concat()).expect("append succeeds");
+    wal.sync().expect("the sync succeeds");
     drop(wal);
-    let mut bytes = directory.contents(FIRST).expect("it is there");
+    let mut bytes = directory.contents(FIRST).expect("the file exists");
     bytes[BATCHES] ^= 1;
     directory.put(FIRST, &bytes);
     let before = directory.bytes_read();
-    // Cut or refused: whatever it comes to, it looks at what comes after.
+    // The result does not matter. Either way, recovery scans the data after the damage.
     drop(read(&directory, &options));
     let times = (directory.bytes_read() - before) / bytes.len() as u64;
-    assert!(times < 10, "{times} times");
+    assert!(times < 10, "the file was read {times} times");
 }
 
 #[test]
-fn a_sound_frame_in_another_place_is_refused_at_the_end_too() {
+fn a_misplaced_valid_frame_is_rejected_even_at_the_tail() {
     let world = batches(&one_segment(&small()), 4).expect("a log");
-    let mut bytes = world.directory.contents(FIRST).expect("it is there");
+    let mut bytes = world.directory.contents(FIRST).expect("the file exists");
     let last = BATCHES + 3 * frame(100);
     bytes.copy_within(BATCHES..BATCHES + frame(100), last);
     world.directory.put(FIRST, &bytes);
-    let Err(refused) = read(&world.directory, &world.options) else { panic!("it is refused") };
+    let Err(refused) = read(&world.directory, &world.options) else { panic!("expected an error") };
     let told = refused.to_string();
-    assert!(told.contains("the frame there is of segment 1 at byte 160"), "{told}");
+    assert!(told.contains("the frame belongs to segment 1 at byte 160"), "{told}");
 }
 
 #[test]
-fn a_torn_tail_is_cut_for_good_test() {
+fn a_torn_tail_is_durably_truncated() {
     check(a_torn_tail_is_cut_for_good);
 }
 
-/// Every way in which the sectors of a last batch may be there or not.
+/// Tries every non-empty subset of missing sectors in the last batch.
 pub(crate) fn a_torn_tail_is_cut_for_good(options: Options) -> Result<()> {
     let options = one_segment(&options);
     for missing in 1..16u32 {
@@ -111,7 +111,7 @@ pub(crate) fn a_torn_tail_is_cut_for_good(options: Options) -> Result<()> {
         }
         world.step(Step::Sync)?;
         world.crash(Restart::Process);
-        let mut bytes = world.directory.contents(FIRST).context("it is there")?;
+        let mut bytes = world.directory.contents(FIRST).context("the file exists")?;
         let (start, end) = (BATCHES + frame(100), BATCHES + frame(100) + 64 + 1708);
         for sector in (0..4).filter(|sector| missing >> sector & 1 == 1) {
             let from =
@@ -134,11 +134,11 @@ pub(crate) fn a_torn_tail_is_cut_for_good(options: Options) -> Result<()> {
 }
 
 #[test]
-fn a_recycled_file_shows_nothing_old_test() {
+fn stale_frames_in_a_recycled_file_are_not_replayed() {
     check(a_recycled_file_shows_nothing_old);
 }
 
-/// Frames of one length, so that where the new ones end an old one begins.
+/// All frames have the same length, so a stale frame begins exactly where the new frames end.
 pub(crate) fn a_recycled_file_shows_nothing_old(options: Options) -> Result<()> {
     let mut world = World::new(4, options)?;
     for _ in 0..120 {
@@ -156,12 +156,12 @@ pub(crate) fn a_recycled_file_shows_nothing_old(options: Options) -> Result<()> 
 }
 
 #[test]
-fn every_flipped_bit_test() {
+fn a_flipped_bit_is_detected_or_loses_only_the_last_batch() {
     check(every_flipped_bit);
 }
 
-/// Of two small segments: refused by file and offset, or the last batch, of which nothing proves
-/// that it was durable, is cut.
+/// Flips each bit of two small segments in turn. The open must either fail and name the file, or truncate at most the
+/// last batch, which is not proven to be durable.
 pub(crate) fn every_flipped_bit(options: Options) -> Result<()> {
     let mut world = World::new(6, options.clone())?;
     for step in [Step::Append(20), Step::Head(9), Step::Sync, Step::Append(30), Step::Sync] {
@@ -195,7 +195,7 @@ pub(crate) fn every_flipped_bit(options: Options) -> Result<()> {
                     ensure!(whole.starts_with(&records), "bit {bit} of {name} changes a record");
                     ensure!(records.len() + 1 >= whole.len(), "bit {bit} of {name} loses more");
                     let lost = records.len() < whole.len();
-                    ensure!(!lost || recovered.torn.is_some(), "bit {bit} of {name} is not told");
+                    ensure!(!lost || recovered.torn.is_some(), "bit {bit} of {name} is unreported");
                     cut += usize::from(lost);
                 }
                 Err(OpenError::Corrupt(corrupt)) => {
@@ -213,7 +213,7 @@ pub(crate) fn every_flipped_bit(options: Options) -> Result<()> {
     Ok(())
 }
 
-/// Four segments of two batches of one record, and an empty one; the process died.
+/// Creates four segments with two single-record batches each, and an empty fifth segment. Then simulates a power loss.
 fn segments(seed: u64) -> Result<World> {
     let mut world = World::new(seed, small())?;
     for _ in 0..4 {
@@ -226,14 +226,14 @@ fn segments(seed: u64) -> Result<World> {
     Ok(world)
 }
 
-/// Changes segment 2 from its second batch on.
+/// Applies `damage` to segment 2, starting at its second batch.
 fn damage_second(directory: &SimDirectory, damage: fn(&mut [u8])) {
-    let mut bytes = directory.contents(SECOND).expect("it is there");
+    let mut bytes = directory.contents(SECOND).expect("the file exists");
     damage(&mut bytes[BATCHES + frame(100)..]);
     directory.put(SECOND, &bytes);
 }
 
-/// Such segments, the second batch of segment 2 damaged.
+/// Returns a log from `segments` with the second batch of segment 2 damaged, and options that truncate on corruption.
 fn damaged() -> Result<(World, Options)> {
     let world = segments(9)?;
     damage_second(&world.directory, |bytes| bytes[80] ^= 1);
@@ -241,37 +241,37 @@ fn damaged() -> Result<(World, Options)> {
 }
 
 #[test]
-fn what_is_corrupt_is_given_up_only_when_asked_and_told() {
+fn corrupt_records_are_discarded_only_on_request_and_reported() {
     let (world, truncate) = damaged().expect("a log");
     assert!(matches!(read(&world.directory, &small()), Err(OpenError::Corrupt(_))));
-    let (mut wal, recovered, records) = read(&world.directory, &truncate).expect("it opens");
+    let (mut wal, recovered, records) = read(&world.directory, &truncate).expect("the log opens");
     assert_eq!(records.len(), 3);
     let gap = Sequence::new(4)..Sequence::new(9);
     assert_eq!(recovered.gaps, slice::from_ref(&gap));
     assert_eq!(recovered.next, gap.end);
-    let file = recovered.corrupt.expect("it is told").file;
+    let file = recovered.corrupt.expect("the corruption is reported").file;
     assert_eq!(file, SECOND);
-    assert_eq!(wal.append(b"new").expect("it is taken"), gap.end, "no number is given twice");
-    wal.close().expect("it closes");
+    assert_eq!(wal.append(b"new").expect("append succeeds"), gap.end, "no number is reused");
+    wal.close().expect("the log closes");
     for _ in 0..2 {
-        let (_, recovered, records) = read(&world.directory, &small()).expect("it is sound again");
-        assert_eq!(recovered.gaps, slice::from_ref(&gap), "told at every open");
+        let (_, recovered, records) = read(&world.directory, &small()).expect("the log is valid");
+        assert_eq!(recovered.gaps, slice::from_ref(&gap), "reported at every open");
         assert_eq!(recovered.corrupt, None);
         assert_eq!(records[3], (gap.end, b"new".to_vec()));
     }
 }
 
-/// What is damaged, how many records are left then, and the number of the next one.
+/// A test case: the damage to apply, the number of surviving records, and the next sequence number.
 type Damage = (fn(&SimDirectory), usize, u64);
 
-/// Whatever proves that there was more must be there until the gap is.
+/// The evidence of lost records must remain on the disk until the gap frame is durable.
 #[test]
-fn giving_up_can_be_interrupted_anywhere() {
+fn repair_survives_a_crash_at_any_operation() {
     let damages: [Damage; 4] = [
         (|directory| damage_second(directory, |bytes| bytes[80] ^= 1), 3, 9),
-        // With the seal: only the segments after it show that something is missing.
+        // The seal is erased too, so only the later segments show that records are missing.
         (|directory| damage_second(directory, |bytes| bytes.fill(0)), 3, 9),
-        // Only the seal shows it, which stands in two sectors.
+        // Only the seal, which spans two sectors, shows that segments are missing.
         (|directory| (3..6).for_each(|id| directory.take(&format!("segment-{id:020}"))), 4, 5),
         (|directory| directory.spoil(SECOND, 0), 2, 9),
     ];
@@ -285,8 +285,8 @@ fn giving_up_can_be_interrupted_anywhere() {
     }
 }
 
-/// Gives up what is damaged, interrupted at operation `number`, and once more if need be: so many
-/// records are `left`.
+/// Repairs the log with a crash at operation `number`, and repairs it again if necessary. Checks that `left` records
+/// remain and that the gap is reported.
 fn give_up(
     (directory, options): (&SimDirectory, &Options),
     (number, seed): (u64, u64),
@@ -300,9 +300,9 @@ fn give_up(
     directory.restart(restart);
     let (_, recovered, records) = match read(directory, options) {
         Err(OpenError::Corrupt(_)) if interrupted => {
-            read(directory, &truncate).expect("it can be repaired again")
+            read(directory, &truncate).expect("the second repair succeeds")
         }
-        other => other.expect("it is done"),
+        other => other.expect("the repair is complete"),
     };
     let told = format!("{told}: {:?}", recovered.gaps);
     assert_eq!((records.len(), recovered.next), (left, Sequence::new(next)), "{told}");
@@ -310,9 +310,9 @@ fn give_up(
     assert!(recovered.gaps.iter().any(|gap| gap.start == lost), "{told}");
 }
 
-/// It may hold records, or what proves some, or nothing: who reads it another time knows.
+/// The page may hold records, a proof of durability or nothing. Only a later successful read can show which.
 #[test]
-fn a_page_that_the_disk_does_not_read_is_named_and_given_up_only_when_asked() {
+fn an_unreadable_page_is_reported_and_discarded_only_on_request() {
     let options = one_segment(&small()).prepare_bytes(32 << 10);
     // 23 batches end on the first page, 47 on the second, and the rest on the third.
     for (page, left, next) in [(1, 23, 61), (2, 47, 48), (3, 60, 61), (6, 60, 61)] {
@@ -321,83 +321,83 @@ fn a_page_that_the_disk_does_not_read_is_named_and_given_up_only_when_asked() {
             directory.spoil(FIRST, page * 4096 + 700);
             let told = format!("page {page} at {number}, seed {seed}");
             let Err(OpenError::Corrupt(corrupt)) = read(&directory, &options) else {
-                panic!("{told}: it is not refused")
+                panic!("{told}: expected a corruption error")
             };
             assert_eq!((&*corrupt.file, corrupt.offset), (FIRST, page as u64 * 4096), "{corrupt}");
-            assert!(corrupt.problem.contains("does not read"), "{corrupt}");
+            assert!(corrupt.problem.contains("is unreadable"), "{corrupt}");
             let (passed, bytes) = (SimDirectory::new(seed), directory.contents(FIRST));
-            passed.put(FIRST, &bytes.expect("it is there"));
-            assert_eq!(read(&passed, &options).expect("it opens").2.len(), 60, "{told}");
+            passed.put(FIRST, &bytes.expect("the file exists"));
+            assert_eq!(read(&passed, &options).expect("the log opens").2.len(), 60, "{told}");
             give_up((&directory, &options), (number, seed), (left, next), &told);
         }
     }
 }
 
 #[test]
-fn a_log_whose_beginning_is_corrupt_cannot_be_given_up_in_part() {
+fn a_corrupt_first_segment_header_cannot_be_repaired() {
     let (world, truncate) = damaged().expect("a log");
-    let mut bytes = world.directory.contents(FIRST).expect("it is there");
+    let mut bytes = world.directory.contents(FIRST).expect("the file exists");
     bytes[0] ^= 1;
     world.directory.put(FIRST, &bytes);
     assert!(matches!(read(&world.directory, &truncate), Err(OpenError::Corrupt(_))));
 }
 
-/// As earlier releases left it: two segments that end with their last batch, and no room on the disk for a seal or a
-/// mark.
+/// Earlier releases reserved no space. Both segments end with their last batch, and the disk has no room for a seal or
+/// a mark.
 #[test]
-fn a_log_without_room_opens_on_a_full_disk() {
+fn a_log_without_reserved_space_opens_on_a_full_disk() {
     let mut world = World::new(3, small()).expect("a world");
     for step in [Step::Append(100), Step::RollOver, Step::Append(100), Step::Sync] {
-        world.step(step).expect("it works");
+        world.step(step).expect("the step succeeds");
     }
     world.crash(Restart::Power);
     for name in [FIRST, SECOND] {
-        let bytes = world.directory.contents(name).expect("it is there");
+        let bytes = world.directory.contents(name).expect("the file exists");
         world.directory.put(name, &bytes[..BATCHES + frame(100)]);
     }
     world.directory.trouble_at(world.directory.operations() + 1, Trouble::Full);
-    world.open().expect("it opens");
-    world.step(Step::Crash(Restart::Power)).expect("it opens with room, too");
+    world.open().expect("the log opens");
+    world.step(Step::Crash(Restart::Power)).expect("the log also opens with free space");
     world.crash(Restart::Power);
     world.directory.take(SECOND);
-    let Err(refused) = read(&world.directory, &world.options) else { panic!("it is missed") };
+    let Err(refused) = read(&world.directory, &world.options) else { panic!("expected an error") };
     assert!(refused.to_string().contains(SECOND), "{refused}");
 }
 
-/// Nothing is lost with it, and it can be written again when the disk has another page for it.
+/// The page holds no records, and the seal can be rewritten once the disk remaps the page.
 #[test]
-fn a_log_opens_though_the_page_of_a_seal_is_bad() {
+fn a_log_opens_despite_an_unreadable_seal_page() {
     let mut world = World::new(3, small().align(4096)).expect("a world");
     for step in [Step::Append(100), Step::RollOver, Step::Append(100), Step::Sync] {
-        world.step(step).expect("it works");
+        world.step(step).expect("the step succeeds");
     }
     world.crash(Restart::Power);
-    let bytes = world.directory.contents(FIRST).expect("it is there");
+    let bytes = world.directory.contents(FIRST).expect("the file exists");
     let seal = bytes.iter().rposition(|&byte| byte != 0).expect("something is written");
-    assert!(seal > 2 * 4096, "a page of its own");
+    assert!(seal > 2 * 4096, "the seal must be on a separate page");
     world.directory.spoil(FIRST, seal);
     for _ in 0..2 {
-        assert_eq!(read(&world.directory, &world.options).expect("it opens").2.len(), 2);
+        assert_eq!(read(&world.directory, &world.options).expect("the log opens").2.len(), 2);
     }
 }
 
-/// What proves the last batch does not go with it: not with one sector, nor with a page of flash.
+/// The proof that the last batch was durable must not be in the same sector or flash page as the batch.
 #[test]
-fn a_lost_page_is_noticed_once_a_log_was_closed_or_opened_again() {
+fn a_lost_page_is_detected_after_a_close_or_reopen() {
     for (align, count) in [8, 512, 4096].into_iter().flat_map(|it| (1..90).map(move |n| (it, n))) {
         let options = one_segment(&small()).align(align).prepare_bytes(1 << 20);
         for closed in [true, false] {
             let mut world = batches(&options, count).expect("a log");
-            world.open().expect("it opens");
+            world.open().expect("the log opens");
             if closed {
                 for step in [Step::Append(200), Step::Close] {
-                    world.step(step).expect("it works");
+                    world.step(step).expect("the step succeeds");
                 }
             }
             world.crash(Restart::Power);
-            let sound = world.directory.contents(FIRST).expect("it is there");
+            let sound = world.directory.contents(FIRST).expect("the file exists");
             let is_batch = |&at: &usize| sound[at + 8..at + 12] == *b"walf" && sound[at + 60] == 0;
-            let last = (0..sound.len() - 64).step_by(8).rfind(is_batch).expect("there is one");
+            let last = (0..sound.len() - 64).step_by(8).rfind(is_batch).expect("a batch");
             for page in [512, 4096] {
                 let mut bytes = sound.clone();
                 bytes[last / page * page..][..page].fill(0);

@@ -1,4 +1,4 @@
-//! The suite: one log against a model of it, on a directory that misbehaves and on a real one.
+//! Integration tests that check the log against a model, on a simulated faulty disk and on the real file system.
 
 #![allow(clippy::print_stdout)]
 
@@ -14,7 +14,7 @@ mod world;
 
 use wal::Options;
 
-/// Runs a scenario on sound code.
+/// Runs a scenario without a planted bug, and panics if it fails.
 #[track_caller]
 fn check(scenario: fn(Options) -> anyhow::Result<()>) {
     if let Err(error) = scenario(small()) {
@@ -22,16 +22,16 @@ fn check(scenario: fn(Options) -> anyhow::Result<()>) {
     }
 }
 
-/// Segments so small that a few records fill one.
+/// Returns options with segments so small that a few records fill a segment.
 fn small() -> Options {
     Options::default().segment_bytes(4096).prepare_bytes(1024)
 }
 
-/// A scenario, for those that run all of them.
+/// A named scenario.
 #[cfg(feature = "mutants")]
 type Scenario = (&'static str, fn(Options) -> anyhow::Result<()>);
 
-/// Every scenario that can tell a planted bug.
+/// The scenarios that are run against each planted bug.
 #[cfg(feature = "mutants")]
 const SCENARIOS: [Scenario; 13] = [
     ("failed sync", page_cache::a_failed_sync_poisons),

@@ -1,4 +1,4 @@
-//! The log against its model.
+//! Tests that compare the log with a model.
 
 use anyhow::{Result, ensure};
 use proptest::prelude::*;
@@ -26,7 +26,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn any_run_recovers_a_prefix_with_all_that_was_synced(
+    fn recovery_returns_a_prefix_that_includes_all_synced_records(
         seed in any::<u32>(),
         align in prop_oneof![Just(8u32), Just(512)],
         prepare in prop_oneof![Just(0u64), Just(1024), Just(1 << 20)],
@@ -42,16 +42,16 @@ proptest! {
 }
 
 #[test]
-fn random_runs_test() {
+fn random_runs_match_the_model() {
     check(random_runs);
 }
 
-/// Steps by a fixed rule, over many seeds (`WAL_RUNS` of them): quick enough to be run for every
+/// Runs pseudo-random steps for many seeds (the number is set by `WAL_RUNS`). This is fast enough to run for every
 /// planted bug.
 pub(crate) fn random_runs(options: Options) -> Result<()> {
     let runs = std::env::var("WAL_RUNS").ok().and_then(|it| it.parse().ok()).unwrap_or(150);
     for seed in 0..runs {
-        // What is opened is full, or goes on.
+        // Vary the segment size, so that a reopened segment is sometimes full and sometimes has room.
         let options = options.clone().segment_bytes(4096 << (seed % 3));
         let mut world = World::new(seed, options)?;
         let mut state = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
@@ -76,7 +76,7 @@ pub(crate) fn random_runs(options: Options) -> Result<()> {
 }
 
 #[test]
-fn the_head_outlives_compaction_test() {
+fn the_head_survives_compaction() {
     check(the_head_outlives_compaction);
 }
 
@@ -88,14 +88,14 @@ pub(crate) fn the_head_outlives_compaction(options: Options) -> Result<()> {
     for step in [Step::Sync, Step::RollOver, Step::Compact(0), Step::Crash(Restart::Power)] {
         world.step(step)?;
     }
-    let wal = world.wal.as_ref().expect("it is open");
+    let wal = world.wal.as_ref().expect("the log is open");
     ensure!(wal.head().is_some_and(|it| it.len() == 40), "the head is there");
     ensure!(wal.segments() == 1, "all but the last segment are gone");
     Ok(())
 }
 
 #[test]
-fn numbers_go_on_test() {
+fn sequence_numbers_continue_after_reopening() {
     check(numbers_go_on);
 }
 
@@ -106,14 +106,14 @@ pub(crate) fn numbers_go_on(options: Options) -> Result<()> {
             world.step(step)?;
         }
     }
-    // What was not synced was never called durable, and its number is free.
+    // An unsynced record was never reported durable, so its sequence number may be reused.
     world.step(Step::Append(9))?;
     world.step(Step::Reopen)?;
     world.step(Step::Append(9))
 }
 
 #[test]
-fn compaction_keeps_what_it_must_test() {
+fn compaction_keeps_exactly_the_needed_segments() {
     check(compaction_keeps_what_it_must);
 }
 
@@ -136,7 +136,7 @@ pub(crate) fn compaction_keeps_what_it_must(options: Options) -> Result<()> {
 }
 
 #[test]
-fn reopening_again_and_again_writes_nothing_new() {
+fn repeated_reopening_does_not_change_the_segment() {
     let mut world = World::new(3, small()).expect("a world");
     world.step(Step::Append(10)).expect("appended");
     world.step(Step::Close).expect("closed");
@@ -144,7 +144,7 @@ fn reopening_again_and_again_writes_nothing_new() {
     let name = "segment-00000000000000000001";
     let before = world.directory.contents(name);
     for step in [Step::Reopen, Step::Close, Step::Reopen, Step::Reopen, Step::Close] {
-        world.step(step).expect("it works");
+        world.step(step).expect("the step succeeds");
     }
     assert!(before == world.directory.contents(name), "something was written");
 }

@@ -1,4 +1,4 @@
-//! Every planted bug is found by some scenario.
+//! Checks that every planted bug is detected by at least one scenario.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

@@ -1,4 +1,4 @@
-//! Failed syncs, and what the page cache makes of them.
+//! Tests of failed syncs and their effect on the page cache.
 
 use anyhow::{Result, ensure};
 use wal::{AppendError, Options, Restart, SyncError, Trouble};
@@ -7,7 +7,7 @@ use crate::world::{Step, World, read};
 use crate::{check, small};
 
 #[test]
-fn a_failed_sync_poisons_test() {
+fn a_failed_sync_poisons_the_log() {
     check(a_failed_sync_poisons);
 }
 
@@ -19,31 +19,31 @@ pub(crate) fn a_failed_sync_poisons(options: Options) -> Result<()> {
         world.step(Step::Sync)?;
         world.step(Step::Append(100))?;
         world.directory.trouble_at(world.directory.operations() + operation, Trouble::Error);
-        let wal = world.wal.as_mut().expect("it is open");
+        let wal = world.wal.as_mut().expect("the log is open");
         ensure!(matches!(wal.sync(), Err(SyncError::Io { .. })), "the sync fails");
-        ensure!(matches!(wal.sync(), Err(SyncError::Poisoned(_))), "it is not tried again");
-        ensure!(matches!(wal.append(b"x"), Err(AppendError::Poisoned(_))), "nothing is taken");
-        ensure!(matches!(wal.set_head(b"x"), Err(AppendError::Poisoned(_))), "no head is taken");
-        ensure!(matches!(wal.roll_over(), Err(SyncError::Poisoned(_))), "no segment is begun");
+        ensure!(matches!(wal.sync(), Err(SyncError::Poisoned(_))), "the sync is not retried");
+        ensure!(matches!(wal.append(b"x"), Err(AppendError::Poisoned(_))), "append fails");
+        ensure!(matches!(wal.set_head(b"x"), Err(AppendError::Poisoned(_))), "set_head fails");
+        ensure!(matches!(wal.roll_over(), Err(SyncError::Poisoned(_))), "roll_over fails");
         ensure!(wal.durable().get() == 1, "only the first is durable");
     }
     Ok(())
 }
 
 #[test]
-fn what_only_the_page_cache_holds_is_written_again_test() {
+fn recovery_rewrites_data_that_is_only_in_the_page_cache() {
     check(what_only_the_page_cache_holds_is_written_again);
 }
 
-/// After a failed sync the cache shows what the disk does not have, and takes it for clean. Who opens
-/// the log then and reads it must not call it durable before it was written again.
+/// After a failed sync, the page cache holds data that is marked clean but is not on the disk. Recovery must rewrite
+/// that data before treating it as durable.
 pub(crate) fn what_only_the_page_cache_holds_is_written_again(options: Options) -> Result<()> {
     for seed in 0..20 {
         let mut world = World::new(seed, options.clone())?;
         for step in [Step::Append(100), Step::Sync, Step::Append(600), Step::Append(700)] {
             world.step(step)?;
         }
-        // The write, its zeroes ahead, the sync.
+        // Fail the third operation: the sync, which follows the preallocation and the write.
         world.directory.trouble_at(world.directory.operations() + 3, Trouble::Error);
         let failed = world.step(Step::Sync).is_err();
         ensure!(failed, "the sync fails");
@@ -55,14 +55,14 @@ pub(crate) fn what_only_the_page_cache_holds_is_written_again(options: Options) 
     Ok(())
 }
 
-/// So does the seal before the last segment, which is all that tells if that one goes missing.
+/// The seal of the previous segment must be rewritten too, because it is the only way to detect a missing last segment.
 #[test]
-fn a_seal_that_only_the_page_cache_holds_is_written_again() {
+fn recovery_rewrites_a_seal_that_is_only_in_the_page_cache() {
     let mut tried = 0;
     for number in 1..20 {
         let mut world = World::new(number, small().segment_bytes(1 << 20)).expect("a world");
         for step in [Step::Append(100), Step::Sync] {
-            world.step(step).expect("it works");
+            world.step(step).expect("the step succeeds");
         }
         world.directory.trouble_at(world.directory.operations() + number, Trouble::Error);
         if world.step(Step::RollOver).is_ok() {
@@ -70,7 +70,7 @@ fn a_seal_that_only_the_page_cache_holds_is_written_again() {
         }
         world.crash(Restart::Process);
         for step in [Step::Append(100), Step::Sync] {
-            world.step(step).expect("it works");
+            world.step(step).expect("the step succeeds");
         }
         world.crash(Restart::Power);
         let last = "segment-00000000000000000002";
@@ -80,5 +80,5 @@ fn a_seal_that_only_the_page_cache_holds_is_written_again() {
             tried += 1;
         }
     }
-    assert!(tried > 1, "the seal is written, and synced: {tried}");
+    assert!(tried > 1, "faults must hit the seal's write and its sync: {tried}");
 }

@@ -1,4 +1,4 @@
-//! A log, and what it must hold.
+//! The test fixture: a log on a simulated disk, and a model of its expected contents.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use wal::{Options, Recovered, Replay, Restart, Sequence, SimDirectory, Wal};
@@ -9,7 +9,7 @@ pub(crate) enum Step {
     Append(usize),
     Head(usize),
     Sync,
-    /// Keeps so many of the last records.
+    /// Compacts the log, keeping this many of the most recent records.
     Compact(u64),
     RollOver,
     Close,
@@ -17,26 +17,26 @@ pub(crate) enum Step {
     Crash(Restart),
 }
 
-/// What a log may turn out to hold: so many records, and this head.
+/// A state that recovery may return: the number of records, and the head.
 type Boundary = (u64, Option<Vec<u8>>);
 
 pub(crate) struct World {
     pub(crate) directory: SimDirectory,
     pub(crate) options: Options,
     pub(crate) wal: Option<Wal<SimDirectory>>,
-    /// Record `n` is at `n - 1`.
+    /// All appended records. Record `n` is at index `n - 1`.
     records: Vec<Vec<u8>>,
     head: Option<Vec<u8>>,
-    /// After each batch; the first is the empty log.
+    /// The state after each batch. The first entry is the empty log.
     boundaries: Vec<Boundary>,
-    /// Which of them, at least, must survive.
+    /// The index of the last entry in `boundaries` that must survive a crash.
     durable: usize,
-    /// Records before this one may be gone.
+    /// Records before this sequence number may have been compacted away.
     kept: u64,
     counter: u64,
 }
 
-/// An open log, and all records in it.
+/// An open log, the result of recovery, and the replayed records.
 type Opened = (Wal<SimDirectory>, Recovered, Vec<(Sequence, Vec<u8>)>);
 
 pub(crate) fn read(directory: &SimDirectory, options: &Options) -> Result<Opened, wal::OpenError> {
@@ -65,14 +65,14 @@ impl World {
         })
     }
 
-    /// Bytes that no other record has.
+    /// Returns unique contents for a record.
     fn bytes(&mut self, len: usize) -> Vec<u8> {
         self.counter += 1;
         let unique = self.counter.to_le_bytes();
         unique.iter().copied().cycle().take(len.max(8)).collect()
     }
 
-    /// Does `step`. An error of the log is an error here.
+    /// Applies `step` to the log and the model. Fails if the log returns an error or differs from the model.
     pub(crate) fn step(&mut self, step: Step) -> Result<()> {
         if self.wal.is_none() && !matches!(step, Step::Reopen | Step::Crash(_)) {
             self.open()?;
@@ -128,7 +128,7 @@ impl World {
         self.wal.as_mut().context("the log is open")
     }
 
-    /// What waits is about to be written: from now on it may be there.
+    /// Records a batch boundary before the pending records are written. From this point, recovery may return them.
     fn batch(&mut self) {
         let boundary = (self.records.len() as u64, self.head.clone());
         if self.boundaries.last() != Some(&boundary) {
@@ -150,25 +150,25 @@ impl World {
         self.directory.restart(restart);
     }
 
-    /// Opens the log and holds it against what it must be; from then on, that is durable.
+    /// Opens the log and checks it against the model. The recovered state counts as durable afterwards.
     pub(crate) fn open(&mut self) -> Result<Recovered> {
         let recovered = self.open_losing(0)?;
-        ensure!(recovered.gaps.is_empty(), "nothing was given up");
+        ensure!(recovered.gaps.is_empty(), "expected no gaps");
         Ok(recovered)
     }
 
-    /// The same, though the last `lost` batches may be gone, durable as they were.
+    /// Like `open`, but allows the last `lost` durable batches to be missing.
     pub(crate) fn open_losing(&mut self, lost: usize) -> Result<Recovered> {
         let (wal, recovered, records) = read(&self.directory, &self.options).context("opening")?;
         let first = recovered.first.get();
-        ensure!(first <= self.kept, "it begins with {first}, expected at most {}", self.kept);
+        ensure!(first <= self.kept, "the log starts at {first}, expected at most {}", self.kept);
         for (place, (sequence, bytes)) in records.iter().enumerate() {
             let due = first + place as u64;
-            ensure!(sequence.get() == due, "{sequence} comes where r{due} should");
+            ensure!(sequence.get() == due, "found {sequence}, expected r{due}");
             let Some(written) = self.records.get(due as usize - 1) else {
                 bail!("{sequence} was never appended");
             };
-            ensure!(written == bytes, "{sequence} is not what was appended");
+            ensure!(written == bytes, "{sequence} differs from the appended record");
         }
         let next = first + records.len() as u64;
         ensure!(recovered.next.get() == next, "the next is {}, expected {next}", recovered.next);
@@ -177,7 +177,7 @@ impl World {
         let fits = self.boundaries[least..].iter().rposition(|it| *it == found);
         let Some(fits) = fits else {
             bail!(
-                "{} records and head {:?} are there, expected one of {:?}",
+                "found {} records and head {:?}, expected one of {:?}",
                 found.0,
                 found.1.map(|it| it.len()),
                 self.boundaries[least..].iter().map(|it| it.0).collect::<Vec<_>>()

@@ -1,13 +1,13 @@
-//! Which differences between two listings can keep a program from building.
+//! Finds the differences between two API listings that can break a dependent program's build.
 
 use std::fmt;
 
 use super::listing::Listing;
 use super::names::Features;
 
-/// One incompatible change.
+/// An incompatible change.
 pub(super) struct Break {
-    /// What has changed, in one line.
+    /// A one-line description of the change.
     pub(super) summary: String,
     /// The new facts about the same subject.
     now: Vec<String>,
@@ -52,7 +52,7 @@ pub(super) fn breaks(released: &Listing, current: &Listing) -> Vec<Break> {
     breaks
 }
 
-/// Returns whether `feature` is on whenever `features` are.
+/// Returns `true` if enabling `features` also enables `feature`.
 fn enables(listing: &Listing, features: &Features, feature: &str) -> bool {
     let implies = |on: &String| listing.facts.contains_key(&format!("{on} enables {feature}"));
     features.contains(feature) || features.iter().any(implies)

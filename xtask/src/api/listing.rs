@@ -17,14 +17,14 @@ use super::names::{Export, Features, Item, Names, shorten, tagged};
 use super::render::{Renderer, around, joined, sorted};
 use super::{list, text};
 
-/// The oldest version of rustdoc's JSON that is known to give the same listing: that of Rust 1.95.
+/// The oldest rustdoc JSON format that is known to produce the same listing. Rust 1.95 writes this version.
 const FORMAT_MIN: u64 = 57;
 /// Traits that `derive` implements and that no program on stable Rust can name.
 const UNSTABLE_TRAITS: [&str; 2] = ["marker::StructuralPartialEq", "clone::TrivialClone"];
 /// Separates a fact from the features that it needs.
 const NEEDS: &str = " [needs ";
 
-/// Facts, and the features that each needs.
+/// A set of API facts, each with the features that it requires.
 #[derive(Default)]
 pub(super) struct Listing {
     pub(super) facts: BTreeMap<String, Features>,
@@ -68,13 +68,13 @@ impl Listing {
         lines
     }
 
-    /// Returns what follows `prefix` in each fact that begins with it.
+    /// Returns the remainder of each fact that begins with `prefix`.
     pub(super) fn after<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
         let from = self.facts.range(prefix.to_owned()..);
         from.map_while(move |(fact, _)| fact.strip_prefix(prefix))
     }
 
-    /// Adds the features of `packages`, given as by `cargo metadata`, and the features that each enables.
+    /// Adds the features of `packages` (from `cargo metadata`) and the features that each of them enables.
     pub(super) fn add_features(&mut self, packages: &[&Value]) {
         let mut direct: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for package in packages {
@@ -96,6 +96,25 @@ impl Listing {
                     self.add(format!("{feature} enables {next}"), &Features::new());
                     left.extend(further);
                 }
+            }
+        }
+    }
+
+    /// Removes from the facts of each package the features that the package always enables in its dependencies.
+    pub(super) fn remove_implied_features(&mut self, packages: &[&Value]) {
+        for package in packages {
+            let is_required = |it: &&Value| it["kind"].is_null() && it["optional"] != true;
+            let implied: Features = list(&package["dependencies"])
+                .filter(is_required)
+                .flat_map(|it| {
+                    list(&it["features"])
+                        .map(|feature| format!("{}/{}", text(&it["name"]), text(feature)))
+                })
+                .collect();
+            let prefix = format!("{}::", text(&package["name"]));
+            for (_, features) in self.facts.iter_mut().filter(|(fact, _)| fact.starts_with(&prefix))
+            {
+                features.retain(|feature| !implied.contains(feature));
             }
         }
     }
@@ -182,7 +201,7 @@ impl<'a> Lister<'a> {
         }
     }
 
-    /// Lists an item, or a member of one, under the name `path`.
+    /// Lists an item, or a member of an item, under the name `path`.
     fn item(&mut self, item: Item<'a>, path: &str, features: &Features) {
         let (render, (kind, inner)) = (self.renderer(item), item.inner());
         let generics = &inner["generics"];
@@ -241,7 +260,7 @@ impl<'a> Lister<'a> {
             self.item(variant, &format!("{path}::{}", variant.name()), &variant.features(features));
         }
         if owner.is_exhaustive() {
-            // In their order, which `as`, `Ord` and stored data depend on.
+            // Keep the declaration order, because `as` casts, `Ord` and stored data depend on it.
             let names = joined(variants().map(|variant| variant.name().to_owned()));
             self.listing.add(format!("{path} has-only {{{names}}}"), features);
         }
@@ -263,7 +282,7 @@ impl<'a> Lister<'a> {
         }
     }
 
-    /// Lists an `impl` block, which lies in a module that needs `features`.
+    /// Lists an `impl` block whose enclosing module requires `features`.
     fn implementation(&mut self, block: Item<'a>, mut features: Features) {
         let (render, inner, document) = (self.renderer(block), block.inner().1, block.document);
         let (implementor, implemented) = (&inner["for"], &inner["trait"]);
@@ -300,7 +319,7 @@ impl<'a> Lister<'a> {
         }
         let name = render.path(implemented);
         if inner["is_synthetic"] == true {
-            // Their bounds follow from private fields.
+            // Omit the bounds of auto trait impls, because they are derived from private fields.
             if matches!(name.as_str(), "marker::Send" | "marker::Sync" | "marker::Unpin") {
                 self.listing.add(format!("{subject} impl {name}"), &features);
             }

@@ -42,7 +42,7 @@ impl<'a> Item<'a> {
         text(&self.json["name"])
     }
 
-    /// Returns its kind, such as `struct`, and what is specific to that kind.
+    /// Returns the item's kind, such as `struct`, and the kind-specific data.
     pub(super) fn inner(self) -> (&'a str, &'a Value) {
         tagged(&self.json["inner"])
     }
@@ -79,11 +79,11 @@ fn key(document: &Value, id: &Value) -> Option<Key> {
     Some((path.join("::"), text(&summary["kind"]).to_owned()))
 }
 
-/// One way to name an item from outside.
+/// A path by which other crates can name an item.
 pub(super) struct PublicPath {
     pub(super) path: String,
     pub(super) features: Features,
-    /// Whether it is a type alias, through which variants cannot be imported nor tuple structs constructed.
+    /// Whether the path is a type alias. An alias cannot be used to import variants or construct tuple structs.
     pub(super) is_alias: bool,
 }
 
@@ -101,7 +101,7 @@ pub(super) struct Names<'a> {
 }
 
 impl<'a> Names<'a> {
-    /// Finds all public paths. Of an item's paths, one for which `was_released` holds is preferred as its name.
+    /// Finds all public paths. If an item has several, a path for which `was_released` returns `true` is preferred.
     pub(super) fn new(documents: &'a [Value], was_released: impl Fn(&str) -> bool) -> Self {
         let items = documents.iter().flat_map(Item::all);
         let definitions = items.filter_map(|it| Some((key(it.document, &it.json["id"])?, it)));
@@ -125,13 +125,13 @@ impl<'a> Names<'a> {
         self.exports.iter().map(|((definition, _), export)| (definition.as_str(), export))
     }
 
-    /// Returns the path that names the item `id` of `document`, if it is ours and public.
+    /// Returns the preferred path of the item `id` of `document`, if it is a public item of this workspace.
     pub(super) fn public(&self, document: &Value, id: &Value) -> Option<&PublicPath> {
         let export = self.exports.get(&key(document, id)?)?;
         export.item.and(export.paths.first())
     }
 
-    /// Returns whether `id` is an item of ours that cannot be named from outside.
+    /// Returns `true` if `id` is an item of this workspace that other crates cannot name.
     pub(super) fn is_private(&self, document: &Value, id: &Value) -> bool {
         let is_private =
             |key| self.definitions.contains_key(&key) && !self.exports.contains_key(&key);
@@ -146,7 +146,7 @@ impl<'a> Names<'a> {
         }
     }
 
-    /// Records that `path` leads to the item `id`, and goes on into modules.
+    /// Records that `path` leads to the item `id`, and recurses into modules.
     fn add(&mut self, document: &Value, id: &Value, path: &str, features: Features, depth: usize) {
         let Some(key) = key(document, id) else { return };
         let item = self.definitions.get(&key).copied();
@@ -154,18 +154,30 @@ impl<'a> Names<'a> {
         let is_alias = renamed.is_some();
         let (key, item) = renamed.map_or((key, item), |(key, item)| (key, Some(item)));
         let is_crate = item.is_some_and(|item| item.inner().1["is_crate"] == true);
-        // The contents of a crate that another re-exports are listed under its own name.
+        // The contents of a re-exported crate are only listed under that crate's own name.
         if let Some(module) = item.filter(|_| !is_crate || depth == 0) {
-            self.add_contents(module, path, &features, depth + 1);
+            self.add_contents(module, path, &features, depth + 1, &[]);
         }
         let export = self.exports.entry(key).or_insert(Export { item, paths: Vec::new() });
         export.paths.push(PublicPath { path: path.to_owned(), features, is_alias });
     }
 
-    fn add_contents(&mut self, module: Item<'a>, path: &str, features: &Features, depth: usize) {
+    /// Records the public items of `module` under `path`, except for the modules that are named in `shadowed`.
+    fn add_contents(
+        &mut self,
+        module: Item<'a>,
+        path: &str,
+        features: &Features,
+        depth: usize,
+        shadowed: &[&str],
+    ) {
         /// Modules may re-export each other in a cycle.
         const DEPTH_MAX: usize = 8;
         let ("module", inner) = module.inner() else { return };
+        // A module that is declared here takes precedence over one that a glob imports.
+        let declared =
+            module.members(&inner["items"]).filter(|it| it.inner().0 == "module" && it.is_public());
+        let declared: Vec<_> = declared.map(Item::name).chain(shadowed.iter().copied()).collect();
         for item in module.members(&inner["items"]).filter(|it| it.is_public() && depth < DEPTH_MAX)
         {
             let (document, features) = (item.document, item.features(features));
@@ -173,18 +185,19 @@ impl<'a> Names<'a> {
                 ("use", import) if import["is_glob"] == true => {
                     let source = key(document, &import["id"]);
                     if let Some(&source) = source.and_then(|key| self.definitions.get(&key)) {
-                        self.add_contents(source, path, &features, depth + 1);
+                        self.add_contents(source, path, &features, depth + 1, &declared);
                     }
                     continue;
                 }
                 ("use", import) => (text(&import["name"]), &import["id"]),
+                ("module", _) if shadowed.contains(&item.name()) => continue,
                 _ => (item.name(), &item.json["id"]),
             };
             self.add(document, id, &format!("{path}::{name}"), features, depth);
         }
     }
 
-    /// If `alias` is a type alias that only gives a struct or an enum of ours another name, returns that type.
+    /// If `alias` is a type alias that merely renames a struct or an enum of this workspace, returns that type.
     fn renamed_by(&self, alias: Item<'a>) -> Option<(Key, Item<'a>)> {
         let ("type_alias", inner) = alias.inner() else { return None };
         let target = inner["type"].get("resolved_path")?;

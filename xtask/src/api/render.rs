@@ -1,11 +1,11 @@
-//! Types, bounds and signatures from rustdoc's JSON, written as Rust.
+//! Renders types, bounds and signatures from rustdoc's JSON in Rust syntax.
 
 use serde_json::Value;
 
 use super::names::{Names, tagged};
 use super::{list, text};
 
-/// Renders what occurs in one crate.
+/// A renderer for the types in a single crate's JSON.
 #[derive(Clone, Copy)]
 pub(super) struct Renderer<'a> {
     pub(super) names: &'a Names<'a>,
@@ -39,7 +39,7 @@ impl Renderer<'_> {
                 let (of, name) = (self.type_(&inner["self_type"]), text(&inner["name"]));
                 format!("{of}::{name}{}", self.arguments(&inner["args"]))
             }
-            // A form that this program does not know is still compared, as JSON.
+            // An unknown kind of type is still compared, as raw JSON.
             _ => value.to_string(),
         }
     }
@@ -150,7 +150,7 @@ fn declared(generics: &Value) -> impl Iterator<Item = &Value> {
     list(&generics["params"]).filter(|it| it["kind"]["type"]["is_synthetic"] != true)
 }
 
-/// Returns `middle` between `before` and `after`, or nothing if it is empty.
+/// Returns `middle` between `before` and `after`, or an empty string if `middle` is empty.
 pub(super) fn around(before: &str, middle: &str, after: &str) -> String {
     if middle.is_empty() { String::new() } else { format!("{before}{middle}{after}") }
 }

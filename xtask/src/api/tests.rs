@@ -1,4 +1,4 @@
-//! Each kind of change, made to a small crate that rustdoc then describes.
+//! Applies each kind of API change to a small crate, runs rustdoc on it, and checks the reported breaks.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -41,7 +41,7 @@ fn list(source: &str, released: &Listing) -> Listing {
     listing
 }
 
-/// Makes each change, given as replacements of text, and returns the breaks that are reported for it.
+/// Applies each change, given as text replacements, and returns the breaks reported for each.
 fn breaks_of(changes: &[&[(&str, &str)]]) -> Vec<Vec<String>> {
     static LINES: LazyLock<String> =
         LazyLock::new(|| list(RELEASED, &Listing::default()).lines_of("lib"));
@@ -97,6 +97,24 @@ fn needing_another_feature_is_a_break() {
     check_break(&[(r#""net""#, r#""tls""#)], "lib/tls: lib::Id::connect");
 }
 
+#[test]
+fn a_declared_module_shadows_a_glob_import() {
+    let source = "mod old { pub mod part { pub fn gone() {} } } pub use old::*; pub mod part { pub fn kept() {} }";
+    let lines = list(source, &Listing::default()).lines_of("lib");
+    assert!(lines.contains("lib::part::kept") && !lines.contains("gone"), "{lines}");
+}
+
+#[test]
+fn a_feature_that_a_package_always_enables_is_not_needed() {
+    let mut listing = Listing::parse("lib::find fn() [needs base/net base/tls]");
+    let dependencies = json!([
+        {"name": "base", "features": ["net"]},
+        {"name": "base", "features": ["tls"], "kind": "dev"},
+    ]);
+    listing.remove_implied_features(&[&json!({"name": "lib", "dependencies": dependencies})]);
+    assert_eq!(listing.lines_of("lib"), "lib::find fn() [needs base/tls]\n");
+}
+
 /// Variants cannot be imported through a type alias.
 #[test]
 fn renaming_an_enum_behind_a_type_alias_is_a_break() {
@@ -125,7 +143,7 @@ fn compatible_changes_are_not_reported() {
 }
 
 #[test]
-fn an_amended_fact_is_guarded_in_its_new_form() {
+fn amended_fact_is_checked_in_its_new_form() {
     let mut released = Listing::parse("lib::f fn(u8)");
     released.amend("# Wider.\n- lib::f fn(u8)\n+ lib::f fn(impl Into<u8>)").expect("it applies");
     let count = |current| compare::breaks(&released, &Listing::parse(current)).len();

@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use cluster::command::say;
-use harness::drills::{self, Drill};
-use harness::suite::Selection;
+use failures::drills::{self, Drill, DrillResult};
+use failures::suite::Selection;
 
 /// Returns the names of all drills, each once.
 pub(super) fn names() -> Vec<&'static str> {
@@ -14,35 +14,28 @@ pub(super) fn names() -> Vec<&'static str> {
     names
 }
 
-/// Runs the drills of the selected implementations and worlds: those in `names`, or all if it is empty. Returns how many
-/// drills ran, and how many of them failed.
-pub(super) fn run(
-    selection: &Selection,
-    names: &[String],
-    seeds: &Range<u64>,
-) -> anyhow::Result<(usize, usize)> {
+/// Runs the drills of the selected implementations and worlds: those in `names`, or all if it is empty.
+pub(super) fn run(selection: &Selection, names: &[String], seeds: &Range<u64>) -> Vec<DrillResult> {
     let is_selected = |drill: &Drill| {
         (names.is_empty() || names.iter().any(|name| name == drill.name))
             && selection.worlds.contains(&drill.world)
             && selection.implementations.iter().any(|it| it.name == drill.implementation)
     };
-    let selected: Vec<_> = drills::all().into_iter().filter(is_selected).collect();
-    let (mut runs, mut failed) = (0, 0);
-    for drill @ Drill { name, implementation, .. } in &selected {
-        match drill.run(seeds.clone()) {
-            Ok(count) => runs += count,
-            Err(failure) => {
-                failed += 1;
-                say!("FAILED: drill {name} of {implementation}: {failure}")?;
-                let seed = failure.seed;
-                say!(
-                    "  again: cargo xtask conformance -i {implementation} --drill {name} --first-seed {seed} --seeds 1"
-                )?;
-            }
+    drills::all().into_iter().filter(is_selected).map(|drill| drill.result(seeds.clone())).collect()
+}
+
+/// Prints `results`. Returns how many drills ran, and how many of them failed.
+pub(super) fn print(results: &[DrillResult]) -> anyhow::Result<(usize, usize)> {
+    let mut failed = 0;
+    for result @ DrillResult { name, implementation, .. } in results {
+        if let Some(message) = result.failure_message() {
+            failed += 1;
+            say!("FAILED: drill {name} of {implementation}: {message}")?;
         }
     }
-    if failed == 0 && !selected.is_empty() {
-        say!("{} operator drills, {runs} runs: all passed", selected.len())?;
+    if failed == 0 && !results.is_empty() {
+        let runs: u64 = results.iter().map(|result| result.runs).sum();
+        say!("{} operator drills, {runs} runs: all passed", results.len())?;
     }
-    Ok((selected.len(), failed))
+    Ok((results.len(), failed))
 }

@@ -1,22 +1,23 @@
-//! `--report DIR`: the verdicts and every finding as pages.
+//! `--report DIR`: writes the verdicts and all findings as HTML pages.
 
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
 use cluster::command::say;
-use harness::report::failure_report;
-use harness::report::page::{self, Extras, Killed, Sometimes};
-use harness::sometimes;
-use harness::suite::{self, Cell, Selection};
+use failures::report::failure_report;
+use failures::report::page::{self, Extras, Killed, Sometimes};
+use failures::sometimes;
+use failures::suite::{self, Cell, Selection};
 
 use super::MEBIBYTES_MAX;
 use crate::input;
 
-/// What became of planted bugs, from the file at `path`.
+/// Reads the planted-bug results from the file at `path`.
 ///
 /// # Errors
-/// When it is not what `cargo xtask mutants --json` writes; the error names it and the line.
+///
+/// Fails if the file is not output of `cargo xtask mutants --json`. The error names the file and the line.
 pub(super) fn read_mutants(path: &Path) -> anyhow::Result<Vec<Killed>> {
     let text = input::read_text(path, MEBIBYTES_MAX).context("--mutants")?;
     serde_json::from_str(&text).with_context(|| {
@@ -25,7 +26,7 @@ pub(super) fn read_mutants(path: &Path) -> anyhow::Result<Vec<Killed>> {
     })
 }
 
-/// Writes the pages into `dir`; with what became of planted bugs, if that is known.
+/// Writes the report to `dir`, including the planted-bug results in `killed`, if any.
 pub(super) fn write(
     dir: &Path,
     killed: &[Killed],
@@ -53,7 +54,7 @@ pub(super) fn write(
     Ok(())
 }
 
-/// The rare states that each implementation should have been in.
+/// Returns the reachable coverage points of each implementation, with the number of runs that reached each.
 fn coverage(cells: &[Cell]) -> Vec<Sometimes> {
     let mut rows = Vec::new();
     for (name, coverage) in suite::coverage(cells) {

@@ -1,4 +1,4 @@
-//! How far the runs are: a bar on a terminal; elsewhere, in a log of CI say, a line now and then.
+//! Progress reporting: a bar on a terminal, and a periodic line elsewhere, such as in a CI log.
 
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,20 +7,20 @@ use std::time::{Duration, Instant};
 use cluster::command::complain;
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// How long a log stays silent.
+/// The interval between progress lines when there is no terminal.
 const SILENCE: Duration = Duration::from_secs(15);
 
 pub(crate) struct Progress {
     runs: u64,
     start: Instant,
     done: AtomicU64,
-    /// How many lines of the log are due so far.
+    /// The number of intervals that had elapsed when the last line was printed.
     lines: AtomicU64,
     bar: Option<ProgressBar>,
 }
 
 impl Progress {
-    /// Of so many runs, none of which is done.
+    /// Starts tracking the progress of `runs` runs.
     pub(crate) fn new(runs: u64) -> Self {
         let bar = std::io::stderr().is_terminal().then(|| {
             let style = ProgressStyle::with_template("{bar:40} {pos}/{len} runs, {eta} left");
@@ -30,7 +30,7 @@ impl Progress {
         Self { runs, start: Instant::now(), done, lines, bar }
     }
 
-    /// One more run is done. Called from several threads.
+    /// Records a completed run. Called from several threads.
     pub(crate) fn step(&self) {
         let done = self.done.fetch_add(1, Ordering::Relaxed) + 1;
         if let Some(bar) = &self.bar {

@@ -1,39 +1,76 @@
-//! In which order the runs of a selection are made.
+//! Schedules the runs of a selection.
 
-use std::thread;
+use std::{slice, thread};
 
-use harness::implementation::{Implementation, World};
-use harness::run::NoRun;
-use harness::suite::{self, Cell, Selection};
+use failures::implementation::{Implementation, World};
+use failures::report;
+use failures::run::NoRun;
+use failures::suite::{self, Cell, Rounds, Selection};
 
 use super::progress::Progress;
 
-/// Makes all runs of `selection`; each implementation with its own number of seeds, if it `has_own_seeds`.
+/// The first round runs one in this many seeds.
+const FIRST_ROUND: u64 = 50;
+/// The same fraction for each later round.
+const LATER_ROUNDS: [u64; 2] = [5, 1];
+/// The minimum number of simulated runs for which preliminary results are printed.
+const PRELIMINARY_RUNS_MIN: u64 = 5_000;
+
+/// Executes the runs of `selection`. If `has_own_seeds` is set, each implementation uses its default number of seeds.
+/// If `is_quick` is set, only the first round of simulations runs.
 ///
-/// Clusters of threads mostly sleep, so they run beside the simulations. Processes have the machine to themselves.
-pub(super) fn all(selection: &Selection, has_own_seeds: bool) -> Result<Vec<Cell>, NoRun> {
+/// Clusters on the `threads` runtime mostly sleep, so they run concurrently with the later rounds. Clusters of processes
+/// run afterwards, with the machine to themselves.
+pub(super) fn all(
+    selection: &Selection,
+    has_own_seeds: bool,
+    is_quick: bool,
+) -> Result<Vec<Cell>, NoRun> {
     let only = |world: World| {
         let worlds = selection.worlds.iter().copied().filter(|&it| it == world).collect();
         Selection { worlds, ..selection.clone() }
     };
     let simulation = |one: &Implementation| {
         let first = selection.seeds.start;
-        let seeds =
-            if has_own_seeds { first..first + one.seeds() } else { selection.seeds.clone() };
+        let count = if is_quick { one.seeds().div_ceil(FIRST_ROUND) } else { one.seeds() };
+        let seeds = if has_own_seeds { first..first + count } else { selection.seeds.clone() };
         Selection { implementations: vec![one.clone()], seeds, ..only(World::Sim) }
     };
     let simulations: Vec<_> = selection.implementations.iter().map(simulation).collect();
     let [threads, processes] = [World::Threads, World::Net].map(only);
-    let progress =
-        Progress::new(simulations.iter().chain([&threads, &processes]).map(suite::runs).sum());
+    let simulated_runs: u64 = simulations.iter().map(suite::runs).sum();
+    let progress = Progress::new(simulated_runs + suite::runs(&threads) + suite::runs(&processes));
+    let has_rounds = has_own_seeds && !is_quick && simulated_runs >= PRELIMINARY_RUNS_MIN;
+    let failed = |cell: &Cell| {
+        if has_rounds {
+            progress.note(report::broken(slice::from_ref(cell)).trim());
+        }
+    };
+    let mut rounds: Vec<_> = simulations.iter().map(Rounds::new).collect();
+    let mut round = |fraction: u64| -> Result<Vec<Cell>, NoRun> {
+        let mut cells = Vec::new();
+        for (rounds, Selection { seeds, .. }) in rounds.iter_mut().zip(&simulations) {
+            let count = (seeds.end - seeds.start).div_ceil(fraction);
+            cells.extend(rounds.advance(count, &|| progress.step(), &failed)?);
+        }
+        Ok(cells)
+    };
+    if has_rounds {
+        let cells = round(FIRST_ROUND)?;
+        let runs: u64 = cells.iter().map(|cell| cell.totals.runs).sum();
+        let table = report::summary(selection, &cells);
+        progress.note(&format!(
+            "PRELIMINARY results of {runs} simulated runs; the remaining seeds are still running\n{table}"
+        ));
+    }
     let judge =
         |part: &Selection| suite::judge_noting(part, &|| progress.step(), &|it| progress.note(it));
     let (simulated, of_threads) = thread::scope(|scope| {
         let of_threads = scope.spawn(|| judge(&threads));
-        let simulated: Result<Vec<_>, _> = simulations.iter().map(judge).collect();
+        let simulated = LATER_ROUNDS.into_iter().try_fold(Vec::new(), |_, it| round(it));
         (simulated, of_threads.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     });
-    let cells = [simulated?.concat(), of_threads?, judge(&processes)?].concat();
+    let cells = [simulated?, of_threads?, judge(&processes)?].concat();
     progress.finish();
     Ok(cells)
 }

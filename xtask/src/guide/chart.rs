@@ -1,38 +1,38 @@
-//! Line charts, side by side, over the same values of `x`.
+//! Line charts that are drawn side by side and share their `x` values.
 
 use std::fmt::Write as _;
 
-/// What is drawn.
+/// A chart with one or more panels and a common legend.
 pub(super) struct Chart {
     pub(super) title: &'static str,
-    /// What stands below the axes, and at each of their places: evenly spaced.
+    /// The title of the x axis and the labels of its evenly spaced ticks.
     pub(super) x: (&'static str, Vec<String>),
-    /// The names of the lines, and how each looks.
+    /// The name and the style of each line.
     pub(super) lines: Vec<(String, Look)>,
     pub(super) panels: Vec<Panel>,
 }
 
-/// One pair of axes.
+/// A plot with its own pair of axes.
 pub(super) struct Panel {
     pub(super) title: &'static str,
-    /// A point for each `x`, of each line.
+    /// The y values, indexed by line and then by `x` position.
     pub(super) values: Vec<Vec<f64>>,
 }
 
 #[derive(Clone, Copy)]
 pub(super) struct Look {
-    /// Which colour, of two.
+    /// Whether the line uses the second of the two colours.
     pub(super) second: bool,
     pub(super) dashed: bool,
 }
 
 const WIDTH: f64 = 330.0;
 const HEIGHT: f64 = 200.0;
-/// Around each pair of axes: left, top, right, bottom.
+/// The margins around each panel: left, top, right, bottom.
 const MARGIN: [f64; 4] = [44.0, 40.0, 24.0, 46.0];
 /// The height of a line of the legend.
 const LINE: f64 = 20.0;
-/// How many steps an axis has at most.
+/// The maximum number of tick intervals on an axis.
 const STEPS_MAX: f64 = 6.0;
 
 const STYLE: &str = "\
@@ -124,7 +124,7 @@ impl Chart {
     }
 }
 
-/// The distance between the marks of an axis that ends at `greatest`: 1, 2 or 5, times a power of ten.
+/// Returns the tick interval for an axis that ends at `greatest`: 1, 2 or 5 times a power of ten.
 fn step(greatest: f64) -> f64 {
     let steps = (-3..9).flat_map(|power| [1.0, 2.0, 5.0].map(|unit| (unit, power)));
     let steps =
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn axes_have_a_few_round_marks() {
+    fn tick_intervals_are_round_numbers() {
         assert_eq!([3.0, 160.0, 0.07, 0.0].map(step), [0.5, 50.0, 0.02, 0.001]);
     }
 }

@@ -1,36 +1,36 @@
-//! What operations cost: one of each in a quiet cluster, and what was counted.
+//! Measures the cost of each operation, in messages and syncs, on an otherwise idle cluster.
 
 use std::fmt::{self, Write as _};
 use std::time::Duration;
 
 use anyhow::bail;
 use cluster::{Fault, NodeId, Timestamp};
-use harness::implementation::{Implementation, majority};
-use harness::implementations::{bully, dlock, quorum, raft};
-use harness::operations::{Op, Outcome, ReadPath};
+use failures::implementation::{Implementation, majority};
+use failures::implementations::{bully, dlock, quorum, raft};
+use failures::operations::{Op, Outcome, ReadPath};
 
 use super::run::{MESSAGE, Run, SYNC};
 
-/// The clusters that are measured.
+/// The cluster sizes that are measured.
 const SIZES: [usize; 3] = [3, 5, 7];
-/// How often each operation is tried: in most a heartbeat falls, and the cheapest counts.
+/// The number of attempts per operation. Most attempts overlap with a heartbeat, so the cheapest is reported.
 const TRIES: u64 = 8;
-/// Until what an operation has caused is over.
+/// The time to wait after the reply for an operation's remaining messages and syncs.
 const AFTER: Duration = Duration::from_millis(6);
-/// A time without messages that is longer is a wait for a timeout.
+/// A gap between messages that exceeds this duration is counted as a timeout.
 const TIMEOUT: Duration = Duration::from_millis(20);
 
-/// What one operation took.
+/// The cost of an operation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Cost {
-    /// Messages between nodes.
+    /// The number of messages between nodes.
     messages: u64,
-    /// Syncs of disks.
+    /// The number of disk syncs.
     syncs: u64,
     waits: Waits,
 }
 
-/// What passes one after the other before the client has its answer.
+/// The sequential delays on the critical path from the request to the reply.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Waits {
     timeouts: u64,
@@ -42,28 +42,28 @@ struct Waits {
 struct Row {
     pattern: &'static str,
     operation: &'static str,
-    /// The implementation, for so many nodes.
+    /// Creates the implementation for a given number of nodes.
     of: fn(usize) -> Implementation,
     what: What,
 }
 
 enum What {
-    /// A client's call: what is asked, of which node.
+    /// A client call. The function prepares the run and returns the target node and the operation.
     Call(fn(&mut Run, u64) -> anyhow::Result<(NodeId, Op)>),
-    /// The leader dies, and another is elected.
+    /// The leader crashes and a new leader is elected.
     Election,
 }
 
 const ROWS: &[Row] = &[
     Row {
         pattern: "bully",
-        operation: "ask the leader for the lead",
+        operation: "confirm leadership at the leader",
         of: |_| bully::guarded(),
         what: What::Call(|run, _| Ok((run.settled_leader()?, Op::Lead))),
     },
     Row {
         pattern: "bully",
-        operation: "elect a leader after the last one died",
+        operation: "elect a leader after a crash",
         of: |_| bully::guarded(),
         what: What::Election,
     },
@@ -75,19 +75,19 @@ const ROWS: &[Row] = &[
     },
     Row {
         pattern: "raft",
-        operation: "linearizable read, at the leader",
+        operation: "linearizable read at the leader",
         of: |_| raft::raft(),
         what: What::Call(|run, _| Ok((run.settled_leader()?, Op::read(1)))),
     },
     Row {
         pattern: "raft",
-        operation: "linearizable read, at the leader by its lease",
+        operation: "linearizable read at the leader, with a lease",
         of: |_| raft::raft(),
         what: What::Call(|run, _| Ok((run.settled_leader()?, read_by(ReadPath::Lease)))),
     },
     Row {
         pattern: "raft",
-        operation: "linearizable read, at a follower",
+        operation: "linearizable read at a follower",
         of: |_| raft::raft(),
         what: What::Call(|run, _| {
             let leader = run.settled_leader()?;
@@ -96,7 +96,7 @@ const ROWS: &[Row] = &[
     },
     Row {
         pattern: "raft",
-        operation: "elect a leader after the last one died",
+        operation: "elect a leader after a crash",
         of: |_| raft::raft(),
         what: What::Election,
     },
@@ -126,13 +126,13 @@ const ROWS: &[Row] = &[
     },
     Row {
         pattern: "quorum",
-        operation: "write, R and W a majority of N copies",
+        operation: "write, with majority quorums of N replicas",
         of: majorities,
         what: What::Call(|run, turn| Ok((run.nodes()[0], write(turn)))),
     },
     Row {
         pattern: "quorum",
-        operation: "read, all copies alike",
+        operation: "read, with all replicas in sync",
         of: majorities,
         what: What::Call(|run, _| Ok((run.nodes()[0], Op::read(1)))),
     },
@@ -165,7 +165,7 @@ fn acquire(turn: u64) -> Op {
     Op::Acquire { lock, owner: 1, attempt: turn, ttl: TTL, wait: Duration::ZERO }
 }
 
-/// Takes a lock that no other turn takes.
+/// Acquires a lock that is unique to `turn`. Returns the leader, the lock and the fencing token.
 fn locked(run: &mut Run, turn: u64) -> anyhow::Result<(NodeId, u32, u64)> {
     let leader = run.settled_leader()?;
     match run.call("client", leader, acquire(turn))? {
@@ -179,7 +179,7 @@ fn majorities(nodes: usize) -> Implementation {
     quorum::with(quorum::config().with_quorums(nodes, enough, enough))
 }
 
-/// Whether there are rows of `pattern`.
+/// Returns `true` if the table has rows for `pattern`.
 pub(crate) fn knows(pattern: &str) -> bool {
     ROWS.iter().any(|row| row.pattern == pattern)
 }
@@ -188,19 +188,17 @@ fn ones(nodes: usize) -> Implementation {
     quorum::with(quorum::config().with_quorums(nodes, 1, 1))
 }
 
-/// The rows of `pattern`, or all, as a table.
+/// Returns a Markdown table with the rows for `pattern`, or with all rows.
 ///
 /// # Errors
-/// When an operation is not done.
+///
+/// Fails if an operation does not succeed.
 pub(crate) fn table(pattern: Option<&str>) -> anyhow::Result<String> {
     let mut text = String::new();
     let first = if pattern.is_none() { "| pattern " } else { "" };
     let dashes = if pattern.is_none() { "|---" } else { "" };
     let sizes = SIZES.map(|size| size.to_string()).join(", ");
-    writeln!(
-        text,
-        "{first}| operation | messages, N = {sizes} | in general | syncs | waits for |"
-    )?;
+    writeln!(text, "{first}| operation | messages, N = {sizes} | formula | syncs | waits for |")?;
     writeln!(text, "{dashes}|---|---|---|---|---|")?;
     for row in ROWS.iter().filter(|row| pattern.is_none_or(|pattern| row.pattern == pattern)) {
         let mut costs = Vec::new();
@@ -232,7 +230,8 @@ fn listed(numbers: &[u64]) -> String {
     numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// How these grow with [`SIZES`]: by a multiple of the other nodes and a constant, if that fits all, else by the square.
+/// Fits a formula to `numbers`, which were measured at [`SIZES`]. The formula is linear in N − 1 if that fits exactly,
+/// and an approximate quadratic otherwise.
 fn formula(numbers: &[u64]) -> String {
     let others = SIZES.map(|size| size as i64 - 1);
     let numbers: Vec<i64> = numbers.iter().map(|&number| number as i64).collect();
@@ -241,7 +240,7 @@ fn formula(numbers: &[u64]) -> String {
     let constant = numbers[0] - slope * others[0];
     let fits =
         others.iter().zip(&numbers).all(|(other, number)| slope * other + constant == *number);
-    // The second difference of a square is twice its factor, for steps of one.
+    // The second difference of aN² is 2a times the square of the step size.
     let square = (numbers[2] - 2 * numbers[1] + numbers[0]) / (2 * run * run);
     match (fits, slope, constant) {
         (false, ..) if square == 1 => "about N²".to_owned(),
@@ -256,7 +255,7 @@ fn formula(numbers: &[u64]) -> String {
 }
 
 impl Row {
-    /// The cheapest of a few tries.
+    /// Returns the lowest cost of several attempts.
     fn measure(&self, nodes: usize) -> anyhow::Result<Cost> {
         let implementation = (self.of)(nodes);
         let mut least: Option<Cost> = None;
@@ -279,7 +278,7 @@ impl Row {
         }
         match least {
             Some(least) => Ok(least),
-            None => bail!("{}: nothing was tried", self.operation),
+            None => bail!("{}: no operation was run", self.operation),
         }
     }
 }
@@ -300,9 +299,11 @@ fn election(mut run: Run) -> anyhow::Result<Cost> {
     run.inject(&Fault::Crash { node: leader })?;
     let others = run.others(leader);
     let next = run.leader_among(&others)?;
-    let Some(elected) = run.leads_since(next) else { bail!("{next} leads, and never began to") };
+    let Some(elected) = run.leads_since(next) else {
+        bail!("{next} leads, but its election is not in the trace")
+    };
     let (messages, syncs) = run.counts(elected);
-    // What is left of the time when the long waits are taken out.
+    // Count the long gaps as timeouts, and sum the remaining time.
     let mut moments = run.moments(elected).into_iter();
     let mut last = moments.next().unwrap_or(elected);
     let (mut timeouts, mut busy) = (0, Duration::ZERO);
@@ -317,7 +318,7 @@ fn election(mut run: Run) -> anyhow::Result<Cost> {
 }
 
 impl Waits {
-    /// What a span is made of: see [`MESSAGE`].
+    /// Decomposes `span` into message delays and syncs. See [`MESSAGE`].
     fn within(span: Duration, timeouts: u64) -> Self {
         let nanos = span.as_nanos() as u64;
         let (message, sync) = (MESSAGE.as_nanos() as u64, SYNC.as_nanos() as u64);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cluster::Timestamp;
 
-/// What a diagram shows. `Diagram::to_svg` draws it; its `steps` tell the same in words.
+/// The content of a diagram. `Diagram::to_svg` renders it as an image, and `steps` as text.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Diagram {
     /// Clients, nodes and resources, from left to right.
@@ -16,39 +16,39 @@ pub(crate) struct Diagram {
     pub(crate) marks: Vec<Mark>,
 }
 
-/// A client, node or resource, as it is when the diagram begins.
+/// A client, node or resource, with its state at the start of the diagram.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lane {
     pub(crate) name: String,
     pub(crate) look: Look,
-    /// What there is to say of it, if anything.
+    /// An optional caption that describes the initial state.
     pub(crate) word: Option<String>,
 }
 
-/// Something that one of them sent another.
+/// A message from one lane to another.
 #[derive(Clone, Debug)]
 pub(crate) struct Arrow {
     pub(crate) from: usize,
     pub(crate) to: usize,
     pub(crate) sent: Timestamp,
-    /// None: it was lost.
+    /// The arrival time, or `None` if the message was lost.
     pub(crate) arrives: Option<Timestamp>,
     pub(crate) text: String,
     pub(crate) kind: Kind,
 }
 
-/// Whose words an arrow carries.
+/// The kind of message that an arrow represents.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
-    /// Of a node to another.
+    /// A message between nodes.
     Message,
-    /// Of a client.
+    /// A request from a client.
     Question,
-    /// To a client.
+    /// A reply to a client.
     Answer,
 }
 
-/// Something that happened to one of them, or to all.
+/// An event on a single lane or on all lanes.
 #[derive(Clone, Debug)]
 pub(crate) struct Mark {
     pub(crate) at: Timestamp,
@@ -57,15 +57,15 @@ pub(crate) struct Mark {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Happened {
-    /// The lane looks like this from now on; a word says why.
+    /// The lane changes to the style `look`, with `word` as the caption.
     Became { lane: usize, look: Look, word: String },
-    /// What it wrote is on its disk.
+    /// The node has synced its writes to disk.
     Synced { lane: usize },
-    /// This, to all.
+    /// An event that affects all lanes.
     All { word: String },
 }
 
-/// How a lane looks.
+/// The line style of a lane.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Look {
     #[default]
@@ -74,13 +74,13 @@ pub(crate) enum Look {
     Stopped,
 }
 
-/// Moments that are no further apart are drawn as one.
+/// Events that are at most this far apart are drawn as simultaneous.
 const INSTANT: Duration = Duration::from_micros(50);
-/// A longer time in which nothing is shown is told in words.
+/// A gap longer than this is collapsed and labelled with its duration.
 const LONG: Duration = Duration::from_millis(20);
 
 impl Diagram {
-    /// Everything that it shows, a step a line, in the order of time.
+    /// Returns the diagram as text, with one step per line in chronological order.
     pub(crate) fn steps(&self) -> String {
         let start = self.moments().first().copied().unwrap_or_default();
         let name = |lane: usize| &self.lanes[lane].name;
@@ -90,7 +90,7 @@ impl Diagram {
                 let _ = writeln!(text, "{:>12}  {name} {word}", "before");
             }
         }
-        // With its place among what happens at one moment.
+        // The second field orders simultaneous steps.
         let mut steps: Vec<(Timestamp, u8, String)> = Vec::new();
         for Arrow { from, to, sent, arrives, text, kind } in &self.arrows {
             let lost = if arrives.is_none() { ", lost" } else { "" };
@@ -105,7 +105,7 @@ impl Diagram {
             let (place, step) = match what {
                 Happened::All { word } => (0, word.clone()),
                 Happened::Became { lane, word, .. } => (2, format!("{} {word}", name(*lane))),
-                Happened::Synced { lane } => (3, format!("{} has it on disk", name(*lane))),
+                Happened::Synced { lane } => (3, format!("{} syncs to disk", name(*lane))),
             };
             steps.push((*at, place, step));
         }
@@ -116,7 +116,7 @@ impl Diagram {
         text
     }
 
-    /// Every moment at which something is drawn, in order.
+    /// Returns the distinct times of all events, in ascending order.
     fn moments(&self) -> Vec<Timestamp> {
         let arrows = self.arrows.iter().flat_map(|arrow| [Some(arrow.sent), arrow.arrives]);
         let mut moments: Vec<Timestamp> =

@@ -1,4 +1,4 @@
-//! What heartbeats and timeouts decide: how long a dead leader is missed, and how often a live one is replaced.
+//! Measures the effect of heartbeats and timeouts on failover time and on spurious leader changes.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -7,38 +7,39 @@ use anyhow::Context;
 use bully::Bully;
 use cluster::sim::{Options, Sim};
 use cluster::{Cluster, Fault, LinkFault, Members, Node, NodeId, NodeState, Rng};
-use harness::implementations::raft::{Registers, config as raft_config};
+use failures::implementations::raft::{Registers, config as raft_config};
 use raft::Raft;
 
 use super::chart::{Chart, Look, Panel};
 
-/// As many as the database of the guide has.
+/// The cluster size, the same as in the guide's database example.
 const NODES: usize = 5;
-/// How precisely times are measured.
+/// The resolution of the time measurements.
 const STEP: Duration = Duration::from_millis(1);
-/// How often a machine stands still, and for how long: short pauses are frequent, long ones rare.
+/// The mean interval between node pauses. A pause's length in milliseconds is drawn from `PAUSES`, which favours short
+/// pauses.
 const PAUSE_EVERY: Duration = Duration::from_secs(10);
 const PAUSES: [u64; 7] = [10, 20, 40, 80, 160, 320, 640];
-/// How many messages are lost, in millionths.
+/// The message loss rate in parts per million.
 const LOSS_PPM: u32 = 20_000;
 
-/// What the database of the guide runs with: see `raft/examples/postgres`.
+/// The timing of the guide's database example. See `raft/examples/postgres`.
 const CHOSEN: Timing = Timing::new(1200, 10);
-/// How often its leader dies here.
+/// The number of leader crashes measured for the table.
 const FAILOVERS: usize = 1000;
-/// What is compared with it: timeouts in milliseconds, and heartbeats a timeout.
+/// The settings that the chart compares: timeouts in milliseconds, and heartbeats per timeout.
 const TIMEOUTS: [u64; 5] = [150, 300, 600, 1200, 2400];
 const HEARTBEATS: [u32; 2] = [10, 3];
-/// How often a leader dies at each point, and how long none does.
+/// The number of leader crashes per point of the chart. Spurious leader changes are counted over `HOUR`.
 const DEATHS: usize = 100;
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// How an election is configured.
+/// The timing parameters of an election.
 #[derive(Clone, Copy)]
 struct Timing {
-    /// After which silence another leader is elected, at the latest.
+    /// The longest time without a heartbeat before an election starts.
     timeout: Duration,
-    /// How many heartbeats fall into it.
+    /// The number of heartbeats per timeout.
     heartbeats: u32,
 }
 
@@ -52,13 +53,14 @@ impl Timing {
     }
 }
 
-/// What each election makes of a thousand deaths, as a table.
+/// Returns a table with each pattern's failover times over a thousand leader crashes.
 ///
 /// # Errors
-/// When a cluster is left without a leader.
+///
+/// Fails if a cluster does not elect a leader.
 pub(super) fn table() -> anyhow::Result<String> {
     let mut text = String::new();
-    writeln!(text, "| election | without a leader: median | longest | changes of leader |")?;
+    writeln!(text, "| election | median outage | longest outage | leader changes |")?;
     writeln!(text, "|---|---|---|---|")?;
     for pattern in Pattern::ALL {
         let Failovers { dead, changes } = pattern.failovers(CHOSEN, FAILOVERS)?;
@@ -69,17 +71,18 @@ pub(super) fn table() -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// The price of short timeouts and of long ones.
+/// Returns a chart of the trade-off between short and long timeouts.
 ///
 /// # Errors
-/// As [`table`].
+///
+/// Same as [`table`].
 pub(super) fn chart() -> anyhow::Result<Chart> {
     let (mut lines, mut dead, mut replaced) = (Vec::new(), Vec::new(), Vec::new());
     for pattern in Pattern::ALL {
         for heartbeats in HEARTBEATS {
             let look =
                 Look { second: pattern == Pattern::Bully, dashed: heartbeats == HEARTBEATS[1] };
-            lines.push((format!("{}, {heartbeats} heartbeats a timeout", pattern.name()), look));
+            lines.push((format!("{}, {heartbeats} heartbeats per timeout", pattern.name()), look));
             let timings = TIMEOUTS.map(|timeout| Timing::new(timeout, heartbeats));
             let longest = timings.iter().map(|&timing| {
                 let failovers = pattern.failovers(timing, DEATHS)?;
@@ -91,12 +94,12 @@ pub(super) fn chart() -> anyhow::Result<Chart> {
         }
     }
     Ok(Chart {
-        title: "Short timeouts end an outage soon, and replace leaders that live",
-        x: ("longest election timeout, in milliseconds", TIMEOUTS.map(|it| it.to_string()).into()),
+        title: "Short timeouts shorten outages but depose healthy leaders",
+        x: ("maximum election timeout (ms)", TIMEOUTS.map(|it| it.to_string()).into()),
         lines,
         panels: vec![
-            Panel { title: "Seconds without a leader after a death, at most", values: dead },
-            Panel { title: "Living leaders replaced in an hour", values: replaced },
+            Panel { title: "Longest outage after a leader crash (s)", values: dead },
+            Panel { title: "Healthy leaders deposed per hour", values: replaced },
         ],
     })
 }
@@ -107,11 +110,11 @@ enum Pattern {
     Bully,
 }
 
-/// What becomes of a cluster whose leader dies again and again, and comes back.
+/// The measurements of a cluster whose leader repeatedly crashes and restarts.
 struct Failovers {
-    /// How long there was no leader after each death, in order of length.
+    /// The time without a leader after each crash, in ascending order.
     dead: Vec<Duration>,
-    /// How often another node began to lead.
+    /// The number of leader changes.
     changes: u64,
 }
 
@@ -125,7 +128,7 @@ impl Pattern {
         }
     }
 
-    /// Lets the leader die so many times.
+    /// Crashes the leader `times` times and measures the failovers.
     fn failovers(self, timing: Timing, times: usize) -> anyhow::Result<Failovers> {
         match self {
             Self::Raft => World::<Raft<Registers>>::new(raft(timing), timing)?.failovers(times),
@@ -133,7 +136,7 @@ impl Pattern {
         }
     }
 
-    /// How often another leader is elected within `span`, though no node dies: machines stand still, and messages are lost.
+    /// Returns the number of leader changes within `span` when nodes pause and messages are lost, but no node crashes.
     fn replaced(self, timing: Timing, span: Duration) -> anyhow::Result<u64> {
         match self {
             Self::Raft => World::<Raft<Registers>>::new(raft(timing), timing)?.replaced(span),
@@ -174,7 +177,7 @@ impl<N: Node> World<N> {
         while self.sim.poll(until).is_some() {}
     }
 
-    /// Lets `span` pass, and returns for how long there was no leader.
+    /// Advances the simulation by `span`, and returns the time during which there was no leader.
     fn without_leader(&mut self, span: Duration) -> Duration {
         let (until, mut without) = (self.sim.now() + span, Duration::ZERO);
         while self.sim.now() < until {
@@ -220,7 +223,7 @@ impl<N: Node> World<N> {
         Ok(self.epoch() - first)
     }
 
-    /// The greatest that a node knows: each leader begins a new one.
+    /// Returns the highest epoch of any running node. Each leader starts a new epoch.
     fn epoch(&mut self) -> u64 {
         let nodes = self.sim.members().to_vec();
         let epochs = nodes.into_iter().map(|node| match self.sim.state(node) {

@@ -1,31 +1,32 @@
-//! A client that was paused past its lease, and the resource that refuses it: found among the runs of the suite.
+//! Finds and draws a run of the suite in which a client is paused past its lease and the resource rejects its write.
 
 use std::time::Duration;
 
 use anyhow::Context;
 use cluster::Timestamp;
-use harness::checkers::history::{Access, History, Hold};
-use harness::implementation::World;
-use harness::implementations::dlock;
-use harness::run::{Options, run};
-use harness::scenario::Scenario;
+use failures::checkers::history::{Access, History, Hold};
+use failures::implementation::World;
+use failures::implementations::dlock;
+use failures::run::{Options, run};
+use failures::scenario::Scenario;
 
 use super::diagram::{Arrow, Diagram, Happened, Kind, Lane, Look, Mark};
 use super::run::CLIENT;
 
-/// In which scenario clients are paused with a lock.
+/// The scenario that pauses clients while they hold a lock.
 pub(crate) const SCENARIO: &str = "lock-holder-pause";
-/// It takes one or two.
+/// The maximum number of seeds to try. The first or second seed usually suffices.
 const SEEDS_MAX: u64 = 50;
 
 const OLD: usize = 0;
 const NEW: usize = 1;
 const RESOURCE: usize = 2;
 
-/// The first run in which a stale holder writes after the next one has.
+/// Returns a diagram of the first run in which a stale holder writes after its successor.
 ///
 /// # Errors
-/// When there is no such run.
+///
+/// Fails if no such run is found.
 pub(crate) fn diagram() -> anyhow::Result<Diagram> {
     let scenario = Scenario::named(SCENARIO).context("the suite has this scenario")?;
     for seed in 1..=SEEDS_MAX {
@@ -39,7 +40,7 @@ pub(crate) fn diagram() -> anyhow::Result<Diagram> {
     anyhow::bail!("{SCENARIO}: no stale holder was refused in {SEEDS_MAX} runs")
 }
 
-/// Two holders of one lock, and what they wrote: the new one, then the old one.
+/// Two successive holders of a lock, the new holder's accepted write, and the old holder's later, rejected write.
 struct Refused {
     old: Hold,
     new: Hold,
@@ -74,7 +75,7 @@ fn draw(found: &Refused) -> Diagram {
             let (text, arrives) = (text.to_owned(), Some(sent + CLIENT));
             Arrow { from, to, sent, arrives, text, kind }
         };
-        let answer = if access.accepted { "done" } else { "refused: it is stale" };
+        let answer = if access.accepted { "accepted" } else { "rejected: stale token" };
         [
             said(
                 from,
@@ -87,9 +88,9 @@ fn draw(found: &Refused) -> Diagram {
         ]
     };
     let mut marks = vec![
-        became(old.granted, OLD, Look::Leading, format!("has the lock, token {}", old.token)),
-        became(old.lease_until, OLD, Look::Stopped, "paused; the lease ends".to_owned()),
-        became(new.granted, NEW, Look::Leading, format!("has the lock, token {}", new.token)),
+        became(old.granted, OLD, Look::Leading, format!("holds the lock, token {}", old.token)),
+        became(old.lease_until, OLD, Look::Stopped, "paused; lease expires".to_owned()),
+        became(new.granted, NEW, Look::Leading, format!("holds the lock, token {}", new.token)),
     ];
     marks.sort_by_key(|mark| mark.at);
     Diagram {

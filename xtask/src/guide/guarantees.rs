@@ -1,16 +1,16 @@
-//! What each implementation guarantees, and for what it does not, a run that shows it.
+//! Generates the table of each implementation's guarantees, with a counterexample for each disclaimed guarantee.
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use anyhow::bail;
-use harness::checkers::guarantee::Guarantee;
-use harness::implementation::{Implementation, World};
-use harness::implementations;
-use harness::scenario::Scenario;
-use harness::suite::{self, Cell, Selection, Verdict};
+use failures::checkers::guarantee::Guarantee;
+use failures::implementation::{Implementation, World};
+use failures::implementations;
+use failures::scenario::Scenario;
+use failures::suite::{self, Cell, Selection, Verdict};
 
-/// Where counterexamples are looked for, in this order.
+/// The scenarios that are searched for counterexamples, in order.
 const SCENARIOS: [&str; 7] = [
     super::fencing::SCENARIO,
     "minority-partition",
@@ -20,7 +20,7 @@ const SCENARIOS: [&str; 7] = [
     "lossy-network",
     "every-request",
 ];
-/// With how many seeds.
+/// The number of seeds per scenario.
 const SEEDS: u64 = 100;
 
 /// A guarantee that an implementation does not claim, and a scenario that breaks it.
@@ -30,18 +30,19 @@ struct Example {
     scenario: &'static str,
 }
 
-/// A row for each guarantee, a column for each implementation: those with a leader, then those without. Below it, how
-/// to see what is not claimed.
+/// Returns two tables, for implementations with and without a leader, followed by the commands that show the
+/// counterexamples. Each table has a row per guarantee and a column per implementation.
 ///
 /// # Errors
-/// When a claim breaks, or nothing breaks what is not claimed.
+///
+/// Fails if a claim is violated, or if a disclaimed guarantee has no counterexample.
 pub(crate) fn table() -> anyhow::Result<String> {
     let all = implementations::all();
     let mut examples = Vec::new();
     for implementation in &all {
         examples.append(&mut broken(implementation)?);
     }
-    // One number for each command, though it shows several guarantees broken.
+    // Each command gets a single number, even if it shows counterexamples for several guarantees.
     let mut commands: Vec<(&str, &str)> = Vec::new();
     for Example { implementation, scenario, .. } in &examples {
         if !commands.contains(&(implementation, scenario)) {
@@ -86,7 +87,7 @@ pub(crate) fn table() -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// A counterexample for each guarantee that `implementation` does not claim.
+/// Returns a counterexample for each guarantee that `implementation` disclaims.
 fn broken(implementation: &Implementation) -> anyhow::Result<Vec<Example>> {
     let mut examples: Vec<Example> = Vec::new();
     for scenario in SCENARIOS.iter().filter_map(|name| Scenario::named(name)) {

@@ -1,27 +1,29 @@
-//! Who answers while one of three nodes is cut off: CAP, tried.
+//! Demonstrates the CAP trade-off by testing which nodes serve requests while one of three is partitioned away.
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use cluster::{Fault, NodeId};
-use harness::checkers::guarantee::Guarantee;
-use harness::implementation::{Implementation, Workload};
-use harness::implementations::{bully, quorum, raft};
-use harness::operations::Op;
+use failures::checkers::guarantee::Guarantee;
+use failures::implementation::{Implementation, Workload};
+use failures::implementations::{bully, quorum, raft};
+use failures::operations::Op;
 
 use super::run::Run;
 
 const NODES: usize = 3;
-/// Until both sides have noticed, and elected whom they can.
+/// Long enough for both sides to detect the partition and to elect a leader if they can.
 const NOTICED: Duration = Duration::from_secs(2);
 
-/// A row for each implementation: whom the cut-off node serves, whom the others serve, and what that makes it.
+/// Returns a table with a row per implementation: the requests served by the isolated node, those served by the
+/// majority, and whether that makes the implementation CP or AP.
 ///
 /// # Errors
-/// When a cluster does not start, or has no leader.
+///
+/// Fails if a cluster does not start or has no leader.
 pub(crate) fn table() -> anyhow::Result<String> {
     let mut text = String::new();
-    writeln!(text, "| implementation | the node that is cut off | the other two | so it keeps |")?;
+    writeln!(text, "| implementation | isolated node | other two nodes | preserves |")?;
     writeln!(text, "|---|---|---|---|")?;
     let implementations =
         [bully::guarded(), bully::textbook(), raft::raft(), quorum::tagged(), quorum::partial()];
@@ -43,17 +45,17 @@ pub(crate) fn table() -> anyhow::Result<String> {
         let alone = served(&mut run, &implementation, &[alone])?;
         let others = served(&mut run, &implementation, &others)?;
         let keeps = if alone.is_empty() { "consistency (CP)" } else { "availability (AP)" };
-        let told = |served: Vec<&str>| match served.is_empty() {
-            true => "refuses".to_owned(),
+        let describe = |served: Vec<&str>| match served.is_empty() {
+            true => "unavailable".to_owned(),
             false => served.join(" and "),
         };
         let name = implementation.name;
-        writeln!(text, "| `{name}` | {} | {} | {keeps} |", told(alone), told(others))?;
+        writeln!(text, "| `{name}` | {} | {} | {keeps} |", describe(alone), describe(others))?;
     }
     Ok(text)
 }
 
-/// What one of `nodes` serves.
+/// Returns the labels of the requests that at least one of `nodes` serves.
 fn served(
     run: &mut Run,
     implementation: &Implementation,
@@ -63,7 +65,7 @@ fn served(
     let asked = match implementation.workload {
         Workload::Elections => vec![("has a leader", Op::Lead)],
         Workload::Registers | Workload::Locks => {
-            vec![("takes writes", write), ("answers reads", Op::read(1))]
+            vec![("accepts writes", write), ("serves reads", Op::read(1))]
         }
     };
     let mut served = Vec::new();

@@ -1,127 +1,128 @@
-//! The diagrams of the guide: for each a script, a title, and what comes of it.
+//! The guide's diagrams, each with a title and a script that produces its run.
 
 use std::time::Duration;
 
 use anyhow::Context;
 use cluster::{Fault, NodeId};
-use harness::implementations::{bully, dlock, quorum, raft};
-use harness::operations::{Op, Outcome};
+use failures::implementations::{bully, dlock, quorum, raft};
+use failures::operations::{Op, Outcome};
 
 use super::diagram::Diagram;
 use super::fencing;
 use super::run::{MESSAGE, Run};
 
-/// A diagram that the code draws.
+/// A generated diagram.
 pub(crate) struct Picture {
-    /// Its name on the command line, and of its file.
+    /// The name used on the command line and for the SVG file.
     pub(crate) name: &'static str,
-    /// What it shows, in a sentence.
+    /// A one-sentence caption.
     pub(crate) title: &'static str,
     make: Make,
 }
 
-/// Where a diagram comes from.
+/// The source of a diagram.
 enum Make {
-    /// A script of its own.
+    /// A dedicated script.
     Script(fn() -> anyhow::Result<Run>),
-    /// A run of the suite.
+    /// A run of the conformance suite.
     Suite(fn() -> anyhow::Result<Diagram>),
 }
 
-/// All of them.
+/// All diagrams of the guide.
 pub(crate) const ALL: &[Picture] = &[
     Picture {
         name: "bully-textbook-election",
-        title: "The leader dies; the lower node is answered and waits, the higher one is not, and leads",
+        title: "The leader crashes: the lower node receives an answer and waits, and the higher node becomes leader",
         make: Make::Script(bully_textbook_election),
     },
     Picture {
         name: "bully-textbook-partition",
-        title: "Split brain: the textbook's leader is cut off, and the others elect a second one",
+        title: "Split brain: the textbook algorithm's leader is partitioned, and the other nodes elect a second leader",
         make: Make::Script(bully_textbook_partition),
     },
     Picture {
         name: "bully-leader-crash",
-        title: "The leader dies, and the next highest node asks a majority before it leads",
+        title: "The leader crashes: the next highest node obtains a majority before it becomes leader",
         make: Make::Script(bully_leader_crash),
     },
     Picture {
         name: "bully-partition",
-        title: "The leader is cut off: its lease ends before the others elect a new leader",
+        title: "The leader is partitioned: its lease expires before the other nodes elect a new leader",
         make: Make::Script(bully_partition),
     },
     Picture {
         name: "raft-write",
-        title: "A write: one round from the leader",
+        title: "A write takes one round trip from the leader",
         make: Make::Script(raft_write),
     },
     Picture {
         name: "raft-leader-crash",
-        title: "The leader dies; a follower is elected and takes the next write",
+        title: "The leader crashes: a follower is elected and accepts the next write",
         make: Make::Script(raft_leader_crash),
     },
     Picture {
         name: "raft-partition",
-        title: "The leader is cut off: what it is asked is not committed, and the majority goes on",
+        title: "The leader is partitioned: it cannot commit writes, and the majority continues",
         make: Make::Script(raft_partition),
     },
     Picture {
         name: "raft-catch-up",
-        title: "A follower that was down comes back, and is sent what it missed",
+        title: "A follower restarts and receives the entries that it missed",
         make: Make::Script(raft_catch_up),
     },
     Picture {
         name: "raft-majority-lost",
-        title: "Two of three nodes are down: the third takes no write",
+        title: "Two of three nodes are down: the remaining node cannot commit a write",
         make: Make::Script(raft_majority_lost),
     },
     Picture {
         name: "dlock-lock",
-        title: "Ann has the lock, Bob waits in line and gets it when she gives it back",
+        title: "Ann holds the lock; Bob waits in the queue and acquires the lock when Ann releases it",
         make: Make::Script(dlock_lock),
     },
     Picture {
         name: "dlock-holder-crash",
-        title: "Ann dies with the lock: her lease ends, and Bob gets it",
+        title: "Ann crashes while holding the lock: her lease expires, and Bob acquires the lock",
         make: Make::Script(dlock_holder_crash),
     },
     Picture {
         name: "dlock-fencing",
-        title: "Ann is paused past her lease, and writes late: the resource has seen Bob's greater token",
+        title: "Ann is paused beyond her lease: the resource rejects her late write because Bob's token is higher",
         make: Make::Suite(fencing::diagram),
     },
     Picture {
         name: "quorum-write-read",
-        title: "A write asks for the greatest tag, then stores; a read asks once",
+        title: "A write queries the highest tag and then stores the value; a read takes one round trip",
         make: Make::Script(quorum_write_read),
     },
     Picture {
         name: "quorum-concurrent",
-        title: "Two writes at once: both are acknowledged, and every read returns the one with the greater tag",
+        title: "Two concurrent writes: both are acknowledged, and every read returns the value with the higher tag",
         make: Make::Script(quorum_concurrent),
     },
     Picture {
         name: "quorum-replica-down",
-        title: "One replica is down: writes go on, and it gets what it missed as a hint",
+        title: "One replica is down: writes continue, and hinted handoff delivers the missed writes",
         make: Make::Script(quorum_replica_down),
     },
     Picture {
         name: "quorum-unreachable",
-        title: "Two of three replicas are down: the store refuses at once, and serves again when one is back",
+        title: "Two of three replicas are down: requests fail immediately until one replica restarts",
         make: Make::Script(quorum_unreachable),
     },
 ];
 
 impl Picture {
-    /// The diagram of that name.
+    /// Returns the picture called `name`.
     pub(crate) fn named(name: &str) -> Option<&'static Self> {
         ALL.iter().find(|picture| picture.name == name)
     }
 
-    /// Runs its script, and draws what happened.
+    /// Runs the script and returns the diagram of the run.
     ///
     /// # Errors
-    /// When the script does not go as it should.
+    ///
+    /// Fails if the run does not go as the script expects.
     pub(crate) fn diagram(&self) -> anyhow::Result<Diagram> {
         let diagram = match self.make {
             Make::Script(script) => script().map(|run| Diagram::of(&run.finish())),
@@ -133,9 +134,9 @@ impl Picture {
 
 const NODES: usize = 3;
 const SEED: u64 = 1;
-/// Longer than any election takes that nothing disturbs.
+/// A duration longer than any undisturbed election.
 const ELECTION: Duration = Duration::from_millis(700);
-/// Until what a request has caused is over.
+/// The time to wait after a reply for the request's remaining messages and syncs.
 const AFTER: Duration = Duration::from_millis(6);
 
 fn write(value: u64) -> Op {
@@ -324,7 +325,7 @@ fn quorum_concurrent() -> anyhow::Result<Run> {
     run.begin()?;
     let [first, .., last] = run.nodes()[..] else { anyhow::bail!("expected several nodes") };
     let one = run.ask("client A", first, write(1));
-    // Too soon to hear of it.
+    // Start the second write before any message of the first has arrived.
     run.pass(MESSAGE / 2);
     let other = run.ask("client B", last, write(2));
     run.wait_for(one)?;

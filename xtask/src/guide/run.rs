@@ -1,76 +1,78 @@
-//! A small cluster in the simulated world, led through a script, and what was recorded of it.
+//! A small simulated cluster that is driven by a script and records its events.
 
 use std::time::Duration;
 
 use anyhow::bail;
 use cluster::sim::{self, TraceEvent, Traced};
 use cluster::{Completion, Fault, NoAnswer, NodeId, NodeState, RequestId, Timestamp};
-use harness::implementation::{Implementation, Setting, Workload, World};
-use harness::operations::{Answer, Op, Outcome};
-use harness::subject::Subject;
+use failures::implementation::{Implementation, Setting, Workload, World};
+use failures::operations::{Answer, Op, Outcome};
+use failures::system::SystemUnderTest;
 
-/// How long a message takes from node to node. This and the next two are so unlike each other that a span tells how
-/// many of each it is made of.
+/// The latency of a message between nodes.
+///
+/// This constant, `SYNC` and `CLIENT` differ by factors of 1,000, so a duration can be decomposed into a count of each.
 pub(crate) const MESSAGE: Duration = Duration::from_millis(1);
-/// How long a disk takes to make a write durable.
+/// The duration of a disk sync.
 pub(crate) const SYNC: Duration = Duration::from_micros(1);
-/// How long a request takes from a client to a node, and an answer back.
+/// The one-way latency between a client and a node.
 pub(crate) const CLIENT: Duration = Duration::from_nanos(1);
 
-/// Whatever a script waits for comes sooner, or the script is wrong.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// The timeout for any wait in a script. Reaching it indicates a bug in the script.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A cluster that a script drives.
 pub(crate) struct Run {
-    subject: Box<dyn Subject>,
-    /// What the pattern calls the number that grows with each leader.
+    subject: Box<dyn SystemUnderTest>,
+    /// The pattern's word for an epoch: "epoch" or "term".
     epochs: &'static str,
-    /// How nodes were when the record began.
+    /// The nodes' states at the start of the recording.
     before: Vec<(NodeId, NodeState)>,
     calls: Vec<Call>,
     stopped: Vec<(Timestamp, &'static str)>,
     trace: Vec<TraceEvent>,
 }
 
-/// What a client asked, and what it was told.
+/// A client's request and its reply.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
     request: RequestId,
     /// The client's name.
     pub(crate) client: &'static str,
-    /// The node that it asked.
+    /// The node that the request was sent to.
     pub(crate) node: NodeId,
-    /// What.
+    /// The requested operation.
     pub(crate) op: Op,
-    /// When.
+    /// The time at which the request was sent.
     pub(crate) asked: Timestamp,
-    /// The answer, and when the client had it.
+    /// The time at which the client received the reply, and the reply.
     pub(crate) answer: Option<(Timestamp, Result<Answer, NoAnswer>)>,
 }
 
-/// What is left of a run when it is over.
+/// The recording of a finished run.
 pub(crate) struct Recorded {
-    /// All nodes.
+    /// The members of the cluster.
     pub(crate) nodes: Vec<NodeId>,
-    /// What the pattern calls the number that grows with each leader.
+    /// The pattern's word for an epoch: "epoch" or "term".
     pub(crate) epochs: &'static str,
-    /// When the record ends.
+    /// The end time of the recording.
     pub(crate) until: Timestamp,
-    /// How nodes were when it began.
+    /// The nodes' states at the start of the recording.
     pub(crate) before: Vec<(NodeId, NodeState)>,
-    /// What clients asked, in order.
+    /// The clients' calls, in order.
     pub(crate) calls: Vec<Call>,
-    /// Which clients died, and when.
+    /// The time and the client name of each client crash.
     pub(crate) stopped: Vec<(Timestamp, &'static str)>,
-    /// What happened, in order.
+    /// The simulator's events, in order.
     pub(crate) trace: Vec<TraceEvent>,
 }
 
 impl Run {
-    /// A cluster of `nodes` nodes, that has just booted.
+    /// Starts a cluster of `nodes` nodes.
     ///
     /// # Errors
-    /// When the implementation refuses to be built so.
+    ///
+    /// Fails if the implementation rejects the configuration.
     pub(crate) fn start(
         implementation: &Implementation,
         nodes: usize,
@@ -100,7 +102,7 @@ impl Run {
         self.subject.now()
     }
 
-    /// Lets time pass.
+    /// Advances the simulation by `span`.
     pub(crate) fn pass(&mut self, span: Duration) {
         self.pass_until(self.now() + span);
     }
@@ -120,29 +122,31 @@ impl Run {
         }
     }
 
-    /// Lets time pass until `is_so`, and returns what that found.
+    /// Advances the simulation until `is_so` returns a value, and returns that value.
     ///
     /// # Errors
-    /// When it never is; the error names it by `what`.
+    ///
+    /// Fails on timeout. The error describes the condition with `what`.
     fn wait<T>(
         &mut self,
         what: &str,
         mut is_so: impl FnMut(&mut Self) -> Option<T>,
     ) -> anyhow::Result<T> {
-        let until = self.now() + PATIENCE;
+        let until = self.now() + TIMEOUT;
         while self.now() < until {
             if let Some(found) = is_so(self) {
                 return Ok(found);
             }
             self.pass(MESSAGE / 2);
         }
-        bail!("waited {PATIENCE:?} in vain: {what}")
+        bail!("timed out after {TIMEOUT:?} waiting for {what}")
     }
 
-    /// Waits until one of `nodes` leads.
+    /// Waits until one of `nodes` is the leader, and returns that node.
     ///
     /// # Errors
-    /// When none does.
+    ///
+    /// Fails on timeout.
     pub(crate) fn leader_among(&mut self, nodes: &[NodeId]) -> anyhow::Result<NodeId> {
         let nodes = nodes.to_vec();
         self.wait("a leader", |run| {
@@ -150,10 +154,11 @@ impl Run {
         })
     }
 
-    /// Waits until a node leads, and the others have settled down under it.
+    /// Waits until a leader is elected and the cluster is stable, and returns the leader.
     ///
     /// # Errors
-    /// When none does.
+    ///
+    /// Fails if no leader is elected.
     pub(crate) fn settled_leader(&mut self) -> anyhow::Result<NodeId> {
         let nodes = self.subject.members().to_vec();
         self.leader_among(&nodes)?;
@@ -161,17 +166,17 @@ impl Run {
         self.leader_among(&nodes)
     }
 
-    /// All nodes.
+    /// Returns all nodes.
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
         self.subject.members().to_vec()
     }
 
-    /// All nodes but `node`.
+    /// Returns all nodes except `node`.
     pub(crate) fn others(&self, node: NodeId) -> Vec<NodeId> {
         self.subject.members().iter().copied().filter(|&other| other != node).collect()
     }
 
-    /// Has a client ask a node, and does not wait. Returns the place of the call among all.
+    /// Submits `op` from `client` to `node` without waiting. Returns the index of the call.
     pub(crate) fn ask(&mut self, client: &'static str, node: NodeId, op: Op) -> usize {
         let asked = self.now();
         let request = self.subject.submit(node, op.clone());
@@ -179,23 +184,25 @@ impl Run {
         self.calls.len() - 1
     }
 
-    /// Waits until a call is over, however it ends.
+    /// Waits until a call completes, successfully or not.
     ///
     /// # Errors
-    /// When it goes on and on.
+    ///
+    /// Fails on timeout.
     pub(crate) fn wait_for(&mut self, call: usize) -> anyhow::Result<()> {
         self.wait("an answer", |run| run.calls[call].answer.is_some().then_some(()))
     }
 
-    /// Whether a call took effect.
+    /// Returns `true` if the call succeeded.
     pub(crate) fn is_done(&self, call: usize) -> bool {
         matches!(self.calls[call].answer, Some((_, Ok(Ok(_)))))
     }
 
-    /// Has a client ask a node, and waits until it is done.
+    /// Submits `op` from `client` to `node` and waits for the result.
     ///
     /// # Errors
-    /// When it is refused, or not answered.
+    ///
+    /// Fails if the request is rejected or gets no reply.
     pub(crate) fn call(
         &mut self,
         client: &'static str,
@@ -206,29 +213,31 @@ impl Run {
         self.wait_for(call)?;
         match &self.calls[call].answer {
             Some((_, Ok(Ok(outcome)))) => Ok(outcome.clone()),
-            other => bail!("{op:?} at {node}: expected that it is done, got {other:?}"),
+            other => bail!("{op:?} at {node}: expected success, got {other:?}"),
         }
     }
 
-    /// A client dies: it asks nothing more.
+    /// Records that `client` has crashed.
     pub(crate) fn stop(&mut self, client: &'static str) {
         self.stopped.push((self.now(), client));
     }
 
-    /// Makes something go wrong, or right again.
+    /// Injects a fault or a repair.
     ///
     /// # Errors
-    /// When the cluster cannot take that.
+    ///
+    /// Fails if the cluster does not support the fault.
     pub(crate) fn inject(&mut self, fault: &Fault) -> anyhow::Result<()> {
         self.subject.inject(fault)?;
         self.trace.append(&mut self.subject.take_trace());
         Ok(())
     }
 
-    /// The record begins here, at the next moment in which no message is under way.
+    /// Waits until no message is in flight, and starts the recording there.
     ///
     /// # Errors
-    /// When there is no such moment.
+    ///
+    /// Fails if the cluster never becomes idle.
     pub(crate) fn begin(&mut self) -> anyhow::Result<()> {
         self.wait("a quiet moment", |run| {
             run.trace.clear();
@@ -242,12 +251,12 @@ impl Run {
         Ok(())
     }
 
-    /// When the last answer reached its client.
+    /// Returns the time at which the client received the reply to the last call.
     pub(crate) fn answered_at(&self) -> Option<Timestamp> {
         self.calls.last()?.answer.as_ref().map(|(at, _)| *at)
     }
 
-    /// How many messages nodes have sent each other, and how many syncs disks have ended, up to `until`.
+    /// Returns the number of messages sent between nodes and the number of completed syncs, up to `until`.
     pub(crate) fn counts(&self, until: Timestamp) -> (u64, u64) {
         let events = || self.trace.iter().filter(|event| event.at <= until);
         let messages = events().filter(|event| matches!(event.what, Traced::Sent { .. })).count();
@@ -255,7 +264,7 @@ impl Run {
         (messages as u64, syncs as u64)
     }
 
-    /// Since when `node` leads, if it has begun to since the record did.
+    /// Returns the time at which `node` became the leader, if that happened during the recording.
     pub(crate) fn leads_since(&self, node: NodeId) -> Option<Timestamp> {
         let leads = self.trace.iter().rev().take_while(|event| match &event.what {
             Traced::State { node: other, state, .. } => *other != node || state.leads(),
@@ -267,12 +276,12 @@ impl Run {
         begins.last().map(|event| event.at)
     }
 
-    /// Every moment up to `until` at which something happened.
+    /// Returns the time of every event up to `until`.
     pub(crate) fn moments(&self, until: Timestamp) -> Vec<Timestamp> {
         self.trace.iter().map(|event| event.at).filter(|&at| at <= until).collect()
     }
 
-    /// What happened.
+    /// Ends the run and returns the recording.
     pub(crate) fn finish(self) -> Recorded {
         let nodes = self.subject.members().to_vec();
         let until = self.now();

@@ -1,4 +1,4 @@
-//! `--static DIR`: the page with the playground's own code, compiled for browsers.
+//! `--static DIR`: writes the playground page together with the simulator, compiled to WebAssembly.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,16 +6,17 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use cluster::command::say;
-use harness::play::{Engine, WORKER, page};
+use teaching::play::{Engine, WORKER, page};
 use wasm_bindgen_cli_support::Bindgen;
 
 use super::TARGET;
 use crate::shell::{cargo, root, step};
 
-/// Writes the page and all that it needs into `dir`.
+/// Writes the page and its assets to `dir`.
 ///
 /// # Errors
-/// When the code cannot be compiled, or a file cannot be written.
+///
+/// Fails if the code cannot be compiled or a file cannot be written.
 pub(super) fn write(dir: &Path) -> anyhow::Result<ExitCode> {
     fs::create_dir_all(dir).with_context(|| format!("--static {}", dir.display()))?;
     let code = compile()?;
@@ -26,16 +27,19 @@ pub(super) fn write(dir: &Path) -> anyhow::Result<ExitCode> {
         let file = dir.join(name);
         fs::write(&file, text).with_context(|| file.display().to_string())?;
     }
-    say!("{}: for any web host; a page opened from a disk may not start it", dir.display())?;
+    say!(
+        "{}: serve this directory with any web server; the page may not work from a file:// URL",
+        dir.display()
+    )?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Compiles the harness for browsers.
+/// Compiles the playground to WebAssembly and returns the path of the module.
 fn compile() -> anyhow::Result<PathBuf> {
-    let mut build = cargo(&["rustc", "--quiet", "--release", "--package", "harness", "--lib"]);
+    let mut build = cargo(&["rustc", "--quiet", "--release", "--package", "teaching", "--lib"]);
     build.args(["--crate-type", "cdylib", "--target", TARGET]);
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or(root().join("target"), PathBuf::from);
     build.arg("--target-dir").arg(&target);
     step("the playground for browsers", &mut build)?;
-    Ok(target.join(TARGET).join("release/harness.wasm"))
+    Ok(target.join(TARGET).join("release/teaching.wasm"))
 }

@@ -1,4 +1,4 @@
-//! The commands that the guide tells its readers to type do what it says.
+//! Checks that the commands in the guide run successfully.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,7 +7,7 @@ use std::process::Command;
 use crate::markdown::pages;
 use crate::root;
 
-/// Every `cargo xtask …` of the guide, without comments.
+/// Returns every `cargo xtask …` command in the guide, without trailing comments.
 fn commands() -> BTreeSet<String> {
     let mut commands = BTreeSet::new();
     for page in pages(&root().join("docs/guide")) {
@@ -20,10 +20,10 @@ fn commands() -> BTreeSet<String> {
     commands
 }
 
-/// With one seed and in virtual time, since only whether they run is asked.
+/// Conformance commands use a single simulated seed, because the test only checks that they run.
 #[test]
 fn each_command_runs() {
-    // All of the suite, of the demos or of the guide: other tests and CI run them.
+    // Skip the full suite, the demos and the guide generator, which other tests and CI already run.
     let left_out = ["conformance", "conformance --rivals", "demos", "guide"];
     let commands: Vec<String> =
         commands().into_iter().filter(|command| !left_out.contains(&command.as_str())).collect();

@@ -1,4 +1,4 @@
-//! Links lead to files and headings that are there.
+//! Checks that links point to existing files and headings.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::markdown::{anchors, pages, prose, targets};
 use crate::root;
 
-/// Why `target`, in a link of `page`, leads nowhere, if it does. What lies on other hosts is not asked for.
+/// Returns the reason why the link from `page` to `target` is broken, if it is. External links are not checked.
 fn dead(page: &Path, target: &str) -> Option<String> {
     if target.contains("://") {
         return None;
@@ -22,7 +22,7 @@ fn dead(page: &Path, target: &str) -> Option<String> {
         _ => false,
     };
     if is_in_book(page) && !is_in_book(&path) {
-        return Some(format!("{} is no part of the book", path.display()));
+        return Some(format!("{} is not part of the book", path.display()));
     }
     if anchor.is_empty() {
         return None;

@@ -1,9 +1,9 @@
-//! As much of Markdown as the tests need.
+//! A minimal Markdown parser for the tests.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The lines of `text` that are not code, with their numbers.
+/// Returns the lines of `text` outside code blocks, with their line numbers.
 pub(crate) fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut is_code = false;
     let lines = text.lines().enumerate().map(|(index, line)| (index + 1, line));
@@ -14,19 +14,19 @@ pub(crate) fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
     })
 }
 
-/// `line` without what stands in backticks.
+/// Returns `line` with each code span replaced by a placeholder.
 fn without_code(line: &str) -> String {
     line.split('`').step_by(2).collect::<Vec<_>>().join("code")
 }
 
-/// Where the links and images of `line` lead.
+/// Returns the targets of the links and images in `line`.
 pub(crate) fn targets(line: &str) -> Vec<String> {
     let line = without_code(line);
     let links = line.split("](").skip(1);
     links.filter_map(|rest| rest.split([')', ' ']).next()).map(str::to_owned).collect()
 }
 
-/// The anchors of a page's headings, as GitHub and mdBook name them.
+/// Returns the anchors of a page's headings, as GitHub and mdBook generate them.
 pub(crate) fn anchors(text: &str) -> Vec<String> {
     let mut anchors: Vec<String> = Vec::new();
     for (_, line) in prose(text) {
@@ -40,13 +40,13 @@ pub(crate) fn anchors(text: &str) -> Vec<String> {
     anchors
 }
 
-/// The cells of the table's row that `line` is, if it is one.
+/// Returns the cells of `line` if it is a table row.
 pub(crate) fn cells(line: &str) -> Option<Vec<&str>> {
     let row = line.trim().strip_prefix('|')?.strip_suffix('|')?;
     Some(row.split('|').map(str::trim).collect())
 }
 
-/// Every Markdown file below `folder`.
+/// Returns every Markdown file below `folder`.
 pub(crate) fn pages(folder: &Path) -> Vec<PathBuf> {
     let mut pages = Vec::new();
     for entry in fs::read_dir(folder).expect("the folder can be read") {

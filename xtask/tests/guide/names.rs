@@ -1,16 +1,16 @@
-//! Tables that name code name what is there.
+//! Checks that the identifiers in the guide's tables exist in the code.
 
 use std::fs;
 
 use crate::markdown::{cells, pages, prose};
 use crate::root;
 
-/// What stands in backticks in `cell`.
+/// Returns the code spans in `cell`.
 fn quoted(cell: &str) -> impl Iterator<Item = &str> {
     cell.split('`').skip(1).step_by(2)
 }
 
-/// Whether `word` occurs in `code`, and not only as a part of a longer one.
+/// Returns `true` if `word` occurs in `code` as a whole identifier.
 fn has_word(code: &str, word: &str) -> bool {
     let is_part = |letter: char| letter.is_alphanumeric() || letter == '_';
     code.match_indices(word).any(|(at, _)| {
@@ -18,9 +18,9 @@ fn has_word(code: &str, word: &str) -> bool {
     })
 }
 
-/// In a row that ends with a file, the names in the cell before are in that file.
+/// If a row's last cell names a source file, the identifiers in the preceding cell must occur in that file.
 #[test]
-fn steps_name_functions_of_the_files_beside_them() {
+fn identifiers_in_tables_exist_in_the_named_files() {
     let (mut count, mut problems) = (0, Vec::new());
     for page in pages(&root().join("docs/guide")) {
         let text = fs::read_to_string(&page).expect("the page can be read");

@@ -5,9 +5,9 @@ use std::fs;
 use crate::markdown::{cells, prose, targets};
 use crate::root;
 
-/// The page that answers it.
+/// The page with the answers.
 const ANSWERS: &str = "docs/guide/study-guide.md";
-/// How many items each part of the study guide has, by the page's headings.
+/// The heading of each part of the study guide, and the number of items in that part.
 const PARTS: [(&str, usize); 12] = [
     ("Explained simply", 6),
     ("The four patterns", 4),

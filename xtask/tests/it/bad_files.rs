@@ -1,11 +1,11 @@
-//! Files that are not what they should be: each gets one error, with the place, what was expected, and
-//! exit code 2; none makes a command panic or hang.
+//! Tests of invalid input files. Each must produce a single error that names the location and the expected input, and
+//! exit code 2. No file may cause a panic or a hang.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// A place for the files of one test.
+/// Creates a directory for a test's files.
 fn folder(name: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     fs::create_dir_all(&folder).expect("it can be made");
@@ -30,7 +30,8 @@ fn check(args: &[&str], dir: &Path, parts: &[&str]) {
     }
 }
 
-/// Bytes that are no history and no scenario, with what an error must name in either case.
+/// Files that are neither histories nor scenarios: name, contents, and the expected errors of `check` and
+/// `conformance`.
 const BAD: [(&str, &[u8], &str, &str); 6] = [
     ("empty", b"", "found no event", "line 1, column 1: found nothing, expected a field"),
     ("blank", b"\n \n\t\n", "found no event", "line 1, column 1: found nothing"),
@@ -41,7 +42,7 @@ const BAD: [(&str, &[u8], &str, &str); 6] = [
 ];
 
 #[test]
-fn no_file_that_is_no_history_gets_a_verdict() {
+fn invalid_history_files_get_no_verdict() {
     let dir = folder("histories");
     for (name, bytes, told, _) in BAD {
         fs::write(dir.join(name), bytes).expect("it can be written");
@@ -55,7 +56,7 @@ fn no_file_that_is_no_history_gets_a_verdict() {
 }
 
 #[test]
-fn no_file_that_is_no_scenario_is_run() {
+fn invalid_scenario_files_are_rejected() {
     let dir = folder("scenarios");
     for (name, bytes, _, told) in BAD {
         fs::write(dir.join(name), bytes).expect("it can be written");
@@ -82,14 +83,14 @@ fn no_file_that_is_no_scenario_is_run() {
 }
 
 #[test]
-fn what_is_no_file_is_named() {
+fn unusable_paths_are_named_in_the_error() {
     let dir = folder("places");
     fs::create_dir_all(dir.join("a-folder")).expect("it can be made");
     for name in ["a-folder", "missing"] {
         check(&["check", name, "--model", "kv"], &dir, &[name, "os error"]);
         check(&["conformance", "--scenario-file", name], &dir, &[name, "os error"]);
     }
-    // Told before the work begins: all runs of all cells would take minutes.
+    // These errors must be reported before the runs start, because the full suite takes minutes.
     for option in ["--json", "--junit"] {
         check(&["conformance", option, "missing/file"], &dir, &[option, "missing/file"]);
     }
@@ -108,9 +109,9 @@ fn what_is_no_file_is_named() {
     check(&["conformance", "--report", "file/inside"], &dir, &["--report file/inside"]);
 }
 
-/// A gigabyte that takes no room on the disk must take none in memory.
+/// A sparse one-gigabyte file must be rejected without being read into memory in full.
 #[test]
-fn no_more_of_a_file_is_read_than_a_history_can_have() {
+fn oversized_files_are_rejected() {
     let dir = folder("large");
     let file = File::create(dir.join("sparse")).expect("it can be made");
     file.set_len(1 << 30).expect("it can be as long");

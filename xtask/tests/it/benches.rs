@@ -1,14 +1,14 @@
-//! Which benches `cargo xtask bench` runs.
+//! Tests of the benchmark selection in `cargo xtask bench`.
 
 use std::process::{Command, Output};
 
-/// `cargo xtask bench` with these arguments, where cargo only says what it is asked.
+/// Runs `cargo xtask bench` with `args`, with `echo` in place of cargo.
 fn bench(args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_xtask"));
     command.arg("bench").args(args).env("CARGO", "echo").output().expect("it can be started")
 }
 
-/// What cargo was asked, but for what it was asked each time.
+/// Returns the arguments of each cargo invocation, without their common prefix.
 fn asked(args: &[&str]) -> Vec<String> {
     let Output { status, stdout, stderr } = bench(args);
     assert!(status.success(), "{args:?}: {}", String::from_utf8_lossy(&stderr));
@@ -19,7 +19,7 @@ fn asked(args: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn a_name_chooses_benches_and_is_no_filter_of_what_they_measure() {
+fn name_selects_benches_and_is_not_passed_on_as_a_filter() {
     assert_eq!(asked(&["net"]), ["net"]);
     assert_eq!(asked(&["fail", "--rivals"]), ["failover --features rivals"]);
     let all = asked(&[]);
@@ -27,7 +27,7 @@ fn a_name_chooses_benches_and_is_no_filter_of_what_they_measure() {
 }
 
 #[test]
-fn a_name_that_no_bench_has_is_refused_with_those_there_are() {
+fn unknown_name_is_rejected_with_the_list_of_benches() {
     let Output { status, stderr, .. } = bench(&["etcd"]);
     let told = String::from_utf8_lossy(&stderr);
     assert_eq!(status.code(), Some(2), "{told}");

@@ -1,4 +1,4 @@
-//! `check`: what it exits with, and what it says of registers' beginnings.
+//! Tests of `cargo xtask check`: its exit codes and its handling of initial register values.
 
 use std::fs;
 use std::path::Path;
@@ -19,7 +19,7 @@ fn check(first: &str, args: &[&str], code: i32, told: &str) {
 }
 
 #[test]
-fn a_verdict_says_what_registers_are_taken_to_have_held() {
+fn verdict_states_the_assumed_initial_value() {
     check("nil", &[], 0, "Registers are assumed to have held nil at first");
     check("0", &[], 0, "Registers are assumed to have held 0 at first");
     check("-7", &[], 2, "but not with --initial -7");

@@ -1,4 +1,4 @@
-//! The commands, run as a user runs them.
+//! End-to-end tests that run the commands as a user does.
 
 mod bad_files;
 mod benches;

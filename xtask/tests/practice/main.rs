@@ -1,4 +1,4 @@
-//! The judge of `cargo xtask practice` tells sound programs from faulty ones, in every language that it starts one in.
+//! Checks that `cargo xtask practice` distinguishes correct from faulty programs in every supported language.
 
 #![allow(clippy::print_stderr)]
 
@@ -9,12 +9,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// The worked solutions, a folder a language.
+/// Returns the directory of the reference solutions, which has a subdirectory per language.
 fn solutions() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/practice")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("src/practice")
 }
 
-/// An empty folder for one test.
+/// Creates an empty directory for a test.
 fn folder(name: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("practice").join(name);
     let _ = fs::remove_dir_all(&folder);
@@ -22,18 +22,19 @@ fn folder(name: &str) -> PathBuf {
     folder
 }
 
-/// What `cargo xtask practice` says to these arguments.
+/// Runs `cargo xtask practice` with `args`.
 fn practice(args: &[&str]) -> Output {
     let mut xtask = Command::new(env!("CARGO_BIN_EXE_xtask"));
     xtask.arg("practice").args(args).output().expect("it can be started")
 }
 
-/// Everything that it printed.
+/// Returns the combined stdout and stderr of `output`.
 fn said(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
-/// The Python interpreter itself, which starts sooner than what stands before it; none if there is no Python.
+/// Returns the path of the Python interpreter, or `None` if Python is not installed. The interpreter starts faster than
+/// a wrapper script on the `PATH`.
 fn python() -> Option<String> {
     let asked = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output();
     let path = asked.ok().filter(|output| output.status.success())?.stdout;

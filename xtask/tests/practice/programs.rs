@@ -1,4 +1,4 @@
-//! Starts and worked solutions: as they are, and with a bug that students make.
+//! Runs the checker on the templates, the reference solutions, and solutions with typical student bugs.
 
 use std::fs;
 use std::path::Path;
@@ -6,13 +6,13 @@ use std::process::Command;
 
 use crate::{folder, practice, python, said, solutions};
 
-/// What a test needs to know of a language.
+/// The file naming and the build step of a language.
 struct Language {
     name: &'static str,
-    /// The file of a pattern's handlers.
+    /// Returns the name of the file with a pattern's handlers.
     file: fn(&str) -> String,
-    /// Compiles the program of that pattern in a folder, and returns the command that starts it; none if there is no
-    /// compiler or interpreter here.
+    /// Builds a pattern's program in a directory and returns the command that runs it. Returns `None` if the compiler
+    /// or interpreter is not installed.
     build: fn(&str, &Path) -> Option<String>,
 }
 
@@ -48,15 +48,15 @@ fn class(pattern: &str) -> String {
     pattern[..1].to_uppercase() + &pattern[1..]
 }
 
-/// Runs a compiler; none if it is not installed.
+/// Runs a compiler. Returns `None` if it is not installed.
 fn compile(compiler: &mut Command) -> Option<()> {
     let output = compiler.output().ok()?;
     assert!(output.status.success(), "{compiler:?}: {}", said(&output));
     Some(())
 }
 
-/// Judges the start of `pattern`, its solution, and its solution with a bug: `right` replaced by `wrong`. In
-/// `scenario` the judge must say `expected` of it.
+/// Asserts that the template for `pattern` fails and that the solution passes `scenario`. Then replaces `right` with
+/// `wrong` in the solution, and asserts that it fails with a message that contains `expected`.
 #[track_caller]
 fn check(
     language: &Language,
@@ -80,7 +80,7 @@ fn check(
         return;
     };
     assert_eq!(code, Some(1), "nothing is filled in: {blank}");
-    assert!(!blank.contains("ended by itself"), "a start is a program that runs: {blank}");
+    assert!(!blank.contains("ended by itself"), "the template must run: {blank}");
 
     let file = (language.file)(pattern);
     let sound = fs::read_to_string(solutions().join(language.name).join(&file));
@@ -92,12 +92,12 @@ fn check(
     assert!(sound.contains(right), "the solution has no {right:?}");
     fs::write(dir.join(&file), sound.replace(right, wrong)).expect("it can be written");
     let (code, said) = judge(scenario).expect("it ran before");
-    assert_eq!(code, Some(1), "the bug is not seen: {said}");
+    assert_eq!(code, Some(1), "the bug was not detected: {said}");
     assert!(said.contains(expected), "expected {expected:?} in: {said}");
 }
 
 #[test]
-fn a_node_that_follows_a_lower_one_is_seen() {
+fn following_a_lower_node_is_detected() {
     let shown = ("leader-crash", "highest leads");
     check(&PYTHON, "bully", (r#"if message["src"] in self.higher:"#, "if True:"), shown);
     check(&RUST, "bully", ("if node.higher.contains(&message.src)", "if true"), shown);
@@ -105,7 +105,7 @@ fn a_node_that_follows_a_lower_one_is_seen() {
 }
 
 #[test]
-fn a_leader_that_reads_without_a_majority_is_seen() {
+fn leader_read_without_a_majority_is_detected() {
     let shown = ("minority-partition", "read");
     let usual = r#"self.propose(message, {"type": "read"})"#;
     let hasty = r#"self.reply(message, value=self.values.get(message["key"]))"#;
@@ -124,7 +124,7 @@ fn a_leader_that_reads_without_a_majority_is_seen() {
 }
 
 #[test]
-fn a_server_that_forgets_its_locks_is_seen() {
+fn forgetting_locks_on_restart_is_detected() {
     let shown = ("rolling-restart", "exclusion");
     let usual = "for key, (owner, token, ttl) in self.disk.items():";
     check(&PYTHON, "dlock", (usual, "for key in []:"), shown);
@@ -133,7 +133,7 @@ fn a_server_that_forgets_its_locks_is_seen() {
 }
 
 #[test]
-fn a_read_that_asks_one_node_is_seen() {
+fn read_from_a_single_replica_is_detected() {
     let shown = ("node-recovery", "regular reads");
     let usual = r#"len(step["found"]) != self.majority"#;
     check(&PYTHON, "quorum", (usual, r#"len(step["found"]) != 1"#), shown);

@@ -1,10 +1,10 @@
-//! Programs that do not do as programs must are named with the node, the line and what was expected.
+//! Checks that a protocol violation by a program is reported with the node, the line and the expected behaviour.
 
 use std::fs;
 
 use crate::{folder, practice, python, said};
 
-/// Runs a program of these lines of Python, and looks for `expected` in what the judge says.
+/// Runs the checker on the Python source `program`, and asserts that it fails with output that contains `expected`.
 #[track_caller]
 fn check(name: &str, program: &str, expected: &str) {
     let Some(python) = python() else {
@@ -21,34 +21,34 @@ fn check(name: &str, program: &str, expected: &str) {
 }
 
 #[test]
-fn a_program_that_ends_is_shown_with_its_last_words() {
+fn exited_program_is_reported_with_its_stderr() {
     let program = "import sys\nsys.exit('no leader today')";
     check("ends", program, "ended by itself (exit status: 1)\n  no leader today");
 }
 
 #[test]
-fn a_program_that_prints_for_people_is_told_where_to() {
+fn non_json_output_is_reported_with_its_line() {
     let program = "input()\nprint('hello')\ninput()";
     check("prints", program, "in line 1 of its output: hello");
 }
 
 #[test]
-fn a_program_that_never_answers_is_not_waited_for() {
+fn silent_program_times_out() {
     let program = "while True: input()";
     check("silent", program, "does not answer within");
 }
 
 #[test]
-fn a_program_that_never_ends_its_output_is_stopped() {
+fn program_with_endless_output_is_stopped() {
     let program = r#"
 import json
 node = json.loads(input())["body"]["node_id"]
 while True: print(json.dumps({"src": node, "dest": node, "body": {}}))"#;
-    check("floods", program, "writes on and on, without an answer to `tick`");
+    check("floods", program, "keeps writing without replying to `tick`");
 }
 
 #[test]
-fn a_command_that_is_not_there_is_named() {
+fn missing_command_is_named_in_the_error() {
     let output = practice(&["bully", "--judge", "./no-such-program", "--scenario", "steady"]);
     let said = said(&output);
     assert_eq!(output.status.code(), Some(1), "{said}");
@@ -56,7 +56,7 @@ fn a_command_that_is_not_there_is_named() {
 }
 
 #[test]
-fn a_failure_plays_again_to_the_nanosecond() {
+fn failure_replays_identically() {
     let Some(python) = python() else {
         eprintln!("skipped: python3 not found");
         return;
@@ -65,7 +65,7 @@ fn a_failure_plays_again_to_the_nanosecond() {
     let dir_arg = dir.to_str().expect("its name is text");
     let start = || practice(&["bully", "--dir", dir_arg]);
     assert!(start().status.success());
-    assert!(said(&start()).contains("is there already"), "a student's work is not written over");
+    assert!(said(&start()).contains("already exists"), "a student's work is not overwritten");
     let command = format!("{python} {dir_arg}/bully.py");
     let run = || practice(&["bully", "--judge", &command, "--scenario", "swarm", "--seed", "3"]);
     let first = said(&run());

@@ -1,5 +1,5 @@
-//! Leader election, each node a process of its own: `bully dev` starts a whole cluster to try out, `bully
-//! run` one node to deploy, and the other commands ask a cluster who leads.
+//! The `bully` program: leader election with one process per node. `bully dev` starts a local cluster for experiments,
+//! `bully run` starts a single node for deployment, and the other commands are clients of a running cluster.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use cluster::cli::{
     print, say, span, table,
 };
 
-/// Leader election: the highest live node that a majority hears leads.
+/// Leader election: the live node with the highest id that can reach a majority becomes the leader.
 #[derive(Parser)]
 #[command(version, propagate_version = true, after_long_help = EXIT_CODES)]
 struct Arguments {
@@ -26,20 +26,19 @@ struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Run one node of a cluster, until SIGTERM or Ctrl-C; it resigns first if it leads
+    /// Run one node of a cluster until SIGTERM or Ctrl-C; a leader resigns before it exits
     Run(Run),
-    /// Run a whole cluster in this terminal, a process a node, to try it out
+    /// Run a local cluster for experiments in this terminal, with one process per node
     Dev(Dev),
-    /// Show what each node believes; fails unless one leads
+    /// Show each node's view of the leader; fails if there is no leader
     Status(ClusterArgs),
-    /// Print who leads, and its epoch, as the leader itself says
+    /// Print the current leader and its epoch, as confirmed by the leader itself
     Leader(ClusterArgs),
-    /// Print who leads whenever that changes, until it is ended
+    /// Print the leader whenever it changes, until interrupted
     ///
-    /// If it has reached none that leads for as long as --timeout, it prints that, and which nodes it cannot reach, and
-    /// why.
+    /// If no leader is found within --timeout, this is printed too, with the connection error of each unreachable node.
     Watch(Watch),
-    /// Let a node that leads leave it to others for a while
+    /// Make the leader step down and stay out of elections for a while
     Resign(Resign),
     #[command(flatten)]
     Manual(Manual),
@@ -49,10 +48,10 @@ enum Command {
 struct Run {
     #[command(flatten)]
     serving: Serving,
-    /// How long a leader may be silent. The same for all nodes
+    /// Time without a heartbeat after which the leader is considered failed. Must be the same on all nodes
     #[arg(long, value_name = "SPAN", default_value = "300ms", value_parser = span)]
     timeout: Duration,
-    /// How often it is heard of. The same for all nodes
+    /// Interval between the leader's heartbeats. Must be the same on all nodes
     #[arg(long, value_name = "SPAN", default_value = "50ms", value_parser = span)]
     heartbeat: Duration,
 }
@@ -61,7 +60,7 @@ struct Run {
 struct Watch {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// How often to ask
+    /// Polling interval
     #[arg(long, value_name = "SPAN", default_value = "250ms", value_parser = span)]
     every: Duration,
 }
@@ -70,7 +69,7 @@ struct Watch {
 struct Resign {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Which node
+    /// The id of the current leader
     #[arg(value_parser = node)]
     node: NodeId,
 }
@@ -85,7 +84,7 @@ fn main() -> ExitCode {
 fn exit(error: &anyhow::Error) -> Exit {
     match error.downcast_ref() {
         Some(ElectionError::Refused(_)) => Exit::No,
-        // All that were asked who leads have said that they know no leader.
+        // The nodes that replied know no leader.
         Some(ElectionError::NoAnswer(CallError::Unavailable { obstacles, .. }))
             if obstacles.lack_leader() =>
         {
@@ -113,7 +112,7 @@ impl Command {
 
 impl Run {
     fn run(&self) -> anyhow::Result<()> {
-        // The other spans keep the proportions that they have among the defaults.
+        // Scale the other durations with the timeout, in the same proportions as the defaults.
         let config = Config::default()
             .with_timeout(self.timeout)
             .with_heartbeat(self.heartbeat)
@@ -129,7 +128,7 @@ fn election(cluster: &ClusterArgs) -> anyhow::Result<Election> {
 
 fn status(cluster: &ClusterArgs) -> anyhow::Result<()> {
     let election = election(cluster)?;
-    // All at once: a node that is silent holds up no other's answer.
+    // Query all nodes concurrently, so that an unresponsive node does not delay the others.
     let asked: Vec<_> =
         cluster.peers.nodes().map(|(id, at)| (id, at, election.belief(id))).collect();
     let (mut health, mut rows) = (Vec::new(), Vec::new());
@@ -177,11 +176,11 @@ impl Resign {
     }
 }
 
-/// The leader, as it says itself; or, if no node has claimed to lead by the timeout, the reason.
+/// Returns the line that `watch` prints: the confirmed leader, or the reason why no leader was found in time.
 fn acting(election: &Election) -> anyhow::Result<String> {
     let why = match election.leader().wait() {
         Ok(leader) => return Ok(told(leader)),
-        // Without how long it took, which is another time each time.
+        // Omit the elapsed time, which would make the line differ on every poll.
         Err(ElectionError::NoAnswer(
             CallError::Unavailable { obstacles, .. } | CallError::Unknown { obstacles, .. },
         )) => obstacles.to_string(),
@@ -205,11 +204,11 @@ fn believes(id: NodeId, leader: Option<NodeId>) -> String {
     }
 }
 
-/// What to try in a cluster that was just started.
+/// Returns example commands to try on a newly started cluster.
 fn hints(Trial { program, whom: cluster, fronts }: &Trial) -> Vec<String> {
     vec![
         format!("{program} watch {cluster}"),
-        // The highest: it leads.
+        // The node with the highest id is the leader.
         format!("{program} resign {cluster} {}", fronts.len()),
         format!("{program} status {cluster}"),
     ]

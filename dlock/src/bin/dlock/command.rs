@@ -1,10 +1,10 @@
-//! The start of the command: not before the watchdog knows its process.
+//! Starts the user's command, but only after the watchdog knows its process id.
 //!
 //! ```text
-//!  dlock ──── starts ────▶ a process that waits ── told to go on ──▶ it becomes the command
-//!    └─ tells the watchdog which process that is ─┘
+//!  dlock ──── spawns ────▶ waiting process ── start signal ──▶ exec of the command
+//!    └─ sends the process id to the watchdog ─┘
 //! ```
-//! If `dlock` is ended by force before that, the process that waits hears the pipe close, and ends too.
+//! If `dlock` is killed before it sends the start signal, the pipe closes and the waiting process exits.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -19,21 +19,21 @@ use nix::unistd::Pid;
 
 use crate::watchdog::{id_of, this_program};
 
-/// What `dlock lock` ends with when there is no such command, as a shell does.
+/// The exit code of `dlock lock` if the command is not found, as in a shell.
 const NOT_FOUND: u8 = 127;
-/// What it ends with when there is one that cannot be started, as a shell does.
+/// The exit code of `dlock lock` if the command exists but cannot be executed, as in a shell.
 const NOT_STARTED: u8 = 126;
 
-/// The process that waits to become the command.
+/// The internal subcommand that waits for the start signal and then executes the user's command.
 #[derive(clap::Args)]
 pub(crate) struct Start {
-    /// The pipe on which it is told to go on
+    /// File descriptor of the pipe that carries the start signal
     gate: RawFd,
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
 }
 
-/// Tells the waiting process to become its command.
+/// The write end of the pipe on which the waiting process receives the start signal.
 pub(crate) struct StartSignal(PipeWriter);
 
 impl StartSignal {
@@ -42,14 +42,14 @@ impl StartSignal {
     }
 }
 
-/// Starts a process that becomes `command` once the signal is given, with these variables in its environment. The
-/// caller must reap it.
+/// Spawns a process that executes `command` when it receives the start signal, with `variables` added to its
+/// environment. The caller must reap the process.
 pub(crate) fn start(
     command: &[OsString],
     variables: &[(&str, &str)],
 ) -> io::Result<(Pid, StartSignal)> {
     let (gate, opener) = io::pipe()?;
-    // The process that waits inherits it.
+    // Clear close-on-exec so that the child inherits the read end.
     fcntl(&gate, FcntlArg::F_SETFD(FdFlag::empty()))?;
     let mut waits = Command::new(this_program()?);
     waits.arg0("lock-command").arg("start").arg(gate.as_raw_fd().to_string());
@@ -64,7 +64,7 @@ impl Start {
         if told == 0 {
             return Ok(ExitCode::SUCCESS);
         }
-        let (program, arguments) = self.command.split_first().expect("clap asks for one");
+        let (program, arguments) = self.command.split_first().expect("clap requires a command");
         let error = Command::new(program).args(arguments).exec();
         complain!("dlock: {}: {error}", program.display());
         let is_missing = error.kind() == ErrorKind::NotFound;

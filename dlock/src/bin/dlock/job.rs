@@ -1,8 +1,8 @@
-//! A job: the command of `dlock lock` and every process that descends from it.
+//! A job: the command of `dlock lock` and all its descendant processes.
 //!
-//! `dlock` adopts the job's orphans, so the job has ended exactly when none of its processes is a child of `dlock`. This
-//! holds whichever process group or session they move to. The command itself stays in the process group of `dlock`, and
-//! so keeps its terminal.
+//! `dlock` adopts the job's orphans, so the job has ended exactly when none of its processes is a child of `dlock`.
+//! This holds even if the processes move to another process group or session. The command itself stays in the process
+//! group of `dlock`, and so keeps its terminal.
 
 use std::ffi::OsString;
 use std::io;
@@ -20,18 +20,18 @@ use crate::signals::Caught;
 use crate::watchdog::{JOB_VARIABLE, Orders, Watchdog};
 use crate::{command, tree};
 
-/// A running job. Dropping it before it has ended makes the watchdog kill it.
+/// A running job. If it is dropped before the job has ended, the watchdog kills the job.
 pub(crate) struct Job {
     command: Pid,
     /// The exit status of the command, once it has been reaped.
     status: Option<ExitStatus>,
-    /// Children that this process had before the job began, such as the `tee` of `dlock … > >(tee log)`.
+    /// The children that this process had before the job started, such as the `tee` in `dlock … > >(tee log)`.
     inherited: Vec<Pid>,
     watchdog: Watchdog,
     grace: Duration,
-    /// When the grace period began.
+    /// The start of the grace period, if it has begun.
     stopping_since: Option<Instant>,
-    /// The strongest signal that the whole job was sent.
+    /// The strongest signal sent to the whole job so far.
     sent: Sent,
 }
 
@@ -73,10 +73,10 @@ impl Job {
         })
     }
 
-    /// Reaps children that have exited, and ends the job if its time has come. Returns the exit status of the command
-    /// once every process of the job has exited.
+    /// Reaps exited children and sends any termination signal that is due. Returns the exit status of the command once
+    /// every process of the job has exited.
     ///
-    /// The watchdog kills the job at `kill_at` unless a later call moves that time.
+    /// The watchdog kills the job at `kill_at` unless a later call postpones that time.
     pub(crate) fn poll(&mut self, kill_at: Option<Instant>) -> io::Result<Option<ExitStatus>> {
         self.reap()?;
         let roots = self.roots();
@@ -92,9 +92,10 @@ impl Job {
         Ok(None)
     }
 
-    /// Passes on a signal that `dlock` has received. A request to stop goes to the whole job and starts the grace period.
+    /// Forwards a signal that `dlock` has received. A request to stop goes to the whole job and starts the grace
+    /// period.
     pub(crate) fn pass_on(&mut self, caught: Caught) {
-        // The terminal has already sent a typed signal to the process group of `dlock`.
+        // The terminal has already sent a keyboard signal to the whole process group of `dlock`.
         let lacks_it = |id: &Pid| !(caught.is_typed() && getpgid(Some(*id)) == Ok(getpgrp()));
         let is_for_all = caught.asks_to_stop() || self.status.is_some();
         let targets = match is_for_all {
@@ -104,7 +105,7 @@ impl Job {
         for id in targets.into_iter().filter(lacks_it) {
             tree::send(id, caught.signal);
             if is_for_all {
-                // A stopped process handles no signal.
+                // A stopped process must be resumed to handle the signal.
                 tree::send(id, Signal::SIGCONT);
             }
         }
@@ -122,7 +123,7 @@ impl Job {
         tree::kill_all(&self.roots());
     }
 
-    /// Sends SIGTERM halfway through the grace period, unless the job has had it, and SIGKILL at its end.
+    /// Sends SIGTERM halfway through the grace period, unless it was already sent, and SIGKILL at the end.
     fn escalate(&mut self, roots: &[Pid]) {
         let waited = self.stopping_since.map(|since| since.elapsed());
         if self.sent == Sent::Kill {
@@ -154,7 +155,7 @@ impl Job {
     /// Reaps every child that has exited, whether or not it belongs to the job: PID 1 inherits all orphans.
     fn reap(&mut self) -> io::Result<()> {
         loop {
-            // Not through `nix`, which loses the status of a child that a real-time signal has killed.
+            // Use `rustix`, because `nix` loses the status of a child that was killed by a real-time signal.
             let (id, status) = match wait(WaitOptions::NOHANG) {
                 Ok(Some((id, status))) => (Pid::from_raw(id.as_raw_nonzero().get()), status),
                 Ok(None) => return Ok(()),

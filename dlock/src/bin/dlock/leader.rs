@@ -1,6 +1,7 @@
-//! Finds the leader before a request is sent that must not be sent twice.
+//! Finds the leader before sending a request that must not be sent twice.
 //!
-//! Such a request cannot move on from a node that hangs, because that node may still carry it out. A read can.
+//! Such a request cannot be retried elsewhere if a node hangs, because that node may still execute it. The search
+//! therefore uses a read, which is safe to retry.
 
 use std::task::Waker;
 use std::time::Duration;
@@ -9,11 +10,11 @@ use cluster::call::{Attempt, CallError, Caller, Operation, Prepared, RetryDecisi
 use cluster::{Node, NodeId};
 use dlock::{LockNode, Request, Response};
 
-/// How long the first node may be silent before another is asked. It doubles each time, for slow networks.
+/// The initial time to wait for a reply before trying another node. It doubles on each timeout, for slow networks.
 const SILENCE_MIN: Duration = Duration::from_millis(100);
 const DOUBLINGS_MAX: u32 = 6;
 
-/// Returns the node that answers a read as the leader.
+/// Returns the node that serves a read as the leader.
 pub(crate) fn find(caller: &Caller<LockNode>, timeout: Duration) -> Result<NodeId, CallError> {
     caller.start(None, timeout, Search).wait()
 }
@@ -29,7 +30,7 @@ impl Operation<LockNode> for Search {
 
     fn on_response(&mut self, response: Response, attempt: Attempt) -> RetryDecision<Self::Output> {
         match LockNode::redirect(&response) {
-            // A late answer is not from `attempt.node`.
+            // A late response belongs to an earlier attempt, not to `attempt.node`.
             _ if attempt.is_late => RetryDecision::Unknown,
             Some(redirect) => RetryDecision::Redirect(redirect.to),
             None => RetryDecision::Done(Ok(attempt.node)),

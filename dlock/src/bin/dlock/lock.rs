@@ -1,4 +1,4 @@
-//! A command that runs while a lock is held.
+//! The `lock` subcommand, which runs a command while holding a lock.
 
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;
@@ -10,64 +10,62 @@ use cluster::cli::{ClusterArgs, complain, span, span_or_zero};
 use dlock::{Guard, Lost};
 
 use crate::FAILED;
-use crate::ask::locks;
+use crate::client_commands::locks;
 use crate::job::Job;
-use crate::signals::Signals;
+use crate::signals::{GLANCE, Signals};
 
-/// What it ends with when the lock was lost while the command ran.
+/// The exit code if the lock was lost while the command was running.
 const LOST: u8 = 76;
-/// How often to look at the command, and for signals.
-pub(crate) const GLANCE: Duration = Duration::from_millis(20);
 
-/// Run a command while a lock is held, and end as it does.
+/// Run a command while holding a lock, and exit with the command's exit code.
 ///
-/// The command finds the lock's name in DLOCK_RESOURCE, and in DLOCK_TOKEN the fencing token, which is greater than
-/// that of every holder before: what the lock protects must refuse a lower one than it has seen.
+/// The command receives the lock's name in DLOCK_RESOURCE and the fencing token in DLOCK_TOKEN. The token is greater
+/// than that of every previous holder. The protected resource must reject any token below the highest that it has seen.
 ///
-/// Ends with 75 if another has the lock, and with 76 if it was lost while the command ran, whatever that ended with; as
-/// a shell does, with 127 if there is no such command, with 126 if it cannot be started, and with 128 and its number if
-/// a signal ended it.
+/// Exits with 75 if another owner holds the lock, and with 76 if the lock was lost while the command was running,
+/// regardless of the command's exit code. Like a shell, exits with 127 if the command is not found, with 126 if it
+/// cannot be executed, and with 128 plus the signal number if a signal killed it.
 ///
-/// The lock is kept until the job has ended: the command and, on Linux, every process that descends from it. SIGTERM,
-/// SIGINT and SIGQUIT from another process, and a terminal's hangup, go to the whole job and start the grace period. So
-/// does the exit of a command that leaves processes behind. Ctrl-C, SIGHUP, SIGUSR1 and the like go to the command,
-/// which decides whether to exit. Before the command starts, any of these signals ends the wait for the lock. If
-/// `dlock` itself is killed, so is the job.
+/// The lock is held until the job has ended. The job is the command and, on Linux, all its descendant processes.
+/// SIGTERM, SIGINT and SIGQUIT from another process, and a terminal hangup, are sent to the whole job and start the
+/// grace period. The grace period also starts if the command exits and leaves processes behind. Ctrl-C, SIGHUP, SIGUSR1
+/// and similar signals go to the command, which decides whether to exit. Before the command starts, any of these
+/// signals cancels the wait for the lock. If `dlock` itself is killed, the job is killed too.
 #[derive(clap::Args)]
 pub(crate) struct Lock {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// How long the lock outlives this process; it is renewed three times as often
+    /// Time after which the lock expires if this process dies. The lock is renewed after each third of this time
     #[arg(long, value_name = "SPAN", default_value = "10s", value_parser = span)]
     ttl: Duration,
-    /// How long to wait in line for it; with 0s it is taken if it is free
+    /// Maximum time to wait for the lock. With 0s, fail immediately if the lock is held
     #[arg(long, value_name = "SPAN", default_value = "30s", value_parser = span_or_zero)]
     wait: Duration,
-    /// The owner, as `locks` shows it: this name, followed by a number of its own
+    /// Owner name shown by `dlock locks`. A unique suffix is appended
     #[arg(long, value_name = "NAME", default_value = "dlock")]
     owner: String,
-    /// How long a job that must stop may keep running. It gets SIGTERM halfway through, unless it has had it, and
-    /// SIGKILL at the end
+    /// Time that a job may keep running after it must stop. The job receives SIGTERM halfway through, unless it already
+    /// has, and SIGKILL at the end
     #[arg(long, value_name = "SPAN", default_value = "10s", value_parser = span_or_zero)]
     grace: Duration,
-    /// Kill the job (SIGKILL, without a grace period) when the lock is lost, instead of only reporting the
-    /// loss; also while `dlock` is stopped (SIGSTOP, Ctrl-Z)
+    /// Kill the job (SIGKILL, without a grace period) when the lock is lost, instead of only reporting the loss. This
+    /// also works while `dlock` is stopped (SIGSTOP, Ctrl-Z)
     #[arg(long)]
     end_when_lost: bool,
-    /// What to lock
+    /// The name of the lock
     resource: String,
-    /// The command, and its arguments
+    /// The command to run, and its arguments
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
 }
 
-/// What comes so soon after a signal is the same one.
+/// A second signal within this interval is treated as a duplicate of the first.
 const ONE_SIGNAL: Duration = Duration::from_secs(1);
 
 impl Lock {
     pub(crate) fn run(&self) -> anyhow::Result<ExitCode> {
         let locks = locks(&self.cluster, &self.owner)?;
-        // Before the lock is asked for: a process that is told to end must not leave its place in line behind.
+        // Install the handlers first, so that a signal cannot leave this process's entry in the wait queue.
         let mut signals = Signals::catch().context("cannot catch signals")?;
         let (resource, ttl) = (self.resource.as_str(), Some(self.ttl));
         let acquired = match self.wait {
@@ -77,7 +75,7 @@ impl Lock {
         let acquired = match signals.wait_for(acquired) {
             Ok(acquired) => acquired,
             Err(signal) => {
-                // One signal may come twice, by the terminal and by a shell. A later one is impatience.
+                // The terminal and a shell may both deliver the signal. Only a later signal aborts the cleanup.
                 let told = Instant::now();
                 while signals.wait_for(locks.settle()).is_err() && told.elapsed() < ONE_SIGNAL {}
                 return Ok(killed_by(signal).into());
@@ -87,19 +85,19 @@ impl Lock {
         let guard = locks.keep(lease, self.ttl);
         let ended = self.run_while(&guard, &mut signals);
         let lost = guard.lease().err();
-        // If it cannot be given back, it runs out.
+        // If the release fails, the lease expires by itself.
         let given_back = guard.release().wait();
         let code = ended?;
         match (lost, given_back) {
-            // That it could be given back says that no other owner has had it.
+            // A successful release proves that no other owner has held the lock in the meantime.
             (None, Ok(())) | (Some(Lost { is_certain: false, .. }), Ok(())) => Ok(code.into()),
             (None, Err(error)) => {
-                complain!("dlock: {} is not given back: {error}", self.resource);
+                complain!("dlock: cannot release {}: {error}", self.resource);
                 Ok(code.into())
             }
             (Some(_), _) => {
                 if code != LOST {
-                    complain!("dlock: the command went on without the lock, and ended with {code}");
+                    complain!("dlock: the command kept running without the lock; exit code {code}");
                 }
                 Ok(LOST.into())
             }
@@ -109,7 +107,7 @@ impl Lock {
     /// Runs the job until all its processes have exited. Returns the exit code of the command, or [`LOST`] if the job was
     /// killed because the lock was lost.
     fn run_while(&self, guard: &Guard, signals: &mut Signals) -> anyhow::Result<u8> {
-        // What came when the lock did was not for a command that was not there.
+        // A signal that arrived together with the grant cancels the command before it starts.
         if let Some(signal) = signals.next() {
             return Ok(killed_by(signal));
         }
@@ -120,7 +118,7 @@ impl Lock {
         loop {
             let lease = guard.lease();
             let valid_until = lease.as_ref().ok().map(|lease| lease.valid_until);
-            // Before the loss is reported: writing to standard error may block.
+            // Kill the job before reporting the loss, because writing to standard error may block.
             if lease.is_err() && self.end_when_lost {
                 job.kill();
                 is_killed = true;
@@ -135,12 +133,12 @@ impl Lock {
         }
     }
 
-    /// Tells that the lock is lost, or is not after all, if that is news.
+    /// Prints a message if the lock has been lost or regained since the last call.
     fn tell_loss(&self, known: &mut Option<Lost>, now: Option<Lost>) {
         match (&known, &now) {
             (None, Some(Lost { why, .. })) => complain!("dlock: {} is lost: {why}", self.resource),
             (Some(_), None) => {
-                complain!("dlock: {} is not lost: no other owner has had it", self.resource);
+                complain!("dlock: {} is not lost: no other owner has held it", self.resource);
             }
             (None, None) | (Some(_), Some(_)) => {}
         }
@@ -156,7 +154,7 @@ fn code_of(status: ExitStatus) -> u8 {
     }
 }
 
-/// As a shell has it: 128 and the signal's number.
+/// Returns the shell's exit code for a fatal signal: 128 plus the signal number.
 fn killed_by(signal: i32) -> u8 {
     u8::try_from(128 + signal).unwrap_or(FAILED)
 }

@@ -1,7 +1,7 @@
-//! A lock service, each node a process of its own: `dlock dev` starts a whole cluster to try out,
-//! `dlock run` one node to deploy, `dlock lock` runs a command while a lock is held.
+//! The `dlock` program: a lock service with one process per node. `dlock dev` starts a local cluster for experiments,
+//! `dlock run` starts a single node for deployment, and `dlock lock` runs a command while holding a lock.
 
-mod ask;
+mod client_commands;
 mod command;
 mod job;
 mod leader;
@@ -21,11 +21,10 @@ use cluster::cli::{
 };
 use dlock::{Config, Error, LockError, LockNode, hand_over};
 
-/// What `dlock` ends with where other programs do with 1, which may be the command's own: a temporary failure
-/// (`sysexits.h`).
+/// The generic failure code, `EX_TEMPFAIL` from `sysexits.h`. It replaces 1, which the user's command may also return.
 const FAILED: u8 = 75;
 
-/// Locks with fencing tokens, kept by a cluster.
+/// A replicated lock service with fencing tokens.
 #[derive(Parser)]
 #[command(version, propagate_version = true, after_long_help = exit_codes())]
 struct Arguments {
@@ -37,26 +36,26 @@ struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Run one node of a cluster, until SIGTERM or Ctrl-C; it hands over first if it leads
+    /// Run one node of a cluster until SIGTERM or Ctrl-C; a leader transfers its leadership before it exits
     Run(Run),
-    /// Run a whole cluster in this terminal, a process a node, to try it out
+    /// Run a local cluster for experiments in this terminal, with one process per node
     Dev(Dev),
-    /// Show how each node is; fails unless one leads
-    Status(ask::Status),
-    /// Show all locks that are held
-    Locks(ask::Locks),
-    /// Count a node that is new, or has come back on another disk than it had, or on an empty one
-    Readmit(ask::Member),
-    /// Count a node no more, so that it may be stopped for good
-    Remove(ask::Member),
-    /// Go on with the nodes that are left when a majority is lost for good: by hand, offline
+    /// Show the state of each node; fails if there is no leader
+    Status(client_commands::Status),
+    /// List all held locks
+    Locks(client_commands::Locks),
+    /// Make a node a voter, if it is new or its disk was replaced or wiped
+    Readmit(client_commands::Member),
+    /// Remove a node from the voters, so that it can be shut down permanently
+    Remove(client_commands::Member),
+    /// Rebuild the cluster offline from the surviving nodes after a majority is permanently lost
     Recover(RecoverArgs),
-    /// Run a command while a lock is held, and end as it does
+    /// Run a command while holding a lock, and exit with the command's exit code
     Lock(lock::Lock),
-    /// End the command of a `dlock lock` that cannot do so itself
+    /// Kill the job of a `dlock lock` process that has died or is stopped
     #[command(hide = true)]
     Watchdog { job: Option<String> },
-    /// Wait for a `dlock lock`, and then become its command
+    /// Wait for the start signal from `dlock lock`, and then execute its command
     #[command(hide = true)]
     Start(command::Start),
     #[command(flatten)]
@@ -67,11 +66,11 @@ enum Command {
 struct Run {
     #[command(flatten)]
     serving: Serving,
-    /// How long a follower hears nothing before it stands for election; up to twice that, by chance. The
-    /// same for all nodes
+    /// Time without a heartbeat after which a follower starts an election, randomized up to twice this value. Must be
+    /// the same on all nodes
     #[arg(long, value_name = "SPAN", default_value = "150ms", value_parser = span)]
     election_timeout: Duration,
-    /// How long a lease lasts that was asked for without saying so. The same for all nodes
+    /// Lease duration for requests that specify no TTL. Must be the same on all nodes
     #[arg(long, value_name = "SPAN", default_value = "30s", value_parser = span)]
     ttl_default: Duration,
 }
@@ -120,9 +119,9 @@ fn exit(error: &anyhow::Error) -> Exit {
 fn exit_codes() -> String {
     format!(
         "{EXIT_CODES}\n\
-        \x20  75  instead of 1, which may be the command's: another has the lock, for one\n\
+        \x20  75  replaces 1, which the command may return; for example, the lock is held\n\
         \x20  76  the lock was lost while the command ran\n\
-        \x20 126  the command cannot be started; 127: there is none; 128 and more: a signal ended it"
+        \x20 126  the command cannot be executed; 127: not found; 128+N: killed by signal N"
     )
 }
 
@@ -145,7 +144,7 @@ impl Command {
     }
 }
 
-/// What to try in a cluster that was just started.
+/// Returns example commands to try on a newly started cluster.
 fn hints(Trial { program, whom: cluster, .. }: &Trial) -> Vec<String> {
     vec![
         format!("{program} lock {cluster} sky -- sh -c 'echo token $DLOCK_TOKEN; sleep 10'"),

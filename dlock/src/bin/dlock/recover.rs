@@ -1,4 +1,4 @@
-//! What is done by hand when a majority is lost for good: see `raft::recovery`.
+//! Manual recovery after a majority is permanently lost. See `raft::recovery`.
 
 use anyhow::Context;
 use cluster::cli::{RecoverArgs, say};
@@ -9,16 +9,16 @@ pub(crate) fn run(left: &RecoverArgs) -> anyhow::Result<()> {
     let survivor =
         LockNode::survivor(data, id, members).with_context(|| data.display().to_string())?;
     let survey = survivor.survey();
-    // Before anything is printed: a reader that is gone must not keep the service down.
+    // Reconfigure before printing, so that a closed standard output cannot abort the recovery.
     let keep = left.go_on_with();
     let gone_on = (!keep.is_empty()).then(|| survivor.go_on_with(keep)).transpose()?;
     say!("the log of {id} ends at {:?}", survey.last)?;
-    say!("it is to go on with {}", survey.configuration)?;
+    say!("its configuration is {}", survey.configuration)?;
     if let Some(configuration) = gone_on {
         say!("from now on with {configuration}")?;
-        say!("start the lost ones later, in empty directories, each with `dlock readmit`")?;
+        say!("restart the lost nodes later in empty directories, and `dlock readmit` each")?;
     } else if !survey.votes_here() {
-        say!("its disk does not count there: go on with it only if no other log goes as far")?;
+        say!("its disk has no vote there: keep it only if its log is the most up to date")?;
     }
     Ok(())
 }

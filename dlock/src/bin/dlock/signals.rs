@@ -1,4 +1,4 @@
-//! Signals that are meant for the command, or for the wait before it.
+//! Catches signals, which either cancel the wait for the lock or are forwarded to the command.
 
 use std::io;
 use std::sync::Arc;
@@ -13,32 +13,37 @@ use signal_hook::consts::{
 use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::exfiltrator::WithOrigin;
 
-use crate::lock::GLANCE;
+/// The polling interval for the command's status and for signals.
+pub(crate) const GLANCE: std::time::Duration = std::time::Duration::from_millis(20);
 
-/// What would end a process that does not expect it, and can be caught. Left out is what tells of a fault in the process
-/// itself (SIGSEGV, SIGABRT and the like): it ends this one, and the watchdog then ends the command.
+/// The catchable signals that terminate a process by default.
+///
+/// Signals that indicate a fault in this process, such as SIGSEGV and SIGABRT, are excluded. They terminate `dlock`,
+/// and the watchdog then kills the command.
 const ENDING: [i32; 12] = [
     SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGALRM, SIGVTALRM, SIGPROF, SIGIO,
     SIGXCPU, SIGXFSZ,
 ];
 
-/// Signals that would end this process, and are for the command that it runs.
+/// Receives the signals that would otherwise terminate this process.
 pub(crate) struct Signals(SignalsInfo<WithOrigin>);
 
 impl Signals {
-    /// Catches them from now on. This is for before the lock is asked for: there is no moment at which such a signal
-    /// ends this process and leaves the command, or a place in line, behind. What `nohup`, or a shell that starts
-    /// something in the background, has this process ignore stays ignored, and so the command ignores it too.
+    /// Installs the signal handlers.
+    ///
+    /// Call this before requesting the lock, so that a signal can never terminate this process and leave the command or
+    /// a wait queue entry behind. Signals that are already ignored, for example under `nohup` or in a background job,
+    /// stay ignored, so the command ignores them too.
     pub(crate) fn catch() -> io::Result<Self> {
         let signals = SignalsInfo::new(ENDING.into_iter().filter(|&signal| !is_ignored(signal)))?;
         // While SIGCHLD is ignored, the system discards the exit status of children. Any handler undoes that.
         signal_hook::flag::register(SIGCHLD, Arc::default())?;
-        // The signal mask is inherited too, by this process and by the command.
+        // Clear the inherited signal mask, which the command would inherit too.
         SigSet::empty().thread_set_mask()?;
         Ok(Self(signals))
     }
 
-    /// What `call` brings; or a signal, if one comes before that. Then the call is dropped.
+    /// Waits for the result of `call`. If a signal arrives first, drops the call and returns the signal as the error.
     pub(crate) fn wait_for<T>(&mut self, mut call: Call<T>) -> Result<T, i32> {
         loop {
             if let Some(result) = call.wait_for(GLANCE) {
@@ -50,7 +55,7 @@ impl Signals {
         }
     }
 
-    /// One that has come and was not returned yet.
+    /// Returns the next pending signal, if any.
     pub(crate) fn next(&mut self) -> Option<i32> {
         self.0.pending().next().map(|origin| origin.signal)
     }
@@ -72,14 +77,16 @@ pub(crate) struct Caught {
 }
 
 impl Caught {
-    /// Returns whether it was typed at the terminal, which sends it to the whole foreground process group. A terminal
-    /// that hangs up may signal only the session leader.
+    /// Returns `true` if the signal came from the keyboard, in which case the terminal sent it to the whole foreground
+    /// process group. A hangup is excluded because it may reach only the session leader.
     pub(crate) fn is_typed(self) -> bool {
         matches!(self.signal, Signal::SIGINT | Signal::SIGQUIT) && self.is_from_kernel
     }
 
-    /// Returns whether the job must end. Interactive programs survive Ctrl-C, and daemons reload on a SIGHUP that a
-    /// process sends, so the command decides what those mean.
+    /// Returns `true` if the signal requires the job to stop.
+    ///
+    /// Interactive programs survive Ctrl-C, and daemons reload on a SIGHUP from another process, so the command decides
+    /// how to handle those signals.
     pub(crate) fn asks_to_stop(self) -> bool {
         match self.signal {
             Signal::SIGTERM => true,

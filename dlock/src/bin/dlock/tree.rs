@@ -1,6 +1,6 @@
 //! Finding and killing process trees.
 //!
-//! Processes are looked up in Linux's `/proc`. Where there is none, every process appears to have no children.
+//! Processes are looked up in Linux's `/proc`. Without `/proc`, every process appears to have no children.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,13 +9,13 @@ use std::path::Path;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// Makes this process the parent of every descendant whose own parent exits, so that none can leave its tree.
+/// Makes this process a subreaper, so that orphaned descendants become its children and cannot leave its tree.
 #[cfg(target_os = "linux")]
 pub(crate) fn adopt_orphans() -> std::io::Result<()> {
     Ok(rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?)
 }
 
-/// Does nothing: this system gives orphans to its first process.
+/// Does nothing. On this platform, orphans are reparented to the init process.
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn adopt_orphans() -> std::io::Result<()> {
     Ok(())
@@ -26,7 +26,7 @@ pub(crate) fn children(parent: Pid) -> Vec<Pid> {
     if !has_proc() {
         return Vec::new();
     }
-    // The kernel may be built without these lists.
+    // The kernel may be built without the `children` files.
     if !Path::new("/proc/thread-self/children").exists() {
         return processes().filter(|&id| parent_of(id) == Some(parent)).collect();
     }
@@ -52,12 +52,12 @@ pub(crate) fn descendants(roots: &[Pid]) -> Vec<Pid> {
     walk(roots, |_| {})
 }
 
-/// Sends SIGKILL to `roots` and all their descendants, and returns them.
+/// Sends SIGKILL to `roots` and all their descendants, and returns their ids.
 pub(crate) fn kill_all(roots: &[Pid]) -> Vec<Pid> {
-    // A stopped process starts no children while they are looked up.
+    // Stop each process first, so that it cannot fork while its children are listed.
     let tree = walk(roots, |id| send(id, Signal::SIGSTOP));
-    // Children first: `dlock` and its watchdog may do this at the same time, and a process that one of them finds dead
-    // must have left no children behind.
+    // Kill children first. `dlock` and the watchdog may run this concurrently, and a process that either finds dead
+    // must have no surviving children.
     tree.iter().rev().for_each(|&id| send(id, Signal::SIGKILL));
     tree
 }
@@ -67,12 +67,12 @@ pub(crate) fn send(id: Pid, signal: Signal) {
     let _ = kill(id, signal);
 }
 
-/// Parses a process id. Zero and negative numbers, which name process groups, are refused.
+/// Parses a process id. Rejects zero and negative numbers, which denote process groups.
 pub(crate) fn parse(id: &str) -> Option<Pid> {
     id.parse().ok().filter(|&id| id > 0).map(Pid::from_raw)
 }
 
-/// Calls `visit` for each process of the trees before its children are looked up.
+/// Returns all processes in the trees under `roots`, calling `visit` on each before its children are listed.
 fn walk(roots: &[Pid], visit: impl Fn(Pid)) -> Vec<Pid> {
     let mut seen = BTreeSet::new();
     let mut tree: Vec<Pid> = roots.iter().copied().filter(|&id| seen.insert(id)).collect();
@@ -85,7 +85,8 @@ fn walk(roots: &[Pid], visit: impl Fn(Pid)) -> Vec<Pid> {
     tree
 }
 
-/// Returns whether `/proc` shows this PID namespace. The ids of another namespace name other processes here.
+/// Returns `true` if `/proc` belongs to this PID namespace. Ids from another namespace would denote the wrong
+/// processes.
 fn has_proc() -> bool {
     fs::read_link("/proc/self").is_ok_and(|link| link.to_str().and_then(parse) == Some(Pid::this()))
 }

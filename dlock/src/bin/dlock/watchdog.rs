@@ -1,5 +1,5 @@
-//! A separate process that kills the job when `dlock` cannot: after `dlock` was killed, as by the OOM killer, after it
-//! crashed, or while it is stopped for longer than its lease lasts.
+//! A separate process that kills the job when `dlock` cannot, because `dlock` was killed (for example by the OOM
+//! killer), has crashed, or is stopped for longer than its lease.
 //!
 //! ```text
 //!  dlock ──── starts ────▶ the job
@@ -26,16 +26,16 @@ use crate::tree;
 /// The environment variable that holds the id of a job.
 pub(crate) const JOB_VARIABLE: &str = "DLOCK_JOB";
 
-/// Which process trees to kill, and when at the latest.
+/// The process trees that the watchdog must kill, and the deadline for killing them.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Orders {
     pub(crate) roots: Vec<Pid>,
-    /// `None` means only when `dlock` dies.
+    /// If `None`, the processes are killed only when `dlock` dies.
     pub(crate) until: Option<Instant>,
 }
 
 impl Orders {
-    /// Returns a line with the milliseconds that are left, or `-`, and the process ids.
+    /// Encodes the orders as a line: the remaining milliseconds (or `-`), followed by the process ids.
     fn line(&self) -> String {
         let left = self.until.map(|until| until.saturating_duration_since(Instant::now()));
         let left = left.map_or_else(|| "-".to_owned(), |left| left.as_millis().to_string());
@@ -50,16 +50,16 @@ impl Orders {
     }
 }
 
-/// `dlock`'s end of the pipe. Dropping it makes the watchdog kill the job, and waits for that.
+/// A handle to the watchdog process. Dropping the handle makes the watchdog kill the job, and waits until it has.
 pub(crate) struct Watchdog {
     job: String,
-    /// `None` once it has been reaped.
+    /// `None` once the process has been reaped.
     process: Option<Child>,
     orders: Option<Orders>,
 }
 
 impl Watchdog {
-    /// Starts the watchdog of the job with this id. The job must not have begun.
+    /// Starts the watchdog for the job with the given id. Must be called before the job starts.
     pub(crate) fn start(job: &str) -> io::Result<Self> {
         Ok(Self { job: job.to_owned(), process: Some(spawn(job)?), orders: None })
     }
@@ -74,7 +74,7 @@ impl Watchdog {
             return;
         }
         if let Err(error) = self.send(&orders).or_else(|_| self.replace(&orders)) {
-            complain!("dlock: nothing ends the command if this process dies: {error}");
+            complain!("dlock: no watchdog will kill the command if dlock dies: {error}");
         }
         self.orders = Some(orders);
     }
@@ -90,17 +90,17 @@ impl Watchdog {
         self.send(orders)
     }
 
-    /// Notes that the child `id` has been reaped. If that was the watchdog, the next orders start another.
+    /// Records that the child `id` has been reaped. If that child was the watchdog, the next `order` call restarts it.
     pub(crate) fn reaped(&mut self, id: Pid) {
         if self.id() == Some(id) {
             (self.process, self.orders) = (None, None);
         }
     }
 
-    /// Ends the watchdog without ending the job.
+    /// Stops the watchdog without killing the job.
     pub(crate) fn dismiss(&mut self) {
         if let Some(mut process) = self.process.take() {
-            // These fail only if it is gone already.
+            // These calls fail only if the process has already exited.
             let _ = process.kill();
             let _ = process.wait();
         }
@@ -110,15 +110,14 @@ impl Watchdog {
 impl Drop for Watchdog {
     fn drop(&mut self) {
         if let Some(mut process) = self.process.take() {
-            // This closes the pipe first.
+            // `wait` closes the pipe first.
             let _ = process.wait();
         }
     }
 }
 
 fn spawn(job: &str) -> io::Result<Child> {
-    // Neither its name nor its command line has `dlock` in it: `pkill -9 dlock` is to end only the process that this
-    // one watches.
+    // Keep `dlock` out of the process name and command line, so that `pkill -9 dlock` does not kill the watchdog too.
     let mut command = Command::new(this_program()?);
     command.arg0("lock-watchdog").args(["watchdog", job]);
     // Signals from the terminal are meant for `dlock` and the command.
@@ -129,7 +128,7 @@ pub(crate) fn id_of(child: &Child) -> Pid {
     Pid::from_raw(child.id().cast_signed())
 }
 
-/// The program that runs, though another may have been installed in its place.
+/// Returns a path to the running executable that remains valid even if the file has been replaced on disk.
 pub(crate) fn this_program() -> io::Result<PathBuf> {
     match std::fs::exists("/proc/self/exe") {
         Ok(true) => Ok("/proc/self/exe".into()),
@@ -137,9 +136,10 @@ pub(crate) fn this_program() -> io::Result<PathBuf> {
     }
 }
 
-/// Runs `dlock watchdog`, which only `dlock lock` starts.
+/// Runs `dlock watchdog`, an internal subcommand that `dlock lock` starts.
 pub(crate) fn run(job: Option<&str>) -> anyhow::Result<()> {
-    // A service manager signals all processes of a service, and `dlock` needs this one until it ends itself.
+    // Ignore termination signals. A service manager signals every process of a service, but the watchdog must outlive
+    // `dlock`.
     let _deaf = Signals::catch()?;
     let (sender, orders) = channel();
     std::thread::spawn(move || {
@@ -159,14 +159,14 @@ pub(crate) fn run(job: Option<&str>) -> anyhow::Result<()> {
         }
     }
     if why == RecvTimeoutError::Disconnected {
-        // A `dlock` that was only stopped reports the lost lock itself.
-        complain!("dlock: it was ended by force: its command is ended too");
+        // If `dlock` was only stopped, it reports the lost lock itself when it resumes.
+        complain!("dlock: the lock holder died, so its command was killed");
     }
     Ok(())
 }
 
-/// Waits until the job must be killed, and returns its topmost processes and the reason. Returns `None` if `dlock` ended
-/// before there was a job.
+/// Waits until the job must be killed, and returns its root processes and the reason. Returns `None` if `dlock` exited
+/// before starting a job.
 fn wait(orders: &Receiver<Orders>) -> Option<(Vec<Pid>, RecvTimeoutError)> {
     let mut last = orders.recv().ok()?;
     loop {

@@ -1,15 +1,14 @@
-//! What stands between the commands of Redis and openraft: as little as the front of ours, and in the same
-//! way.
+//! The Redis frontend for openraft. It is as thin as the frontend of `raft`, and works the same way.
 
 use bytes::Bytes;
 use openraft::Raft;
 use resp::{Command, Condition, Pipeline, Reply, Store, together};
+use rivals::openraft::adapter::lock;
 use tokio::runtime::Handle;
 
-use super::map::Map;
-use super::server::{Sets, Types};
+use super::server::{Map, Sets, Types};
 
-/// How many bytes of keys and values go into one entry: as with ours.
+/// The maximum number of key and value bytes per entry, as in `raft`.
 const ENTRY: usize = 512 << 10;
 
 pub(super) struct Front {
@@ -23,7 +22,7 @@ impl Front {
         Self { raft, map, runtime }
     }
 
-    /// Carries out the writes that `turn` asks first, as one entry.
+    /// Executes the writes at the front of `pipeline` as one entry.
     fn write(&self, pipeline: &mut Pipeline<()>) {
         let mut sets: Vec<(Bytes, Bytes)> = Vec::new();
         while let Some(Command::Set { key, value, .. }) = pipeline.take_if(is_plain_set) {
@@ -35,11 +34,12 @@ impl Front {
         (0..count).for_each(|_| pipeline.reply(reply.clone()));
     }
 
-    /// Answers the reads that `turn` asks first. All were asked before the leader is found to lead still.
+    /// Answers the reads at the front of `pipeline`. All of them arrived before the leadership check, so they can share
+    /// it.
     fn read(&self, pipeline: &mut Pipeline<()>) {
         let leads = self.runtime.block_on(self.raft.ensure_linearizable());
         let failure = leads.err().map(Reply::err);
-        let held = self.map.read();
+        let held = lock(&self.map.0);
         while let Some(Command::Get(key)) = pipeline.take_if(is_get) {
             let found =
                 || held.get(&key[..]).map_or(Reply::Nil, |value| Reply::Bytes(value.to_vec()));
@@ -60,7 +60,7 @@ impl Store for Front {
             } else if is_plain_set(next) {
                 self.write(pipeline);
             } else if pipeline.take().is_some() {
-                pipeline.reply(Reply::err("the bench does not ask this"));
+                pipeline.reply(Reply::err("unsupported command"));
             }
         }
     }
@@ -69,9 +69,11 @@ impl Store for Front {
         together(pipelines, ENTRY, |run| self.carry_out(run));
     }
 
-    /// Who leads, in the words of ours. A leader does not say so before all have its whole log: were it killed
-    /// just after another node came back, that one would stand for election in vain, and openraft then takes
-    /// a timeout or two more than when nodes seldom die.
+    /// Reports the leader in the `INFO` format of `raft`.
+    ///
+    /// A leader reports itself only once all followers have its whole log. If it were killed just after another node
+    /// restarted, that node would campaign unsuccessfully, and failover would take one or two timeouts longer than
+    /// after an isolated crash.
     fn info(&self) -> String {
         let seen = self.raft.metrics().borrow().clone();
         let mut followers = seen.replication.iter().flatten();

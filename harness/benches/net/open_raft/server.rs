@@ -1,21 +1,21 @@
-//! One node, which is a process.
+//! The process of one openraft node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io::Cursor;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
-use openraft::{Config, EmptyNode, Raft, SnapshotPolicy};
+use openraft::{Config, EmptyNode, LogId, Raft, SnapshotPolicy};
+use rivals::openraft::adapter::{Application, Network, StateMachine, TypeConfig, lock};
 use serde::{Deserialize, Serialize};
 
 use super::ARGUMENT;
 use super::front::Front;
 use super::links::{self, Links};
-use super::log::Log;
-use super::map::Map;
+use super::log;
 
 openraft::declare_raft_types!(
     pub(crate) Types:
@@ -25,68 +25,83 @@ openraft::declare_raft_types!(
         Node = EmptyNode,
 );
 
-/// What one entry does: lets each of these keys hold its value. It is shared by the log, the links and the
-/// machine, not copied.
+impl TypeConfig for Types {}
+
+/// The payload of an entry: the keys and values to set. The log, the network and the state machine share it without
+/// copying.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Sets(pub(super) Arc<[(Bytes, Bytes)]>);
 
-/// Is a node until it is killed, if the arguments say so.
+/// The replicated key-value map.
+#[derive(Clone, Default)]
+pub(super) struct Map(pub(super) Arc<Mutex<HashMap<Bytes, Bytes>>>);
+
+impl Application<Types> for Map {
+    fn apply(&mut self, _: LogId<u64>, command: Option<Sets>) {
+        if let Some(Sets(sets)) = command {
+            lock(&self.0).extend(sets.iter().cloned());
+        }
+    }
+}
+
+/// Runs a node until the process is killed, if `args` requests this. Otherwise returns `Ok(false)`.
 pub(crate) fn served(args: &[String]) -> anyhow::Result<bool> {
-    let [argument, directory, patience, id, door, links @ ..] = args else { return Ok(false) };
+    let [argument, directory, timeout, id, door, links @ ..] = args else { return Ok(false) };
     if argument != ARGUMENT {
         return Ok(false);
     }
     let links = links.iter().map(|link| link.parse()).collect::<Result<Vec<SocketAddr>, _>>()?;
     let nodes = (1..).zip(links).collect();
-    serve(Path::new(directory), patience.parse()?, id.parse()?, door.parse()?, &nodes)?;
+    serve(Path::new(directory), timeout.parse()?, id.parse()?, door.parse()?, &nodes)?;
     Ok(true)
 }
 
 fn serve(
     directory: &Path,
-    patience: u64,
+    timeout: u64,
     id: u64,
     door: SocketAddr,
     nodes: &BTreeMap<u64, SocketAddr>,
 ) -> anyhow::Result<()> {
-    let (log, map) = (Log::open(directory)?, Map::default());
+    let (log, map) = (log::open(directory)?, Map::default());
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
-        let listener = tokio::net::TcpListener::bind(nodes[&id]).await.context("the links")?;
-        let (config, links) = (Arc::new(config(patience).validate()?), Links::new(nodes));
-        let raft = Raft::new(id, config, links, log, map.clone()).await?;
+        let listener = tokio::net::TcpListener::bind(nodes[&id]).await.context("cannot bind")?;
+        let (config, links) = (Arc::new(config(timeout).validate()?), Links::new(nodes));
+        let raft =
+            Raft::new(id, config, Network::new(links), log, StateMachine::new(map.clone())).await?;
         let links = tokio::spawn(links::serve(listener, raft.clone()));
         if id == 1 && !raft.is_initialized().await? {
-            found(&raft, nodes).await?;
+            initialize(&raft, nodes).await?;
         }
-        // Clients are let in once there is somebody to ask.
+        // Accept clients only once there is a leader.
         raft.wait(None).metrics(|seen| seen.current_leader.is_some(), "a leader").await?;
-        let door = TcpListener::bind(door).context("the port for clients")?;
+        let door = TcpListener::bind(door).context("cannot bind the client port")?;
         let front = Front::new(raft, map, runtime.handle().clone());
         let limits = resp::Limits { connections_max: 4096, ..resp::Limits::default() };
         let _front = resp::Server::start(front, door, limits)?;
         links.await?;
-        bail!("no node is let in any more")
+        bail!("the peer listener has stopped")
     })
 }
 
-/// Its defaults, but for the times, and for snapshots.
-fn config(patience: u64) -> Config {
+/// Returns openraft's default configuration, except for the timeouts and the snapshot policy.
+fn config(timeout: u64) -> Config {
     Config {
-        // A follower stands for election when it has heard nothing for the longest timeout and then one by
-        // chance: together one to two of our units, with the tick by which it looks.
-        election_timeout_min: patience / 4,
-        election_timeout_max: patience * 85 / 100,
-        // A fifth, as with ours. It is also how long a follower may take to answer.
-        heartbeat_interval: patience / 5,
-        // They would save the room of old entries, and cost time.
+        // A follower campaigns after the maximum timeout plus a random timeout without contact. Including its tick
+        // interval, the total is one to two times `timeout`.
+        election_timeout_min: timeout / 4,
+        election_timeout_max: timeout * 85 / 100,
+        // A fifth of the timeout, as in `raft`. This is also the timeout for a follower's response.
+        heartbeat_interval: timeout / 5,
+        // Snapshots would free the space of old entries, but cost time.
         snapshot_policy: SnapshotPolicy::Never,
         ..Config::default()
     }
 }
 
-/// Makes a cluster of `nodes`, as soon as all can vote.
-async fn found(raft: &Raft<Types>, nodes: &BTreeMap<u64, SocketAddr>) -> anyhow::Result<()> {
+/// Initializes a cluster of `nodes` as soon as all of them are reachable.
+async fn initialize(raft: &Raft<Types>, nodes: &BTreeMap<u64, SocketAddr>) -> anyhow::Result<()> {
     for &addr in nodes.values() {
         links::reached(addr).await;
     }

@@ -1,7 +1,7 @@
-//! The command `backup`.
+//! The `backup` command.
 
 mod format;
-mod restore;
+pub(crate) mod restore;
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -12,28 +12,28 @@ use cluster::cli::{ClusterArgs, say};
 use quorum::{Call, Key, Keyspace, Read, Store, StoreError};
 
 use self::format::Writer;
-pub(crate) use self::restore::{Restore, Verify};
-use crate::ask::{store, values};
+use crate::client_commands::{store, values};
 use crate::in_flight::InFlight;
 use crate::keyspace::KeyspaceArg;
 use crate::window;
 
-/// How many keys are asked for at the same time.
+/// The maximum number of keys in flight.
 const TOGETHER: usize = 256;
-/// How often the same is tried.
+/// The maximum number of attempts per request.
 const TRIES: usize = 5;
 
-/// Write all that the store holds to a file, while it serves.
+/// Back up all keys to a file while the store is running.
 ///
-/// Each key is read at the store's R at some moment meanwhile. The file has Redis commands: `redis-cli --pipe` takes it too.
+/// The backup is not a point-in-time snapshot: each key is read at the store's R at some moment during the backup. The
+/// file consists of Redis commands, so `redis-cli --pipe` can also load it.
 #[derive(clap::Args)]
-#[command(mut_arg("keyspace", |arg| arg.help("Only this keyspace, not all")))]
+#[command(mut_arg("keyspace", |arg| arg.help("Back up only this keyspace instead of all keyspaces")))]
 pub(crate) struct Backup {
     #[command(flatten)]
     cluster: ClusterArgs,
     #[command(flatten)]
     only: KeyspaceArg,
-    /// The file, which must not exist
+    /// The file to create. It must not exist yet
     file: PathBuf,
 }
 
@@ -43,10 +43,10 @@ impl Backup {
         ensure!(path.symlink_metadata().is_err(), "{} exists, expected a new file", path.display());
         let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
         let directory = directory.unwrap_or(Path::new("."));
-        // The draft has a unique name and mode 0600. It is removed if the backup fails.
+        // The temporary file has a unique name and mode 0600. It is removed if the backup fails.
         let draft =
             tempfile::Builder::new().prefix("backup-").suffix(".part").tempfile_in(directory);
-        let draft = draft.with_context(|| format!("cannot make {}", path.display()))?;
+        let draft = draft.with_context(|| format!("cannot create {}", path.display()))?;
         let failed = || format!("{} was not written", path.display());
         let count = self.write(&store, draft.as_file()).with_context(failed)?;
         // Another process may have created the file in the meantime.
@@ -74,7 +74,7 @@ impl Backup {
     }
 }
 
-/// Reads `window` keys at a time.
+/// Writes all keys of `keyspace` to the backup, with up to `window` reads in flight.
 fn write_keyspace(
     store: &Store,
     keyspace: Keyspace,
@@ -83,7 +83,7 @@ fn write_keyspace(
 ) -> anyhow::Result<()> {
     let prefix = keyspace.key("");
     let mut after = None;
-    // A value's size is known only once it is read, so the window alone bounds the bytes.
+    // The size of a value is unknown until it is read, so only the window limits the bytes in flight.
     let mut asked = InFlight::new(window, usize::MAX);
     let mut take = |(key, call): (Key, Call<Read>)| -> anyhow::Result<()> {
         let read = again(call, || store.get(key.clone()));
@@ -109,7 +109,7 @@ fn write_keyspace(
     }
 }
 
-/// What comes of `call`, or of the same asked again.
+/// Waits for `call`. If the call fails, retries with `ask`, for up to `TRIES` attempts in total.
 fn again<T>(call: Call<T>, ask: impl Fn() -> Call<T>) -> Result<T, StoreError> {
     let mut outcome = call.wait();
     for _ in 1..TRIES {

@@ -1,9 +1,9 @@
-//! How consistent a connection wants to be.
+//! The consistency levels of a Redis connection.
 
 use quorum::{Config, Key, Keyspace, Level, Request, Value};
 use resp::Reply;
 
-/// R and W of one connection's commands; those of the store where it has chosen none.
+/// The read and write levels of one connection. `None` selects the store's default.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Consistency {
     read: Option<Level>,
@@ -11,11 +11,11 @@ pub(crate) struct Consistency {
 }
 
 impl Consistency {
-    /// What `CONSISTENCY` calls itself.
+    /// The name of the Redis command that shows or sets the levels.
     pub(crate) const COMMAND: &'static str = "CONSISTENCY";
 
-    /// What `args` wish of a store with this configuration: a level for both, or one for reads and one for writes;
-    /// `DEFAULT` for the store's own. Nothing changes if they wish what there is not.
+    /// Parses the arguments of `CONSISTENCY`: one level for reads and writes, a read level and a write level, or
+    /// `DEFAULT` for the store's defaults. Returns an error reply if the levels are invalid for `config`.
     pub(crate) fn wished(args: &[Vec<u8>], config: &Config) -> Result<Self, Reply> {
         let all = config.replication();
         let level = |word: &Vec<u8>| {
@@ -28,13 +28,13 @@ impl Consistency {
         };
         match args {
             [word] if word.eq_ignore_ascii_case(b"DEFAULT") => Ok(Self::default()),
-            // One number would not say what it is for.
+            // A single number is ambiguous: it could mean R or W.
             [word] => match level(word)? {
                 Level::Replicas(_) => Err(unwished(config)),
                 level => Ok(Self { read: Some(level), write: Some(level) }),
             },
             [read, write] => match (level(read)?, level(write)?) {
-                // Both by number, or both by name.
+                // The two levels must both be numbers or both be names.
                 (Level::Replicas(_), write) if !matches!(write, Level::Replicas(_)) => {
                     Err(unwished(config))
                 }
@@ -47,7 +47,7 @@ impl Consistency {
         }
     }
 
-    /// What it comes to in a store with this configuration, and what reads and writes are promised.
+    /// Describes the effective N, R and W, and the resulting guarantees for reads and writes in `keyspace`.
     pub(crate) fn told(self, config: &Config, keyspace: Keyspace) -> String {
         let all = config.replication();
         let read = self.read.unwrap_or(config.read_level());
@@ -76,7 +76,7 @@ impl Consistency {
     }
 }
 
-/// The request at `level`, or at the store's own.
+/// Sets the level of `request`. With `None`, the request keeps the store's default level.
 pub(crate) fn at(request: Request, level: Option<Level>) -> Request {
     match level {
         Some(level) => request.at(level),

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-/// Requests with their sizes, the oldest first.
+/// A bounded queue of in-flight requests with their sizes, oldest first.
 pub(crate) struct InFlight<T> {
     requests: VecDeque<(T, usize)>,
     bytes: usize,
@@ -11,12 +11,14 @@ pub(crate) struct InFlight<T> {
 }
 
 impl<T> InFlight<T> {
-    /// `bytes_max` leaves out the newest request, so a request of any size can be sent.
+    /// Creates an empty queue. The newest request does not count towards `bytes_max`, so a request of any size can be
+    /// sent.
     pub(crate) fn new(count_max: usize, bytes_max: usize) -> Self {
         Self { requests: VecDeque::new(), bytes: 0, count_max, bytes_max }
     }
 
-    /// The oldest request, if the caller must wait for it before it sends another.
+    /// Removes and returns the oldest request if the queue is full. The caller must wait for that request before
+    /// sending another.
     pub(crate) fn pop_if_full(&mut self) -> Option<T> {
         if self.requests.len() < self.count_max && self.bytes <= self.bytes_max {
             return None;
@@ -40,7 +42,8 @@ impl<T> InFlight<T> {
 mod tests {
     use super::*;
 
-    /// How many requests are in flight after each of these was sent, with room for 3 and for 100 bytes.
+    /// Sends requests of the given sizes, with limits of 3 requests and 100 bytes. Returns the number in flight after
+    /// each send.
     fn in_flight_after(sizes: &[usize]) -> Vec<usize> {
         let (mut in_flight, mut done, mut counts) = (InFlight::new(3, 100), Vec::new(), Vec::new());
         for (nth, &bytes) in sizes.iter().enumerate() {
@@ -49,12 +52,15 @@ mod tests {
             counts.push(nth + 1 - done.len());
         }
         done.extend(in_flight.into_requests());
-        assert!(done.iter().copied().eq(0..sizes.len()), "each once, in order: {done:?}");
+        assert!(
+            done.iter().copied().eq(0..sizes.len()),
+            "requests must complete once, in order: {done:?}"
+        );
         counts
     }
 
     #[test]
-    fn the_count_bounds_small_requests_and_the_bytes_bound_large_ones() {
+    fn requests_in_flight_are_limited_by_count_and_by_bytes() {
         assert_eq!(in_flight_after(&[1, 1, 1, 1, 1]), [1, 2, 3, 3, 3]);
         assert_eq!(in_flight_after(&[60, 60, 60, 60]), [1, 2, 2, 2]);
         assert_eq!(in_flight_after(&[1, 500, 1, 1, 1]), [1, 2, 1, 2, 3]);

@@ -1,9 +1,9 @@
-//! The option that names a keyspace.
+//! The `--keyspace` option.
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use quorum::Keyspace;
 
-/// Takes the names of these.
+/// Returns a parser that accepts the names of `keyspaces`.
 pub(crate) fn one_of(keyspaces: &[Keyspace]) -> impl TypedValueParser<Value = Keyspace> {
     let names = keyspaces.iter().map(|keyspace| keyspace.name());
     PossibleValuesParser::new(names).try_map(|name| name.parse::<Keyspace>())
@@ -11,7 +11,7 @@ pub(crate) fn one_of(keyspaces: &[Keyspace]) -> impl TypedValueParser<Value = Ke
 
 #[derive(clap::Args)]
 pub(crate) struct KeyspaceArg {
-    /// Which keyspace: keys of the same name in two of them are unrelated
+    /// The keyspace to use. Keys with the same name in different keyspaces are unrelated
     #[arg(long, value_parser = one_of(Keyspace::ALL))]
     keyspace: Option<Keyspace>,
     /// The same as `--keyspace cell`
@@ -20,12 +20,12 @@ pub(crate) struct KeyspaceArg {
 }
 
 impl KeyspaceArg {
-    /// The one that was named.
+    /// Returns the keyspace given on the command line, if any.
     pub(crate) fn named(&self) -> Option<Keyspace> {
         self.keyspace.or(self.cell.then_some(Keyspace::Cell))
     }
 
-    /// The same, or that of registers.
+    /// Returns the keyspace given on the command line, or `register` by default.
     pub(crate) fn or_register(&self) -> Keyspace {
         self.named().unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! Which nodes hold the data.
+//! The `layout` command, which shows or changes the set of nodes that hold the data.
 
 use std::thread;
 use std::time::Duration;
@@ -6,54 +6,49 @@ use std::time::Duration;
 use anyhow::Context;
 use cluster::NodeId;
 use cluster::cli::{ClusterArgs, complain, node, print, table};
-use quorum::{LayoutStatus, Reply, Request, Store, StoreError};
+use quorum::{Answer, LayoutStatus, Request, Store, StoreError};
 
-use crate::ask;
+use crate::client_commands::{self, Undecided};
 
-/// How often it is told how far a change is.
+/// The interval between progress reports during a layout change.
 const TOLD_EVERY: Duration = Duration::from_secs(1);
 
-/// Nodes, each with its weight if one is given.
+/// A list of nodes, each with an optional weight.
 type Holders = [(NodeId, Option<u32>)];
 
-/// The command does not know how the change ends.
-#[derive(Debug, thiserror::Error)]
-#[error("the change may still take effect: run the command again, or check with `quorum layout`")]
-pub(crate) struct Undecided;
-
-/// Show which nodes hold the data, or have others hold it while the store serves.
+/// Show which nodes hold the data, or move the data to other nodes while the store is running.
 ///
-/// All nodes must have been started with each other in their `--nodes`, the new ones with empty directories. The command
-/// ends when the data has moved. If it is stopped, the change goes on. To abort a change, use `--abort`, or name the nodes
-/// that held the data before it.
+/// Every node must have been started with all other nodes in its `--nodes`. New nodes must start with empty data
+/// directories. The command exits when the data has moved. Interrupting the command does not stop the change. To abort
+/// a change, use `--abort`, or list the nodes that held the data before the change.
 #[derive(clap::Args)]
 pub(crate) struct Layout {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Change nothing, and show how much each node would hold
+    /// Show how much data each node would hold, without changing anything
     #[arg(long, requires = "holders")]
     preview: bool,
     /// Abort the change in progress, and keep the data where it was. The joining nodes may be down
     #[arg(long, conflicts_with = "holders")]
     abort: bool,
-    /// The nodes that are to hold the data, and no others: `1,2,4`. A weight gives a node more or less of it: `1,2,4=150`. That is
-    /// 100 at first, and stays until it is given again
+    /// The complete list of nodes that should hold the data, such as `1,2,4`. An optional weight changes a node's
+    /// share: `1,2,4=150`. The initial weight is 100, and a node keeps its weight until a new weight is given
     #[arg(value_name = "ID[=WEIGHT],…", value_delimiter = ',', value_parser = holder)]
     holders: Vec<(NodeId, Option<u32>)>,
 }
 
-/// A node, and its weight if one is given.
+/// Parses a node id with an optional weight, in the form `ID[=WEIGHT]`.
 fn holder(text: &str) -> Result<(NodeId, Option<u32>), String> {
     let Some((id, weight)) = text.split_once('=') else { return Ok((node(text)?, None)) };
     let max = quorum::Layout::WEIGHT_MAX;
     let parsed = weight.trim().parse().ok().filter(|weight| (1..=max).contains(weight));
-    let weight = parsed.ok_or_else(|| format!("{weight:?} is no weight, expected 1 to {max}"))?;
+    let weight = parsed.ok_or_else(|| format!("invalid weight {weight:?}, expected 1 to {max}"))?;
     Ok((node(id)?, Some(weight)))
 }
 
 impl Layout {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let store = ask::store(&self.cluster)?;
+        let store = client_commands::store(&self.cluster)?;
         if self.abort {
             return abort(&store);
         }
@@ -68,11 +63,10 @@ impl Layout {
 fn request(store: &Store, holders: &Holders, is_preview: bool) -> Result<LayoutStatus, StoreError> {
     let change = Some(holders.iter().map(|&(node, _)| node).collect());
     let weights = holders.iter().filter_map(|&(node, it)| Some((node, it?))).collect();
-    match store.ask(Request::Layout { change, weights, is_preview }).wait()? {
-        Reply::Value { value: Some(value), .. } => LayoutStatus::try_from(&value).ok(),
-        _ => None,
+    match store.call(Request::Layout { change, weights, is_preview }).wait()? {
+        Answer::Layout(status) | Answer::LayoutRefused(status) => Ok(status),
+        _ => Err(StoreError::Mismatch),
     }
-    .ok_or(StoreError::Mismatch)
 }
 
 /// Returns whether `holders` hold the data, or will when the change in progress completes.
@@ -84,7 +78,7 @@ fn leads_to(status: &LayoutStatus, holders: &Holders) -> bool {
     future().count() == holders.len() && holders.iter().all(is_among)
 }
 
-/// Aborts the change in progress by asking for the current layout.
+/// Aborts the change in progress by requesting the current layout.
 fn abort(store: &Store) -> anyhow::Result<()> {
     let status = store.layout().wait()?;
     anyhow::ensure!(status.is_changing, "no change is in progress");
@@ -93,19 +87,19 @@ fn abort(store: &Store) -> anyhow::Result<()> {
     match request(store, &holders, false) {
         Ok(LayoutStatus { refused: Some(why), .. }) => anyhow::bail!("not aborted: {why}"),
         Ok(after) if after.number > status.number => show(&after),
-        Ok(_) => anyhow::bail!("not aborted: the node has not heard of the change yet; try again"),
+        Ok(_) => anyhow::bail!("not aborted: the node does not know of the change yet; try again"),
         Err(error) if error.is_without_effect() => Err(error.into()),
         Err(error) => Err(error).context(Undecided),
     }
 }
 
-/// Makes `holders` hold the data, and waits until they do.
+/// Moves the data to `holders`, and waits until the change is complete.
 fn change(store: &Store, holders: &Holders) -> anyhow::Result<()> {
     let (mut status, unknown) = match request(store, holders, false) {
-        // An earlier command has begun the same change.
+        // An earlier command has already started the same change.
         Ok(status) if status.is_changing && leads_to(&status, holders) => (status, None),
         Ok(status) => (accepted(status)?, None),
-        // The request may have begun a change that takes longer than the timeout.
+        // The request may have started a change that takes longer than the timeout.
         Err(error) if !error.is_without_effect() => match store.layout().wait() {
             Ok(status) => (status, Some(error)),
             Err(_) => return Err(error).context(Undecided),

@@ -1,10 +1,10 @@
-//! A store without a leader, each node a process of its own: `quorum dev` starts a whole cluster to try
-//! out, `quorum run` one node to deploy; the other commands read and write, with quorums of their own.
+//! A leaderless key-value store with one process per node. `quorum dev` starts a local cluster for experiments, and
+//! `quorum run` starts one node of a deployment. The other commands are clients, and can choose their own quorums.
 
-mod ask;
 mod backup;
+mod client_commands;
 mod consistency;
-mod front;
+mod frontend;
 mod in_flight;
 mod keyspace;
 mod layout;
@@ -21,7 +21,7 @@ use cluster::cli::{Dev, EXIT_CODES, Logging, Manual, Trial, fail, print};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// A store that any node coordinates: N replicas a key, R to read, W to write.
+/// A leaderless key-value store. Each key has N replicas; a read needs R of them and a write needs W.
 #[derive(Parser)]
 #[command(version, propagate_version = true, after_long_help = EXIT_CODES)]
 struct Arguments {
@@ -35,28 +35,28 @@ struct Arguments {
 enum Command {
     /// Run one node of a cluster, until SIGTERM or Ctrl-C
     Run(run::Run),
-    /// Run a whole cluster in this terminal, a process a node, to try it out
+    /// Run a local cluster for experiments in this terminal, with one process per node
     Dev(Dev),
-    /// Show how each node is; fails if none answers
-    Status(ask::Status),
-    /// Print what a key holds, and what that is worth
-    Get(ask::Get),
+    /// Show the status of each node; fails unless some node has a quorum for all keys
+    Status(client_commands::Status),
+    /// Print the value of a key and the consistency guarantee of the read
+    Get(client_commands::Get),
     /// Write a value
-    Put(ask::Put),
-    /// Delete what a key holds
-    Del(ask::Del),
-    /// Print the keys that hold something, a line each
-    Keys(ask::Keys),
-    /// Show how many keys each keyspace has, and how large they are
+    Put(client_commands::Put),
+    /// Delete a key
+    Del(client_commands::Del),
+    /// List the keys that have a value, one per line
+    Keys(client_commands::Keys),
+    /// Show the number and total size of the keys in each keyspace
     Usage(usage::Usage),
-    /// Show which nodes hold the data, or have others hold it while the store serves
+    /// Show which nodes hold the data, or move the data to other nodes while the store is running
     Layout(layout::Layout),
-    /// Write all that the store holds to a file, while it serves
+    /// Back up all keys to a file while the store is running
     Backup(backup::Backup),
-    /// Write what a backup has to the store
-    Restore(backup::Restore),
+    /// Restore a backup into the store
+    Restore(backup::restore::Restore),
     /// Check that a backup is complete and undamaged; needs no cluster
-    Verify(backup::Verify),
+    Verify(backup::restore::Verify),
     #[command(flatten)]
     Manual(Manual),
 }
@@ -66,7 +66,7 @@ fn main() -> ExitCode {
     let begun = logging.begin(matches!(command, Command::Run(_))).map_err(anyhow::Error::from);
     quorum::capture_table_errors();
     let done = begun.and_then(|()| command.carry_out());
-    let failed = |error| fail("quorum", &error, ask::exit(&error).into());
+    let failed = |error| fail("quorum", &error, client_commands::exit(&error).into());
     done.map_or_else(failed, |()| ExitCode::SUCCESS)
 }
 
@@ -90,13 +90,13 @@ impl Command {
     }
 }
 
-/// What to try in a cluster that was just started.
+/// Returns example commands to try on a cluster that `dev` has just started.
 fn hints(Trial { program, whom, fronts }: &Trial) -> Vec<String> {
     let (first, last) = (fronts[0], fronts[fronts.len() - 1]);
     vec![
         format!("redis-cli -p {first} set sky blue"),
         format!("redis-cli -p {last} get sky"),
-        // On one connection: the next one begins with the store's own.
+        // Both commands must use one connection, because a new connection starts with the store's default levels.
         format!("printf 'consistency one\\nget sky\\n' | redis-cli -p {last}"),
         format!("{program} get {whom} --quorum 1 sky"),
         format!("{program} status {whom}"),

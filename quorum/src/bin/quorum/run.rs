@@ -1,4 +1,4 @@
-//! One node.
+//! The `run` command, which runs one node.
 
 use std::time::Duration;
 
@@ -8,62 +8,66 @@ use cluster::call::Caller;
 use cluster::cli::{Redis, Serving, mebibytes, node, span};
 use quorum::{Config, Datacentre, Keyspace, Level, Replica, Store, tables_in};
 
-use crate::front::Front;
+use crate::frontend::Frontend;
 use crate::keyspace;
 
-/// How much longer than it tries the node may take to answer, so that it says what became of a request. With the usual
-/// timeout that is before any Redis client gives up, and sends the same again.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// How much longer than a request is tried, a minute at most, Redis clients that are being served may keep a node that
-/// is told to stop: what can be answered at all is answered by then.
+/// The margin by which the frontend's timeout exceeds the node's request timeout, so that the node can report the
+/// outcome of a request. With the default timeout, the reply arrives before a Redis client gives up and retries.
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
+/// The margin added to the request timeout (capped at one minute) to get the shutdown grace period for Redis clients.
+/// Every command that can complete has completed within that period.
 const PARTING: Duration = Duration::from_secs(2);
-/// The keyspaces that Redis clients can use: they expect one value of a key.
+/// The keyspaces available to Redis clients, which expect a single value per key.
 const OF_ONE_VALUE: &[Keyspace] = &[Keyspace::Register, Keyspace::Latest, Keyspace::Cell];
 
 #[derive(clap::Args)]
 pub(crate) struct Run {
     #[command(flatten)]
     serving: Serving,
-    /// N: how many nodes hold each key; with datacentres, how many of each. The same for all nodes, as R, W and the
-    /// datacentres
+    /// N: the number of replicas of each key (per datacentre, if there are datacentres). N, R, W and the datacentres
+    /// must be the same on all nodes
     #[arg(long, value_name = "N", default_value_t = 3)]
     replication: usize,
-    /// R: how many of them must answer a read, or the name of a level [default: 2; with datacentres, quorum]
+    /// R: the number of replicas that must reply to a read, or the name of a consistency level [default: 2; with
+    /// datacentres, quorum]
     #[arg(long, value_name = "R")]
     read_quorum: Option<Level>,
-    /// W: how many of them must have a write on their disks, or the name of a level [default: 2; with datacentres, quorum]
+    /// W: the number of replicas that must store a write durably, or the name of a consistency level [default: 2; with
+    /// datacentres, quorum]
     #[arg(long, value_name = "W")]
     write_quorum: Option<Level>,
-    /// A datacentre and its nodes, once for each: `tokyo=1,2,3`. Nodes that may fail together, as those of a rack, are
-    /// joined by +: `tokyo=1+2,3,4`
+    /// A datacentre and its nodes, such as `tokyo=1,2,3`. Repeat the option for each datacentre. Use + to join nodes
+    /// that may fail together, such as the nodes in a rack: `tokyo=1+2,3,4`
     #[arg(long = "datacentre", value_name = "NAME=NODES", value_parser = datacentre)]
     datacentres: Vec<Datacentre>,
-    /// How long a request is tried before it has failed, or ends as unknown: values of megabytes take their time on
-    /// slow links. With this option a silent node is suspected after half of it, if that is later than without
-    /// [default: 500ms; with datacentres, 1s]
+    /// The time after which a request fails or ends with an unknown outcome. Increase it for multi-megabyte values on
+    /// slow links. With this option, an unresponsive node is suspected after half the timeout, if that is longer than
+    /// the usual delay [default: 500ms; with datacentres, 1s]
     #[arg(long, value_name = "SPAN", value_parser = span)]
     timeout: Option<Duration>,
-    /// Have each read ask all replicas at once, and repair them all. Without it, a read asks the fastest that are enough, and
-    /// the others only when these are slow
+    /// Send each read to all replicas immediately, and repair all of them. By default, a read goes to the fastest
+    /// replicas that form a quorum, and to the other replicas only if a reply is late
     #[arg(long)]
     no_speculative_reads: bool,
-    /// For how long a silent node gets hints; after that it is repaired in the background when it is back
+    /// How long hints are kept for an unresponsive node. A node that returns later is repaired in the background
     #[arg(long, value_name = "SPAN", default_value = "3h", value_parser = span)]
     hint_window: Duration,
-    /// How far the node's clock may be from the replicas' before it refuses writes in the keyspace `latest`
+    /// The maximum difference between this node's clock and the replicas' clocks. Beyond it, the node rejects writes in
+    /// the keyspace `latest`
     #[arg(long, value_name = "SPAN", default_value = "500ms", value_parser = span)]
     clock_drift_max: Duration,
-    /// Keep the data in a table on the disk, and use about so much memory for it, in MiB or with a unit (`2GiB`): for more than fits in memory, and
-    /// so that the node starts in a moment. A node that has once had its table needs this option
-    #[arg(long, value_name = "MIB", value_parser = mebibytes(16..=u32::MAX))]
-    table: Option<u32>,
-    /// The largest key and value together, in MiB; at most 14, so that they fit into one message. The same for all nodes
+    /// Enable on-disk storage with about this much memory, in MiB or with a unit (`2GiB`). The data can then exceed
+    /// memory, and the node starts quickly. Once a node has used this option, it cannot start without it
+    #[arg(long, value_name = "MIB", value_parser = mebibytes(16..=u32::MAX), alias = "table")]
+    disk_storage: Option<u32>,
+    /// The maximum combined size of a key and its value, in MiB. At most 14, so that both fit into one message. Must be
+    /// the same on all nodes
     #[arg(long, value_name = "MIB", default_value_t = 8, value_parser = cluster::cli::mebibytes(1..=14))]
     value_max: u32,
     #[command(flatten)]
     redis: Redis,
-    /// The keyspace of Redis clients; tell all nodes the same. In `cell`, `INCR`, `SET … NX` and `EXPIRE` work. In `latest`, a
-    /// write takes one round trip
+    /// The keyspace that Redis clients use. Must be the same on all nodes. `cell` supports `INCR`, `SET … NX` and
+    /// `EXPIRE`. In `latest` (last write wins), a write takes one round trip
     #[arg(long, value_name = "KEYSPACE", default_value_t, value_parser = keyspace::one_of(OF_ONE_VALUE))]
     redis_keyspace: Keyspace,
     /// The same as `--redis-keyspace cell`
@@ -73,25 +77,28 @@ pub(crate) struct Run {
 
 impl Run {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let door = self.redis.open(&self.serving)?;
+        let listener = self.redis.open(&self.serving)?;
         let config = self.config();
         let timeout = config.timeout();
         let keyspace = if self.redis_cells { Keyspace::Cell } else { self.redis_keyspace };
-        // The option means nothing to a node without a Redis port.
+        // The setting only applies to a node that has a Redis listener.
         let settings =
-            door.iter().fold(Settings::new(), |it, _| it.with("redis-keyspace", keyspace));
+            listener.iter().fold(Settings::new(), |it, _| it.with("redis-keyspace", keyspace));
         let running = self.serving.start_with::<Replica>(config.clone(), settings)?;
-        let store =
-            Store::new(Caller::over(running.server().port()?), PATIENCE.saturating_add(timeout));
-        let front = Front::new(self.serving.id(), store, config, keyspace);
+        let store = Store::new(
+            Caller::over(running.server().port()?),
+            TIMEOUT_MARGIN.saturating_add(timeout),
+        );
+        let frontend = Frontend::new(self.serving.id(), store, config, keyspace);
         let connections_max = self.redis.clients_max();
         let limits = resp::Limits { connections_max, ..resp::Limits::default() };
-        let serve = |door| resp::Server::start(front, door, limits);
-        let front = door.map(serve).transpose().context("cannot serve Redis clients")?;
-        // No node is more than another: there is nothing to hand over. But it is to answer what its clients
-        // have under way before it stops.
+        let serve = |listener| resp::Server::start(frontend, listener, limits);
+        let frontend = listener.map(serve).transpose().context("cannot serve Redis clients")?;
+        // There is no leadership to transfer, but the node finishes the commands that its clients have in flight before
+        // it stops.
         let parting = PARTING + timeout.min(Duration::from_secs(60));
-        Ok(running.until_told(|_| front.into_iter().for_each(|front| front.retire(parting)))?)
+        Ok(running
+            .until_told(|_| frontend.into_iter().for_each(|frontend| frontend.retire(parting)))?)
     }
 
     fn config(&self) -> Config {
@@ -114,11 +121,11 @@ impl Run {
             let suspect_after = config.suspect_after().max(timeout / 2);
             config = config.with_suspect_after(suspect_after);
         }
-        if let Some(mib) = self.table {
-            // One half for what is written, the other for what is read.
+        if let Some(mib) = self.disk_storage {
+            // Half of the memory buffers recent writes, and the other half caches reads.
             let half = (mib as usize) << 19;
             let tables = tables_in(self.serving.data().join("table"), half);
-            // Hints are in memory too. Anti-entropy repairs what does not fit.
+            // Hints also use memory. Anti-entropy repairs the writes whose hints do not fit.
             let hint_bytes_max = config.hint_bytes_max().min(half / 4);
             config = config
                 .with_tables(tables)
@@ -129,10 +136,10 @@ impl Run {
     }
 }
 
-/// What `--datacentre` says.
+/// Parses the value of `--datacentre`.
 fn datacentre(text: &str) -> Result<Datacentre, String> {
     let expected =
-        || format!("{text:?} is no datacentre, expected its name and nodes, as tokyo=1,2,3");
+        || format!("invalid datacentre {text:?}, expected a name and nodes like tokyo=1,2,3");
     let (name, nodes) = text.split_once('=').ok_or_else(expected)?;
     let node = |id: &str| node(id).map_err(|_| expected());
     let zones = nodes.split(',').filter(|zone| !zone.trim().is_empty());
@@ -164,8 +171,8 @@ mod tests {
     }
 
     #[test]
-    fn hints_take_an_eighth_of_a_tables_memory_at_most() {
-        assert_eq!(config("--table 64").hint_bytes_max(), 8 << 20);
-        assert_eq!(config("--table 65536").hint_bytes_max(), config("").hint_bytes_max());
+    fn hints_use_at_most_an_eighth_of_the_storage_memory() {
+        assert_eq!(config("--disk-storage 64").hint_bytes_max(), 8 << 20);
+        assert_eq!(config("--disk-storage 65536").hint_bytes_max(), config("").hint_bytes_max());
     }
 }

@@ -1,13 +1,14 @@
-//! How much a store holds.
+//! The `usage` command, which reports the amount of data in a store.
 
 use cluster::cli::{ClusterArgs, complain, print, table};
 use quorum::Keyspace;
 
-use crate::ask;
+use crate::client_commands;
 
-/// Show how many keys each keyspace has, and how large they are.
+/// Show the number and total size of the keys in each keyspace.
 ///
-/// Each key counts once, however many replicas it has. The figures are estimates while a node is down or lags behind, or data moves.
+/// Each key is counted once, regardless of its number of replicas. The numbers are estimates while a node is down or
+/// lagging, or while data is moving.
 #[derive(clap::Args)]
 pub(crate) struct Usage {
     #[command(flatten)]
@@ -16,7 +17,7 @@ pub(crate) struct Usage {
 
 impl Usage {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let store = ask::store(&self.cluster)?;
+        let store = client_commands::store(&self.cluster)?;
         let calls: Vec<_> = store.members().iter().map(|&node| (node, store.usage(node))).collect();
         let (mut nodes, mut failure) = (Vec::new(), None);
         for (node, call) in calls {

@@ -1,7 +1,7 @@
-//! How many keys one client may have in flight.
+//! Computes the window: the number of keys that one client may have in flight.
 //!
-//! A value's size is known only once it is read, and a thousand reads of large values at once would exhaust the node's
-//! memory. So the window is as wide as the store's largest values allow.
+//! The size of a value is unknown until it is read, and a thousand concurrent reads of large values would exhaust the
+//! node's memory. The window is therefore derived from the sizes of the largest values in the store.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -10,22 +10,22 @@ use cluster::NodeId;
 use futures_util::future::select_ok;
 use quorum::{Store, Usage};
 
-/// The window of a store without large values.
+/// The maximum window, which applies to a store without large values.
 const KEYS_MAX: usize = 1024;
-/// So many keys may always be in flight.
+/// The minimum window.
 const KEYS_MIN: usize = 4;
-/// How many bytes of large values one client's reads may bring in at a time.
+/// The maximum total size of the large values that one client may read concurrently.
 const BYTES_MAX: usize = 32 << 20;
-/// For how long a window holds. Clients cannot write many large values meanwhile.
+/// The time for which a computed window is cached. It is too short for clients to write many large values.
 const FRESH: Duration = Duration::from_millis(100);
 
-/// The last window, and when the node was asked for it.
+/// The cached window and the time at which it was computed.
 #[derive(Default)]
 pub(crate) struct Window(Mutex<Option<(usize, Instant)>>);
 
 impl Window {
-    /// How many keys may be in flight, by what `node` holds. If it holds no sample of the store, the first other node
-    /// that has one stands in.
+    /// Returns the window, based on the data on `node`. If that data is not representative of the store, uses the first
+    /// node that replies with representative data.
     pub(crate) async fn keys(&self, store: &Store, node: NodeId) -> usize {
         let fresh = self.lock().filter(|(_, asked)| asked.elapsed() < FRESH);
         if let Some((keys, _)) = fresh {
@@ -45,27 +45,29 @@ impl Window {
     }
 }
 
-/// What `node` holds, if that is a sample of the store: the layout gives it data, and it is not refilling a lost disk.
+/// Returns the usage of `node` if it is representative of the store: the layout assigns data to the node, and the node
+/// is not rebuilding a lost disk.
 async fn sample(store: &Store, node: NodeId) -> Option<Usage> {
     let (usage, status) = (store.usage(node), store.status(node));
     let (usage, status) = (usage.await.ok()?, status.await.ok()?);
     (usage.share > 0.0 && status.is_whole()).then_some(usage)
 }
 
-/// Asks all nodes at once, so that a silent one delays no client.
+/// Returns the first representative usage. Queries all nodes concurrently, so that an unresponsive node does not delay
+/// clients.
 async fn first_sample(store: &Store) -> Option<Usage> {
     let ask = |&node| Box::pin(async move { sample(store, node).await.ok_or(()) });
     select_ok(store.members().iter().map(ask)).await.ok().map(|(usage, _)| usage)
 }
 
-/// How many keys may be in flight, by what the nodes hold that answer.
+/// Returns the smallest window over all nodes that reply.
 pub(crate) fn of_store(store: &Store) -> usize {
     let calls: Vec<_> = store.members().iter().map(|&node| store.usage(node)).collect();
     let usages = calls.into_iter().filter_map(|call| call.wait().ok());
     usages.map(|usage| keys_that_fit(&usage)).min().unwrap_or(KEYS_MIN)
 }
 
-/// How many of the store's largest entries fit into [`BYTES_MAX`]. The node's entries are a sample of the store's.
+/// Returns the number of the store's largest entries that fit into [`BYTES_MAX`], extrapolated from one node's entries.
 fn keys_that_fit(usage: &Usage) -> usize {
     let (mut keys, mut room) = (0, BYTES_MAX);
     for class in &usage.large {
@@ -89,7 +91,7 @@ mod tests {
     use super::*;
 
     const MIB: usize = 1 << 20;
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
     #[track_caller]
     fn check(share: f64, large: &[(usize, usize)], expected: usize) {
@@ -110,13 +112,13 @@ mod tests {
 
     fn start(nodes: usize) -> (Threads<Replica>, Store) {
         let members = Members::first(nodes).expect("a cluster");
-        let config = Config::default().with_timeout(PATIENCE).with_suspect_after(PATIENCE);
+        let config = Config::default().with_timeout(TIMEOUT).with_suspect_after(TIMEOUT);
         let threads = Threads::start(config, members, Options::default()).expect("valid");
-        let store = Store::new(threads.caller(), 2 * PATIENCE);
+        let store = Store::new(threads.caller(), 2 * TIMEOUT);
         (threads, store)
     }
 
-    /// Returns the window that these values leave.
+    /// Writes 40 values of about 1 MiB, and returns the expected window.
     fn write_large_values(store: &Store) -> usize {
         for key in 0..40 {
             let put = store.put_at(key.to_string(), vec![0; MIB - 100], Level::All);
@@ -130,14 +132,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_data_learns_of_large_values_from_one_that_answers() {
+    fn node_without_data_gets_its_window_from_a_responsive_peer() {
         let (mut threads, store) = start(4);
         let [first, second, third, gateway] = [1, 2, 3, 4].map(NodeId::new);
         store.change_layout([first, second, third]).wait().expect("all are up");
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         for node in [first, second, third, gateway] {
             let share = if node == gateway { 0.0 } else { 1.0 };
-            while (store.usage(node).wait().expect("it is up").share - share).abs() > 0.01 {
+            while (store.usage(node).wait().expect("node is up").share - share).abs() > 0.01 {
                 assert!(Instant::now() < deadline, "the layout does not change");
                 std::thread::yield_now();
             }
@@ -145,22 +147,22 @@ mod tests {
         assert_eq!(window_of(&store, gateway), KEYS_MAX);
         let narrow = write_large_values(&store);
         assert_eq!(of_store(&store), narrow, "the window of a backup");
-        threads.inject(&Fault::Pause { node: first }).expect("taken");
+        threads.inject(&Fault::Pause { node: first }).expect("fault is injected");
         assert_eq!(window_of(&store, gateway), narrow);
         threads.shutdown();
     }
 
     #[test]
-    fn a_node_that_lost_its_disk_learns_of_large_values_from_another() {
+    fn rebuilding_node_gets_its_window_from_a_peer() {
         let (mut threads, store) = start(3);
         let [first, second, node] = [1, 2, 3].map(NodeId::new);
         let narrow = write_large_values(&store);
-        // It fetches nothing until it has reached both others. Clients still reach all nodes.
+        // The wiped node fetches no data until it has reached both peers. Clients can still reach all nodes.
         let groups = vec![vec![first, node], vec![second]];
         for fault in [Fault::Partition { groups }, Fault::Wipe { node }, Fault::Restart { node }] {
-            threads.inject(&fault).expect("taken");
+            threads.inject(&fault).expect("fault is injected");
         }
-        assert_eq!(store.usage(node).wait().expect("it is up").large, []);
+        assert_eq!(store.usage(node).wait().expect("node is up").large, []);
         assert_eq!(window_of(&store, node), narrow);
         threads.shutdown();
     }

@@ -1,4 +1,4 @@
-//! The directory of a table: checks before `fjall` opens it and while it is open.
+//! Checks a table's directory, both before `fjall` opens it and while it is open.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -12,9 +12,10 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::error::damaged;
 use super::journal;
 
-/// Records damage that was found while the table was open. Opening does not read every block, and would miss it.
+/// The file that records damage found while the table was open. Opening does not read every block, so it would miss the
+/// damage.
 const DAMAGE_NOTE: &str = "damaged";
-/// Has a directory for each tree. Tree 0 lists the others.
+/// The directory that contains one subdirectory per LSM tree. Tree 0 lists the other trees.
 const TREES: &str = "keyspaces";
 
 /// Creates the directory at `path`, or checks and repairs the table in it.
@@ -33,7 +34,7 @@ pub(super) fn prepare(path: &Path) -> io::Result<()> {
         fs::TryLockError::Error(error) => error,
     })?;
     let checked = check_and_repair(path);
-    // Closing is not enough if another thread has just forked.
+    // Unlock explicitly: closing the file does not release the lock if another thread has just forked.
     checked.and(lock.unlock())
 }
 
@@ -56,7 +57,7 @@ fn check_and_repair(path: &Path) -> io::Result<()> {
     journals.iter().try_for_each(|journal| journal::cut_torn_tail(journal))
 }
 
-/// Checks the list of a tree's files. The file `current` has the list's number and its checksum.
+/// Verifies a tree's manifest. The file `current` contains the manifest's number and checksum.
 fn check_manifest(tree: &Path) -> io::Result<()> {
     let pointer = tree.join("current");
     let current = read_required(&pointer)?;
@@ -77,7 +78,8 @@ fn read_required(path: &Path) -> io::Result<Vec<u8>> {
     })
 }
 
-/// Creates the directory and its missing parents, and syncs their names. `fjall` syncs only names inside of it.
+/// Creates the directory and its missing parents, and syncs their directory entries. `fjall` only syncs entries inside
+/// the directory.
 fn create_durably(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -95,7 +97,7 @@ fn sync(directory: &Path) -> io::Result<()> {
     if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
 }
 
-/// Makes durable the names of the trees in a table that was just opened. `fjall` does not do that for a new tree.
+/// Syncs the directory entries of the trees in a newly opened table. `fjall` does not do this for a new tree.
 pub(super) fn sync_trees(path: &Path) -> io::Result<()> {
     sync(&path.join(TREES))
 }
@@ -141,7 +143,7 @@ pub(super) struct Watch {
     permanent: Vec<WatchedFile>,
     /// The newest journal.
     journal: WatchedFile,
-    /// The sorted files, by id.
+    /// The SSTable files, by id.
     tables: BTreeMap<u64, WatchedFile>,
 }
 
@@ -181,13 +183,13 @@ impl Watch {
         }
     }
 
-    /// `fjall` deletes a journal only after it has created the next one.
+    /// Checks the newest journal. `fjall` deletes a journal only after it has created the next journal.
     fn check_journal(&mut self) -> io::Result<()> {
         let checked = self.journal.check();
         let number = |path: &Path| path.file_stem()?.to_str()?.parse::<u64>().ok();
         match journal::list(&self.path)?.pop() {
             Some(newest) if number(&newest) > number(self.journal.path()) => {
-                // If this one is gone too, the next check finds its successor or fails.
+                // If this journal is gone too, the next check finds its successor or fails.
                 if let Ok(newest) = watch_new(&newest) {
                     self.journal = newest;
                 }
@@ -198,7 +200,7 @@ impl Watch {
     }
 }
 
-/// Begins to watch a file that `fjall` has created with the default permissions.
+/// Starts watching a file, and restricts the default permissions with which `fjall` created it.
 fn watch_new(path: &Path) -> io::Result<WatchedFile> {
     restrict_to_owner(path);
     WatchedFile::new(path)

@@ -1,6 +1,6 @@
-//! Turns the errors of `fjall` into I/O errors that state their cause.
+//! Converts `fjall` errors into I/O errors that state their cause.
 //!
-//! Damage has the kind [`io::ErrorKind::InvalidData`].
+//! Corruption is reported as [`io::ErrorKind::InvalidData`].
 
 use std::fmt::Display;
 use std::io;
@@ -8,13 +8,15 @@ use std::sync::{Mutex, PoisonError};
 
 use fjall::{Error, LsmError};
 
-/// What `fjall` logged when its background worker last failed. It returns that error to no caller.
+/// The message that `fjall` logged when its background worker last failed. `fjall` never returns that error.
 static WORKER_FAILURE: Mutex<Option<String>> = Mutex::new(None);
 
-/// Installs a logger for the `log` crate that records why the background worker of a table failed, and discards all else.
+/// Installs a `log` logger that records failures of the storage engine's background worker and discards all other
+/// messages.
 ///
-/// The storage engine reports that cause only through `log`. With this logger, the node's own error states it. A program
-/// that has a logger for `log` finds the cause there; this function then does nothing.
+/// The storage engine reports the cause of such a failure only through `log`. With this logger installed, the node's
+/// own error includes the cause. If the program already has a `log` logger, this function does nothing and the cause
+/// appears in that log.
 pub fn capture_table_errors() {
     if log::set_logger(&Capture).is_ok() {
         log::set_max_level(log::LevelFilter::Error);
@@ -59,7 +61,7 @@ pub(super) fn cause(error: Error) -> io::Error {
     }
 }
 
-/// Recovers the error from the message that was `logged`, which has it in its `Debug` format.
+/// Reconstructs the worker's error from the `logged` message, which contains the error in `Debug` format.
 fn worker_failure(logged: Option<&str>) -> io::Error {
     let Some(logged) = logged else {
         return io::Error::other(

@@ -1,10 +1,11 @@
 //! Repairs the journals of `fjall` before it replays them.
 //!
-//! A power loss can leave any subset of the unsynced pages of a journal. Depending on which, `fjall` silently truncates the
-//! file or refuses to open. This module cuts each journal after its last intact batch. Whether the cut has removed synced
-//! data is decided later, by the [checkpoint](crate::storage::checkpoint).
+//! After a power loss, any subset of a journal's unsynced pages may be on disk. Depending on the subset, `fjall` either
+//! truncates the file silently or refuses to open. This module truncates each journal after its last intact batch. The
+//! [checkpoint](crate::storage::checkpoint) later shows whether the truncation removed synced data.
 //!
-//! A batch is a start entry, items, and an end entry with the checksum of the items. Numbers are little-endian.
+//! A batch consists of a start entry, items, and an end entry with the checksum of the items. Numbers are
+//! little-endian.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
@@ -12,14 +13,14 @@ use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::Xxh3;
 
-/// Followed by the number of items (4 bytes) and a sequence number (8).
+/// The tag of a start entry. Followed by the number of items (4 bytes) and a sequence number (8 bytes).
 const START: u8 = 1;
-/// Followed by the value's type (1), its compression (1), the keyspace (8), the length of the key (2), the length of the
-/// value before and after compression (4 each), the key and the value.
+/// The tag of an item. Followed by the value's type (1 byte), its compression (1), the keyspace (8), the length of the
+/// key (2), the length of the value before and after compression (4 each), the key and the value.
 const ITEM: u8 = 2;
-/// Followed by the checksum (8) and [`MAGIC`].
+/// The tag of an end entry. Followed by the checksum (8 bytes) and [`MAGIC`].
 const END: u8 = 3;
-/// An item that clears a keyspace. Followed by the keyspace (8).
+/// The tag of an item that clears a keyspace. Followed by the keyspace (8 bytes).
 const CLEAR: u8 = 4;
 const MAGIC: [u8; 4] = *b"FJL\x03";
 
@@ -124,7 +125,7 @@ fn read<const N: usize>(reader: &mut impl Read) -> io::Result<[u8; N]> {
     Ok(bytes)
 }
 
-/// Returns how many bytes are left, without the blocks of zeroes at the end. `fjall` preallocates its journals.
+/// Returns the number of remaining bytes, excluding the trailing blocks of zeroes that `fjall` preallocates.
 fn len_without_zeroes(reader: &mut impl BufRead) -> io::Result<u64> {
     let (zeroes, mut position, mut end) = (vec![0; BUFFER], 0, 0);
     loop {

@@ -1,4 +1,4 @@
-//! The thread that writes to a table and watches its health.
+//! The thread that writes to a table and monitors its health.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,22 +11,27 @@ use fjall::{AbstractTree, Database, Keyspace, PersistMode};
 
 use super::directory::{self, Watch};
 use super::error::{cause, damaged};
-use super::{PIECE, journal};
+use super::journal;
 use crate::storage::long_keys::{stored_key, stored_row};
 
-/// The time between two checks of the table's files and of the background worker.
+/// The number of bytes written between syncs. It is small because the node's log usually shares the disk and has to
+/// wait for each sync.
+pub(super) const PIECE: u64 = 8 << 20;
+
+/// The interval between checks of the table's files and of the background worker.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The time between two checks of whether the background worker has caught up.
+/// The polling interval while waiting for the background worker to catch up.
 const STALL: Duration = Duration::from_millis(5);
-/// After a commit, `fjall` waits until it has fewer full write buffers than this.
+/// After a commit, `fjall` stalls while it has at least this many full write buffers.
 const SEALED_MAX: usize = 4;
-/// After a commit, `fjall` waits until its first level has fewer runs than this.
+/// After a commit, `fjall` stalls while level 0 has at least this many runs.
 const RUNS_MAX: usize = 30;
 
-/// The prefix of the keys that number the batches. They are hidden from the table's user.
+/// The prefix of the keys that number the batches. These keys are hidden from the table's user.
 ///
-/// Each batch inserts its own key and removes that of the previous batch. The first batch also inserts key zero, which stays.
-/// If `fjall` loses a batch and keeps later ones, key zero is missing or a third key remains.
+/// Each batch inserts its own key and removes the key of the previous batch. The first batch also inserts key zero,
+/// which is never removed. If `fjall` loses a batch but keeps later batches, either key zero is missing or a third key
+/// remains.
 pub(super) const BATCH_KEY: &[u8] = b"\0\0quorum batch ";
 
 pub(super) enum Work {
@@ -77,14 +82,14 @@ pub(super) struct Writer {
     buffer_max: u64,
     /// The number of the last batch.
     batch: u64,
-    /// Bytes written since the last sync.
+    /// The number of bytes written since the last sync.
     unsynced: u64,
     watch: Watch,
     checked_at: Instant,
 }
 
 impl Writer {
-    /// Fails if the table has lost a batch other than its last ones.
+    /// Creates the writer. Fails if the table has lost a batch but kept later batches.
     pub(super) fn new(
         database: Database,
         rows: Keyspace,
@@ -92,7 +97,7 @@ impl Writer {
         progress: Arc<Progress>,
     ) -> io::Result<Self> {
         let (batch, watch) = (last_batch(&rows)?, Watch::new(&progress.path, &rows)?);
-        // An earlier release numbered no batches and wrote no checkpoint, so nothing else would reveal this loss.
+        // Earlier releases wrote neither batch numbers nor checkpoints, so no other check would detect this loss.
         if batch == 0
             && let Some(tail) = journal::find_tail_with_batch(&progress.path)?
         {
@@ -102,7 +107,7 @@ impl Writer {
         Ok(Self { database, rows, progress, buffer_max, batch, unsynced: 0, watch, checked_at })
     }
 
-    /// Carries out `work` until its sender is dropped or the table fails.
+    /// Executes `work` until its sender is dropped or the table fails.
     pub(super) fn run(mut self, work: &Receiver<Work>) {
         loop {
             let done = match work.recv_timeout(CHECK_INTERVAL) {
@@ -126,7 +131,7 @@ impl Writer {
             }
             Work::Sync => {
                 self.database.persist(PersistMode::SyncAll).map_err(cause)?;
-                // The node drops records from its log next.
+                // Check the files first, because the node drops log records once this sync completes.
                 self.watch.check(&self.rows)?;
             }
         }
@@ -172,8 +177,10 @@ impl Writer {
         }
     }
 
-    /// Starts a new write buffer if this one is full. Otherwise each write asks fjall's worker for that. During a long
-    /// compaction these requests fill the worker's queue, and the worker then waits for ever to add a flush to it.
+    /// Starts a new write buffer if the current buffer is full.
+    ///
+    /// Without this, each write would request the rotation from the `fjall` worker. During a long compaction those
+    /// requests fill the worker's queue, and the worker deadlocks when it enqueues a flush.
     fn seal_if_full(&self) -> fjall::Result<()> {
         if self.rows.tree.active_memtable().size() > self.buffer_max {
             self.rows.rotate_memtable()?;
@@ -187,7 +194,7 @@ impl Writer {
         }
         self.checked_at = Instant::now();
         self.watch.check(&self.rows)?;
-        // This fails if the background worker has failed, and does not sync.
+        // This call does not sync, but it fails if the background worker has failed.
         self.database.persist(PersistMode::Buffer).map_err(cause)
     }
 }

@@ -1,8 +1,8 @@
-//! A replicated map that Redis clients speak to, each node a process of its own: `raft dev` starts a
-//! whole cluster to try out, `raft run` one node to deploy.
+//! A replicated map that serves Redis clients, with one process per node. `raft dev` starts a local cluster for
+//! experiments, and `raft run` starts a single node for deployment.
 
-mod ask;
-mod front;
+mod client_commands;
+mod frontend;
 mod map;
 mod recover;
 mod run;
@@ -12,7 +12,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser};
 use cluster::cli::{Dev, EXIT_CODES, Logging, Manual, Trial, fail, print};
 
-/// A replicated map that Redis clients speak to.
+/// A replicated map that serves Redis clients.
 #[derive(Parser)]
 #[command(version, propagate_version = true, after_long_help = EXIT_CODES)]
 struct Arguments {
@@ -24,20 +24,20 @@ struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Run one node of a cluster, until SIGTERM or Ctrl-C; it hands over first if it leads
+    /// Run one node of a cluster until SIGTERM or Ctrl-C; a leader transfers leadership before it exits
     Run(run::Run),
-    /// Run a whole cluster in this terminal, a process a node, to try it out
+    /// Run a local test cluster in this terminal, with one process per node
     Dev(Dev),
-    /// Show how each node is; fails unless one leads
-    Status(ask::Status),
-    /// Hand the lead over to another node
-    Transfer(ask::Transfer),
-    /// Change who takes part: one of the nodes that the cluster was started with, or back
-    Members(ask::Members),
-    /// When a majority is lost for good: go on with the nodes that are left. None of them may run
+    /// Show the status of each node; fails if there is no leader
+    Status(client_commands::Status),
+    /// Transfer leadership to another node
+    Transfer(client_commands::Transfer),
+    /// Add, remove or change members, among the nodes that the cluster was started with
+    Members(client_commands::Members),
+    /// Continue with the surviving nodes after a majority is permanently lost; stop all nodes first
     Recover(recover::Recover),
     /// Run Lua scripts for the node that started this process
-    #[command(name = front::script::SUBCOMMAND, hide = true)]
+    #[command(name = frontend::script::SUBCOMMAND, hide = true)]
     ScriptWorker,
     #[command(flatten)]
     Manual(Manual),
@@ -47,7 +47,7 @@ fn main() -> ExitCode {
     let Arguments { command, logging } = cluster::cli::arguments();
     let begun = logging.begin(matches!(command, Command::Run(_))).map_err(anyhow::Error::from);
     let done = begun.and_then(|()| command.carry_out());
-    let failed = |error| fail("raft", &error, ask::exit(&error).into());
+    let failed = |error| fail("raft", &error, client_commands::exit(&error).into());
     done.map_or_else(failed, |()| ExitCode::SUCCESS)
 }
 
@@ -60,13 +60,13 @@ impl Command {
             Self::Transfer(transfer) => transfer.run(),
             Self::Members(members) => members.run(),
             Self::Recover(recover) => recover::run(&recover),
-            Self::ScriptWorker => front::script::serve(),
+            Self::ScriptWorker => frontend::script::serve(),
             Self::Manual(manual) => Ok(print(manual.text(Arguments::command())?)?),
         }
     }
 }
 
-/// What to try in a cluster that was just started.
+/// Returns example commands to try on a newly started cluster.
 fn hints(Trial { program, whom, fronts }: &Trial) -> Vec<String> {
     let (first, last) = (fronts[0], fronts[fronts.len() - 1]);
     vec![

@@ -1,4 +1,4 @@
-//! What an operator does by hand when a majority is lost for good, or no node starts: see `raft::recovery`.
+//! Manual recovery for a cluster that has permanently lost its majority or cannot start. See `raft::recovery`.
 
 use anyhow::Context;
 use cluster::cli::{RecoverArgs, say};
@@ -11,8 +11,8 @@ use crate::map::Map;
 pub(crate) struct Recover {
     #[command(flatten)]
     left: RecoverArgs,
-    /// Delete the write at this index from the log, even if it was acknowledged to a client. This is a last resort for a
-    /// command that no build can read: first start the build that wrote it. Do the same at every node
+    /// Delete the write at this index from the log, even if it was acknowledged to a client. This is a last resort for
+    /// a command that no build can read: first try the build that wrote it. Repeat this on every node
     #[arg(long, value_name = "INDEX")]
     skip: Option<u64>,
 }
@@ -26,34 +26,35 @@ pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<(
              apply without it"
         )?;
         say!(
-            "the journal as it was is in {}: to undo this, put it back before any node starts",
+            "the original journal is in {}: to undo this, restore it before any node starts",
             skipped.backup.display()
         )?;
         if skipped.is_in_snapshot {
             say!(
-                "but a snapshot here has its effect: where none has, start anew in an empty directory"
+                "this node's snapshot includes the entry's effect: before you start any node, see \"A command that no \
+                 node can read\" in the manual"
             )?;
         }
     }
     let survivor = Survivor::open(data, id, members, &Config::new(Map::default()));
     let survivor = survivor.with_context(|| {
         let data = data.display();
-        format!("{data}: expected data of `raft run`; for those of your own program, call `raft::recovery` there")
+        format!("{data}: expected data from `raft run`; to recover your own program's data, call `raft::recovery` from it")
     })?;
     let survey = survivor.survey();
-    // Before anything is told: that nobody can read it must not keep the cluster down.
+    // Recover before printing anything, so that a failure to print cannot keep the cluster down.
     let keep = left.go_on_with();
     let gone_on = (!keep.is_empty()).then(|| survivor.go_on_with(keep));
     say!("{} knows term {}", survey.node, survey.term)?;
     say!("its log ends at {:?}", survey.last)?;
-    say!("committed for certain: {}", survey.committed)?;
-    say!("it is to go on with {} ({})", survey.configuration, survey.configured_at)?;
+    say!("known to be committed: {}", survey.committed)?;
+    say!("its configuration is {} ({})", survey.configuration, survey.configured_at)?;
     if let Some(configuration) = gone_on.transpose()? {
         say!("from now on with {configuration}")?;
-        say!("add the lost ones later, by `raft members add`")?;
+        say!("add the lost nodes later with `raft members add`")?;
     } else if !survey.votes_here() {
         say!(
-            "its disk has no vote there: unless its log goes furthest, leave it out of --go-on-with"
+            "its disk has no vote in that configuration: omit it from --survivors unless its log is the most up to date"
         )?;
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! One node.
+//! The `raft run` subcommand, which runs a single node.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use cluster::call::Caller;
 use cluster::cli::{Redis, Serving, node, span};
 use raft::{Config, Handle, hand_over, observe};
 
-use crate::front::clock::Clock;
-use crate::front::{ENTRY_MAX, Front, Masters};
+use crate::frontend::clock::Clock;
+use crate::frontend::{ENTRY_MAX, Frontend, Masters};
 use crate::map::Map;
 
-/// How long Redis clients that are being served may keep a node that is told to stop: what can be answered at all
-/// is answered by then, an election included.
+/// The time that a stopping node waits for in-flight Redis commands. Every command that can succeed completes within
+/// this time, even if an election is needed.
 const PARTING: Duration = Duration::from_secs(2);
 
 #[derive(clap::Args)]
@@ -24,7 +24,7 @@ pub(crate) struct Run {
     machine: Machine,
     #[command(flatten)]
     redis: Redis,
-    /// Which nodes tell Redis clients that they are masters. All take writes
+    /// The nodes that report the master role to Redis clients. All nodes accept writes
     #[arg(long, value_name = "WHICH", default_value = "all")]
     redis_masters: Masters,
     /// The largest value that Redis clients may store through this node, in MiB; at most 14, so that a value and its key
@@ -33,23 +33,23 @@ pub(crate) struct Run {
     value_max: u32,
 }
 
-/// What all nodes of a cluster must be told alike.
+/// The options that must be the same on all nodes of a cluster.
 #[derive(clap::Args)]
 pub(crate) struct Machine {
-    /// How long a follower hears nothing before it stands for election; up to twice that, by chance
+    /// The time without leader contact after which a follower starts an election; randomized up to twice this value
     #[arg(long, value_name = "SPAN", default_value = "150ms", value_parser = span)]
     election_timeout: Duration,
-    /// Who votes at first, if that is not every node
+    /// The initial voters; by default, all nodes
     #[arg(long, value_delimiter = ',', value_name = "ID,…", value_parser = node)]
     voters: Vec<NodeId>,
-    /// Which of them are witnesses: they vote and hold no data; at most half
+    /// The initial voters that are witnesses, which vote but store no data; at most half of the voters
     #[arg(long, value_delimiter = ',', value_name = "ID,…", value_parser = node)]
     witnesses: Vec<NodeId>,
-    /// After how many entries each node takes a snapshot, so that it can drop the log before
+    /// The number of entries between snapshots; a snapshot lets a node discard the log before it
     #[arg(long, value_name = "COUNT", default_value_t = 100_000)]
     snapshot_every: u64,
-    /// How many entries before its snapshot a leader keeps for nodes that are behind. Nodes that never catch up need
-    /// more: what is written while they are sent a snapshot
+    /// The number of entries before its snapshot that a leader keeps for lagging nodes. If a node never catches up,
+    /// raise this above the number of entries written during a snapshot transfer
     #[arg(long, value_name = "COUNT", default_value_t = 1_000_000)]
     lag_max: u64,
 }
@@ -73,24 +73,25 @@ impl Machine {
 
 impl Run {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let door = self.redis.open(&self.serving)?;
+        let listener = self.redis.open(&self.serving)?;
         let running = self.serving.start(self.machine.config())?;
         observe(running.server())?;
-        // By few threads, which lock nothing and gather what clients ask.
+        // The frontend's few threads hold no locks and batch client requests, so they may run the node inline.
         let port = running.server().helping_port()?;
         let (here, handle) = (self.serving.id(), Handle::over(port.clone()));
         let connections_max = self.redis.clients_max();
         let limits = resp::Limits { connections_max, ..resp::Limits::default() };
-        let serve = |door| {
+        let serve = |listener| {
             let clock = Clock::start(here, Caller::over(port), handle.clone())?;
-            let front = Front::new(here, handle, clock, self.redis_masters, self.value_max << 20);
-            resp::Server::start(front, door, limits)
+            let frontend =
+                Frontend::new(here, handle, clock, self.redis_masters, self.value_max << 20);
+            resp::Server::start(frontend, listener, limits)
         };
-        let front = door.map(serve).transpose().context("cannot serve Redis clients")?;
+        let frontend = listener.map(serve).transpose().context("cannot serve Redis clients")?;
         Ok(running.until_told(|server| {
-            // Before the node, which is to answer what they have under way.
-            if let Some(front) = front {
-                front.retire(PARTING);
+            // Stop the frontend first, because the node must still answer the in-flight commands.
+            if let Some(frontend) = frontend {
+                frontend.retire(PARTING);
             }
             hand_over(server);
         })?)

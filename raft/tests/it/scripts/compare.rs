@@ -1,30 +1,30 @@
-//! What was printed, compared with what the nodes on the table came to.
+//! Compares the expected output of a script with the state of our nodes.
 
 use cluster::Role;
 use raft::{LogIndex, Payload};
 
 use super::replay::{Ahead, Replay};
 use super::text::numbers;
-use crate::table::n;
+use crate::manual_cluster::n;
 
-/// What a node is last said to be in the text that was printed.
+/// The latest state of a node according to etcd's output.
 #[derive(Default, Debug, Clone)]
 pub(super) struct Said {
     term: Option<u64>,
     vote: Option<u64>,
     commit: Option<u64>,
-    /// Those that it has come to since the last comparison.
+    /// The configurations that the node has switched to since the last comparison.
     configurations: Vec<String>,
 }
 
-/// The number that follows `key` in `text`.
+/// Returns the number that follows `key` in `text`.
 fn field(text: &str, key: &str) -> Option<u64> {
     let rest = text.split(key).nth(1)?;
     let digits = rest.split(|c: char| !c.is_ascii_digit()).next()?;
     digits.parse().ok()
 }
 
-/// The vote or pre-vote that `line` grants to another: `2->1 MsgVoteResp Term:1 Log:0/0`.
+/// Returns the vote or pre-vote that `line` grants to another node, as in `2->1 MsgVoteResp Term:1 Log:0/0`.
 fn grant(line: &str) -> Option<String> {
     let (grant, rest) = line.split_once(" Log:")?;
     let (route, kind) = grant.split_once(' ')?;
@@ -34,7 +34,8 @@ fn grant(line: &str) -> Option<String> {
 }
 
 impl Replay {
-    /// Takes over what is printed that is true of any Raft; of `node`, unless another is named.
+    /// Records the implementation-independent facts in `printed`. They refer to `node` unless the output names another
+    /// node.
     pub(super) fn listen(&mut self, node: Option<u32>, printed: &[&str]) {
         let mut at = node;
         for line in printed {
@@ -42,10 +43,10 @@ impl Replay {
                 at = numbers(rest).first().copied();
             }
             if let Some(rest) = line.strip_prefix("HardState ") {
-                let id = at.expect("a state is some node's");
+                let id = at.expect("a HardState line belongs to a node");
                 let said = self.said.entry(id).or_default();
                 said.term = field(rest, "Term:");
-                // No vote is not printed.
+                // etcd omits the field if the node has not voted.
                 said.vote = field(rest, "Vote:").or(Some(0));
                 said.commit = field(rest, "Commit:");
             }
@@ -67,10 +68,10 @@ impl Replay {
         }
     }
 
-    /// At the end of a script nothing may be left that was waited for.
+    /// Asserts that no change or comparison is still pending at the end of a script.
     #[track_caller]
     pub(super) fn finish(&mut self) {
-        assert!(!self.is_changing(), "a change that was never through");
+        assert!(!self.is_changing(), "a change never completed");
         for (&id, said) in &self.said {
             let left = &said.configurations;
             assert!(
@@ -80,20 +81,20 @@ impl Replay {
         }
     }
 
-    /// Nothing is printed of what happens now, so what was said of the nodes is no longer true.
+    /// Discards the recorded facts. They become stale when a command runs with its output suppressed.
     pub(super) fn forget(&mut self) {
         self.said.clear();
         self.leader = None;
         self.granted = Default::default();
     }
 
-    /// Our index for theirs, if it is beyond where their logs begin.
+    /// Converts an etcd index to ours. Returns `None` for an index within etcd's initial snapshot.
     fn index(&self, theirs: u64) -> Option<u64> {
         let ours = theirs.checked_sub(self.base).filter(|&index| index > 0)?;
         ours.checked_add_signed(self.ahead.entries)
     }
 
-    /// Compares `nodes`, which have come to rest, with what is said of them.
+    /// Compares `nodes`, which must be quiescent, with the recorded facts.
     #[track_caller]
     pub(super) fn compare(&mut self, nodes: &[u32]) {
         let leaves =
@@ -113,14 +114,14 @@ impl Replay {
                 let own = node.term().get();
                 assert_eq!(own, term + self.ahead.terms, "the term of n{id}");
             }
-            // In terms that only ours had, there were votes that are told nowhere.
+            // Our nodes also voted in extra terms that do not appear in etcd's output.
             let untold = self.ahead.terms > 0;
             if let Some(vote) = vote.filter(|&vote| vote > 0 || !untold) {
                 let own = node.vote().map_or(0, |vote| u64::from(vote.get()));
                 assert_eq!(own, vote, "the vote of n{id}");
             }
-            // What they have committed from their snapshot, ours have not before an election. A leader
-            // that steps down when it has committed its own removal tells nobody that it has.
+            // etcd's nodes start with their snapshot committed, but ours commit nothing before an election. Also, a
+            // leader that steps down after committing its own removal does not announce that commit.
             let told = self.newest_leader().is_some();
             let own = node.commit_index().get();
             let printed = commit.unwrap_or(0);
@@ -134,7 +135,7 @@ impl Replay {
                 assert_eq!(all.last(), Some(last), "the configuration of n{id}");
                 let mut rest = all.iter();
                 let in_order = configurations.iter().all(|one| rest.any(|own| own == one));
-                assert!(in_order, "n{id} came to {all:?}, not to {configurations:?}");
+                assert!(in_order, "n{id} went through {all:?}, not {configurations:?}");
             }
             self.compared += 1;
         }
@@ -145,11 +146,11 @@ impl Replay {
     #[track_caller]
     fn compare_leader(&self) {
         if self.leader.is_some() {
-            assert_eq!(self.newest_leader(), self.leader, "who leads");
+            assert_eq!(self.newest_leader(), self.leader, "the current leader");
         }
     }
 
-    /// Compares, when all nodes have come to rest, who granted votes to whom.
+    /// Compares the granted votes, if all nodes are quiescent.
     #[track_caller]
     fn compare_votes(&mut self) {
         if !self.at_rest {
@@ -160,7 +161,7 @@ impl Replay {
         self.compared += usize::from(!theirs.is_empty());
     }
 
-    /// The configurations in the log of `id`, up to an index.
+    /// Returns the configurations in the log of node `id`, up to index `upto`.
     fn configurations(&self, id: u32, upto: u64) -> Vec<String> {
         let entries = self.table.node(n(id)).entries(LogIndex::new(1), usize::MAX);
         let until = entries.take_while(|entry| entry.index.get() <= upto);
@@ -170,7 +171,7 @@ impl Replay {
                 _ => None,
             })
             .collect();
-        // The first one is in no entry; and one that a snapshot covers, in none that is left.
+        // The initial configuration has no log entry, and neither does a compacted configuration.
         let node = self.table.node(n(id));
         if all.is_empty() && node.configured_at().get() <= upto {
             all.push(node.configuration().to_string());
@@ -178,8 +179,8 @@ impl Replay {
         all
     }
 
-    /// Compares a node's log with what is printed of it: `term/index EntryNormal "text"`. Where logs are
-    /// compacted, how much of them is left is no matter of the protocol.
+    /// Compares a node's log with lines of the form `term/index EntryNormal "text"`. Does nothing if the script
+    /// compacts logs, because the protocol does not specify how many entries remain.
     #[track_caller]
     pub(super) fn compare_log(&mut self, id: u32, printed: &[&str]) {
         if self.compacts {
@@ -193,7 +194,7 @@ impl Replay {
             })
             .collect();
         let mut log = self.table.durable_log(id);
-        // Entries that only one side has hold no commands.
+        // Compare only the commands, because each side has extra entries without commands.
         if self.ahead != Ahead::default() {
             for log in [&mut log, &mut expected] {
                 log.retain(|&(_, value)| value > 0);
@@ -204,7 +205,7 @@ impl Replay {
         self.compared += 1;
     }
 
-    /// Compares every node with a line `1: StateLeader (Voter) Term:1 Lead:1`.
+    /// Compares each node with a line of the form `1: StateLeader (Voter) Term:1 Lead:1`.
     #[track_caller]
     pub(super) fn compare_states(&mut self, printed: &[&str]) {
         let changing = self.is_changing();
@@ -227,13 +228,13 @@ impl Replay {
             };
             assert!(line.contains(role), "n{id} is a {role}: {line}");
             let leader = node.leader().map_or(0, |leader| u64::from(leader.get()));
-            assert_eq!(Some(leader), field(line, "Lead:"), "whom n{id} follows: {line}");
+            assert_eq!(Some(leader), field(line, "Lead:"), "the leader of n{id}: {line}");
             let votes = node.configuration().votes(n(id));
             assert_eq!(votes, line.contains("(Voter)"), "whether n{id} votes: {line}");
         }
     }
 
-    /// Compares how far the leader's log reaches at each node: `2: StateReplicate match=11 next=12`.
+    /// Compares each node's last index with the match index in a line of the form `2: StateReplicate match=11 next=12`.
     #[track_caller]
     pub(super) fn compare_progress(&mut self, printed: &[&str]) {
         if self.is_changing() {
@@ -244,9 +245,9 @@ impl Replay {
             let matched = field(line, "match=").and_then(|index| self.index(index));
             if let Some(matched) = matched {
                 let last = self.table.node(n(id)).last_index().get();
-                // On the way there may be more than the leader has heard of.
+                // While messages are in flight, a node may have more entries than the leader knows of.
                 let fits = last == matched || last > matched && !self.at_rest;
-                assert!(fits, "the log of n{id} reaches to {last}, not {matched}: {line}");
+                assert!(fits, "the log of n{id} reaches index {last}, not {matched}: {line}");
                 self.compared += 1;
             }
         }

@@ -1,4 +1,4 @@
-//! Commands, carried out on a table.
+//! Executes script commands on a manually driven cluster.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -11,14 +11,15 @@ use raft::{
 
 use super::compare::Said;
 use super::text::{Command, Words, numbers, steps};
-use crate::bed::config;
 use crate::journal::Journal;
-use crate::table::{Table, Wire, n};
+use crate::manual_cluster::{ManualCluster, Wire, n};
+use crate::sim_cluster::config;
 
-/// The options that each command may have. Of those of `add-nodes` that are used nowhere below, nothing
-/// that is compared hangs on reads, on the content of snapshots, nor on how much is applied at once; a
-/// leader always steps down here when it is out; and a change is in effect when it is appended, so that
-/// the next one need not be let through unchecked.
+/// The options that each command accepts.
+///
+/// Some options of `add-nodes` are accepted but ignored. No comparison depends on the read mode, the snapshot content
+/// or the apply batch size. Our leaders always step down on removal. Our configuration changes take effect when
+/// appended, so validation never needs to be disabled for the next change.
 const OPTIONS: [(&str, &[&str]); 6] = [
     (
         "add-nodes",
@@ -44,60 +45,59 @@ const OPTIONS: [(&str, &[&str]); 6] = [
     ("transfer-leadership", &["from", "to"]),
 ];
 
-/// By how much our terms and indexes are ahead of theirs, but for the index at which theirs begin.
+/// The offset of our terms and indexes from etcd's, not counting the index at which etcd's logs start.
 #[derive(Default, PartialEq, Eq)]
 pub(super) struct Ahead {
     pub(super) terms: u64,
     pub(super) entries: i64,
 }
 
-/// A change that is not through, by what will show that it is.
+/// A pending configuration change, identified by the request or log index that signals its completion.
 enum Underway {
     Asked(RequestId),
     Written(LogIndex),
 }
 
 pub(super) struct Replay {
-    pub(super) table: Table,
-    /// Where etcd's logs begin; ours begin with no entry.
+    pub(super) table: ManualCluster,
+    /// The index of etcd's initial snapshot. Our logs start empty.
     pub(super) base: u64,
     pub(super) ahead: Ahead,
-    /// The values of the commands that were proposed, by their text.
+    /// The value assigned to each proposed command, by its text.
     pub(super) values: BTreeMap<String, u64>,
     pub(super) said: BTreeMap<u32, Said>,
     pub(super) leader: Option<u32>,
-    /// The votes and pre-votes that were granted to others since the last comparison, in their words:
-    /// ours, and those that were printed.
+    /// The votes and pre-votes granted to other nodes since the last comparison, in etcd's format. The first set is
+    /// ours and the second is etcd's.
     pub(super) granted: [BTreeSet<String>; 2],
     pub(super) compared: usize,
-    /// Those that were added so far.
+    /// The nodes that the script has added so far.
     pub(super) nodes: Vec<u32>,
-    /// Logs are compacted: at once here, and there when that is told.
+    /// Whether the script compacts logs. If so, our nodes compact continuously, whereas etcd's compact on command.
     pub(super) compacts: bool,
-    /// Nothing is printed.
+    /// Whether the script has suppressed etcd's output.
     quiet: bool,
-    /// The latest command that did something brought all nodes to rest.
+    /// Whether the last command that had an effect left all nodes quiescent.
     pub(super) at_rest: bool,
-    /// How far each node's disk may get by one step of its own, and by the next ones.
+    /// For each node, the record counts up to which its next `process-append-thread` commands sync.
     batches: BTreeMap<u32, VecDeque<usize>>,
     underway: Option<Underway>,
-    /// Those who are out and do not know it: they are told by the leader that appended that, not by one
-    /// that found it in its log.
+    /// The removed nodes that are unaware of their removal. Only the leader that appends a removal notifies the node. A
+    /// leader that finds the entry in its log does not.
     pub(super) untold: BTreeSet<u32>,
-    /// To whom the lead is to be handed over.
+    /// The target of the requested leadership transfer.
     heir: Option<u32>,
-    /// Those whose messages were dropped, and who have had no append since: there, their leader has nothing more to
-    /// tell them of its own accord.
+    /// The nodes whose messages were dropped and that have received no append since. etcd's leader would not send them
+    /// anything unprompted.
     deprived: BTreeSet<u32>,
-    /// Messages that their senders have not let go.
+    /// The messages that their senders have not released yet.
     kept: Vec<Wire>,
-    /// Messages under way, in order.
+    /// The messages in flight, in order.
     held: Vec<Wire>,
 }
 
 impl Replay {
-    /// All nodes that `commands` ever add or name are there from the beginning; who is not added yet
-    /// hears nothing.
+    /// Creates every node that `commands` adds or names. A node receives no messages until the script adds it.
     pub(super) fn new(commands: &[Command<'_>]) -> Self {
         let added: Vec<Words<'_>> = (commands.iter().map(|command| Words::of(command.line)))
             .filter(|words| words.name == "add-nodes")
@@ -113,7 +113,7 @@ impl Replay {
             configured(first)
         };
         let mut replay = Self {
-            table: Table::new(count as usize, config, 3),
+            table: ManualCluster::new(count as usize, config, 3),
             base: first.numbers("index").first().copied().unwrap_or(0).into(),
             ahead: Ahead::default(),
             values: BTreeMap::new(),
@@ -141,8 +141,8 @@ impl Replay {
         replay
     }
 
-    /// A cluster is founded by voters alone here. So that there are learners all the same, every log
-    /// begins with the entry that adds them, as if a leader of the first term had been there.
+    /// Starts every log with an entry that adds `learners`, as if a leader of term 1 had written it. This is needed
+    /// because our initial configuration can contain only voters.
     fn begin_with_learners(&mut self, count: u32, learners: &[u32]) {
         let steps: Vec<Step> = learners.iter().map(|&id| Step::Learner(n(id))).collect();
         let first = self.table.node(n(1)).configuration();
@@ -156,20 +156,20 @@ impl Replay {
         self.ahead = Ahead { terms: 1, entries: 1 };
     }
 
-    /// What was just sent stays with its sender. Where their leaders do not hand over unless they are
-    /// told to, ours are not heard when they do.
+    /// Holds newly sent messages at their senders. Drops `TimeoutNow` unless the script requested the transfer, because
+    /// etcd's leaders never transfer leadership unprompted.
     fn keep(&mut self) {
         let heir = self.heir.map(n);
         let sent = std::mem::take(&mut self.table.wires);
         self.kept.extend(sent.into_iter().filter(|wire| match wire.message {
             Message::TimeoutNow { .. } => heir == Some(wire.to),
-            // There, nobody helps a candidate that is behind.
+            // etcd has no log catch-up for lagging candidates.
             Message::Lent { .. } => false,
             _ => true,
         }));
     }
 
-    /// `nodes` let go what they keep, one after the other.
+    /// Releases the held messages of `nodes`, ordered by sender.
     fn release(&mut self, nodes: &[u32]) {
         let mine = |wire: &Wire| nodes.contains(&wire.from.get());
         let (mut gone, kept): (Vec<_>, Vec<_>) =
@@ -199,7 +199,7 @@ impl Replay {
         self.keep();
     }
 
-    /// Delivers what is for `nodes`, who let go all they send, until nothing is left.
+    /// Releases and delivers the messages of `nodes` until none remain.
     fn settle(&mut self, nodes: &[u32]) {
         for _ in 0..10_000 {
             self.release(nodes);
@@ -216,11 +216,11 @@ impl Replay {
                 return;
             }
         }
-        panic!("messages without end");
+        panic!("the nodes never became quiescent");
     }
 
-    /// Makes durable what `id` had to write when its messages were let go, of those times the first
-    /// after which something is left to do.
+    /// Syncs the oldest batch of node `id` that is not durable yet. A batch consists of the records written up to a
+    /// `process-ready`.
     fn sync_batch(&mut self, id: u32) {
         let batches = self.batches.entry(id).or_default();
         while let Some(count) = batches.pop_front() {
@@ -229,14 +229,14 @@ impl Replay {
             }
             self.table.sync_upto(n(id), count);
             self.keep();
-            // What waited for the disk waits for nothing else.
+            // Messages that waited for the sync are released immediately.
             return self.release(&[id]);
         }
     }
 
     fn stabilize(&mut self, nodes: &[u32]) {
         self.settle(nodes);
-        // There, a commit is told at once; here, by the next append.
+        // etcd broadcasts a new commit index immediately. Our leader sends it with the next append.
         let Some(leader) = self.newest_leader().filter(|leader| nodes.contains(leader)) else {
             return;
         };
@@ -259,12 +259,12 @@ impl Replay {
         leaders.max_by_key(|&id| self.table.node(n(id)).term())
     }
 
-    /// Whom a proposal reaches that is made at `id`: there, followers pass it on.
+    /// Returns the node that handles a proposal made at `id`. etcd's followers forward proposals to the leader.
     fn taker(&self, id: u32) -> u32 {
         self.table.node(n(id)).leader().map_or(id, |leader| leader.get())
     }
 
-    /// Carries a command out, and compares what came of it.
+    /// Executes a command and compares the result with the expected output.
     #[track_caller]
     pub(super) fn follow(&mut self, command: &Command<'_>) {
         let Command { line, printed, .. } = command;
@@ -300,13 +300,13 @@ impl Replay {
         words.know(options.map_or(&[], |(_, options)| options));
         match words.name {
             "log-level" | "status" | "raft-log" | "raft-state" => {}
-            // Then snapshots are taken all the time.
+            // In such scripts our nodes take snapshots continuously.
             "compact" => {}
-            // What a leader does about a follower that it cannot reach, it does on its own.
+            // Our leaders handle unreachable followers without being notified.
             "report-unreachable" => {}
-            // These are drawn at random here.
+            // Our election timeouts are always random.
             "set-randomized-election-timeout" => {}
-            // All that is committed is applied at once.
+            // Our nodes apply committed entries immediately.
             "process-apply-thread" => {}
             "add-nodes" => {
                 let first = everyone.len() as u32 + 1;
@@ -336,11 +336,11 @@ impl Replay {
         }
     }
 
-    /// Lets time pass for `id`: so much, or until it stands for election.
+    /// Advances the clock of node `id` by `span`, or until it starts an election if `span` is `None`.
     fn tick(&mut self, id: u32, span: Option<Duration>) {
         self.table.tick_alone(n(id), span);
         if span.is_none() {
-            // It asks for votes when its own is durable; there, before.
+            // Unlike etcd, our candidate requests votes only after its own vote is durable.
             self.table.sync(n(id));
         }
         self.keep();
@@ -381,10 +381,11 @@ impl Replay {
     }
 }
 
-// Changes of the configuration.
+// Configuration changes.
 impl Replay {
-    /// Steps without a transition change one voter, or go through a joint configuration that is left by
-    /// itself: that is what our leaders do. No steps leave a joint configuration.
+    /// Proposes a configuration change. Without a `transition` option, a single step is applied directly and several
+    /// steps use a joint configuration with auto-leave, as our leaders do. An empty list of steps leaves a joint
+    /// configuration.
     fn propose_change(&mut self, words: &Words<'_>, command: &Command<'_>) {
         let leader = self.taker(words.nodes[0]);
         let steps = steps(&command.arguments);
@@ -409,14 +410,14 @@ impl Replay {
                 }
                 None => self.write_change(leader, next),
             },
-            // There, an entry that says nothing takes the place of what is refused.
+            // etcd appends an empty entry in place of a rejected change.
             Err(_) => self.ahead.entries -= 1,
         }
     }
 
-    /// Our leaders follow every configuration, but do not make every one: none that is joint for a
-    /// single voter, or waits to be told to leave. So `next` is written to the disk of the leader, which
-    /// was restarted just then, and is elected once more: by the voters of `next`.
+    /// Installs a configuration that our leaders support but never create: a joint configuration for a single voter, or
+    /// without auto-leave. Writes `next` to the leader's disk, restarts the leader, and has the voters of `next`
+    /// re-elect it.
     fn write_change(&mut self, leader: u32, next: Configuration) {
         let node = self.table.node(n(leader));
         let index = node.last_index().next();
@@ -446,8 +447,8 @@ impl Replay {
         self.underway = Some(Underway::Written(index));
     }
 
-    /// Whether a change is not through yet. Ours takes effect when it is appended, and theirs when it is
-    /// applied, so that other majorities count until then.
+    /// Returns `true` while a change is pending. Our changes take effect when appended and etcd's when applied, so the
+    /// quorums differ until the change completes.
     pub(super) fn is_changing(&mut self) -> bool {
         let through = match &self.underway {
             None => true,
@@ -477,7 +478,7 @@ fn configured(words: &Words<'_>) -> Config<Journal> {
         .with_election_timeout(ELECTION..=2 * ELECTION)
         .with_voters(words.numbers("voters").into_iter().map(n))
         .with_pre_vote(words.is_on("prevote"))
-        // Their loyalty to a leader hangs on their check of the quorum.
+        // In etcd, CheckQuorum also enables leader stickiness.
         .with_check_quorum(checks)
         .with_stickiness(checks)
         .with_disk_patience(0);
@@ -491,7 +492,7 @@ fn entry(term: Term, index: LogIndex, next: Configuration) -> Entry<u64> {
     Entry { term, index, payload: Payload::Configuration(Arc::new(next)) }
 }
 
-/// What to ask of a leader so that `next` comes of `current`, if anything.
+/// Returns a `Change` that turns `current` into `next`, if there is one.
 fn wish(current: &Configuration, steps: &[Step], next: &Configuration) -> Option<Change> {
     let single = |step: &Step| match *step {
         Step::Voter(node) | Step::Witness(node) => [Change::AddVoter(node), Change::Promote(node)],

@@ -1,23 +1,24 @@
-//! Scripts as text: commands, their arguments, and what was printed.
+//! Parses scripts into commands, arguments and expected output.
 
 use cluster::NodeId;
 use raft::Step;
 
-use crate::table::n;
+use crate::manual_cluster::n;
 
-/// Stands between a command and what it printed.
+/// The separator between a command and its output.
 const FENCE: &str = "----";
 
-/// A command, the lines below it, and what was printed.
+/// A command, with the argument lines below it and its expected output.
 pub(crate) struct Command<'a> {
-    /// On which line of the script it stands, from one.
+    /// The one-based line number of the command.
     pub(crate) number: usize,
     pub(crate) line: &'a str,
     pub(crate) arguments: String,
     pub(crate) printed: Vec<&'a str>,
 }
 
-/// What is printed ends with an empty line; or, if it begins with another `----`, with two of them.
+/// Parses a script. A command's output ends at a blank line. If the output starts with a second `----`, it ends at two
+/// `----` lines instead.
 pub(crate) fn commands(text: &str) -> Vec<Command<'_>> {
     let mut commands = Vec::new();
     let lines = (1..).zip(text.lines()).filter(|(_, line)| !line.starts_with('#'));
@@ -41,7 +42,7 @@ pub(crate) fn commands(text: &str) -> Vec<Command<'_>> {
     commands
 }
 
-/// `v1 l2 r3 u4`, some of which may name nobody (zero), and change nothing, as `u` does.
+/// Parses steps such as `v1 l2 r3 u4`. Skips `u` steps and steps for node 0, which change nothing.
 pub(crate) fn steps(words: &str) -> Vec<Step> {
     let step = |word: &str| {
         let (kind, id) = word.split_at(1);
@@ -54,19 +55,19 @@ pub(crate) fn steps(words: &str) -> Vec<Step> {
             "l" => Some(Step::Learner(node)),
             "r" => Some(Step::Remove(node)),
             "u" => None,
-            other => panic!("a change {other:?}"),
+            other => panic!("unknown step {other:?}"),
         }
     };
     words.split_whitespace().filter_map(step).collect()
 }
 
-/// All numbers in `text`.
+/// Returns all numbers in `text`.
 pub(super) fn numbers(text: &str) -> Vec<u32> {
     text.split(|c: char| !c.is_ascii_digit()).filter_map(|part| part.parse().ok()).collect()
 }
 
-/// The words of a command: its name, the nodes that it names, and its options (`key=value`, where a
-/// value in parentheses may hold spaces).
+/// A parsed command line: the name, the node ids and the `key=value` options. A value in parentheses may contain
+/// spaces.
 pub(super) struct Words<'a> {
     pub(super) name: &'a str,
     pub(super) nodes: Vec<u32>,
@@ -85,7 +86,7 @@ impl<'a> Words<'a> {
         for part in parts.filter(|part| !part.is_empty()) {
             match part.split_once('=') {
                 Some(option) => options.push(option),
-                // What is no number is a text, or a level of the log.
+                // Ignore other words, which are proposal texts or log levels.
                 None => nodes.extend(part.parse::<u32>().ok()),
             }
         }
@@ -96,7 +97,7 @@ impl<'a> Words<'a> {
         self.options.iter().find(|(own, _)| *own == key).map(|&(_, value)| value)
     }
 
-    /// The numbers in an option; none if it is not there.
+    /// Returns the numbers in the option `key`, or an empty list if the option is absent.
     pub(super) fn numbers(&self, key: &str) -> Vec<u32> {
         numbers(self.option(key).unwrap_or_default())
     }
@@ -105,7 +106,7 @@ impl<'a> Words<'a> {
         self.option(key) == Some("true")
     }
 
-    /// Whoever adds an option to the scripts shall not have it ignored.
+    /// Panics on an option that is not in `keys`, so that new options in the scripts are not silently ignored.
     #[track_caller]
     pub(super) fn know(&self, keys: &[&str]) {
         let strange = self.options.iter().find(|(key, _)| !keys.contains(key));

@@ -1,4 +1,4 @@
-//! How a diagram is drawn: as an SVG that brings its own colours for light and dark pages.
+//! Renders a diagram as an SVG with its own light and dark colour schemes.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -7,17 +7,17 @@ use cluster::Timestamp;
 
 use super::{Arrow, Diagram, Happened, INSTANT, Kind, LONG, Lane, Look, Mark};
 
-/// Between two lanes.
+/// The distance between two lanes.
 const LANE: f64 = 152.0;
-/// From the edge to the first lane.
+/// The distance from the edge to the first lane.
 const EDGE: f64 = 62.0;
-/// From one moment to the next.
+/// The vertical distance between two consecutive points in time.
 const ROW: f64 = 34.0;
-/// What a word on a lane takes.
+/// The height of a caption on a lane.
 const WORD: f64 = 24.0;
-/// Above the first moment.
+/// The height of the header above the first event.
 const HEAD: f64 = 62.0;
-/// About how wide a letter is.
+/// The approximate width of a character.
 const LETTER: f64 = 6.4;
 
 const STYLE: &str = "\
@@ -33,8 +33,8 @@ const STYLE: &str = "\
 .tip-message{fill:#4493f8}.tip-call{fill:#ab7df8}.label{stroke:#151b23}.disk{fill:#d29922}\
 .soft{fill:#9198a1}.edge{stroke:#3d444d}}";
 
-/// Where a moment stands, from its top to its bottom: what arrives, what happens then, what leaves. Clients' words go
-/// straight across, so each has a line of its own.
+/// The vertical layout of a point in time. From top to bottom it holds arrivals, captions and departures. Client
+/// requests and replies are horizontal, so each needs its own line.
 #[derive(Clone, Copy)]
 struct Row {
     at: Timestamp,
@@ -44,7 +44,7 @@ struct Row {
 }
 
 impl Diagram {
-    /// The diagram as an SVG file, under this title.
+    /// Renders the diagram as an SVG document with the given title.
     pub(crate) fn to_svg(&self, title: &str) -> String {
         let (rows, pauses) = self.rows();
         let bottom = rows.last().map_or(HEAD, |row| row.bottom) + 26.0;
@@ -53,7 +53,7 @@ impl Diagram {
         drawing.draw(self, &pauses, title)
     }
 
-    /// Where each moment stands, and how long nothing happens between two of them.
+    /// Returns the layout of each point in time, and the position and duration of each collapsed gap.
     fn rows(&self) -> (Vec<Row>, Vec<(f64, Duration)>) {
         let (mut rows, mut pauses) = (Vec::<Row>::new(), Vec::new());
         for at in self.moments() {
@@ -68,7 +68,7 @@ impl Diagram {
             }
             let mut y = last.bottom + ROW;
             if passed > LONG {
-                // A message that was lost ends in the room below.
+                // Leave room for the arrow of a lost message, which ends below its row.
                 let lost =
                     |arrow: &Arrow| arrow.arrives.is_none() && last.at.since(arrow.sent) <= INSTANT;
                 y += if self.arrows.iter().any(lost) { 0.7 * ROW } else { 0.0 };
@@ -96,7 +96,7 @@ impl Diagram {
         Row { at, arrives: y, leaves, bottom: leaves + WORD * answers.saturating_sub(1) as f64 }
     }
 
-    /// Which of its kind a client's word is among those of its moment.
+    /// Returns the index of `arrow` among the simultaneous arrows of the same kind.
     fn line(&self, arrow: &Arrow) -> f64 {
         let beside = self.arrows.iter().filter(|other| {
             let apart = other.sent.since(arrow.sent).max(arrow.sent.since(other.sent));
@@ -110,12 +110,12 @@ fn lane_x(lane: usize) -> f64 {
     EDGE + LANE * lane as f64
 }
 
-/// A drawing under way.
+/// An SVG document under construction.
 struct Drawing {
     rows: Vec<Row>,
     bottom: f64,
     width: f64,
-    /// Where words stand already: left, top, right, bottom.
+    /// The bounding boxes of the text placed so far: left, top, right, bottom.
     taken: Vec<[f64; 4]>,
     text: String,
 }
@@ -150,14 +150,14 @@ impl Drawing {
         for &(y, passed) in pauses {
             self.pause(y, passed);
         }
-        // Last, so that no line runs through words.
+        // Draw the labels last, so that no line covers them.
         for arrow in &diagram.arrows {
             self.label(diagram, arrow);
         }
         self.text + "</svg>\n"
     }
 
-    /// The line of a lane, and how it changes.
+    /// Draws a lane's header and its line, including changes of style.
     fn lane(&mut self, diagram: &Diagram, place: usize, lane: &Lane) {
         let (x, top) = (lane_x(place), HEAD - 16.0);
         let name = escaped(&lane.name);
@@ -191,7 +191,7 @@ impl Drawing {
         }
     }
 
-    /// From where to where an arrow goes. One that is lost ends a little before the lane that it was sent to.
+    /// Returns the start and end coordinates of an arrow. A lost message ends shortly before its destination.
     fn ends(&self, diagram: &Diagram, arrow: &Arrow) -> [f64; 4] {
         let (x1, x2, row) = (lane_x(arrow.from), lane_x(arrow.to), self.row(arrow.sent));
         let line = WORD * diagram.line(arrow);
@@ -231,8 +231,8 @@ impl Drawing {
         );
     }
 
-    /// What an arrow says, beside the end that tells it from others: where it arrives if its sender sent several at
-    /// that moment, else where it leaves.
+    /// Draws an arrow's label near the end that distinguishes it from other arrows. That is the tip for a reply or a
+    /// broadcast, and the tail otherwise.
     fn label(&mut self, diagram: &Diagram, arrow: &Arrow) {
         let [x1, y1, x2, y2] = self.ends(diagram, arrow);
         let fans_out = diagram.arrows.iter().any(|other| {
@@ -283,7 +283,7 @@ impl Drawing {
         }
     }
 
-    /// A word in a frame of its own.
+    /// Draws a caption in a box.
     fn word(&mut self, x: f64, y: f64, word: &str) {
         let width = word.chars().count() as f64 * LETTER + 12.0;
         let left = (x - width / 2.0).clamp(2.0, (self.width - width - 2.0).max(2.0));
@@ -313,7 +313,7 @@ impl Drawing {
     }
 }
 
-/// A time that a reader is to compare with others, not to the millisecond.
+/// Formats a duration, rounded to 10 ms.
 fn rounded(span: Duration) -> String {
     let millis = (span.as_secs_f64() * 100.0).round() * 10.0;
     format!("{millis} ms")

@@ -35,15 +35,43 @@ class Bully extends Node {
         // TODO: Who leads announces "heartbeat" every HEARTBEAT milliseconds.
         // TODO: Who has asked, and has had no answer for PATIENCE, becomes the leader.
         // TODO: Who has not heard the leader for TIMEOUT starts an election.
+        // BEGIN SOLUTION
+        if (id.equals(leader)) {
+            if (now - heard >= HEARTBEAT) {
+                announce("heartbeat");
+            }
+        } else if (asked != null) {
+            if (now - asked >= PATIENCE) {
+                becomeLeader();
+            }
+        } else if (now - heard >= TIMEOUT) {
+            startElection();
+        }
+        // END SOLUTION
     }
 
     void startElection() {
         // TODO: Send "election" to all of `higher`, and remember when.
         // TODO: Who has no higher ones becomes the leader at once.
+        // BEGIN SOLUTION
+        leader = null;
+        asked = now;
+        for (String node : higher) {
+            send(node, "election");
+        }
+        if (higher.isEmpty()) {
+            becomeLeader();
+        }
+        // END SOLUTION
     }
 
     void becomeLeader() {
         // TODO: Name yourself in `leader`, and announce "victory".
+        // BEGIN SOLUTION
+        leader = id;
+        asked = null;
+        announce("victory");
+        // END SOLUTION
     }
 
     void announce(String kind) {
@@ -68,16 +96,37 @@ class Bully extends Node {
         // TODO: Send "answer" back: the sender is lower than you.
         // TODO: Who leads says so again. Who does not starts an election of its own, unless it
         //       has one.
+        // BEGIN SOLUTION
+        send(message.src, "answer");
+        if (id.equals(leader)) {
+            announce("victory");
+        } else if (asked == null) {
+            startElection();
+        }
+        // END SOLUTION
     }
 
     void onAnswer() {
         // TODO: A higher node takes over: do not become the leader. But wait for it no longer
         //       than TIMEOUT.
+        // BEGIN SOLUTION
+        asked = null;
+        heard = now;
+        // END SOLUTION
     }
 
     void onVictory(Message message) {
         // TODO: Follow the sender.
         // TODO: What if it is lower than you? It has missed that you are up.
+        // BEGIN SOLUTION
+        if (higher.contains(message.src)) {
+            leader = message.src;
+            asked = null;
+            heard = now;
+        } else if (!id.equals(leader) && asked == null) {
+            startElection();
+        }
+        // END SOLUTION
     }
 
     void onLead(Message message) {

@@ -1,9 +1,10 @@
-import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collections;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 
 /**
  * Registers without a leader: a majority takes each write, and a majority is asked for each read.
@@ -22,9 +23,9 @@ class Quorum extends Node {
     /** What is under way for a client. */
     static class Round {
         Message request;
-        List<List<Object>> found = new ArrayList<>();
+        Map<String, List<Object>> found = new HashMap<>();
         List<Object> latest;
-        int stored;
+        Set<String> stored = new HashSet<>();
     }
 
     /** By key: a version and a value. */
@@ -66,25 +67,67 @@ class Quorum extends Node {
     }
 
     void onGot(Message message) {
-        // TODO: Add what was `found` to the round's, and go on once there are `majority` of
-        //       them; once only.
+        // TODO: Record `found` under its sender, because messages may be duplicated. Continue
+        //       exactly once, when `majority` nodes have replied.
         // TODO: Find the latest: versions compare from the left.
         // TODO: A write needs a later version with its own value: a greater count, your name, a
         //       random number. Why is the count not enough? Two nodes may write at once, and
         //       one may forget what it gave out.
         // TODO: Remember the latest in the round, and send "put" with it to all. Why for a
         //       read, too?
+        // BEGIN SOLUTION
+        Round round = rounds.get(message.number("round"));
+        if (round == null) {
+            return;
+        }
+        boolean isDuplicate = round.found.put(message.src, message.list("found")) != null;
+        if (isDuplicate || round.found.size() != majority) {
+            return;
+        }
+        round.latest = Collections.max(round.found.values(), (one, other) -> ORDER.compare(one.get(0), other.get(0)));
+        if (round.request.kind.equals("write")) {
+            long count = (Long) ((List<?>) round.latest.get(0)).get(0) + 1;
+            List<Object> version = List.of(count, id, random.nextLong(1L << 32));
+            round.latest = List.of(version, round.request.get("value"));
+        }
+        String key = round.request.get("key").toString();
+        for (String node : ids) {
+            send(node, "put", "round", message.get("round"), "key", key, "latest", round.latest);
+        }
+        // END SOLUTION
     }
 
     void onPut(Message message) {
         // TODO: If the `latest` that came is later than what you have, keep it, and save it by
         //       its key.
         // TODO: Send "stored" back in any case.
+        // BEGIN SOLUTION
+        String key = message.text("key");
+        List<Object> latest = message.list("latest");
+        List<?> known = (List<?>) values.get(key);
+        if (known == null || ORDER.compare(known.get(0), latest.get(0)) < 0) {
+            values.put(key, latest);
+            save(key, latest);
+        }
+        send(message.src, "stored", "round", message.get("round"));
+        // END SOLUTION
     }
 
     void onStored(Message message) {
-        // TODO: Count. At `majority`, remove the round, and reply to its request: to a read
-        //       with its `value`.
+        // TODO: Record the sender. At `majority` distinct senders, remove the round and reply to
+        //       its request. The reply to a read includes the `value`.
+        // BEGIN SOLUTION
+        Round round = rounds.get(message.number("round"));
+        if (round == null || !round.stored.add(message.src) || round.stored.size() < majority) {
+            return;
+        }
+        rounds.remove(message.number("round"));
+        if (round.request.kind.equals("write")) {
+            reply(round.request);
+        } else {
+            reply(round.request, "value", round.latest.get(1));
+        }
+        // END SOLUTION
     }
 
     public static void main(String[] args) throws Exception {

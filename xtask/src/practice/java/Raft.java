@@ -117,6 +117,17 @@ class Raft extends Node {
         // TODO: Become a candidate of the next term, and promise yourself the vote. Set a new
         //       timeout.
         // TODO: Send "request_vote" to all others.
+        // BEGIN SOLUTION
+        role = Role.CANDIDATE;
+        leader = null;
+        promise(epoch + 1, id);
+        votes = new HashSet<>(Set.of(id));
+        setTimeout();
+        int length = log.size();
+        for (String node : others) {
+            send(node, "request_vote", "term", epoch, "length", length, "last_term", lastTerm(length));
+        }
+        // END SOLUTION
     }
 
     void onRequestVote(Message message) {
@@ -124,11 +135,31 @@ class Raft extends Node {
         //       the candidate's log is at least as up to date: a later last term, or the same
         //       and no fewer entries.
         // TODO: Promise before you grant, and set a new timeout. Send "vote" in any case.
+        // BEGIN SOLUTION
+        List<Long> own = List.of(lastTerm(log.size()), (long) log.size());
+        List<Long> theirs = List.of(message.number("last_term"), message.number("length"));
+        boolean isFree = vote == null || vote.equals(message.src);
+        boolean granted = message.number("term") == epoch && isFree && ORDER.compare(theirs, own) >= 0;
+        if (granted) {
+            promise(epoch, message.src);
+            setTimeout();
+        }
+        send(message.src, "vote", "term", epoch, "granted", granted);
+        // END SOLUTION
     }
 
     void onVote(Message message) {
         // TODO: Count the nodes that granted it in this term. With `majority`, yourself among
         //       them, lead.
+        // BEGIN SOLUTION
+        boolean isCurrent = role == Role.CANDIDATE && message.number("term") == epoch;
+        if (isCurrent && message.get("granted").equals(true)) {
+            votes.add(message.src);
+            if (votes.size() >= majority) {
+                becomeLeader();
+            }
+        }
+        // END SOLUTION
     }
 
     void becomeLeader() {
@@ -147,6 +178,14 @@ class Raft extends Node {
 
     void replicate() {
         // TODO: Send "append" to each other node, with what comes after its `next`.
+        // BEGIN SOLUTION
+        deadline = now + HEARTBEAT;
+        for (String node : others) {
+            int before = next.get(node);
+            send(node, "append", "term", epoch, "before", before, "before_term", lastTerm(before),
+                    "entries", log.subList(before, log.size()), "commit", commit);
+        }
+        // END SOLUTION
     }
 
     void onAppend(Message message) {
@@ -159,6 +198,35 @@ class Raft extends Node {
         //       you lack.
         // TODO: Apply what is committed, as far as you know your log to be the leader's. Send
         //       "appended".
+        // BEGIN SOLUTION
+        if (message.number("term") < epoch) {
+            send(message.src, "appended", "term", epoch, "length", null, "hint", 0);
+            return;
+        }
+        follow(message.src);
+        int before = (int) message.number("before");
+        if (log.size() < before || lastTerm(before) != message.number("before_term")) {
+            int hint = Math.min(log.size(), before - 1);
+            send(message.src, "appended", "term", epoch, "length", null, "hint", hint);
+            return;
+        }
+        int length = before;
+        for (Object value : message.list("entries")) {
+            List<?> entry = (List<?>) value;
+            if (length < log.size() && !log.get(length).get(0).equals(entry.get(0))) {
+                while (log.size() > length) {
+                    save("log " + log.size(), null);
+                    log.remove(log.size() - 1);
+                }
+            }
+            if (length == log.size()) {
+                append((Long) entry.get(0), entry.get(1));
+            }
+            length++;
+        }
+        apply(Math.min(length, (int) message.number("commit")));
+        send(message.src, "appended", "term", epoch, "length", length, "hint", 0);
+        // END SOLUTION
     }
 
     void onAppended(Message message) {
@@ -166,6 +234,24 @@ class Raft extends Node {
         //       what comes next.
         // TODO: How many entries does a majority have? If the last of them is of your own term,
         //       apply them.
+        // BEGIN SOLUTION
+        if (role != Role.LEADER || message.number("term") < epoch) {
+            return;
+        }
+        if (message.get("length") == null) {
+            next.put(message.src, Math.max(match.get(message.src), (int) message.number("hint")));
+            return;
+        }
+        match.merge(message.src, (int) message.number("length"), Math::max);
+        next.merge(message.src, match.get(message.src), Math::max);
+        List<Integer> lengths = new ArrayList<>(match.values());
+        lengths.add(log.size());
+        lengths.sort(Collections.reverseOrder());
+        int length = lengths.get(majority - 1);
+        if (lastTerm(length) == epoch) {
+            apply(length);
+        }
+        // END SOLUTION
     }
 
     void apply(int committed) {
@@ -192,7 +278,18 @@ class Raft extends Node {
         //       it, and replicates.
         // TODO: A read is an entry, too: a deposed leader, which does not know it yet, cannot
         //       commit one.
-        refuse(request, UNAVAILABLE);
+        // BEGIN SOLUTION
+        if (role != Role.LEADER) {
+            refuse(request, UNAVAILABLE);
+            return;
+        }
+        // A read is an entry, too: a deposed leader, which does not know it yet, cannot commit one.
+        boolean writes = request.kind.equals("write");
+        append(epoch, writes ? List.of(request.get("key"), request.get("value")) : null);
+        waiting.put(log.size(), request);
+        replicate();
+        // END SOLUTION
+        // TEMPLATE: refuse(request, UNAVAILABLE);
     }
 
     public static void main(String[] args) throws Exception {

@@ -26,16 +26,39 @@ class Bully(Node):
         # TODO: Who leads announces "heartbeat" every HEARTBEAT milliseconds.
         # TODO: Who has asked, and has had no answer for PATIENCE, becomes the leader.
         # TODO: Who has not heard the leader for TIMEOUT starts an election.
-        pass
+        # BEGIN SOLUTION
+        if self.leader == self.id:
+            if self.now - self.heard >= HEARTBEAT:
+                self.announce("heartbeat")
+        elif self.asked is not None:
+            if self.now - self.asked >= PATIENCE:
+                self.become_leader()
+        elif self.now - self.heard >= TIMEOUT:
+            self.start_election()
+        # END SOLUTION
+        # TEMPLATE: pass
 
     def start_election(self):
         # TODO: Send "election" to all of `self.higher`, and remember when.
         # TODO: Who has no higher ones becomes the leader at once.
-        pass
+        # BEGIN SOLUTION
+        self.leader = None
+        self.asked = self.now
+        for node in self.higher:
+            self.send(node, "election")
+        if not self.higher:
+            self.become_leader()
+        # END SOLUTION
+        # TEMPLATE: pass
 
     def become_leader(self):
         # TODO: Name yourself in `self.leader`, and announce "victory".
-        pass
+        # BEGIN SOLUTION
+        self.leader = self.id
+        self.asked = None
+        self.announce("victory")
+        # END SOLUTION
+        # TEMPLATE: pass
 
     def announce(self, kind):
         self.heard = self.now
@@ -45,16 +68,35 @@ class Bully(Node):
     def on_election(self, message):
         # TODO: Send "answer" to `message["src"]`, which is lower than you.
         # TODO: Who leads says so again. Who does not starts an election of its own, unless it has one.
-        pass
+        # BEGIN SOLUTION
+        self.send(message["src"], "answer")
+        if self.leader == self.id:
+            self.announce("victory")
+        elif self.asked is None:
+            self.start_election()
+        # END SOLUTION
+        # TEMPLATE: pass
 
     def on_answer(self, message):
         # TODO: A higher node takes over: do not become the leader. But wait for it no longer than TIMEOUT.
-        pass
+        # BEGIN SOLUTION
+        self.asked = None
+        self.heard = self.now
+        # END SOLUTION
+        # TEMPLATE: pass
 
     def on_victory(self, message):
         # TODO: Follow `message["src"]`.
         # TODO: What if it is lower than you? It has missed that you are up.
-        pass
+        # BEGIN SOLUTION
+        if message["src"] in self.higher:
+            self.leader = message["src"]
+            self.asked = None
+            self.heard = self.now
+        elif self.leader != self.id and self.asked is None:
+            self.start_election()
+        # END SOLUTION
+        # TEMPLATE: pass
 
     def on_heartbeat(self, message):
         self.on_victory(message)

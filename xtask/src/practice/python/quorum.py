@@ -27,7 +27,7 @@ class Quorum(Node):
 
     def begin(self, request):
         number = random.getrandbits(48)
-        self.rounds[number] = {"request": request, "found": [], "stored": 0}
+        self.rounds[number] = {"request": request, "found": {}, "stored": set()}
         for node in self.ids:
             self.send(node, "get", round=number, key=str(request["key"]))
 
@@ -36,22 +36,59 @@ class Quorum(Node):
         self.send(message["src"], "got", round=message["round"], found=found)
 
     def on_got(self, message):
-        # TODO: Add `message["found"]` to the round's, and go on once there are `self.majority` of them; once only.
+        # TODO: Record `message["found"]` under its sender, because messages may be duplicated.
+        #       Continue exactly once, when `self.majority` nodes have replied.
         # TODO: Find the latest. Python compares lists from the left, so `max` will do.
         # TODO: A write needs a later version with its own value: [a greater count, self.id, a random number].
         #       Why is the count not enough? Two nodes may write at once, and one may forget what it gave out.
         # TODO: Remember the latest in the round, and send "put" with it to all. Why for a read, too?
-        pass
+        # BEGIN SOLUTION
+        step = self.rounds.get(message["round"])
+        if step is None or message["src"] in step["found"]:
+            return
+        step["found"][message["src"]] = message["found"]
+        if len(step["found"]) != self.majority:
+            return
+        request = step["request"]
+        latest = max(step["found"].values())
+        if request["type"] == "write":
+            version = [latest[0][0] + 1, self.id, random.getrandbits(32)]
+            latest = [version, request["value"]]
+        step["latest"] = latest
+        for node in self.ids:
+            self.send(node, "put", round=message["round"], key=str(request["key"]), latest=latest)
+        # END SOLUTION
+        # TEMPLATE: pass
 
     def on_put(self, message):
         # TODO: If `message["latest"]` is later than what you have, keep it, and `self.save` it by its key.
         # TODO: Send "stored" back in any case.
-        pass
+        # BEGIN SOLUTION
+        key, latest = message["key"], message["latest"]
+        if key not in self.values or self.values[key][0] < latest[0]:
+            self.values[key] = latest
+            self.save(key, latest)
+        self.send(message["src"], "stored", round=message["round"])
+        # END SOLUTION
+        # TEMPLATE: pass
 
     def on_stored(self, message):
-        # TODO: Count. At `self.majority`, remove the round from `self.rounds`, and `self.reply` to its request:
-        #       to a read with value=...
-        pass
+        # TODO: Record the sender. At `self.majority` distinct senders, remove the round from `self.rounds` and
+        #       `self.reply` to its request. The reply to a read includes value=...
+        # BEGIN SOLUTION
+        step = self.rounds.get(message["round"])
+        if step is None:
+            return
+        step["stored"].add(message["src"])
+        if len(step["stored"]) < self.majority:
+            return
+        del self.rounds[message["round"]]
+        if step["request"]["type"] == "write":
+            self.reply(step["request"])
+        else:
+            self.reply(step["request"], value=step["latest"][1])
+        # END SOLUTION
+        # TEMPLATE: pass
 
 
 Quorum().run()

@@ -66,17 +66,43 @@ class Raft(Node):
     def start_election(self):
         # TODO: Become a candidate of the next term, and `self.promise` yourself the vote. Set a new timeout.
         # TODO: Send "request_vote" to all others.
-        pass
+        # BEGIN SOLUTION
+        self.role, self.leader = "candidate", None
+        self.promise(self.epoch + 1, self.id)
+        self.votes = {self.id}
+        self.set_timeout()
+        length = len(self.log)
+        for node in self.others:
+            last_term = self.last_term(length)
+            self.send(node, "request_vote", term=self.epoch, length=length, last_term=last_term)
+        # END SOLUTION
+        # TEMPLATE: pass
 
     def on_request_vote(self, message):
         self.see(message["term"])
         # TODO: Grant it if the term is yours, you have promised no other node your vote, and the candidate's log is
         #       at least as up to date: a later last term, or the same and no fewer entries.
         # TODO: Promise before you grant, and set a new timeout. Send "vote" in any case.
+        # BEGIN SOLUTION
+        own = (self.last_term(len(self.log)), len(self.log))
+        is_current = (message["last_term"], message["length"]) >= own
+        is_free = self.vote in (None, message["src"])
+        granted = message["term"] == self.epoch and is_current and is_free
+        if granted:
+            self.promise(self.epoch, message["src"])
+            self.set_timeout()
+        self.send(message["src"], "vote", term=self.epoch, granted=granted)
+        # END SOLUTION
 
     def on_vote(self, message):
         self.see(message["term"])
         # TODO: Count the nodes that granted it in this term. With `self.majority`, yourself among them, lead.
+        # BEGIN SOLUTION
+        if self.role == "candidate" and message["term"] == self.epoch and message["granted"]:
+            self.votes.add(message["src"])
+            if len(self.votes) >= self.majority:
+                self.become_leader()
+        # END SOLUTION
 
     def become_leader(self):
         self.role, self.leader = "leader", self.id
@@ -89,6 +115,19 @@ class Raft(Node):
     def replicate(self):
         self.deadline = self.now + HEARTBEAT
         # TODO: Send "append" to each other node, with what comes after `self.next` of it.
+        # BEGIN SOLUTION
+        for node in self.others:
+            before = self.next[node]
+            self.send(
+                node,
+                "append",
+                term=self.epoch,
+                before=before,
+                before_term=self.last_term(before),
+                entries=self.log[before:],
+                commit=self.commit,
+            )
+        # END SOLUTION
 
     def on_append(self, message):
         self.see(message["term"])
@@ -97,11 +136,46 @@ class Raft(Node):
         # TODO: Where an entry of yours has another term than the leader's, remove it and all after it, from the disk,
         #       too: `self.save(f"log {number}", None)`, the last first. Append what you lack.
         # TODO: `self.apply` what is committed, as far as you know your log to be the leader's. Send "appended".
+        # BEGIN SOLUTION
+        if message["term"] < self.epoch:
+            self.send(message["src"], "appended", term=self.epoch, length=None, hint=0)
+            return
+        self.follow(message["src"])
+        before, entries = message["before"], message["entries"]
+        if len(self.log) < before or self.last_term(before) != message["before_term"]:
+            hint = min(len(self.log), before - 1)
+            self.send(message["src"], "appended", term=self.epoch, length=None, hint=hint)
+            return
+        for index, entry in enumerate(entries, before):
+            if index < len(self.log) and self.log[index][0] != entry[0]:
+                for removed in range(len(self.log), index, -1):
+                    self.save(f"log {removed}", None)
+                del self.log[index:]
+            if index == len(self.log):
+                self.append(entry)
+        length = before + len(entries)
+        self.apply(min(message["commit"], length))
+        self.send(message["src"], "appended", term=self.epoch, length=length, hint=0)
+        # END SOLUTION
 
     def on_appended(self, message):
         self.see(message["term"])
         # TODO: If you still lead in that term, note in `self.match` and `self.next` how far the sender is.
         # TODO: How many entries does a majority have? If the last of them is of your own term, `self.apply` them.
+        # BEGIN SOLUTION
+        if self.role != "leader" or message["term"] < self.epoch:
+            return
+        node = message["src"]
+        if message["length"] is None:
+            self.next[node] = max(self.match[node], message["hint"])
+            return
+        self.match[node] = max(self.match[node], message["length"])
+        self.next[node] = max(self.next[node], self.match[node])
+        lengths = sorted([len(self.log), *self.match.values()], reverse=True)
+        length = lengths[self.majority - 1]
+        if self.last_term(length) == self.epoch:
+            self.apply(length)
+        # END SOLUTION
 
     def apply(self, commit):
         """The first `commit` entries are committed."""
@@ -112,6 +186,13 @@ class Raft(Node):
             if command is not None and command["type"] == "write":
                 self.values[command["key"]] = command["value"]
             # TODO: Is there a request in `self.waiting` for this entry? Then reply: to a read with value=...
+            # BEGIN SOLUTION
+            request = self.waiting.pop(self.applied, None)
+            if request is not None and request["type"] == "write":
+                self.reply(request)
+            elif request is not None:
+                self.reply(request, value=self.values.get(request["key"]))
+            # END SOLUTION
 
     def on_write(self, message):
         self.propose(message, {"type": "write", "key": message["key"], "value": message["value"]})
@@ -122,7 +203,14 @@ class Raft(Node):
 
     def propose(self, request, command):
         # TODO: Refuse what only the leader can do. It appends the entry, notes who waits for it, and replicates.
-        self.refuse(request)
+        # BEGIN SOLUTION
+        if self.role != "leader":
+            return self.refuse(request)
+        self.append([self.epoch, command])
+        self.waiting[len(self.log)] = request
+        self.replicate()
+        # END SOLUTION
+        # TEMPLATE: self.refuse(request)
 
 
 Raft().run()

@@ -1,34 +1,34 @@
-//! Leader election by the Bully algorithm: the highest node that is up leads.
+//! Leader election with the Bully algorithm: the highest running node becomes the leader.
 //!
 //! ```text
-//! message    from, to                    says
-//! election   a node, to all higher ones  is one of you there?
-//! answer     back                        I am; wait until one of us leads
-//! victory    a new leader, to all        I lead
-//! heartbeat  the leader, to all          I still do
-//! lead       a client, to any node       do some work, if you lead
+//! message    from, to                     meaning
+//! election   a node, to all higher nodes  starts an election
+//! answer     reply                        a higher node is up and takes over the election
+//! victory    a new leader, to all         the sender has become the leader
+//! heartbeat  the leader, to all           the sender is still the leader
+//! lead       a client, to any node        a request that only the leader may accept
 //! ```
 //!
-//! The judge also looks at `node.leader`: set it to the node that leads, or to None.
+//! The checker also reads `node.leader`. Set it to the current leader, or to `None`.
 
-#![allow(dead_code, unused)] // until all is filled in
+// TEMPLATE: #![allow(dead_code, unused)] // remove when all TODOs are done
 
 mod node;
 
 use node::{Handlers, Message, Node, UNAVAILABLE, run};
 
-/// How often the leader is heard, in milliseconds.
+/// The heartbeat interval in milliseconds.
 const HEARTBEAT: i64 = 50;
-/// How long a silent leader is waited for.
+/// The time without a message from the leader after which a node starts an election.
 const TIMEOUT: i64 = 200;
-/// How long a node waits for answers of higher ones.
+/// The time that a node waits for an answer from a higher node.
 const PATIENCE: i64 = 100;
 
 #[derive(Default)]
 struct Bully {
-    /// When the leader was heard last; of the leader, when it spoke last.
+    /// On a follower, the time of the leader's last message. On the leader, the time of its last announcement.
     heard: i64,
-    /// When this node asked the higher ones, while it waits for an answer.
+    /// The time at which this node sent "election", while it is waiting for an answer.
     asked: Option<i64>,
 }
 
@@ -38,9 +38,22 @@ impl Handlers for Bully {
     }
 
     fn tick(&mut self, node: &mut Node) {
-        // TODO: Who leads announces "heartbeat" every HEARTBEAT milliseconds.
-        // TODO: Who has asked, and has had no answer for PATIENCE, becomes the leader.
-        // TODO: Who has not heard the leader for TIMEOUT starts an election.
+        // TODO: If this node is the leader, announce "heartbeat" every HEARTBEAT milliseconds.
+        // TODO: If this node started an election and received no answer within PATIENCE, become the leader.
+        // TODO: If no message has arrived from the leader for TIMEOUT, start an election.
+        // BEGIN SOLUTION
+        if node.leader.as_ref() == Some(&node.id) {
+            if node.now - self.heard >= HEARTBEAT {
+                self.announce(node, "heartbeat");
+            }
+        } else if let Some(asked) = self.asked {
+            if node.now - asked >= PATIENCE {
+                self.become_leader(node);
+            }
+        } else if node.now - self.heard >= TIMEOUT {
+            self.start_election(node);
+        }
+        // END SOLUTION
     }
 
     fn handle(&mut self, node: &mut Node, message: Message) {
@@ -57,12 +70,27 @@ impl Handlers for Bully {
 
 impl Bully {
     fn start_election(&mut self, node: &mut Node) {
-        // TODO: Send "election" to all of `node.higher`, and remember when.
-        // TODO: Who has no higher ones becomes the leader at once.
+        // TODO: Send "election" to all nodes in `node.higher`, and record the time.
+        // TODO: If there are no higher nodes, become the leader immediately.
+        // BEGIN SOLUTION
+        node.leader = None;
+        self.asked = Some(node.now);
+        for higher in node.higher.clone() {
+            node.send(&higher, "election", &[]);
+        }
+        if node.higher.is_empty() {
+            self.become_leader(node);
+        }
+        // END SOLUTION
     }
 
     fn become_leader(&mut self, node: &mut Node) {
-        // TODO: Name yourself in `node.leader`, and announce "victory".
+        // TODO: Set `node.leader` to this node, and announce "victory".
+        // BEGIN SOLUTION
+        node.leader = Some(node.id.clone());
+        self.asked = None;
+        self.announce(node, "victory");
+        // END SOLUTION
     }
 
     fn announce(&mut self, node: &mut Node, kind: &str) {
@@ -73,19 +101,39 @@ impl Bully {
     }
 
     fn on_election(&mut self, node: &mut Node, message: &Message) {
-        // TODO: Send "answer" back: the sender is lower than you.
-        // TODO: Who leads says so again. Who does not starts an election of its own, unless it
-        //       has one.
+        // TODO: The sender is a lower node, so send "answer" back.
+        // TODO: If this node is the leader, announce "victory" again.
+        // TODO: Otherwise start an election, unless this node's election is already in progress.
+        // BEGIN SOLUTION
+        node.send(&message.src, "answer", &[]);
+        if node.leader.as_ref() == Some(&node.id) {
+            self.announce(node, "victory");
+        } else if self.asked.is_none() {
+            self.start_election(node);
+        }
+        // END SOLUTION
     }
 
     fn on_answer(&mut self, node: &mut Node) {
-        // TODO: A higher node takes over: do not become the leader. But wait for it no longer
-        //       than TIMEOUT.
+        // TODO: A higher node takes over, so do not become the leader. Wait at most TIMEOUT for its victory.
+        // BEGIN SOLUTION
+        self.asked = None;
+        self.heard = node.now;
+        // END SOLUTION
     }
 
     fn on_victory(&mut self, node: &mut Node, message: &Message) {
         // TODO: Follow the sender.
-        // TODO: What if it is lower than you? It has missed that you are up.
+        // TODO: Consider a sender that is lower than this node. It has not noticed that this node is up.
+        // BEGIN SOLUTION
+        if node.higher.contains(&message.src) {
+            node.leader = Some(message.src.clone());
+            self.asked = None;
+            self.heard = node.now;
+        } else if node.leader.as_ref() != Some(&node.id) && self.asked.is_none() {
+            self.start_election(node);
+        }
+        // END SOLUTION
     }
 }
 

@@ -1,16 +1,16 @@
-//! A lock server: one client at a time holds a lock, for a time, by a token that grows.
+//! A lock server. A lock has at most one holder, a lease that expires, and a fencing token that increases.
 //!
 //! ```text
-//! message  fields                  reply with         refuse with HELD
-//! acquire  lock, owner, ttl        token              while another owner holds it
-//! renew    lock, owner, token, ttl                    who does not hold it by this token
-//! release  lock, owner, token                         who does not hold it by this token
-//! inspect  lock                    token, null if it is free
+//! message  fields                   reply with              refuse with HELD if
+//! acquire  lock, owner, ttl         token                   another owner holds the lock
+//! renew    lock, owner, token, ttl                          the owner does not hold it with this token
+//! release  lock, owner, token                               the owner does not hold it with this token
+//! inspect  lock                     token, or null if free
 //! ```
 //!
-//! A `ttl` is in milliseconds. The server may crash at any moment: only what was saved is there again.
+//! A `ttl` is in milliseconds. The server may crash at any time, and only saved data survives a crash.
 
-#![allow(dead_code, unused)] // until all is filled in
+// TEMPLATE: #![allow(dead_code, unused)] // remove when all TODOs are done
 
 mod node;
 
@@ -25,7 +25,7 @@ struct Dlock {
 
 #[derive(Clone)]
 struct Lock {
-    /// Null if nobody holds it.
+    /// The holder, or null if the lock is free.
     owner: Json,
     token: i64,
     until: i64,
@@ -33,8 +33,16 @@ struct Lock {
 
 impl Handlers for Dlock {
     fn start(&mut self, node: &mut Node) {
-        // TODO: Bring back what `node.disk` has. `node.now` starts anywhere after a crash:
-        //       until when is a lock held?
+        // TODO: Restore the locks from `node.disk`. After a crash, `node.now` starts at an arbitrary value. When is it
+        // safe to let a restored lease expire?
+        // BEGIN SOLUTION
+        for (key, saved) in node.disk.clone() {
+            let [owner, token, ttl] = saved.list().try_into().expect("three were saved");
+            // The expiry time is unknown after a restart, but it is at most a full `ttl` away.
+            let (token, until) = (token.number(), node.now + ttl.number());
+            self.locks.insert(key, Lock { owner, token, until });
+        }
+        // END SOLUTION
     }
 
     fn tick(&mut self, _: &mut Node) {}
@@ -56,19 +64,41 @@ impl Handlers for Dlock {
 
 impl Dlock {
     fn holder(&self, node: &Node, message: &Message) -> Option<Lock> {
-        // TODO: Return the lock that the message names if it is held and its time is not over.
-        None
+        // TODO: Return the lock that the message names, if it is held and its lease has not expired.
+        // BEGIN SOLUTION
+        let lock = self.locks.get(&message.get("lock").to_string())?;
+        (lock.owner != Json::Null && node.now < lock.until).then(|| lock.clone())
+        // END SOLUTION
+        // TEMPLATE: None
     }
 
     fn hold(&mut self, node: &mut Node, message: &Message, owner: Json, token: i64, ttl: i64) {
-        // TODO: Note who holds the lock until when, and save what must survive a crash.
+        // TODO: Record the holder and the expiry time, and save the state that must survive a crash.
+        // BEGIN SOLUTION
+        let key = message.get("lock").to_string();
+        node.save(&key, vec![owner.clone(), token.into(), ttl.into()].into());
+        self.locks.insert(key, Lock { owner, token, until: node.now + ttl });
+        // END SOLUTION
     }
 
     fn on_acquire(&mut self, node: &mut Node, message: &Message) {
-        // TODO: Refuse it with HELD while another owner holds the lock.
-        // TODO: Who holds it already has lost the reply, and asks again: the same token.
-        // TODO: Else the token is greater than every one before, of those before a crash, too.
-        node.refuse(message, HELD);
+        // TODO: Refuse the request with HELD while another owner holds the lock.
+        // TODO: If the owner already holds the lock, it is retrying after a lost reply. Return the same token.
+        // TODO: Otherwise grant a token greater than all earlier tokens, including those from before a crash.
+        // BEGIN SOLUTION
+        let owner = message.get("owner");
+        let token = match self.holder(node, message) {
+            None => {
+                let last = self.locks.get(&message.get("lock").to_string());
+                last.map_or(0, |lock| lock.token) + 1
+            }
+            Some(holder) if holder.owner == owner => holder.token,
+            Some(_) => return node.refuse(message, HELD),
+        };
+        self.hold(node, message, owner, token, message.get("ttl").number());
+        node.reply(message, &[("token", token.into())]);
+        // END SOLUTION
+        // TEMPLATE: node.refuse(message, HELD);
     }
 
     fn is_holder(&self, node: &Node, message: &Message) -> bool {
@@ -78,13 +108,28 @@ impl Dlock {
     }
 
     fn on_renew(&mut self, node: &mut Node, message: &Message) {
-        // TODO: Only for the holder, by its token.
-        node.refuse(message, HELD);
+        // TODO: Renew the lease only if the owner and the token match the current holder.
+        // BEGIN SOLUTION
+        if !self.is_holder(node, message) {
+            return node.refuse(message, HELD);
+        }
+        let (token, ttl) = (message.get("token").number(), message.get("ttl").number());
+        self.hold(node, message, message.get("owner"), token, ttl);
+        node.reply(message, &[]);
+        // END SOLUTION
+        // TEMPLATE: node.refuse(message, HELD);
     }
 
     fn on_release(&mut self, node: &mut Node, message: &Message) {
-        // TODO: Only for the holder, by its token. What must not be forgotten with it?
-        node.refuse(message, HELD);
+        // TODO: Release the lock only if the owner and the token match. Which state must outlive the release?
+        // BEGIN SOLUTION
+        if !self.is_holder(node, message) {
+            return node.refuse(message, HELD);
+        }
+        self.hold(node, message, Json::Null, message.get("token").number(), 0);
+        node.reply(message, &[]);
+        // END SOLUTION
+        // TEMPLATE: node.refuse(message, HELD);
     }
 }
 

@@ -1,4 +1,4 @@
-//! Speaks with the judge, so that a pattern is only its handlers. There is nothing to fill in here.
+//! Implements the protocol of the checker, so that an exercise only needs handlers. You do not need to edit this file.
 
 #![allow(dead_code)]
 
@@ -6,22 +6,22 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, BufRead, Write};
 
-/// A message's fields, and the disk's keys.
+/// A map from names to values, used for message fields and for the disk's contents.
 pub type Fields = BTreeMap<String, Json>;
 
-/// What a pattern does.
+/// The event handlers that a pattern implements.
 pub trait Handlers {
-    /// The node comes up, for the first time or after a crash.
+    /// Called when the node starts, for the first time or after a crash.
     fn start(&mut self, node: &mut Node);
 
-    /// Time has passed, at most ten milliseconds: see [`Node::now`].
+    /// Called when time has advanced, by at most ten milliseconds. See [`Node::now`].
     fn tick(&mut self, node: &mut Node);
 
-    /// A client or a node has sent `message`.
+    /// Called for each message from a client or a node.
     fn handle(&mut self, node: &mut Node, message: Message);
 }
 
-/// A message that has arrived.
+/// A received message.
 #[derive(Clone, Debug, Default)]
 pub struct Message {
     pub src: String,
@@ -30,55 +30,55 @@ pub struct Message {
 }
 
 impl Message {
-    /// The value of a field; null if there is no such field.
+    /// Returns the value of `field`, or null if the message has no such field.
     pub fn get(&self, field: &str) -> Json {
         self.fields.get(field).cloned().unwrap_or_default()
     }
 }
 
-/// This node.
+/// The local node: its identity, its clock, and its access to the network and the disk.
 #[derive(Default)]
 pub struct Node {
-    /// Its name, such as "n2".
+    /// The node's name, such as "n2".
     pub id: String,
-    /// All nodes, this one among them, from the lowest to the highest.
+    /// All nodes, including this node, from lowest to highest.
     pub ids: Vec<String>,
-    /// All but this one.
+    /// All nodes except this node.
     pub others: Vec<String>,
-    /// Those above this one.
+    /// The nodes that rank higher than this node.
     pub higher: Vec<String>,
-    /// More than half of all.
+    /// The number of nodes in a majority.
     pub majority: usize,
-    /// Milliseconds; starts anywhere, and stands still while a handler runs.
+    /// The time in milliseconds. It starts at an arbitrary value and does not advance while a handler runs.
     pub now: i64,
-    /// What was saved before the last crash, by key.
+    /// The values saved before the last crash, by key.
     pub disk: Fields,
-    /// Who leads, as far as this node knows: the judge looks at it.
+    /// The leader, as far as this node knows. The checker reads this field.
     pub leader: Option<String>,
-    /// The term that this node is in, if there are terms: the judge looks at it.
+    /// The node's current term, if the pattern has terms. The checker reads this field.
     pub epoch: i64,
     random: u64,
     out: Vec<u8>,
 }
 
-/// An error's code: not here, or not now; nothing was done.
+/// Error code: this node cannot serve the request at the moment. The request had no effect.
 pub const UNAVAILABLE: i64 = 11;
-/// An error's code: another client holds the lock, or this one does not.
+/// Error code: another client holds the lock, or the requesting client does not hold it.
 pub const HELD: i64 = 22;
 
 impl Node {
-    /// Sends a message to the node `dest`, which may be this one. It may be lost, late or doubled.
+    /// Sends a message to the node `dest`, which may be this node. The message may be lost, delayed or duplicated.
     pub fn send(&mut self, dest: &str, kind: &str, fields: &[(&str, Json)]) {
         self.write(dest, Some(kind), fields);
     }
 
-    /// Does what a client asked for.
+    /// Sends a success reply to a client's request.
     pub fn reply(&mut self, request: &Message, fields: &[(&str, Json)]) {
         let fields = [&[("in_reply_to", request.get("msg_id"))], fields].concat();
         self.write(&request.src, Some(&format!("{}_ok", request.kind)), &fields);
     }
 
-    /// Tells a client that nothing was done, and where the leader is.
+    /// Rejects a client's request with the error `code`, and names the leader if it is known.
     pub fn refuse(&mut self, request: &Message, code: i64) {
         let leader = self.leader.clone().filter(|leader| *leader != self.id);
         let id = request.get("msg_id");
@@ -86,12 +86,13 @@ impl Node {
         self.write(&request.src, Some("error"), &fields);
     }
 
-    /// Writes to the disk. What is sent after this waits until it is safe there. Null removes the key.
+    /// Writes a value to the disk, or removes the key if `value` is null. Later messages are held back until the write
+    /// is durable.
     pub fn save(&mut self, key: &str, value: Json) {
         self.write("disk", None, &[("key", key.into()), ("value", value)]);
     }
 
-    /// A number from 0 to below `bound`, of the generator splitmix64: the judge's seed decides it.
+    /// Returns a pseudo-random number in `0..bound`. The generator is splitmix64, seeded by the checker.
     pub fn random(&mut self, bound: i64) -> i64 {
         self.random = self.random.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mixed = (self.random ^ self.random >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -121,11 +122,11 @@ impl Node {
     }
 }
 
-/// Handles one line after the other, until there are no more.
+/// Reads messages from standard input and calls the handlers, until the input ends.
 pub fn run(mut handlers: impl Handlers) {
     let mut node = Node::default();
     for line in io::stdin().lock().lines() {
-        let line = Json::parse(&line.expect("the judge writes text")).map();
+        let line = Json::parse(&line.expect("the input is text")).map();
         let fields = line["body"].map();
         let message = Message { src: line["src"].text(), kind: fields["type"].text(), fields };
         match message.kind.as_str() {
@@ -139,8 +140,8 @@ pub fn run(mut handlers: impl Handlers) {
                 handlers.tick(&mut node);
                 let (leader, epoch) = (node.leader.clone().into(), node.epoch.into());
                 node.reply(&message, &[("leader", leader), ("epoch", epoch)]);
-                io::stdout().write_all(&node.out).expect("the judge reads");
-                io::stdout().flush().expect("the judge reads");
+                io::stdout().write_all(&node.out).expect("stdout is open");
+                io::stdout().flush().expect("stdout is open");
                 node.out.clear();
             }
             _ => handlers.handle(&mut node, message),
@@ -148,7 +149,7 @@ pub fn run(mut handlers: impl Handlers) {
     }
 }
 
-/// A value of JSON, as far as the judge has them: its numbers are whole. They compare like numbers, texts and lists.
+/// A JSON value, restricted to integer numbers. Numbers, strings and lists compare in their natural order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Json {
     #[default]
@@ -160,7 +161,7 @@ pub enum Json {
     Map(Fields),
 }
 
-// What a value is; panics if it is something else.
+// Accessors. `number`, `text`, `list` and `map` panic if the value has another type.
 impl Json {
     pub fn is_true(&self) -> bool {
         *self == Self::Bool(true)
@@ -186,7 +187,7 @@ impl Json {
         map.clone()
     }
 
-    /// The value that `text` is.
+    /// Parses `text` as JSON.
     pub fn parse(text: &str) -> Self {
         let mut parser = Parser { text: text.as_bytes(), at: 0 };
         parser.value()
@@ -252,14 +253,14 @@ impl fmt::Display for Json {
     }
 }
 
-/// Reads what the judge writes, which is always sound.
+/// A minimal JSON parser for the checker's output, which is always valid.
 struct Parser<'a> {
     text: &'a [u8],
     at: usize,
 }
 
 impl Parser<'_> {
-    /// The next byte, without spaces and what stands between values.
+    /// Skips spaces and separators, and returns the next byte without consuming it.
     fn peek(&mut self) -> u8 {
         while matches!(self.text[self.at], b' ' | b',' | b':') {
             self.at += 1;
@@ -297,7 +298,7 @@ impl Parser<'_> {
                     "null" => Json::Null,
                     "true" => Json::Bool(true),
                     "false" => Json::Bool(false),
-                    number => Json::Number(number.parse().expect("the judge's numbers are whole")),
+                    number => Json::Number(number.parse().expect("numbers are integers")),
                 }
             }
         }
@@ -308,7 +309,7 @@ impl Parser<'_> {
         let mut bytes = Vec::new();
         self.at += 1;
         while self.text[self.at] != b'"' {
-            // Of what is escaped, only quotes and backslashes are ever sent.
+            // The checker only ever escapes quotes and backslashes.
             self.at += usize::from(self.text[self.at] == b'\\');
             bytes.push(self.text[self.at]);
             self.at += 1;

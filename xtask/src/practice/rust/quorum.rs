@@ -1,38 +1,41 @@
-//! Registers without a leader: a majority takes each write, and a majority is asked for each read.
+//! Leaderless registers: each write is stored on a majority, and each read queries a majority.
 //!
 //! ```text
-//! message     from, to                   says
-//! read        a client, to any node      what does `key` hold? Reply with `value`
-//! write       a client, to any node      let `key` hold `value`
-//! get, got    that node, to all; back    what have you for `key`? This version and value
-//! put, stored that node, to all; back    take this, unless you have a later one. Done
+//! message  from, to                  meaning
+//! read     a client, to any node     read `key`, and reply with `value`
+//! write    a client, to any node     set `key` to `value`
+//! get      the coordinator, to all   request the version and value of `key`
+//! got      reply                     the replica's version and value
+//! put      the coordinator, to all   store this version and value, unless yours is newer
+//! stored   reply                     acknowledges the put
 //! ```
 //!
-//! A read and a write have the same two steps: ask a majority what it has, then have a majority take the latest.
+//! The node that receives a client's request is its coordinator. Reads and writes have the same two phases: query a
+//! majority, then store the latest value on a majority.
 
-#![allow(dead_code, unused)] // until all is filled in
+// TEMPLATE: #![allow(dead_code, unused)] // remove when all TODOs are done
 
 mod node;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use node::{Fields, Handlers, Json, Message, Node, run};
 
 #[derive(Default)]
 struct Quorum {
-    /// By key: a version and a value.
+    /// The version and the value of each key.
     values: Fields,
-    /// By a number that never comes again.
+    /// The requests in progress, by a unique round number.
     rounds: BTreeMap<i64, Round>,
 }
 
-/// What is under way for a client.
+/// The state of a client request in progress.
 #[derive(Default)]
 struct Round {
     request: Message,
-    found: Vec<Json>,
+    found: BTreeMap<String, Json>,
     latest: Json,
-    stored: usize,
+    stored: BTreeSet<String>,
 }
 
 impl Handlers for Quorum {
@@ -72,25 +75,63 @@ impl Quorum {
     }
 
     fn on_got(&mut self, node: &mut Node, message: &Message) {
-        // TODO: Add what was `found` to the round's, and go on once there are `node.majority`
-        //       of them; once only.
-        // TODO: Find the latest: versions compare from the left.
-        // TODO: A write needs a later version with its own value: a greater count, your name, a
-        //       random number. Why is the count not enough? Two nodes may write at once, and
-        //       one may forget what it gave out.
-        // TODO: Remember the latest in the round, and send "put" with it to all. Why for a
-        //       read, too?
+        // TODO: Record the message's `found` under its sender, because messages may be duplicated.
+        // Continue exactly once, when `node.majority` nodes have replied.
+        // TODO: Find the latest version. Versions are lists, which compare from left to right.
+        // TODO: For a write, pair its value with a newer version: a higher count, this node's name and a random number.
+        // The count alone is not unique, because two nodes may write concurrently and a node may forget the versions
+        // that it issued.
+        // TODO: Store the latest in the round, and send it to all nodes in a "put". Why must a read do this too?
+        // BEGIN SOLUTION
+        let Some(round) = self.rounds.get_mut(&message.get("round").number()) else { return };
+        let is_duplicate = round.found.insert(message.src.clone(), message.get("found")).is_some();
+        if is_duplicate || round.found.len() != node.majority {
+            return;
+        }
+        round.latest = round.found.values().max().expect("a majority has answered").clone();
+        if round.request.kind == "write" {
+            let count = round.latest.list()[0].list()[0].number() + 1;
+            let version = vec![count.into(), node.id.as_str().into(), node.random(1 << 32).into()];
+            round.latest = vec![version.into(), round.request.get("value")].into();
+        }
+        let (key, latest) = (round.request.get("key").to_string(), round.latest.clone());
+        let fields =
+            [("round", message.get("round")), ("key", key.as_str().into()), ("latest", latest)];
+        for id in node.ids.clone() {
+            node.send(&id, "put", &fields);
+        }
+        // END SOLUTION
     }
 
     fn on_put(&mut self, node: &mut Node, message: &Message) {
-        // TODO: If the `latest` that came is later than what you have, keep it, and save it by
-        //       its key.
-        // TODO: Send "stored" back in any case.
+        // TODO: If the message's `latest` is newer than the local version, keep it and save it under its key.
+        // TODO: Send "stored" back in either case.
+        // BEGIN SOLUTION
+        let (key, latest) = (message.get("key").text(), message.get("latest"));
+        if self.values.get(&key).is_none_or(|known| known.list()[0] < latest.list()[0]) {
+            node.save(&key, latest.clone());
+            self.values.insert(key, latest);
+        }
+        node.send(&message.src, "stored", &[("round", message.get("round"))]);
+        // END SOLUTION
     }
 
     fn on_stored(&mut self, node: &mut Node, message: &Message) {
-        // TODO: Count. At `node.majority`, remove the round, and reply to its request: to a
-        //       read with its `value`.
+        // TODO: Record the sender. At `node.majority` distinct senders, remove the round and reply to its request.
+        // The reply to a read includes the `value`.
+        // BEGIN SOLUTION
+        let number = message.get("round").number();
+        let Some(round) = self.rounds.get_mut(&number) else { return };
+        round.stored.insert(message.src.clone());
+        if round.stored.len() < node.majority {
+            return;
+        }
+        let Round { request, latest, .. } = self.rounds.remove(&number).expect("it was there");
+        match request.kind.as_str() {
+            "write" => node.reply(&request, &[]),
+            _ => node.reply(&request, &[("value", latest.list()[1].clone())]),
+        }
+        // END SOLUTION
     }
 }
 

@@ -1,19 +1,19 @@
-//! Registers on a replicated log, by Raft: https://raft.github.io/raft.pdf, figure 2.
+//! Registers on a log that is replicated with Raft. See figure 2 of https://raft.github.io/raft.pdf.
 //!
 //! ```text
-//! message       from, to                says
-//! read, write   a client, to any node   what does `key` hold? Let `key` hold `value`
-//! request_vote  a candidate, to all     vote for me in `term`; my log has `length` entries, the last of `last_term`
-//! vote          back                    whether it is `granted`
-//! append        the leader, to all      after entry number `before`, of `before_term`, come `entries`; `commit` of
-//!                                       all are committed. Without entries it is a heartbeat
-//! appended      back                    my log is as yours up to `length`; null if `before` does not fit, and
-//!                                       `hint` entries may
+//! message       from, to               meaning
+//! read, write   a client, to any node  read `key`, or set `key` to `value`
+//! request_vote  a candidate, to all    requests a vote in `term`; its log has `length` entries and ends in `last_term`
+//! vote          reply                  whether the vote is `granted`
+//! append        the leader, to all     `entries` follow entry number `before`, whose term is `before_term`; the first
+//!                                      `commit` entries are committed. Without entries, this is a heartbeat
+//! appended      reply                  the logs match up to `length`. If entry `before` does not match, `length` is
+//!                                      null and `hint` is the number of entries that may match
 //! ```
 //!
-//! The first entry has number 1. The judge also looks at `node.leader` and `node.epoch`, the term.
+//! Entries are numbered from 1. The checker also reads `node.leader` and `node.epoch`, which is the current term.
 
-#![allow(dead_code, unused)] // until all is filled in
+// TEMPLATE: #![allow(dead_code, unused)] // remove when all TODOs are done
 
 mod node;
 
@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use node::{Fields, Handlers, Json, Message, Node, UNAVAILABLE, run};
 
-/// How often the leader is heard, in milliseconds.
+/// The heartbeat interval in milliseconds.
 const HEARTBEAT: i64 = 50;
 
 #[derive(Default)]
@@ -29,12 +29,12 @@ struct Raft {
     role: Role,
     vote: Json,
     log: Vec<Entry>,
-    /// How many entries are committed.
+    /// The number of committed entries.
     commit: usize,
-    /// How many of them are in `values`.
+    /// The number of entries applied to `values`.
     applied: usize,
     values: Fields,
-    /// Requests of clients, by the number of their entry.
+    /// The pending client requests, by the number of their log entry.
     waiting: BTreeMap<usize, Message>,
     votes: BTreeSet<String>,
     followers: BTreeMap<String, Progress>,
@@ -49,7 +49,7 @@ enum Role {
     Leader,
 }
 
-/// A command is a key and a value, or null if it changes nothing.
+/// A log entry. The command is a key and a value, or null for a no-op.
 #[derive(Clone)]
 struct Entry {
     term: i64,
@@ -58,9 +58,9 @@ struct Entry {
 
 #[derive(Clone, Copy)]
 struct Progress {
-    /// How many entries are known to be the same there.
+    /// The number of entries known to match on the follower.
     matching: usize,
-    /// After how many entries to go on.
+    /// The number of entries that precede the next entry to send.
     next: usize,
 }
 
@@ -145,21 +145,57 @@ impl Raft {
     }
 
     fn start_election(&mut self, node: &mut Node) {
-        // TODO: Become a candidate of the next term, and promise yourself the vote. Set a new
-        //       timeout.
-        // TODO: Send "request_vote" to all others.
+        // TODO: Become a candidate in the next term, vote for yourself with `promise`, and reset the timeout.
+        // TODO: Send "request_vote" to all other nodes.
+        // BEGIN SOLUTION
+        self.role = Role::Candidate;
+        node.leader = None;
+        let id = node.id.clone();
+        self.promise(node, node.epoch + 1, id.as_str().into());
+        self.votes = BTreeSet::from([id]);
+        self.set_timeout(node);
+        let length = self.log.len();
+        let fields = [
+            ("term", node.epoch.into()),
+            ("length", length.into()),
+            ("last_term", self.last_term(length).into()),
+        ];
+        for other in node.others.clone() {
+            node.send(&other, "request_vote", &fields);
+        }
+        // END SOLUTION
     }
 
     fn on_request_vote(&mut self, node: &mut Node, message: &Message) {
-        // TODO: Grant it if the term is yours, you have promised no other node your vote, and
-        //       the candidate's log is at least as up to date: a later last term, or the same
-        //       and no fewer entries.
-        // TODO: Promise before you grant, and set a new timeout. Send "vote" in any case.
+        // TODO: Grant the vote if the term is your current term, you have not voted for another node, and the
+        // candidate's log is at least as up to date: a later last term, or the same term and no fewer entries.
+        // TODO: Before granting, save the vote with `promise` and reset the timeout. Send "vote" in either case.
+        // BEGIN SOLUTION
+        let own = (self.last_term(self.log.len()), self.log.len() as i64);
+        let theirs = (message.get("last_term").number(), message.get("length").number());
+        let candidate = Json::from(message.src.as_str());
+        let is_free = self.vote == Json::Null || self.vote == candidate;
+        let granted = message.get("term").number() == node.epoch && is_free && theirs >= own;
+        if granted {
+            self.promise(node, node.epoch, candidate);
+            self.set_timeout(node);
+        }
+        let fields = [("term", node.epoch.into()), ("granted", granted.into())];
+        node.send(&message.src, "vote", &fields);
+        // END SOLUTION
     }
 
     fn on_vote(&mut self, node: &mut Node, message: &Message) {
-        // TODO: Count the nodes that granted it in this term. With `node.majority`, yourself
-        //       among them, lead.
+        // TODO: Count the votes granted in this term, including your own. At `node.majority`, become the leader.
+        // BEGIN SOLUTION
+        let is_current = message.get("term").number() == node.epoch;
+        if self.role == Role::Candidate && is_current && message.get("granted").is_true() {
+            self.votes.insert(message.src.clone());
+            if self.votes.len() >= node.majority {
+                self.become_leader(node);
+            }
+        }
+        // END SOLUTION
     }
 
     fn become_leader(&mut self, node: &mut Node) {
@@ -167,32 +203,91 @@ impl Raft {
         node.leader = Some(node.id.clone());
         let progress = Progress { matching: 0, next: self.log.len() };
         self.followers = node.others.iter().map(|other| (other.clone(), progress)).collect();
-        // Entries of earlier terms are committed with the first of this one.
+        // Entries of earlier terms are committed together with the first entry of this term.
         self.append(node, Entry { term: node.epoch, command: Json::Null });
         self.replicate(node);
     }
 
     fn replicate(&mut self, node: &mut Node) {
-        // TODO: Send "append" to each other node, with what comes after its `next`.
+        // TODO: Send "append" to every other node, with the entries after that node's `next`.
+        // BEGIN SOLUTION
+        self.deadline = node.now + HEARTBEAT;
+        for (other, Progress { next, .. }) in &self.followers {
+            let entries: Vec<Json> = self.log[*next..].iter().map(Entry::json).collect();
+            let fields = [
+                ("term", node.epoch.into()),
+                ("before", (*next).into()),
+                ("before_term", self.last_term(*next).into()),
+                ("entries", entries.into()),
+                ("commit", self.commit.into()),
+            ];
+            node.send(other, "append", &fields);
+        }
+        // END SOLUTION
     }
 
     fn on_append(&mut self, node: &mut Node, message: &Message) {
-        // TODO: An earlier term than yours is a deposed leader's: answer it with null for
-        //       `length`, and 0 for `hint`.
-        // TODO: Else follow the sender. Does your log have entry `before`, of the same term? If
-        //       not, say so.
-        // TODO: Where an entry of yours has another term than the leader's, remove it and all
-        //       after it, from the disk, too: save null as "log 7", the last first. Append what
-        //       you lack.
-        // TODO: Apply what is committed, as far as you know your log to be the leader's. Send
-        //       "appended".
+        // TODO: An earlier term means that the sender was deposed. Reply with null for `length` and 0 for `hint`.
+        // TODO: Otherwise follow the sender. Reject the message unless your log has entry `before` with that term.
+        // TODO: If an entry's term differs from the leader's, remove that entry and all later entries. Remove them from
+        // the disk too, last entry first, by saving null under keys such as "log 7".
+        // TODO: Append the entries that you lack.
+        // TODO: Apply the committed entries, but only as far as your log is known to match. Send "appended".
+        // BEGIN SOLUTION
+        let answer = |node: &mut Node, length: Json, hint: usize| {
+            let fields = [("term", node.epoch.into()), ("length", length), ("hint", hint.into())];
+            node.send(&message.src, "appended", &fields);
+        };
+        if message.get("term").number() < node.epoch {
+            return answer(node, Json::Null, 0);
+        }
+        self.follow(node, Some(&message.src));
+        let before = message.get("before").number() as usize;
+        let fits = self.log.len() >= before
+            && self.last_term(before) == message.get("before_term").number();
+        if !fits {
+            return answer(node, Json::Null, self.log.len().min(before - 1));
+        }
+        let entries = message.get("entries").list();
+        for (index, entry) in (before..).zip(entries.iter().map(Entry::of)) {
+            if self.log.get(index).is_some_and(|own| own.term != entry.term) {
+                for removed in (index + 1..=self.log.len()).rev() {
+                    node.save(&format!("log {removed}"), Json::Null);
+                }
+                self.log.truncate(index);
+            }
+            if index == self.log.len() {
+                self.append(node, entry);
+            }
+        }
+        let length = before + entries.len();
+        self.apply(node, length.min(message.get("commit").number() as usize));
+        answer(node, length.into(), 0);
+        // END SOLUTION
     }
 
     fn on_appended(&mut self, node: &mut Node, message: &Message) {
-        // TODO: If you still lead in that term, note how far the sender is: what matches, and
-        //       what comes next.
-        // TODO: How many entries does a majority have? If the last of them is of your own term,
-        //       apply them.
+        // TODO: If you are still the leader of that term, update the sender's `matching` and `next`.
+        // TODO: Find the last entry that a majority has. If it is from the current term, apply the log up to it.
+        // BEGIN SOLUTION
+        if self.role != Role::Leader || message.get("term").number() < node.epoch {
+            return;
+        }
+        let follower = self.followers.get_mut(&message.src).expect("only followers answer");
+        let Json::Number(length) = message.get("length") else {
+            follower.next = follower.matching.max(message.get("hint").number() as usize);
+            return;
+        };
+        follower.matching = follower.matching.max(length as usize);
+        follower.next = follower.next.max(follower.matching);
+        let mut lengths: Vec<usize> = self.followers.values().map(|it| it.matching).collect();
+        lengths.push(self.log.len());
+        lengths.sort_unstable_by(|one, other| other.cmp(one));
+        let length = lengths[node.majority - 1];
+        if self.last_term(length) == node.epoch {
+            self.apply(node, length);
+        }
+        // END SOLUTION
     }
 
     fn apply(&mut self, node: &mut Node, commit: usize) {
@@ -213,11 +308,21 @@ impl Raft {
     }
 
     fn propose(&mut self, node: &mut Node, request: Message) {
-        // TODO: Refuse what only the leader can do. It appends the entry, notes who waits for
-        //       it, and replicates.
-        // TODO: A read is an entry, too: a deposed leader, which does not know it yet, cannot
-        //       commit one.
-        node.refuse(&request, UNAVAILABLE);
+        // TODO: Refuse the request unless you are the leader.
+        // TODO: Append an entry, record the waiting request, and replicate.
+        // TODO: A read also needs an entry, so that a leader that was deposed without noticing cannot serve it.
+        // BEGIN SOLUTION
+        if self.role != Role::Leader {
+            return node.refuse(&request, UNAVAILABLE);
+        }
+        // A read also needs an entry, so that a leader that was deposed without noticing cannot serve it.
+        let write = || vec![request.get("key"), request.get("value")].into();
+        let command = if request.kind == "write" { write() } else { Json::Null };
+        self.append(node, Entry { term: node.epoch, command });
+        self.waiting.insert(self.log.len(), request);
+        self.replicate(node);
+        // END SOLUTION
+        // TEMPLATE: node.refuse(&request, UNAVAILABLE);
     }
 }
 

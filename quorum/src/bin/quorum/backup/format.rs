@@ -1,13 +1,13 @@
-//! The format of a backup: Redis commands, one for each key. See `docs/backups.md`.
+//! The backup file format: a sequence of Redis commands, one per key. See `docs/backups.md`.
 //!
-//! | command | what it stands for |
+//! | command | meaning |
 //! |---|---|
-//! | `SELECT n` | the next keys are of keyspace number `n`: 0 (at first) `register`, 1 `latest`, 2 `siblings`, 3 `cell` |
-//! | `SET key value [PXAT millis]` | a key, and when it expires |
-//! | `ZADD key millis value …` | a key of siblings, each with when it expires: `+inf` for never |
-//! | `ECHO "keys in this backup: n, xxh3-128: hex"` | the end, with the checksum of all bytes before this command |
+//! | `SELECT n` | the following keys are in keyspace `n`: 0 `register` (the default), 1 `latest`, 2 `siblings`, 3 `cell` |
+//! | `SET key value [PXAT millis]` | a key with its value and optional expiry time |
+//! | `ZADD key millis value …` | a key with siblings, each with its expiry time (`+inf` if there is none) |
+//! | `ECHO "keys in this backup: n, xxh3-128: hex"` | the trailer, with the checksum of all bytes before this command |
 //!
-//! An earlier release wrote `ECHO "keys in this backup: n"`, without a checksum.
+//! An earlier release wrote the trailer `ECHO "keys in this backup: n"`, without a checksum.
 
 use std::io::{self, BufRead, Read as _, Write};
 use std::time::{Duration, SystemTime};
@@ -18,16 +18,16 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::names::bytes_of;
 
-/// What the last command says, before the count.
+/// The text before the key count in the trailer.
 const END: &str = "keys in this backup: ";
-/// What the last command says between the count and the checksum.
+/// The text between the key count and the checksum in the trailer.
 const CHECKSUM: &str = ", xxh3-128: ";
-/// When a value expires that does not.
+/// The expiry time of a value that never expires.
 const NEVER: &[u8] = b"+inf";
-/// More bytes than a key or a value has.
+/// An exclusive upper bound on the length of a key or value, in bytes.
 const BYTES_MAX: usize = 1 << 30;
 
-/// A value, and when it expires.
+/// A value with its optional expiry time.
 pub(super) type Lasting = (Value, Option<SystemTime>);
 
 /// Writes a backup.
@@ -42,7 +42,7 @@ impl<W: Write> Writer<W> {
         Self { file, checksum: Xxh3::new(), keys: 0 }
     }
 
-    /// Begins the keys of the keyspace with this index in [`Keyspace::ALL`].
+    /// Starts the section for the keyspace with this index in [`Keyspace::ALL`].
     pub(super) fn select(&mut self, index: usize) -> io::Result<()> {
         self.command(&[b"SELECT".to_vec(), index.to_string().into_bytes()])
     }
@@ -52,7 +52,7 @@ impl<W: Write> Writer<W> {
         self.command(&command(key, values))
     }
 
-    /// Writes the last command and flushes. Returns the number of keys.
+    /// Writes the trailer and flushes the file. Returns the number of keys.
     pub(super) fn finish(mut self) -> io::Result<u64> {
         let end = format!("{END}{}{CHECKSUM}{:032x}", self.keys, self.checksum.digest128());
         self.command(&[b"ECHO".to_vec(), end.into_bytes()])?;
@@ -76,7 +76,7 @@ impl<W: Write> Writer<W> {
     }
 }
 
-/// The command that stands for `key` with these values.
+/// Returns the Redis command that represents `key` with these values.
 fn command(key: &Key, values: &[Value]) -> Vec<Vec<u8>> {
     let millis = |value: &Value| {
         let since = value.until()?.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -95,7 +95,7 @@ fn command(key: &Key, values: &[Value]) -> Vec<Vec<u8>> {
     words
 }
 
-/// What a command of a backup says.
+/// A parsed command from a backup file.
 enum Line {
     Keyspace(Keyspace),
     Key(Vec<u8>, Vec<Lasting>),
@@ -133,7 +133,7 @@ pub(super) struct Item {
     pub(super) values: Vec<Lasting>,
 }
 
-/// Reads a backup and checks it.
+/// Reads and verifies a backup.
 pub(super) struct Reader<R> {
     file: R,
     /// The number of bytes read.
@@ -142,7 +142,7 @@ pub(super) struct Reader<R> {
     keyspace: Keyspace,
     /// The number of keys read.
     pub(super) keys: u64,
-    /// Whether the end was reached and had a checksum.
+    /// Whether the trailer has been read and contained a checksum.
     pub(super) has_checksum: bool,
 }
 
@@ -152,7 +152,9 @@ impl<R: BufRead> Reader<R> {
         Self { file, offset: 0, checksum, keyspace, keys: 0, has_checksum: false }
     }
 
-    /// Returns the next key, or `None` at the end of an intact backup. No key is verified until then.
+    /// Returns the next key, or `None` at the end of an intact backup.
+    ///
+    /// The checksum is in the trailer, so the keys are unverified until this method returns `None`.
     pub(super) fn next(&mut self) -> anyhow::Result<Option<Item>> {
         loop {
             let (start, checksum) = (self.offset, self.checksum.digest128());
@@ -174,12 +176,13 @@ impl<R: BufRead> Reader<R> {
     fn check_end(&mut self, end: &str, checksum: u128) -> anyhow::Result<()> {
         let (count, stated) = end.split_once(CHECKSUM).map_or((end, None), |it| (it.0, Some(it.1)));
         let (expected, actual) = (format!("{END}{}", self.keys), format!("{checksum:032x}"));
-        ensure!(count == expected, "it ends with {count:.100?}, expected {expected:?}");
+        ensure!(count == expected, "the file ends with {count:.100?}, expected {expected:?}");
         if let Some(stated) = stated.filter(|stated| *stated != actual) {
             bail!("its contents have the checksum {actual}, expected {stated:.100}");
         }
         self.has_checksum = stated.is_some();
-        // An editor may add a line ending. Anything else, such as a second backup, would not be restored.
+        // Allow trailing whitespace, which an editor may add. Reject other data, such as a second backup, because it
+        // would not be restored.
         for byte in (&mut self.file).bytes() {
             let at = self.offset;
             ensure!(byte?.is_ascii_whitespace(), "at byte {at}, expected the end of the file");
@@ -234,10 +237,10 @@ mod tests {
         let mut bytes = Vec::new();
         let mut writer = Writer::new(&mut bytes);
         for (index, keyspace) in Keyspace::ALL.iter().enumerate() {
-            writer.select(index).expect("it is written");
-            writer.key(&keyspace.key("balance"), &["100.00".into()]).expect("it is written");
+            writer.select(index).expect("write succeeds");
+            writer.key(&keyspace.key("balance"), &["100.00".into()]).expect("write succeeds");
         }
-        assert_eq!(writer.finish().expect("it is written"), 4);
+        assert_eq!(writer.finish().expect("write succeeds"), 4);
         bytes
     }
 

@@ -12,22 +12,22 @@ use quorum::{Key, Keyspace, Request, Store};
 
 use super::format::{Item, Lasting, Reader};
 use super::{TOGETHER, again};
-use crate::ask::store;
+use crate::client_commands::store;
 use crate::in_flight::InFlight;
 use crate::keyspace::KeyspaceArg;
 use crate::names::named;
 
-/// How many bytes of values a restore has in flight, beside the last value.
+/// The maximum number of value bytes that a restore has in flight, not counting the most recent value.
 const BYTES_TOGETHER: usize = 8 << 20;
-/// Progress is first reported after this many keys or [`BYTES_TOGETHER`] bytes, so a small restore reports none.
+/// Progress is first reported after this many keys or [`BYTES_TOGETHER`] bytes, so a small restore prints no progress.
 const REPORT_KEYS: u64 = 1000;
-/// The time between two reports of progress.
+/// The interval between progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Check that a backup is complete and undamaged.
 #[derive(clap::Args)]
 pub(crate) struct Verify {
-    /// The file, or - for standard input
+    /// The backup file, or - for standard input
     file: PathBuf,
 }
 
@@ -41,12 +41,12 @@ impl Verify {
     }
 }
 
-/// Write what a backup has to the store, in place of what is there under its keys.
+/// Restore a backup, overwriting the current values of the keys that it contains.
 ///
-/// The whole backup is verified before the first write. Keys that have expired since are left out. It is safe to run the
-/// command again.
+/// The whole backup is verified before the first write. Keys that have expired since the backup was taken are skipped.
+/// It is safe to run the command again.
 #[derive(clap::Args)]
-#[command(mut_arg("keyspace", |arg| arg.help("Write all keys to this keyspace, not each to its own")))]
+#[command(mut_arg("keyspace", |arg| arg.help("Restore all keys into this keyspace instead of their original keyspaces")))]
 pub(crate) struct Restore {
     #[command(flatten)]
     cluster: ClusterArgs,
@@ -55,7 +55,7 @@ pub(crate) struct Restore {
     /// Skip this many keys at the start of the backup, to resume an interrupted restore from its last reported progress
     #[arg(long, value_name = "KEYS", default_value_t = 0)]
     skip: u64,
-    /// The file, or - for standard input. Input from a pipe is first copied to a temporary file in TMPDIR
+    /// The backup file, or - for standard input. Input from a pipe is first copied to a temporary file in TMPDIR
     file: PathBuf,
 }
 
@@ -70,7 +70,7 @@ impl Restore {
         Ok(say!("{} keys, and {expired} that have expired", total - self.skip - expired)?)
     }
 
-    /// Returns the backup as a file that can be read again, and the number of its keys.
+    /// Verifies the backup. Returns a seekable file with its contents, and the number of keys.
     fn verified(&self) -> anyhow::Result<(File, u64)> {
         let path = &self.file;
         let file = match open(path)? {
@@ -86,7 +86,8 @@ impl Restore {
         Ok((file, total))
     }
 
-    /// Returns how many keys were left out because they have expired.
+    /// Writes the keys of `backup` to the store. Returns the number of keys that were skipped because they have
+    /// expired.
     fn write_keys(
         &self,
         store: &Store,
@@ -97,7 +98,7 @@ impl Restore {
             let written = again(call, || store.ask(request.clone()));
             written.with_context(|| format!("cannot write {key}"))
         };
-        // Requests complete in the order of the file, so all earlier keys are done too.
+        // Requests are awaited in file order, so all earlier keys have been restored too.
         let mut complete = |(request, key, call, position, bytes)| -> anyhow::Result<()> {
             wait(&request, &key, call)?;
             progress.advance(position, bytes);
@@ -116,7 +117,7 @@ impl Restore {
                 expired += 1;
                 continue;
             };
-            // The first sibling replaces what is there, so the next must not overtake it.
+            // The write of the first sibling replaces the existing values, so the later siblings must not overtake it.
             for request in requests {
                 wait(&request, &key, store.ask(request.clone()))?;
             }
@@ -131,12 +132,12 @@ impl Restore {
     }
 }
 
-/// How far a restore has got.
+/// The progress of a restore.
 struct Progress {
     /// The number of keys at the start of the backup that need no further write.
     done: u64,
     total: u64,
-    /// The bytes of the values that were written.
+    /// The total size of the values written so far.
     bytes: usize,
     reported: Option<Instant>,
 }
@@ -171,7 +172,7 @@ fn open(path: &Path) -> anyhow::Result<Option<File>> {
     File::open(path).map(Some).with_context(|| format!("cannot open {}", path.display()))
 }
 
-/// Copies `input` to a file without a name, which only its owner can read.
+/// Copies `input` to an anonymous temporary file that only the current user can read.
 fn spool(mut input: impl io::Read, path: &Path) -> anyhow::Result<File> {
     let copied = tempfile::tempfile().and_then(|mut file| {
         io::copy(&mut input, &mut file)?;
@@ -182,10 +183,10 @@ fn spool(mut input: impl io::Read, path: &Path) -> anyhow::Result<File> {
     copied.with_context(|| format!("cannot copy {} to {}", path.display(), directory.display()))
 }
 
-/// Reads the whole backup, checks that each key fits the keyspace that it goes `into`, and returns the number of keys.
+/// Reads the whole backup and checks that each key can be stored in its target keyspace. Returns the number of keys.
 fn verify(input: impl io::Read, path: &Path, into: Option<Keyspace>) -> anyhow::Result<u64> {
     let (mut backup, path) = (Reader::new(BufReader::new(input)), path.display());
-    while let Some(item) = backup.next().with_context(|| format!("{path} is no whole backup"))? {
+    while let Some(item) = backup.next().with_context(|| format!("{path} is not a valid backup"))? {
         target(item, into)?;
     }
     if !backup.has_checksum {
@@ -203,7 +204,7 @@ fn target(item: Item, into: Option<Keyspace>) -> anyhow::Result<(Key, Vec<Lastin
     let key = into.unwrap_or(keyspace).key(named(name).as_str());
     ensure!(
         values.len() == 1 || key.has_siblings(),
-        "{} has {} siblings, and a key in {} has room for one",
+        "{} has {} siblings, but a key in keyspace {} can have only one value",
         key.name(),
         values.len(),
         key.keyspace()
@@ -211,7 +212,7 @@ fn target(item: Item, into: Option<Keyspace>) -> anyhow::Result<(Key, Vec<Lastin
     Ok((key, values))
 }
 
-/// The requests that have `key` hold those of `values` that have not expired, and nothing else.
+/// Returns the requests that replace the contents of `key` with the unexpired `values`.
 fn writes(key: &Key, values: Vec<Lasting>) -> Vec<Request> {
     let left = values.into_iter().filter_map(|(value, until)| match until {
         Some(until) => Some((value, Some(until.duration_since(SystemTime::now()).ok()?))),

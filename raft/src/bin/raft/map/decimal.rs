@@ -6,7 +6,8 @@
 const PLACES: usize = 17;
 const ONE: u128 = 10_u128.pow(PLACES as u32);
 
-/// Returns the sum of two numbers as text, or `None` if one of them or the sum is beyond about 10²¹ or not a number.
+/// Returns the sum of two numbers as text. Returns `None` if an operand is not a number, or if an operand or the sum
+/// exceeds about 10²¹.
 pub(super) fn add(left: &[u8], right: &[u8]) -> Option<String> {
     let sum = parse(left)?.checked_add(parse(right)?)?;
     let (whole, fraction) = (sum.unsigned_abs() / ONE, sum.unsigned_abs() % ONE);
@@ -17,7 +18,7 @@ pub(super) fn add(left: &[u8], right: &[u8]) -> Option<String> {
     Some(text)
 }
 
-/// Returns the number in units of the last place, rounded half away from zero.
+/// Parses a number into units of the last decimal place, rounding half away from zero.
 fn parse(word: &[u8]) -> Option<i128> {
     let number = super::edit::float(word).filter(|number| number.is_finite())?;
     let (text, expanded) = (std::str::from_utf8(word).ok()?, number.to_string());

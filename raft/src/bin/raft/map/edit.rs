@@ -1,4 +1,4 @@
-//! How a key is written, and what is made of what it holds.
+//! The write operations of the map.
 
 use bytes::Bytes;
 use resp::integer;
@@ -8,14 +8,14 @@ use super::pair::Pair;
 use super::touched::STRIPES;
 use super::{ExpireIf, Lifetime, Map, Millis, Outcome, ReplySize, When, Write};
 
-/// So many digits of a decimal fraction come back from a binary one as they were.
+/// The number of significant decimal digits that survive a round trip through an `f64`.
 const DIGITS: usize = 15;
-/// The limit of [`Write::Overwrite`]. Old logs depend on it.
+/// The maximum value size for [`Write::Overwrite`]. Replaying old logs depends on this limit.
 const OVERWRITE_MAX: usize = 8 << 20;
 
 impl Map {
-    /// Carries out `write`, at the place in the log that [`Touched`](super::touched::Touched) was told.
-    /// Values that do not fit into the reply are left out of the outcome.
+    /// Executes `write` at the log index to which [`Touched`](super::touched::Touched) was last advanced. The outcome
+    /// is `TooLong` if its values do not fit into the reply.
     pub(super) fn write(&mut self, write: &Write, size: &mut ReplySize) -> Outcome {
         let outcome = self.carry_out(write, size);
         let fits = match &outcome {
@@ -85,7 +85,7 @@ impl Map {
             Write::Rename { from, to, when } => self.rename(from, to, *when),
             Write::Clear | Write::Flush => {
                 let keys = std::mem::take(&mut self.held);
-                // Going through more keys would take long, and would touch most stripes anyway.
+                // With more keys than stripes, iterating would be slow and would touch most stripes anyway.
                 if *write == Write::Flush && keys.len() <= STRIPES {
                     keys.names().for_each(|key| self.touched.touch(key));
                 } else {
@@ -111,7 +111,7 @@ impl Map {
         }
     }
 
-    /// What `key` holds, if its time is not over.
+    /// Returns the value and expiry time of `key`, unless the key is missing or has expired.
     pub(super) fn get(&self, key: &[u8]) -> Option<Held> {
         self.held.get(key).filter(|held| held.lasts_after(self.now))
     }
@@ -130,7 +130,7 @@ impl Map {
         held.lasts_after(self.now).then_some(held.value)
     }
 
-    /// Returns the value before.
+    /// Stores `pair` and returns the previous value.
     pub(super) fn put(&mut self, pair: Pair) -> Option<Bytes> {
         self.touched.touch(pair.key());
         let deadline = |until| (until, Bytes::copy_from_slice(pair.key()));
@@ -143,7 +143,7 @@ impl Map {
         old.filter(|held| held.lasts_after(self.now)).map(|held| held.value)
     }
 
-    /// Lets go of a part of what was cleared: all of it at once would take too long.
+    /// Frees some of the flushed keys. Freeing them all at once would take too long.
     pub(super) fn let_go(&mut self) {
         const PARTS: usize = 16;
         let Some((keys, deadlines)) = self.cleared.last_mut() else { return };
@@ -178,7 +178,7 @@ impl Map {
         }
     }
 
-    /// Until when `key` lasts if it is given this lifetime now.
+    /// Returns the expiry time that `key` gets if `lifetime` is applied at the map's current time.
     fn until(&self, key: &[u8], lifetime: Lifetime) -> Option<Millis> {
         match lifetime {
             Lifetime::Forever => None,
@@ -188,7 +188,7 @@ impl Map {
         }
     }
 
-    /// A key whose time was set to one that is over is gone at once.
+    /// Removes `key` immediately if its expiry time has already passed.
     fn drop_if_over(&mut self, key: &[u8]) {
         if self.held.get(key).is_some_and(|held| !held.lasts_after(self.now)) {
             self.remove(key);
@@ -199,7 +199,7 @@ impl Map {
         let Some(held) = self.get(key) else { return Outcome::Count(0) };
         let (value, before) = (held.value, held.until);
         let until = self.until(key, lifetime);
-        // A key without a time lasts for longer than any other.
+        // A key without an expiry time outlives every other key.
         let (new, old) = (until.unwrap_or(Millis::MAX), before.unwrap_or(Millis::MAX));
         let is_set = match when {
             ExpireIf::Always => true,
@@ -226,7 +226,8 @@ impl Map {
         Outcome::Done
     }
 
-    /// Puts `value` over what `key` holds, from there on; none is the end of it. What is between is zeros.
+    /// Writes `value` into the value of `key` at offset `from`, or appends it if `from` is `None`. A gap is filled with
+    /// zeros.
     fn overwrite(&mut self, key: &Bytes, from: Option<u64>, value: &Bytes, max: usize) -> Outcome {
         let held = self.get(key);
         let until = held.as_ref().and_then(|held| held.until);
@@ -248,7 +249,7 @@ impl Map {
         Outcome::Count(length as i64)
     }
 
-    /// A key keeps its time.
+    /// Adds `by` to the integer stored at `key`. The key keeps its expiry time.
     fn add(&mut self, key: &Bytes, by: i64, read: impl Fn(&[u8]) -> Option<i64>) -> Outcome {
         let held = self.get(key);
         let until = held.as_ref().and_then(|held| held.until);
@@ -279,17 +280,17 @@ impl Map {
             return Outcome::NotFinite;
         }
         let rounded: f64 = format!("{sum:.*e}", DIGITS - 1).parse().unwrap_or(sum);
-        // There is no `-0` in Redis.
+        // Adding 0.0 turns `-0` into `0`, because Redis never returns `-0`.
         let text = Bytes::from((rounded + 0.0).to_string());
         self.put(Pair::lasting(key, &text, until));
         Outcome::Old(Some(text))
     }
 }
 
-/// What was cleared, and is let go of little by little.
+/// Flushed keys and their deadlines, which are freed incrementally.
 pub(super) type Cleared = (Keys, std::collections::BTreeSet<(Millis, Bytes)>);
 
-/// The number that `word` is, as Redis reads it: without blanks, and not NaN.
+/// Parses `word` as a float the way Redis does, rejecting whitespace and NaN.
 pub(crate) fn float(word: &[u8]) -> Option<f64> {
     let number: f64 = std::str::from_utf8(word).ok()?.parse().ok()?;
     (!number.is_nan()).then_some(number)

@@ -1,4 +1,4 @@
-//! The map's snapshot: shared when it is taken, and written part by part while the map moves on.
+//! The map's copy-on-write snapshot, which is serialized incrementally while the map continues to change.
 
 use bytes::Bytes;
 use raft::{Part, Snapshot, Unreadable};
@@ -9,20 +9,20 @@ use super::pair::Pair;
 use super::touched::Touched;
 use super::{Map, Millis};
 
-/// A map as it was. It reads as postcard writes a [`Stored`], then what is known of when keys were touched,
-/// and then the size of the last rewind, if there is one.
+/// A point-in-time copy of the map. The serialized form is a [`Stored`] in postcard encoding, then the modification
+/// indexes of the keys, then the size of the last rewind, if any.
 #[derive(Clone)]
 pub(crate) struct Frozen {
     now: Millis,
     rewound: Millis,
     keys: Keys,
-    /// When the keys expire that have been written, if they do.
+    /// The expiry times of the keys that have been serialized so far.
     deadlines: Vec<(Millis, Bytes)>,
     touched: Touched,
     next: Next,
 }
 
-/// What is written next.
+/// The section to serialize next.
 #[derive(Clone, Copy)]
 enum Next {
     Head,
@@ -32,7 +32,7 @@ enum Next {
     End,
 }
 
-/// What a snapshot holds, in any order of its keys.
+/// The contents of a snapshot. The keys may be in any order.
 #[derive(Deserialize)]
 struct Stored {
     now: Millis,
@@ -40,11 +40,11 @@ struct Stored {
     deadlines: Vec<(Millis, Bytes)>,
 }
 
-/// How many deadlines are written at a time.
+/// The number of deadlines serialized per step.
 const DEADLINES: usize = 1_000;
 
 impl Frozen {
-    /// Adds what is next to `bytes`. False if that was all.
+    /// Appends the next piece of the snapshot to `bytes`. Returns `false` if the snapshot is already complete.
     fn write(&mut self, bytes: &mut Vec<u8>) -> bool {
         match self.next {
             Next::Head => {
@@ -64,7 +64,7 @@ impl Frozen {
                 }
             }
             Next::Deadlines => {
-                // Let go of little by little, too.
+                // Like the keys, the deadlines are freed incrementally.
                 let left = self.deadlines.len().saturating_sub(DEADLINES);
                 self.deadlines.drain(left..).for_each(|deadline| put(bytes, &deadline));
                 if left == 0 {
@@ -86,7 +86,7 @@ impl Frozen {
 
 fn put(bytes: &mut Vec<u8>, value: &impl Serialize) {
     let all = std::mem::take(bytes);
-    *bytes = postcard::to_extend(value, all).expect("numbers and bytes can be written");
+    *bytes = postcard::to_extend(value, all).expect("numbers and bytes are serializable");
 }
 
 impl Snapshot<Map> for Frozen {
@@ -112,7 +112,7 @@ impl Snapshot<Map> for Frozen {
             rest => postcard::take_from_bytes(rest).map_err(unreadable)?,
         };
         if !rest.is_empty() {
-            return Err(Unreadable(format!("{} bytes too many", rest.len())));
+            return Err(Unreadable(format!("{} unexpected trailing bytes", rest.len())));
         }
         let mut keys = Keys::default();
         for (key, Held { value, until }) in held {

@@ -1,21 +1,22 @@
-//! What keys hold, in parts that a snapshot shares with the map.
+//! The keys and values, stored in copy-on-write partitions that snapshots share with the map.
 
 use std::borrow::Borrow;
 use std::collections::HashSet;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use siphasher::sip::SipHasher13;
 
 use super::Millis;
 use super::pair::Pair;
 
-/// Few enough that sharing them all takes about a millisecond; many enough that copying one takes no longer, even with
-/// ten million keys.
+/// The number of partitions. It is small enough that sharing all partitions takes about a millisecond, and large enough
+/// that copying one partition takes no longer, even with ten million keys.
 pub(super) const PARTS: usize = 16_384;
 
-/// What a key holds, and until when.
+/// The value and expiry time of a key.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Held {
     pub(super) value: Bytes,
@@ -28,7 +29,7 @@ impl Held {
     }
 }
 
-/// A pair that is found by its key.
+/// A pair that is hashed and compared by its key.
 #[derive(Clone)]
 struct Item(Pair);
 
@@ -64,7 +65,8 @@ impl Eq for Item {}
 
 type Part = HashSet<Item>;
 
-/// All keys. A clone shares the parts; the first write to one copies it, but not its items.
+/// All keys of the map. A clone shares the partitions. The first write to a shared partition copies the partition, but
+/// still shares the items.
 #[derive(Clone)]
 pub(super) struct Keys {
     parts: Vec<Arc<Part>>,
@@ -86,7 +88,7 @@ impl Keys {
         self.parts[place(key)].get(key).map(Item::held)
     }
 
-    /// Returns what the key held before.
+    /// Inserts `pair` and returns the previous value and expiry time of its key.
     pub(super) fn insert(&mut self, pair: Pair) -> Option<Held> {
         let part = Arc::make_mut(&mut self.parts[place(pair.key())]);
         let old = part.replace(Item(pair));
@@ -96,7 +98,7 @@ impl Keys {
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<Held> {
         let part = &mut self.parts[place(key)];
-        // No part is copied for nothing.
+        // Avoid copying a shared partition if the key is absent.
         if !part.contains(key) {
             return None;
         }
@@ -109,13 +111,14 @@ impl Keys {
         self.parts.iter().flat_map(|part| part.iter()).map(|item| item.0.key())
     }
 
-    /// The keys of this part, in any order, and what they hold. No key changes its part.
+    /// Returns the keys and values of partition `number`, in any order. A key never moves to another partition.
     pub(super) fn part(&self, number: usize) -> impl Iterator<Item = (Bytes, Held)> {
         self.parts.get(number).into_iter().flat_map(|part| part.iter()).map(Item::key_and_held)
     }
 
-    /// Calls `visit` with all keys of one part that is left, in the same order at every node, and lets go of the part:
-    /// a write to it copies it no more. False if none is left.
+    /// Removes the last remaining partition and calls `visit` for each of its keys, in the same order on every node.
+    /// The partition is then unshared, so the map can write to it without copying. Returns `false` if no partition
+    /// remains.
     pub(super) fn pop_part(&mut self, mut visit: impl FnMut(&Bytes, &Held)) -> bool {
         let Some(part) = self.parts.pop() else { return false };
         let mut all: Vec<_> = part.iter().collect();
@@ -127,9 +130,13 @@ impl Keys {
     }
 }
 
-/// In which part a key is: the same at every node.
+/// Returns the partition of `key`.
+///
+/// The result must be the same in every build and on every platform: partitions determine `SCAN` cursors, which are
+/// valid on all nodes, and the order of the keys in a snapshot.
 fn place(key: &[u8]) -> usize {
-    let mut hasher = DefaultHasher::new();
-    key.hash(&mut hasher);
+    let mut hasher = SipHasher13::new();
+    hasher.write(&(key.len() as u64).to_le_bytes());
+    hasher.write(key);
     hasher.finish() as usize % PARTS
 }

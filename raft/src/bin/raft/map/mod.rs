@@ -1,12 +1,11 @@
-//! The machine: a map whose keys can expire.
+//! The state machine: a map whose keys can expire.
 //!
-//! Time is in the commands. Each carries the time of day at which it was proposed, and the map's clock is
-//! the latest of these: so every node forgets a key at the same place in the log, whatever its own clock
-//! says. A key lives for its span from there. Only [`Write::Rewind`] sets the clock back.
+//! Each command carries the wall-clock time at which it was proposed, and the map's clock is the latest of these times.
+//! Every node therefore expires a key at the same log index, regardless of its own clock. A time to live counts from
+//! the map's clock. Only [`Write::Rewind`] sets the clock back.
 //!
-//! A read that finds a key past its time by the reader's clock, and not yet by the map's, says so
-//! ([`Answer::Late`]), and the reader moves the map's clock first: no key comes back once it was seen
-//! to be gone.
+//! A read returns [`Answer::Late`] if a key has expired by the reader's clock but not yet by the map's clock. The
+//! reader then advances the map's clock and retries, so a key never reappears after a client has seen it expire.
 
 mod decimal;
 pub(crate) mod edit;
@@ -34,18 +33,18 @@ use touched::Touched;
 /// Milliseconds since 1970.
 pub(crate) type Millis = u64;
 
-/// What is written, in order and at once.
+/// A list of writes that are applied atomically and in order.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct Batch {
-    /// When it was proposed.
+    /// The time at which the batch was proposed.
     pub(crate) now: Millis,
     pub(crate) writes: Vec<Write>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) enum Write {
-    // Logs hold these by their place here: new ones come last, and none ever means anything else.
-    /// `until` is in old logs only.
+    // Logs identify variants by position. Add new variants at the end, and never change a variant's meaning.
+    /// Only old logs set `until`.
     Set {
         pair: Pair,
         when: When,
@@ -54,24 +53,24 @@ pub(crate) enum Write {
     },
     SetAll(Vec<Pair>),
     Remove(Vec<Bytes>),
-    /// In old logs only: it takes `+5` and `007` for numbers.
+    /// Only in old logs. Like `Increase`, but accepts `+5` and `007` as numbers.
     Add {
         key: Bytes,
         by: i64,
     },
-    /// It expires after `span` milliseconds.
+    /// Sets a key that expires after `span` milliseconds.
     SetFor {
         pair: Pair,
         when: When,
         span: Millis,
         returns_old: bool,
     },
-    /// Takes for numbers what Redis does.
+    /// Adds `by` to an integer value, which is parsed by Redis's rules.
     Increase {
         key: Bytes,
         by: i64,
     },
-    /// In old logs only: as `AddDecimal`, but the sum is rounded to 15 digits.
+    /// Only in old logs. Like `AddDecimal`, but rounds the sum to 15 digits.
     IncreaseFloat {
         key: Bytes,
         by: Bytes,
@@ -83,7 +82,7 @@ pub(crate) enum Write {
         returns_old: bool,
     },
     SetAllIfAbsent(Vec<Pair>),
-    /// In old logs only: as `Splice`, with a limit of 8 MiB. It does not create a key for an empty value.
+    /// Only in old logs. Like `Splice` with a limit of 8 MiB, but does not create a key for an empty value.
     Overwrite {
         key: Bytes,
         from: Option<u64>,
@@ -99,16 +98,17 @@ pub(crate) enum Write {
         to: Bytes,
         when: When,
     },
-    /// In old logs only: as `Flush`, but it also touches the keys that do not exist.
+    /// Only in old logs. Like `Flush`, but also marks keys that do not exist as modified.
     Clear,
-    /// Changes nothing: a read among writes.
+    /// A read within a batch of writes. Does not change the map.
     Look(Vec<Wanted>),
-    /// All, unless one of the keys that are watched was touched after its place in the log.
+    /// Executes all `writes`, unless a watched key was modified after the log index given for that key.
     Atomic {
         watched: Vec<(Bytes, u64)>,
         writes: Vec<Write>,
     },
-    /// Overwrites the value from this offset, or appends to it, unless it would grow beyond `max` bytes.
+    /// Overwrites the value at offset `from`, or appends if `from` is `None`. Fails if the value would exceed `max`
+    /// bytes.
     Splice {
         key: Bytes,
         from: Option<u32>,
@@ -117,14 +117,14 @@ pub(crate) enum Write {
     },
     /// Removes all keys.
     Flush,
-    /// Sets the map's clock back to `to` if it still shows `from`.
+    /// Sets the map's clock back to `to` if the clock still equals `from`.
     Rewind {
         from: Millis,
         to: Millis,
     },
-    /// Ends the batch here if the outcomes so far hold more than [`OUTCOMES_MAX`] bytes. It has no outcome of its own.
+    /// Ends the batch here if the outcomes so far exceed [`OUTCOMES_MAX`] bytes. Produces no outcome.
     StopIfFull,
-    /// Adds this number, given as text.
+    /// Adds the decimal number `by`, which is given as text.
     AddDecimal {
         key: Bytes,
         by: Bytes,
@@ -133,20 +133,20 @@ pub(crate) enum Write {
 
 /// See [`Write::StopIfFull`]. The outcomes of a batch must fit into one message, together with one more large value.
 const OUTCOMES_MAX: usize = 1 << 20;
-/// A page of keys ends after the part in which it reaches this many bytes.
+/// A page of keys ends after the partition in which its size reaches this number of bytes.
 const PAGE_BYTES: usize = 1 << 20;
 
-/// How long a key lasts.
+/// The expiry setting of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) enum Lifetime {
     Forever,
-    /// As long as it did before.
+    /// The key keeps its current expiry time.
     Keep,
     For(Millis),
     Until(Millis),
 }
 
-/// When a key is given another lifetime: by the end that it has.
+/// The condition on a key's current expiry time under which a new expiry time is set.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) enum ExpireIf {
     Always,
@@ -154,7 +154,7 @@ pub(crate) enum ExpireIf {
     HasOne,
     Later,
     Sooner,
-    /// If it has an end, and the new one is sooner.
+    /// The key has an expiry time, and the new time is earlier.
     SoonerThanOne,
 }
 
@@ -165,7 +165,7 @@ pub(crate) enum When {
     IfPresent,
 }
 
-/// What a write came to.
+/// The result of a write.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) enum Outcome {
     Done,
@@ -176,54 +176,56 @@ pub(crate) enum Outcome {
     NoNumber,
     Overflow,
     NoFloat,
-    /// The values are more than a reply may hold.
+    /// The values exceed the maximum reply size.
     TooLong,
     NoKey,
     Found(Vec<Option<Bytes>>),
     Each(Vec<Outcome>),
-    /// A key that is watched was touched.
+    /// A watched key was modified.
     Touched,
     /// The value would grow beyond its limit.
     ValueTooLong,
     NotFinite,
 }
 
-/// What these keys hold, at this time.
+/// A query for `keys`, made at the reader's time `now`.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct Look {
     pub(crate) now: Millis,
     pub(crate) keys: Vec<Wanted>,
 }
 
-/// A key, and what is wanted of it.
+/// An item that a query requests. Numbers are returned as text.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) enum Wanted {
     Value(Bytes),
-    /// Only whether it is there: then it is told to be empty.
+    /// Whether the key exists. An existing key yields an empty value.
     Presence(Bytes),
-    /// How many bytes it holds. This and all other numbers are told as text.
+    /// The length of the value, in bytes.
     Length(Bytes),
-    /// For how many milliseconds it will last; -1 for ever.
+    /// The key's remaining time to live in milliseconds, or -1 if the key does not expire.
     Remaining(Bytes),
-    /// The millisecond at which it expires; -1 for never.
+    /// The key's expiry time in milliseconds, or -1 if the key does not expire.
     Until(Bytes),
-    /// How many keys there are.
+    /// The number of keys.
     Count,
-    /// A key, by chance.
+    /// A key selected by the given random number.
     Any(u64),
-    /// The place in the log that the map has come to.
+    /// The index of the last log entry that the map has applied.
     Moment,
-    /// The keys from this part on, as many as that or a few more. Asked alone, and answered by the part after them, 0
-    /// after the last, and then the keys. A key never changes its part.
+    /// A page of about `count` keys, starting at partition `part`. Must be the only item of its query.
+    ///
+    /// The answer contains the next partition (0 after the last partition), followed by the keys. A page consists of
+    /// whole partitions, and a key never moves to another partition.
     Page {
         part: u64,
         count: u64,
     },
-    /// Asked alone, and answered by [`Answer::Clocks`].
+    /// The node's clocks, returned as [`Answer::Clocks`]. Must be the only item of its query.
     Clocks,
 }
 
-/// The clocks at the node that answers.
+/// The clocks of the node that answers the query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Clocks {
     /// The node's wall clock. Only queries read it, so it never affects the map.
@@ -235,9 +237,9 @@ pub(crate) struct Clocks {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Answer {
-    /// Of all of them, or of the first: as many as one reply holds, and one at least.
+    /// The requested values, or as many leading values as fit into a reply. At least the first value is included.
     Values(Vec<Option<Bytes>>),
-    /// One of them is past its time, and the map does not know yet.
+    /// A requested key has expired by the reader's clock, but not yet by the map's clock.
     Late,
     Clocks(Clocks),
 }
@@ -245,18 +247,18 @@ pub(crate) enum Answer {
 #[derive(Clone, Default)]
 pub(crate) struct Map {
     now: Millis,
-    /// By how much the clock was last set back, as long as that may be undone; otherwise 0.
+    /// The size of the last rewind while it can still be undone, and 0 otherwise.
     rewound: Millis,
     held: Keys,
-    /// Invariant: the `until` of each key that has one, and nothing else.
+    /// Invariant: contains exactly the keys that have an expiry time, each with its `until`.
     deadlines: BTreeSet<(Millis, Bytes)>,
     touched: Touched,
-    /// Invariant: none of it can be seen.
+    /// Flushed data that has not been freed yet. Invariant: commands and queries never observe it.
     cleared: Vec<Cleared>,
 }
 
-/// How many keys more than were written at once are dropped at once because their time is over. The others are not seen
-/// any more: were millions dropped in one go, their nodes would be silent meanwhile.
+/// The number of expired keys that a batch removes, in addition to one key per write in the batch. Other expired keys
+/// stay in memory but are invisible. Removing millions of keys at once would make the node unresponsive.
 const DROPPED_MORE: usize = 1000;
 
 impl Map {
@@ -266,13 +268,13 @@ impl Map {
             if *until > self.now {
                 return;
             }
-            let (_, key) = self.deadlines.pop_first().expect("it was there");
+            let (_, key) = self.deadlines.pop_first().expect("the set is not empty");
             self.held.remove(&key);
             self.touched.touch(&key);
         }
     }
 
-    /// None if `wanted` is of a key that is not there at `now`.
+    /// Returns the requested item, or `None` if it refers to a key that does not exist.
     fn found(&self, wanted: &Wanted, now: Millis) -> Option<Bytes> {
         let end = |held: &Held, told: fn(Millis, Millis) -> Millis| {
             held.until
@@ -298,7 +300,7 @@ impl Map {
         }
     }
 
-    /// The keys of this part whose time is not over.
+    /// Returns the unexpired keys of partition `part`.
     fn lasting(&self, part: u64) -> impl Iterator<Item = Bytes> {
         let all = self.held.part(part as usize);
         all.filter(|(_, held)| held.lasts_after(self.now)).map(|(key, _)| key)
@@ -315,8 +317,8 @@ impl Map {
         keys
     }
 
-    /// Whether what is asked is past its time by the clock of the reader, and not yet by the map's; or whether the map
-    /// does not know its place in the log.
+    /// Returns `true` if the reader must advance the map with a write first. That is the case if a relevant key has
+    /// expired by the reader's clock but not by the map's, or if the map's log index is requested but unknown.
     fn is_late(&self, wanted: &Wanted, now: Millis) -> bool {
         match wanted {
             Wanted::Value(key)
@@ -334,7 +336,7 @@ impl Map {
     }
 }
 
-/// How many bytes of values one reply holds so far.
+/// The total size of the values added to a reply so far, in bytes.
 #[derive(Default)]
 struct ReplySize(usize);
 
@@ -389,7 +391,7 @@ impl StateMachine for Map {
                 return Answer::Late;
             }
             let value = self.found(wanted, look.now);
-            // One key may be named so often that no memory holds all the copies that a reply is made of.
+            // A query can name the same key so often that the copies in the reply would exhaust memory.
             if matches!(wanted, Wanted::Value(_)) && !size.admits(&value) {
                 break;
             }
@@ -404,9 +406,9 @@ impl StateMachine for Map {
 }
 
 impl Write {
-    /// Returns about how many bytes it takes in the log, and no fewer.
+    /// Returns an upper estimate of this write's size in the log, in bytes.
     pub(crate) fn size(&self) -> usize {
-        // Each word is written with its length, and each write with what is to become of it.
+        // Each byte string is encoded with its length, and each write with its variant and options.
         let word = |word: &Bytes| size_of::<u64>() + word.len();
         let pair = |pair: &Pair| 2 * size_of::<u64>() + pair.lengths().iter().sum::<usize>();
         let inside = match self {
@@ -435,7 +437,7 @@ impl Write {
         size_of::<Self>() + inside
     }
 
-    /// Returns the length of the longest whole value that it stores.
+    /// Returns the length of the longest complete value that this write stores.
     pub(crate) fn longest_value(&self) -> usize {
         let length = |pair: &Pair| pair.lengths()[1];
         match self {
@@ -449,7 +451,7 @@ impl Write {
         }
     }
 
-    /// The keys that it reads or writes; none if that is any.
+    /// Returns the keys that this write reads or modifies. The list is empty if the write can affect any key.
     pub(crate) fn keys(&self) -> Vec<Bytes> {
         match self {
             Self::Set { pair, .. } | Self::SetFor { pair, .. } | Self::Store { pair, .. } => {
@@ -473,7 +475,7 @@ impl Write {
         }
     }
 
-    /// How many values its outcome may hold.
+    /// Returns the maximum number of values in this write's outcome.
     pub(crate) fn values_told(&self) -> usize {
         match self {
             Self::Set { returns_old, .. }
@@ -487,7 +489,7 @@ impl Write {
 }
 
 impl Wanted {
-    /// The key that it is of, if it is of one.
+    /// Returns the key that this item refers to, if any.
     pub(crate) fn key(&self) -> Option<&Bytes> {
         match self {
             Self::Value(key)

@@ -1,6 +1,6 @@
-//! A key and its value in one allocation, which the log and the map share.
+//! A key and its value in a single allocation, which the log and the map share.
 //!
-//! Most of the memory of a map with many small values would else be pointers to them, and a second copy in the log.
+//! Otherwise, a map with many small values would spend most of its memory on pointers and on a second copy in the log.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Millis;
 
-/// In front are the end of its time and the key's length, as postcard writes them.
+/// A key and its value, preceded in memory by the expiry time and the key length in postcard encoding.
 ///
-/// On the disk and on the wire it is the key and then the value: logs have always held the two.
+/// On disk and on the wire, a pair is just the key followed by the value, which keeps existing logs readable.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Pair(Arc<[u8]>);
 
@@ -21,17 +21,17 @@ impl Pair {
         Self::lasting(key, value, None)
     }
 
-    /// One whose time ends.
+    /// Creates a pair that expires at `until`.
     pub(super) fn lasting(key: &[u8], value: &[u8], until: Option<Millis>) -> Self {
         let head = (until, key.len());
         let all = Vec::with_capacity(size_of_val(&head) + key.len() + value.len());
-        let mut all = postcard::to_extend(&head, all).expect("numbers can be written");
+        let mut all = postcard::to_extend(&head, all).expect("numbers are serializable");
         all.extend_from_slice(key);
         all.extend_from_slice(value);
         Self(all.into())
     }
 
-    /// This pair, whose time ends then. One that lasts for ever is not copied.
+    /// Returns this pair with the expiry time `until`. Copies the data only if the expiry time changes.
     pub(super) fn until_then(&self, until: Option<Millis>) -> Self {
         if self.until() == until {
             return self.clone();
@@ -40,7 +40,7 @@ impl Pair {
         Self::lasting(key, value, until)
     }
 
-    /// The end of its time, its key and its value.
+    /// Returns the expiry time, the key and the value.
     fn split(&self) -> (Option<Millis>, &[u8], &[u8]) {
         let ((until, key), rest): ((_, usize), _) =
             postcard::take_from_bytes(&self.0).expect("written by `lasting`");
@@ -56,13 +56,13 @@ impl Pair {
         self.split().0
     }
 
-    /// It shares the pair's memory.
+    /// Returns the value without copying it.
     pub(super) fn value(&self) -> Bytes {
         let length = self.split().2.len();
         Bytes::from_owner(self.clone()).slice(self.0.len() - length..)
     }
 
-    /// How many bytes the key and the value have.
+    /// Returns the lengths of the key and the value, in bytes.
     pub(super) fn lengths(&self) -> [usize; 2] {
         let (_, key, value) = self.split();
         [key.len(), value.len()]
@@ -82,7 +82,7 @@ impl fmt::Debug for Pair {
     }
 }
 
-/// Written at once, and not as a list of numbers.
+/// A slice that is serialized as a byte string instead of a sequence of integers.
 struct Raw<'a>(&'a [u8]);
 
 impl Serialize for Raw<'_> {
@@ -109,24 +109,24 @@ impl<'de> Deserialize<'de> for Pair {
 mod tests {
     use super::*;
 
-    /// With a million keys, each byte beside what they hold is a megabyte.
+    /// With a million keys, each byte of overhead per pair costs a megabyte.
     #[test]
-    fn a_pair_takes_one_allocation_a_little_larger_than_what_it_holds() {
+    fn pair_uses_one_allocation_with_little_overhead() {
         let pair = Pair::new(b"user:1000000", &[7; 256]);
         assert!(pair.0.len() <= 12 + 256 + 3, "{} bytes", pair.0.len());
         assert_eq!(size_of::<Pair>(), 16);
         let value = pair.value();
-        assert_eq!((value.len(), Arc::strong_count(&pair.0)), (256, 2), "it shares the memory");
+        assert_eq!((value.len(), Arc::strong_count(&pair.0)), (256, 2), "the value is not copied");
     }
 
-    /// As logs hold it since the first release.
+    /// Logs have used this encoding since the first release.
     #[test]
-    fn it_is_written_as_its_key_and_its_value() {
+    fn pair_is_serialized_as_key_and_value() {
         let (key, value) = (Bytes::from_static(b"sky"), Bytes::from_static(b"blue"));
-        let written = postcard::to_allocvec(&(&key, &value)).expect("it can be written");
+        let written = postcard::to_allocvec(&(&key, &value)).expect("serialization succeeds");
         let pair = Pair::lasting(&key, &value, Some(7));
-        assert_eq!(postcard::to_allocvec(&pair).expect("it can be written"), written);
-        let read: Pair = postcard::from_bytes(&written).expect("it was written so");
+        assert_eq!(postcard::to_allocvec(&pair).expect("serialization succeeds"), written);
+        let read: Pair = postcard::from_bytes(&written).expect("the encoding is valid");
         assert_eq!(read, Pair::new(&key, &value));
     }
 }

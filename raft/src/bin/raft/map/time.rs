@@ -1,4 +1,4 @@
-//! How the map's clock moves.
+//! Advancing and rewinding the map's clock.
 
 use bytes::Bytes;
 
@@ -6,10 +6,11 @@ use super::pair::Pair;
 use super::{Map, Millis};
 
 impl Map {
-    /// Advances the clock to `now`, unless it is later already.
+    /// Advances the clock to `now`, unless the clock is already later.
     ///
-    /// A step as long as the last rewind may mean that the clocks which asked for the rewind were wrong, and have been
-    /// corrected. The rewind is then undone. If that much time has really passed, keys expire late, which is safer.
+    /// A forward jump at least as large as the last rewind may mean that the clocks that caused the rewind were wrong
+    /// and have been corrected. The rewind is then undone. If that much time has really passed, keys expire late, which
+    /// is the safer error.
     pub(super) fn advance(&mut self, now: Millis) {
         if self.rewound > 0 && now.saturating_sub(self.now) >= self.rewound {
             let to = self.now + std::mem::take(&mut self.rewound);
@@ -18,7 +19,7 @@ impl Map {
         self.now = self.now.max(now);
     }
 
-    /// Sets the clock back to `to` if it still shows `from`. Several nodes may ask for this at the same time.
+    /// Sets the clock back to `to` if it still equals `from`. Several nodes may request the same rewind concurrently.
     pub(super) fn rewind(&mut self, from: Millis, to: Millis) {
         if self.now == from && to < from {
             self.set_clock(to);
@@ -26,10 +27,10 @@ impl Map {
         }
     }
 
-    /// Corrects the clock without letting time pass.
+    /// Corrects the clock without treating the change as elapsed time.
     ///
-    /// The map does not record whether an expiry was given as a span or as a date. So keys that expire within the size
-    /// of the correction keep their remaining lifetime, and all other keys keep their date.
+    /// The map does not record whether an expiry was given as a duration or as a timestamp. Keys that expire within the
+    /// size of the correction keep their remaining time to live, and all other keys keep their timestamp.
     fn set_clock(&mut self, to: Millis) {
         let from = std::mem::replace(&mut self.now, to);
         let horizon = from.saturating_add(from.abs_diff(to));

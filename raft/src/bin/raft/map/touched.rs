@@ -1,24 +1,24 @@
-//! Since when keys are as they are: what `WATCH` stands on.
+//! Tracks the log index at which keys were last modified ("touched"), to implement `WATCH`.
 
 use raft::Unreadable;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Keys that share a stripe are touched together, which has a transaction be tried again for nothing: with a thousand
-/// writes a second, one of 6,500 that take 10 ms.
+/// The number of stripes that keys are hashed to. Keys in the same stripe count as modified together, which can cause a
+/// spurious retry. At 1,000 writes per second, that affects one in 6,500 transactions that take 10 ms.
 pub(super) const STRIPES: usize = 1 << 16;
 
-/// At which place of the log each key was touched last, or a later one. The same at every node, or some would carry out a
-/// transaction that others refuse.
+/// An upper bound on the log index at which each key was last modified. The bounds must be the same on every node, or
+/// some nodes would execute a transaction that others reject.
 #[derive(Clone, Default)]
 pub(super) struct Touched {
-    /// The last place that is known; zero if none is, as after an old snapshot.
+    /// The index of the last applied entry, or 0 if it is unknown, as after restoring an old snapshot.
     latest: u64,
-    /// One for each stripe of keys; none before the first is touched.
+    /// The index of the last modification in each stripe. Empty until the first key is modified.
     stripes: Vec<u64>,
 }
 
-/// As a snapshot has it: the stripes that were touched.
+/// The snapshot format, which lists only the stripes that were modified.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     latest: u64,
@@ -26,7 +26,7 @@ struct Stored {
 }
 
 impl Touched {
-    /// What is touched from now on is touched at `place`.
+    /// Sets the log index that is recorded for subsequent modifications.
     pub(super) fn advance(&mut self, place: u64) {
         self.latest = place;
     }
@@ -46,14 +46,15 @@ impl Touched {
         self.stripes = vec![self.latest; STRIPES];
     }
 
-    /// Whether `key` was touched after `place`.
+    /// Returns `true` if `key` may have been modified after the log index `place`.
     ///
-    /// A snapshot of before there were stripes has none. A client that watches since `place` has seen all that it holds.
+    /// Snapshots in the old format have no stripes. That is safe, because a client that watches from `place` has
+    /// already seen every change in such a snapshot.
     pub(super) fn is_after(&self, place: u64, key: &[u8]) -> bool {
         self.stripes.get(stripe(key)).is_some_and(|&touched| touched > place)
     }
 
-    /// Its bytes in a snapshot: none if nothing is known.
+    /// Returns the serialized form for a snapshot, which is empty if the log index is unknown.
     pub(super) fn written(&self) -> Vec<u8> {
         if self.latest == 0 {
             return Vec::new();
@@ -61,10 +62,10 @@ impl Touched {
         let touched = self.stripes.iter().enumerate().filter(|(_, place)| **place > 0);
         let stripes = touched.map(|(stripe, &place)| (stripe as u16, place)).collect();
         let stored = Stored { latest: self.latest, stripes };
-        postcard::to_allocvec(&stored).expect("numbers can be written")
+        postcard::to_allocvec(&stored).expect("numbers are serializable")
     }
 
-    /// Reads it from the start of `bytes`, and returns the rest too.
+    /// Deserializes a value from the start of `bytes`, and returns it with the remaining bytes.
     pub(super) fn read(bytes: &[u8]) -> Result<(Self, &[u8]), Unreadable> {
         if bytes.is_empty() {
             return Ok((Self::default(), bytes));
@@ -77,7 +78,7 @@ impl Touched {
     }
 }
 
-/// By a hash that is the same in every build.
+/// Returns the stripe of `key`, using a hash that is stable across builds.
 fn stripe(key: &[u8]) -> usize {
     xxh3_64(key) as usize % STRIPES
 }

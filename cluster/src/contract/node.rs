@@ -1,0 +1,231 @@
+//! The protocol interface: a state machine that takes inputs and returns an ordered list of effects.
+
+use std::fmt::Debug;
+use std::hash::Hash;
+
+use serde::Serialize;
+
+use crate::{
+    Effect, Effects, Epoch, InvalidConfig, Members, NodeId, Now, PersistCount, RequestId, Role,
+    Settings, Timestamp,
+};
+
+/// The name of the gauge that is non-zero if a node restarted on a different disk than the cluster has on record.
+///
+/// While the gauge is non-zero, the node does not count towards a majority and is not ready.
+pub const DISK_REPLACED: &str = "disk replaced";
+
+/// The name of the gauge for the percentage of requests (0 to 100) that a node of a leaderless protocol can serve.
+///
+/// The node is ready while the value is at least 50.
+pub const AVAILABLE_PERCENT: &str = "available percent";
+
+/// A node of a protocol, implemented as a pure state machine.
+///
+/// **For each batch of inputs, the runtime calls [`handle`](Node::handle) once per input, calls [`flush`](Node::flush)
+/// once, executes the effects in order, and then reads the next [`deadline`](Node::deadline).**
+///
+/// A node must not read a clock (but see [`Effects::patience`]), spawn threads, take locks or perform I/O. All
+/// randomness must derive from the seed in [`Boot`]. A node interacts with the outside only through inputs and effects.
+///
+/// Behaviour must not depend on the iteration order of a `HashMap`, which differs between runs. Use a `BTreeMap`, so
+/// that the same seed produces the same run.
+pub trait Node: Sized + Send + 'static {
+    /// The name that identifies the protocol to other processes.
+    ///
+    /// A server refuses connections from a different protocol, and refuses a data directory that belongs to a different
+    /// named protocol. Only [`Many`](crate::many::Many) uses the same name for every protocol that it wraps.
+    const PATTERN: &'static str = "";
+
+    /// Whether the protocol itself records which disk each vote came from.
+    ///
+    /// If it does, a node may return to its own disk after it has run on another one. Otherwise a server refuses the
+    /// earlier disk, because it lacks the promises that the node made in between.
+    const TRACKS_DISKS: bool = false;
+
+    /// The configuration, which is the same on all nodes of a cluster.
+    type Config: Clone + Debug + Send + 'static;
+    /// A request from a client.
+    type Request: Clone + Debug + Hash + Send + 'static;
+    /// A response to a client.
+    type Response: Clone + Debug + Send + 'static;
+    /// A message between nodes.
+    type Message: Clone + Debug + Hash + Send + 'static;
+    /// A record that the node appends to its disk.
+    type Record: Clone + Debug + Hash + Send + 'static;
+    /// A notification for the application that embeds the node.
+    type Event: Clone + Debug + Send + 'static;
+
+    /// Checks that `config` is valid for a cluster of `members`. Runtimes call this before starting any node.
+    ///
+    /// # Errors
+    /// Returns an error with the invalid field, its value and the expected value.
+    fn validate(config: &Self::Config, members: &Members) -> Result<(), InvalidConfig>;
+
+    /// Returns the settings that must be equal on all nodes. By default there are none.
+    fn settings(_config: &Self::Config, _members: &Members) -> Settings {
+        Settings::new()
+    }
+
+    /// Creates the node from the records on its disk, either at the first start or after a crash.
+    ///
+    /// # Errors
+    /// Returns an error if the records are inconsistent. The node then stays down instead of guessing its state.
+    fn boot(
+        config: &Self::Config,
+        boot: Boot<Self::Record>,
+        out: &mut EffectsOf<Self>,
+    ) -> Result<Self, CorruptRecords>;
+
+    /// Handles an input and appends the resulting effects to `out`.
+    ///
+    /// `now` is no earlier than the arrival of the input, so leases may be measured from `now`.
+    fn handle(&mut self, now: Now, input: InputOf<Self>, out: &mut EffectsOf<Self>);
+
+    /// Notifies the node that it previously ran on a disk that has been lost, and may therefore have forgotten
+    /// promises.
+    ///
+    /// This method is called like [`handle`](Node::handle), before any message from a peer that knew the lost disk. It
+    /// may be called repeatedly, and again after each later boot. The default implementation does nothing.
+    fn on_disk_replaced(&mut self, _now: Now, _out: &mut EffectsOf<Self>) {}
+
+    /// Ends a batch of inputs and appends the effects that were deferred for batching.
+    ///
+    /// `now` is no earlier than the arrival of any input in the batch. This method is also called once after boot, and
+    /// once after each [`Input::Durable`].
+    fn flush(&mut self, _now: Now, _out: &mut EffectsOf<Self>) {}
+
+    /// Returns the time at which the node needs the next [`Input::Timer`], on the node's monotonic clock.
+    ///
+    /// The timer may fire early or late, so the node must base decisions on `now` alone. `None` and [`Timestamp::MAX`]
+    /// disable the timer. A deadline in the past fires as soon as possible, and keeps firing until the node changes the
+    /// deadline.
+    fn deadline(&self) -> Option<Timestamp>;
+
+    /// Returns the node's role, epoch and known leader at `now`. Must be cheap: runtimes may call it after every step.
+    fn standing(&self, now: Now) -> Standing;
+
+    /// Returns the protocol's metrics by name, such as the number of entries, keys or hints.
+    ///
+    /// [`DISK_REPLACED`] also determines whether the node is ready.
+    fn gauges(&self) -> Vec<(&'static str, u64)> {
+        Vec::new()
+    }
+
+    /// Describes a condition that prevents the node from participating and may need an operator. Programs log the text.
+    fn problem(&self) -> Option<String> {
+        None
+    }
+
+    /// Returns the approximate encoded size of `message`, in bytes.
+    ///
+    /// Runtimes use this to limit the size of frames that contain several messages. The default is the shallow size of
+    /// the value, so override this method if messages own heap memory.
+    fn message_size(message: &Self::Message) -> usize {
+        size_of_val(message)
+    }
+
+    /// Returns the maximum message size in bytes, to the extent that `config` bounds it.
+    ///
+    /// A runtime with a size limit refuses to start a node that might exceed the limit. The default is 0, which passes
+    /// every limit.
+    fn message_max(_config: &Self::Config) -> usize {
+        0
+    }
+
+    /// Returns a redirect if `response` means that the request was not executed and should be sent to another node.
+    fn redirect(_response: &Self::Response) -> Option<Redirect> {
+        None
+    }
+}
+
+/// The inputs of a node type.
+pub type InputOf<N> = Input<<N as Node>::Message, <N as Node>::Request>;
+/// The effect list of a node type.
+pub type EffectsOf<N> =
+    Effects<<N as Node>::Message, <N as Node>::Record, <N as Node>::Response, <N as Node>::Event>;
+/// A single effect of a node type.
+pub type EffectOf<N> =
+    Effect<<N as Node>::Message, <N as Node>::Record, <N as Node>::Response, <N as Node>::Event>;
+
+/// The data that a node receives at boot.
+#[derive(Clone, Debug)]
+pub struct Boot<R> {
+    /// The node's id, which is contained in `members`.
+    pub id: NodeId,
+    /// The members of the cluster.
+    pub members: Members,
+    /// The clock readings at boot. The monotonic clock starts at an arbitrary value.
+    pub now: Now,
+    /// The node's only source of randomness. Each boot gets a different seed.
+    pub seed: u64,
+    /// The records on the disk, in the order in which they were written. Empty at the first boot.
+    ///
+    /// Contains every durable record, and possibly some that were not yet durable. A prefix may be missing if the node
+    /// discarded it with [`Effect::Forget`].
+    pub records: Vec<R>,
+}
+
+/// An input to a node.
+#[derive(Clone, Debug, Hash)]
+pub enum Input<M, Q> {
+    /// A client request. The node must produce exactly one [`Effect::Respond`] with this `id`, immediately or later.
+    Request {
+        /// The id that the response must carry.
+        id: RequestId,
+        /// The request.
+        body: Q,
+    },
+    /// A message from another node. Messages may be delayed, duplicated or reordered, and may predate a restart.
+    Message {
+        /// The sender.
+        from: NodeId,
+        /// The message.
+        body: M,
+    },
+    /// The [`deadline`](Node::deadline) has been reached.
+    Timer,
+    /// The given number of records, counted from boot, are durable and will survive any crash.
+    ///
+    /// A node that persists a record in response to every such input loops forever if syncs are instantaneous.
+    Durable(PersistCount),
+    /// A peer's process has exited: the peer's machine reports that the port is closed.
+    ///
+    /// This is only a hint that lets a protocol react before a timeout. It may arrive after the peer has already
+    /// restarted, and it never arrives if the peer's machine or network fails.
+    Ended {
+        /// The peer whose process exited.
+        node: NodeId,
+    },
+}
+
+/// A node's own view of its role, its epoch and the leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Standing {
+    /// The node's role. This is [`Role::Leader`] only if the node would act as the leader at this instant.
+    pub role: Role,
+    /// The node's current epoch (term, ballot), or zero if the protocol has no epochs.
+    pub epoch: Epoch,
+    /// The leader of that epoch, as far as the node knows.
+    pub leader: Option<NodeId>,
+}
+
+/// Indicates that a request was not executed and can safely be sent to another node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Redirect {
+    /// The node to try next, if known.
+    pub to: Option<NodeId>,
+}
+
+/// The error for a sequence of records that no run of the node could have written.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("record {position} on the disk of {node}: {problem}")]
+pub struct CorruptRecords {
+    /// The node that owns the disk.
+    pub node: NodeId,
+    /// The zero-based index of the offending record.
+    pub position: usize,
+    /// A description of the problem, including the expected content.
+    pub problem: String,
+}

@@ -1,0 +1,52 @@
+//! The arguments of `recover`, which restores a cluster from a surviving node after the permanent loss of a majority.
+
+use std::path::{Path, PathBuf};
+
+use super::{Failure, node};
+use crate::runtime::net::{accept_old_copy, owner_of};
+use crate::{InvalidConfig, Members, NodeId};
+
+/// A stopped surviving node, and the nodes that will continue with its data.
+#[derive(Clone, Debug, clap::Args)]
+pub struct RecoverArgs {
+    /// Data directory of a surviving node, which must be stopped
+    #[arg(long, value_name = "DIR")]
+    data: PathBuf,
+    /// Id of the surviving node
+    #[arg(long, value_parser = node)]
+    id: NodeId,
+    /// All nodes that the cluster was started with
+    #[arg(long, required = true, value_delimiter = ',', value_name = "ID,…", value_parser = node)]
+    nodes: Vec<NodeId>,
+    /// Nodes that continue with the surviving node's log. Writes that only other nodes hold are lost. Without this
+    /// option, the command only shows the members
+    #[arg(long, value_delimiter = ',', value_name = "ID,…", value_parser = node, alias = "go-on-with")]
+    survivors: Vec<NodeId>,
+}
+
+impl RecoverArgs {
+    /// Returns the surviving node's directory and id, and all members. With `--survivors`, this also [accepts the
+    /// directory](accept_old_copy) if it is an old copy.
+    ///
+    /// # Errors
+    /// Returns [`Failure::Invalid`] if the directory belongs to another node or the member list is invalid, and
+    /// [`Failure::Directory`] if the directory cannot be used.
+    pub fn node(&self) -> Result<(&Path, NodeId, Members), Failure> {
+        let Self { data, id, nodes, .. } = self;
+        if let Some(owner) = owner_of(data)?.filter(|owner| owner != id) {
+            let (found, expected) = (format!("that of {owner}"), format!("that of {id}"));
+            return Err(InvalidConfig::new("data", found, expected).into());
+        }
+        let members = Members::new(nodes.iter().copied())?;
+        if !self.survivors.is_empty() {
+            // The operator has chosen this directory's data, even if it is a backup.
+            accept_old_copy(data)?;
+        }
+        Ok((data, *id, members))
+    }
+
+    /// Returns the nodes that will continue. Empty if the command only shows the current state.
+    pub fn go_on_with(&self) -> &[NodeId] {
+        &self.survivors
+    }
+}

@@ -1,0 +1,311 @@
+//! Runs a node as a server process.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use metrics_exporter_prometheus::PrometheusHandle;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use signal_hook::consts::SIGTERM;
+use tracing::{error, info, warn};
+
+use super::manager::Manager;
+use super::output::{FlushOnDrop, Output, detached_stderr};
+use super::values::listen_address;
+use super::{Failure, Peers, mebibytes, node};
+use crate::runtime::net::process::{HealthServer, NodeDown, Stop, connections_hang, exposition};
+use crate::runtime::net::{Limits, NetNode, Server};
+use crate::{DISK_REPLACED, Epoch, InvalidConfig, NodeId, NodeState, Settings, Standing};
+
+/// The log target. Operators name it in filters, so it does not follow the module path.
+const TARGET: &str = "cluster::cli::serving";
+/// The interval at which the node's state is polled.
+const GLANCE: Duration = Duration::from_millis(100);
+/// The interval between upkeep runs of the metrics recorder. Samples use memory until the next run.
+const UPKEEP: Duration = Duration::from_secs(5);
+/// The time that a stopping node waits for in-flight work.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The options for running a node until it receives a stop signal.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Serving {
+    /// Id of this node
+    #[arg(long, value_parser = node)]
+    id: NodeId,
+    #[command(flatten)]
+    peers: Peers,
+    /// Data directory of the node, which must exist. On a mounted volume, use a directory below the mount point: if the
+    /// volume is missing, the node then fails to start instead of starting empty
+    #[arg(long, value_name = "DIR")]
+    data: PathBuf,
+    /// Address to listen on, if it differs from this node's address in --nodes
+    #[arg(long, value_name = "ADDRESS", value_parser = listen_address)]
+    listen: Option<SocketAddr>,
+    /// HTTP address for /live, /ready and /metrics (Prometheus)
+    #[arg(long = "metrics-addr", alias = "watch", value_name = "ADDRESS", value_parser = listen_address)]
+    watch: Option<SocketAddr>,
+    /// Allow other machines to connect without TLS, which gives them full access. Nodes that have certificates still
+    /// use TLS between each other
+    #[arg(long)]
+    insecurely: bool,
+    /// Memory limit for connection buffers, in MiB or with a unit (`1GiB`)
+    #[arg(long = "buffer-max", alias = "memory-max", value_name = "MIB", default_value_t = 256, value_parser = mebibytes(128..=65_536))]
+    memory_max: u32,
+    /// Maximum number of connected clients
+    #[arg(long, value_name = "COUNT", default_value_t = 8192, value_parser = clap::value_parser!(u32).range(1..))]
+    clients_max: u32,
+    /// Also stop when standard input closes, for example because the parent process has exited
+    #[arg(long, hide = true)]
+    until_input_ends: bool,
+}
+
+/// A running node, with its signal handling, health server and metrics.
+pub struct Running<N: NetNode> {
+    server: Server<N>,
+    told: Receiver<()>,
+    health: Option<HealthServer>,
+    _upkeep: Upkeep,
+    /// Declared last, so that it flushes the lines that the other fields log when they are dropped.
+    _log: Option<FlushOnDrop>,
+}
+
+impl Serving {
+    /// Returns the node's id.
+    pub fn id(&self) -> NodeId {
+        self.id
+    }
+
+    /// Returns the node's data directory.
+    pub fn data(&self) -> &Path {
+        &self.data
+    }
+
+    /// Checks that a client frontend, which has no TLS, may listen on `address`.
+    ///
+    /// # Errors
+    /// Returns [`Failure::Invalid`], naming `field`, for a non-loopback address without `--insecurely`.
+    pub(super) fn check_front(
+        &self,
+        field: &'static str,
+        address: SocketAddr,
+    ) -> Result<(), Failure> {
+        if self.insecurely || address.ip().is_loopback() {
+            return Ok(());
+        }
+        Err(InvalidConfig::new(field, address, "a loopback address, or --insecurely").into())
+    }
+
+    /// Starts the node and installs handlers for the stop signals.
+    ///
+    /// # Errors
+    /// Returns an error that names the invalid setting or the failed operation. Nothing is left running.
+    pub fn start<N>(&self, config: N::Config) -> Result<Running<N>, Failure>
+    where
+        N: NetNode<Record: Serialize + DeserializeOwned>,
+    {
+        self.start_with(config, Settings::new())
+    }
+
+    /// Starts the node as [`start`](Self::start) does, with `settings` of the program that must be equal on all nodes.
+    ///
+    /// # Errors
+    /// The same as for [`start`](Self::start).
+    pub fn start_with<N>(
+        &self,
+        config: N::Config,
+        settings: Settings,
+    ) -> Result<Running<N>, Failure>
+    where
+        N: NetNode<Record: Serialize + DeserializeOwned>,
+    {
+        // Each connection uses a file descriptor, so a low limit reduces the number of native and Redis clients. If the
+        // limit cannot be raised, continue with the current limit.
+        let _ = rlimit::increase_nofile_limit(u64::MAX);
+        self.check_data()?;
+        let told = self.listen_for_the_end()?;
+        // Install the recorder first, because the node records metrics as soon as it starts.
+        let (metrics, upkeep) = collect_metrics()?;
+        let limits = Limits {
+            memory_max: (self.memory_max as usize) << 20,
+            clients_max: self.clients_max as usize,
+            ..Limits::default()
+        };
+        let mut builder = Server::builder(self.peers.cluster.clone(), self.id, config)
+            .nodes(self.peers.nodes())
+            .directory(&self.data)
+            .settings(settings)
+            .limits(limits);
+        if let Some(address) = self.listen {
+            builder = builder.listen(address);
+        }
+        if let Some(tls) = self.peers.tls()? {
+            builder = builder.tls(tls);
+        }
+        if self.insecurely {
+            builder = builder.insecurely();
+        }
+        let server = builder.start()?;
+        let (node, at, life) = (self.id, server.addr(), server.incarnation());
+        let watched = |address| {
+            let health = HealthServer::start(address, &server, move || render(node, &metrics));
+            health.map_err(Failure::system(format!("listen on {address} (--metrics-addr)")))
+        };
+        let health = self.watch.map(watched).transpose()?;
+        info!(target: TARGET, cluster = %self.peers.cluster, %node, %at, %life, "started");
+        let log = detached_stderr().cloned().map(FlushOnDrop);
+        Ok(Running { server, told, health, _upkeep: upkeep, _log: log })
+    }
+
+    /// Requires the data directory to exist. A node that started empty because its volume was not mounted would have
+    /// lost its durable state.
+    fn check_data(&self) -> Result<(), Failure> {
+        if self.data.is_dir() {
+            return Ok(());
+        }
+        let expected =
+            "a directory that is there: create it before the first start (is its disk mounted?)";
+        Err(InvalidConfig::new("data", self.data.display(), expected).into())
+    }
+
+    /// Returns a channel that receives a message when the process should stop.
+    fn listen_for_the_end(&self) -> Result<Receiver<()>, Failure> {
+        let stop = Stop::listen().map_err(Failure::system("listen for signals"))?;
+        let (sender, told) = crossbeam_channel::bounded(1);
+        spawn("stop", move || {
+            stop.wait();
+            let _ = sender.send(());
+        })?;
+        if self.until_input_ends {
+            spawn("input", || {
+                let _ = io::copy(&mut io::stdin(), &mut io::sink());
+                let _ = signal_hook::low_level::raise(SIGTERM);
+            })?;
+        }
+        Ok(told)
+    }
+}
+
+impl<N: NetNode> Running<N> {
+    /// Returns the node's server.
+    pub fn server(&self) -> &Server<N> {
+        &self.server
+    }
+
+    /// Serves until the process receives a stop signal, then [shuts the node down gracefully](Server::retire).
+    ///
+    /// # Errors
+    /// Returns [`Failure::Fallen`] if the node goes down, and [`Failure::Invalid`] if its settings [differ from the
+    /// majority's](Server::mismatch).
+    pub fn until_told(self, hand_over: impl FnOnce(&Server<N>)) -> Result<(), Failure> {
+        let node = self.server.id();
+        let (mut was_up, mut led, mut counts) = (false, None, true);
+        let (mut manager, mut problem) = (Manager::new(), None);
+        while self.told.recv_timeout(GLANCE) == Err(RecvTimeoutError::Timeout) {
+            NodeDown::look(&self.server).inspect_err(|down| error!(target: TARGET, "{down}"))?;
+            if let Some(mismatch) = self.server.mismatch() {
+                error!(target: TARGET, %node, "a setting differs from that of a majority of the nodes: {mismatch}");
+                return Err(mismatch.into());
+            }
+            let state = self.server.state();
+            match state {
+                NodeState::Down if !was_up => manager.boots(),
+                NodeState::Down => {}
+                _ if was_up && connections_hang(&self.server) => {}
+                _ if was_up => manager.is_alive(),
+                _ => {
+                    info!(target: TARGET, %node, "up");
+                    manager.is_ready();
+                    was_up = true;
+                }
+            }
+            if let NodeState::Up(standing) = state {
+                tell_leader(node, standing, &mut led, &manager);
+                let latest = self.server.problem();
+                if let Some(latest) = latest.as_ref().filter(|_| latest != problem) {
+                    warn!(target: TARGET, %node, "{latest}");
+                }
+                problem = latest;
+                let replaced = |&(name, count): &_| name == DISK_REPLACED && count > 0;
+                if self.server.gauges().is_some_and(|it| it.iter().any(replaced) == counts) {
+                    counts = !counts;
+                    match counts {
+                        true => info!(target: TARGET, %node, "counts in quorums again"),
+                        false => {
+                            warn!(target: TARGET, %node, "disk was replaced: excluded from quorums");
+                        }
+                    }
+                }
+            }
+        }
+        info!(target: TARGET, %node, "told to stop: handing over");
+        self.health.iter().for_each(HealthServer::set_stopping);
+        manager.stops();
+        self.server.retire(PATIENCE, hand_over);
+        info!(target: TARGET, %node, "stopped");
+        Ok(())
+    }
+}
+
+/// Logs the leader known to `node` and reports it to the service manager, if the leader or the epoch has changed.
+fn tell_leader(
+    node: NodeId,
+    standing: Standing,
+    led: &mut Option<(NodeId, Epoch)>,
+    manager: &Manager,
+) {
+    let leads = standing.leader.map(|leader| (leader, standing.epoch));
+    if leads == *led {
+        return;
+    }
+    match leads {
+        Some((leader, epoch)) => {
+            info!(target: TARGET, %node, %leader, %epoch, "has a leader");
+            manager.knows(&format!("{leader} leads"));
+        }
+        None => {
+            info!(target: TARGET, %node, "knows no leader");
+            manager.knows("knows no leader");
+        }
+    }
+    *led = leads;
+}
+
+/// A guard for the metrics upkeep thread. Dropping the guard stops the thread.
+struct Upkeep {
+    _end: Sender<()>,
+}
+
+fn collect_metrics() -> Result<(PrometheusHandle, Upkeep), Failure> {
+    let recorder = exposition::recorder();
+    let handle = recorder.handle();
+    let installed = metrics::set_global_recorder(recorder);
+    let installed = installed.map_err(|error| io::Error::other(error.to_string()));
+    installed.map_err(Failure::system("collect metrics"))?;
+    let (end, ended) = crossbeam_channel::bounded::<()>(0);
+    let kept = handle.clone();
+    spawn("metrics", move || {
+        while ended.recv_timeout(UPKEEP) == Err(RecvTimeoutError::Timeout) {
+            kept.run_upkeep();
+        }
+    })?;
+    Ok((handle, Upkeep { _end: end }))
+}
+
+/// Renders the process-level metrics for `node`.
+fn render(node: NodeId, recorded: &PrometheusHandle) -> String {
+    let dropped = detached_stderr().map_or(0, Output::dropped);
+    let samples = [("log_lines_dropped_total".to_owned(), dropped)];
+    exposition::render_samples(node, samples.into_iter()) + &exposition::render(recorded)
+}
+
+pub(super) fn spawn(
+    name: &str,
+    task: impl FnOnce() + Send + 'static,
+) -> Result<JoinHandle<()>, Failure> {
+    let thread = std::thread::Builder::new().name(name.to_owned());
+    thread.spawn(task).map_err(Failure::system("start a thread"))
+}

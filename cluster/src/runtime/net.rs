@@ -1,0 +1,265 @@
+//! The network runtime, with a process per node, TCP connections and real disks.
+//!
+//! Each process runs a [`Server`], which hosts a single node as in the [`threads`](crate::threads) runtime and adds a
+//! thread for all connections. Clients use a [`Remote`], which implements [`Port`](crate::Port) over TCP.
+//!
+//! ```text
+//!                     ┌ process of n1 ──────────────────────────────────────────┐
+//!  Remote ── request ─▶ Acceptor ── inbox ──▶ Host: Node::handle ── Persist ─▶ journal
+//!         ◀─ response ──────────────────────────┘ │                             │
+//!                     │                           └─ Send ─▶ PeerLink ──────────┼─ message ─▶ n2's Acceptor
+//!  n2's PeerLink ─ message ▶ Acceptor ── inbox ──▶ Host                         │
+//!                     └─────────────────────────────────────────────────────────┘
+//! ```
+//! The thread that runs the node writes outgoing data directly to the sockets, as far as that does not block. The
+//! connection thread does everything that may have to wait: it connects, reads, and writes the remaining data to slow
+//! peers. It polls all sockets together, so a slow peer delays neither the node nor other peers, and idle connections
+//! need no threads. Unauthenticated connections are served last, so that a burst of expensive TLS handshakes cannot
+//! starve the traffic between nodes.
+//!
+//! While the node is idle, the connection thread runs the node inline, which is faster than waking another thread.
+//! Boots, syncs and writes stay on the node's own thread, so connections are still handled while the disk is stalled.
+//! (A state machine that is slow to apply a command blocks both threads.) A client thread that uses a [helping
+//! port](Server::helping_port) runs the node inline in the same way.
+//!
+//! # Connections
+//! A node connects to each peer and sends messages only over that connection. Each pair of nodes therefore has a
+//! connection per direction, and each is re-established whenever it is lost. A message is dropped if there is no
+//! connection or if the [send buffer is full](Limits::link_max). Every [`Node`] must tolerate such losses. Otherwise,
+//! the messages on a connection are delivered once and in order.
+//!
+//! An [`Address`] may contain a host name instead of an IP address. The name is resolved on a separate thread for every
+//! connection attempt, so a node that moves is found without a restart. If the name has several IP addresses, they are
+//! tried in turn. A failed lookup counts as a failed connection attempt.
+//!
+//! The connecting side first sends its identity and the id of the node that it expects to reach. The node replies with
+//! a refusal frame if the other side belongs to another cluster or [protocol](Node::PATTERN), expects another node, is
+//! not a member, or has different [settings](Node::settings). Each refusal is counted by [`Reason`] and logged, as a
+//! warning at most once a minute. A client sees the refusal in the error of its call.
+//!
+//! # Disk identity
+//! A server with a [directory](Builder::directory) keeps a file named `identity` there. The file holds a random disk
+//! id, the history of the node's boots, and the latest *mark* of each peer. A mark consists of the peer's disk id, its
+//! boot id, and a counter that advances every second while the peer writes. When two nodes connect, each sends the
+//! marks that it has stored for the other.
+//!
+//! | the node's disk | result |
+//! |---|---|
+//! | has reached those marks | the node takes part |
+//! | was empty, and the peer knew another disk | the node takes part after [`Node::on_disk_replaced`] |
+//! | is an old copy | the node stops, and refuses to start in that directory again |
+//! | was replaced by another disk in the meantime | as for an old copy, unless the protocol [tracks disks](Node::TRACKS_DISKS) |
+//!
+//! A node without a directory has no marks. A peer refuses such a node only if the peer has seen a later incarnation
+//! since its own start.
+//!
+//! # Frames
+//! This section describes version 4 of the wire protocol. Numbers are little-endian. Every frame begins with a 16-byte
+//! header:
+//!
+//! | bytes | |
+//! |---|---|
+//! | 0, 1 | `C7 5E` |
+//! | 2 | the version, [`PROTOCOL`] |
+//! | 3 | the kind |
+//! | 4 to 7 | the length of the body in bytes: at most the receiver's [limit](Limits::frame_max), and at most 1024 in the first frame |
+//! | 8 to 15 | XXH3 (64 bits) of the body, with bytes 0 to 7 as the seed |
+//!
+//! The body follows. Except in a refusal, the body uses [postcard's format](https://postcard.jamesmunns.com):
+//!
+//! | kind | sender | body |
+//! |---|---|---|
+//! | 1 hello | the connecting side, once, as its first frame | cluster (string), pattern (string), target node (u32), sender's identity, maximum accepted body size (u64). The identity is 0, id (u32), incarnation (u64) and nonce (u64) for a node, or 1 for a client |
+//! | 2 welcome | the accepting side, once, as its first frame | incarnation (u64), nonce (u64), maximum accepted body size (u64) |
+//! | 3 refusal | either side, as its last frame | a byte for the [`Reason`], then UTF-8 text. The same in every version |
+//! | 4 message | a connecting node, after the welcome | [`Node::Message`] |
+//! | 5 request | a client, after the welcome | tag (u64), [`Node::Request`] |
+//! | 6 response | a node, to a client | tag (u64), then 0 and [`Node::Response`], or 1 and a [`NoAnswer`](crate::NoAnswer) |
+//! | 7 farewell | a node that is [shutting down](Server::retire), as its last frame to a client | empty. Unanswered requests had no effect, and never will |
+//! | 8 gauges request | a client, after the welcome | tag (u64) |
+//! | 9 gauges | a node, to a client | tag (u64), then the name (string) and value (u64) of each of the node's [gauges](Node::gauges) |
+//! | 10 mark | a connecting node, after a welcome with a declaration | disk id, incarnation, nonce and counter (u64 each) |
+//!
+//! A node appends a *declaration* to its hello, and the peer appends its own to the welcome. A declaration contains the
+//! sender's settings (pairs of strings), its own mark (optional), and the marks that it has stored for the other side.
+//! Earlier releases refuse such a hello as garbled. The node then reconnects without a declaration, and these checks
+//! are skipped.
+//!
+//! A frame of another version is refused with an error that names both versions. Invalid data closes the connection on
+//! which it arrived and has no other effect.
+//!
+//! # Memory limits
+//! All buffered data is charged to a single [budget](Limits::memory_max): partial frames, messages not yet delivered to
+//! the node, unanswered requests, and data not yet written to sockets. When the budget is exhausted, messages are
+//! dropped and requests are rejected without effect. The server also disconnects the client with the most unread
+//! responses or the largest partial frame.
+//!
+//! Clients can use at most half of a server's budget, because their requests depend on messages between nodes, which
+//! also need buffer space.
+//!
+//! Memory for a body is allocated as the body arrives, never from the declared length. Likewise, the allocation for a
+//! sequence is bounded by the bytes received. (Types with an empty encoding, such as `()`, bypass this bound, so a
+//! message type must not contain a sequence of them.) The budget does not cover the fixed overhead of a connection,
+//! which is a few KiB, or a few tens of KiB with TLS.
+//!
+//! # Security
+//! With `Tls`, both sides present certificates from the same authority, and a node's certificate must be issued for its
+//! id and cluster. Without TLS, a server listens only on loopback unless [`insecurely`](Builder::insecurely) is set.
+//! Anyone who can connect to such a server can act as a client or as a node.
+//!
+//! # Running as a process
+//! With the `process` feature, `process::Stop` waits for SIGTERM so that the server can [shut down
+//! gracefully](Server::retire), and `process::HealthServer` serves liveness, readiness and metrics over HTTP.
+//!
+//! # Limitations
+//! - An old copy of a directory may go undetected if it is less than about a second old, or if the node connects only
+//!   to peers that have not seen it since the copy was made.
+//! - A node that has moved is found only after its name resolves to the new address, and the system's resolver may
+//!   cache the old address for a while.
+
+mod acceptor;
+mod address;
+mod admission;
+mod budget;
+mod client;
+mod connection;
+mod connector;
+mod data_dir;
+mod destination;
+mod disk;
+mod frame;
+mod handshake;
+mod id;
+mod identity;
+mod intake;
+mod limits;
+mod mutants;
+pub(crate) mod node_list;
+mod peer_link;
+#[cfg(feature = "process")]
+pub mod process;
+mod reactor;
+mod reader;
+mod refusal;
+mod remote;
+mod server;
+mod server_builder;
+mod server_handler;
+mod server_state;
+mod ticker;
+mod unsent;
+
+#[cfg(feature = "tls")]
+mod tls;
+#[cfg(not(feature = "tls"))]
+#[path = "net/no_tls.rs"]
+mod tls;
+
+#[cfg(feature = "tracing")]
+mod logging;
+#[cfg(not(feature = "tracing"))]
+#[path = "net/no_logging.rs"]
+mod logging;
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::{InvalidConfig, Members, Node, NodeId, Rng};
+
+pub use address::Address;
+pub use data_dir::{DataDirError, owner_of};
+pub use disk::accept_old_copy;
+pub use frame::PROTOCOL;
+pub use id::{ClusterId, Incarnation};
+pub use limits::Limits;
+#[cfg(feature = "cli")]
+pub(crate) use limits::front_max;
+#[cfg(feature = "mutants")]
+pub use mutants::Bug;
+pub use node_list::parse_nodes;
+pub use refusal::{Reason, Refused};
+pub use remote::{Remote, RemoteBuilder};
+pub use server::Server;
+#[cfg(feature = "cli")]
+pub(crate) use server_builder::BACKLOG;
+pub use server_builder::Builder;
+#[cfg(feature = "tls")]
+pub use tls::{Tls, TlsError};
+
+/// A node that can run over the network. Implemented for every [`Node`] with serializable messages, requests and
+/// responses.
+pub trait NetNode:
+    Node<
+        Message: Serialize + DeserializeOwned,
+        Request: Serialize + DeserializeOwned,
+        Response: Serialize + DeserializeOwned,
+    >
+{
+}
+
+impl<N> NetNode for N where
+    N: Node<
+            Message: Serialize + DeserializeOwned,
+            Request: Serialize + DeserializeOwned,
+            Response: Serialize + DeserializeOwned,
+        >
+{
+}
+
+/// The name of [`NetNode`] in earlier releases.
+#[doc(hidden)]
+pub use NetNode as Spoken;
+
+/// The name of [`DataDirError`] in earlier releases.
+#[doc(hidden)]
+pub use DataDirError as PassportError;
+
+/// The error returned when a server or client fails to start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// A setting is invalid.
+    #[error(transparent)]
+    Invalid(#[from] InvalidConfig),
+    /// The data directory cannot be used by this node.
+    #[error(transparent)]
+    Directory(#[from] DataDirError),
+    /// An operating system call failed.
+    #[error("{attempt}: {source}")]
+    System {
+        /// The operation that failed.
+        attempt: String,
+        /// The underlying error.
+        source: io::Error,
+    },
+}
+
+impl StartError {
+    fn system(attempt: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self::System { attempt: attempt.into(), source }
+    }
+}
+
+/// Returns the members and their addresses, sorted by id. Fails if two nodes have the same address.
+fn node_map(
+    nodes: Vec<(NodeId, Address)>,
+) -> Result<(Members, Vec<(NodeId, Address)>), InvalidConfig> {
+    let members = Members::new(nodes.iter().map(|(id, _)| *id))?;
+    let mut places = BTreeMap::new();
+    for (id, address) in &nodes {
+        if let Some(other) = places.insert(address, id) {
+            let both = format!("{address} for {other} and {id}");
+            return Err(InvalidConfig::new("nodes", both, "a distinct address for each node"));
+        }
+    }
+    let nodes: BTreeMap<_, _> = nodes.into_iter().collect();
+    Ok((members, nodes.into_iter().collect()))
+}
+
+/// Returns a randomly seeded generator for values that need not be reproducible, such as backoff jitter.
+fn jitter() -> Rng {
+    Rng::from_seed(RandomState::new().hash_one(0))
+}

@@ -1,0 +1,142 @@
+//! Node addresses and name resolution.
+
+use std::fmt;
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::str::FromStr;
+use std::sync::Arc;
+
+use crate::InvalidConfig;
+
+/// The address of a node: an IP address or a host name, and a port.
+///
+/// A host name is resolved again for every connection, so a host whose IP address has changed is still found. If the
+/// name has several addresses, they are tried in turn.
+///
+/// ```
+/// # use cluster::net::Address;
+/// let fixed: Address = "10.0.0.1:7001".parse()?;
+/// let named: Address = "db-1.example.com:7001".parse()?;
+/// assert_eq!(fixed, std::net::SocketAddr::from(([10, 0, 0, 1], 7001)).into());
+/// assert_eq!(named.to_string(), "db-1.example.com:7001");
+/// # Ok::<(), cluster::InvalidConfig>(())
+/// ```
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Address(pub(super) Host);
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Host {
+    Ip(SocketAddr),
+    /// A host name with a port, such as `db-1:7001`.
+    Name(Arc<str>),
+}
+
+/// A function that resolves a `host:port` string. May block for seconds.
+pub(super) type Resolve = fn(&str) -> io::Result<Vec<SocketAddr>>;
+
+/// Resolves `name` with the system's resolver.
+pub(super) fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
+    name.to_socket_addrs().map(Iterator::collect)
+}
+
+/// Calls `resolve`, and treats an empty result as an error.
+pub(super) fn look_up(name: &str, resolve: Resolve) -> io::Result<Vec<SocketAddr>> {
+    let found = resolve(name)?;
+    if found.is_empty() {
+        return Err(io::Error::new(io::ErrorKind::NotFound, "no address has that name"));
+    }
+    Ok(found)
+}
+
+impl Address {
+    /// Calls [`look_up`](Self::look_up) with the system's resolver.
+    #[cfg(feature = "cli")]
+    pub(crate) fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
+        self.look_up(resolve)
+    }
+
+    /// Returns the current, non-empty list of socket addresses. May block for seconds on a host name.
+    pub(super) fn look_up(&self, resolve: Resolve) -> io::Result<Vec<SocketAddr>> {
+        match &self.0 {
+            Host::Ip(address) => Ok(vec![*address]),
+            Host::Name(name) => look_up(name, resolve),
+        }
+    }
+}
+
+impl From<SocketAddr> for Address {
+    fn from(address: SocketAddr) -> Self {
+        Self(Host::Ip(address))
+    }
+}
+
+impl FromStr for Address {
+    type Err = InvalidConfig;
+
+    /// Parses an address. A host name is not resolved until a connection is made.
+    fn from_str(text: &str) -> Result<Self, InvalidConfig> {
+        let text = text.trim();
+        if let Ok(address) = text.parse::<SocketAddr>() {
+            return Ok(address.into());
+        }
+        let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+        // A host without any letter is a mistyped IP address.
+        let is_name = |host: &str| {
+            host.bytes().all(plain) && host.bytes().any(|byte| byte.is_ascii_alphabetic())
+        };
+        match text.rsplit_once(':') {
+            Some((host, port)) if is_name(host) && port.parse::<u16>().is_ok() => {
+                Ok(Self(Host::Name(text.into())))
+            }
+            _ => {
+                let expected = "HOST:PORT, such as 10.0.0.1:7001, [fd00::1]:7001 or db-1:7001";
+                Err(InvalidConfig::new("address", format_args!("{text:?}"), expected))
+            }
+        }
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Host::Ip(address) => address.fmt(f),
+            Host::Name(name) => name.fmt(f),
+        }
+    }
+}
+
+impl fmt::Debug for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn address_parses_an_ip_address_or_host_name_with_a_port() {
+        for text in ["127.0.0.1:70", "[::1]:70"] {
+            let address: SocketAddr = text.parse().expect("an address");
+            assert_eq!(text.parse(), Ok(Address::from(address)));
+        }
+        for text in ["localhost:70", "db-1.shop_a.svc.cluster.local:70", "1a:0"] {
+            assert_eq!(text.parse(), Ok(Address(Host::Name(text.into()))));
+        }
+        for text in [
+            "",
+            "db-1",
+            ":70",
+            "db-1:",
+            "db-1:70000",
+            "db 1:70",
+            "http://db-1:70",
+            "::1:70",
+            "10.0.0.256:70",
+        ] {
+            let refused = text.parse::<Address>().expect_err(text).to_string();
+            assert!(refused.contains(&format!("{text:?}, expected HOST:PORT")), "{refused}");
+        }
+    }
+}

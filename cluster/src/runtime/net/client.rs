@@ -1,0 +1,242 @@
+//! The server side of a client connection.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use serde::{Deserialize, Serialize};
+
+use super::NetNode;
+use super::budget::{Budget, Share};
+use super::connection::{Connection, PushOutcome};
+use super::connector::NetContext;
+use super::frame::{self, Frame, Kind};
+use super::intake::{OpenRequest, RequestIntake};
+use super::logging;
+use super::refusal::{Reason, Refused};
+use super::unsent::Unsent;
+use crate::runtime::threads::mailbox::{Control, Mail};
+use crate::{NoAnswer, ReplyTo, Sink, TooLong};
+
+/// A request, with the tag that identifies its response.
+#[derive(Serialize, Deserialize)]
+pub(super) struct RequestFrame<Q> {
+    pub(super) tag: u64,
+    pub(super) request: Q,
+}
+
+/// The outcome of the request with the same tag.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ResponseFrame<P> {
+    pub(super) tag: u64,
+    pub(super) outcome: Result<P, NoAnswer>,
+}
+
+/// The node's gauges by name, in reply to the gauges request with the same tag.
+#[derive(Serialize, Deserialize)]
+pub(super) struct GaugesFrame<S> {
+    pub(super) tag: u64,
+    pub(super) gauges: Vec<(S, u64)>,
+}
+
+/// The parts of a server's budget that clients may use. The rest is kept for messages between nodes, on which the
+/// responses may depend.
+pub(super) struct ClientBudgets {
+    /// The budget for all client data.
+    pub(super) all: Arc<Budget>,
+    /// The budget for partially received frames.
+    pub(super) parts: Arc<Budget>,
+    /// The budget for pending requests. A request that does not fit is rejected once fully received, and the connection
+    /// stays open.
+    pub(super) asked: Arc<Budget>,
+    /// The clients that share these budgets.
+    clients: Arc<ClientConnections>,
+}
+
+impl ClientBudgets {
+    pub(super) fn of(budget: &Arc<Budget>) -> Self {
+        let all = budget.quarters(2);
+        // Inbound data must leave room for responses. Partial frames, which may never complete, must leave room for
+        // requests.
+        let sent = all.quarters(3);
+        let (parts, asked) = (sent.quarters(2), sent.quarters(2));
+        Self { all, parts, asked, clients: Arc::default() }
+    }
+}
+
+/// The connections of all clients.
+#[derive(Default)]
+struct ClientConnections(Mutex<Vec<Arc<Connection>>>);
+
+impl ClientConnections {
+    fn connections(&self) -> MutexGuard<'_, Vec<Arc<Connection>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the connection with the largest send buffer, or `None` if all buffers are empty.
+    fn fullest(&self) -> Option<Arc<Connection>> {
+        let connections = self.connections();
+        let waiting = connections.iter().map(|connection| (connection.waiting(), connection));
+        let (most, connection) = waiting.max_by_key(|(waiting, _)| *waiting)?;
+        (most > 0).then(|| Arc::clone(connection))
+    }
+}
+
+/// A connected client.
+pub(super) struct Client<N> {
+    connection: Arc<Connection>,
+    clients: Arc<ClientConnections>,
+    asked: Arc<Budget>,
+    answers: Arc<Unsent>,
+    net: Arc<NetContext>,
+    under_way: AtomicUsize,
+    node: std::marker::PhantomData<fn(N)>,
+}
+
+/// A client request that has not been answered yet.
+struct PendingRequest<N> {
+    client: Arc<Client<N>>,
+    _share: Share,
+    _open: OpenRequest,
+}
+
+impl<N: NetNode> Client<N> {
+    /// Creates a client for `connection`, whose send buffer must be empty.
+    pub(super) fn new(
+        connection: Arc<Connection>,
+        budgets: &ClientBudgets,
+        answers: &Arc<Unsent>,
+        net: &Arc<NetContext>,
+    ) -> Arc<Self> {
+        connection.charge(budgets.all.share());
+        let clients = Arc::clone(&budgets.clients);
+        clients.connections().push(Arc::clone(&connection));
+        let asked = Arc::clone(&budgets.asked);
+        let (answers, net) = (Arc::clone(answers), Arc::clone(net));
+        let (under_way, node) = (AtomicUsize::new(0), std::marker::PhantomData);
+        Arc::new(Self { connection, clients, asked, answers, net, under_way, node })
+    }
+
+    /// Handles a frame from the client. A request that exceeds a limit is rejected without effect.
+    pub(super) fn ask(
+        self: &Arc<Self>,
+        intake: &RequestIntake<N>,
+        frame: &Frame<'_>,
+    ) -> Result<(), Refused> {
+        match frame.kind {
+            Kind::Request => {
+                let RequestFrame { tag, request } = match frame::read_tagged(frame.body) {
+                    Ok(request) => request,
+                    // An undecodable request must not cause the client's other requests to fail.
+                    Err((Some(tag), refused)) => {
+                        self.net.counters.count_refusal(self.connection.peer(), &refused);
+                        self.answer(tag, Err(TooLong::UNREADABLE_REQUEST.into()));
+                        return Ok(());
+                    }
+                    Err((None, refused)) => return Err(refused),
+                };
+                match self.admit(intake, frame) {
+                    Some(asked) => intake.submit(request, ReplyTo::new(Arc::new(asked), tag)),
+                    None => {
+                        intake.count_refused();
+                        self.answer(tag, Err(NoAnswer::Unreachable));
+                    }
+                }
+                Ok(())
+            }
+            Kind::GaugesRequest => {
+                let tag: u64 = frame::read(frame.body)?;
+                // The client gets no reply if a limit is exceeded or the node is gone.
+                if let Some(asked) = self.admit(intake, frame) {
+                    let tell = move |gauges: Option<_>| asked.client.send_gauges(tag, gauges);
+                    let _ = intake.mailbox.send(Mail::Control(Control::Gauges(Box::new(tell))));
+                }
+                Ok(())
+            }
+            Kind::Hello
+            | Kind::Welcome
+            | Kind::Refusal
+            | Kind::Message
+            | Kind::Response
+            | Kind::Farewell
+            | Kind::Mark
+            | Kind::Gauges => Err(Refused::new(Reason::Garbled, "a client that sends no request")),
+        }
+    }
+
+    /// Admits the request in `frame`. Returns `None` if a limit is exceeded or the intake is shut.
+    fn admit(
+        self: &Arc<Self>,
+        intake: &RequestIntake<N>,
+        frame: &Frame<'_>,
+    ) -> Option<PendingRequest<N>> {
+        let room = self.under_way.load(Ordering::Relaxed) < self.net.limits.requests_max;
+        let _share = self.asked.take(frame.len()).filter(|_| room)?;
+        let _open = intake.enter()?;
+        self.under_way.fetch_add(1, Ordering::Relaxed);
+        Some(PendingRequest { client: Arc::clone(self), _share, _open })
+    }
+
+    /// Sends the node's gauges to the client. The list is empty if the node is down.
+    fn send_gauges(&self, tag: u64, gauges: Option<Vec<(&'static str, u64)>>) {
+        let frame = GaugesFrame { tag, gauges: gauges.unwrap_or_default() };
+        if let PushOutcome::NeedsFlush = self.connection.push(Kind::Gauges, &frame) {
+            self.connection.flush();
+        }
+    }
+
+    /// Returns `true` if the client has no pending requests. Responses may still be in the send buffer.
+    pub(super) fn is_answered(&self) -> bool {
+        self.under_way.load(Ordering::Relaxed) == 0
+    }
+
+    fn answer(&self, tag: u64, outcome: Result<N::Response, NoAnswer>) {
+        let response = ResponseFrame { tag, outcome };
+        loop {
+            match self.connection.push(Kind::Response, &response) {
+                PushOutcome::Full(due) => {
+                    self.make_room(due);
+                    continue;
+                }
+                PushOutcome::NeedsFlush => self.answers.add(&self.connection),
+                PushOutcome::Queued | PushOutcome::Closed => {}
+                PushOutcome::Unsendable(problem) => {
+                    logging::unsendable(self.connection.peer(), &problem);
+                    // An error response fits within the frame limit of any client that has completed the handshake.
+                    self.answer(tag, Err(problem.of_answer()));
+                }
+            }
+            return;
+        }
+    }
+
+    /// Disconnects the client with the largest send buffer, counting this client's buffer as `due` bytes.
+    fn make_room(&self, due: usize) {
+        let fullest = self.clients.fullest().filter(|connection| connection.waiting() > due);
+        let connection = fullest.as_ref().unwrap_or(&self.connection);
+        // Free the buffer before counting the refusal, because a test that sees the count may use the space
+        // immediately.
+        connection.fail();
+        let detail = "the buffers are full, and this client has the most unread responses";
+        self.net
+            .counters
+            .count_refusal(connection.peer(), &Refused::new(Reason::Overloaded, detail));
+    }
+}
+
+impl<N> Drop for Client<N> {
+    fn drop(&mut self) {
+        self.clients.connections().retain(|connection| !Arc::ptr_eq(connection, &self.connection));
+    }
+}
+
+impl<N> Drop for PendingRequest<N> {
+    fn drop(&mut self) {
+        self.client.under_way.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl<N: NetNode> Sink<N::Response> for PendingRequest<N> {
+    fn complete(self: Arc<Self>, tag: u64, outcome: Result<N::Response, NoAnswer>) {
+        self.client.answer(tag, outcome);
+    }
+}

@@ -1,0 +1,150 @@
+//! The handshake at the start of a connection.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::admission::Declaration;
+use super::connection::{Connection, PushOutcome};
+use super::frame::{self, GREETING_MAX, Kind};
+use super::id::{ClusterId, Incarnation};
+use super::refusal::{Reason, Refused};
+use crate::{Members, NodeId};
+
+/// The first frame from the connecting side.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Hello {
+    pub(super) cluster: ClusterId,
+    /// The sender's [`Node::PATTERN`](crate::Node::PATTERN).
+    pub(super) pattern: String,
+    /// The node that the sender expects to reach.
+    pub(super) to: NodeId,
+    pub(super) initiator: Initiator,
+    /// The maximum body size that the sender accepts, in bytes.
+    pub(super) frame_max: usize,
+}
+
+/// The side that made the connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Initiator {
+    Node { id: NodeId, boot_id: BootId },
+    Client,
+}
+
+/// Identifies a single boot of a node to its peers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct BootId {
+    pub(super) incarnation: Incarnation,
+    /// A random number chosen at startup. Distinguishes a node from a copy of its directory, which has the same
+    /// incarnation.
+    pub(super) nonce: u64,
+}
+
+/// The reply to a hello.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Welcome {
+    pub(super) boot_id: BootId,
+    /// The maximum body size that the sender accepts, in bytes.
+    pub(super) frame_max: usize,
+}
+
+/// Sends a hello or a welcome, followed in the same frame by a `declaration` if there is one.
+pub(super) fn send(
+    connection: &Connection,
+    kind: Kind,
+    greeting: &impl Serialize,
+    declaration: Option<Declaration>,
+) -> Result<(), Refused> {
+    let pushed = match declaration {
+        Some(declaration) => connection.push(kind, &(greeting, declaration)),
+        None => connection.push(kind, greeting),
+    };
+    if let PushOutcome::Full(_) | PushOutcome::Unsendable(_) = pushed {
+        return Err(Refused::new(Reason::Overloaded, "too much waits here"));
+    }
+    connection.flush();
+    Ok(())
+}
+
+/// Decodes the body of a frame that [`send`] has written.
+pub(super) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<(T, Option<Declaration>), Refused> {
+    match frame::read(body) {
+        Ok((greeting, declaration)) => Ok((greeting, Some(declaration))),
+        Err(_) => Ok((frame::read(body)?, None)),
+    }
+}
+
+impl BootId {
+    /// Refuses this boot of `id` if `known` is a different boot with the same incarnation.
+    pub(super) fn check_not_twin(self, id: NodeId, known: Self) -> Result<(), Refused> {
+        let incarnation = self.incarnation;
+        if incarnation == known.incarnation && self.nonce != known.nonce {
+            let detail = format!(
+                "another {id} was seen in the same incarnation {incarnation}: one of the two runs in a copy of the \
+                 other's directory"
+            );
+            return Err(Refused::new(Reason::Incarnation, detail));
+        }
+        Ok(())
+    }
+}
+
+impl Hello {
+    /// Checks that this hello is addressed to node `here` of `cluster`, and comes from a peer or a client. The caller
+    /// checks the incarnation.
+    pub(super) fn check(
+        &self,
+        (cluster, pattern): (&ClusterId, &str),
+        members: &Members,
+        here: NodeId,
+    ) -> Result<(), Refused> {
+        if self.cluster != *cluster {
+            let detail = format!("a call for cluster {}, this is {cluster}", self.cluster);
+            return Err(Refused::new(Reason::Cluster, detail));
+        }
+        if self.pattern != pattern {
+            // Truncate the name, because it is untrusted input.
+            let theirs: String = self.pattern.chars().take(20).collect();
+            let detail = format!("a call for a node of {theirs:?}, this is one of {pattern:?}");
+            return Err(Refused::new(Reason::Pattern, detail));
+        }
+        if self.to != here {
+            let detail = format!("a call for {}, this is {here}", self.to);
+            return Err(Refused::new(Reason::Address, detail));
+        }
+        if self.frame_max < GREETING_MAX {
+            let detail =
+                format!("{} bytes a frame, expected {GREETING_MAX} at least", self.frame_max);
+            return Err(Refused::new(Reason::Garbled, detail));
+        }
+        match self.initiator {
+            Initiator::Node { id, .. } if id == here || !members.contains(id) => {
+                let detail = format!("{id} is no peer of {here}");
+                Err(Refused::new(Reason::Stranger, detail))
+            }
+            Initiator::Node { .. } | Initiator::Client => Ok(()),
+        }
+    }
+}
+
+/// The latest known boot of each peer.
+#[derive(Debug, Default)]
+pub(super) struct KnownBoots(std::collections::BTreeMap<NodeId, BootId>);
+
+impl KnownBoots {
+    /// Records a boot of `id`. Refuses the boot if a later incarnation, or another boot with the same incarnation, is
+    /// known.
+    pub(super) fn observe(&mut self, id: NodeId, boot_id: BootId) -> Result<(), Refused> {
+        let known = self.0.entry(id).or_insert(boot_id);
+        let (incarnation, latest) = (boot_id.incarnation, known.incarnation);
+        if incarnation < latest {
+            let detail = format!(
+                "{id} in its life {incarnation} was met in {latest} before: this is an old copy of its directory, \
+                 or it ran in another one meanwhile"
+            );
+            return Err(Refused::new(Reason::Incarnation, detail));
+        }
+        boot_id.check_not_twin(id, *known)?;
+        *known = boot_id;
+        Ok(())
+    }
+}

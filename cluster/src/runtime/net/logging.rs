@@ -1,0 +1,114 @@
+//! Log events for operators, emitted through `tracing` with the target `cluster::net`.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use tracing::{debug, info, warn};
+
+use super::connection::ConnectionError;
+use super::destination::Destination;
+use super::frame::Unsendable;
+use super::handshake::Initiator;
+use super::refusal::Refused;
+use crate::NodeId;
+
+/// Logs a new connection to `node`. Client connections use the debug level, because a process may have many.
+pub(super) fn on_open(initiator: Initiator, node: NodeId, at: SocketAddr) {
+    match initiator {
+        Initiator::Node { .. } => info!(target: "cluster::net", %node, %at, "connected"),
+        Initiator::Client => debug!(target: "cluster::net", %node, %at, "connected as a client"),
+    }
+}
+
+/// Logs the first of a series of failed lookups of the host name of `node`.
+pub(super) fn unknown(
+    initiator: Initiator,
+    node: NodeId,
+    at: &Destination,
+    error: &std::io::Error,
+) {
+    if let Initiator::Node { .. } = initiator {
+        info!(target: "cluster::net", %node, %at, %error, "name not found");
+    }
+}
+
+/// Logs a lost or failed connection to `node`. Peers and clients keep retrying while a node is down, so repeated
+/// failures use the debug level.
+pub(super) fn lost(
+    initiator: Initiator,
+    node: NodeId,
+    at: &Destination,
+    broken: &ConnectionError,
+    is_new: bool,
+) {
+    match (broken, initiator) {
+        (ConnectionError::Io(error), Initiator::Node { .. }) if is_new => {
+            info!(target: "cluster::net", %node, %at, %error, "connection lost");
+        }
+        (ConnectionError::Io(error), _) => {
+            debug!(target: "cluster::net", %node, %at, %error, "not connected");
+        }
+        (ConnectionError::Refused(Refused { reason, detail }), _) if is_new => {
+            warn!(target: "cluster::net", %node, %at, %reason, detail, "connection to a node was refused");
+        }
+        (ConnectionError::Refused(refused), _) => {
+            debug!(target: "cluster::net", %node, %at, %refused, "refused again");
+        }
+    }
+}
+
+/// Logs that a node has run in this directory before, but its WAL is missing or was never created.
+pub(super) fn forgot(node: NodeId, directory: &Path) {
+    let directory = directory.display();
+    warn!(target: "cluster::net", %node, %directory, "was started here before, but there is no journal: starting empty");
+}
+
+/// Logs that the identity file cannot be written. The node retries every second.
+pub(super) fn identity_unsaved(node: NodeId, error: &super::DataDirError) {
+    warn!(target: "cluster::net", %node, %error, "cannot save the identity file: an old copy of a directory may go unnoticed");
+}
+
+/// Logs that a node did not stop within the shutdown timeout.
+pub(super) fn left(node: NodeId) {
+    warn!(target: "cluster::net", %node, "did not stop in time, possibly because its disk hangs: left running until the process exits");
+}
+
+/// Logs that the node refused or closed a connection.
+pub(super) fn refused(peer: SocketAddr, refused: &Refused, is_new: bool) {
+    let Refused { reason, detail } = refused;
+    if is_new {
+        warn!(target: "cluster::net", %peer, %reason, detail, "refused");
+    } else {
+        debug!(target: "cluster::net", %peer, %reason, detail, "refused again");
+    }
+}
+
+/// Logs that a message, request or response was dropped because it cannot be encoded as a frame.
+pub(super) fn unsendable(peer: SocketAddr, problem: &Unsendable) {
+    warn!(target: "cluster::net", %peer, %problem, "dropped a frame that cannot be sent");
+}
+
+/// Logs a failure to accept a connection.
+pub(super) fn cannot_accept(error: &std::io::Error) {
+    warn!(target: "cluster::net", %error, "cannot accept connections");
+}
+
+/// Logs that new certificates are in use.
+#[cfg(feature = "tls")]
+pub(super) fn reloaded(certificate: &Path) {
+    let certificate = certificate.display();
+    info!(target: "cluster::net", %certificate, "certificates reloaded");
+}
+
+/// Logs that the certificate files could not be reloaded.
+#[cfg(feature = "tls")]
+pub(super) fn stale(error: &str) {
+    warn!(target: "cluster::net", %error, "reload failed: still using the earlier certificates");
+}
+
+/// Logs that a certificate expires in `days` days. The value is 0 for an expired certificate.
+#[cfg(feature = "tls")]
+pub(super) fn expiring(certificate: &Path, days: u64) {
+    let certificate = certificate.display();
+    warn!(target: "cluster::net", %certificate, days, "expires soon, or has expired: new connections fail after expiry");
+}

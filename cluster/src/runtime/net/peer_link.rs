@@ -1,0 +1,180 @@
+//! The transport for a node's outgoing messages to its peers.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use serde::Serialize;
+
+use super::admission::{Admission, Declaration};
+use super::connection::{Connection, ConnectionError, PushOutcome};
+use super::connector::ConnectorEvents;
+use super::destination::Destination;
+use super::disk::Disk;
+use super::frame::{Frame, Kind};
+use super::handshake::Welcome;
+use super::identity::Mark;
+use super::logging;
+use super::refusal::{NetCounters, Reason, Refused};
+use super::unsent::Unsent;
+use crate::runtime::threads::host::Transport;
+use crate::runtime::threads::mailbox::{Mail, Mailbox};
+use crate::{Members, Node, NodeId};
+
+/// The outbound link to a peer, which may currently be disconnected.
+pub(super) struct PeerLink {
+    to: NodeId,
+    connection: Mutex<Option<Arc<Connection>>>,
+    admission: Arc<Admission>,
+    /// Whether the peer of the current connection stores marks.
+    takes_marks: AtomicBool,
+    counters: Arc<NetCounters>,
+    /// The maximum size of the send buffer, in bytes.
+    waiting_max: usize,
+    /// Called when the peer's process has exited.
+    ended: Box<dyn Fn(NodeId) + Send + Sync>,
+}
+
+impl PeerLink {
+    pub(super) fn new(
+        to: NodeId,
+        admission: Arc<Admission>,
+        counters: Arc<NetCounters>,
+        waiting_max: usize,
+        ended: impl Fn(NodeId) + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            to,
+            connection: Mutex::default(),
+            admission,
+            takes_marks: AtomicBool::new(false),
+            counters,
+            waiting_max,
+            ended: Box::new(ended),
+        }
+    }
+
+    fn connection(&self) -> MutexGuard<'_, Option<Arc<Connection>>> {
+        self.connection.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns `true` if the link is connected.
+    pub(super) fn is_open(&self) -> bool {
+        self.connection().is_some()
+    }
+
+    /// Queues a message, or drops it if the link is disconnected or the send buffer is full. The newest message is
+    /// dropped because older messages may be partially written.
+    fn push(&self, message: &impl Serialize) {
+        let connection = self.connection();
+        let pushed = match &*connection {
+            Some(connection) if connection.waiting() < self.waiting_max => {
+                connection.push(Kind::Message, message)
+            }
+            Some(_) | None => PushOutcome::Closed,
+        };
+        match pushed {
+            PushOutcome::NeedsFlush | PushOutcome::Queued => return,
+            PushOutcome::Full(_) | PushOutcome::Closed => {}
+            PushOutcome::Unsendable(problem) => {
+                if let Some(connection) = &*connection {
+                    logging::unsendable(connection.peer(), &problem);
+                }
+            }
+        }
+        self.counters.dropped_outbound();
+    }
+
+    /// Sends a mark of this node's disk. If it is lost, the next mark or the next handshake replaces it.
+    pub(super) fn announce(&self, mark: Mark) {
+        if let Some(connection) = &*self.connection()
+            && self.takes_marks.load(Ordering::Relaxed)
+        {
+            let _ = connection.push(Kind::Mark, &mark);
+        }
+        self.flush();
+    }
+
+    fn flush(&self) {
+        let connection = self.connection().clone();
+        if let Some(connection) = connection {
+            connection.flush();
+        }
+    }
+}
+
+impl ConnectorEvents for PeerLink {
+    fn declare(&self) -> Option<Declaration> {
+        self.admission.declare(self.to)
+    }
+
+    fn on_welcome(&self, welcome: Welcome, theirs: Option<Declaration>) -> Result<(), Refused> {
+        self.admission.admit(self.to, welcome.boot_id, theirs.as_ref())?;
+        // The peer has checked its own disk, or it would not have sent a welcome.
+        let mark = theirs.and_then(|theirs| theirs.own);
+        self.takes_marks.store(mark.is_some(), Ordering::Relaxed);
+        mark.into_iter().for_each(|mark| self.admission.observe(self.to, mark));
+        Ok(())
+    }
+
+    fn on_open(&self, connection: &Arc<Connection>) {
+        *self.connection() = Some(Arc::clone(connection));
+        self.admission.disk().into_iter().for_each(|disk| self.announce(disk.mark()));
+    }
+
+    fn on_frame(&self, _: Frame<'_>) -> Result<(), Refused> {
+        Err(Refused::new(Reason::Garbled, "a peer must send frames over its own connection"))
+    }
+
+    fn closed(&self, _: &Destination, _: &ConnectionError) {
+        *self.connection() = None;
+    }
+
+    fn ended(&self) {
+        (self.ended)(self.to);
+    }
+}
+
+/// The transport of a host, which consists of its own mailbox, a link to each peer, and the unsent responses to
+/// clients.
+pub(super) struct PeerTransport<N: Node> {
+    pub(super) here: NodeId,
+    pub(super) members: Members,
+    /// The links by member index. The entry for this node is `None`.
+    pub(super) links: Vec<Option<Arc<PeerLink>>>,
+    /// The indexes of the links that have queued messages since the last flush.
+    pub(super) dirty: Vec<usize>,
+    pub(super) mailbox: Mailbox<N>,
+    pub(super) answers: Arc<Unsent>,
+    pub(super) disk: Option<Arc<Disk>>,
+}
+
+impl<N: Node<Message: Serialize>> Transport<N> for PeerTransport<N> {
+    fn send(&mut self, to: NodeId, body: N::Message) {
+        let Some(place) = self.members.index_of(to) else { return };
+        match &self.links[place] {
+            Some(peer_link) => {
+                peer_link.push(&body);
+                if !self.dirty.contains(&place) {
+                    self.dirty.push(place);
+                }
+            }
+            None => {
+                let mail = Mail::Message { from: self.here, body, due: None, on_delivered: None };
+                let _ = self.mailbox.send(mail);
+            }
+        }
+    }
+
+    fn flush(&mut self) {
+        for place in self.dirty.drain(..) {
+            if let Some(peer_link) = &self.links[place] {
+                peer_link.flush();
+            }
+        }
+        self.answers.flush_few();
+    }
+
+    fn note_write(&mut self) {
+        self.disk.iter().for_each(|disk| disk.note_write());
+    }
+}

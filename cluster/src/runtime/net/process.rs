@@ -1,0 +1,332 @@
+//! Signal handling and health checks for a server process.
+//!
+//! ```no_run
+//! # fn run<N: cluster::net::Spoken>(
+//! #     server: cluster::net::Server<N>,
+//! #     hand_over: impl FnOnce(&cluster::net::Server<N>),
+//! # ) -> Result<(), Box<dyn std::error::Error>> {
+//! use cluster::net::process::{HealthServer, Stop};
+//!
+//! let stop = Stop::listen()?;
+//! let _health = HealthServer::start("127.0.0.1:9001".parse()?, &server, String::new)?;
+//! stop.wait_beside(&server)?;
+//! server.retire(std::time::Duration::from_secs(10), hand_over);
+//! # Ok(())
+//! # }
+//! ```
+
+mod catalog;
+pub(crate) mod exposition;
+mod http;
+mod requests;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use crossbeam_channel::RecvTimeoutError;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::flag;
+use signal_hook::iterator::Signals;
+
+use self::http::HttpServer;
+pub(super) use self::requests::RequestMetrics;
+use super::reactor::Activity;
+use super::server_state::{self, ServerState};
+use super::tls::Tls;
+use super::{NetNode, Server};
+use crate::runtime::threads::Refusal;
+use crate::runtime::threads::mailbox::{Control, Mail};
+use crate::{AVAILABLE_PERCENT, DISK_REPLACED, NodeId, NodeState, Role, Standing};
+
+/// The interval at which the node's state is polled.
+const GLANCE: Duration = Duration::from_millis(100);
+/// The timeout for querying a node that has never responded. Such a node is usually booting, which can take longer than
+/// a probe waits. Kubernetes probes time out after a second.
+const BOOT_PATIENCE: Duration = Duration::from_millis(200);
+/// The supported HTTP methods, as listed in the `Allow` header.
+const METHODS: &str = "GET, HEAD, OPTIONS";
+
+/// A listener for the stop signals SIGTERM, SIGINT and SIGHUP. If SIGHUP is ignored, as under `nohup`, it stays
+/// ignored.
+#[derive(Debug)]
+pub struct Stop(Signals);
+
+impl Stop {
+    /// Installs the signal handlers, so that the first stop signal does not terminate the process. A second SIGTERM or
+    /// SIGINT terminates the process immediately.
+    ///
+    /// # Errors
+    /// Returns an error if a handler cannot be installed.
+    pub fn listen() -> io::Result<Self> {
+        let told = Arc::new(AtomicBool::new(false));
+        for signal in [SIGTERM, SIGINT] {
+            // The order matters: the first signal must check the flag before setting it.
+            flag::register_conditional_default(signal, Arc::clone(&told))?;
+            flag::register(signal, Arc::clone(&told))?;
+        }
+        // A second SIGHUP is not fatal, because a closing terminal may send the signal twice.
+        let hangs_up = (!is_ignored(SIGHUP)).then_some(SIGHUP);
+        Signals::new([SIGTERM, SIGINT].into_iter().chain(hangs_up)).map(Self)
+    }
+
+    /// Blocks until a stop signal arrives.
+    pub fn wait(mut self) {
+        self.0.forever().next();
+    }
+
+    /// Blocks until a stop signal arrives or the node of `server` goes down.
+    ///
+    /// # Errors
+    /// Returns [`NodeDown`] if the node goes down. The process can then serve no clients and should exit.
+    pub fn wait_beside<N: NetNode>(mut self, server: &Server<N>) -> Result<(), NodeDown> {
+        while self.0.pending().next().is_none() {
+            NodeDown::look(server)?;
+            std::thread::sleep(GLANCE);
+        }
+        Ok(())
+    }
+}
+
+/// Returns `true` if this process ignores `signal`, as `nohup` and shells arrange for some signals.
+///
+/// Only Linux exposes this information without `unsafe`. On other systems, only SIGHUP is assumed to be ignored.
+pub fn is_ignored(signal: i32) -> bool {
+    let Ok(status) = std::fs::read_to_string("/proc/self/status") else { return signal == SIGHUP };
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or_default();
+    // Bit 0 corresponds to signal 1.
+    mask >> (signal - 1) & 1 == 1
+}
+
+/// The reason why a node went down unexpectedly.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NodeDown {
+    /// The node cannot use its disk or the data on that disk.
+    #[error("{node} is down: {refusal}")]
+    Down {
+        /// The node that is down.
+        node: NodeId,
+        /// The cause of the failure.
+        refusal: Refusal,
+    },
+    /// The node panicked. Its thread has already reported the panic message.
+    #[error("{node} has panicked")]
+    Panicked {
+        /// The node that panicked.
+        node: NodeId,
+    },
+}
+
+impl NodeDown {
+    /// Returns an error if the node of `server` has gone down.
+    pub(crate) fn look<N: NetNode>(server: &Server<N>) -> Result<(), Self> {
+        let node = server.id();
+        match server.refusal() {
+            Some(refusal) => Err(Self::Down { node, refusal }),
+            None if server.is_over() => Err(Self::Panicked { node }),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Returns `true` if the connection thread of `server` is stalled.
+#[cfg(feature = "cli")]
+pub(crate) fn connections_hang<N: NetNode>(server: &Server<N>) -> bool {
+    server.reactor.activity().is_stalled_for(server_state::PATIENCE)
+}
+
+/// An HTTP server for health checks and metrics, which runs on its own thread until it is dropped.
+///
+/// | path | response |
+/// |---|---|
+/// | `/live` | 200 while the node is booting, up or paused. Otherwise 503, in which case a restart may help |
+/// | `/ready` | 200 while the node is up and participating in the cluster. Otherwise 503 |
+/// | `/metrics` | the node's metrics and certificate expiry, in Prometheus's text format, version 0.0.4 |
+///
+/// A node counts as down if the node or its connection thread is unresponsive for two seconds. A slow disk or a large
+/// snapshot can cause this temporarily, so wait for several failed checks before restarting the node.
+///
+/// `HEAD` and `OPTIONS` return the same status as `GET`, without a body. `OPTIONS /` and `OPTIONS *`, which HAProxy
+/// uses for health checks by default, are treated as `/ready`.
+///
+/// A node participates while it is the leader or is connected to the leader. In a leaderless protocol, a node
+/// participates while its gauge [`AVAILABLE_PERCENT`] is at least 50. Without that gauge, the node must reach a
+/// majority of the nodes, including itself. In all cases, the gauge [`DISK_REPLACED`] must be 0 or absent. (A
+/// multi-group server counts as leaderless, so its readiness does not imply that its groups have leaders.)
+///
+/// A rolling restart that waits for readiness therefore never stops a node before the previous node has rejoined. A
+/// node that is waiting to be added is not ready either. To add nodes, roll out the extended node list first, then
+/// start the new nodes.
+///
+/// Requests are served concurrently, and a client has one second to send its request. There is no authentication, so
+/// expose the port only on a trusted network.
+#[derive(Debug)]
+pub struct HealthServer {
+    http: HttpServer,
+    is_stopping: Arc<AtomicBool>,
+}
+
+impl HealthServer {
+    /// Starts a health server for `server` on `address`. `server` may be stopped before the health server.
+    ///
+    /// The text that `further` returns is appended to the metrics. Use it for the output of a recorder, in the same
+    /// format. After this call, the node's requests are counted and timed in the global recorder of the `metrics`
+    /// crate, if a recorder is installed.
+    ///
+    /// # Errors
+    /// Returns an error if the address cannot be bound or the thread cannot be spawned.
+    pub fn start<N: NetNode>(
+        address: SocketAddr,
+        server: &Server<N>,
+        further: impl Fn() -> String + Send + 'static,
+    ) -> io::Result<Self> {
+        let server_state = Arc::clone(&server.server_state);
+        // Record the end of the boot, so that a node that hangs before the first probe is not reported as booting.
+        let weak = Arc::downgrade(&server_state);
+        let booted = move |_| {
+            weak.upgrade().inspect(|it| it.has_answered.store(true, Ordering::Relaxed));
+        };
+        let _ = server_state.intake.mailbox.send(Mail::Control(Control::Gauges(Box::new(booted))));
+        server_state.intake.measure(RequestMetrics::register(server.id()));
+        let connections = server.reactor.activity().clone();
+        let is_stopping = Arc::new(AtomicBool::new(false));
+        let further = Mutex::new(further);
+        let watch =
+            Watch { server_state, connections, further, is_stopping: Arc::clone(&is_stopping) };
+        let name = format!("health {}", server.id());
+        let http = HttpServer::start(address, name, move |request| watch.answer(request))?;
+        Ok(Self { http, is_stopping })
+    }
+
+    /// Returns the listen address.
+    pub fn addr(&self) -> SocketAddr {
+        self.http.addr()
+    }
+
+    /// Makes `/ready` fail permanently. Call this before the node hands over and stops accepting requests.
+    pub fn set_stopping(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The status reported by a running node.
+struct NodeReport {
+    standing: Standing,
+    gauges: Vec<(&'static str, u64)>,
+}
+
+struct Watch<N: NetNode, F> {
+    server_state: Arc<ServerState<N>>,
+    /// The activity of the connection thread.
+    connections: Activity,
+    further: Mutex<F>,
+    is_stopping: Arc<AtomicBool>,
+}
+
+impl<N: NetNode, F: Fn() -> String> Watch<N, F> {
+    /// Returns the complete HTTP response to the request line `question`.
+    fn answer(&self, question: &str) -> String {
+        let mut words = question.split_ascii_whitespace();
+        let method = words.next().unwrap_or_default();
+        let path = words.next().unwrap_or_default().split('?').next().unwrap_or_default();
+        let (status, body) = match (method, path) {
+            ("OPTIONS", "/" | "*") => self.page("/ready"),
+            ("GET" | "HEAD" | "OPTIONS", _) => self.page(path),
+            _ => ("405 Method Not Allowed", format!("{METHODS}\n")),
+        };
+        // `HEAD` reports the length of the `GET` body. `OPTIONS` has an empty body.
+        let (length, body) = match method {
+            "HEAD" => (body.len(), String::new()),
+            "OPTIONS" => (0, String::new()),
+            _ => (body.len(), body),
+        };
+        format!(
+            "HTTP/1.1 {status}\r\nAllow: {METHODS}\r\n\
+             Content-Type: text/plain; version=0.0.4; charset=utf-8\r\n\
+             Content-Length: {length}\r\nConnection: close\r\n\r\n{body}"
+        )
+    }
+
+    fn page(&self, path: &str) -> (&'static str, String) {
+        let verdict = |holds| match holds {
+            true => ("200 OK", "yes\n".to_owned()),
+            false => ("503 Service Unavailable", "no\n".to_owned()),
+        };
+        match path {
+            "/live" => verdict(self.state() != Some(NodeState::Down)),
+            "/ready" => verdict(self.report().is_some_and(|it| self.is_ready(&it))),
+            "/metrics" => ("200 OK", self.metrics()),
+            _ => ("404 Not Found", "/live, /ready or /metrics\n".to_owned()),
+        }
+    }
+
+    /// Returns the node's state, or `None` while the node is booting.
+    fn state(&self) -> Option<NodeState> {
+        if self.connections.is_stalled_for(server_state::PATIENCE) {
+            return Some(NodeState::Down);
+        }
+        let has_answered = self.server_state.has_answered.load(Ordering::Relaxed);
+        let patience = if has_answered { server_state::PATIENCE } else { BOOT_PATIENCE };
+        match self.server_state.ask(Control::State, patience) {
+            Ok(state) => Some(state),
+            Err(RecvTimeoutError::Timeout) if !has_answered => None,
+            Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {
+                Some(NodeState::Down)
+            }
+        }
+    }
+
+    fn report(&self) -> Option<NodeReport> {
+        let standing = self.state()?.standing()?;
+        Some(NodeReport { standing, gauges: self.server_state.gauges()? })
+    }
+
+    fn is_ready(&self, NodeReport { standing, gauges }: &NodeReport) -> bool {
+        // In a protocol with leaders, reaching the other nodes is not sufficient: they may exclude this node or have no
+        // leader yet. It is not necessary either, because some nodes may be spares that are switched off.
+        let takes_part = standing.leader.is_some() || {
+            let reached = self.server_state.peers().count() + 1;
+            match gauges.iter().find(|&&(name, _)| name == AVAILABLE_PERCENT) {
+                Some(&(_, percent)) => percent >= 50,
+                None => {
+                    standing.role == Role::Replica
+                        && reached >= self.server_state.members.majority()
+                }
+            }
+        };
+        // A follower needs its leader, because it forwards requests or redirects clients there.
+        let reaches_leader = standing.leader.is_none_or(|leader| {
+            leader == self.server_state.here || self.server_state.peers().any(|it| it == leader)
+        });
+        let is_stopping = self.is_stopping.load(Ordering::Relaxed);
+        if !reaches_leader || is_stopping || self.server_state.intake.is_shut() {
+            return false;
+        }
+        takes_part && gauges.iter().all(|&(name, count)| name != DISK_REPLACED || count == 0)
+    }
+
+    fn metrics(&self) -> String {
+        let report = self.report();
+        let of = |figure: &dyn Fn(&NodeReport) -> u64| report.as_ref().map_or(0, figure);
+        let standing = [
+            ("up", of(&|_| 1)),
+            ("ready", of(&|it| self.is_ready(it).into())),
+            ("leader", of(&|it| (it.standing.role == Role::Leader).into())),
+            ("epoch", of(&|it| it.standing.epoch.get())),
+        ];
+        let named = |(name, count): (&str, u64)| (name.to_owned(), count);
+        let gauges = report.map(|it| it.gauges).unwrap_or_default();
+        let certificate = self.server_state.net.tls.iter().flat_map(Tls::samples);
+        let samples = standing.into_iter().chain(gauges).chain(certificate).map(named);
+        let samples = samples.chain(self.server_state.traffic());
+        let own = exposition::render_samples(self.server_state.here, samples);
+        own + &self.further.lock().unwrap_or_else(PoisonError::into_inner)()
+    }
+}
+
+// Aliases for the names used in earlier releases.
+#[doc(hidden)]
+pub use {HealthServer as Lookout, NodeDown as Fallen};

@@ -1,0 +1,175 @@
+//! The event loop thread, which polls the sockets.
+
+use std::io;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use mio::event::Event;
+use mio::{Events, Poll, Registry, Token, Waker};
+
+/// The token for wakeups. All other tokens belong to the handler.
+const WAKE: Token = Token(usize::MAX);
+/// The size of the read buffer, in bytes.
+const ROOM: usize = 1 << 16;
+const EVENTS: usize = 1024;
+
+/// The callbacks of the event loop for socket readiness and timers.
+pub(super) trait Handler: Send + 'static {
+    /// Called when the socket with the event's token is readable or writable.
+    fn on_ready(&mut self, cx: &mut LoopContext<'_>, event: &Event);
+
+    /// Runs the work that is due after each round of events, and returns the deadline for the next tick.
+    fn on_tick(&mut self, cx: &mut LoopContext<'_>) -> Option<Instant>;
+
+    /// Notifies connected clients of the shutdown. Returns `true` when finished, and is otherwise called again after
+    /// the next round of events.
+    fn drain(&mut self, _context: &mut LoopContext<'_>) -> bool {
+        true
+    }
+
+    /// Closes all connections before the thread exits.
+    fn close(&mut self);
+}
+
+/// The resources that the event loop lends to its handler.
+pub(super) struct LoopContext<'a> {
+    pub(super) registry: &'a Registry,
+    /// The read buffer.
+    pub(super) room: &'a mut [u8],
+    /// The time at which this round started.
+    pub(super) now: Instant,
+    /// The waker that other threads use to wake the event loop.
+    pub(super) waker: &'a LoopWaker,
+}
+
+/// A handle to the event loop thread. Dropping the handle stops the thread.
+#[derive(Debug)]
+pub(super) struct Reactor {
+    waker: LoopWaker,
+    thread: Option<JoinHandle<()>>,
+}
+
+/// Wakes the event loop from another thread.
+#[derive(Clone, Debug)]
+pub(super) struct LoopWaker {
+    waker: Arc<Waker>,
+    /// The deadline for the thread to exit, set when shutdown starts.
+    end: Arc<OnceLock<Instant>>,
+    activity: Activity,
+}
+
+/// The time at which the event loop last returned from polling, or `None` while it is polling.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Activity(Arc<Mutex<Option<Instant>>>);
+
+impl Activity {
+    fn set(&self, busy_since: Option<Instant>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = busy_since;
+    }
+
+    /// Returns `true` if the thread has not polled for `span`, because it is stuck or has exited.
+    #[cfg(feature = "process")]
+    pub(super) fn is_stalled_for(&self, span: Duration) -> bool {
+        let busy_since = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        busy_since.is_some_and(|since| since.elapsed() >= span)
+    }
+}
+
+impl LoopWaker {
+    /// Wakes the event loop, which then runs the handler's tick.
+    pub(super) fn wake(&self) {
+        // On failure, the thread has either exited or will wake at its next event.
+        let _ = self.waker.wake();
+    }
+}
+
+/// An event loop that has not been started yet.
+pub(super) struct PreparedLoop {
+    poll: Poll,
+    waker: LoopWaker,
+}
+
+impl PreparedLoop {
+    pub(super) fn new() -> io::Result<Self> {
+        let poll = Poll::new()?;
+        let waker = Arc::new(Waker::new(poll.registry(), WAKE)?);
+        Ok(Self {
+            poll,
+            waker: LoopWaker { waker, end: Arc::default(), activity: Activity::default() },
+        })
+    }
+
+    pub(super) fn waker(&self) -> LoopWaker {
+        self.waker.clone()
+    }
+
+    pub(super) fn registry(&self) -> &Registry {
+        self.poll.registry()
+    }
+
+    /// Spawns the event loop thread.
+    pub(super) fn start(self, name: &str, handler: impl Handler) -> io::Result<Reactor> {
+        let Self { poll, waker } = self;
+        let own = waker.clone();
+        let thread = std::thread::Builder::new().name(name.to_owned());
+        let thread = thread.spawn(move || run(poll, handler, &own))?;
+        Ok(Reactor { waker, thread: Some(thread) })
+    }
+}
+
+fn run(mut poll: Poll, mut handler: impl Handler, waker: &LoopWaker) {
+    let mut events = Events::with_capacity(EVENTS);
+    let mut room = vec![0; ROOM];
+    let is_over = |end: &Instant| *end <= Instant::now();
+    while !waker.end.get().is_some_and(is_over) {
+        let now = Instant::now();
+        waker.activity.set(Some(now));
+        let mut cx = LoopContext { registry: poll.registry(), room: &mut room, now, waker };
+        for event in events.iter().filter(|event| event.token() != WAKE) {
+            handler.on_ready(&mut cx, event);
+        }
+        let next = handler.on_tick(&mut cx);
+        let end = waker.end.get().copied();
+        if end.is_some() && handler.drain(&mut cx) {
+            break;
+        }
+        let left = next
+            .into_iter()
+            .chain(end)
+            .min()
+            .map(|next| next.saturating_duration_since(Instant::now()));
+        waker.activity.set(None);
+        match poll.poll(&mut events, left) {
+            Ok(()) => {}
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => events.clear(),
+            // The thread cannot serve any connection without events. Remote input cannot cause this error.
+            Err(error) => panic!("cannot poll the sockets: {error}"),
+        }
+    }
+    handler.close();
+}
+
+impl Reactor {
+    #[cfg(feature = "process")]
+    pub(super) fn activity(&self) -> &Activity {
+        &self.waker.activity
+    }
+
+    /// Stops the event loop, allowing at most `drain` for notifying clients. Joins the thread unless called from that
+    /// thread, and returns its panic, if any.
+    pub(super) fn stop(&mut self, drain: Duration) -> std::thread::Result<()> {
+        self.waker.end.get_or_init(|| Instant::now() + drain);
+        self.waker.wake();
+        let own = std::thread::current().id();
+        let thread = self.thread.take().filter(|thread| thread.thread().id() != own);
+        thread.map_or(Ok(()), JoinHandle::join)
+    }
+}
+
+impl Drop for Reactor {
+    fn drop(&mut self) {
+        // Panicking in `drop` could abort the process.
+        let _ = self.stop(Duration::ZERO);
+    }
+}

@@ -1,0 +1,283 @@
+//! The server that runs a node in a process.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::{Arc, mpsc};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, unbounded};
+
+use super::data_dir::DataDir;
+use super::id::{ClusterId, Incarnation};
+use super::intake::RequestIntake;
+use super::logging;
+use super::reactor::Reactor;
+use super::refusal::Reason;
+use super::remote::{Local, Remote};
+use super::server_builder::Builder;
+use super::server_state::ServerState;
+use super::ticker::Ticker;
+use super::{NetNode, StartError};
+use crate::runtime::call::{CallError, ConnectionErrors};
+use crate::runtime::threads::Refusal;
+use crate::runtime::threads::mailbox::{Control, Mail};
+use crate::runtime::threads::workers::WorkerPool;
+use crate::{Emitted, Fault, InvalidConfig, NoAnswer, NodeId, NodeState, ReplyTo, Unsupported};
+
+/// The node's index in its worker pool, which contains no other node.
+pub(super) const PLACE: usize = 0;
+/// The time allowed for clients to receive the farewell. This takes a round trip, and a hung client must not delay the
+/// exit any longer.
+const DRAIN: Duration = Duration::from_secs(1);
+/// The time allowed for the node to stop in a graceful shutdown. A hung final sync must not block the exit.
+const LAST_SYNC: Duration = Duration::from_secs(5);
+/// A node of a cluster that serves peers and clients over TCP. The node and its disk use one thread, and all
+/// connections share another.
+///
+/// Dropping the server stops both threads immediately. Waiting clients get [`NoAnswer::Lost`], because the outcome of
+/// their requests is unknown. [`shutdown`](Server::shutdown) does the same but propagates panics.
+/// [`retire`](Server::retire) shuts down gracefully.
+pub struct Server<N: NetNode> {
+    pub(super) server_state: Arc<ServerState<N>>,
+    pub(super) addr: SocketAddr,
+    pub(super) incarnation: Incarnation,
+    pub(super) workers: Arc<WorkerPool<N>>,
+    pub(super) host: Option<JoinHandle<()>>,
+    pub(super) reactor: Reactor,
+    pub(super) ticker: Option<Ticker>,
+    /// The data directory, if any. Declared last, so that it stays locked until the other fields have been dropped.
+    pub(super) data_dir: Option<DataDir>,
+}
+
+impl<N: NetNode> Server<N> {
+    /// Returns a builder for node `here` of `cluster`.
+    pub fn builder(cluster: ClusterId, here: NodeId, config: N::Config) -> Builder<N> {
+        Builder::new(cluster, here, config)
+    }
+
+    /// Returns the name of the cluster.
+    pub fn cluster(&self) -> &ClusterId {
+        &self.server_state.net.cluster
+    }
+
+    /// Returns the node's id.
+    pub fn id(&self) -> NodeId {
+        self.server_state.here
+    }
+
+    /// Returns the listen address.
+    pub fn addr(&self) -> SocketAddr {
+        self.addr
+    }
+
+    /// Returns the node's current incarnation.
+    pub fn incarnation(&self) -> Incarnation {
+        self.incarnation
+    }
+
+    /// Returns a transport to the whole cluster for clients in this process. Requests reach this node directly, and the
+    /// other nodes over new connections.
+    ///
+    /// # Errors
+    /// Returns [`StartError::System`] if the OS is out of threads or file descriptors.
+    pub fn port(&self) -> Result<Arc<Remote<N>>, StartError> {
+        self.port_to(self.server_state.intake.clone(), None)
+    }
+
+    /// Like [`port`](Server::port), but a thread that submits a request to this node runs the node inline if it is
+    /// idle, until the node has to wait for the disk. This lowers the latency of a single request by avoiding a thread
+    /// wakeup. For many concurrent requests, prefer `port`.
+    ///
+    /// **Use this only if you control all submitting threads.** While running the node, a thread may apply other
+    /// clients' writes and complete their requests, and is occupied until that work is done. The thread must not hold
+    /// any lock that those completions need.
+    ///
+    /// # Errors
+    /// See [`port`](Server::port).
+    pub fn helping_port(&self) -> Result<Arc<Remote<N>>, StartError> {
+        self.port_to(self.server_state.intake.quiet(), Some(Arc::clone(&self.workers)))
+    }
+
+    fn port_to(
+        &self,
+        intake: RequestIntake<N>,
+        helped: Option<Arc<WorkerPool<N>>>,
+    ) -> Result<Arc<Remote<N>>, StartError> {
+        let ServerState { here, nodes, net, .. } = &*self.server_state;
+        Remote::builder(net.cluster.clone(), nodes.iter().cloned())
+            .limits(net.limits.clone())
+            .resolver(net.resolve)
+            .secured(net.tls.clone())
+            .local(Local { id: *here, intake, helped })
+            .connect()
+    }
+
+    /// Sends `request` to this server's node and blocks for at most `patience` for the response.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`Caller::call`](crate::call::Caller::call).
+    pub fn ask(&self, request: N::Request, patience: Duration) -> Result<N::Response, CallError> {
+        let begun = Instant::now();
+        let (sender, outcome) = mpsc::channel();
+        self.server_state.intake.submit(request, ReplyTo::new(Arc::new(sender), 0));
+        // An answer that does not come in time counts as lost.
+        let outcome = outcome.recv_timeout(patience).unwrap_or(Err(NoAnswer::Lost));
+        outcome.map_err(|why| CallError::of(why, begun.elapsed(), ConnectionErrors::default()))
+    }
+
+    /// Returns the node's state. A node that does not respond within two seconds, for example because its disk hangs,
+    /// is reported as down. The other queries of the node return `None` in that case.
+    pub fn state(&self) -> NodeState {
+        self.server_state.state()
+    }
+
+    /// Returns the boot error or disk failure that took the node down. Returns `None` if the node is up or has
+    /// panicked.
+    pub fn refusal(&self) -> Option<Refusal> {
+        self.server_state.question(Control::Refusal).flatten()
+    }
+
+    /// Returns the node's [problem](crate::Node::problem), if it is up and has one.
+    pub fn problem(&self) -> Option<String> {
+        self.server_state.question(Control::Problem).flatten()
+    }
+
+    /// Returns a setting in which this node differs from a majority of the members, if no peer has matched its settings
+    /// since it started. Such a node cannot take part, and its process should exit.
+    pub fn mismatch(&self) -> Option<InvalidConfig> {
+        self.server_state.admission.outvoted(self.server_state.members.majority())
+    }
+
+    /// Returns `true` if the node's thread has exited. Unless the server is stopped, this happens only after a panic.
+    pub fn is_over(&self) -> bool {
+        self.host.as_ref().is_none_or(JoinHandle::is_finished)
+    }
+
+    /// Returns the node's gauges by name, or `None` if the node is down.
+    pub fn gauges(&self) -> Option<Vec<(&'static str, u64)>> {
+        self.server_state.gauges()
+    }
+
+    /// Returns the network metrics by name: refusals by reason, dropped inbound and outbound messages, buffered bytes
+    /// and connected peers.
+    pub fn traffic(&self) -> Vec<(String, u64)> {
+        self.server_state.traffic()
+    }
+
+    /// Returns the number of connections refused for `reason`, including this node's connections that a peer refused.
+    pub fn refused(&self, reason: Reason) -> u64 {
+        self.server_state.net.counters.of(reason)
+    }
+
+    /// Returns the peers to which this node is currently connected.
+    pub fn peers(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.server_state.peers()
+    }
+
+    /// Returns a channel that receives all events that the node emits after this call.
+    pub fn subscribe(&self) -> Receiver<Emitted<N::Event>> {
+        let (sender, receiver) = unbounded();
+        let _ = self.server_state.intake.mailbox.send(Mail::Control(Control::Subscribe(sender)));
+        receiver
+    }
+
+    /// Injects a fault into this node, for tests. Supports [`Fault::Clock`], [`Fault::CrashAfter`], which crashes the
+    /// node but not the process, and [`Fault::Restart`], which cancels a pending crash.
+    ///
+    /// # Errors
+    /// Returns [`Unsupported`], and changes nothing, for any other fault or a fault for another node.
+    pub fn inject(&self, fault: &Fault) -> Result<(), Unsupported> {
+        let control = match fault {
+            Fault::Clock { node, clock } if *node == self.id() => Control::Clock(*clock),
+            Fault::CrashAfter { node, effects } if *node == self.id() => {
+                Control::CrashAfter(*effects)
+            }
+            Fault::Restart { node } if *node == self.id() => Control::Restart,
+            _ => return Err(Unsupported::new(fault, "a server does not support this fault")),
+        };
+        // If the host is gone, the fault is irrelevant.
+        let _ = self.server_state.intake.mailbox.send(Mail::Control(control));
+        Ok(())
+    }
+
+    /// Shuts the server down gracefully:
+    ///
+    /// 1. Calls `hand_over`, in which the protocol can transfer its responsibilities, such as leadership.
+    /// 2. Rejects all new requests, without effect.
+    /// 3. Stops the node once the pending requests from other processes are answered, or after `patience`.
+    /// 4. Notifies the clients, waiting at most another second. Clients then know that a request still in transit had
+    ///    no effect, and can retry it at another node.
+    ///
+    /// Wait for this process's own pending calls before you call `retire`.
+    ///
+    /// If the node has not stopped five seconds after step 3, for example because its disk hangs, it is abandoned. Its
+    /// thread keeps running and its directory stays locked until the process exits.
+    ///
+    /// # Panics
+    /// See [`shutdown`](Server::shutdown).
+    pub fn retire(mut self, patience: Duration, hand_over: impl FnOnce(&Self)) {
+        hand_over(&self);
+        self.server_state.intake.shut();
+        let deadline = Instant::now() + patience;
+        while self.server_state.intake.is_busy() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        self.end(Some(LAST_SYNC), DRAIN);
+    }
+
+    /// Stops the server immediately, waiting only for disk operations in progress and a final sync.
+    ///
+    /// # Panics
+    /// Resumes the panic if the node or the connection thread has panicked.
+    pub fn shutdown(mut self) {
+        self.end(None, Duration::ZERO);
+    }
+
+    fn end(&mut self, patience: Option<Duration>, drain: Duration) {
+        if let Err(panic) = self.stop(patience, drain) {
+            std::panic::resume_unwind(panic);
+        }
+    }
+
+    /// Stops all threads. Waits for the node's thread for at most `patience`, or indefinitely if `patience` is `None`.
+    fn stop(&mut self, patience: Option<Duration>, drain: Duration) -> std::thread::Result<()> {
+        // Stop the node first, so that the connection thread can still write its last responses.
+        let _ = self.server_state.intake.mailbox.send(Mail::Control(Control::Stop));
+        let until = patience.map(|patience| Instant::now() + patience);
+        let host = self.host.take().map_or(Ok(()), |host| self.join(host, until));
+        let ticker = self.ticker.take().map_or(Ok(()), |ticker| self.join(ticker.stop(), until));
+        let panic = self.workers.take_panics().into_iter().next();
+        host.and(ticker).and(panic.map_or(Ok(()), Err)).and(self.reactor.stop(drain))
+    }
+
+    /// Waits for a thread that writes to the directory. If it is still running at `until`, the directory stays locked.
+    fn join(&mut self, thread: JoinHandle<()>, until: Option<Instant>) -> std::thread::Result<()> {
+        while !thread.is_finished() && until.is_some_and(|until| Instant::now() < until) {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        if until.is_none() || thread.is_finished() {
+            return thread.join();
+        }
+        logging::left(self.id());
+        std::mem::forget(self.data_dir.take());
+        Ok(())
+    }
+}
+
+impl<N: NetNode> Drop for Server<N> {
+    fn drop(&mut self) {
+        // Panicking in `drop` could abort the process.
+        let _ = self.stop(None, Duration::ZERO);
+    }
+}
+
+impl<N: NetNode> fmt::Debug for Server<N> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Server")
+            .field("here", &self.id())
+            .field("addr", &self.addr)
+            .field("incarnation", &self.incarnation)
+            .finish_non_exhaustive()
+    }
+}

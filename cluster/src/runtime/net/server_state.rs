@@ -1,0 +1,79 @@
+//! The server state that is shared between the server's owner and the health checks.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use crossbeam_channel::{RecvTimeoutError, Sender};
+
+use super::NetNode;
+use super::address::Address;
+use super::admission::Admission;
+use super::connector::NetContext;
+use super::intake::RequestIntake;
+use super::peer_link::PeerLink;
+use crate::runtime::threads::mailbox::{Control, Mail};
+use crate::{Members, NodeId, NodeState};
+
+/// The timeout for status queries. A node may be slow to reply if the disk hangs or the machine is busy.
+pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+
+/// All parts of a server except the threads.
+pub(super) struct ServerState<N: NetNode> {
+    pub(super) here: NodeId,
+    pub(super) members: Members,
+    /// The address of each member, in member order.
+    pub(super) nodes: Vec<(NodeId, Address)>,
+    pub(super) net: Arc<NetContext>,
+    pub(super) intake: RequestIntake<N>,
+    /// The link to each member, in member order. The entry for the local node is `None`.
+    pub(super) links: Vec<Option<Arc<PeerLink>>>,
+    pub(super) admission: Arc<Admission>,
+    /// Whether the node or its host has ever replied to a query. The first reply can be delayed by replaying a long
+    /// log.
+    pub(super) has_answered: AtomicBool,
+}
+
+impl<N: NetNode> ServerState<N> {
+    pub(super) fn state(&self) -> NodeState {
+        self.question(Control::State).unwrap_or(NodeState::Down)
+    }
+
+    pub(super) fn gauges(&self) -> Option<Vec<(&'static str, u64)>> {
+        self.question(Control::gauges).flatten()
+    }
+
+    pub(super) fn traffic(&self) -> Vec<(String, u64)> {
+        let mut figures = self.net.counters.figures();
+        figures.push(("net-waiting-bytes".to_owned(), self.net.budget.taken() as u64));
+        figures.push(("net-peers".to_owned(), self.peers().count() as u64));
+        figures
+    }
+
+    pub(super) fn peers(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let linked = self.members.iter().zip(&self.links);
+        let open = linked.filter(|(_, peer_link)| {
+            peer_link.as_ref().is_some_and(|peer_link| peer_link.is_open())
+        });
+        open.map(|(id, _)| id)
+    }
+
+    /// Sends a query to the node or its host. Returns `None` if the query times out or the host has stopped.
+    pub(super) fn question<T>(&self, control: impl FnOnce(Sender<T>) -> Control<N>) -> Option<T> {
+        self.ask(control, PATIENCE).ok()
+    }
+
+    /// Like `question`, but uses `patience` as the timeout and returns the cause of a failure.
+    pub(super) fn ask<T>(
+        &self,
+        control: impl FnOnce(Sender<T>) -> Control<N>,
+        patience: Duration,
+    ) -> Result<T, RecvTimeoutError> {
+        let (reply, answer) = crossbeam_channel::bounded(1);
+        let sent = self.intake.mailbox.send(Mail::Control(control(reply)));
+        sent.map_err(|_| RecvTimeoutError::Disconnected)?;
+        let answer = answer.recv_timeout(patience)?;
+        self.has_answered.store(true, Ordering::Relaxed);
+        Ok(answer)
+    }
+}

@@ -1,0 +1,56 @@
+//! The thread that saves a node's [identity](super::identity) and announces its marks.
+
+use std::io;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use crossbeam_channel::{RecvTimeoutError, Sender};
+
+use super::disk::Disk;
+use super::logging;
+use super::peer_link::PeerLink;
+use crate::NodeId;
+
+/// How often the identity is saved. A copy of a running node's directory is recognised once it is about this old.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Saves the identity periodically, and a last time when it is stopped.
+pub(super) struct Ticker {
+    stop: Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl Ticker {
+    pub(super) fn start(
+        node: NodeId,
+        disk: Arc<Disk>,
+        links: Vec<Arc<PeerLink>>,
+    ) -> io::Result<Self> {
+        let (stop, stopped) = crossbeam_channel::bounded(0);
+        let run = move || {
+            let mut has_failed = false;
+            loop {
+                let is_last = stopped.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout);
+                let saved = disk.save();
+                match &saved {
+                    Ok(Some(mark)) => links.iter().for_each(|link| link.announce(*mark)),
+                    Err(error) if !has_failed => logging::identity_unsaved(node, error),
+                    Ok(None) | Err(_) => {}
+                }
+                has_failed = saved.is_err();
+                if is_last {
+                    return;
+                }
+            }
+        };
+        let thread = std::thread::Builder::new().name(format!("identity {node}")).spawn(run)?;
+        Ok(Self { stop, thread })
+    }
+
+    /// Signals the thread to save once more and exit, and returns the thread's handle.
+    pub(super) fn stop(self) -> JoinHandle<()> {
+        drop(self.stop);
+        self.thread
+    }
+}

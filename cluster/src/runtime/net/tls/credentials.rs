@@ -1,0 +1,200 @@
+//! Loads certificates and a key from files, and loads them again when the files change.
+
+use std::fs;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use rustls::client::Resumption;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
+
+use super::{TlsError, pem};
+use crate::runtime::net::logging;
+
+/// The maximum file size, in bytes.
+const FILE_MAX: usize = 1 << 20;
+/// One day, in seconds.
+const DAY: u64 = 24 * 60 * 60;
+/// How long before a certificate expires a warning is logged, in seconds.
+const NOTICE: u64 = 14 * DAY;
+
+/// The authority, certificate and key files, and the credentials loaded from them.
+pub(super) struct Credentials {
+    files: [File; 3],
+    current: Mutex<Current>,
+}
+
+struct File {
+    path: PathBuf,
+    /// The cached contents if the file is a pipe or a device, which can be read only once.
+    read_once: Option<Vec<u8>>,
+}
+
+struct Current {
+    /// The contents of the files that `loaded` was made from.
+    contents: [Vec<u8>; 3],
+    loaded: Loaded,
+    /// The error from the last reload, if that reload failed.
+    failure: Option<String>,
+}
+
+/// The credentials for new connections.
+#[derive(Clone)]
+pub(super) struct Loaded {
+    pub(super) accepting: Arc<ServerConfig>,
+    pub(super) connecting: Arc<ClientConfig>,
+    /// The earliest expiry time of the certificate and its intermediates, in seconds since the Unix epoch.
+    pub(super) expiry: Option<u64>,
+}
+
+impl Credentials {
+    /// Loads the files of the authority, the certificate and the key.
+    pub(super) fn open(paths: [PathBuf; 3]) -> Result<Self, TlsError> {
+        let [authority, certificate, key] = paths.map(File::open);
+        let files = [authority?, certificate?, key?];
+        let contents = read_all(&files)?;
+        let loaded = load(&files, &contents)?;
+        Ok(Self { files, current: Mutex::new(Current { contents, loaded, failure: None }) })
+    }
+
+    /// Returns the paths that [`open`](Self::open) was given.
+    pub(super) fn paths(&self) -> [&Path; 3] {
+        self.files.each_ref().map(|file| &*file.path)
+    }
+
+    /// Reloads the files if they have changed. Returns the credentials in use, and the error if the reload failed.
+    ///
+    /// Changes are detected by comparing contents, because a renewal may keep a file's length and modification time.
+    pub(super) fn refresh(&self) -> (Loaded, Option<String>) {
+        // Read before taking the lock, so that a slow disk blocks only this caller.
+        let contents = read_all(&self.files);
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let reloaded = contents.and_then(|contents| {
+            if contents != current.contents {
+                current.loaded = load(&self.files, &contents)?;
+                current.contents = contents;
+                logging::reloaded(self.paths()[1]);
+            }
+            Ok(())
+        });
+        let failure = reloaded.err().map(|error| error.to_string());
+        if failure != current.failure {
+            failure.iter().for_each(|failure| logging::stale(failure));
+            current.failure.clone_from(&failure);
+        }
+        (current.loaded.clone(), failure)
+    }
+
+    /// Warns if the certificate in use expires soon, or if the files cannot be used.
+    pub(super) fn check(&self) {
+        let (loaded, failure) = self.refresh();
+        failure.iter().for_each(|failure| logging::stale(failure));
+        warn_of_expiry(self.paths()[1], loaded.expiry);
+    }
+}
+
+impl File {
+    fn open(path: PathBuf) -> Result<Self, TlsError> {
+        let read_once = if path.is_file() { None } else { Some(read(&path)?) };
+        Ok(Self { path, read_once })
+    }
+
+    fn contents(&self) -> Result<Vec<u8>, TlsError> {
+        if let Some(contents) = &self.read_once {
+            return Ok(contents.clone());
+        }
+        // Opening a named pipe would block.
+        match fs::metadata(&self.path).map_err(|error| problem(&self.path, error))?.is_file() {
+            true => read(&self.path),
+            false => Err(problem(&self.path, "it is no longer a regular file")),
+        }
+    }
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
+    let mut bytes = Vec::new();
+    let read = |file: fs::File| file.take(FILE_MAX as u64 + 1).read_to_end(&mut bytes);
+    match fs::File::open(path).and_then(read).map_err(|error| problem(path, error))? {
+        0..=FILE_MAX => Ok(bytes),
+        _ => Err(problem(path, "it is larger than 1 MiB")),
+    }
+}
+
+fn read_all([authority, certificate, key]: &[File; 3]) -> Result<[Vec<u8>; 3], TlsError> {
+    Ok([authority.contents()?, certificate.contents()?, key.contents()?])
+}
+
+fn load(files: &[File; 3], contents: &[Vec<u8>; 3]) -> Result<Loaded, TlsError> {
+    let [authority, own, key_file] = files.each_ref().map(|file| &*file.path);
+    let mut roots = RootCertStore::empty();
+    for certificate in pem::certificates(&contents[0]).map_err(|error| problem(authority, error))? {
+        roots.add(certificate).map_err(|error| problem(authority, error))?;
+    }
+    let chain = pem::certificates(&contents[1]).map_err(|error| problem(own, error))?;
+    let key = pem::key(&contents[2]).map_err(|error| problem(key_file, error))?;
+    let roots = Arc::new(roots);
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let verifier =
+        WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
+            .build()
+            .map_err(|error| problem(authority, error))?;
+    let expiry = expiry(&*verifier, &chain);
+    let of_own = |error| match error {
+        Error::InconsistentKeys(_) => {
+            let key_file = key_file.display();
+            problem(own, format_args!("its first certificate does not match the key in {key_file}"))
+        }
+        error => problem(own, error),
+    };
+    let mut accepting = ServerConfig::builder_with_provider(Arc::clone(&provider))
+        .with_safe_default_protocol_versions()
+        .map_err(of_own)?
+        .with_client_cert_verifier(verifier)
+        .with_single_cert(chain.clone(), key.clone_key())
+        .map_err(of_own)?;
+    let mut connecting = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(of_own)?
+        .with_root_certificates(roots)
+        .with_client_auth_cert(chain, key)
+        .map_err(of_own)?;
+    // Disable session resumption, which would accept a certificate that has expired since the first handshake.
+    accepting.send_tls13_tickets = 0;
+    accepting.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
+    connecting.resumption = Resumption::disabled();
+    warn_of_expiry(own, expiry);
+    Ok(Loaded { accepting: Arc::new(accepting), connecting: Arc::new(connecting), expiry })
+}
+
+/// Returns the earliest expiry time of the first certificate in `chain` and the intermediates on its path.
+///
+/// rustls exposes an expiry time only in the error for an expired certificate. This function therefore verifies the
+/// chain at the maximum time, and then again at each expiry time that an error reports.
+fn expiry(verifier: &dyn ClientCertVerifier, chain: &[CertificateDer<'_>]) -> Option<u64> {
+    let (own, intermediates) = chain.split_first()?;
+    let earlier_expiry = |&seconds: &u64| {
+        let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+        match verifier.verify_client_cert(own, intermediates, time) {
+            Err(Error::InvalidCertificate(CertificateError::ExpiredContext {
+                not_after, ..
+            })) => Some(not_after.as_secs()),
+            _ => None,
+        }
+    };
+    std::iter::successors(earlier_expiry(&u64::MAX), earlier_expiry).last()
+}
+
+fn warn_of_expiry(certificate: &Path, expiry: Option<u64>) {
+    let left = expiry.map(|expiry| expiry.saturating_sub(UnixTime::now().as_secs()));
+    if let Some(left) = left.filter(|left| *left < NOTICE) {
+        logging::expiring(certificate, left / DAY);
+    }
+}
+
+fn problem(path: &Path, problem: impl ToString) -> TlsError {
+    TlsError { path: path.to_owned(), problem: problem.to_string() }
+}

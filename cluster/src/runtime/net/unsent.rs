@@ -1,0 +1,52 @@
+//! Tracks the connections that have buffered responses.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::connection::Connection;
+use super::reactor::LoopWaker;
+
+/// The maximum number of connections that the node's thread flushes itself. Flushing a few is cheaper than waking
+/// another thread, but flushing more would delay the node.
+const FEW: usize = 4;
+
+/// The connections with responses that have not been written yet.
+#[derive(Debug)]
+pub(super) struct Unsent {
+    connections: Mutex<Vec<Arc<Connection>>>,
+    /// Wakes the network thread, which flushes larger numbers of connections.
+    waker: LoopWaker,
+}
+
+impl Unsent {
+    pub(super) fn new(waker: LoopWaker) -> Self {
+        Self { connections: Mutex::default(), waker }
+    }
+
+    /// Registers `connection`, whose send buffer has just become non-empty.
+    pub(super) fn add(&self, connection: &Arc<Connection>) {
+        self.connections
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push(Arc::clone(connection));
+    }
+
+    /// Flushes the connections if there are at most `FEW`. Otherwise wakes the network thread to flush them.
+    pub(super) fn flush_few(&self) {
+        let connections = {
+            let mut connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+            if connections.len() > FEW {
+                drop(connections);
+                return self.waker.wake();
+            }
+            std::mem::take(&mut *connections)
+        };
+        connections.iter().for_each(|connection| connection.flush());
+    }
+
+    /// Flushes all registered connections.
+    pub(super) fn flush(&self) {
+        let connections =
+            std::mem::take(&mut *self.connections.lock().unwrap_or_else(PoisonError::into_inner));
+        connections.iter().for_each(|connection| connection.flush());
+    }
+}

@@ -1,0 +1,101 @@
+//! Checks and permissions for data files.
+
+use std::fs::{self, Metadata};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+/// A file or directory that must stay at its path.
+///
+/// A process can keep writing to a file that was deleted, moved or replaced, and the operating system reports no error.
+/// That data would be missing after a restart. A store therefore [checks](Self::check) its files regularly.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WatchedFile {
+    path: PathBuf,
+    id: FileId,
+    /// The file length, or zero for a directory.
+    len: u64,
+}
+
+/// Distinguishes a file from its replacement. The creation time is included because inode numbers are reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct FileId {
+    #[cfg(unix)]
+    inode: (u64, u64),
+    created: Option<SystemTime>,
+}
+
+impl FileId {
+    fn of(metadata: &Metadata) -> Self {
+        #[cfg(unix)]
+        use std::os::unix::fs::MetadataExt as _;
+        Self {
+            #[cfg(unix)]
+            inode: (metadata.dev(), metadata.ino()),
+            created: metadata.created().ok(),
+        }
+    }
+}
+
+impl WatchedFile {
+    /// Records the identity and length of the file that is currently at `path`.
+    ///
+    /// # Errors
+    /// Returns an error that includes the path if the file's metadata cannot be read.
+    pub fn new(path: impl Into<PathBuf>) -> io::Result<Self> {
+        let path = path.into();
+        let metadata = fs::metadata(&path).map_err(|error| named(&path, error))?;
+        let len = if metadata.is_file() { metadata.len() } else { 0 };
+        Ok(Self { path, id: FileId::of(&metadata), len })
+    }
+
+    /// Returns the path.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Checks that the same file is still at the path.
+    ///
+    /// # Errors
+    /// Returns an error that names the path if the file was deleted, moved, replaced or truncated.
+    pub fn check(&self) -> io::Result<()> {
+        let metadata = fs::metadata(&self.path).map_err(|error| named(&self.path, error))?;
+        let change = if FileId::of(&metadata) != self.id {
+            "replaced"
+        } else if metadata.len() < self.len {
+            "truncated"
+        } else {
+            return Ok(());
+        };
+        Err(io::Error::other(format!("{} was {change} while in use", self.path.display())))
+    }
+}
+
+fn named(path: &Path, error: io::Error) -> io::Error {
+    let (path, kind) = (path.display(), error.kind());
+    let message = match kind {
+        io::ErrorKind::NotFound => format!("{path} was deleted or moved while in use"),
+        _ => format!("cannot check {path}: {error}"),
+    };
+    io::Error::new(kind, message)
+}
+
+/// Removes all access by group and others from `path` and, if it is a directory, from its contents.
+///
+/// Symbolic links in the directory are not followed. Failures are ignored: a file may belong to another user, or be on a
+/// file system without permissions, and its data must remain usable. Does nothing on systems other than Unix.
+pub fn restrict_to_owner(path: &Path) {
+    #[cfg(unix)]
+    if let Ok(metadata) = fs::metadata(path) {
+        use std::os::unix::fs::PermissionsExt as _;
+        let mode = metadata.permissions().mode();
+        if mode & 0o077 != 0 {
+            let _ = fs::set_permissions(path, fs::Permissions::from_mode(mode & !0o077));
+        }
+    }
+    for entry in fs::read_dir(path).into_iter().flatten().flatten() {
+        if entry.file_type().is_ok_and(|kind| !kind.is_symlink()) {
+            restrict_to_owner(&entry.path());
+        }
+    }
+}

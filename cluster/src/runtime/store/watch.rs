@@ -1,0 +1,98 @@
+//! Detects that the files of a journal were deleted, moved or replaced.
+//!
+//! A separate thread checks the files, so the write path only reads a flag.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use super::files::WatchedFile;
+
+/// The time between two checks.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// Watches the files of one journal until it is dropped.
+pub(super) struct Watch {
+    directory: PathBuf,
+    shared: Arc<Shared>,
+    /// The range of segments in `shared`, cached to detect a change without locking.
+    segments: Option<RangeInclusive<u64>>,
+    /// Dropping this sender stops the thread.
+    _stop: mpsc::Sender<()>,
+}
+
+struct Shared {
+    /// Files that the journal never removes or replaces.
+    permanent: Vec<WatchedFile>,
+    segments: Mutex<BTreeMap<u64, WatchedFile>>,
+    failure: OnceLock<String>,
+}
+
+impl Watch {
+    /// Starts watching the journal's `directory`, its lock file and the files in `others`.
+    pub(super) fn start(directory: &Path, others: &[PathBuf]) -> io::Result<Self> {
+        let own = [directory.to_owned(), directory.join(wal::LOCK_FILE)];
+        let permanent = own.iter().chain(others).map(WatchedFile::new).collect::<Result<_, _>>()?;
+        let (segments, failure) = Default::default();
+        let shared = Arc::new(Shared { permanent, segments, failure });
+        let ((stop, stopped), watched) = (mpsc::channel(), Arc::clone(&shared));
+        std::thread::Builder::new().name("file watch".to_owned()).spawn(move || {
+            while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                if let Err(error) = watched.check() {
+                    watched.failure.get_or_init(|| error.to_string());
+                    return;
+                }
+            }
+        })?;
+        Ok(Self { directory: directory.to_owned(), shared, segments: None, _stop: stop })
+    }
+
+    /// Returns the error message if a check has failed.
+    pub(super) fn failure(&self) -> Option<&String> {
+        self.shared.failure.get()
+    }
+
+    /// Replaces the set of watched segments.
+    pub(super) fn set_segments(&mut self, ids: RangeInclusive<u64>) -> io::Result<()> {
+        if self.segments.as_ref() != Some(&ids) {
+            self.change_segments(|| ((), ids))?;
+        }
+        Ok(())
+    }
+
+    /// Runs `change`, which may delete segments and returns the remaining range. Such deletions do not fail a check.
+    pub(super) fn change_segments<T>(
+        &mut self,
+        change: impl FnOnce() -> (T, RangeInclusive<u64>),
+    ) -> io::Result<T> {
+        let mut segments = self.shared.segments();
+        let (result, ids) = change();
+        segments.retain(|id, _| ids.contains(id));
+        let first_new = segments.last_key_value().map_or(*ids.start(), |(last, _)| last + 1);
+        for id in first_new..=*ids.end() {
+            segments.insert(id, WatchedFile::new(self.directory.join(wal::segment_name(id)))?);
+        }
+        self.segments = Some(ids);
+        Ok(result)
+    }
+}
+
+impl Shared {
+    fn segments(&self) -> MutexGuard<'_, BTreeMap<u64, WatchedFile>> {
+        self.segments.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn check(&self) -> io::Result<()> {
+        self.permanent.iter().try_for_each(WatchedFile::check)?;
+        let segments = self.segments().clone();
+        segments.iter().try_for_each(|(id, segment)| match segment.check() {
+            // A compaction may have removed the segment since the list was copied.
+            Err(error) if self.segments().contains_key(id) => Err(error),
+            _ => Ok(()),
+        })
+    }
+}

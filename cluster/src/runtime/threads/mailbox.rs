@@ -1,0 +1,269 @@
+//! Inboxes that deliver requests, messages and control commands to the nodes in this process.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{SendError, Sender};
+
+use crate::contract::port::{Port, ReplyTo};
+use crate::{
+    ClockFault, Damage, DiskFault, Emitted, Members, NoAnswer, Node, NodeId, NodeState, RequestId,
+    Rng,
+};
+
+use super::host::Transport;
+use super::links::{Fate, Links};
+use super::workers::Scheduler;
+use super::{Refusal, Shared};
+
+/// A guard that is dropped after the node has handled the accompanying message.
+pub(crate) type OnDelivered = Box<dyn Send>;
+
+/// An item in a node's inbox.
+pub(crate) enum Mail<N: Node> {
+    /// A message from a peer. If `due` is set, delivery is delayed until then.
+    Message {
+        from: NodeId,
+        body: N::Message,
+        due: Option<Instant>,
+        on_delivered: Option<OnDelivered>,
+    },
+    /// A client request. If `reply` is `None`, the response goes to the polling thread.
+    Request { id: RequestId, body: N::Request, reply: Option<ReplyTo<N::Response>> },
+    /// Several requests from the polling thread, with consecutive ids.
+    Requests { first: RequestId, bodies: Vec<N::Request> },
+    /// Several requests from a single client, with consecutive ids.
+    Several { first: RequestId, requests: Vec<(N::Request, ReplyTo<N::Response>)> },
+    /// The process of the peer `node` has exited. Used only when nodes are separate processes.
+    #[cfg(feature = "net")]
+    Ended { node: NodeId },
+    /// A peer reports that this node previously ran on a different disk.
+    #[cfg(feature = "net")]
+    DiskReplaced,
+    /// A command from the cluster's owner.
+    Control(Control<N>),
+}
+
+impl<N: Node> Mail<N> {
+    /// Returns the number of inputs in this item.
+    pub(super) fn count(&self) -> usize {
+        match self {
+            Self::Requests { bodies, .. } => bodies.len(),
+            Self::Several { requests, .. } => requests.len(),
+            Self::Request { .. } | Self::Message { .. } | Self::Control(_) => 1,
+            #[cfg(feature = "net")]
+            Self::Ended { .. } | Self::DiskReplaced => 1,
+        }
+    }
+}
+
+/// A callback that receives a node's metrics by name, or `None` if the node is paused or down.
+pub(crate) type TakeGauges = Box<dyn FnOnce(Option<Vec<(&'static str, u64)>>) + Send>;
+
+/// A control command for a host.
+pub(crate) enum Control<N: Node> {
+    Subscribe(Sender<Emitted<N::Event>>),
+    State(Sender<NodeState>),
+    /// Passes the node's gauges to the callback.
+    Gauges(TakeGauges),
+    Refusal(Sender<Option<Refusal>>),
+    #[cfg(feature = "net")]
+    Problem(Sender<Option<String>>),
+    /// Stops the node, because its disk must not be used.
+    #[cfg(feature = "net")]
+    Refuse(Refusal),
+    Crash {
+        power_loss: bool,
+    },
+    CrashAfter(u32),
+    Restart,
+    Pause,
+    Resume,
+    Clock(ClockFault),
+    Disk(DiskFault),
+    Rot {
+        at_ppm: u32,
+        damage: Damage,
+    },
+    Wipe,
+    Stop,
+}
+
+impl<N: Node> Control<N> {
+    /// Creates a [`Control::Gauges`] command that sends the gauges to `reply`.
+    pub(crate) fn gauges(reply: Sender<Option<Vec<(&'static str, u64)>>>) -> Self {
+        Self::Gauges(Box::new(move |gauges| drop(reply.send(gauges))))
+    }
+}
+
+/// The sending end of a node's inbox.
+pub(crate) struct Mailbox<N: Node> {
+    place: usize,
+    inbox: Sender<Mail<N>>,
+    scheduler: Arc<Scheduler>,
+    is_quiet: bool,
+}
+
+impl<N: Node> Mailbox<N> {
+    pub(crate) fn new(place: usize, inbox: Sender<Mail<N>>, scheduler: Arc<Scheduler>) -> Self {
+        Self { place, inbox, scheduler, is_quiet: false }
+    }
+
+    /// Sends `mail` to the node. Returns the mail as an error if the host has stopped permanently.
+    pub(crate) fn send(&self, mail: Mail<N>) -> Result<(), SendError<Mail<N>>> {
+        self.inbox.send(mail)?;
+        if !self.is_quiet {
+            self.scheduler.notify(self.place);
+        }
+        Ok(())
+    }
+
+    /// Sends a request with a new id from `ids`. `reply` receives the outcome.
+    pub(crate) fn submit(&self, ids: &RequestIds, body: N::Request, reply: ReplyTo<N::Response>) {
+        let mail = Mail::Request { id: ids.next(), body, reply: Some(reply) };
+        // The host has shut down.
+        if let Err(SendError(Mail::Request { reply: Some(reply), .. })) = self.send(mail) {
+            reply.complete(Err(NoAnswer::Unreachable));
+        }
+    }
+
+    /// Sends several requests at once.
+    pub(crate) fn submit_all(
+        &self,
+        ids: &RequestIds,
+        requests: Vec<(N::Request, ReplyTo<N::Response>)>,
+    ) {
+        let first = ids.next_of(requests.len());
+        // The host has shut down.
+        if let Err(SendError(Mail::Several { requests, .. })) =
+            self.send(Mail::Several { first, requests })
+        {
+            requests.into_iter().for_each(|(_, reply)| reply.complete(Err(NoAnswer::Unreachable)));
+        }
+    }
+
+    /// Returns a mailbox that does not wake a worker.
+    ///
+    /// Use it on a thread that is already running the node, or that [runs the
+    /// node](super::workers::WorkerPool::serve_now) after sending.
+    #[cfg(feature = "net")]
+    pub(crate) fn quiet(&self) -> Self {
+        Self { is_quiet: true, ..self.clone() }
+    }
+
+    /// Returns `true` if the inbox is not empty.
+    #[cfg(feature = "net")]
+    pub(crate) fn has_mail(&self) -> bool {
+        !self.inbox.is_empty()
+    }
+}
+
+impl<N: Node> Clone for Mailbox<N> {
+    fn clone(&self) -> Self {
+        let Self { place, inbox, scheduler, is_quiet } = self;
+        let (inbox, scheduler) = (inbox.clone(), Arc::clone(scheduler));
+        Self { place: *place, inbox, scheduler, is_quiet: *is_quiet }
+    }
+}
+
+/// Allocates ids for requests that have a [`ReplyTo`]. It uses the upper half of the id space, to avoid the ids of
+/// polled requests.
+#[derive(Default)]
+pub(crate) struct RequestIds(AtomicU64);
+
+impl RequestIds {
+    const FIRST: RequestId = RequestId::new((RequestId::CLIENT_MAX >> 1) + 1, 0);
+
+    fn next(&self) -> RequestId {
+        self.next_of(1)
+    }
+
+    /// Reserves `count` consecutive ids and returns the first.
+    fn next_of(&self, count: usize) -> RequestId {
+        Self::FIRST.after(self.0.fetch_add(count as u64, Ordering::Relaxed))
+    }
+}
+
+/// An in-process [`Port`]. Requests go directly into the nodes' inboxes, and the worker threads complete the replies.
+pub(super) struct ClusterPort<N: Node> {
+    pub(super) shared: Arc<Shared<N>>,
+}
+
+impl<N: Node> Port<N> for ClusterPort<N> {
+    fn members(&self) -> &[NodeId] {
+        self.shared.members.as_slice()
+    }
+
+    fn submit(&self, node: NodeId, body: N::Request, reply: ReplyTo<N::Response>) {
+        let Some(index) = self.shared.members.index_of(node) else {
+            return reply.complete(Err(NoAnswer::Unreachable));
+        };
+        self.shared.mailboxes[index].submit(&self.shared.request_ids, body, reply);
+    }
+
+    fn submit_all(&self, node: NodeId, requests: Vec<(N::Request, ReplyTo<N::Response>)>) {
+        match self.shared.members.index_of(node) {
+            Some(index) => {
+                self.shared.mailboxes[index].submit_all(&self.shared.request_ids, requests);
+            }
+            None => requests
+                .into_iter()
+                .for_each(|(_, reply)| reply.complete(Err(NoAnswer::Unreachable))),
+        }
+    }
+
+    fn obstacle(&self, node: NodeId) -> Option<String> {
+        let index = self.shared.members.index_of(node)?;
+        Some(self.shared.notices[index].read()?.to_string())
+    }
+}
+
+/// The in-process transport from a node to its peers. Messages go directly into the peers' inboxes, subject to link
+/// faults.
+pub(super) struct PeerMailboxes<N: Node> {
+    pub(super) from: NodeId,
+    pub(super) index: usize,
+    pub(super) members: Members,
+    pub(super) peers: Vec<Mailbox<N>>,
+    pub(super) links: Arc<Links>,
+    pub(super) rng: Rng,
+}
+
+impl<N: Node> PeerMailboxes<N> {
+    fn deliver(&self, to: usize, body: N::Message, delay: Duration) {
+        let due = (!delay.is_zero()).then(|| Instant::now() + delay);
+        // Messages to a peer that has stopped are dropped.
+        let mail = Mail::Message { from: self.from, body, due, on_delivered: None };
+        let _ = self.peers[to].send(mail);
+    }
+}
+
+impl<N: Node> Transport<N> for PeerMailboxes<N> {
+    fn send(&mut self, to: NodeId, body: N::Message) {
+        let Some(to) = self.members.index_of(to) else { return };
+        match self.links.fate(self.index, to, &mut self.rng) {
+            Fate::Lost => {}
+            Fate::Once(delay) => self.deliver(to, body, delay),
+            Fate::Twice(first, again) => {
+                self.deliver(to, body.clone(), first);
+                self.deliver(to, body, again);
+            }
+        }
+    }
+
+    fn flush(&mut self) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{RequestId, RequestIds};
+
+    #[test]
+    fn reply_ids_do_not_collide_with_polled_ids() {
+        let last = RequestId::new(7, RequestId::COUNT_MAX);
+        assert!(last.following().take(2).eq([last, RequestId::new(8, 0)]));
+        let polled_for = RequestId::new(RequestId::CLIENT_MAX / 2, RequestId::COUNT_MAX);
+        assert_eq!(RequestIds::default().next(), polled_for.after(1));
+    }
+}

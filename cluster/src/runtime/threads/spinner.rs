@@ -1,0 +1,69 @@
+//! Adaptive spinning for idle threads.
+//!
+//! Waking a thread takes longer than handling most requests, so spinning pays off while work arrives frequently. When
+//! work is rare, spinning only takes CPU time from other threads. A thread decides based on the duration of its last
+//! sleep.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// A thread does not spin after a sleep that was longer than this.
+const LONG_SLEEP: Duration = Duration::from_micros(200);
+
+/// The spinning state of a thread.
+#[derive(Debug)]
+pub(super) struct Spinner {
+    /// The value of [`Options::spins`](super::Options::spins).
+    max: u32,
+    spins: u32,
+}
+
+impl Spinner {
+    pub(super) fn new(max: u32) -> Self {
+        Self { max, spins: max }
+    }
+
+    /// Alternately yields and calls `look`, until `look` returns `Some` or the spin limit is reached.
+    pub(super) fn spin<T>(&self, mut look: impl FnMut() -> Option<T>) -> Option<T> {
+        (0..self.spins).find_map(|_| {
+            thread::yield_now();
+            look()
+        })
+    }
+
+    /// Calls `sleep`, and adjusts the spin limit according to the time slept.
+    pub(super) fn sleep<T>(&mut self, sleep: impl FnOnce() -> T) -> T {
+        let start = Instant::now();
+        let found = sleep();
+        self.slept(start.elapsed());
+        found
+    }
+
+    fn slept(&mut self, time: Duration) {
+        self.spins = if time > LONG_SLEEP { 0 } else { self.max };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn looks(spinner: &Spinner) -> u32 {
+        let mut looks = 0;
+        spinner.spin(|| {
+            looks += 1;
+            None::<()>
+        });
+        looks
+    }
+
+    #[test]
+    fn a_thread_spins_only_while_its_sleeps_are_short() {
+        let mut spinner = Spinner::new(5);
+        assert_eq!(looks(&spinner), 5);
+        spinner.slept(Duration::from_millis(1));
+        assert_eq!(looks(&spinner), 0);
+        spinner.slept(Duration::from_micros(50));
+        assert_eq!(looks(&spinner), 5);
+    }
+}

@@ -1,0 +1,6 @@
+//! Guarantees, client histories, and the checkers that test a history against the guarantees. The
+//! checkers for registers come from the [`linearizability`] crate.
+
+pub mod guarantee;
+pub mod history;
+pub mod judge;

@@ -1,0 +1,270 @@
+//! The suite's clients: small state machines that make calls, wait, retry and record the results.
+//!
+//! Each client is a [`Worker`] with a [`Generator`] that chooses its next operation.
+
+mod caller;
+mod elector;
+mod locker;
+mod operator;
+mod reader;
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use cluster::{Completion, NodeId, RequestId, Rng, Timestamp};
+
+use crate::checkers::history::{Call, History, Hold};
+use crate::operations::{Answer, Op};
+use crate::system::SystemUnderTest;
+
+use caller::Caller;
+
+pub(crate) use elector::Elector;
+pub(crate) use locker::{Locker, Resources};
+pub(crate) use operator::Operator;
+pub(crate) use reader::Reader;
+
+/// The think time between calls. It limits a run to hundreds of calls rather than thousands, which keeps checking fast
+/// and still hits the start and end of each fault.
+const THINK: RangeInclusive<Duration> = Duration::from_millis(5)..=Duration::from_millis(60);
+/// The delay after which a crashed client restarts with a new id.
+const REBIRTH: Duration = Duration::from_millis(200);
+
+/// The state that a client can access during a step.
+pub(crate) struct Context<'a> {
+    /// The cluster under test.
+    pub(crate) subject: &'a mut dyn SystemUnderTest,
+    /// The history being recorded.
+    pub(crate) history: &'a mut History,
+    /// The resources that the locks protect.
+    pub(crate) resources: &'a mut Resources,
+    /// A counter for unique write values and attempt numbers.
+    pub(crate) numbers: &'a mut u64,
+    /// All nodes.
+    pub(crate) members: &'a [NodeId],
+}
+
+impl Context<'_> {
+    /// Returns a number that is unique across all clients.
+    fn number(&mut self) -> u64 {
+        *self.numbers += 1;
+        *self.numbers
+    }
+
+    /// Returns the true time.
+    fn now(&self) -> Timestamp {
+        self.subject.now()
+    }
+}
+
+/// Generates the operations of one kind of client.
+pub(crate) trait Generator {
+    /// Returns the client's next action.
+    fn next(&mut self, context: &mut Context<'_>, rng: &mut Rng) -> Next;
+
+    /// Handles a finished call. Returns the time of the next action.
+    fn ended(&mut self, context: &mut Context<'_>, rng: &mut Rng, call: &Call) -> Timestamp {
+        let _ = call;
+        context.now() + rng.span(THINK)
+    }
+
+    /// Switches to the final phase, in which the client performs only its closing operations, once each.
+    fn finish(&mut self);
+
+    /// Returns `true` if the client has no operations left.
+    fn finished(&self) -> bool;
+
+    /// Returns `true` if the client holds a lock, so that its crash or pause would block other clients.
+    fn holds(&self) -> bool {
+        false
+    }
+
+    /// Returns the lock that the client holds, recorded as if the hold ended at `now`.
+    fn hold(&self, _now: Timestamp) -> Option<Hold> {
+        None
+    }
+
+    /// Handles a crash of the client, which loses its state.
+    fn die(&mut self, _context: &mut Context<'_>) {}
+}
+
+/// A client's next action.
+pub(crate) enum Next {
+    /// Make a call.
+    Call(Op),
+    /// Wait until the given time.
+    Wait(Timestamp),
+}
+
+/// The interface through which a run drives a client.
+pub(crate) trait Client {
+    /// Returns the time at which to call [`Client::act`] next, or `None` if the client has nothing to do.
+    fn wake(&self) -> Option<Timestamp>;
+
+    /// Performs the client's next step. Called at the time that `wake` returned.
+    fn act(&mut self, context: &mut Context<'_>);
+
+    /// Returns `true` if the client is waiting for the completion of `request`.
+    fn awaits(&self, request: RequestId) -> bool;
+
+    /// Handles the completion of the client's request.
+    fn answered(&mut self, context: &mut Context<'_>, completion: Completion<Answer>);
+
+    /// Returns `true` if a call that the client made after healing has been served.
+    fn recovered(&self) -> bool;
+
+    /// Stops the client from starting new calls until `finish` is called.
+    fn rest(&mut self);
+
+    /// Makes the client perform its closing operations and then stop.
+    fn finish(&mut self, now: Timestamp);
+
+    /// Returns `true` if the client has nothing left to do.
+    fn finished(&self) -> bool;
+
+    /// Records the client's pending call and held lock, if any, as of `now`.
+    fn note_unfinished(&self, now: Timestamp, history: &mut History);
+
+    /// Returns a human-readable description of the pending call, or of the client's last call in `history`.
+    fn plight(&self, history: &History) -> String;
+
+    /// Returns `true` if the client is not paused and has a pending call.
+    fn calls(&self) -> bool;
+
+    /// Returns `true` if the client holds a lock, is not paused and has no pending call.
+    fn holds(&self) -> bool;
+
+    /// Crashes the client without notifying the cluster. The client restarts later with a new id.
+    fn crash(&mut self, context: &mut Context<'_>);
+
+    /// Pauses the client until `until`. It then resumes without noticing the pause.
+    fn pause(&mut self, until: Timestamp);
+}
+
+/// A client that executes the operations of a generator.
+#[derive(Debug)]
+pub(crate) struct Worker<H> {
+    generator: H,
+    caller: Caller,
+    rng: Rng,
+    next: Timestamp,
+    /// While paused: the end of the pause, and any completion that arrived during the pause.
+    stopped: Option<(Timestamp, Option<Completion<Answer>>)>,
+    resting: bool,
+    recovered: bool,
+}
+
+impl<H: Generator> Worker<H> {
+    /// Creates client number `index`.
+    pub(crate) fn new(index: u32, generator: H, rng: Rng) -> Self {
+        Self::of_nodes_apart(Duration::ZERO, index, generator, rng)
+    }
+
+    /// Like `new`, for a cluster whose longest round trip between two nodes is `farthest`.
+    pub(crate) fn of_nodes_apart(farthest: Duration, index: u32, generator: H, rng: Rng) -> Self {
+        let caller = Caller::new(index, farthest);
+        let next = Timestamp::ZERO;
+        Self { generator, caller, rng, next, stopped: None, resting: false, recovered: false }
+    }
+
+    fn ended(&mut self, context: &mut Context<'_>, call: Option<Call>) {
+        let Some(call) = call else { return };
+        let since_repair = context.history.healed.is_some_and(|healed| call.invoked >= healed);
+        self.recovered |= since_repair && call.served();
+        self.next = self.generator.ended(context, &mut self.rng, &call);
+        context.history.calls.push(call);
+    }
+}
+
+impl<H: Generator> Client for Worker<H> {
+    fn wake(&self) -> Option<Timestamp> {
+        if let Some((until, _)) = self.stopped {
+            return Some(until);
+        }
+        let idle = self.resting || self.finished();
+        self.caller.wake().or_else(|| (!idle).then_some(self.next))
+    }
+
+    fn act(&mut self, context: &mut Context<'_>) {
+        if let Some((until, answer)) = self.stopped.take() {
+            if context.now() < until {
+                self.stopped = Some((until, answer));
+                return;
+            }
+            if let Some(completion) = answer {
+                self.answered(context, completion);
+                return;
+            }
+        }
+        if !self.caller.is_idle() {
+            let call = self.caller.tick(context, &mut self.rng);
+            self.ended(context, call);
+            return;
+        }
+        match self.generator.next(context, &mut self.rng) {
+            Next::Call(op) => self.caller.call(context, &mut self.rng, op),
+            Next::Wait(until) => self.next = until,
+        }
+    }
+
+    fn awaits(&self, request: RequestId) -> bool {
+        self.caller.awaits(request)
+    }
+
+    fn answered(&mut self, context: &mut Context<'_>, completion: Completion<Answer>) {
+        if let Some((_, answer)) = &mut self.stopped {
+            *answer = Some(completion);
+            return;
+        }
+        let call = self.caller.answered(context, &mut self.rng, completion);
+        self.ended(context, call);
+    }
+
+    fn recovered(&self) -> bool {
+        self.recovered
+    }
+
+    fn rest(&mut self) {
+        self.resting = true;
+    }
+
+    fn finish(&mut self, now: Timestamp) {
+        self.resting = false;
+        self.generator.finish();
+        if !self.generator.holds() {
+            self.next = self.next.min(now);
+        }
+    }
+
+    fn finished(&self) -> bool {
+        self.stopped.is_none() && self.caller.is_idle() && self.generator.finished()
+    }
+
+    fn note_unfinished(&self, now: Timestamp, history: &mut History) {
+        history.calls.extend(self.caller.unfinished(now));
+        history.holds.extend(self.generator.hold(now));
+    }
+
+    fn plight(&self, history: &History) -> String {
+        self.caller.plight(history)
+    }
+
+    fn calls(&self) -> bool {
+        self.stopped.is_none() && !self.caller.is_idle()
+    }
+
+    fn holds(&self) -> bool {
+        self.stopped.is_none() && self.caller.is_idle() && self.generator.holds()
+    }
+
+    fn crash(&mut self, context: &mut Context<'_>) {
+        self.stopped = None;
+        context.history.calls.extend(self.caller.abandon(context.subject.now()));
+        self.generator.die(context);
+        self.next = context.now() + REBIRTH;
+    }
+
+    fn pause(&mut self, until: Timestamp) {
+        self.stopped.get_or_insert((until, None));
+    }
+}

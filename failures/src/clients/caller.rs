@@ -1,0 +1,317 @@
+//! Executes a single call: sends it to a node, follows redirects, retries at other nodes, and gives up at a deadline.
+
+use std::time::Duration;
+
+use cluster::{Completion, NoAnswer, NodeId, RequestId, Rng, Timestamp, TooLong};
+
+use crate::checkers::history::{Call, End, History};
+use crate::operations::{Answer, Op, Outcome, ReadPath, Refusal};
+
+use super::Context;
+
+/// The timeout for a single attempt.
+const PATIENCE: Duration = Duration::from_millis(300);
+/// The timeout for a call, including retries. It is short enough that a failing call can end within an availability
+/// window, where the checker detects it.
+const DEADLINE: Duration = Duration::from_millis(600);
+/// The additional timeout for a membership change, in which nodes must first catch up with the log.
+const CATCH_UP: Duration = Duration::from_secs(1);
+/// The delay before a retry.
+const BACKOFF: std::ops::RangeInclusive<Duration> =
+    Duration::from_millis(5)..=Duration::from_millis(40);
+
+/// Makes calls, one at a time.
+///
+/// A call is retried only if the last reply proves that it had no effect, or if the operation is idempotent.
+#[derive(Debug)]
+pub(super) struct Caller {
+    process: u32,
+    /// The longest round trip between two nodes, if they are far apart. It extends the timeouts.
+    farthest: Duration,
+    /// The node that served the last call.
+    preferred: Option<NodeId>,
+    pending: Option<Pending>,
+}
+
+#[derive(Debug)]
+struct Pending {
+    op: Op,
+    invoked: Timestamp,
+    /// The time of the current attempt.
+    asked: Timestamp,
+    deadline: Timestamp,
+    node: NodeId,
+    /// The timeout for each attempt.
+    patience: Duration,
+    stage: Stage,
+    /// The last refusal, which is reported if the call reaches its deadline.
+    refusal: Refusal,
+    /// Whether an earlier attempt may still take effect.
+    loose: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stage {
+    Asked { request: RequestId, until: Timestamp },
+    Resting { until: Timestamp },
+}
+
+impl Caller {
+    pub(super) fn new(process: u32, farthest: Duration) -> Self {
+        Self { process, farthest, preferred: None, pending: None }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.pending.is_none()
+    }
+
+    pub(super) fn awaits(&self, request: RequestId) -> bool {
+        matches!(
+            &self.pending,
+            Some(Pending { stage: Stage::Asked { request: asked, .. }, .. }) if *asked == request
+        )
+    }
+
+    pub(super) fn wake(&self) -> Option<Timestamp> {
+        self.pending.as_ref().map(|pending| match pending.stage {
+            Stage::Asked { until, .. } | Stage::Resting { until } => until,
+        })
+    }
+
+    /// Returns a human-readable description of the pending call, or of the client's last call in `history`.
+    pub(super) fn plight(&self, history: &History) -> String {
+        let client = self.process % PROCESS_STEP;
+        if let Some(Pending { op, invoked, node, refusal, stage, .. }) = &self.pending {
+            let told = match stage {
+                Stage::Asked { .. } => "has no answer yet".to_owned(),
+                Stage::Resting { .. } => format!("was told {refusal:?}"),
+            };
+            return format!("client {client} asks {node} for {op:?} since {invoked:?}, and {told}");
+        }
+        let mut calls = history.calls.iter().rev();
+        match calls.find(|call| call.process % PROCESS_STEP == client) {
+            Some(Call { op, node, returned, end, .. }) => {
+                format!(
+                    "client {client} asked {node} for {op:?}, which ended at {returned:?}: {end:?}"
+                )
+            }
+            None => format!("client {client} has made no call"),
+        }
+    }
+
+    /// Returns the pending call, recorded as ending at `now` with an unknown outcome.
+    pub(super) fn unfinished(&self, now: Timestamp) -> Option<Call> {
+        let Pending { op, invoked, node, .. } = self.pending.as_ref()?;
+        let (op, process) = (op.clone(), self.process);
+        Some(Call { process, op, node: *node, invoked: *invoked, returned: now, end: End::Unknown })
+    }
+
+    /// Abandons the pending call, if any, because the client crashed. The call may still take effect.
+    pub(super) fn abandon(&mut self, now: Timestamp) -> Option<Call> {
+        let pending = self.pending.take()?;
+        Some(self.end(pending, now, End::Unknown))
+    }
+
+    /// Sends `op` to the node that served the last call, or to a random node.
+    pub(super) fn call(&mut self, context: &mut Context<'_>, rng: &mut Rng, op: Op) {
+        let any = *rng.pick(context.members).expect("a cluster has members");
+        // Occasionally pick a random node, so that every node receives requests.
+        let stays = |_: &NodeId| !anywhere(&op) && !rng.chance(100_000);
+        let node = self.preferred.filter(stays).unwrap_or(any);
+        let now = context.now();
+        // A write takes two round trips.
+        let patience = PATIENCE + 3 * self.farthest + waits_for(&op);
+        let deadline = now + DEADLINE + 6 * self.farthest + waits_for(&op);
+        let mut pending = Pending {
+            op,
+            invoked: now,
+            asked: now,
+            deadline,
+            node,
+            patience,
+            stage: Stage::Resting { until: now },
+            refusal: Refusal::Unavailable,
+            loose: false,
+        };
+        pending.ask(context, node);
+        self.pending = Some(pending);
+    }
+
+    /// Handles the end of an attempt's timeout or of a backoff. Returns the call if it has ended.
+    pub(super) fn tick(&mut self, context: &mut Context<'_>, rng: &mut Rng) -> Option<Call> {
+        let now = context.now();
+        let mut pending = self.pending.take()?;
+        let (Stage::Asked { until, .. } | Stage::Resting { until }) = pending.stage;
+        if now < until {
+            self.pending = Some(pending);
+            return None;
+        }
+        if let Stage::Asked { .. } = pending.stage {
+            self.preferred = None;
+            if !repeatable(&pending.op) {
+                return Some(self.end(pending, now, End::Unknown));
+            }
+            pending.loose = true;
+        }
+        if now >= pending.deadline {
+            let end = pending.give_up();
+            return Some(self.end(pending, now, end));
+        }
+        let next = other(context.members, pending.node, rng);
+        pending.ask(context, next);
+        self.pending = Some(pending);
+        None
+    }
+
+    /// Handles a node's reply, or a failure reported by the runtime. Returns the call if it has ended.
+    pub(super) fn answered(
+        &mut self,
+        context: &mut Context<'_>,
+        rng: &mut Rng,
+        completion: Completion<Answer>,
+    ) -> Option<Call> {
+        let mut pending = self.pending.take()?;
+        // If the client was paused, the reply may have arrived long before `now`.
+        let (now, at) = (context.now().max(completion.at), completion.at);
+        let refusal = match completion.outcome {
+            Ok(Ok(outcome)) => {
+                if !anywhere(&pending.op) {
+                    self.preferred = Some(pending.node);
+                }
+                if looks(&pending.op) {
+                    pending.invoked = pending.asked;
+                }
+                return Some(self.end(pending, at, End::Done(outcome)));
+            }
+            Ok(Err(refusal @ (Refusal::Busy | Refusal::NotHolder))) => {
+                self.preferred = Some(pending.node);
+                return Some(self.end(pending, at, End::Refused(refusal)));
+            }
+            Ok(Err(Refusal::Unknown))
+            | Err(NoAnswer::Lost | NoAnswer::TooLong(TooLong::Answer { .. })) => {
+                if !repeatable(&pending.op) {
+                    self.preferred = None;
+                    return Some(self.end(pending, now, End::Unknown));
+                }
+                pending.loose = true;
+                Refusal::Unavailable
+            }
+            Ok(Err(refusal @ (Refusal::NotLeader(_) | Refusal::Unavailable))) => refusal,
+            Err(NoAnswer::Unreachable | NoAnswer::TooLong(TooLong::Request { .. })) => {
+                Refusal::Unavailable
+            }
+        };
+        self.preferred = None;
+        pending.refusal = refusal;
+        if now >= pending.deadline {
+            let end = pending.give_up();
+            return Some(self.end(pending, now, end));
+        }
+        match refusal {
+            Refusal::NotLeader(Some(leader)) if leader != pending.node => {
+                pending.ask(context, leader);
+            }
+            Refusal::NotLeader(_)
+            | Refusal::Unavailable
+            | Refusal::Busy
+            | Refusal::NotHolder
+            | Refusal::Unknown => {
+                pending.stage = Stage::Resting { until: now + rng.span(BACKOFF) };
+            }
+        }
+        self.pending = Some(pending);
+        None
+    }
+
+    fn end(&mut self, pending: Pending, returned: Timestamp, end: End) -> Call {
+        let Pending { op, invoked, node, .. } = pending;
+        let call = Call { process: self.process, op, node, invoked, returned, end };
+        if call.end == End::Unknown {
+            // The old process stays in its call forever, so continue as a new process.
+            self.process += PROCESS_STEP;
+        }
+        call
+    }
+}
+
+/// The increment for a client's process number. It exceeds the number of clients, so numbers never collide.
+const PROCESS_STEP: u32 = 1_000;
+
+impl Pending {
+    fn ask(&mut self, context: &mut Context<'_>, node: NodeId) {
+        self.asked = context.now();
+        let until = self.asked + self.patience;
+        self.node = node;
+        let request = context.subject.submit(node, self.op.clone());
+        self.stage = Stage::Asked { request, until };
+    }
+
+    fn give_up(&self) -> End {
+        // A read-only call has no effect, even if an attempt is still in flight.
+        if self.loose && !looks(&self.op) { End::Unknown } else { End::Refused(self.refusal) }
+    }
+}
+
+fn waits_for(op: &Op) -> Duration {
+    match op {
+        Op::Acquire { wait, .. } => *wait,
+        Op::Change(_) => CATCH_UP,
+        Op::Lead
+        | Op::Read { .. }
+        | Op::Write { .. }
+        | Op::Open
+        | Op::Committed
+        | Op::Inspect { .. }
+        | Op::Renew { .. }
+        | Op::Release { .. } => Duration::ZERO,
+    }
+}
+
+/// Returns `true` if every node can serve `op` equally.
+fn anywhere(op: &Op) -> bool {
+    matches!(op, Op::Read { path: ReadPath::Follower, .. })
+}
+
+/// Returns `true` if `op` is read-only. Its result then reflects some moment after the successful attempt began,
+/// regardless of earlier attempts.
+fn looks(op: &Op) -> bool {
+    match op {
+        Op::Lead | Op::Read { .. } | Op::Committed | Op::Inspect { .. } => true,
+        Op::Write { .. }
+        | Op::Open
+        | Op::Change(_)
+        | Op::Acquire { .. }
+        | Op::Renew { .. }
+        | Op::Release { .. } => false,
+    }
+}
+
+/// Returns `true` if `op` is safe to retry after an unknown outcome.
+fn repeatable(op: &Op) -> bool {
+    match op {
+        // An unused session is harmless.
+        Op::Open => true,
+        Op::Write { ticket, .. } => ticket.is_some(),
+        Op::Lead
+        | Op::Read { .. }
+        | Op::Committed
+        | Op::Change(_)
+        | Op::Inspect { .. }
+        | Op::Acquire { .. } => true,
+        Op::Renew { .. } | Op::Release { .. } => false,
+    }
+}
+
+fn other(members: &[NodeId], than: NodeId, rng: &mut Rng) -> NodeId {
+    let place = members.iter().position(|&member| member == than).unwrap_or(0);
+    let step = 1 + rng.index(members.len().saturating_sub(1));
+    members[(place + step) % members.len()]
+}
+
+/// Returns the outcome of a call that succeeded.
+pub(super) fn done(call: &Call) -> Option<&Outcome> {
+    match &call.end {
+        End::Done(outcome) => Some(outcome),
+        End::Refused(_) | End::Unknown => None,
+    }
+}

@@ -1,0 +1,124 @@
+//! Operator drills, which execute the procedures of the operations manual, and common mistakes in them, under faults.
+//!
+//! A [scenario](crate::scenario) injects faults into a cluster whose nodes all have the same configuration. A drill
+//! also performs operator actions: it restarts nodes with different member lists or settings, and swaps their
+//! directories.
+//!
+//! Drills of `quorum`'s layouts run in the simulator, with many seeds. The others run once, on real
+//! [servers](cluster::net::Server) in this process, with loopback connections and temporary directories.
+
+mod backups;
+#[cfg(feature = "mutants")]
+pub(crate) mod bugs;
+mod machines;
+mod members;
+mod servers;
+mod store;
+mod stores;
+
+use std::ops::Range;
+
+use rayon::iter::{IntoParallelIterator, ParallelIterator};
+
+use crate::implementation::World;
+#[cfg(feature = "mutants")]
+pub use bugs::{Planted, planted};
+
+/// The default number of seeds for a simulated drill.
+pub const SEEDS: u64 = 40;
+
+/// An operating procedure for a specific implementation.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Drill {
+    /// The drill's name on the command line.
+    pub name: &'static str,
+    /// The name of the implementation under test.
+    pub implementation: &'static str,
+    /// [`World::Sim`], or [`World::Threads`] for a drill in real time.
+    pub world: World,
+    procedure: fn(&Setup) -> Result<(), String>,
+}
+
+/// A failed run of a drill.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, thiserror::Error)]
+#[error("{problem}")]
+#[non_exhaustive]
+pub struct Failure {
+    /// The seed of the run. It replays the run only in the simulator.
+    pub seed: u64,
+    /// A description of the expected and the actual result.
+    pub problem: String,
+}
+
+/// The result of a drill, as the reports show it.
+#[derive(Clone, Debug, serde::Serialize)]
+#[non_exhaustive]
+pub struct DrillResult {
+    /// The name of the drill.
+    pub name: &'static str,
+    /// The name of the implementation under test.
+    pub implementation: &'static str,
+    /// The number of runs if all of them passed, and otherwise 0.
+    pub runs: u64,
+    /// The failure with the lowest seed, if any.
+    pub failure: Option<Failure>,
+}
+
+impl DrillResult {
+    /// Returns the problem and the command that repeats the run, if the drill failed.
+    pub fn failure_message(&self) -> Option<String> {
+        let Self { name, implementation, .. } = self;
+        let Failure { seed, problem } = self.failure.as_ref()?;
+        Some(format!(
+            "{problem}\n  again: cargo xtask conformance -i {implementation} --drill {name} --first-seed {seed} --seeds 1"
+        ))
+    }
+}
+
+/// The inputs of one run.
+#[derive(Clone, Default)]
+struct Setup {
+    seed: u64,
+    quorum: quorum::Config,
+    #[cfg(feature = "mutants")]
+    server_bug: Option<cluster::net::Bug>,
+}
+
+/// Returns every drill.
+pub fn all() -> Vec<Drill> {
+    stores::DRILLS.into_iter().chain(servers::drills()).chain(members::drills()).collect()
+}
+
+impl Drill {
+    /// Runs the drill with each of `seeds`, or once if it runs in real time. Returns the number of runs.
+    ///
+    /// # Errors
+    /// Returns the failure with the lowest seed.
+    pub fn run(&self, seeds: Range<u64>) -> Result<u64, Failure> {
+        self.run_with(&Setup::default(), seeds)
+    }
+
+    /// Like [`run`](Self::run), but returns the result for the reports.
+    pub fn result(&self, seeds: Range<u64>) -> DrillResult {
+        let (Self { name, implementation, .. }, result) = (*self, self.run(seeds));
+        DrillResult {
+            name,
+            implementation,
+            runs: *result.as_ref().unwrap_or(&0),
+            failure: result.err(),
+        }
+    }
+
+    fn run_with(&self, setup: &Setup, mut seeds: Range<u64>) -> Result<u64, Failure> {
+        if !self.world.replays() {
+            seeds.end = seeds.end.min(seeds.start.saturating_add(1));
+        }
+        let runs = seeds.end.saturating_sub(seeds.start);
+        let failure = seeds.into_par_iter().find_map_first(|seed| {
+            let problem = (self.procedure)(&Setup { seed, ..setup.clone() }).err()?;
+            Some(Failure { seed, problem })
+        });
+        failure.map_or(Ok(runs), Err)
+    }
+}

@@ -1,0 +1,308 @@
+//! `raft`, with a state machine of registers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ::raft::invariants::{self, Monitor};
+use ::raft::{
+    Change, Config, Entry, Error, Image, LogIndex, Raft, ReadLevel, Reply, Request, Response,
+    Sequence, SessionId, StateMachine, Submission,
+};
+use cluster::{Digest, NodeId};
+use serde::{Deserialize, Serialize};
+
+use crate::checkers::guarantee::{Guarantee, Violation};
+use crate::implementation::{Implementation, NODE_WORLDS, Workload, majority, start_with};
+use crate::native::{NativeClient, raft::LogClient};
+use crate::operations::{Answer, Membership, Op, Outcome, ReadPath, Refusal, Ticket};
+use crate::settings::{self, Draws};
+use crate::sometimes::{CoverageMonitor, Marks, raft as sometimes};
+use crate::system::{Kept, Pattern, Seen};
+
+/// Returns `raft` with frequent snapshots and read leases.
+pub fn raft() -> Implementation {
+    let config = config().with_lease(DRIFT_PPM);
+    with(config.clone()).among_processes::<Registry>(config)
+}
+
+/// Returns the default configuration, tuned to exercise snapshots. A run of a few seconds takes many snapshots, a
+/// transfer has several chunks, and so few entries are retained that a lagging node needs a snapshot.
+pub fn config() -> Config<Registers> {
+    Config::new(Registers::default())
+        .with_snapshot_every(40)
+        .with_keep_behind(8)
+        .with_lag_max(120)
+        .with_chunk_bytes(256)
+}
+
+/// The maximum difference between two clock rates, in parts per million. No scenario skews a clock by more than 4 %.
+pub const DRIFT_PPM: u32 = 84_000;
+
+/// Returns `raft` with the given configuration.
+pub fn with(config: Config<Registers>) -> Implementation {
+    Implementation {
+        name: "raft",
+        summary: "a replicated log; reads by a round of heartbeats, by lease, and at followers",
+        claims: &[
+            Guarantee::ElectionSafety,
+            Guarantee::LeaderAgreement,
+            Guarantee::LogMatching,
+            Guarantee::LeaderCompleteness,
+            Guarantee::StateMachineSafety,
+            Guarantee::Linearizability,
+            Guarantee::LeaseExclusion,
+            Guarantee::ExactlyOnce,
+            Guarantee::Durability,
+            Guarantee::Availability,
+        ],
+        // A deposed leader keeps acting as leader until it learns of its successor.
+        disclaims: &[Guarantee::NoSplitBrain],
+        workload: Workload::Registers,
+        reads: &[ReadPath::Usual, ReadPath::Lease, ReadPath::Follower],
+        reconfigures: true,
+        witness: |_| false,
+        worlds: NODE_WORLDS,
+        nodes: 5,
+        service_needs: majority,
+        grace: Duration::from_millis(1_200),
+        start: start_with::<Registry>(config),
+        serve: None,
+    }
+}
+
+/// Returns `raft` with every second node as a witness.
+pub fn witnessed() -> Implementation {
+    let sized = |nodes: usize| {
+        let witnesses = (1..).take(nodes).map(NodeId::new).filter(|&node| is_witness(node));
+        config().with_lease(DRIFT_PPM).with_witnesses(witnesses)
+    };
+    Implementation {
+        name: "raft-witness",
+        summary: "two of five voters hold no commands; service may wait for a disk that is down",
+        witness: is_witness,
+        // An entry may exist on only one full replica if the others were down when it was written. The cluster is then
+        // unavailable until that replica returns.
+        service_needs: |nodes| nodes,
+        start: Arc::new(move |setting| start_with::<Registry>(sized(setting.nodes))(setting)),
+        ..with(config())
+    }
+    .among_processes_each::<Registry>(sized)
+}
+
+fn is_witness(node: NodeId) -> bool {
+    node.get().is_multiple_of(2)
+}
+
+/// A state machine of registers that also records a digest of every applied write.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Registers {
+    values: BTreeMap<u32, u64>,
+    log: Vec<u64>,
+}
+
+/// A query on the registers.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub enum Query {
+    /// Reads the value of the given register.
+    Value(u32),
+    /// Reads the digests of all applied writes.
+    Log,
+}
+
+/// The result of a query.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Told {
+    /// The result of [`Query::Value`].
+    Value(Option<u64>),
+    /// The result of [`Query::Log`].
+    Log(Vec<u64>),
+}
+
+/// A write to a register.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+pub struct Command {
+    /// The register to write.
+    pub key: u32,
+    /// The new value.
+    pub value: u64,
+}
+
+impl StateMachine for Registers {
+    type Command = Command;
+    type Output = ();
+    type Query = Query;
+    type Answer = Told;
+    type Snapshot = Image<Self>;
+
+    fn apply(&mut self, _: LogIndex, command: &Command) {
+        self.values.insert(command.key, command.value);
+        self.log.push(Digest::of(command));
+    }
+
+    fn query(&self, query: &Query) -> Told {
+        match query {
+            Query::Value(key) => Told::Value(self.values.get(key).copied()),
+            Query::Log => Told::Log(self.log.clone()),
+        }
+    }
+}
+
+/// The number of log entries displayed for a node.
+const ENTRIES_SHOWN: usize = 6;
+
+/// Returns the display form of a log entry: its term, and whether it is committed.
+fn shown(node: &Raft<Registers>, entry: &Entry<Command>) -> Kept {
+    let what = match entry.payload.command() {
+        Some(Command { key, value }) => format!("k{key} ← {value}"),
+        None => "no write".to_owned(),
+    };
+    let firm = entry.index <= node.commit_index();
+    let state = if firm { "committed" } else { "not committed" };
+    let (index, term) = (entry.index.get(), entry.term.get());
+    let note = format!("entry {index} of term {term}: {what}, {state}");
+    Kept { firm, ..Kept::new(term.to_string(), note) }
+}
+
+/// Adapts the requests, replies and invariants of [`raft()`] to the suite.
+struct Registry;
+
+impl Pattern for Registry {
+    type Node = Raft<Registers>;
+    type Monitor = CoverageMonitor<Monitor<Registers>, sometimes::Last>;
+
+    const SOMETIMES: &'static [&'static str] = sometimes::CATALOGUE;
+
+    fn request(op: Op) -> Request<Registers> {
+        match op {
+            Op::Read { key, path } => {
+                let level = match path {
+                    ReadPath::Usual => ReadLevel::Index,
+                    ReadPath::Lease => ReadLevel::Lease,
+                    ReadPath::Follower => ReadLevel::Follower,
+                };
+                Request::ReadAt(level, Query::Value(key))
+            }
+            Op::Write { key, value, ticket: None } => Request::Write(Command { key, value }),
+            Op::Write { key, value, ticket: Some(Ticket { session, sequence }) } => {
+                let sequence = Sequence::new(sequence);
+                Request::Submit(Submission {
+                    session: SessionId::new(session),
+                    sequence,
+                    unanswered: sequence,
+                    command: Command { key, value },
+                })
+            }
+            Op::Open => Request::Open,
+            Op::Change(Membership::Voters(voters)) => {
+                Request::Change(Change::Voters(voters.into_iter().collect()))
+            }
+            Op::Change(Membership::Renewed(node)) => Request::Change(Change::Renew(node)),
+            // Query the applied commands, because the log itself may have been compacted into a snapshot.
+            Op::Committed => Request::ReadLocal(Query::Log),
+            Op::Lead
+            | Op::Inspect { .. }
+            | Op::Acquire { .. }
+            | Op::Renew { .. }
+            | Op::Release { .. } => {
+                unreachable!("a register workload asks for registers")
+            }
+        }
+    }
+
+    fn farewell() -> Option<Request<Registers>> {
+        Some(Request::Transfer { to: None })
+    }
+
+    fn answer(response: Response<Registers>) -> Answer {
+        match response {
+            Ok(Reply::Written { .. }) => Ok(Outcome::Written),
+            Ok(Reply::Answer(Told::Value(value))) => Ok(Outcome::Value(value)),
+            Ok(Reply::Answer(Told::Log(log))) => Ok(Outcome::Log(log)),
+            Ok(Reply::Changed { .. }) => Ok(Outcome::Changed),
+            Ok(Reply::Opened(session)) => Ok(Outcome::Opened { session: session.get() }),
+            Ok(
+                Reply::Closed | Reply::Committed(_) | Reply::Transferred { .. } | Reply::Status(_),
+            ) => {
+                unreachable!("the suite never sends such a request")
+            }
+            Err(Error::NotLeader { leader }) => Err(Refusal::NotLeader(leader)),
+            Err(Error::Transferring { to }) => Err(Refusal::NotLeader(Some(to))),
+            Err(Error::Deposed | Error::NotTransferred | Error::SessionExpired) => {
+                Err(Refusal::Unknown)
+            }
+            Err(
+                Error::Overloaded
+                | Error::TooLarge { .. }
+                | Error::NoSuchMember
+                | Error::ChangeInProgress
+                | Error::NotCaughtUp
+                | Error::UnfitMember
+                | Error::LastVoter
+                | Error::Witness(_)
+                | Error::QueryPanicked,
+            ) => Err(Refusal::Unavailable),
+        }
+    }
+
+    fn kept((_, node, now): Seen<'_, Self::Node>) -> Vec<Kept> {
+        let last = node.last_index().get();
+        let entries = (1..=last).rev().map_while(|index| node.entry(LogIndex::new(index)));
+        let mut kept: Vec<Kept> =
+            entries.take(ENTRIES_SHOWN).map(|entry| shown(node, entry)).collect();
+        kept.reverse();
+        if node.holds_lease(now) {
+            kept.push(Kept::new("lease", "may serve reads locally"));
+        }
+        kept
+    }
+
+    fn vary(draws: Draws<Config<Registers>>) -> Draws<Config<Registers>> {
+        settings::raft::vary(draws)
+    }
+
+    fn native() -> Option<Box<dyn NativeClient<Self::Node>>> {
+        Some(Box::new(LogClient::default()))
+    }
+
+    fn asked(request: &<Self::Node as cluster::Node>::Request) -> Option<usize> {
+        Some(sometimes::asked(request))
+    }
+
+    fn recovers(node: &Self::Node, recovered: Self::Node) -> Result<(), Violation> {
+        invariants::recovers(node, recovered, |lives, comes_up| lives == comes_up)
+            .map_err(|broken| Violation::new(Guarantee::StateMachineSafety, broken.what))
+    }
+
+    fn marks(onlooker: &Self::Monitor) -> Marks {
+        onlooker.marks
+    }
+
+    fn notice_gauges(gauges: &[(&'static str, u64)], marks: &mut Marks) {
+        sometimes::notice_gauges(gauges, marks);
+    }
+
+    fn observe(
+        onlooker: &mut Self::Monitor,
+        stepped: Seen<'_, Self::Node>,
+        all: &mut dyn Iterator<Item = Seen<'_, Self::Node>>,
+    ) -> Result<(), Violation> {
+        let (id, node, now) = stepped;
+        let (last, marks) = onlooker.of(id);
+        sometimes::notice(last, stepped, marks);
+        onlooker.monitor.observe_node(id, node).map_err(|broken| {
+            super::violation(broken.guarantee, broken.what, Guarantee::StateMachineSafety)
+        })?;
+        if !node.holds_lease(now) {
+            return Ok(());
+        }
+        let mut others = all.filter(|&(other, node, now)| other != id && node.holds_lease(now));
+        match others.next() {
+            Some((other, ..)) => {
+                let what = format!("{id} and {other} both hold a read lease");
+                Err(Violation::new(Guarantee::LeaseExclusion, what))
+            }
+            None => Ok(()),
+        }
+    }
+}

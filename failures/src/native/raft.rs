@@ -1,0 +1,397 @@
+//! A native `raft` client that pipelines commands within a session and sends every kind of request.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ::raft::{
+    Change, Error, LogIndex, Raft, ReadLevel, Reply, Request, Response, Sequence, SessionId,
+    Submission,
+};
+use cluster::sim::Sim;
+use cluster::{Cluster, Digest, NodeId, Rng};
+
+use super::{Ended, NativeClient, Question};
+use crate::checkers::guarantee::{Guarantee, Violation};
+use crate::implementations::raft::{Command, Query, Registers, Told};
+
+/// The register that only this client uses.
+const KEY: u32 = 1_000;
+/// The lowest value that this client writes. The suite's other clients write lower values.
+const VALUE_MIN: u64 = 1 << 40;
+/// The maximum number of pending requests.
+const OPEN_MAX: usize = 8;
+
+/// Writes with and without a session, reads at every level, and changes the set of voters.
+#[derive(Default)]
+pub(crate) struct LogClient {
+    number: u64,
+    asked: BTreeMap<u64, Asked>,
+    session: Option<SessionId>,
+    /// A session that the client has closed.
+    ended: Option<SessionId>,
+    /// The sequence number of the last command in the current session.
+    sequence: u64,
+    /// The log index of each acknowledged write, by value.
+    written: BTreeMap<u64, LogIndex>,
+    /// The values whose writes were rejected and must never take effect.
+    unwritten: BTreeSet<u64>,
+    /// Whether the client has requested a change of voters.
+    has_changed: bool,
+    left: Left,
+}
+
+/// The next step of the client's closing sequence, which starts after healing.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Left {
+    /// Faults are still being injected.
+    #[default]
+    All,
+    /// Make all nodes voters again.
+    Voters,
+    /// Read and check the applied commands.
+    Log,
+    Nothing,
+}
+
+/// A pending request, with the information needed to check its reply.
+enum Asked {
+    Open,
+    Close(SessionId),
+    Write {
+        value: u64,
+        sequence: Option<u64>,
+    },
+    /// A write in a session that the client has closed.
+    Late {
+        value: u64,
+    },
+    /// A read, with the log index of the last write that it must observe.
+    Read {
+        least: LogIndex,
+    },
+    Log,
+    Change {
+        voters: BTreeSet<NodeId>,
+    },
+    Committed {
+        from: LogIndex,
+        max: usize,
+    },
+    Transfer {
+        to: Option<NodeId>,
+    },
+    Other,
+}
+
+fn broken(guarantee: Guarantee, what: String) -> Result<(), Violation> {
+    Err(Violation::new(guarantee, what))
+}
+
+impl LogClient {
+    /// Returns a command with a unique value.
+    fn command(&self) -> (u64, Command) {
+        let value = VALUE_MIN + self.number;
+        (value, Command { key: KEY, value })
+    }
+
+    /// Returns a command in the current session, or a request to open a session if there is none.
+    fn submit(&mut self) -> Option<(Asked, Request<Registers>)> {
+        let Some(session) = self.session else {
+            let opens = self.asked.values().any(|asked| matches!(asked, Asked::Open));
+            return (!opens).then_some((Asked::Open, Request::Open));
+        };
+        self.sequence += 1;
+        let sequence = self.sequence;
+        let under_way = self.asked.values().filter_map(|asked| match asked {
+            Asked::Write { sequence, .. } => *sequence,
+            _ => None,
+        });
+        let unanswered = Sequence::new(under_way.fold(sequence, u64::min));
+        let (value, command) = self.command();
+        let submission =
+            Submission { session, sequence: Sequence::new(sequence), unanswered, command };
+        let asked = Asked::Write { value, sequence: Some(sequence) };
+        Some((asked, Request::Submit(submission)))
+    }
+
+    /// Returns a request to close the session, if no write is pending.
+    fn close(&mut self) -> Option<(Asked, Request<Registers>)> {
+        let is_idle = !self.asked.values().any(|asked| matches!(asked, Asked::Write { .. }));
+        let session = self.session.take_if(|_| is_idle)?;
+        Some((Asked::Close(session), Request::Close(session)))
+    }
+
+    /// Returns a command in a closed session.
+    fn submit_late(&mut self) -> Option<(Asked, Request<Registers>)> {
+        let session = self.ended.take()?;
+        let sequence = Sequence::new(self.number);
+        let (value, command) = self.command();
+        let submission = Submission { session, sequence, unanswered: sequence, command };
+        Some((Asked::Late { value }, Request::Submit(submission)))
+    }
+
+    fn read(&self, rng: &mut Rng) -> (Asked, Request<Registers>) {
+        let query = Query::Value(KEY);
+        let least = self.written.values().max().copied().unwrap_or_default();
+        let levels = [ReadLevel::Index, ReadLevel::Lease, ReadLevel::Follower];
+        match rng.below(8) {
+            0 => (Asked::Read { least: LogIndex::ZERO }, Request::ReadLocal(query)),
+            1 => {
+                let request = Request::ReadAt(ReadLevel::Local, query);
+                (Asked::Read { least: LogIndex::ZERO }, request)
+            }
+            2 => (Asked::Read { least }, Request::Read(query)),
+            place => {
+                let level = levels[place as usize % levels.len()];
+                (Asked::Read { least }, Request::ReadAt(level, query))
+            }
+        }
+    }
+
+    /// Chooses a random set of voters, which may add and remove several nodes at once.
+    fn change(&mut self, sim: &Sim<Raft<Registers>>, rng: &mut Rng) -> Asked {
+        let mut voters = sim.members().to_vec();
+        rng.shuffle(&mut voters);
+        voters.truncate(1 + rng.index(voters.len()));
+        self.has_changed = true;
+        Asked::Change { voters: voters.into_iter().collect() }
+    }
+
+    /// Chooses a random request. Used while faults are being injected.
+    fn drawn(
+        &mut self,
+        sim: &Sim<Raft<Registers>>,
+        rng: &mut Rng,
+    ) -> Option<(Asked, Request<Registers>)> {
+        let mut nodes = sim.members().iter().filter_map(|&node| sim.node(node));
+        // A removed witness can rejoin only as a witness, so clusters with witnesses are left unchanged.
+        let may_change = nodes.next().is_some_and(|it| it.configuration().witnesses().is_empty());
+        Some(match rng.below(200) {
+            0..90 => self.submit()?,
+            90..120 => {
+                let (value, command) = self.command();
+                (Asked::Write { value, sequence: None }, Request::Write(command))
+            }
+            120..165 => self.read(rng),
+            165..175 => {
+                let (from, max) = (LogIndex::new(1 + rng.below(200)), 1 + rng.index(50));
+                (Asked::Committed { from, max }, Request::Committed { from, max })
+            }
+            175..183 => (Asked::Other, Request::Status),
+            183..188 if self.ended.is_some() => self.submit_late()?,
+            183..188 => self.close()?,
+            188..193 => {
+                let to = rng.pick(sim.members()).copied().filter(|_| rng.chance(500_000));
+                (Asked::Transfer { to }, Request::Transfer { to })
+            }
+            _ if may_change && !self.changes() => {
+                let asked = self.change(sim, rng);
+                let request = request_of(&asked);
+                (asked, request)
+            }
+            _ => return None,
+        })
+    }
+
+    fn changes(&self) -> bool {
+        self.asked.values().any(|asked| matches!(asked, Asked::Change { .. }))
+    }
+
+    /// Checks the result of a read of the client's register.
+    fn value(&self, value: Option<u64>, least: LogIndex) -> Result<(), Violation> {
+        if let Some(value) = value.filter(|value| self.unwritten.contains(value)) {
+            let what = format!("a read returned {value}, whose write was rejected");
+            return broken(Guarantee::Linearizability, what);
+        }
+        let at = match value {
+            None => Some(LogIndex::ZERO),
+            // The write of this value may not be acknowledged yet.
+            Some(value) => self.written.get(&value).copied(),
+        };
+        match at.filter(|at| *at < least) {
+            Some(at) => {
+                let what = format!(
+                    "a read returned {value:?}, written at {at}, though {least} was acknowledged earlier"
+                );
+                broken(Guarantee::Linearizability, what)
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Checks `log`, the digests of all applied commands in order.
+    fn log(&self, log: &[u64]) -> Result<(), Violation> {
+        let digest = |value: u64| Digest::of(&Command { key: KEY, value });
+        let mut counts: BTreeMap<u64, u32> = BTreeMap::new();
+        for entry in log {
+            *counts.entry(*entry).or_default() += 1;
+        }
+        for (&value, index) in &self.written {
+            match counts.get(&digest(value)) {
+                Some(1) => {}
+                Some(times) => {
+                    let what = format!("the command at {index} was applied {times} times");
+                    return broken(Guarantee::ExactlyOnce, what);
+                }
+                None => {
+                    let what =
+                        format!("the command at {index} was acknowledged, but is not in the log");
+                    return broken(Guarantee::Durability, what);
+                }
+            }
+        }
+        match self.unwritten.iter().find(|value| counts.contains_key(&digest(**value))) {
+            Some(value) => {
+                let what = format!("{value} was written, though a node had rejected the write");
+                broken(Guarantee::Linearizability, what)
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn refused(&mut self, asked: &Asked, copies: u32, error: Error) {
+        if let Asked::Write { sequence: Some(_), .. } = asked
+            && error == Error::SessionExpired
+        {
+            self.session = None;
+        }
+        let had_no_effect = match error {
+            Error::Deposed | Error::NotTransferred => false,
+            Error::NotLeader { .. } | Error::Transferring { .. } => true,
+            // A refusal concerns one copy of the request. Another copy may have had an effect.
+            _ => copies <= 1,
+        };
+        if let Asked::Write { value, .. } | Asked::Late { value } = asked
+            && had_no_effect
+        {
+            self.unwritten.insert(*value);
+        }
+    }
+}
+
+/// Returns the request for the membership change in `asked`.
+fn request_of(asked: &Asked) -> Request<Registers> {
+    match asked {
+        Asked::Change { voters } => Request::Change(Change::Voters(voters.clone())),
+        _ => Request::Status,
+    }
+}
+
+impl NativeClient<Raft<Registers>> for LogClient {
+    fn next(
+        &mut self,
+        sim: &Sim<Raft<Registers>>,
+        rng: &mut Rng,
+    ) -> Option<Question<Request<Registers>>> {
+        if self.asked.len() >= OPEN_MAX || self.left != Left::All && !self.asked.is_empty() {
+            return None;
+        }
+        self.number += 1;
+        let (asked, request) = match self.left {
+            Left::All => self.drawn(sim, rng)?,
+            Left::Voters => {
+                let asked = Asked::Change { voters: sim.members().iter().copied().collect() };
+                let request = request_of(&asked);
+                (asked, request)
+            }
+            Left::Log => (Asked::Log, Request::Read(Query::Log)),
+            Left::Nothing => return None,
+        };
+        let question = Question::new(self.number, request);
+        let question = match &asked {
+            Asked::Write { sequence: None, .. } => {
+                Question { insists: rng.chance(500_000), ..question.once() }
+            }
+            _ => question,
+        };
+        self.asked.insert(self.number, asked);
+        Some(question)
+    }
+
+    fn heard(
+        &mut self,
+        _sim: &Sim<Raft<Registers>>,
+        end: Ended<Response<Registers>>,
+    ) -> Result<(), Violation> {
+        let Some(asked) = self.asked.remove(&end.number) else { return Ok(()) };
+        let reply = match end.response {
+            None => return Ok(()),
+            Some(Err(error)) => {
+                self.refused(&asked, end.copies, error);
+                return Ok(());
+            }
+            Some(Ok(reply)) => reply,
+        };
+        match (asked, reply) {
+            (Asked::Open, Reply::Opened(session)) => {
+                (self.session, self.sequence) = (Some(session), 0);
+                Ok(())
+            }
+            (Asked::Close(session), Reply::Closed) => {
+                self.ended = Some(session);
+                Ok(())
+            }
+            (Asked::Write { value, .. }, Reply::Written { index, .. }) => {
+                self.written.insert(value, index);
+                Ok(())
+            }
+            (Asked::Read { least }, Reply::Answer(Told::Value(value))) => self.value(value, least),
+            (Asked::Log, Reply::Answer(Told::Log(log))) => {
+                self.left = Left::Nothing;
+                self.log(&log)
+            }
+            (Asked::Change { voters }, Reply::Changed { configuration, .. }) => {
+                if self.left == Left::Voters {
+                    self.left = Left::Log;
+                }
+                if configuration.voters().iter().eq(&voters) {
+                    return Ok(());
+                }
+                let what = format!(
+                    "the requested voters are {voters:?}, but the result is {configuration}"
+                );
+                broken(Guarantee::StateMachineSafety, what)
+            }
+            (Asked::Committed { from, max }, Reply::Committed(entries)) => {
+                for entry in &entries {
+                    let written = self.written.iter().find(|(_, index)| **index == entry.index);
+                    if let (Some((value, index)), Some(found)) = (written, entry.payload.command())
+                        && found.value != *value
+                    {
+                        let what = format!("{value} was written at {index}, which holds {found:?}");
+                        return broken(Guarantee::StateMachineSafety, what);
+                    }
+                }
+                let indexes: Vec<u64> = entries.iter().map(|entry| entry.index.get()).collect();
+                let is_whole = indexes.windows(2).all(|pair| pair[0] + 1 == pair[1]);
+                let fits =
+                    indexes.len() <= max && indexes.first().is_none_or(|it| *it >= from.get());
+                if is_whole && fits {
+                    return Ok(());
+                }
+                let what = format!("requested {max} entries from {from}, but received {indexes:?}");
+                broken(Guarantee::StateMachineSafety, what)
+            }
+            (Asked::Transfer { to: Some(wanted) }, Reply::Transferred { to }) if wanted != to => {
+                let what = format!("a transfer to {wanted} made {to} the leader");
+                broken(Guarantee::StateMachineSafety, what)
+            }
+            (Asked::Late { value }, Reply::Written { index, .. }) => {
+                let what = format!("{value} was written at {index} in a session that had ended");
+                broken(Guarantee::ExactlyOnce, what)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn may_ask_again(&self, response: &Response<Registers>) -> bool {
+        matches!(response, Err(Error::Deposed | Error::ChangeInProgress | Error::NotCaughtUp))
+    }
+
+    fn finish(&mut self) {
+        self.left = if self.has_changed { Left::Voters } else { Left::Log };
+    }
+
+    fn finished(&self) -> bool {
+        self.left == Left::Nothing
+    }
+}

@@ -1,0 +1,83 @@
+//! Starts, signals and kills a child process.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+/// The command that starts a program. The program does not inherit any environment variables.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Launch {
+    /// The path of the executable.
+    pub program: PathBuf,
+    /// The arguments.
+    pub args: Vec<OsString>,
+    /// The complete environment.
+    pub env: Vec<(OsString, OsString)>,
+}
+
+/// A running process. Dropping it kills it, and waits until it is gone.
+#[derive(Debug)]
+pub(super) struct Process(Child);
+
+impl Process {
+    /// Starts `launch` through the wrapper programs in `prefix`, each of which executes the next. Standard output and
+    /// standard error are appended to the file `log`.
+    pub(super) fn spawn(prefix: &[String], launch: &Launch, log: &Path) -> io::Result<Self> {
+        let mut words: Vec<OsString> = prefix.iter().map(OsString::from).collect();
+        words.push(launch.program.clone().into_os_string());
+        words.extend(launch.args.iter().cloned());
+        let mut words = words.into_iter();
+        let first = words.next().ok_or(io::ErrorKind::InvalidInput)?;
+        let log = File::options().create(true).append(true).open(log)?;
+        let mut command = Command::new(first);
+        command.args(words).env_clear().envs(launch.env.iter().cloned());
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        Ok(Self(command.spawn()?))
+    }
+
+    /// Sends a signal such as `SIGSTOP` or `SIGCONT`.
+    pub(super) fn signal(&self, signal: Signal) -> io::Result<()> {
+        let id = i32::try_from(self.0.id()).map_err(io::Error::other)?;
+        // The child has not been reaped, so its process id has not been reused.
+        Ok(kill(Pid::from_raw(id), signal)?)
+    }
+
+    /// Returns `true` if the process is running or paused.
+    pub(super) fn lives(&mut self) -> bool {
+        matches!(self.0.try_wait(), Ok(None))
+    }
+
+    /// Sends `SIGKILL` without waiting for the process to exit.
+    pub(super) fn kill(&mut self) {
+        // The process may already have exited.
+        let _ = self.0.kill();
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// The maximum number of bytes shown of a process's output.
+const TAIL_MAX: u64 = 2_048;
+
+/// Returns the end of the file `log`, or an empty string if the file cannot be read.
+pub(super) fn tail(log: &Path) -> String {
+    let read = || -> io::Result<String> {
+        let mut file = File::open(log)?;
+        let len = file.metadata()?.len();
+        file.seek(SeekFrom::Start(len.saturating_sub(TAIL_MAX)))?;
+        let mut bytes = Vec::new();
+        file.take(TAIL_MAX).read_to_end(&mut bytes)?;
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    };
+    read().unwrap_or_default()
+}

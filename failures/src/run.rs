@@ -1,0 +1,564 @@
+//! Runs one test case against one implementation.
+
+mod recovery;
+mod start;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use cluster::sim::TraceEvent;
+use cluster::{Completion, NodeState, Rng, Timestamp, Unsupported};
+use serde::Serialize;
+
+use crate::checkers::guarantee::{Guarantee, Violation};
+use crate::checkers::history::History;
+use crate::checkers::judge;
+use crate::clients::{Client, Context, Elector, Locker, Operator, Reader, Resources, Worker};
+use crate::implementation::{Implementation, NoStart, Workload, World};
+use crate::nemesis::Nemesis;
+use crate::operations::Answer;
+use crate::scenario::case::Case;
+use crate::scenario::moves::{Move, Targets};
+use crate::scenario::{Needs, Scenario};
+use crate::settings::Settings;
+use crate::sometimes::{self, Marks};
+use crate::system::SystemUnderTest;
+
+use start::{check_applies, start};
+
+pub use crate::scenario::case::Options;
+pub use start::settings;
+
+/// The result of a run.
+#[derive(Clone, Default, Debug, Serialize)]
+pub struct Report {
+    /// The seed.
+    pub seed: u64,
+    /// A hash of all events of the run, if the world is deterministic.
+    pub digest: Option<u64>,
+    /// The number of inputs that nodes handled, if the world counts inputs.
+    pub events: u64,
+    /// The duration of the run on the cluster's clock.
+    pub elapsed: Duration,
+    /// The number of calls that clients made.
+    pub calls: usize,
+    /// The number of calls that the cluster served.
+    pub served: usize,
+    /// The number of injected faults.
+    pub faults: u32,
+    /// The violations of claimed and unclaimed guarantees, with at most one violation per guarantee.
+    pub violations: Vec<Violation>,
+    /// The guarantees that were not checked because the cluster was not fully repaired at the end. The absence of a
+    /// violation proves nothing about these guarantees.
+    pub unasked: BTreeSet<Guarantee>,
+    /// The reason why the run proves nothing, if any: too few calls, too few faults, or a checker that timed out.
+    pub vacuous: Option<String>,
+    /// All events of the run, if tracing was requested and the world supports it.
+    #[serde(skip)]
+    pub trace: Vec<TraceEvent>,
+    /// The names of the rare states that such runs should sometimes reach, and the states that this run reached.
+    #[serde(skip)]
+    pub sometimes: (&'static [&'static str], Marks),
+    /// The client history, if tracing was requested.
+    #[serde(skip)]
+    pub history: History,
+}
+
+/// The reason why a run could not be performed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum NoRun {
+    /// The implementation does not support a fault of this scenario.
+    #[error(transparent)]
+    Unsupported(#[from] Unsupported),
+    /// The scenario requires lock holders, which this implementation does not have.
+    #[error("{implementation} has no lock holders")]
+    NoLocks {
+        /// The name of the implementation.
+        implementation: &'static str,
+    },
+    /// The scenario requires membership changes, which this implementation does not support.
+    #[error("{implementation} cannot change its voters")]
+    FixedVoters {
+        /// The name of the implementation.
+        implementation: &'static str,
+    },
+    /// The cluster is too small for the scenario to inject any fault.
+    #[error("{scenario} needs more than {nodes} nodes")]
+    TooFewNodes {
+        /// The name of the scenario.
+        scenario: &'static str,
+        /// The number of nodes in the cluster.
+        nodes: usize,
+    },
+    /// The cluster did not start.
+    #[error(transparent)]
+    Start(#[from] NoStart),
+}
+
+/// The time for which a minimal quorum must serve requests, after its repair and the grace period.
+const CORE_SERVES: Duration = Duration::from_secs(1);
+/// The interval at which logs are polled for compaction.
+const GLANCE: Duration = Duration::from_millis(2);
+/// The number of lines of each node's output that are appended to a violation.
+const LINES_SAID: usize = 8;
+
+/// Runs the instance of `scenario` that `options` selects.
+///
+/// # Errors
+/// Returns [`NoRun`] if the scenario does not apply to the implementation, or if the cluster does not start.
+pub fn run(
+    implementation: &Implementation,
+    scenario: &Scenario,
+    options: &Options,
+) -> Result<Report, NoRun> {
+    if scenario.needs == Needs::Locks && implementation.workload != Workload::Locks {
+        return Err(NoRun::NoLocks { implementation: implementation.name });
+    }
+    check_applies(scenario, implementation, options.world)?;
+    let case = Case::draw(implementation, scenario, options);
+    if case.faults_min == 0 && scenario.faults_min > 0 {
+        return Err(NoRun::TooFewNodes { scenario: scenario.name, nodes: case.nodes });
+    }
+    run_case(implementation, &case, options.trace)
+}
+
+/// Runs `case`, and records all events if `trace` is set.
+///
+/// # Errors
+/// Returns [`NoRun`] if the case does not apply to the implementation, or if the cluster does not start.
+pub fn run_case(
+    implementation: &Implementation,
+    case: &Case,
+    trace: bool,
+) -> Result<Report, NoRun> {
+    let mut run = Run::begin(implementation, case, trace)?;
+    for step in &case.steps {
+        run.play(step.at)?;
+        run.make(&step.what)?;
+    }
+    run.play(case.span)?;
+    run.finish(case)
+}
+
+/// A run in progress. The caller begins the run, advances time and injects faults any number of times, and then
+/// finishes the run.
+///
+/// The outcome does not depend on how time is divided into steps, unless the scenario crashes nodes after log
+/// compaction.
+pub struct Run {
+    implementation: Implementation,
+    subject: Box<dyn SystemUnderTest>,
+    nemesis: Nemesis,
+    clients: Vec<Box<dyn Client>>,
+    history: History,
+    resources: Resources,
+    numbers: u64,
+    members: Vec<cluster::NodeId>,
+    /// The last observed number of records on each member's disk. Set only if nodes are crashed after log compaction.
+    lengths: Option<Vec<usize>>,
+    /// Whether an additional client may depose leaders and remove voters.
+    disturbs_leaders: bool,
+    settings: Settings,
+    rng: Rng,
+    /// The start of the fault phase.
+    start: Timestamp,
+    /// The target time of the last call to `play`, unless a move has been made since.
+    reached: Option<Timestamp>,
+    /// Whether to record all events.
+    traces: bool,
+    /// The violations found during recovery.
+    violations: Vec<Violation>,
+    unasked: BTreeSet<Guarantee>,
+    /// The reason why a final check was inconclusive, if any.
+    undecided: Option<String>,
+}
+
+// The interface for the suite and the playground.
+impl Run {
+    /// Starts the cluster of `case` and runs the clients through the warm-up. Records all events if `trace` is set.
+    ///
+    /// # Errors
+    /// Returns [`NoRun`] if the case does not apply to the implementation, or if the cluster does not start.
+    pub fn begin(implementation: &Implementation, case: &Case, trace: bool) -> Result<Self, NoRun> {
+        if case.operator && !implementation.reconfigures {
+            return Err(NoRun::FixedVoters { implementation: implementation.name });
+        }
+        if let Some(scenario) = Scenario::named(&case.scenario) {
+            check_applies(&scenario, implementation, case.world)?;
+        }
+        let (mut subject, settings) = start(implementation, case)?;
+        if trace {
+            subject.start_trace();
+        }
+        let mut run = Self { settings, ..Self::new(implementation, subject, case, trace) };
+        run.advance(Timestamp::ZERO + case.warm_up);
+        run.start = run.subject.now();
+        Ok(run)
+    }
+
+    /// Advances time to `at`, measured from the start of the fault phase.
+    ///
+    /// # Errors
+    /// Returns [`Unsupported`] if the implementation does not support a fault that the scenario injects automatically.
+    pub fn play(&mut self, at: Duration) -> Result<(), Unsupported> {
+        let until = self.start + at;
+        // A client that is due at exactly this time must not act twice before the next move.
+        if self.reached.replace(until) == Some(until) {
+            return Ok(());
+        }
+        self.break_until(until)
+    }
+
+    /// Executes a move immediately.
+    ///
+    /// # Errors
+    /// Returns [`Unsupported`] if the implementation does not support the fault.
+    pub fn make(&mut self, wanted: &Move) -> Result<(), Unsupported> {
+        self.reached = None;
+        self.carry_out(wanted)
+    }
+
+    /// Ends the run. If `case` requests recovery, first repairs the cluster and checks that it serves requests.
+    ///
+    /// # Errors
+    /// Returns [`NoRun`] if the implementation does not support a repair.
+    pub fn finish(&mut self, case: &Case) -> Result<Report, NoRun> {
+        if case.core_first {
+            self.make(&Move::HealCore)?;
+            let serves = CORE_SERVES + 6 * self.implementation.farthest();
+            let until = self.subject.now() + self.implementation.grace + serves;
+            self.advance(until);
+        }
+        if case.recovery {
+            self.heal()?;
+            self.recover(case.world);
+        } else {
+            self.stop(case.world);
+        }
+        let trace = self.subject.take_trace();
+        let history = std::mem::take(&mut self.history);
+        let report = self.report(case, history);
+        let history = if self.traces { report.history } else { History::default() };
+        Ok(Report { trace, history, ..report })
+    }
+
+    /// Returns the report that the run would have if it ended at this point, without the trace.
+    pub fn so_far(&self, case: &Case) -> Report {
+        let mut history = self.history.clone();
+        let unfinished = self.unfinished();
+        history.calls.extend(unfinished.calls);
+        history.holds.extend(unfinished.holds);
+        self.report(case, history)
+    }
+
+    /// Returns the clients' unanswered calls and currently held locks.
+    pub fn unfinished(&self) -> History {
+        let mut history = History::default();
+        let now = self.subject.now();
+        self.clients.iter().for_each(|client| client.note_unfinished(now, &mut history));
+        history
+    }
+
+    /// Returns the true time, unaffected by clock faults.
+    pub fn now(&self) -> Timestamp {
+        self.subject.now()
+    }
+
+    /// Returns the client history so far.
+    pub fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// Returns the cluster under test.
+    pub fn subject(&mut self) -> &mut dyn SystemUnderTest {
+        &mut *self.subject
+    }
+}
+
+impl Run {
+    fn new(
+        implementation: &Implementation,
+        mut subject: Box<dyn SystemUnderTest>,
+        case: &Case,
+        traces: bool,
+    ) -> Self {
+        let mut rng = case.rng();
+        let members = subject.members().to_vec();
+        // The operator may remove or replace a voter, so a majority of both configurations needs one more node.
+        let spared = usize::from(case.operator);
+        let needs = ((implementation.service_needs)(case.nodes) + spared).min(case.nodes);
+        let nemesis = Nemesis::new(&members, needs, implementation.grace, rng.fork(1))
+            .rebuilding(implementation.rebuilds_by_itself());
+        let mut clients = clients(implementation, case.clients, &mut rng);
+        let scenario = Scenario::named(&case.scenario);
+        if case.operator || scenario.is_some_and(|it| it.renews_disks) {
+            let operator = match case.operator {
+                true => Operator::new(implementation.removable(&members)),
+                false => Operator::renewing(),
+            };
+            let operator = Worker::of_nodes_apart(
+                implementation.farthest(),
+                case.clients,
+                operator,
+                rng.fork(2),
+            );
+            clients.push(Box::new(operator));
+        }
+        let restarts_shortened = scenario.is_some_and(|it| it.restarts_shortened);
+        let asks_natively = scenario.is_some_and(|it| it.asks_natively);
+        if asks_natively || (scenario.is_some() && implementation.needs_native_client()) {
+            subject.start_native(case.seed);
+        }
+        let hands_over = scenario.is_some_and(|it| it.hands_over);
+        if hands_over {
+            subject.start_handovers(case.seed);
+        }
+        Self {
+            disturbs_leaders: asks_natively || hands_over,
+            settings: Settings::default(),
+            lengths: restarts_shortened.then(|| vec![0; members.len()]),
+            implementation: implementation.clone(),
+            subject,
+            nemesis,
+            clients,
+            history: History::default(),
+            resources: Resources::default(),
+            numbers: 0,
+            members,
+            rng,
+            start: Timestamp::ZERO,
+            reached: None,
+            traces,
+            violations: Vec::new(),
+            unasked: BTreeSet::new(),
+            undecided: None,
+        }
+    }
+
+    /// Advances time to `until`, delivering responses and letting clients act.
+    fn advance(&mut self, until: Timestamp) {
+        loop {
+            let wake = self.clients.iter().filter_map(|client| client.wake()).min();
+            let next = wake.map_or(until, |wake| wake.min(until));
+            if let Some(completion) = self.subject.poll(next) {
+                self.deliver(completion);
+                continue;
+            }
+            let now = self.subject.now();
+            self.wake_clients(now);
+            if now >= until {
+                return;
+            }
+        }
+    }
+
+    /// Like [`Run::advance`], but for the fault phase. If the scenario requests it, a node that compacts its log is
+    /// crashed and restarted with a probability of 50 %.
+    fn break_until(&mut self, until: Timestamp) -> Result<(), Unsupported> {
+        while self.lengths.is_some() && self.subject.now() < until {
+            self.advance(until.min(self.subject.now() + GLANCE));
+            for node in self.shortened() {
+                if self.rng.chance(500_000) {
+                    self.carry_out(&Move::Crash(Targets::Node(node)))?;
+                    self.carry_out(&Move::Restart(Targets::Node(node)))?;
+                }
+            }
+        }
+        self.advance(until);
+        Ok(())
+    }
+
+    /// Returns the running nodes that have compacted their logs since the last call.
+    fn shortened(&mut self) -> Vec<cluster::NodeId> {
+        let Some(lengths) = &mut self.lengths else { return Vec::new() };
+        let mut shortened = Vec::new();
+        for (&node, length) in self.members.iter().zip(lengths) {
+            let before = std::mem::replace(length, self.subject.durable(node).unwrap_or(0));
+            if *length < before && matches!(self.subject.state(node), NodeState::Up(_)) {
+                shortened.push(node);
+            }
+        }
+        shortened
+    }
+
+    fn deliver(&mut self, completion: Completion<Answer>) {
+        // A response that no client awaits arrived too late and is dropped.
+        let mut clients = self.clients.iter();
+        if let Some(index) = clients.position(|client| client.awaits(completion.request)) {
+            self.with_client(index, |client, context| client.answered(context, completion));
+        }
+    }
+
+    fn wake_clients(&mut self, now: Timestamp) {
+        for index in 0..self.clients.len() {
+            if self.clients[index].wake().is_some_and(|wake| wake <= now) {
+                self.with_client(index, |client, context| client.act(context));
+            }
+        }
+    }
+
+    fn with_client(&mut self, index: usize, f: impl FnOnce(&mut dyn Client, &mut Context<'_>)) {
+        let mut context = Context {
+            subject: &mut *self.subject,
+            history: &mut self.history,
+            resources: &mut self.resources,
+            numbers: &mut self.numbers,
+            members: &self.members,
+        };
+        f(&mut *self.clients[index], &mut context);
+    }
+
+    fn carry_out(&mut self, wanted: &Move) -> Result<(), Unsupported> {
+        match wanted {
+            Move::CrashClient { holding } => {
+                if let Some(index) = self.await_client(*holding) {
+                    self.with_client(index, |client, context| client.crash(context));
+                    self.nemesis.note_client_fault(self.subject.now());
+                }
+                Ok(())
+            }
+            Move::PauseClient { holding, pause } => {
+                if let Some(index) = self.await_client(*holding) {
+                    let until = self.subject.now() + *pause;
+                    self.clients[index].pause(until);
+                    self.nemesis.note_client_fault(self.subject.now());
+                }
+                Ok(())
+            }
+            wanted => self.nemesis.make(&mut *self.subject, wanted),
+        }
+    }
+
+    /// Waits up to a second for a client that holds a lock (if `holding`) or has a call in progress, and returns its
+    /// index.
+    fn await_client(&mut self, holding: bool) -> Option<usize> {
+        let give_up = self.subject.now() + Duration::from_secs(1);
+        while self.subject.now() < give_up {
+            let fits = |client: &dyn Client| if holding { client.holds() } else { client.calls() };
+            let all = 0..self.clients.len();
+            let fitting: Vec<usize> = all.filter(|&index| fits(&*self.clients[index])).collect();
+            if let Some(&index) = self.rng.pick(&fitting) {
+                return Some(index);
+            }
+            let step = self.subject.now() + Duration::from_millis(1);
+            self.advance(step);
+        }
+        None
+    }
+
+    fn heal(&mut self) -> Result<(), Unsupported> {
+        self.nemesis.repair(&mut *self.subject)?;
+        self.subject.finish_native();
+        self.history.healed = Some(self.subject.now());
+        Ok(())
+    }
+
+    /// Ends the run without repairs. Calls in progress keep an unknown outcome, and guarantees that are only observable
+    /// after a repair stay unchecked.
+    fn stop(&mut self, world: World) {
+        let after_repair = |it: &Guarantee| recovery::shows(*it, world);
+        self.unasked.extend(Guarantee::ALL.into_iter().filter(after_repair));
+        self.nemesis.look(&mut *self.subject);
+        for index in 0..self.clients.len() {
+            self.with_client(index, |client, context| client.crash(context));
+        }
+    }
+
+    /// Builds the report from the checkers' verdicts on `history` and from the violations that the world observed.
+    fn report(&self, case: &Case, mut history: History) -> Report {
+        let faults = self.nemesis.fired();
+        let now = self.subject.now();
+        history.windows = match case.world {
+            // Availability is not required if leaders are made to resign, or if the settings reject calls.
+            World::Sim if self.disturbs_leaders || self.settings.limits_service => Vec::new(),
+            World::Sim => self.nemesis.windows(history.healed.unwrap_or(now)),
+            // In real time, a slow machine delays responses as often as the cluster does.
+            World::Threads | World::Net => Vec::new(),
+        };
+        let (violations, undecided) = self.judge(&history);
+        let served = history.calls.iter().filter(|call| call.served()).count();
+        let Case { served_min, faults_min, .. } = *case;
+        let vacuous = if served < served_min {
+            Some(format!("only {served} calls were served, expected at least {served_min}"))
+        } else if faults < faults_min {
+            Some(format!("only {faults} faults were injected, expected at least {faults_min}"))
+        } else {
+            undecided.or_else(|| self.undecided.clone())
+        };
+        let vacuous = vacuous.map(|why| why + &testimony(&self.subject.said()));
+        Report {
+            seed: case.seed,
+            digest: self.subject.digest(),
+            events: self.subject.events(),
+            elapsed: now.since(Timestamp::ZERO),
+            calls: history.calls.len(),
+            served,
+            faults,
+            violations,
+            unasked: self.unasked.clone(),
+            vacuous,
+            sometimes: sometimes::with_clients(self.subject.sometimes(), &history),
+            trace: Vec::new(),
+            history,
+        }
+    }
+
+    /// Returns the first violation of each guarantee, and the reason why a checker was inconclusive, if any.
+    fn judge(&self, history: &History) -> (Vec<Violation>, Option<String>) {
+        let mut violations = self.subject.violations().to_vec();
+        violations.extend_from_slice(&self.violations);
+        if let Some(node) = self.nemesis.refused().next() {
+            let why = self.subject.refusal(node).map_or_else(String::new, |why| format!(": {why}"));
+            let what = format!("{node} refused to start, though nothing had damaged its disk{why}");
+            violations.push(Violation::new(Guarantee::Availability, what));
+        }
+        let (mut judged, undecided) = judge::judge(history, &self.implementation);
+        violations.append(&mut judged);
+        violations.retain(|violation| self.implementation.judges(violation.guarantee));
+        let mut seen = Vec::new();
+        violations.retain(|violation| {
+            let new = !seen.contains(&violation.guarantee);
+            seen.push(violation.guarantee);
+            new
+        });
+        if !violations.is_empty() {
+            let said = testimony(&self.subject.said());
+            violations.iter_mut().for_each(|violation| violation.what.push_str(&said));
+        }
+        (violations, undecided)
+    }
+}
+
+/// Formats the last lines of each node's output. Returns an empty string if there is no output.
+fn testimony(said: &[(cluster::NodeId, String)]) -> String {
+    let mut text = String::new();
+    for (node, said) in said {
+        let lines: Vec<&str> = said.lines().collect();
+        for line in &lines[lines.len().saturating_sub(LINES_SAID)..] {
+            text.push_str(&format!("\n{node} said: {line}"));
+        }
+    }
+    text
+}
+
+fn clients(implementation: &Implementation, count: u32, rng: &mut Rng) -> Vec<Box<dyn Client>> {
+    let mut make = |client: &dyn Fn(u32, Rng) -> Box<dyn Client>| {
+        (0..count).map(|index| client(index, rng.fork(u64::from(index) + 10))).collect()
+    };
+    match implementation.workload {
+        Workload::Elections => {
+            make(&|index, rng| Box::new(Worker::new(index, Elector::default(), rng)))
+        }
+        Workload::Registers => {
+            // Every second client uses a session, so that writes with and without sessions interleave.
+            let in_sessions = implementation.claims.contains(&Guarantee::ExactlyOnce);
+            make(&|index, rng| {
+                let reader = Reader::new(in_sessions && index % 2 == 0, implementation.reads);
+                Box::new(Worker::of_nodes_apart(implementation.farthest(), index, reader, rng))
+            })
+        }
+        Workload::Locks => {
+            make(&|index, rng| Box::new(Worker::new(index, Locker::new(index), rng)))
+        }
+    }
+}

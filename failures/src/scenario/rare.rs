@@ -1,0 +1,86 @@
+//! Scenarios that target states which random fault mixes rarely reach.
+
+use cluster::{LinkFault, NodeId};
+
+use super::catalogue::nodes;
+use super::moves::{Move, Split, Step, Targets};
+use super::{Plan, Scenario};
+
+const EVERY_PATTERN: &[&str] = &["bully", "raft", "dlock", "quorum"];
+
+pub(super) const SLOW_HANDOVERS: Scenario = nodes(
+    "slow-handovers",
+    "leaders hand over several times per second, over slow links and while they cannot receive",
+    1,
+    |plan| {
+        let delay_ppm = plan.rng.within(20_000..=400_000) as u32;
+        let delay_max = plan.millis(100..=900);
+        plan.links(LinkFault { delay_ppm, delay_max, ..LinkFault::default() });
+        let mut at = plan.span / 20;
+        while at < plan.span * 9 / 10 {
+            plan.steps.push(Step { at, what: Move::Split(Split::LeaderDeaf) });
+            at += plan.millis(80..=150);
+            plan.steps.push(Step { at: at.min(plan.span), what: Move::Heal });
+            at += plan.millis(60..=200);
+        }
+    },
+)
+.handing_over()
+.simulated_for(&["bully", "raft", "dlock"]);
+
+pub(super) const LATE_REPLIES: Scenario = nodes(
+    "late-replies",
+    "one node restarts repeatedly, and receives replies to its earlier incarnations",
+    4,
+    |plan| {
+        let delay_max = plan.millis(300..=1_000);
+        let (delay_ppm, duplicate_ppm) = (250_000, 250_000);
+        plan.links(LinkFault { delay_ppm, delay_max, duplicate_ppm, ..LinkFault::default() });
+        let node = Targets::Node(any_node(plan));
+        let mut at = plan.span / 5;
+        while at < plan.span * 9 / 10 {
+            plan.steps.push(Step { at, what: Move::Crash(node) });
+            at += plan.millis(1..=10);
+            plan.steps.push(Step { at, what: Move::Restart(node) });
+            at += plan.millis(50..=400);
+        }
+    },
+)
+.drawing_settings()
+.simulated_for(EVERY_PATTERN);
+
+pub(super) const REQUEST_BATCHES: Scenario = nodes(
+    "request-batches",
+    "all nodes stall repeatedly, and then handle the waiting requests in batches",
+    4,
+    |plan| {
+        for turn in 1..=12 {
+            let at = plan.span * turn / 14;
+            plan.steps.push(Step { at, what: Move::Pause(Targets::All) });
+            let at = at + plan.span * (25 + plan.rng.below(20) as u32) / 1_000;
+            plan.steps.push(Step { at, what: Move::Resume(Targets::All) });
+        }
+    },
+)
+.simulated_for(EVERY_PATTERN);
+
+pub(super) const HIGHEST_HALF_CUT: Scenario = nodes(
+    "highest-half-cut",
+    "for a long time, the highest node reaches the second highest but no majority",
+    1,
+    |plan| {
+        let ids = (1..).take(plan.nodes).map(NodeId::new);
+        let mut hidden: Vec<NodeId> = ids.collect();
+        let highest = hidden.split_off(plan.nodes - 1);
+        hidden.pop();
+        if !hidden.is_empty() {
+            plan.at(5, Move::Split(Split::Groups(vec![highest, hidden])));
+        }
+    },
+)
+.lasting()
+.simulated_for(&["bully"]);
+
+fn any_node(plan: &mut Plan<'_>) -> NodeId {
+    NodeId::new(1 + plan.rng.index(plan.nodes) as u32)
+}

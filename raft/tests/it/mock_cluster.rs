@@ -1,0 +1,140 @@
+//! A mock cluster that lets a test inspect each request of a call and choose the reply.
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
+
+use cluster::{NoAnswer, NodeId, Port, ReplyTo};
+use raft::{
+    Error, Handle, LogIndex, Raft, Reply, Request, Response, Sequence, SessionId, Submission,
+};
+
+use crate::journal::Journal;
+use crate::manual_cluster::n;
+
+/// A timeout that no correct run reaches.
+pub(crate) const LONG: Duration = Duration::from_secs(20);
+
+/// A request that was sent to a node and awaits its reply.
+pub(crate) struct Asked {
+    pub(crate) node: NodeId,
+    pub(crate) request: Request<Journal>,
+    reply: ReplyTo<Response<Journal>>,
+}
+
+impl Asked {
+    pub(crate) fn answer(self, response: Response<Journal>) {
+        self.reply.complete(Ok(response));
+    }
+
+    pub(crate) fn refuse(self, error: Error) {
+        self.answer(Err(error));
+    }
+
+    pub(crate) fn written(self, output: usize) {
+        self.answer(Ok(Reply::Written { index: LogIndex::new(9), output }));
+    }
+
+    pub(crate) fn fail(self, why: NoAnswer) {
+        self.reply.complete(Err(why));
+    }
+
+    #[track_caller]
+    pub(crate) fn submission(&self) -> (SessionId, Sequence, Sequence, u64) {
+        match &self.request {
+            Request::Submit(Submission { session, sequence, unanswered, command }) => {
+                (*session, *sequence, *unanswered, *command)
+            }
+            other => panic!("expected a write in a session, got {other:?}"),
+        }
+    }
+}
+
+/// A handle to three mock nodes that the test controls.
+pub(crate) struct MockCluster {
+    pub(crate) handle: Handle<Journal>,
+    play: Play,
+}
+
+/// The queue of requests sent to the mock nodes.
+pub(crate) struct Play(Receiver<Asked>);
+
+impl std::ops::Deref for MockCluster {
+    type Target = Play;
+
+    fn deref(&self) -> &Play {
+        &self.play
+    }
+}
+
+struct Wings {
+    members: [NodeId; 3],
+    asked: Sender<Asked>,
+}
+
+impl Port<Raft<Journal>> for Wings {
+    fn members(&self) -> &[NodeId] {
+        &self.members
+    }
+
+    fn submit(&self, node: NodeId, request: Request<Journal>, reply: ReplyTo<Response<Journal>>) {
+        // Requests are dropped once the test has dropped the receiver.
+        let _ = self.asked.send(Asked { node, request, reply });
+    }
+}
+
+impl MockCluster {
+    pub(crate) fn new() -> Self {
+        let (sender, asked) = channel();
+        let members = [n(1), n(2), n(3)];
+        let handle = Handle::over(Arc::new(Wings { members, asked: sender }));
+        Self { handle, play: Play(asked) }
+    }
+
+    /// Drops the handle and returns the request queue.
+    pub(crate) fn without_handle(self) -> Play {
+        self.play
+    }
+
+    /// Returns a mock cluster whose handle has an open session with id 7.
+    #[track_caller]
+    pub(crate) fn with_session() -> Self {
+        let mock = Self::new();
+        let call = mock.handle.write(0);
+        mock.open(7);
+        let first = mock.next();
+        let session = SessionId::new(7);
+        assert_eq!(first.submission(), (session, Sequence::new(1), Sequence::new(1), 0));
+        first.written(0);
+        assert_eq!(call.wait(), Ok(0));
+        mock
+    }
+}
+
+impl Play {
+    /// Waits for the next request.
+    #[track_caller]
+    pub(crate) fn next(&self) -> Asked {
+        self.0.recv_timeout(LONG).expect("a request arrives")
+    }
+
+    /// Returns the next request without waiting.
+    fn try_next(&self) -> Option<Asked> {
+        self.0.try_recv().ok()
+    }
+
+    #[track_caller]
+    pub(crate) fn nothing_asked(&self) {
+        if let Some(asked) = self.try_next() {
+            panic!("{:?} reached {}", asked.request, asked.node);
+        }
+    }
+
+    /// Expects a request to open a session, and replies with the id `session`.
+    #[track_caller]
+    pub(crate) fn open(&self, session: u64) {
+        let asked = self.next();
+        assert!(matches!(asked.request, Request::Open), "{:?}", asked.request);
+        asked.answer(Ok(Reply::Opened(SessionId::new(session))));
+    }
+}

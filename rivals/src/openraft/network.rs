@@ -1,0 +1,140 @@
+//! The network between openraft nodes: RPCs that may be lost, delayed or duplicated.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use ::cluster::{Cuts, Fault, LinkFault, NodeId, Rng};
+use ::openraft::Raft;
+use tokio::time::sleep;
+
+use super::Types;
+use super::adapter::{Request, Response, Transport, lock};
+use super::store::Life;
+
+/// Routes RPCs to the running nodes, subject to the current link faults.
+#[derive(Clone)]
+pub(super) struct Router(Arc<Mutex<Routes>>);
+
+struct Routes {
+    up: BTreeMap<u64, (Raft<Types>, Life)>,
+    nodes: Vec<NodeId>,
+    cuts: Cuts,
+    links: LinkFault,
+    rng: Rng,
+}
+
+/// The faults that apply to one message.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Fate {
+    lost: bool,
+    delay: Duration,
+    /// The additional delay of the duplicate, if the message is duplicated.
+    again: Option<Duration>,
+}
+
+impl Router {
+    pub(super) fn new(nodes: Vec<NodeId>, rng: Rng) -> Self {
+        let (cuts, links) = (Cuts::none(nodes.len()), LinkFault::default());
+        let up = BTreeMap::new();
+        Self(Arc::new(Mutex::new(Routes { up, nodes, cuts, links, rng })))
+    }
+
+    fn with<T>(&self, f: impl FnOnce(&mut Routes) -> T) -> T {
+        f(&mut lock(&self.0))
+    }
+
+    /// Makes `node` reachable.
+    pub(super) fn join(&self, node: u64, raft: Raft<Types>, life: Life) {
+        self.with(|routes| routes.up.insert(node, (raft, life)));
+    }
+
+    /// Makes `node` unreachable.
+    pub(super) fn leave(&self, node: u64) {
+        self.with(|routes| routes.up.remove(&node));
+    }
+
+    /// Applies a fault that cuts, heals or degrades links.
+    pub(super) fn apply(&self, fault: &Fault) {
+        self.with(|routes| {
+            if let Fault::Links(links) = fault {
+                routes.links = *links;
+            }
+            let nodes = &routes.nodes;
+            routes.cuts.apply(fault, |node| nodes.iter().position(|&known| known == node));
+        });
+    }
+
+    fn node(&self, id: u64) -> Option<(Raft<Types>, Life)> {
+        self.with(|routes| routes.up.get(&id).cloned())
+    }
+
+    fn fate(&self, from: u64, to: u64) -> Fate {
+        self.with(|routes| {
+            let place = |id| routes.nodes.iter().position(|node| u64::from(node.get()) == id);
+            let cut = match (place(from), place(to)) {
+                (Some(from), Some(to)) => routes.cuts.is_cut(from, to),
+                (None, _) | (_, None) => true,
+            };
+            let (links, rng) = (routes.links, &mut routes.rng);
+            let late = |rng: &mut Rng| rng.span(Duration::ZERO..=links.delay_max);
+            let lost = cut || rng.chance(links.loss_ppm);
+            let delay = if rng.chance(links.delay_ppm) { late(rng) } else { Duration::ZERO };
+            let again = rng.chance(links.duplicate_ppm).then(|| late(rng));
+            Fate { lost, delay, again }
+        })
+    }
+}
+
+/// The outgoing links of one incarnation of a node.
+#[derive(Clone)]
+pub(super) struct Links {
+    router: Router,
+    from: u64,
+    life: Life,
+}
+
+impl Links {
+    pub(super) fn new(router: Router, from: u64, life: Life) -> Self {
+        Self { router, from, life }
+    }
+}
+
+impl Transport<Types> for Links {
+    /// If the request or the response is lost, the future never completes and openraft times it out.
+    async fn call(&self, to: u64, request: Request<Types>) -> io::Result<Response> {
+        let Self { router, from, life } = self;
+        let there = router.fate(*from, to);
+        if there.lost || life.is_over() {
+            return pending().await;
+        }
+        if let Some(delay) = there.again {
+            let (router, request) = (router.clone(), request.clone());
+            tokio::spawn(async move {
+                sleep(there.delay + delay).await;
+                if let Some((raft, _)) = router.node(to) {
+                    // Discard the response to the duplicate.
+                    request.handle(&raft).await;
+                }
+            });
+        }
+        if !there.delay.is_zero() {
+            sleep(there.delay).await;
+        }
+        let (raft, target) = router.node(to).ok_or(io::ErrorKind::ConnectionRefused)?;
+        let response = request.handle(&raft).await;
+        let back = router.fate(to, *from);
+        if back.lost {
+            return pending().await;
+        }
+        if !back.delay.is_zero() {
+            sleep(back.delay).await;
+        }
+        if target.is_over() {
+            return Err(io::ErrorKind::ConnectionReset.into());
+        }
+        Ok(response)
+    }
+}

@@ -1,0 +1,3 @@
+//! Names from earlier releases.
+
+pub use crate::background::BackgroundJob as Beside;

@@ -1,0 +1,314 @@
+//! Converts a recorded run into a diagram. Anti-entropy traffic is hidden, and so are heartbeats unless they are lost.
+
+use std::collections::{HashMap, HashSet};
+
+use cluster::sim::{Handled, MessageNumber, TraceEvent, Traced};
+use cluster::{Fault, NoAnswer, NodeId, NodeState, Role, Standing, Timestamp};
+use failures::operations::{Answer, Op, Outcome, Refusal};
+
+use super::diagram::{Arrow, Diagram, Happened, Kind, Lane, Look, Mark};
+use super::run::{CLIENT, Call, Recorded};
+
+impl Diagram {
+    /// Builds the diagram of `recorded`, with the clients' lanes to the left of the nodes' lanes.
+    pub(crate) fn of(recorded: &Recorded) -> Self {
+        let mut clients = Vec::new();
+        for call in &recorded.calls {
+            if !clients.contains(&call.client) {
+                clients.push(call.client);
+            }
+        }
+        let heard = recorded.trace.iter().filter_map(|event| match event.what {
+            Traced::Handled { input: Handled::Message { message, .. }, .. } => Some(message),
+            _ => None,
+        });
+        let mut teller = Teller {
+            clients: clients.len(),
+            epochs: recorded.epochs,
+            heard: heard.collect(),
+            until: recorded.until,
+            diagram: Self::default(),
+            states: HashMap::new(),
+            quiet: HashMap::new(),
+            hidden: HashSet::new(),
+            broken: HashSet::new(),
+        };
+        for name in clients.iter().map(|&client| client.to_owned()) {
+            teller.diagram.lanes.push(Lane { name, ..Lane::default() });
+        }
+        for &node in &recorded.nodes {
+            teller.begin(node, recorded.before.iter().find(|(other, _)| *other == node));
+        }
+        for event in &recorded.trace {
+            teller.tell(event);
+        }
+        for call in &recorded.calls {
+            let client = clients.iter().position(|&client| client == call.client);
+            teller.call(client.unwrap_or_default(), call);
+        }
+        for &(at, client) in &recorded.stopped {
+            if let Some(lane) = clients.iter().position(|&other| other == client) {
+                let word = "crashes".to_owned();
+                teller.mark(at, Happened::Became { lane, look: Look::Stopped, word });
+            }
+        }
+        teller.diagram.marks.sort_by_key(|mark| mark.at);
+        teller.diagram
+    }
+}
+
+/// The state for building a diagram.
+struct Teller {
+    clients: usize,
+    /// The pattern's word for an epoch: "epoch" or "term".
+    epochs: &'static str,
+    /// The messages that a node handled.
+    heard: HashSet<MessageNumber>,
+    /// The end time of the recording.
+    until: Timestamp,
+    diagram: Diagram,
+    states: HashMap<NodeId, NodeState>,
+    /// For each node, the time of its latest inputs, and whether all of them were timers or hidden messages.
+    quiet: HashMap<NodeId, (Timestamp, bool)>,
+    hidden: HashSet<MessageNumber>,
+    /// The links that have lost a message since the last fault. Only the first loss per link is drawn.
+    broken: HashSet<(NodeId, NodeId)>,
+}
+
+impl Teller {
+    fn lane(&self, node: NodeId) -> usize {
+        self.clients + node.get() as usize - 1
+    }
+
+    fn mark(&mut self, at: Timestamp, what: Happened) {
+        self.diagram.marks.push(Mark { at, what });
+    }
+
+    /// Adds the lane of `node` with its initial state.
+    fn begin(&mut self, node: NodeId, before: Option<&(NodeId, NodeState)>) {
+        let name = node.to_string();
+        let lane = match before {
+            None => Lane { name, ..Lane::default() },
+            Some(&(_, state)) => {
+                self.states.insert(node, state);
+                Lane { name, look: look(state), word: self.caption(None, state) }
+            }
+        };
+        self.diagram.lanes.push(lane);
+    }
+
+    fn tell(&mut self, event: &TraceEvent) {
+        let at = event.at;
+        match &event.what {
+            Traced::Handled { node, input, .. } => self.handled(at, *node, *input),
+            Traced::Sent { message, from, to, text, arrivals } => {
+                let arrives = arrivals.first().copied().filter(|_| self.heard.contains(message));
+                let is_under_way = arrivals.first().is_some_and(|&arrival| arrival > self.until);
+                if !is_under_way {
+                    self.sent(at, *message, (*from, *to), text, arrives);
+                }
+            }
+            Traced::State { node, state, .. } => self.state(at, *node, *state),
+            Traced::Synced { node, .. } => {
+                let lane = self.lane(*node);
+                self.mark(at, Happened::Synced { lane });
+            }
+            Traced::Fault { fault } => {
+                self.broken.clear();
+                if let Some(word) = fault_word(fault) {
+                    self.mark(at, Happened::All { word });
+                }
+            }
+            // The effects of these events are already visible in the node states or the calls.
+            Traced::Booted { .. }
+            | Traced::Refused { .. }
+            | Traced::Persisted { .. }
+            | Traced::Died { .. }
+            | Traced::Answered { .. } => {}
+        }
+    }
+
+    fn handled(&mut self, at: Timestamp, node: NodeId, input: Handled) {
+        let is_quiet = match input {
+            Handled::Timer => true,
+            Handled::Message { message, .. } => self.hidden.contains(&message),
+            Handled::Request(_) | Handled::Ended(_) | Handled::Durable(_) => false,
+        };
+        let quiet = self.quiet.entry(node).or_insert((at, true));
+        let so_far = quiet.0 != at || quiet.1;
+        *quiet = (at, so_far && is_quiet);
+    }
+
+    fn sent(
+        &mut self,
+        at: Timestamp,
+        number: MessageNumber,
+        (from, to): (NodeId, NodeId),
+        text: &str,
+        arrives: Option<Timestamp>,
+    ) {
+        let is_quiet = self.quiet.get(&from).is_some_and(|&(when, quiet)| quiet && when == at);
+        // These messages are background traffic that no client request caused.
+        let is_background = ["Ping", "Pong", "Compare", "Compared"].contains(&name(text));
+        if is_background || arrives.is_some() && is_quiet && is_routine(text) {
+            self.hidden.insert(number);
+            return;
+        }
+        if arrives.is_none() && !self.broken.insert((from, to)) {
+            return;
+        }
+        let (from, to, text) = (self.lane(from), self.lane(to), words(text));
+        self.diagram.arrows.push(Arrow { from, to, sent: at, arrives, text, kind: Kind::Message });
+    }
+
+    fn state(&mut self, at: Timestamp, node: NodeId, state: NodeState) {
+        let before = self.states.insert(node, state);
+        if let Some(word) = self.caption(before, state).filter(|_| before != Some(state)) {
+            let (lane, look) = (self.lane(node), look(state));
+            self.mark(at, Happened::Became { lane, look, word });
+        }
+    }
+
+    /// Returns the caption for a node's transition from `before` to `now`, if the transition is worth showing.
+    fn caption(&self, before: Option<NodeState>, now: NodeState) -> Option<String> {
+        let led = before.is_some_and(NodeState::leads);
+        match (before, now) {
+            (Some(NodeState::Down), NodeState::Down) => None,
+            (None, NodeState::Down) => Some("is down".to_owned()),
+            (_, NodeState::Down) => Some("crashes".to_owned()),
+            (_, NodeState::Paused) => Some("is paused".to_owned()),
+            (Some(NodeState::Down), _) => Some("restarts".to_owned()),
+            (_, NodeState::Up(Standing { role: Role::Leader, epoch, .. })) if !led => {
+                Some(format!("leader, {} {}", self.epochs, epoch.get()))
+            }
+            (_, NodeState::Up(Standing { role, .. })) if led && role != Role::Leader => {
+                Some("steps down".to_owned())
+            }
+            (_, NodeState::Up(_)) => None,
+        }
+    }
+
+    fn call(&mut self, client: usize, call: &Call) {
+        let (node, sent) = (self.lane(call.node), call.asked);
+        let mut tell = |from, to, sent, arrives, text, kind| {
+            self.diagram.arrows.push(Arrow { from, to, sent, arrives, text, kind });
+        };
+        tell(client, node, sent, Some(sent + CLIENT), asked(&call.op), Kind::Question);
+        if let Some((at, answer)) = &call.answer {
+            tell(node, client, *at - CLIENT, Some(*at), answered(answer), Kind::Answer);
+        }
+    }
+}
+
+fn look(state: NodeState) -> Look {
+    match state {
+        NodeState::Up(Standing { role: Role::Leader, .. }) => Look::Leading,
+        NodeState::Up(_) => Look::Plain,
+        NodeState::Paused | NodeState::Down => Look::Stopped,
+    }
+}
+
+/// Returns `true` if the message is a heartbeat or a reply to a heartbeat.
+fn is_routine(text: &str) -> bool {
+    match name(text) {
+        "Heartbeat" | "Ack" | "Ping" | "Pong" => true,
+        "Append" => text.contains("entries: []"),
+        "Appended" => text.contains("outcome: Matched"),
+        _ => false,
+    }
+}
+
+/// Returns the variant name from a message's `Debug` text.
+fn name(text: &str) -> &str {
+    text.split(|letter: char| !letter.is_alphanumeric()).next().unwrap_or_default()
+}
+
+/// Returns a short label for a message: its name and, for a reply, the result.
+fn words(text: &str) -> String {
+    let name = name(text);
+    let more = match name {
+        "Append" if text.contains("entries: []") => ", no entries",
+        "Appended" if text.contains("outcome: Refused") => ": rejected",
+        "Appended" if text.contains("outcome: Stale") => ": stale",
+        "Vote" | "PreVoted" if text.contains("granted: true") => ": granted",
+        "Vote" | "PreVoted" => ": no",
+        _ => "",
+    };
+    format!("{name}{more}")
+}
+
+fn fault_word(fault: &Fault) -> Option<String> {
+    let side = |nodes: &Vec<NodeId>| {
+        nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ")
+    };
+    match fault {
+        Fault::Partition { groups } => {
+            let sides: Vec<String> = groups.iter().map(side).collect();
+            Some(format!("network partition: {}", sides.join(" | ")))
+        }
+        Fault::Heal => Some("the partition heals".to_owned()),
+        Fault::PowerLoss => Some("power failure".to_owned()),
+        // These faults are shown on the node's own lane.
+        Fault::Crash { .. }
+        | Fault::Restart { .. }
+        | Fault::Pause { .. }
+        | Fault::Resume { .. }
+        | Fault::CrashAfter { .. }
+        | Fault::Wipe { .. } => None,
+        Fault::Cut { .. }
+        | Fault::Links(_)
+        | Fault::Clock { .. }
+        | Fault::Disk { .. }
+        | Fault::Rot { .. } => Some(format!("{fault:?}")),
+    }
+}
+
+fn asked(op: &Op) -> String {
+    match op {
+        Op::Lead => "leader?".to_owned(),
+        Op::Read { .. } => "read x".to_owned(),
+        Op::Write { value, .. } => format!("x := {value}"),
+        Op::Acquire { wait, .. } if wait.is_zero() => "try lock".to_owned(),
+        Op::Acquire { .. } => "lock".to_owned(),
+        Op::Renew { .. } => "renew".to_owned(),
+        Op::Release { .. } => "unlock".to_owned(),
+        Op::Inspect { .. } => "inspect".to_owned(),
+        Op::Open | Op::Committed | Op::Change(_) => format!("{op:?}"),
+    }
+}
+
+fn answered(answer: &Result<Answer, NoAnswer>) -> String {
+    let refusal = match answer {
+        Ok(Ok(outcome)) => return done(outcome),
+        Ok(Err(refusal)) => refusal,
+        Err(NoAnswer::Unreachable | NoAnswer::TooLong(_)) => return "unreachable".to_owned(),
+        Err(NoAnswer::Lost) => return "unknown".to_owned(),
+    };
+    match refusal {
+        Refusal::NotLeader(Some(leader)) => format!("redirect to {leader}"),
+        Refusal::NotLeader(None) => "no leader".to_owned(),
+        Refusal::Unavailable => "unavailable".to_owned(),
+        Refusal::Busy => "busy".to_owned(),
+        Refusal::NotHolder => "not the holder".to_owned(),
+        Refusal::Unknown => "unknown".to_owned(),
+    }
+}
+
+fn done(outcome: &Outcome) -> String {
+    match outcome {
+        Outcome::Leading(epoch) | Outcome::Lead { epoch, .. } => {
+            format!("yes, epoch {}", epoch.get())
+        }
+        Outcome::Value(Some(value)) => format!("x = {value}"),
+        Outcome::Value(None) => "x is not set".to_owned(),
+        Outcome::Acquired { token, .. } => format!("acquired, token {token}"),
+        Outcome::Holder { token: Some(token) } => format!("token {token}"),
+        Outcome::Holder { token: None } => "free".to_owned(),
+        Outcome::Written
+        | Outcome::Opened { .. }
+        | Outcome::Changed
+        | Outcome::Log(_)
+        | Outcome::Renewed { .. }
+        | Outcome::Released { .. } => "done".to_owned(),
+    }
+}
