@@ -9,11 +9,12 @@
 //! | a leader is promoted once a majority follows it and has no row that it lacks | the new primary has every acknowledged row |
 //! | a failed primary rejoins as a standby, from a fresh copy if another primary took over | it may have unacknowledged rows |
 //! | a node does not join the election until its standby is running | it could not serve if elected |
+//! | a leader that cannot become the primary leaves the election for a while | `bully` would elect the same node again |
 //!
 //! The election can be any [`Node`](raft::cluster::Node) that reports a leader and an increasing term.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
@@ -28,6 +29,8 @@ use crate::database::{Database, Session, address};
 const BEAT: Duration = Duration::from_millis(25);
 /// A standby that has not settled starts over if it receives nothing for this long.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// The longest time that a failed leader waits for another node to become the primary.
+const BACKOFF: Duration = Duration::from_secs(15);
 /// The table in which each primary records its term. A standby that has this row is following that primary.
 pub(crate) const TABLE: &str =
     "create table leads (term bigint primary key, node bigint not null)\n";
@@ -72,9 +75,22 @@ where
         if let NodeState::Up(standing) = election.state()
             && let Err(error) = agent.act(standing)
         {
+            // Leave the election first, so that this node cannot depose a primary while its own server stops.
+            drop(election);
             agent.leave()?;
+            if standing.role == Role::Leader {
+                wait_for_primary(setting);
+            }
             return Err(error);
         }
+        std::thread::sleep(BEAT);
+    }
+}
+
+/// Waits until another server is the primary, for at most `BACKOFF`.
+fn wait_for_primary(setting: &Setting) {
+    let begun = Instant::now();
+    while begun.elapsed() < BACKOFF && !survey(setting).iter().any(|other| other.is_primary) {
         std::thread::sleep(BEAT);
     }
 }
@@ -151,6 +167,12 @@ impl<'a> Agent<'a> {
                 }
                 std::thread::sleep(BEAT);
             }
+            ensure!(
+                !is_copy,
+                "a fresh copy cannot follow {} in term {}",
+                primary.node,
+                primary.term
+            );
             // The standby has rows that the primary lacks.
             agent.database.stop()?;
             (database, is_copy) = (agent.database, true);
@@ -236,12 +258,13 @@ impl<'a> Agent<'a> {
         // older primary.
         let followers = self.followers(joining)?;
         if self.is_standby()? {
-            let own = self.receives()?;
+            // Compare terms before positions, as Raft does: a replaced primary can have the longest WAL.
+            let own = (last_lead(&mut self.session)?, self.receives()?);
             let positions = self.setting.others().filter_map(|node| {
                 let mut session = Session::open(&[&self.setting.home(node)]).ok()?;
-                Some((position(&mut session).ok()?, node))
+                Some(((last_lead(&mut session).ok()?, position(&mut session).ok()?), node))
             });
-            let positions: Vec<(u64, NodeId)> = positions.collect();
+            let positions: Vec<_> = positions.collect();
             if let Some(&(theirs, newest)) = positions.iter().max()
                 && theirs > own
             {
@@ -257,7 +280,7 @@ impl<'a> Agent<'a> {
         }
         for node in self.setting.others() {
             // This agent may have been paused while another server was the primary.
-            if let Some(term) = last_lead(&self.setting.home(node)) {
+            if let Ok(Some(term)) = last_lead(&mut Session::open(&[&self.setting.home(node)])?) {
                 ensure!(has_row(&mut self.session, term)?, "{node} followed another primary");
             }
         }
@@ -353,8 +376,7 @@ fn has_row(session: &mut Session, term: u64) -> anyhow::Result<bool> {
     Ok(session.value(&format!("select count(*) from leads where term = {term}"))? == "1")
 }
 
-/// Returns the term of the last primary that the server at `host` followed, or `None` if there was no primary or the
-/// server does not respond.
-fn last_lead(host: &Path) -> Option<u64> {
-    Session::open(&[host]).ok()?.value("select max(term) from leads").ok()?.parse().ok()
+/// Returns the term of the last primary that the server followed, or `None` if there was no primary.
+fn last_lead(session: &mut Session) -> anyhow::Result<Option<u64>> {
+    Ok(session.value("select max(term) from leads")?.parse().ok())
 }

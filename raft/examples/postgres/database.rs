@@ -159,11 +159,20 @@ impl Database {
 
     /// Stops the server with a fast shutdown, which closes all sessions and writes all data to disk.
     pub(crate) fn stop(&mut self) -> anyhow::Result<()> {
-        if let Some(mut process) = self.process.take() {
+        if let Some(mut process) = self.process.take()
+            && process.try_wait()?.is_none()
+        {
             run(Command::new("kill").args(["-s", "INT", &process.id().to_string()]))?;
             process.wait()?;
         }
         Ok(())
+    }
+}
+
+impl Drop for Database {
+    /// Stops the server, which would otherwise outlive a failed agent and block the next start.
+    fn drop(&mut self) {
+        let _ = self.stop();
     }
 }
 

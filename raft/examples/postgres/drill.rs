@@ -23,8 +23,8 @@ use crate::election::{Election, start_agent};
 pub(crate) const LIMIT: Duration = Duration::from_secs(5);
 /// The timeout for each wait. It exceeds the time that three servers need to settle into their roles.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The polling interval.
-const MOMENT: Duration = Duration::from_millis(10);
+/// The interval for polling and reconnecting. Each attempt starts several processes, which compete with the servers.
+const MOMENT: Duration = Duration::from_millis(50);
 const NODES: u32 = 3;
 
 /// The results of a drill, as observed by the clients.
@@ -43,14 +43,19 @@ pub(crate) struct Report {
     pub(crate) lost: usize,
 }
 
-/// Kills the primary `kills` times, pauses the primary's agent once, and then kills all machines at once.
-pub(crate) fn run(election: Election, kills: usize, waits: bool) -> anyhow::Result<Report> {
-    let mut machines = Machines::start(election, waits)?;
+/// Kills the primary `kills` times, and then pauses the primary's agent and kills all machines, twice.
+/// The databases are created in a temporary directory under `parent`.
+pub(crate) fn run(
+    election: Election,
+    kills: usize,
+    waits: bool,
+    parent: &Path,
+) -> anyhow::Result<Report> {
+    let mut machines = Machines::start(election, waits, parent)?;
     let report = machines.drill(kills);
     if report.is_err() {
         machines.root.disable_cleanup(true);
-        return report
-            .with_context(|| format!("see the logs in {}", machines.root.path().display()));
+        return report.with_context(|| machines.logs());
     }
     report
 }
@@ -64,8 +69,8 @@ struct Machines {
 }
 
 impl Machines {
-    fn start(election: Election, waits: bool) -> anyhow::Result<Self> {
-        let root = tempfile::tempdir()?;
+    fn start(election: Election, waits: bool, parent: &Path) -> anyhow::Result<Self> {
+        let root = tempfile::tempdir_in(parent)?;
         // The user that runs the servers must be able to traverse this directory.
         fs::set_permissions(root.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
         let doors = (0..NODES).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
@@ -99,6 +104,14 @@ impl Machines {
 
     fn home(&self, node: NodeId) -> PathBuf {
         self.root.path().join(node.to_string())
+    }
+
+    /// Returns the output of the agents, and the location of the servers' logs.
+    fn logs(&self) -> String {
+        let output = |node| fs::read_to_string(self.home(node).join("agent")).unwrap_or_default();
+        let agents = self.nodes().into_iter().map(|node| format!("{node}:\n{}", output(node)));
+        let agents = agents.collect::<Vec<_>>().join("\n");
+        format!("see the logs in {}\n{agents}", self.root.path().display())
     }
 
     fn boot(&mut self, node: NodeId) -> anyhow::Result<()> {
@@ -156,6 +169,31 @@ impl Machines {
         })
     }
 
+    /// Returns the process id of the agent of `node`.
+    fn process(&self, node: NodeId) -> anyhow::Result<String> {
+        Ok(self.running.get(&node).context("no such agent")?.id().to_string())
+    }
+
+    /// Pauses the agent of `primary`. Returns a client of the other servers, and the time until its first row.
+    fn pause(
+        &mut self,
+        primary: NodeId,
+        rows: &Arc<AtomicU64>,
+    ) -> anyhow::Result<(Writer, Duration)> {
+        let now = Instant::now();
+        signal("STOP", &self.process(primary)?)?;
+        let others = self.nodes().into_iter().filter(|&node| node != primary);
+        let writer = Writer::start(others.map(|node| self.home(node)).collect(), rows);
+        let outage = self.wait("a row after a hang", |_| writer.first_after(0))? - now;
+        Ok((writer, outage))
+    }
+
+    /// Kills all machines, and starts them again.
+    fn cut_power(&mut self) -> anyhow::Result<()> {
+        std::mem::take(&mut self.running).into_values().try_for_each(end)?;
+        self.nodes().into_iter().try_for_each(|node| self.boot(node))
+    }
+
     fn drill(&mut self, kills: usize) -> anyhow::Result<Report> {
         let homes: Vec<PathBuf> = self.nodes().into_iter().map(|node| self.home(node)).collect();
         let rows = Arc::new(AtomicU64::new(0));
@@ -177,32 +215,34 @@ impl Machines {
         }
 
         let primary = self.primary()?;
-        let agent = self.running.get(&primary).context("no such agent")?.id().to_string();
-        let now = Instant::now();
-        signal("STOP", &agent)?;
-        let others = homes.iter().filter(|home| **home != self.home(primary)).cloned();
-        let other = Writer::start(others.collect(), &rows);
-        let hung = self.wait("a row after a hang", |_| other.first_after(0))? - now;
+        let (other, hung) = self.pause(primary, &rows)?;
         let late = Instant::now() + LIMIT / 5;
         // Give the old primary time to acknowledge rows, in case it wrongly can.
         self.wait("a second", |_| (Instant::now() > late).then_some(()))?;
-        signal("CONT", &agent)?;
+        signal("CONT", &self.process(primary)?)?;
         self.primary()?;
+        self.cut_power()?;
 
-        // Simulate a power failure.
-        for (_, agent) in std::mem::take(&mut self.running) {
-            end(agent)?;
-        }
-        for node in self.nodes() {
-            self.boot(node)?;
-        }
-        self.primary()?;
+        // Cut the power while a replaced primary steps down. It restarts as a standby with the longest WAL, which has
+        // diverged, and there is no primary to copy from.
+        let primary = self.primary()?;
+        let (last, _) = self.pause(primary, &rows)?;
+        let writers = [writer, other, last];
+        let acknowledged: BTreeSet<u64> = writers.iter().flat_map(Writer::stop).collect();
+        // This fails if the agent had already stopped its server for a failback.
+        let _ = Session::open(&[&self.home(primary)])?.ask(
+            "set synchronous_commit = local; insert into rows select generate_series(-20000, -1)",
+        );
+        Database::at(self.home(primary)).mark_standby()?;
+        self.cut_power()?;
 
-        let acknowledged: BTreeSet<u64> = [writer, other].iter().flat_map(Writer::stop).collect();
         self.primary()?;
-        let mut session = open(&homes)?;
-        let primaries = session.value("select count(*) from leads")?.parse()?;
-        let present = session.ask("select row from rows")?;
+        // A failback can interrupt these queries.
+        let (primaries, present) = self.wait("the stored rows", |_| {
+            let mut session = open(&homes).ok()?;
+            let primaries = session.value("select count(*) from leads").ok()?.parse().ok()?;
+            Some((primaries, session.ask("select row from rows").ok()?))
+        })?;
         let present =
             present.iter().map(|row| row.parse()).collect::<Result<BTreeSet<u64>, _>>()?;
         ensure!(!acknowledged.is_empty(), "no row was written");
@@ -270,6 +310,7 @@ impl Writer {
                 if stops.load(Ordering::Relaxed) {
                     return;
                 }
+                std::thread::sleep(MOMENT);
             }
         });
         writer

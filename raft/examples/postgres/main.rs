@@ -1,7 +1,7 @@
 //! PostgreSQL with automatic failover. An agent next to each server uses leader election to choose the primary.
 //!
 //! `cargo run -p raft --features net --example postgres` starts three servers and kills the primary 20 times while a
-//! client writes. It then pauses the primary's agent once, and finally kills all servers at once. The drill runs first
+//! client writes. It then pauses the primary's agent and kills all servers at once, twice each. The drill runs first
 //! with `raft` as the election, then with `bully`. It fails if clients cannot write for five seconds, or if an
 //! acknowledged row is lost. Pass a number to change the number of kills, and `async` to see the effect of asynchronous
 //! replication.
@@ -36,7 +36,7 @@ fn main() -> anyhow::Result<()> {
     println!("           no row can be written: median, longest    became    rows      of them");
     println!("election   after a kill     at its return    a hang   primary   written   lost");
     for election in [Election::Raft, Election::Bully] {
-        let report = drill::run(election, kills, waits)?;
+        let report = drill::run(election, kills, waits, &std::env::temp_dir())?;
         let (killed, returned) = (summary(&report.killed), summary(&report.returned));
         let Report { hung, primaries, rows, lost, .. } = report;
         println!(
