@@ -349,7 +349,10 @@ impl Coordinator {
     /// the operation does not wait for suspected or lagging replicas, because that could block new requests.
     fn put_back(&mut self, env: &mut Env, count: u64, mut operation: Box<Operation>) {
         let are_many = self.operations.len() >= env.config.operations_max() / 2;
-        let is_given_up = |node| are_many && (!env.peers.is_live(node) || env.peers.lags(node));
+        let is_given_up = |node| match node == env.id {
+            true => env.awaits_table,
+            false => are_many && (!env.peers.is_live(node) || env.peers.lags(node)),
+        };
         let mut replicas = env.placement.at(operation.place).iter().enumerate();
         let is_over = operation.request.is_none()
             && replicas.all(|(slot, &node)| operation.has_heard(slot) || is_given_up(node));

@@ -250,6 +250,12 @@ impl Router {
     fn deliver(&mut self, env: &mut Env, from: NodeId, message: Message) {
         let Self { coordinator, replica, layout, rebuilder, repair, .. } = self;
         match message {
+            Message::Store { .. }
+            | Message::StoreMany { .. }
+            | Message::Hint { .. }
+            | Message::Fetch { .. }
+                if env.awaits_table => {}
+
             Message::Ping if env.is_whole() || rebuilder.may_be_new() => {
                 env.post(from, Message::Pong);
             }

@@ -54,6 +54,9 @@ pub(crate) struct Common {
     pub(crate) has_stale_ids: bool,
     /// Whether a rebuild is in progress. Only the rebuilder sets this.
     pub(crate) is_rebuilding: bool,
+    /// Whether the node has lost its on-disk table and [keeps its log valid](crate::repair::rebuild) for that table,
+    /// because the rebuild cannot fetch yet. Only the rebuilder sets this.
+    pub(crate) awaits_table: bool,
     /// Whether the layout has been written to the log. Until then, the node uses the first layout that its
     /// configuration implies.
     pub(crate) is_recorded: bool,
@@ -153,6 +156,7 @@ impl Common {
             durable: PersistCount::default(),
             has_stale_ids: false,
             is_rebuilding: false,
+            awaits_table: false,
             is_recorded,
             suspects_conflict: false,
             recorded: PersistCount::default(),

@@ -226,7 +226,7 @@ impl Seen {
     /// Checks a node that has rebooted. Durable versions must have survived, unless the disk was wiped. Other versions
     /// may have survived.
     fn reborn(&mut self, replica: &Replica) -> Result<(), Violation> {
-        if replica.common.is_on_empty_disk() {
+        if replica.common.is_on_empty_disk() || replica.common.awaits_table {
             *self = Self::default();
         }
         let incarnation = replica.common.incarnation.get();

@@ -67,7 +67,7 @@ impl Hints {
 
     /// Stores `entry` as a hint for the replica `to`, if the hint limits allow it.
     pub(crate) fn hint(&mut self, env: &mut Env, to: NodeId, key: &Key, entry: &Entry) -> Kept {
-        if self.is_beyond_window(env, to) {
+        if env.awaits_table || self.is_beyond_window(env, to) {
             return Kept::NoRoom;
         }
         let kept = self.keep(to, key, entry);

@@ -28,6 +28,16 @@
 //! Each empty node derives the first layout from its own member list, and sends it with `Noted`. A node ignores the
 //! reply of an empty node with a different layout, so nodes with different lists do not bootstrap a store together.
 //!
+//! # A lost table
+//! A node that has lost only its on-disk table waits while W replicas of a key lack data. The lost table may then hold
+//! the only copy of a write, so the log must stay valid for that table until the rebuild can fetch. The waiting node:
+//!
+//! - Does not log the rebuild. Each boot detects the loss again, unless an operator has put the table back.
+//! - Does not compact its log, which would drop records that the lost table lacks.
+//! - Stores no writes and no new hints. This bounds its memory and its log. It also keeps a delayed write from hiding a
+//!   newer entry of the lost table.
+//! - Does not reply to `Fetch`, because the sender would complete its own rebuild without the lost entries.
+//!
 //! # Correctness
 //! Suppose that the quorum of a write included the lost disk. Then another replica, which still has its data, also
 //! acknowledged the write, and the coordinator counted both acknowledgements. If the coordinator had counted both
@@ -251,13 +261,13 @@ impl Rebuilder {
     /// Sends the next request to each peer, unless an earlier request is outstanding and has not timed out.
     pub(crate) fn ask_sources(&mut self, env: &mut Env) {
         let Some(rebuild) = &mut self.rebuild else { return };
-        let (incarnation, is_noted) = (env.incarnation, rebuild.is_noted());
+        let (incarnation, may_fetch) = (env.incarnation, rebuild.is_noted() && !env.awaits_table);
         for (&node, source) in &mut rebuild.sources {
             if source.next == Next::Note && source.due_in == 0 {
                 source.due_in = source.patience;
                 env.out.send(node, Message::Emptied { incarnation });
             }
-            if is_noted && let Some((op, after)) = source.next_page(|| env.new_op()) {
+            if may_fetch && let Some((op, after)) = source.next_page(|| env.new_op()) {
                 // `send` waits until the previous page is durable, so pages arrive no faster than the disk can store
                 // them.
                 env.out.send(node, Message::Fetch { op, after, layout: None });
@@ -348,6 +358,10 @@ impl Rebuilder {
 
     /// Completes the rebuild if all peers are done, and otherwise sends the next requests.
     fn go_on(&mut self, env: &mut Env, replica: &LocalReplica) {
+        if env.awaits_table && self.is_noted() && env.check_unlisted(Some(env.id)).is_ok() {
+            env.awaits_table = false;
+            env.write(Record::Emptied);
+        }
         let is_over = |source: &Source| matches!(source.next, Next::Done | Next::Lacks);
         let is_done = |rebuild: &Rebuild| {
             // Without a checkpoint, the next boot would treat the new on-disk storage as lost too.
@@ -448,10 +462,16 @@ impl Source {
 impl Rebuilder {
     /// Starts a rebuild if the table `is_lost`, or resumes a rebuild that was started for a lost table. Called after
     /// the log has been replayed.
-    pub(crate) fn rebuild_table(&mut self, env: &mut Env, replica: &LocalReplica, is_lost: bool) {
+    pub(crate) fn rebuild_table(
+        &mut self,
+        env: &mut Common,
+        replica: &LocalReplica,
+        is_lost: bool,
+    ) {
         if is_lost {
-            self.start(env);
+            self.rebuild = Some(Rebuild::new(env.id, &env.members));
         }
+        env.awaits_table = is_lost;
         env.is_rebuilding = self.rebuild.is_some();
         if let (Some(rebuild), Some(spilled)) = (&mut self.rebuild, replica.storage().spilled())
             && spilled.head().is_replacement

@@ -105,6 +105,9 @@ impl Compaction {
         rebuilder: &Rebuilder,
         writes: bool,
     ) {
+        if env.awaits_table {
+            return;
+        }
         if let Some(rewrite) = &mut self.rewrite {
             rewrite.due = rewrite.due.saturating_add_unsigned(env.log.budget as u64);
         }
@@ -127,8 +130,6 @@ impl Compaction {
                 .needed(hints)
                 .saturating_mul(2)
                 .saturating_add(env.config.stale_bytes_max());
-            // Until the rebuild can fetch, the log keeps referring to the lost table, so that an operator can restore
-            // it.
             let is_due = replica.needs_checkpoint() && rebuilder.is_noted();
             if env.log.bytes > max || self.is_half_full(env, replica) || is_due {
                 let older = env.log.bytes;

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::sim::{Options, Sim};
-use cluster::{Cluster, Fault, Members, NodeId, Rng};
+use cluster::{Cluster, Fault, Members, Node, NodeId, Rng};
 use quorum::invariants::converged;
-use quorum::{Config, Record, Replica, Reply, Request, Value};
+use quorum::{Config, Level, Message, Record, Replica, Reply, Request, Value};
 
-use crate::rig::{Rig, all, among, n};
-use crate::tables::{Fragile, boot, small};
+use crate::rig::{Fate, Letter, Rig, all, among, n};
+use crate::tables::{Fragile, Rows, boot, small};
 
 const KEYS: usize = 100;
 const SETTLED: Duration = Duration::from_secs(3);
@@ -84,6 +84,61 @@ fn nodes_that_all_lost_their_tables_wait_until_the_tables_are_restored() {
     nodes.iter().for_each(|&node| assert_holds_all(&rig, node, "value"));
 }
 
+/// Restarts `node` with `rows` in its table, and returns the previous rows.
+fn swap_table(rig: &mut Rig, tables: &Fragile, node: NodeId, rows: Rows) -> Rows {
+    rig.crash(node);
+    let previous = tables.copy(node);
+    tables.put_back(node, rows);
+    rig.restart(node);
+    previous
+}
+
+#[test]
+fn late_write_to_a_waiting_node_does_not_hide_a_row_of_the_restored_table() {
+    let tables = Fragile::seeded(6);
+    let mut rig = Rig::new(small(Config::default(), &tables), 3);
+    rig.done(n(1), Request::put("key 0", "old"));
+    let message = Message::Hint { key: "key 0".into(), entry: rig.entry(n(1), "key 0") };
+    write_all(&mut rig, "new", &[n(1), n(2)]);
+    rig.run(SETTLED, among(&[n(1), n(2)]));
+    let intact = swap_table(&mut rig, &tables, n(2), Rows::new());
+    rig.hand_over(Letter { from: n(3), to: n(2), message });
+    swap_table(&mut rig, &tables, n(2), intact);
+    assert_eq!(rig.entry(n(2), "key 0").value, Some("new".into()));
+}
+
+#[test]
+fn rebuild_waits_for_a_source_that_loses_its_table_during_the_fetch() {
+    let tables = Fragile::seeded(7);
+    let mut rig = Rig::new(small(Config::default().with_hints_max(0), &tables), 3);
+    write_all(&mut rig, "value", &[n(1), n(2)]);
+    swap_table(&mut rig, &tables, n(1), Rows::new());
+    rig.deliver(|letter| match letter.message {
+        Message::Fetch { .. } => Fate::Drop,
+        _ => Fate::Deliver,
+    });
+    let intact = swap_table(&mut rig, &tables, n(2), Rows::new());
+    rig.run(SETTLED, all);
+    assert!(!rig.node(n(1)).is_whole() && !rig.node(n(2)).is_whole());
+    swap_table(&mut rig, &tables, n(2), intact);
+    rig.run(SETTLED, all);
+    (1..=2).for_each(|node| assert_holds_all(&rig, n(node), "value"));
+    assert_eq!(rig.violation, None);
+}
+
+#[test]
+fn waiting_node_coordinates_writes_without_exhausting_the_operation_limit() {
+    let tables = Fragile::seeded(8);
+    let mut rig = Rig::new(small(Config::default().with_operations_max(4), &tables), 3);
+    write_all(&mut rig, "old", &[n(1), n(2), n(3)]);
+    swap_table(&mut rig, &tables, n(1), Rows::new());
+    rig.wire.clear();
+    write_all(&mut rig, "new", &[n(1), n(2), n(3)]);
+    assert!(!rig.node(n(1)).is_whole());
+    rig.run(SETTLED, all);
+    assert_holds_all(&rig, n(1), "new");
+}
+
 #[test]
 fn the_only_replica_of_a_key_stays_down_and_keeps_its_table() {
     let tables = Fragile::seeded(3);
@@ -113,7 +168,7 @@ fn a_log_that_is_older_than_its_table_is_refused() {
 #[test]
 fn a_table_of_an_earlier_release_opens_and_gets_a_checkpoint() {
     use cluster::testing::Machine;
-    use cluster::{Input, Node, Now, Timestamp, WallTime};
+    use cluster::{Input, Now, Timestamp, WallTime};
 
     // The head row of the empty table 7: its id, and three counts for each of the four keyspaces.
     let head = [&[7][..], &[0; 12]].concat();
@@ -198,6 +253,72 @@ fn no_acknowledged_write_is_lost_when_simulated_tables_lose_their_newest_rows() 
                 assert_eq!(held.as_ref(), Some(value), "seed {seed}: {key}");
             }
             assert_eq!(converged((1..=3).filter_map(|node| sim.node(n(node)))), Ok(()));
+        }
+    }
+}
+
+/// Only n1 and n2 have the newest values when both lose their tables. Writes continue while they wait. In the first two
+/// rounds, one of them gets an outdated table back. In the last round, both intact tables stem from a rebuild.
+#[test]
+fn waiting_nodes_stay_bounded_under_writes_and_accept_their_intact_tables() {
+    let inject = |sim: &mut Sim<Replica>, fault| sim.inject(&fault).expect("supported");
+    for seed in 0..5 {
+        let (tables, pair) = (Fragile::seeded(seed), [n(1), n(2)]);
+        let members = Members::first(3).expect("a cluster");
+        // With R = 1, a write at level `One` needs only n3.
+        let config = small(Config::default().with_quorums(3, 1, 2).with_hints_max(4), &tables);
+        let mut sim = Sim::new(config, members, Options::seeded(seed)).expect("valid");
+        let swap_tables = |sim: &mut Sim<Replica>, rows: [Rows; 2]| {
+            pair.into_iter().for_each(|node| inject(sim, Fault::Crash { node }));
+            let previous = pair.map(|node| tables.copy(node));
+            for (node, rows) in pair.into_iter().zip(rows) {
+                tables.put_back(node, rows);
+                inject(sim, Fault::Restart { node });
+            }
+            previous
+        };
+        let sizes = |sim: &Sim<Replica>| {
+            pair.map(|node| {
+                let node = sim.node(node).expect("up");
+                let log = node.gauges().into_iter().find(|(name, _)| *name == "log-bytes");
+                (node.entries().count(), log.expect("a gauge").1)
+            })
+        };
+        let are_whole =
+            |sim: &Sim<Replica>| pair.map(|node| sim.node(node).expect("up").is_whole());
+        run(&mut sim, SETTLED);
+        for round in 0..3 {
+            let value = format!("round {round}");
+            let put = |key| Request::put(format!("key {key}"), value.as_str());
+            let outdated = pair.get(round).map(|&node| tables.copy(node));
+            inject(&mut sim, Fault::Crash { node: n(3) });
+            for key in 0..KEYS {
+                call(&mut sim, n(1), &put(key));
+            }
+            let mut copies = swap_tables(&mut sim, Default::default());
+            inject(&mut sim, Fault::Restart { node: n(3) });
+            run(&mut sim, SETTLED);
+            let before = sizes(&sim);
+            for key in KEYS..2 * KEYS {
+                call(&mut sim, n(1 + key as u32 % 3), &put(key).at(Level::One));
+            }
+            run(&mut sim, SETTLED);
+            let after = sizes(&sim);
+            assert_eq!(are_whole(&sim), [false; 2], "seed {seed}, {value}");
+
+            if let Some(outdated) = outdated {
+                copies[round] = outdated;
+            }
+            swap_tables(&mut sim, copies);
+            let accepted = are_whole(&sim);
+            run(&mut sim, 3 * SETTLED);
+            for (node, key) in (1..=3).flat_map(|node| (0..2 * KEYS).map(move |key| (node, key))) {
+                let held = sim.node(n(node)).expect("up").entry(&format!("key {key}").into());
+                assert_eq!(held.value, Some(value.as_str().into()), "seed {seed}: n{node}, {key}");
+            }
+            assert_eq!(accepted, [round != 0, round != 1], "seed {seed}, {value}");
+            assert_eq!(are_whole(&sim), [true; 2], "seed {seed}, {value}");
+            assert_eq!(after, before, "seed {seed}: the memory or the log of a waiting node grew");
         }
     }
 }

@@ -15,7 +15,7 @@ use quorum::{
 
 use crate::rig::{Rig, all, n};
 
-type Rows = BTreeMap<Vec<u8>, Bytes>;
+pub(crate) type Rows = BTreeMap<Vec<u8>, Bytes>;
 type Batch = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 /// A simulated storage engine that loses a random suffix of its unsynced writes in a crash.
