@@ -128,7 +128,7 @@ mod tests {
     use cluster::PersistCount;
 
     use super::*;
-    use crate::storage::Row;
+    use crate::storage::totals::Row;
     use crate::version::Entry;
 
     /// This churn occurs when old entries are spilled to disk while new entries arrive.
