@@ -5,17 +5,15 @@ use std::time::Duration;
 use quorum::invariants::converged;
 use quorum::{Config, Key, Message, Repair, Request};
 
-use crate::rig::{Fate, Letter, Rig, all, n};
+use crate::rig::{Rig, n};
+use crate::wire::{Fate, all, dropping, sent_to, stores_to};
 
 const A_WHILE: Duration = Duration::from_secs(3);
 
 /// Returns a cluster without hints whose third node has missed all writes.
 fn rig(config: Config, keys: usize) -> Rig {
     let mut rig = Rig::new(config.with_hints_max(0), 3);
-    let no_stores = |letter: &Letter| match letter.message {
-        Message::Store { .. } if letter.to == n(3) => Fate::Drop,
-        _ => Fate::Deliver,
-    };
+    let no_stores = dropping(stores_to(n(3)));
     for key in 0..keys {
         rig.request(n(1), Request::put(format!("key {key:05}"), format!("value {key}")));
         rig.request(n(1), Request::put(Key::cell(format!("cell {key}")), "value"));
@@ -42,8 +40,7 @@ fn large_backlog_is_repaired_in_bounded_messages() {
     let mut rig = Rig::new(Config::default().with_hints_max(0), 3);
     for key in 0..5_000 {
         let value = vec![b'v'; if key % 10 == 0 { 5_000 } else { 10 }];
-        rig.request(n(2), Request::put(format!("key {key}"), value));
-        rig.deliver(|letter| if letter.to == n(3) { Fate::Drop } else { Fate::Deliver });
+        rig.send(n(2), Request::put(format!("key {key}"), value), dropping(sent_to(n(3))));
     }
     let largest = std::cell::Cell::new(0);
     rig.run(Duration::from_secs(10), |letter| {
@@ -64,7 +61,7 @@ fn long_keys_are_compared_in_small_batches() {
     let mut rig = Rig::new(Config::default().with_hints_max(0), 3);
     for key in 0..40 {
         rig.request(n(2), Request::put(format!("key {key:02}{}", "k".repeat(200_000)), "value"));
-        rig.deliver(|letter| if letter.to == n(3) { Fate::Drop } else { Fate::Deliver });
+        rig.deliver(dropping(sent_to(n(3))));
     }
     rig.run(Duration::from_secs(20), |letter| {
         let named: usize = match &letter.message {
@@ -92,9 +89,7 @@ fn anti_entropy_does_not_run_when_repair_is_off() {
 #[test]
 fn identical_replicas_exchange_no_entries() {
     let mut rig = Rig::new(Config::default(), 3);
-    for key in 0..100 {
-        rig.done(n(1), Request::put(format!("key {key}"), "value"));
-    }
+    rig.fill(100, "value", all);
     rig.run(A_WHILE, |letter| {
         match &letter.message {
             Message::Compared { parts, .. } => assert_eq!(parts, &[None, None]),

@@ -1,16 +1,14 @@
 //! Requests that reach a node together and are executed as one batch.
 
-use std::time::Duration;
-
 use cluster::RequestId;
 use quorum::{Config, Error, Message, Reply, Request, Version};
 
-use crate::rig::{Fate, Letter, Rig, Sync, all, n};
+use crate::replies::written;
+use crate::rig::{Rig, SETTLED, Sync, n};
 use crate::tables::Fragile;
+use crate::wire::{Fate, Letter, all, delaying, dropping, is_store, stores_to};
 
 const KEYS: [&str; 4] = ["a", "b", "c", "d"];
-/// Long enough to detect a failure or a recovery with the default configuration.
-const SETTLED: Duration = Duration::from_millis(600);
 
 fn puts(value: &str) -> Vec<Request> {
     KEYS.map(|key| Request::put(key, value)).into()
@@ -28,11 +26,7 @@ fn each_batched_write_gets_its_own_reply_and_version() {
     requests.push(Request::delete("b"));
     let ids = rig.requests(n(1), requests);
     rig.deliver(all);
-    let version = |id| match rig.answer(id) {
-        Some(Ok(Reply::Written { version, .. })) => *version,
-        other => panic!("a write ended as {other:?}"),
-    };
-    let mut versions: Vec<Version> = ids.into_iter().map(version).collect();
+    let mut versions: Vec<Version> = ids.into_iter().map(|id| written(&rig.reply(id))).collect();
     assert!(versions[4] > versions[0] && versions[5] > versions[1], "in the order of arrival");
     versions.sort_unstable();
     versions.dedup();
@@ -48,7 +42,7 @@ fn replica_that_misses_a_batch_receives_all_writes_as_hints() {
     rig.crash(n(3));
     let ids = rig.requests(n(1), puts("value"));
     rig.run(SETTLED, all);
-    assert!(ids.iter().all(|&id| matches!(rig.answer(id), Some(Ok(_)))));
+    assert!(ids.iter().all(|&id| rig.is_done(id)));
     assert_eq!(rig.gauge(n(1), "hints"), 4);
     // n3 is suspected by this point, so new writes are stored as hints immediately.
     rig.requests(n(1), puts("newer"));
@@ -66,13 +60,13 @@ fn replica_that_misses_a_batch_receives_all_writes_as_hints() {
 fn lost_batch_is_resent_and_unacknowledged_batch_is_unknown() {
     let mut rig = Rig::new(Config::default(), 3);
     let lost = rig.requests(n(1), puts("value"));
-    rig.deliver(|letter| if stores_several(letter) { Fate::Drop } else { Fate::Deliver });
+    rig.deliver(dropping(stores_several));
     assert!(lost.iter().all(|&id| rig.answer(id).is_none()));
     rig.run(Config::default().resend_interval(), all);
-    assert!(lost.iter().all(|&id| matches!(rig.answer(id), Some(Ok(_)))));
+    assert!(lost.iter().all(|&id| rig.is_done(id)));
 
     let doubtful = rig.requests(n(1), puts("newer"));
-    let fate = |letter: &Letter| if stores_several(letter) { Fate::Drop } else { Fate::Deliver };
+    let fate = dropping(stores_several);
     rig.run(Config::default().timeout(), fate);
     let unknown = Err(Error::Unknown { acked: 1, needed: 2 });
     assert!(doubtful.iter().all(|&id| rig.answer(id) == Some(&unknown)));
@@ -87,14 +81,10 @@ fn lost_batch_is_resent_and_unacknowledged_batch_is_unknown() {
 fn batched_writes_restart_when_a_disk_is_lost() {
     let mut rig = Rig::new(Config::default(), 3);
     let ids = rig.requests(n(1), puts("value"));
-    rig.deliver(|letter| match letter.message {
-        Message::StoreMany { .. } => Fate::Keep,
-        _ => Fate::Deliver,
-    });
+    rig.deliver(delaying(|it| matches!(it.message, Message::StoreMany { .. })));
     rig.wipe(n(3));
-    rig.restart(n(3));
     rig.run(SETTLED, all);
-    assert!(ids.iter().all(|&id| matches!(rig.answer(id), Some(Ok(_)))));
+    assert!(ids.iter().all(|&id| rig.is_done(id)));
     assert_eq!(rig.violation, None);
     for key in KEYS {
         let entry = rig.entry(n(1), key);
@@ -113,7 +103,7 @@ fn large_writes_are_not_batched() {
         assert!(!matches!(letter.message, Message::StoreMany { .. }));
         Fate::Deliver
     });
-    assert!(ids.iter().all(|&id| matches!(rig.answer(id), Some(Ok(_)))));
+    assert!(ids.iter().all(|&id| rig.is_done(id)));
 }
 
 /// A replica is blocked while it reads the keys of one message from disk.
@@ -130,7 +120,15 @@ fn read_batches_are_small_with_on_disk_storage() {
         all(letter)
     });
     assert_eq!(most.get(), 64);
-    assert!(ids.iter().all(|&id| matches!(rig.answer(id), Some(Ok(_)))));
+    assert!(ids.iter().all(|&id| rig.is_done(id)));
+}
+
+/// Returns three nodes that store `value` under all keys.
+fn filled(value: &str) -> Rig {
+    let mut rig = Rig::new(Config::default(), 3);
+    rig.requests(n(1), puts(value));
+    rig.deliver(all);
+    rig
 }
 
 fn gets() -> Vec<Request> {
@@ -153,14 +151,6 @@ fn values(values: [&str; 4]) -> Vec<Option<String>> {
     values.map(|value| Some(value.into())).into()
 }
 
-/// Drops all writes sent to `node`.
-fn but_for(node: u32) -> impl Fn(&Letter) -> Fate {
-    move |letter| match letter.message {
-        Message::Store { .. } | Message::StoreMany { .. } if letter.to == n(node) => Fate::Drop,
-        _ => Fate::Deliver,
-    }
-}
-
 #[test]
 fn each_batched_read_returns_the_value_of_its_key() {
     let mut rig = Rig::new(Config::default(), 5);
@@ -176,20 +166,11 @@ fn each_batched_read_returns_the_value_of_its_key() {
 /// The other reads in the batch need no second round.
 #[test]
 fn batched_read_is_written_back_when_replicas_disagree() {
-    let mut rig = Rig::new(Config::default(), 3);
-    rig.requests(n(1), puts("old"));
-    rig.deliver(all);
+    let mut rig = filled("old");
     // Only the first node has the new value.
-    rig.request(n(1), Request::put("b", "new"));
-    rig.deliver(|letter| match letter.message {
-        Message::Store { .. } => Fate::Drop,
-        _ => Fate::Deliver,
-    });
+    rig.send(n(1), Request::put("b", "new"), dropping(is_store));
     let ids = rig.requests(n(1), gets());
-    rig.deliver(|letter| match letter.message {
-        Message::Store { .. } => Fate::Keep,
-        _ => Fate::Deliver,
-    });
+    rig.deliver(delaying(is_store));
     let old = || Some("old".to_owned());
     assert_eq!(read(&rig, &ids), [old(), None, old(), old()], "b is not on a quorum yet");
     rig.deliver(all);
@@ -200,13 +181,10 @@ fn batched_read_is_written_back_when_replicas_disagree() {
 
 #[test]
 fn stale_replica_that_replies_late_is_repaired() {
-    let mut rig = Rig::new(Config::default(), 3);
-    rig.requests(n(1), puts("old"));
-    rig.deliver(all);
-    rig.request(n(2), Request::put("c", "new"));
-    rig.deliver(but_for(3));
+    let mut rig = filled("old");
+    rig.send(n(2), Request::put("c", "new"), dropping(stores_to(n(3))));
     let ids = rig.requests(n(1), gets());
-    rig.deliver(|letter| if letter.from == n(3) { Fate::Keep } else { Fate::Deliver });
+    rig.deliver(delaying(|it| it.from == n(3)));
     assert_eq!(read(&rig, &ids), values(["old", "old", "new", "old"]));
     assert_eq!(rig.entry(n(3), "c").value, Some("old".into()));
     rig.deliver(all);
@@ -217,12 +195,9 @@ fn stale_replica_that_replies_late_is_repaired() {
 /// The read of `d` must wait, because a crash could undo a value that is not durable.
 #[test]
 fn read_waiting_for_a_sync_does_not_block_its_batch() {
-    let mut rig = Rig::new(Config::default(), 3);
-    rig.requests(n(1), puts("old"));
-    rig.deliver(all);
+    let mut rig = filled("old");
     rig.set_sync(Sync::Never);
-    rig.request(n(1), Request::put("d", "new"));
-    rig.deliver(all);
+    rig.send(n(1), Request::put("d", "new"), all);
     let ids = rig.requests(n(2), gets());
     rig.deliver(all);
     let old = || Some("old".to_owned());
@@ -234,13 +209,8 @@ fn read_waiting_for_a_sync_does_not_block_its_batch() {
 
 #[test]
 fn lost_batched_reads_are_resent_and_time_out() {
-    let mut rig = Rig::new(Config::default(), 3);
-    rig.requests(n(1), puts("value"));
-    rig.deliver(all);
-    let lost = |letter: &Letter| match letter.message {
-        Message::HeldMany { .. } => Fate::Drop,
-        _ => Fate::Deliver,
-    };
+    let mut rig = filled("value");
+    let lost = dropping(|it| matches!(it.message, Message::HeldMany { .. }));
     let ids = rig.requests(n(1), gets());
     rig.deliver(lost);
     rig.run(Config::default().resend_interval(), all);
@@ -256,12 +226,9 @@ fn lost_batched_reads_are_resent_and_time_out() {
 /// Replies from a lost disk do not count.
 #[test]
 fn batched_reads_restart_when_a_disk_is_lost() {
-    let mut rig = Rig::new(Config::default(), 3);
-    rig.requests(n(1), puts("value"));
-    rig.deliver(all);
+    let mut rig = filled("value");
     let ids = rig.requests(n(1), gets());
     rig.wipe(n(3));
-    rig.restart(n(3));
     rig.run(SETTLED, all);
     assert_eq!(read(&rig, &ids), values(["value"; 4]));
     assert_eq!(rig.gauge(n(1), "operations"), 0);

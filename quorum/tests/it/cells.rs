@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster::sim::{Options, Sim};
-use cluster::{Cluster, Fault, Members};
-use quorum::{
-    Condition, Config, Error, Key, Message, OpId, Replica, Reply, Request, Ring, Value, Version,
-};
+use cluster::Cluster;
+use cluster::sim::Sim;
+use quorum::{Condition, Config, Error, Key, Message, OpId, Replica, Reply, Request, Version};
 
 use crate::oceans;
-use crate::rig::{Fate, Letter, Rig, all, among, n};
+use crate::replies::{held, list, listed, written};
+use crate::rig::{Rig, n};
+use crate::simulation::{crash, idle, simulate, up};
+use crate::wire::{Fate, Letter, all, among, delaying, dropping, is_store};
 
 const TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -20,21 +21,6 @@ fn key() -> Key {
 
 fn put(value: &str) -> Request {
     Request::put(key(), value)
-}
-
-fn written(reply: &Reply) -> Version {
-    match reply {
-        Reply::Written { version, .. } => *version,
-        other => panic!("expected a successful write: {other:?}"),
-    }
-}
-
-/// Returns the register's value and version from the reply to a read or to a failed conditional write.
-fn held(reply: &Reply) -> (Option<Value>, Version) {
-    match reply {
-        Reply::Value { value, version, .. } => (value.clone(), *version),
-        other => panic!("no value: {other:?}"),
-    }
 }
 
 #[test]
@@ -67,13 +53,8 @@ fn cell_and_plain_key_with_the_same_name_are_distinct() {
     // A conditional write always addresses a CAS register.
     let refused = rig.done(n(3), Request::put("key", "new").only_if(Condition::Absent));
     assert_eq!(held(&refused).0, Some("cell".into()));
-    let list = |prefix| Request::List { prefix, after: None, max: 10 };
-    let mut listed = |prefix| {
-        let (keys, _) = held(&rig.done(n(1), list(prefix)));
-        quorum::Keys::try_from(&keys.expect("keys")).expect("keys").keys
-    };
-    assert_eq!(listed("".into()), ["key".into()]);
-    assert_eq!(listed(Key::cell("")), [key()]);
+    assert_eq!(listed(&rig.done(n(1), list("", 10))), ["key".into()]);
+    assert_eq!(listed(&rig.done(n(1), list(Key::cell(""), 10))), [key()]);
 }
 
 #[test]
@@ -110,7 +91,7 @@ fn only_one_of_two_concurrent_compare_and_sets_succeeds() {
     let base = written(&rig.done(n(1), put("7")));
     let both = [1, 2].map(|node| rig.request(n(node), put("8").only_if(Condition::Version(base))));
     rig.run(TIMEOUT, all);
-    let answers = both.map(|id| rig.answer(id).expect("an answer").clone().expect("success"));
+    let answers = both.map(|id| rig.reply(id));
     let done = answers.iter().filter(|it| matches!(it, Reply::Written { .. })).count();
     assert_eq!(done, 1, "{answers:?}");
 }
@@ -123,10 +104,7 @@ fn change_completed_by_another_proposer_is_not_applied_twice() {
     rig.done(n(1), put("0"));
     let first = rig.request(n(1), put("first"));
     // Only n1 accepts the change.
-    let accepts = |letter: &Letter| match letter.message {
-        Message::Store { .. } => Fate::Keep,
-        _ => Fate::Deliver,
-    };
+    let accepts = delaying(is_store);
     rig.deliver(accepts);
     assert_eq!(rig.answer(first), None);
     rig.wire.clear();
@@ -137,9 +115,9 @@ fn change_completed_by_another_proposer_is_not_applied_twice() {
         Message::Store { .. } if letter.from == n(1) => Fate::Drop,
         _ => among(&[n(1), n(2)])(letter),
     });
-    let second = written(rig.answer(second).expect("an answer").as_ref().expect("success"));
+    let second = written(&rig.reply(second));
     rig.run(TIMEOUT, all);
-    let first = written(rig.answer(first).expect("an answer").as_ref().expect("success"));
+    let first = written(&rig.reply(first));
     assert!(first < second);
     assert_eq!(held(&rig.done(n(3), Request::get(key()))), (Some("second".into()), second));
     assert_eq!(rig.violation, None);
@@ -154,10 +132,7 @@ fn change_without_a_majority_times_out_or_is_unknown() {
     assert_eq!(rig.answer(unheard), Some(&Err(Error::TimedOut { replied: 1, needed: 2 })));
     rig.run(TIMEOUT, all);
     let half = rig.request(n(1), put("new"));
-    rig.run(TIMEOUT, |letter| match letter.message {
-        Message::Store { .. } => Fate::Drop,
-        _ => Fate::Deliver,
-    });
+    rig.run(TIMEOUT, dropping(is_store));
     assert_eq!(rig.answer(half), Some(&Err(Error::Unknown { acked: 1, needed: 2 })));
 }
 
@@ -172,17 +147,13 @@ pub(crate) fn promises_are_kept(config: Config) -> Result<(), String> {
     rig.done(n(1), put("old"));
     // n1 has sent `Prepare` to all replicas and is about to propose.
     let slow = rig.request(n(1), put("slow"));
-    rig.deliver(|letter| match letter.message {
-        Message::Promised { .. } => Fate::Keep,
-        _ => Fate::Deliver,
-    });
+    rig.deliver(delaying(|it| matches!(it.message, Message::Promised { .. })));
     let late: Vec<_> = rig.wire.drain(..).collect();
     for number in 0..100 {
         rig.done(n(2), Request::put("another", number.to_string()));
     }
     for node in [2, 3].map(n) {
-        rig.crash(node);
-        rig.restart(node);
+        rig.reboot(node);
     }
     rig.deliver(all);
     // This ballot is lower than the promised ballot, but higher than the accepted ballot.
@@ -201,7 +172,7 @@ pub(crate) fn promises_are_kept(config: Config) -> Result<(), String> {
     rig.wire.clear();
     late.into_iter().for_each(|letter| rig.hand_over(letter));
     rig.run(TIMEOUT, all);
-    written(rig.answer(slow).expect("an answer").as_ref().expect("success"));
+    written(&rig.reply(slow));
     Ok(())
 }
 
@@ -211,16 +182,12 @@ pub(crate) fn promises_are_kept(config: Config) -> Result<(), String> {
 fn no_client_starves_on_a_contended_cell() {
     let span = Duration::from_secs(5);
     for (seed, has_dead) in (0..20).map(|seed| (seed, seed % 2 == 1)) {
-        let members = Members::first(5).expect("a cluster");
-        let ring =
-            Ring::new(&members, Config::default().virtual_nodes(), 3).expect("as configured");
-        let dead = ring.replicas(&key())[seed as usize % 3];
-        let options = Options::seeded(seed);
-        let mut sim = Sim::<Replica>::new(Config::default(), members, options).expect("valid");
-        assert!(sim.poll(sim.now() + TIMEOUT).is_none(), "no request is pending");
+        let mut sim = simulate(Config::default(), 5, seed);
+        let dead = up(&sim, n(1)).ring().replicas(&key())[seed as usize % 3];
+        idle(&mut sim, TIMEOUT);
         if has_dead {
-            sim.inject(&Fault::Crash { node: dead }).expect("a valid fault");
-            assert!(sim.poll(sim.now() + TIMEOUT).is_none(), "no request is pending");
+            crash(&mut sim, dead);
+            idle(&mut sim, TIMEOUT);
         }
         let up: Vec<_> =
             sim.members().iter().copied().filter(|&node| !has_dead || node != dead).collect();
@@ -248,7 +215,7 @@ fn contended_cell_makes_progress_across_datacentres() {
     let config = Config::default().with_datacentres(oceans::datacentres()).with_timeout(timeout);
     for seed in 0..5 {
         let mut sim = oceans::start(&config, seed, 80..=90);
-        assert!(sim.poll(sim.now() + timeout).is_none(), "no request is pending");
+        idle(&mut sim, timeout);
         let end = sim.now() + Duration::from_secs(60);
         let (mut changes, mut failures) = (0, 0);
         let mut asked: BTreeMap<_, _> =

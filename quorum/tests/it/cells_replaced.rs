@@ -5,7 +5,9 @@ use std::time::Duration;
 use cluster::NodeId;
 use quorum::{Config, Entry, Key, Message, OpId, Reply, Request, Value, Version};
 
-use crate::rig::{Fate, Letter, Rig, all};
+use crate::replies::held;
+use crate::rig::Rig;
+use crate::wire::{Fate, Letter, all, dropping, is_store};
 
 const A_WHILE: Duration = Duration::from_secs(2);
 
@@ -52,13 +54,11 @@ impl Cell {
             panic!("five nodes");
         };
         rig.request(proposer, Request::put(key(), "old"));
-        let mut old = None;
-        while let Some(letter) = rig.wire.pop_front() {
-            if let Message::Store { op, entry, .. } = &letter.message {
-                old = Some((*op, entry.clone()));
-            }
-            rig.hand_over(letter);
-        }
+        let old =
+            rig.deliver_recorded().into_iter().rev().find_map(|letter| match letter.message {
+                Message::Store { op, entry, .. } => Some((op, entry)),
+                _ => None,
+            });
         Self { rig, replicas: [first, second, third], proposer, old: old.expect("a Store message") }
     }
 
@@ -75,7 +75,6 @@ impl Cell {
         match how {
             Replaced::Disk => {
                 rig.wipe(second);
-                rig.restart(second);
             }
             Replaced::Node => {
                 let others = rig.preference("any").into_iter().filter(|&node| node != second);
@@ -89,8 +88,7 @@ impl Cell {
         });
         // Restart all nodes to check that the fetched state is durable.
         for node in rig.preference("any") {
-            rig.crash(node);
-            rig.restart(node);
+            rig.reboot(node);
         }
         rig.run(A_WHILE, but_repairs);
         let entry = Entry { version: ballot, ..old };
@@ -107,14 +105,11 @@ impl Cell {
             true if !matches!(letter.message, Message::Compare { .. }) => all(letter),
             _ => but_repairs(letter),
         });
-        self.rig.answer(id).expect("an answer").clone().expect("success")
+        self.rig.reply(id)
     }
 
     fn read(&mut self, with_first: bool) -> Option<Value> {
-        match self.ask(Request::get(key()), with_first) {
-            Reply::Value { value, .. } => value,
-            other => panic!("no value: {other:?}"),
-        }
+        held(&self.ask(Request::get(key()), with_first)).0
     }
 
     /// Checks that the register still holds `value` after the `late` proposal has arrived.
@@ -142,10 +137,7 @@ pub(crate) fn copies_choose_nothing(config: Config, how: Replaced) -> Result<(),
     let mut cell = Cell::new(config);
     let third = cell.replicas[2];
     cell.rig.request(cell.proposer, Request::put(key(), "half"));
-    cell.rig.deliver(|letter| match letter.message {
-        Message::Store { .. } if letter.to != third => Fate::Drop,
-        _ => Fate::Deliver,
-    });
+    cell.rig.deliver(dropping(|it| is_store(it) && it.to != third));
     cell.rig.run(A_WHILE, but_repairs);
     let late = cell.promise_and_replace(how);
     let read = cell.read(false);

@@ -7,7 +7,8 @@ use cluster::{Members, NodeId};
 use proptest::prelude::*;
 use quorum::{Config, Datacentre, Error, Guarantee, Key, Level, Message, Reply, Request, Ring};
 
-use crate::rig::{Fate, Letter, Rig, all, among, n};
+use crate::rig::{Rig, n};
+use crate::wire::{Fate, Letter, all, among, delaying};
 
 const EAST: [u32; 3] = [1, 2, 3];
 const WEST: [u32; 3] = [4, 5, 6];
@@ -18,21 +19,18 @@ fn east() -> [NodeId; 3] {
     EAST.map(n)
 }
 
+pub(crate) fn east_and_west() -> [Datacentre; 2] {
+    [Datacentre::new("east", east()), Datacentre::new("west", WEST.map(n))]
+}
+
 fn two() -> Config {
-    let datacentres = [Datacentre::new("east", east()), Datacentre::new("west", WEST.map(n))];
     Config::default()
-        .with_datacentres(datacentres)
+        .with_datacentres(east_and_west())
         .with_levels(Level::LocalQuorum, Level::LocalQuorum)
 }
 
 fn write(value: &str, level: Level) -> Request {
-    Request::Write {
-        key: "key".into(),
-        value: Some(value.into()),
-        level: Some(level),
-        time_to_live: None,
-        condition: None,
-    }
+    Request::put("key", value).at(level)
 }
 
 /// Drops all messages between the two datacentres.
@@ -46,8 +44,7 @@ fn cut(letter: &Letter) -> Fate {
 #[test]
 fn a_local_request_waits_for_no_other_datacentre() {
     let mut rig = Rig::new(two(), 6);
-    let write = rig.request(n(1), Request::put("key", "value"));
-    rig.deliver(cut);
+    let write = rig.send(n(1), Request::put("key", "value"), cut);
     assert!(matches!(rig.answer(write), Some(Ok(Reply::Written { .. }))));
     assert_eq!(rig.read(n(2), "key", cut), "value");
     assert_eq!(rig.read(n(4), "key", cut).0, None, "the write has not reached the west");
@@ -76,7 +73,7 @@ fn each_level_waits_for_its_replicas() {
             Message::Store { .. } | Message::Stored { .. } => among(&nodes)(letter),
             _ => Fate::Deliver,
         });
-        matches!(rig.answer(id), Some(Ok(_)))
+        rig.is_done(id)
     };
     for (level, enough, too_few) in [
         (Level::LocalQuorum, &[1, 2][..], &[1, 4, 5, 6][..]),
@@ -96,9 +93,7 @@ fn each_level_waits_for_its_replicas() {
 fn without_the_other_datacentre_only_local_levels_are_served() {
     let mut rig = Rig::new(two(), 6);
     rig.run(NOTICED, cut);
-    let served = rig.request(n(1), write("value", Level::LocalQuorum));
-    rig.deliver(cut);
-    assert!(matches!(rig.answer(served), Some(Ok(_))));
+    rig.done_with(n(1), write("value", Level::LocalQuorum), cut);
     let refused = rig.request(n(1), write("other", Level::EachQuorum));
     let unavailable = Error::Unavailable { live: 2, needed: 4 };
     assert_eq!(rig.answer(refused), Some(&Err(unavailable)));
@@ -184,16 +179,12 @@ proptest! {
 /// Writes at level `All`. Returns whether the write succeeds without any time passing, and the number of times its
 /// value was sent to the other datacentre.
 pub(crate) fn written_everywhere(config: Config) -> (bool, usize) {
-    let config = config.with_datacentres(two().datacentres().to_vec());
+    let config = config.with_datacentres(east_and_west());
     let mut rig = Rig::new(config.with_timeout(Duration::from_secs(1)), 6);
     let write = rig.request(n(1), write("the value", Level::All));
-    let mut copies = 0;
-    while let Some(letter) = rig.wire.pop_front() {
-        let has_value = format!("{:?}", letter.message).contains("the value");
-        copies += usize::from(has_value && cut(&letter) == Fate::Drop);
-        rig.hand_over(letter);
-    }
-    (rig.answer(write).is_some_and(Result::is_ok), copies)
+    let crossing = rig.deliver_recorded().into_iter().filter(|it| cut(it) == Fate::Drop);
+    let copies = crossing.filter(|it| format!("{:?}", it.message).contains("the value")).count();
+    (rig.is_done(write), copies)
 }
 
 #[test]
@@ -209,15 +200,13 @@ fn write_succeeds_when_the_forwarding_node_is_silent() {
         let mut rig = Rig::new(config, 6);
         let write = rig.request(n(1), write("value", Level::EachQuorum));
         while rig.answer(write).is_none() {
-            rig.deliver(
-                |letter| if cut(letter) == Fate::Drop { Fate::Keep } else { Fate::Deliver },
-            );
+            rig.deliver(delaying(|it| cut(it) == Fate::Drop));
             let crossing = std::mem::take(&mut rig.wire);
             rig.pass(Duration::from_millis(75));
             let arrives = |letter: &Letter| !matches!(letter.message, Message::Forward { .. });
             crossing.into_iter().filter(arrives).for_each(|letter| rig.hand_over(letter));
         }
-        assert!(matches!(rig.answer(write), Some(Ok(_))), "{timeout:?}: {:?}", rig.answer(write));
+        assert!(rig.is_done(write), "{timeout:?}: {:?}", rig.answer(write));
     }
 }
 
@@ -225,14 +214,10 @@ fn write_succeeds_when_the_forwarding_node_is_silent() {
 fn hints_for_a_lost_datacentre_leave_room_for_local_hints() {
     let mut rig = Rig::new(two().with_hints_max(20), 6);
     rig.run(NOTICED, cut);
-    for number in 0..20 {
-        rig.request(n(1), Request::put(format!("key {number}"), "value"));
-        rig.deliver(cut);
-    }
+    rig.fill(20, "value", cut);
     assert_eq!(rig.node(n(1)).hint_count(), 10);
     rig.run(NOTICED, among(&[n(1), n(2)]));
-    rig.request(n(1), Request::put("key", "value"));
-    rig.deliver(among(&[n(1), n(2)]));
+    rig.send(n(1), Request::put("key", "value"), among(&[n(1), n(2)]));
     assert_eq!(rig.node(n(1)).hint_count(), 11);
     rig.restart(n(1));
     assert_eq!((rig.node(n(1)).hint_count(), &rig.violation), (11, &None));

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use cluster::encoding;
-use quorum::{
-    Config, Entry, Guarantee, Keys, Message, OpId, Repair, Reply, Request, Value, Version,
-};
+use quorum::{Config, Entry, Guarantee, Message, OpId, Repair, Reply, Request, Value, Version};
 
-use crate::rig::{Letter, Rig, all, among, n};
+use crate::replies::{list, listed};
+use crate::rig::{Rig, n};
+use crate::wire::{Letter, all, among};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -36,9 +36,7 @@ fn key_expires_after_its_time_to_live() {
 
     rig.run(SECOND / 2, all);
     assert_eq!(read(&mut rig), (None, Guarantee::Regular));
-    let list = Request::List { prefix: "".into(), after: None, max: 10 };
-    let Reply::Value { value: Some(keys), .. } = rig.done(n(3), list) else { panic!("keys") };
-    assert_eq!(Keys::try_from(&keys), Ok(Keys { keys: vec![], next: None }));
+    assert_eq!(listed(&rig.done(n(3), list("", 10))), []);
 }
 
 #[test]
@@ -73,8 +71,7 @@ fn dropped(config: Config, left: impl Fn(Version) -> Version) {
     rig.run(70 * SECOND, all);
     for node in [1, 2, 3].map(n) {
         assert_eq!(rig.entry(node, "key"), Entry { version, value: None });
-        rig.crash(node);
-        rig.restart(node);
+        rig.reboot(node);
         rig.deliver(all);
         assert_eq!(rig.entry(node, "key"), Entry { version, value: None }, "after a restart");
         let message = Message::Hint { key: "key".into(), entry: first.clone() };
@@ -88,9 +85,7 @@ fn dropped(config: Config, left: impl Fn(Version) -> Version) {
 #[test]
 fn a_replica_that_missed_the_write_learns_when_it_expires() {
     let mut rig = Rig::new(Config::default(), 3);
-    let write = rig.request(n(1), lease("mine"));
-    rig.deliver(among(&[n(1), n(2)]));
-    assert!(matches!(rig.answer(write), Some(Ok(_))));
+    rig.done_with(n(1), lease("mine"), among(&[n(1), n(2)]));
     rig.run(SECOND / 2, all);
     assert_eq!(rig.entry(n(3), "key"), rig.entry(n(1), "key"));
     assert!(rig.entry(n(3), "key").value.expect("a value").until().is_some());

@@ -6,7 +6,8 @@ use cluster::NodeId;
 use proptest::prelude::*;
 use quorum::{Config, Entry, Incarnation, Key, Keyspace, Message, OpId, Request, Value, Version};
 
-use crate::rig::{Letter, Rig, all, n};
+use crate::rig::{Rig, n};
+use crate::wire::{Letter, all};
 
 fn op() -> impl Strategy<Value = OpId> {
     let incarnation = prop_oneof![0..3u32, any::<u32>()].prop_map(Incarnation::new);
@@ -144,7 +145,7 @@ fn acknowledgements_count_only_from_replicas_of_this_operation() {
     assert_eq!(rig.gauge(coordinator, "dropped"), 2);
     let message = Message::Stored { op, version };
     rig.hand_over(Letter { from: nodes[1], to: coordinator, message });
-    assert!(rig.answer(write).is_some_and(Result::is_ok));
+    assert!(rig.is_done(write));
 }
 
 #[test]

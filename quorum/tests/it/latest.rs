@@ -5,7 +5,8 @@ use std::time::Duration;
 use cluster::NodeId;
 use quorum::{Config, Error, Guarantee, Key, Level, Message, Reply, Request, Value};
 
-use crate::rig::{Fate, Letter, Rig, all, among, n};
+use crate::rig::{Rig, n};
+use crate::wire::{Letter, all, among, collection_at, delaying, dropping, is_store};
 
 fn key() -> Key {
     Key::latest("key")
@@ -20,24 +21,15 @@ fn read(rig: &mut Rig, node: NodeId) -> Option<Value> {
     rig.read(node, key().as_str(), all).0
 }
 
-/// Delivers all messages, and returns them.
-fn delivered(rig: &mut Rig) -> Vec<Message> {
-    let mut messages = Vec::new();
-    while let Some(letter) = rig.wire.pop_front() {
-        messages.push(letter.message.clone());
-        rig.hand_over(letter);
-    }
-    messages
-}
-
 #[test]
 fn a_write_takes_one_round_trip_once_the_clocks_are_compared() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.done(n(1), put("first"));
     let write = rig.request(n(1), put("second"));
-    let messages = delivered(&mut rig);
-    let is_store = |it: &Message| matches!(it, Message::Store { .. } | Message::Stored { .. });
-    assert!(messages.len() == 4 && messages.iter().all(is_store), "{messages:?}");
+    let messages = rig.deliver_recorded();
+    let is_write =
+        |it: &Letter| matches!(it.message, Message::Store { .. } | Message::Stored { .. });
+    assert!(messages.len() == 4 && messages.iter().all(is_write), "{messages:?}");
     let Some(Ok(Reply::Written { guarantee, .. })) = rig.answer(write) else { panic!("no answer") };
     assert_eq!(*guarantee, Guarantee::Regular);
     assert_eq!(read(&mut rig, n(3)), Some("second".into()));
@@ -49,7 +41,7 @@ fn writes_that_arrive_together_share_their_messages_and_keep_their_order() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.done(n(1), put("first"));
     rig.requests(n(1), ["a", "b", "c"].map(put).into());
-    assert_eq!(delivered(&mut rig).len(), 4);
+    assert_eq!(rig.deliver_recorded().len(), 4);
     assert_eq!(read(&mut rig, n(2)), Some("c".into()));
 }
 
@@ -58,11 +50,8 @@ fn writes_that_arrive_together_share_their_messages_and_keep_their_order() {
 pub(crate) fn after_a_clock_that_is_behind(config: Config) -> Option<Value> {
     let mut rig = Rig::new(config, 3);
     rig.set_ahead(n(1), Duration::from_millis(400));
-    rig.request(n(1), put("earlier"));
-    rig.deliver(among(&[n(1), n(2)]));
-    let write = rig.request(n(3), put("later"));
-    rig.deliver(among(&[n(2), n(3)]));
-    assert!(matches!(rig.answer(write), Some(Ok(_))), "{:?}", rig.answer(write));
+    rig.send(n(1), put("earlier"), among(&[n(1), n(2)]));
+    rig.done_with(n(3), put("later"), among(&[n(2), n(3)]));
     read(&mut rig, n(2))
 }
 
@@ -76,16 +65,11 @@ fn write_after_a_partly_collected_tombstone_is_not_lost() {
     let mut rig = Rig::new(Config::default().with_clock_drift_max(Duration::from_secs(60)), 3);
     rig.set_ahead(n(3), Duration::from_secs(30));
     rig.done(n(3), Request::delete(key()));
-    rig.run(Duration::from_secs(3), |letter| match letter.message {
-        Message::Collect { .. } if letter.to == n(3) => Fate::Drop,
-        Message::Compare { .. } if letter.from == n(3) => Fate::Drop,
-        _ => Fate::Deliver,
-    });
+    rig.run(Duration::from_secs(3), dropping(collection_at(n(3))));
     assert_eq!([1, 2, 3].map(|node| rig.gauge(n(node), "tombstones")), [0, 0, 1]);
     // The restart makes n1 forget the timestamps it has seen.
     rig.restart(n(1));
-    rig.request(n(1), put("again"));
-    rig.deliver(among(&[n(1), n(2)]));
+    rig.send(n(1), put("again"), among(&[n(1), n(2)]));
     assert_eq!(rig.gauge(n(1), "restamps"), 1);
     assert_eq!(rig.read(n(3), key().as_str(), among(&[n(2), n(3)])), "again");
     assert_eq!(rig.violation, None);
@@ -96,8 +80,7 @@ pub(crate) fn after_a_jump(config: Config) -> (Rig, Result<(), Error>) {
     let mut rig = Rig::new(config, 3);
     rig.done(n(1), put("before"));
     rig.set_ahead(n(1), Duration::from_secs(1));
-    let write = rig.request(n(1), put("from the future"));
-    rig.deliver(all);
+    let write = rig.send(n(1), put("from the future"), all);
     let end = rig.answer(write).expect("an answer").clone().map(drop);
     (rig, end)
 }
@@ -123,9 +106,9 @@ fn node_that_starts_with_a_slow_clock_refuses_writes() {
     let mut rig = Rig::new(Config::default(), 3);
     [2, 3].into_iter().for_each(|node| rig.set_ahead(n(node), Duration::from_secs(3_600)));
     let write = rig.request(n(1), put("from the past"));
-    let messages = delivered(&mut rig);
+    let messages = rig.deliver_recorded();
     assert!(rig.answer(write).is_some_and(|it| it.as_ref().is_err_and(|it| it.is_clock_drift())));
-    assert!(!messages.iter().any(|it| matches!(it, Message::Store { .. })), "{messages:?}");
+    assert!(!messages.iter().any(is_store), "{messages:?}");
 }
 
 #[test]
@@ -133,10 +116,10 @@ fn slow_reply_is_not_mistaken_for_clock_drift() {
     let mut rig = Rig::new(Config::default().with_clock_drift_max(Duration::from_millis(10)), 3);
     let write = rig.request(n(1), put("value"));
     let is_time = |letter: &Letter| matches!(letter.message, Message::Time { .. });
-    rig.deliver(|letter| if is_time(letter) { Fate::Keep } else { Fate::Deliver });
+    rig.deliver(delaying(is_time));
     rig.pass(Duration::from_millis(90));
     rig.deliver(all);
-    assert!(matches!(rig.answer(write), Some(Ok(_))), "{:?}", rig.answer(write));
+    assert!(rig.is_done(write), "{:?}", rig.answer(write));
 }
 
 #[test]
@@ -171,7 +154,7 @@ fn future_timestamp_does_not_affect_other_keys() {
     let writes =
         rig.requests(n(1), vec![Request::put(Key::latest("other"), "value"), put("again")]);
     rig.deliver(all);
-    assert!(writes.iter().all(|&write| rig.answer(write).is_some_and(Result::is_ok)));
+    assert!(writes.iter().all(|&write| rig.is_done(write)));
     assert_eq!(read(&mut rig, n(2)), Some("again".into()));
     let stamp = rig.node(n(2)).entry(&Key::latest("other")).version.counter();
     assert!(Duration::from_nanos(stamp) < Duration::from_secs(10), "{stamp}");

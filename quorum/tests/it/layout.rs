@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use cluster::sim::Sim;
-use cluster::{Cluster, Fault, Node};
+use cluster::{Cluster, Node};
 use quorum::{Config, LayoutStatus, Message, Replica, Reply, Request};
 
 use crate::oceans;
-use crate::rig::{Fate, Letter, Rig, all, among, n};
+use crate::replies::decoded;
+use crate::rig::{Rig, gauge, n};
+use crate::simulation::{crash, restart, up};
+use crate::wire::{Fate, Letter, all, among, dropping};
 
 const KEYS: u32 = 200;
 const A_WHILE: Duration = Duration::from_secs(2);
@@ -20,22 +23,12 @@ fn key(number: u32) -> String {
     format!("key {number}")
 }
 
-#[track_caller]
-fn status(reply: Reply) -> LayoutStatus {
-    match reply {
-        Reply::Value { value: Some(value), .. } => {
-            LayoutStatus::try_from(&value).expect("a status")
-        }
-        other => panic!("{other:?}"),
-    }
-}
-
 /// Requests a layout change through node `by`, and waits for the result.
 #[track_caller]
 fn changed(rig: &mut Rig, by: u32, nodes: &[u32]) -> LayoutStatus {
     let request = rig.request(n(by), change(nodes));
     rig.run(A_WHILE, all);
-    status(rig.answer(request).expect("an answer").clone().expect("success"))
+    decoded::<LayoutStatus>(&rig.reply(request))
 }
 
 #[track_caller]
@@ -155,19 +148,16 @@ fn invalid_layout_change_is_refused_with_a_reason() {
     assert!(why.contains("each node once"), "{why}");
 
     // A second change is rejected while the first is in progress.
-    let fate = |letter: &Letter| match letter.message {
-        Message::Fetch { .. } => Fate::Drop,
-        _ => Fate::Deliver,
-    };
+    let fate = dropping(|it| matches!(it.message, Message::Fetch { .. }));
     let first = rig.request(n(1), change(&[1, 2, 3]));
     rig.run(Duration::from_millis(50), fate);
     let second = rig.request(n(2), change(&[2, 3, 4]));
     rig.run(Duration::from_millis(50), fate);
-    let why = status(rig.answer(second).expect("an answer").clone().expect("success"));
+    let why = decoded::<LayoutStatus>(&rig.reply(second));
     let why = why.refused.expect("refused");
     assert!(why.starts_with("a change is in progress and is waiting for [n1, n2, n3]"), "{why}");
     rig.run(A_WHILE, all);
-    let first = status(rig.answer(first).expect("an answer").clone().expect("success"));
+    let first = decoded::<LayoutStatus>(&rig.reply(first));
     assert_eq!((first.number, first.nodes.len()), (2, 3));
 }
 
@@ -201,7 +191,7 @@ fn pending_writes_switch_to_the_next_layout() {
             Message::QueryMany { .. } | Message::Query { .. } => lost,
             _ => false,
         };
-        rig.deliver(|letter| if is_lost(letter) { Fate::Drop } else { Fate::Deliver });
+        rig.deliver(dropping(is_lost));
         assert!(writes.iter().all(|&write| rig.answer(write).is_none()));
         assert_eq!(changed(&mut rig, 2, &[2, 3, 4]).refused, None);
         for (number, write) in (0..).zip(writes) {
@@ -219,31 +209,22 @@ fn wiped_node_gets_no_replies_until_it_relearns_the_layout() {
     assert_eq!(changed(&mut rig, 1, &[1, 2, 3]).refused, None);
     rig.done(n(1), Request::put("key", "old"));
     let request = rig.request(n(1), change(&[2, 4, 5]));
-    rig.run(A_WHILE, |letter| if is_told(letter, 3) { Fate::Drop } else { Fate::Deliver });
+    rig.run(A_WHILE, dropping(|it| is_told(it, 3)));
     assert!(rig.answer(request).is_some());
     // One of the key's current replicas misses the new value.
     let cut_off = |letter: &Letter| [letter.from, letter.to].contains(&n(2));
-    let write = rig.request(n(4), Request::put("key", "new"));
-    rig.deliver(|letter| if cut_off(letter) { Fate::Drop } else { Fate::Deliver });
-    assert!(matches!(rig.answer(write), Some(Ok(_))));
+    rig.done_with(n(4), Request::put("key", "new"), dropping(cut_off));
 
     rig.wipe(n(1));
-    rig.restart(n(1));
     let hears = |letter: &Letter| match letter.message {
         Message::Emptied { .. } => letter.to == n(3),
         Message::Layouts { .. } | Message::Hint { .. } => false,
         _ => [n(1), n(2), n(3)].contains(&letter.from) && [n(1), n(2), n(3)].contains(&letter.to),
     };
-    rig.run(
-        Duration::from_millis(300),
-        |letter| if hears(letter) { Fate::Deliver } else { Fate::Drop },
-    );
+    rig.run(Duration::from_millis(300), dropping(|it| !hears(it)));
     assert_eq!(rig.node(n(1)).layouts().current.number(), 2, "the layout of n3");
     let read = rig.request(n(1), Request::get("key"));
-    rig.run(
-        Duration::from_millis(300),
-        |letter| if hears(letter) { Fate::Deliver } else { Fate::Drop },
-    );
+    rig.run(Duration::from_millis(300), dropping(|it| !hears(it)));
     let is_stale = matches!(
         rig.answer(read),
         Some(Ok(Reply::Value { value: Some(value), .. })) if *value == "old".into()
@@ -257,7 +238,7 @@ fn a_preview_moves_nothing() {
     let nodes = Some(vec![n(1), n(2), n(3)]);
     let preview =
         rig.done(n(1), Request::Layout { change: nodes, weights: [].into(), is_preview: true });
-    let shares = status(preview).nodes.into_iter().map(|node| node.will_hold);
+    let shares = decoded::<LayoutStatus>(&preview).nodes.into_iter().map(|node| node.will_hold);
     assert_eq!(shares.collect::<Vec<_>>(), [Some(1.0), Some(1.0), Some(1.0), Some(0.0)]);
     rig.run(A_WHILE, all);
     assert_eq!(rig.node(n(1)).layouts().current.number(), 1);
@@ -295,10 +276,9 @@ pub(crate) fn written_to_old_nodes(config: Config, writer: u32) -> (bool, Option
     };
     rig.request(n(1), change(&[4, 5, 6]));
     rig.run(Duration::from_millis(400), unfinished);
-    let write = rig.request(n(writer), Request::put("key", "new"));
-    rig.deliver(unfinished);
-    let is_written = matches!(rig.answer(write), Some(Ok(_)));
-    rig.run(A_WHILE, |letter| if is_lost(letter) { Fate::Drop } else { Fate::Deliver });
+    let write = rig.send(n(writer), Request::put("key", "new"), unfinished);
+    let is_written = rig.is_done(write);
+    rig.run(A_WHILE, dropping(is_lost));
     assert_eq!(rig.node(n(4)).layouts().current.number(), 3);
     (is_written, rig.read(n(4), "key", all).0)
 }
@@ -319,11 +299,12 @@ fn higher_weight_moves_keys_to_that_node_and_persists() {
         Request::Layout { change, weights: [(n(node), weight)].into(), is_preview }
     };
     for (node, weight, why) in [(1, 0, "n1 has weight 0, expected 1"), (6, 50, "n6 has a weight")] {
-        let refused = status(rig.done(n(1), weighing(node, weight, false))).refused;
+        let refused =
+            decoded::<LayoutStatus>(&rig.done(n(1), weighing(node, weight, false))).refused;
         assert!(refused.as_ref().is_some_and(|it| it.starts_with(why)), "{refused:?}");
     }
     let before = changed(&mut rig, 1, &[1, 2, 3, 4, 5]).nodes[0].holds;
-    let preview = status(rig.done(n(1), weighing(1, 300, true)));
+    let preview = decoded::<LayoutStatus>(&rig.done(n(1), weighing(1, 300, true)));
     let (heavy, others) = preview.nodes.split_first().expect("nodes");
     let after = heavy.will_hold.expect("a next layout");
     assert!(after > before + 0.2 && (heavy.fetches - (after - before)).abs() < 1e-9, "{heavy:?}");
@@ -359,20 +340,19 @@ fn change_completes_across_datacentres_after_its_proposer_crashes() {
             pass(&mut sim, Duration::from_millis(wait));
         }
         for node in [1, 4].map(n) {
-            sim.inject(&Fault::Crash { node }).expect("a valid fault");
-            sim.inject(&Fault::Restart { node }).expect("a valid fault");
+            crash(&mut sim, node);
+            restart(&mut sim, node);
         }
         for _ in 0..100 {
             pass(&mut sim, Duration::from_millis(100));
             for node in (1..=9).map(n) {
-                let gauges = sim.node(node).expect("up").gauges();
-                let operations = gauges.iter().find(|(name, _)| *name == "operations");
-                assert!(operations.expect("a gauge").1 <= 1, "seed {seed}: {operations:?}");
+                let operations = gauge(up(&sim, node), "operations");
+                assert!(operations <= 1, "seed {seed}: {operations}");
             }
         }
         sim.submit(n(7), Request::layout(None));
         let answer = sim.poll(sim.now() + A_WHILE).expect("an answer").outcome;
-        let status = status(answer.expect("an answer").expect("success"));
+        let status = decoded::<LayoutStatus>(&answer.expect("an answer").expect("success"));
         assert!(!status.is_changing, "seed {seed}");
         completed += u64::from(status.number == 2);
     }
@@ -392,8 +372,8 @@ fn a_change_is_aborted_by_naming_the_current_layout() {
     let other = rig.request(n(2), change(&[1, 2, 3, 4]));
     let abort = rig.request(n(2), change(&[1, 2, 3]));
     rig.run(A_WHILE, among(&old));
-    let [begun, other, abort] = [begun, other, abort]
-        .map(|it| status(rig.answer(it).expect("an answer").clone().expect("a status")));
+    let [begun, other, abort] =
+        [begun, other, abort].map(|it| decoded::<LayoutStatus>(&rig.reply(it)));
     assert_eq!(begun.refused.as_deref(), Some("the change ended with the data on n1, n2, n3"));
     assert!(other.refused.expect("refused").ends_with("ask for the current layout (n1, n2, n3)"));
     assert_eq!((abort.number, abort.is_changing, abort.refused), (2, false, None));
@@ -409,7 +389,6 @@ fn nodes_with_conflicting_initial_layouts_ignore_each_other_until_wiped() {
     let mut rig = filled(5);
     let disk = Rig::new(Config::default(), 3).disk(n(1)).to_vec();
     rig.replace_disk(n(1), disk);
-    rig.restart(n(1));
     for number in 0..KEYS {
         rig.request(n(1), Request::get(key(number)));
     }
@@ -423,7 +402,6 @@ fn nodes_with_conflicting_initial_layouts_ignore_each_other_until_wiped() {
     assert!(!rig.node(n(2)).believes_live(n(1)));
 
     rig.wipe(n(1));
-    rig.restart(n(1));
     rig.run(A_WHILE, all);
     assert!(rig.nodes().all(|node| node.problem().is_none() && node.is_whole()));
     assert_eq!(rig.read(n(1), &key(0), all), key(0).as_str());

@@ -3,57 +3,18 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use cluster::sim::{Options, Sim};
-use cluster::{ClockFault, Cluster, DiskFault, Fault, Members, NodeId};
-use quorum::{
-    Config, Error, Guarantee, Key, Message, Repair, Replica, Reply, Request, Response, Versioning,
-};
+use cluster::sim::Sim;
+use cluster::{ClockFault, Cluster, DiskFault, Fault};
+use quorum::{Config, Error, Guarantee, Key, Message, Repair, Replica, Reply, Request, Versioning};
 
-use crate::rig::{Fate, Letter, Rig, all, among, n};
-
-/// Long enough to detect a failure or a recovery with the default configuration.
-const SETTLED: Duration = Duration::from_millis(600);
-
-fn sim(config: Config, nodes: usize, seed: u64) -> Sim<Replica> {
-    let members = Members::first(nodes).expect("a cluster");
-    Sim::new(config, members, Options::seeded(seed)).expect("valid")
-}
-
-/// Sends a request, and returns the response and its latency.
-#[track_caller]
-fn call(sim: &mut Sim<Replica>, node: NodeId, request: Request) -> (Response, Duration) {
-    let start = sim.now();
-    let id = sim.submit(node, request);
-    let completion = sim.poll(start + Duration::from_secs(5)).expect("an answer");
-    assert_eq!(completion.request, id);
-    (completion.outcome.expect("up"), completion.at.since(start))
-}
-
-#[track_caller]
-fn run(sim: &mut Sim<Replica>, span: Duration) {
-    let until = sim.now() + span;
-    assert!(sim.poll(until).is_none(), "no request is pending");
-}
-
-#[track_caller]
-fn gauge(sim: &Sim<Replica>, node: NodeId, name: &str) -> u64 {
-    use cluster::Node;
-    let gauges = sim.node(node).expect("up").gauges();
-    gauges.iter().find(|(gauge, _)| *gauge == name).expect("a gauge").1
-}
-
-fn crash(sim: &mut Sim<Replica>, node: NodeId) {
-    sim.inject(&Fault::Crash { node }).expect("a valid fault");
-}
-
-fn restart(sim: &mut Sim<Replica>, node: NodeId) {
-    sim.inject(&Fault::Restart { node }).expect("a valid fault");
-}
+use crate::rig::{Rig, SETTLED, gauge, n};
+use crate::simulation::{call, crash, idle, restart, simulate, up};
+use crate::wire::{Fate, Letter, all, among, dropping, is_store, sent_to};
 
 #[test]
 fn request_fails_fast_when_too_few_replicas_are_live() {
     for seed in 0..50 {
-        let mut sim = sim(Config::default(), 3, seed);
+        let mut sim = simulate(Config::default(), 3, seed);
         let (put, _) = call(&mut sim, n(1), Request::put("key", "value"));
         put.expect("all are up");
         crash(&mut sim, n(2));
@@ -62,16 +23,16 @@ fn request_fails_fast_when_too_few_replicas_are_live() {
         let (read, took) = call(&mut sim, n(1), Request::get("key"));
         assert!(matches!(read, Err(Error::TimedOut { .. })), "seed {seed}: {read:?}");
         assert!(took >= Config::default().timeout(), "seed {seed}: {took:?}");
-        run(&mut sim, SETTLED);
+        idle(&mut sim, SETTLED);
         for request in [Request::get("key"), Request::put("key", "other"), Request::delete("key")] {
             let (response, took) = call(&mut sim, n(1), request);
             assert_eq!(response, Err(Error::Unavailable { live: 1, needed: 2 }), "seed {seed}");
             assert!(took < Duration::from_millis(5), "seed {seed}: too slow, {took:?}");
         }
-        let held = sim.node(n(1)).expect("up").entry(&Key::from("key"));
+        let held = up(&sim, n(1)).entry(&Key::from("key"));
         assert_eq!(held.version.counter(), 1, "seed {seed}: nothing was written");
         restart(&mut sim, n(2));
-        run(&mut sim, SETTLED);
+        idle(&mut sim, SETTLED);
         let (read, _) = call(&mut sim, n(1), Request::get("key"));
         assert!(matches!(read, Ok(Reply::Value { value: Some(_), .. })), "seed {seed}: {read:?}");
     }
@@ -88,9 +49,7 @@ fn operations_do_not_wait_for_a_suspected_node() {
     for nth in 0..100 {
         let key = format!("key {nth}");
         for request in [Request::put(key.as_str(), "value"), Request::get(key.as_str())] {
-            let id = rig.request(n(1), request);
-            rig.deliver(between);
-            assert!(matches!(rig.answer(id), Some(Ok(_))), "{key}: {:?}", rig.answer(id));
+            rig.done_with(n(1), request, between);
         }
     }
     // The writes that n3 missed were stored as hints.
@@ -105,31 +64,31 @@ fn operations_do_not_wait_for_a_suspected_node() {
 fn lagging_replica_is_skipped_and_does_not_block_clients() {
     const MAX: usize = 20;
     let config = Config::default().with_operations_max(MAX).with_timeout(Duration::from_secs(60));
-    let mut sim = sim(config, 3, 1);
-    run(&mut sim, SETTLED);
+    let mut sim = simulate(config, 3, 1);
+    idle(&mut sim, SETTLED);
     let disk =
         |stalled| Fault::Disk { node: n(3), disk: DiskFault { stalled, ..DiskFault::default() } };
     sim.inject(&disk(true)).expect("a valid fault");
     for nth in 0..10 * MAX {
         let (put, _) = call(&mut sim, n(1), Request::put(format!("key {nth}"), "value"));
         assert!(put.is_ok(), "key {nth}: {put:?}");
-        run(&mut sim, Duration::from_millis(20));
+        idle(&mut sim, Duration::from_millis(20));
     }
-    assert!(sim.node(n(1)).expect("up").believes_live(n(3)));
+    assert!(up(&sim, n(1)).believes_live(n(3)));
     let (put, _) = call(&mut sim, n(1), Request::put("other", "value"));
-    assert!(put.is_ok() && gauge(&sim, n(1), "operations") < MAX as u64, "{put:?}");
-    assert_eq!(sim.node(n(3)).expect("up").entry(&"other".into()).value, None);
+    assert!(put.is_ok() && gauge(up(&sim, n(1)), "operations") < MAX as u64, "{put:?}");
+    assert_eq!(up(&sim, n(3)).entry(&"other".into()).value, None);
     // The lagging replica still receives a write if the quorum needs it.
     crash(&mut sim, n(2));
     let put = sim.submit(n(1), Request::put("needed", "value"));
-    run(&mut sim, SETTLED);
-    assert_eq!(sim.node(n(3)).expect("up").entry(&"needed".into()).value, Some("value".into()));
+    idle(&mut sim, SETTLED);
+    assert_eq!(up(&sim, n(3)).entry(&"needed".into()).value, Some("value".into()));
     sim.inject(&disk(false)).expect("a valid fault");
     let answer = sim.poll(sim.now() + SETTLED).expect("an answer");
     assert!(answer.request == put && matches!(answer.outcome, Ok(Ok(_))), "{answer:?}");
-    run(&mut sim, 10 * SETTLED);
-    assert_eq!(gauge(&sim, n(3), "keys"), 10 * MAX as u64 + 2);
-    assert_eq!(gauge(&sim, n(1), "hints"), 0);
+    idle(&mut sim, 10 * SETTLED);
+    assert_eq!(gauge(up(&sim, n(3)), "keys"), 10 * MAX as u64 + 2);
+    assert_eq!(gauge(up(&sim, n(1)), "hints"), 0);
 }
 
 #[test]
@@ -138,9 +97,7 @@ fn silent_replica_does_not_make_cell_writes_exhaust_the_operation_limit() {
     let between = |letter: &Letter| among(&[n(1), n(2)])(letter);
     let keys = || (0..100).map(|nth| Key::cell(format!("key {nth}")));
     for key in keys() {
-        let id = rig.request(n(1), Request::put(key.clone(), "value"));
-        rig.deliver(between);
-        assert!(matches!(rig.answer(id), Some(Ok(_))), "{key}: {:?}", rig.answer(id));
+        rig.done_with(n(1), Request::put(key.clone(), "value"), between);
     }
     rig.run(3 * SETTLED, all);
     for key in keys() {
@@ -152,9 +109,9 @@ fn silent_replica_does_not_make_cell_writes_exhaust_the_operation_limit() {
 /// returned value, so the read needs all three.
 #[test]
 fn a_read_that_must_write_back_needs_a_write_quorum() {
-    let mut sim = sim(Config::default().with_quorums(3, 1, 3), 3, 1);
+    let mut sim = simulate(Config::default().with_quorums(3, 1, 3), 3, 1);
     crash(&mut sim, n(3));
-    run(&mut sim, SETTLED);
+    idle(&mut sim, SETTLED);
     let (read, _) = call(&mut sim, n(1), Request::get("key"));
     assert_eq!(read, Err(Error::Unavailable { live: 2, needed: 3 }));
 }
@@ -163,10 +120,10 @@ fn a_read_that_must_write_back_needs_a_write_quorum() {
 #[test]
 fn quorums_of_one_and_of_all_refuse_while_a_replica_is_down() {
     let asked = |config: Config| {
-        let mut sim = sim(config, 3, 1);
-        run(&mut sim, SETTLED);
+        let mut sim = simulate(config, 3, 1);
+        idle(&mut sim, SETTLED);
         crash(&mut sim, n(3));
-        run(&mut sim, SETTLED);
+        idle(&mut sim, SETTLED);
         let (write, _) = call(&mut sim, n(1), Request::put("key", "value"));
         let (read, _) = call(&mut sim, n(1), Request::get("key"));
         (write, read)
@@ -202,16 +159,16 @@ fn a_node_is_suspected_when_it_has_missed_probes_for_long_enough() {
 #[test]
 fn a_node_that_was_paused_does_not_suspect_the_others() {
     for seed in 0..20 {
-        let mut sim = sim(Config::default(), 3, seed);
-        run(&mut sim, SETTLED);
+        let mut sim = simulate(Config::default(), 3, seed);
+        idle(&mut sim, SETTLED);
         sim.inject(&Fault::Pause { node: n(1) }).expect("a valid fault");
-        run(&mut sim, Duration::from_secs(10));
-        let others = |sim: &Sim<Replica>| sim.node(n(2)).expect("up").believes_live(n(1));
+        idle(&mut sim, Duration::from_secs(10));
+        let others = |sim: &Sim<Replica>| up(sim, n(2)).believes_live(n(1));
         assert!(!others(&sim), "seed {seed}");
         sim.inject(&Fault::Resume { node: n(1) }).expect("a valid fault");
         let (read, _) = call(&mut sim, n(1), Request::get("key"));
         assert!(read.is_ok(), "seed {seed}: {read:?}");
-        run(&mut sim, SETTLED);
+        idle(&mut sim, SETTLED);
         assert!(others(&sim), "seed {seed}: n1 is live again");
     }
 }
@@ -219,9 +176,9 @@ fn a_node_that_was_paused_does_not_suspect_the_others() {
 /// Receiving messages from a node is not enough. The node must reply to probes.
 #[test]
 fn unreachable_node_is_suspected_although_it_sends_messages() {
-    let mut sim = sim(Config::default(), 3, 1);
+    let mut sim = simulate(Config::default(), 3, 1);
     sim.inject(&Fault::Cut { from: vec![n(1)], to: vec![n(2)] }).expect("a valid fault");
-    run(&mut sim, SETTLED);
+    idle(&mut sim, SETTLED);
     let believes =
         |sim: &Sim<Replica>, of, about| sim.node(of).is_some_and(|node| node.believes_live(about));
     assert!(!believes(&sim, n(1), n(2)), "n2 receives no probe from n1");
@@ -232,42 +189,38 @@ fn unreachable_node_is_suspected_although_it_sends_messages() {
 #[test]
 fn hints_are_kept_replayed_and_drained() {
     for seed in 0..30 {
-        let mut sim = sim(Config::default(), 3, seed);
+        let mut sim = simulate(Config::default(), 3, seed);
         crash(&mut sim, n(3));
-        run(&mut sim, SETTLED);
+        idle(&mut sim, SETTLED);
         for number in 0..200 {
             let (put, _) = call(&mut sim, n(1), Request::put(format!("key{number}"), "value"));
             put.expect("two are up");
         }
         let (delete, _) = call(&mut sim, n(1), Request::delete("key7"));
         delete.expect("two are up");
-        assert_eq!(gauge(&sim, n(1), "hints"), 200, "seed {seed}: one hint per key");
+        assert_eq!(gauge(up(&sim, n(1)), "hints"), 200, "seed {seed}: one hint per key");
         // The hints are on disk, so they survive a crash of the coordinator.
-        run(&mut sim, SETTLED);
+        idle(&mut sim, SETTLED);
         crash(&mut sim, n(1));
         restart(&mut sim, n(1));
-        assert_eq!(gauge(&sim, n(1), "hints"), 200, "seed {seed}");
+        assert_eq!(gauge(up(&sim, n(1)), "hints"), 200, "seed {seed}");
         restart(&mut sim, n(3));
         // Hints are replayed at 64 per 100 ms, so 200 hints take four rounds.
-        run(&mut sim, Duration::from_millis(150));
-        let after_one = gauge(&sim, n(1), "hints");
+        idle(&mut sim, Duration::from_millis(150));
+        let after_one = gauge(up(&sim, n(1)), "hints");
         assert!(after_one > 0 && after_one < 200, "seed {seed}: throttled, {after_one} left");
-        run(&mut sim, SETTLED);
-        assert_eq!(gauge(&sim, n(1), "hints"), 0, "seed {seed}");
-        let nodes = [1, 2, 3].map(|number| sim.node(n(number)).expect("up"));
+        idle(&mut sim, SETTLED);
+        assert_eq!(gauge(up(&sim, n(1)), "hints"), 0, "seed {seed}");
+        let nodes = [1, 2, 3].map(|number| up(&sim, n(number)));
         quorum::invariants::converged(nodes).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
-        assert_eq!(gauge(&sim, n(3), "keys"), 199, "seed {seed}: one was deleted");
+        assert_eq!(gauge(up(&sim, n(3)), "keys"), 199, "seed {seed}: one was deleted");
     }
 }
 
 #[test]
 fn hints_do_not_count_toward_the_quorum() {
     let mut rig = Rig::new(Config::default(), 3);
-    let write = rig.request(n(1), Request::put("key", "value"));
-    rig.deliver(|letter| match letter.message {
-        quorum::Message::Store { .. } => Fate::Drop,
-        _ => Fate::Deliver,
-    });
+    let write = rig.send(n(1), Request::put("key", "value"), dropping(is_store));
     rig.pass(Config::default().timeout());
     assert_eq!(rig.answer(write), Some(&Err(Error::Unknown { acked: 1, needed: 2 })));
     assert_eq!(rig.gauge(n(1), "hints"), 2, "the write may still take effect");
@@ -279,13 +232,9 @@ fn hints_do_not_count_toward_the_quorum() {
 #[test]
 fn hints_are_bounded_and_dropped_hints_are_counted() {
     let mut rig = Rig::new(Config::default().with_hints_max(2), 3);
-    let not_n3 = |letter: &Letter| match letter.to == n(3) {
-        true => Fate::Drop,
-        false => Fate::Deliver,
-    };
+    let not_n3 = dropping(sent_to(n(3)));
     for key in ["a", "b", "c", "d"] {
-        rig.request(n(1), Request::put(key, "value"));
-        rig.deliver(not_n3);
+        rig.send(n(1), Request::put(key, "value"), not_n3);
     }
     rig.run(SETTLED, not_n3);
     assert_eq!((rig.gauge(n(1), "hints"), rig.gauge(n(1), "hints-dropped")), (2, 2));
@@ -314,13 +263,9 @@ fn hints_are_bounded_and_dropped_hints_are_counted() {
 fn hints_are_bounded_in_bytes_and_sent_a_few_at_a_time() {
     let value = "v".repeat((1 << 19) - 1);
     let mut rig = Rig::new(Config::default().with_hint_bytes_max(5 << 19), 3);
-    let not_n3 = |letter: &Letter| match letter.to == n(3) {
-        true => Fate::Drop,
-        false => Fate::Deliver,
-    };
+    let not_n3 = dropping(sent_to(n(3)));
     for key in ["a", "b", "c", "d", "e", "f"] {
-        rig.request(n(1), Request::put(key, value.as_str()));
-        rig.deliver(not_n3);
+        rig.send(n(1), Request::put(key, value.as_str()), not_n3);
     }
     rig.run(SETTLED, not_n3);
     assert_eq!((rig.gauge(n(1), "hints"), rig.gauge(n(1), "hints-dropped")), (5, 1));
@@ -381,8 +326,7 @@ fn unacknowledged_hints_are_resent_with_exponential_backoff() {
 #[test]
 fn a_value_that_is_too_large_is_refused() {
     let mut rig = Rig::new(Config::default().with_entry_bytes_max(10), 3);
-    let refused = rig.request(n(1), Request::put("key", "12345678"));
-    rig.deliver(all);
+    let refused = rig.send(n(1), Request::put("key", "12345678"), all);
     assert_eq!(rig.answer(refused), Some(&Err(Error::TooLarge { bytes: 11, limit: 10 })));
     rig.done(n(1), Request::put("key", "1234567"));
 }
@@ -390,10 +334,7 @@ fn a_value_that_is_too_large_is_refused() {
 #[test]
 fn a_late_hint_does_not_undo_a_newer_write() {
     let mut rig = Rig::new(Config::default(), 3);
-    let not_n3 = |letter: &Letter| match letter.to == n(3) {
-        true => Fate::Drop,
-        false => Fate::Deliver,
-    };
+    let not_n3 = dropping(sent_to(n(3)));
     rig.request(n(1), Request::put("key", "old"));
     rig.run(SETTLED, not_n3);
     assert_eq!(rig.gauge(n(1), "hints"), 1);
@@ -411,7 +352,7 @@ fn wall_clocks_lose_an_acknowledged_write() {
     let values = |versioning| {
         let config = Config::default().with_versioning(versioning);
         let promised = config.guarantee();
-        let mut sim = sim(config, 3, 7);
+        let mut sim = simulate(config, 3, 7);
         let clock = ClockFault { drift_ppm: 0, jump_nanos: -10_000_000_000 };
         sim.inject(&Fault::Clock { node: n(2), clock }).expect("a valid fault");
         for (node, value) in [(n(1), "first"), (n(2), "second")] {
@@ -430,20 +371,20 @@ fn wall_clocks_lose_an_acknowledged_write() {
 
 #[test]
 fn status_reports_keys_hints_and_liveness() {
-    let mut sim = sim(Config::default(), 4, 3);
+    let mut sim = simulate(Config::default(), 4, 3);
     crash(&mut sim, n(4));
-    run(&mut sim, SETTLED);
+    idle(&mut sim, SETTLED);
     for number in 0..20 {
         call(&mut sim, n(1), Request::put(format!("key{number}"), "value")).0.expect("two are up");
     }
     let (status, _) = call(&mut sim, n(1), Request::Status);
     let Ok(Reply::Status(status)) = status else { panic!("{status:?}") };
     assert_eq!(status.live, [(n(1), true), (n(2), true), (n(3), true), (n(4), false)]);
-    let incarnation = sim.node(n(1)).expect("up").incarnation();
+    let incarnation = up(&sim, n(1)).incarnation();
     assert_eq!((status.node, status.incarnation), (n(1), incarnation));
     let of_n4 = |number: &u32| {
         let key = Key::from(format!("key{number}"));
-        sim.node(n(1)).expect("up").ring().replicas(&key).contains(&n(4))
+        up(&sim, n(1)).ring().replicas(&key).contains(&n(4))
     };
     assert_eq!(status.hints, (0..20).filter(of_n4).count());
     assert_eq!(status.guarantee, Guarantee::Linearizable);

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use cluster::{Boot, Effect, EffectsOf, Input, Members, Node, Now, Timestamp, WallTime};
+use cluster::{Effect, EffectsOf, Input, Node, Now, Timestamp, WallTime};
 use quorum::{Config, Entry, Incarnation, Key, Message, OpId, Record, Replica, Request, Version};
 
-use crate::rig::{Fate, Letter, Rig, all, n};
+use crate::rig::{Rig, boot, n};
+use crate::wire::{all, dropping, sent_to};
 
 /// The smallest permitted value of `stale_bytes_max`.
 const STALE_MAX: usize = 1 << 10;
@@ -43,10 +44,7 @@ fn overwritten_values_are_dropped_from_the_log() {
         assert!(held < 4 * needed + 2 * STALE_MAX, "{held} bytes after {number} writes");
     }
     let before = rig.node(n(2)).incarnation();
-    for node in [1, 2, 3] {
-        rig.crash(n(node));
-        rig.restart(n(node));
-    }
+    rig.power_cycle();
     assert_eq!(rig.read(n(3), "written once", all), "value");
     assert_eq!(rig.read(n(3), "deleted", all).0, None);
     for number in 4_980..5_000 {
@@ -66,42 +64,25 @@ fn any_suffix_of_the_obsolete_records_restores_the_same_state() {
         for number in 0..100 {
             let key = format!("key {}", number % 10);
             rig.request(n(1), Request::put(key.as_str(), value(number).as_slice()));
-            rig.run(
-                Duration::from_millis(10),
-                if is_away { away } else { all as fn(&Letter) -> Fate },
-            );
+            rig.run(Duration::from_millis(10), dropping(|it| is_away && it.to == n(3)));
         }
     }
-    rig.run(Duration::from_secs(1), away);
+    rig.run(Duration::from_secs(1), dropping(sent_to(n(3))));
     let node = rig.node(n(1));
     assert_eq!(node.hint_count(), 10);
     let disks: Vec<_> = rig.disks(n(1)).collect();
     assert!(disks.len() > 300, "only {} records are obsolete", disks.len());
     for records in disks {
-        let again = boot(&config(), records, &mut EffectsOf::<Replica>::new());
+        let again = boot(&config(), 3, records).expect("a valid log");
         assert!(again.entries().eq(node.entries()), "from {:?} on", records[0]);
         assert_eq!(again.hint_count(), node.hint_count());
         assert_eq!(Some(again.incarnation()), node.incarnation().next());
     }
-    rig.crash(n(1));
-    rig.restart(n(1));
+    rig.reboot(n(1));
     rig.run(Duration::from_secs(2), all);
     assert_eq!(rig.node(n(1)).hint_count(), 0);
     assert_eq!(quorum::invariants::converged(rig.nodes()), Ok(()));
     assert_eq!(rig.violation, None);
-}
-
-/// Drops all messages to the third node.
-fn away(letter: &Letter) -> Fate {
-    if letter.to == n(3) { Fate::Drop } else { Fate::Deliver }
-}
-
-/// Boots the first node from these records.
-fn boot(config: &Config, records: &[Record], out: &mut EffectsOf<Replica>) -> Replica {
-    let now = Now { monotonic: Timestamp::ZERO, wall: WallTime::from_nanos(0) };
-    let members = Members::first(3).expect("a cluster");
-    let boot = Boot { id: n(1), members, now, seed: 1, records: records.to_vec() };
-    Replica::boot(config, boot, out).expect("a valid log")
 }
 
 /// A compaction that has started completes even if the node receives no more writes.
@@ -125,7 +106,7 @@ fn compaction_completes_on_an_idle_node() {
 /// Boots a node from these records, and returns the keys of the hints that it sends to live peers.
 fn hinted(config: &Config, records: &[Record]) -> Vec<Key> {
     let mut out = EffectsOf::<Replica>::new();
-    let mut node = boot(config, records, &mut out);
+    let mut node = boot(config, 3, records).expect("a valid log");
     let now = Now { monotonic: Timestamp::from_millis(1_000), wall: WallTime::from_nanos(0) };
     node.handle(now, Input::Timer, &mut out);
     let hints = out.drain().filter_map(|effect| match effect {

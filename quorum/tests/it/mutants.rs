@@ -1,13 +1,12 @@
 //! Each planted bug is detected by a script that the correct protocol passes.
 
-use std::time::Duration;
-
-use quorum::{Config, Datacentre, Key, Keys, Level, Message, Mutant, Reply, Request};
+use quorum::{Config, Key, Level, Message, Mutant, Reply, Request};
 
 use crate::cells_replaced::{Replaced, copies_choose_nothing, promises_are_inherited};
-use crate::rig::{Fate, Letter, Rig, Sync, all, among, n};
-
-const SETTLED: Duration = Duration::from_millis(600);
+use crate::random::{CELLS, MOVES, PLAIN, holds};
+use crate::replies::{list, listed};
+use crate::rig::{Rig, SETTLED, Sync, n};
+use crate::wire::{Fate, Letter, all, among, delaying, dropping, is_store, sent_to, stores_to};
 
 /// Asserts that `script` passes with the correct protocol and fails with the planted bug `mutant`.
 #[track_caller]
@@ -15,10 +14,6 @@ fn check(mutant: Mutant, script: impl Fn(Config) -> Result<(), String>) {
     script(Config::default()).unwrap_or_else(|what| panic!("a false alarm: {what}"));
     let found = script(Config::default().plant(mutant));
     assert!(found.is_err(), "{mutant:?} is not detected");
-}
-
-fn is_store(letter: &Letter) -> bool {
-    matches!(letter.message, Message::Store { .. })
 }
 
 /// Checks that an acknowledged write is stored on a write quorum of the key's replicas.
@@ -29,6 +24,10 @@ fn check_quorum(rig: &Rig, config: &Config, key: &str, written: bool) -> Result<
         return Err(format!("acknowledged, but only {have} replicas have the write"));
     }
     Ok(())
+}
+
+fn ensure(is_true: bool, otherwise: impl Into<String>) -> Result<(), String> {
+    if is_true { Ok(()) } else { Err(otherwise.into()) }
 }
 
 fn check_monitor(rig: &Rig) -> Result<(), String> {
@@ -54,14 +53,10 @@ fn skipping_write_back_is_detected() {
     check(Mutant::NoWriteBack, |config| {
         let mut rig = Rig::new(config.with_hints_max(0), 3);
         rig.done(n(1), Request::put("key", "old"));
-        rig.request(n(1), Request::put("key", "new"));
-        rig.deliver(|letter| if is_store(letter) { Fate::Drop } else { Fate::Deliver });
+        rig.send(n(1), Request::put("key", "new"), dropping(is_store));
         let first = rig.read(n(2), "key", among(&[n(1), n(2)]));
         let second = rig.read(n(3), "key", among(&[n(2), n(3)]));
-        match first == second {
-            true => Ok(()),
-            false => Err(format!("{first:?}, then {second:?}")),
-        }
+        ensure(first == second, format!("{first:?}, then {second:?}"))
     });
 }
 
@@ -85,11 +80,7 @@ fn counting_acks_from_non_replicas_is_detected() {
         let mut rig = Rig::new(config.clone(), 4);
         let nodes = rig.preference("key");
         let write = rig.request(nodes[0], Request::put("key", "value"));
-        let reached = |letter: &Letter| {
-            let to_others = is_store(letter) && [nodes[1], nodes[2]].contains(&letter.to);
-            if to_others { Fate::Drop } else { Fate::Deliver }
-        };
-        rig.deliver(reached);
+        rig.deliver(dropping(|it| is_store(it) && nodes[1..3].contains(&it.to)));
         check_quorum(&rig, &config, "key", rig.answer(write).is_some())
     });
 }
@@ -99,10 +90,7 @@ fn hint_overwriting_a_newer_write_is_detected() {
     check(Mutant::HintsOverwrite, |config| {
         let mut rig = Rig::new(config, 3);
         rig.request(n(1), Request::put("key", "old"));
-        rig.run(SETTLED, |letter| match letter.to == n(3) {
-            true => Fate::Drop,
-            false => Fate::Deliver,
-        });
+        rig.run(SETTLED, dropping(sent_to(n(3))));
         rig.done(n(2), Request::put("key", "new"));
         rig.run(SETTLED, all);
         check_monitor(&rig)
@@ -113,19 +101,12 @@ fn hint_overwriting_a_newer_write_is_detected() {
 fn deleting_without_a_tombstone_is_detected() {
     check(Mutant::DeletionForgets, |config| {
         let mut rig = Rig::new(config, 3);
-        rig.request(n(1), Request::put("key", "value"));
-        rig.deliver(|letter| match is_store(letter) && letter.to == n(3) {
-            true => Fate::Keep,
-            false => Fate::Deliver,
-        });
+        rig.send(n(1), Request::put("key", "value"), delaying(stores_to(n(3))));
         let old = rig.wire.pop_front().expect("the straggler");
         rig.done(n(2), Request::delete("key"));
         rig.hand_over(old);
         let seen = rig.read(n(3), "key", all);
-        match seen.0 {
-            None => Ok(()),
-            Some(value) => Err(format!("deleted, and then read: {value:?}")),
-        }
+        ensure(seen.0.is_none(), format!("deleted, and then read: {seen:?}"))
     });
     check(Mutant::DeletionForgets, |config| {
         let mut rig = Rig::new(config, 3);
@@ -140,20 +121,11 @@ fn acknowledging_before_the_sync_is_detected() {
     check(Mutant::AckBeforeDurable, |config| {
         let mut rig = Rig::new(config, 3);
         rig.set_sync(Sync::Never);
-        let write = rig.request(n(1), Request::put("key", "value"));
-        rig.deliver(all);
+        let write = rig.send(n(1), Request::put("key", "value"), all);
         let acknowledged = matches!(rig.answer(write), Some(Ok(Reply::Written { .. })));
-        rig.set_sync(Sync::AtOnce);
-        for node in [1, 2, 3] {
-            rig.crash(n(node));
-        }
-        for node in [1, 2, 3] {
-            rig.restart(n(node));
-        }
-        match acknowledged && rig.read(n(1), "key", all).0.is_none() {
-            true => Err("an acknowledged write was lost".into()),
-            false => Ok(()),
-        }
+        rig.power_cycle();
+        let is_lost = acknowledged && rig.read(n(1), "key", all).0.is_none();
+        ensure(!is_lost, "an acknowledged write was lost")
     });
 }
 
@@ -164,15 +136,11 @@ fn dropping_log_records_before_the_sync_is_detected() {
         rig.done(n(1), Request::put("key", "value"));
         rig.set_sync(Sync::Never);
         for _ in 0..100 {
-            rig.request(n(1), Request::put("other", [0; 200].as_slice()));
-            rig.deliver(all);
+            rig.send(n(1), Request::put("other", [0; 200].as_slice()), all);
         }
-        rig.crash(n(1));
-        rig.restart(n(1));
-        match rig.entry(n(1), "key").version.is_zero() {
-            true => Err("a durable write was lost".into()),
-            false => check_monitor(&rig),
-        }
+        rig.reboot(n(1));
+        ensure(!rig.entry(n(1), "key").version.is_zero(), "a durable write was lost")?;
+        check_monitor(&rig)
     });
 }
 
@@ -185,10 +153,7 @@ fn skipping_the_version_query_is_detected() {
         }
         rig.done(n(2), Request::put("key", "last"));
         let seen = rig.read(n(3), "key", all);
-        match seen == "last" {
-            true => Ok(()),
-            false => Err(format!("the last write is lost: {seen:?}")),
-        }
+        ensure(seen == "last", format!("the last write is lost: {seen:?}"))
     });
 }
 
@@ -199,24 +164,17 @@ fn reusing_an_incarnation_is_detected() {
         let nodes = rig.preference("key");
         let (replicas, coordinator) = (&nodes[..3], nodes[3]);
         rig.request(coordinator, Request::put("key", "before"));
-        rig.deliver(|letter| match is_store(letter) && letter.to != replicas[0] {
-            true => Fate::Drop,
-            false => Fate::Deliver,
-        });
-        rig.crash(coordinator);
-        rig.restart(coordinator);
+        rig.deliver(dropping(|it| is_store(it) && it.to != replicas[0]));
+        rig.reboot(coordinator);
         rig.request(coordinator, Request::put("key", "after"));
         rig.deliver(among(&[coordinator, replicas[1], replicas[2]]));
         let (one, two) = (rig.entry(replicas[0], "key"), rig.entry(replicas[1], "key"));
-        match one.version == two.version {
-            true => Err(format!("one version, two values: {one:?} {two:?}")),
-            false => check_monitor(&rig),
-        }
+        ensure(one.version != two.version, format!("one version, two values: {one:?} {two:?}"))?;
+        check_monitor(&rig)
     });
     check(Mutant::IncarnationKept, |config| {
         let mut rig = Rig::new(config, 3);
-        rig.crash(n(1));
-        rig.restart(n(1));
+        rig.reboot(n(1));
         check_monitor(&rig)
     });
 }
@@ -233,7 +191,7 @@ fn random_load_detects_the_easily_triggered_bugs() {
     ];
     for mutant in loud {
         let config = Config::default().plant(mutant);
-        assert!(crate::random::is_caught(&config, 5, 0..15), "{mutant:?}");
+        assert!(holds(&config, 5, 0..15, PLAIN).is_err(), "{mutant:?}");
     }
 }
 
@@ -251,18 +209,13 @@ fn counting_a_wiped_replica_is_detected() {
         let mut rig = Rig::new(config.with_hints_max(0), 3);
         let write = rig.request(n(1), Request::put("key", "value"));
         rig.run(SETTLED, among(&[n(1), n(2)]));
-        let acknowledged = matches!(rig.answer(write), Some(Ok(_)));
+        let acknowledged = rig.is_done(write);
         rig.wipe(n(2));
-        rig.restart(n(2));
         rig.run(SETTLED, among(&[n(2), n(3)]));
         let read = rig.request(n(3), Request::get("key"));
         rig.run(SETTLED, among(&[n(2), n(3)]));
-        match rig.answer(read) {
-            Some(Ok(Reply::Value { value: None, .. })) if acknowledged => {
-                Err("an acknowledged write reads as never written".into())
-            }
-            _ => Ok(()),
-        }
+        let is_absent = matches!(rig.answer(read), Some(Ok(Reply::Value { value: None, .. })));
+        ensure(!(acknowledged && is_absent), "an acknowledged write reads as never written")
     });
 }
 
@@ -282,8 +235,7 @@ fn counting_acks_from_a_lost_disk_is_detected() {
         });
         let late = rig.wire.pop_front().expect("the delayed message");
         rig.wipe(nodes[0]);
-        rig.restart(nodes[0]);
-        rig.deliver(|letter| if is_store(letter) { Fate::Drop } else { Fate::Deliver });
+        rig.deliver(dropping(is_store));
         rig.hand_over(late);
         rig.deliver(all);
         check_quorum(&rig, &config, "key", rig.answer(write).is_some())
@@ -292,23 +244,12 @@ fn counting_acks_from_a_lost_disk_is_detected() {
 
 #[test]
 fn counting_remote_acks_for_a_local_quorum_is_detected() {
-    let datacentres = || {
-        let [east, west] = [[1, 2, 3], [4, 5, 6]].map(|nodes| nodes.map(n));
-        [Datacentre::new("east", east), Datacentre::new("west", west)]
-    };
     check(Mutant::LocalCountsAll, |config| {
-        let config = config.with_datacentres(datacentres());
-        let levels = config.with_levels(Level::LocalQuorum, Level::LocalQuorum);
-        let mut rig = Rig::new(levels, 6);
+        let config = config.with_datacentres(crate::datacentres::east_and_west());
+        let mut rig = Rig::new(config.with_levels(Level::LocalQuorum, Level::LocalQuorum), 6);
         let write = rig.request(n(1), Request::put("key", "value"));
-        rig.deliver(|letter| match is_store(letter) && [2, 3].map(n).contains(&letter.to) {
-            true => Fate::Drop,
-            false => Fate::Deliver,
-        });
-        match rig.answer(write) {
-            None => Ok(()),
-            Some(answer) => Err(format!("one local replica has it, and the answer is {answer:?}")),
-        }
+        rig.deliver(dropping(|it| is_store(it) && [2, 3].map(n).contains(&it.to)));
+        ensure(rig.answer(write).is_none(), "answered, although only one local replica has it")
     });
 }
 
@@ -316,19 +257,9 @@ fn counting_remote_acks_for_a_local_quorum_is_detected() {
 fn listing_from_a_single_replica_is_detected() {
     check(Mutant::ListsOneReplica, |config| {
         let mut rig = Rig::new(config.with_hints_max(0), 3);
-        rig.request(n(1), Request::put("key", "value"));
-        rig.deliver(among(&[n(1), n(2)]));
-        let list = Request::List { prefix: "".into(), after: None, max: 10 };
-        let listed = rig.request(n(3), list);
-        rig.deliver(all);
-        match rig.answer(listed) {
-            Some(Ok(Reply::Value { value: Some(keys), .. }))
-                if Keys::try_from(keys).is_ok_and(|it| it.keys.is_empty()) =>
-            {
-                Err("a key that two replicas have is not listed".to_owned())
-            }
-            _ => Ok(()),
-        }
+        rig.send(n(1), Request::put("key", "value"), among(&[n(1), n(2)]));
+        let keys = listed(&rig.done(n(3), list("", 10)));
+        ensure(!keys.is_empty(), "a key that two replicas have is not listed")
     });
 }
 
@@ -339,17 +270,14 @@ fn ignoring_the_time_to_live_is_detected() {
         let second = std::time::Duration::from_secs(1);
         rig.done(n(1), Request::put("key", "value").expiring(second));
         rig.run(second, all);
-        match rig.read(n(2), "key", all).0 {
-            Some(_) => Err("an expired key was read".to_owned()),
-            None => Ok(()),
-        }
+        ensure(rig.read(n(2), "key", all).0.is_none(), "an expired key was read")
     });
 }
 
 #[test]
 fn consensus_bugs_in_cells_are_detected() {
     for mutant in [Mutant::AcceptsBelowPromise, Mutant::RepeatsChanges] {
-        check(mutant, |config| crate::random::cells_hold(&config, 0..40));
+        check(mutant, |config| holds(&config, 3, 0..40, CELLS));
     }
 }
 
@@ -359,14 +287,8 @@ fn promising_before_the_sync_is_detected() {
         let mut rig = Rig::new(config, 3);
         rig.set_sync(Sync::Never);
         rig.request(n(1), Request::put(Key::cell("key"), "value"));
-        rig.deliver(|letter| match letter.message {
-            Message::Promised { .. } => Fate::Keep,
-            _ => Fate::Deliver,
-        });
-        match rig.wire.front() {
-            Some(letter) => Err(format!("{letter:?} was sent before the sync")),
-            None => Ok(()),
-        }
+        rig.deliver(delaying(|it| matches!(it.message, Message::Promised { .. })));
+        ensure(rig.wire.is_empty(), format!("{:?} was sent before the sync", rig.wire))
     });
 }
 
@@ -395,10 +317,7 @@ fn comparing_keys_without_versions_is_detected() {
         let mut rig = Rig::new(config.with_hints_max(0), 3);
         rig.done(n(1), Request::put("key", "old"));
         rig.request(n(1), Request::put("key", "new"));
-        rig.run(SETTLED, |letter| match is_store(letter) && letter.to == n(3) {
-            true => Fate::Drop,
-            false => Fate::Deliver,
-        });
+        rig.run(SETTLED, dropping(stores_to(n(3))));
         rig.run(5 * SETTLED, all);
         quorum::invariants::converged(rig.nodes())
     });
@@ -409,18 +328,14 @@ fn comparing_keys_without_versions_is_detected() {
 fn after_a_deletion(config: Config, misses_it: bool) -> Rig {
     let mut rig = Rig::new(config, 3);
     rig.request(n(1), Request::put("key", "old"));
-    let mut strays = Vec::new();
-    while let Some(letter) = rig.wire.pop_front() {
-        strays.extend(is_store(&letter).then(|| letter.clone()));
-        rig.hand_over(letter);
-    }
+    let strays = rig.deliver_recorded().into_iter().filter(is_store);
     rig.done(n(1), Request::delete("key"));
     rig.run(5 * SETTLED, |letter| match letter.message {
         Message::Collect { .. } if letter.to == n(3) && misses_it => Fate::Drop,
         Message::Compare { .. } if letter.from == n(3) => Fate::Drop,
         _ => Fate::Deliver,
     });
-    strays.into_iter().for_each(|letter| rig.hand_over(letter));
+    strays.for_each(|letter| rig.hand_over(letter));
     rig
 }
 
@@ -428,10 +343,8 @@ fn after_a_deletion(config: Config, misses_it: bool) -> Rig {
 fn collecting_tombstones_without_fences_is_detected() {
     check(Mutant::CollectsWithoutFences, |config| {
         let mut rig = after_a_deletion(config, false);
-        match rig.read(n(2), "key", all).0 {
-            None => check_monitor(&rig),
-            Some(value) => Err(format!("{value:?} is back")),
-        }
+        ensure(rig.read(n(2), "key", all).0.is_none(), "the deleted value is back")?;
+        check_monitor(&rig)
     });
 }
 
@@ -440,17 +353,15 @@ fn forgetting_tombstone_counters_is_detected() {
     check(Mutant::CollectsCounters, |config| {
         let mut rig = after_a_deletion(config.with_quorums(3, 1, 3), true);
         rig.done(n(1), Request::put("key", "new"));
-        match rig.read(n(3), "key", all).0 {
-            Some(_) => check_monitor(&rig),
-            None => Err("the last write is not there".into()),
-        }
+        ensure(rig.read(n(3), "key", all).0.is_some(), "the last write is not there")?;
+        check_monitor(&rig)
     });
 }
 
 #[test]
 fn finishing_a_layout_change_early_is_detected() {
     let config = Config::default().plant(Mutant::SettlesUnfilled);
-    assert!(crate::random::caught_moving(&config, 0..60).is_some());
+    assert!(holds(&config, 5, 0..60, MOVES).is_err());
 }
 
 #[test]
@@ -474,14 +385,11 @@ fn losing_siblings_is_detected() {
 #[test]
 fn losing_writes_to_clock_skew_is_detected() {
     check(Mutant::AcceptsSuperseded, |config| {
-        match crate::latest::after_a_clock_that_is_behind(config) {
-            Some(value) if value == "later".into() => Ok(()),
-            other => Err(format!("read {other:?}")),
-        }
+        let read = crate::latest::after_a_clock_that_is_behind(config);
+        ensure(read == Some("later".into()), format!("read {read:?}"))
     });
-    check(Mutant::IgnoresClockDrift, |config| match crate::latest::after_a_jump(config).1 {
-        Ok(()) => Err("written despite clock drift".into()),
-        Err(_) => Ok(()),
+    check(Mutant::IgnoresClockDrift, |config| {
+        ensure(crate::latest::after_a_jump(config).1.is_err(), "written despite clock drift")
     });
 }
 
@@ -489,16 +397,13 @@ fn losing_writes_to_clock_skew_is_detected() {
 fn never_reading_from_a_spare_replica_is_detected() {
     check(Mutant::NeverAsksSpare, |config| {
         let survives = crate::speculation::survives_a_silent_replica(config);
-        survives.then_some(()).ok_or_else(|| "the read waits for a dead replica".into())
+        ensure(survives, "the read waits for a dead replica")
     });
 }
 
 #[test]
 fn replying_to_the_forwarding_node_is_detected() {
     check(Mutant::AnswersForwarder, |config| {
-        match crate::datacentres::written_everywhere(config) {
-            (true, _) => Ok(()),
-            (false, _) => Err("not all replicas have answered".into()),
-        }
+        ensure(crate::datacentres::written_everywhere(config).0, "not all replicas have answered")
     });
 }

@@ -1,6 +1,7 @@
 //! Random load under random faults, over many seeds.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use cluster::sim::{Options, Sim, Stepped};
@@ -15,6 +16,7 @@ use quorum::{
 };
 
 use crate::history::{self, End, Op};
+use crate::simulation::idle;
 use crate::tables::{Fragile, small};
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
@@ -24,8 +26,8 @@ const LOAD: Timestamp = Timestamp::from_millis(3_000);
 const PATIENCE: Duration = Duration::from_millis(800);
 
 /// The features that a run exercises.
-#[derive(Clone, Copy, Default)]
-struct Kind {
+#[derive(Clone, Copy)]
+pub(crate) struct Kind {
     /// Whether disks are wiped, one at a time.
     empties: bool,
     /// The keyspace under test. For CAS registers, half of the writes are conditional on the last version seen.
@@ -41,7 +43,7 @@ struct Kind {
     together: bool,
 }
 
-const PLAIN: Kind = Kind {
+pub(crate) const PLAIN: Kind = Kind {
     empties: false,
     keyspace: Keyspace::Register,
     deletes: false,
@@ -51,8 +53,8 @@ const PLAIN: Kind = Kind {
 };
 const TOGETHER: Kind = Kind { together: true, ..PLAIN };
 const EMPTIES: Kind = Kind { empties: true, ..PLAIN };
-const CELLS: Kind = Kind { keyspace: Keyspace::Cell, ..PLAIN };
-const MOVES: Kind = Kind { moves: true, ..PLAIN };
+pub(crate) const CELLS: Kind = Kind { keyspace: Keyspace::Cell, ..PLAIN };
+pub(crate) const MOVES: Kind = Kind { moves: true, ..PLAIN };
 
 thread_local! {
     /// The total number of layout changes in the runs of the current test.
@@ -84,11 +86,7 @@ struct Run {
 
 impl Run {
     /// Creates a run on a cluster whose nodes have all contacted each other.
-    fn new(config: Config, nodes: usize, seed: u64) -> Self {
-        Self::of(PLAIN, config, nodes, seed)
-    }
-
-    fn of(kind: Kind, config: Config, nodes: usize, seed: u64) -> Self {
+    fn new(kind: Kind, config: Config, nodes: usize, seed: u64) -> Self {
         let members = Members::first(nodes).expect("a cluster");
         let claim = match kind.keyspace {
             Keyspace::Latest => config.guarantee().min(Guarantee::Regular),
@@ -99,8 +97,7 @@ impl Run {
             options.client_latency = Duration::from_micros(50)..=Duration::from_micros(50);
         }
         let mut sim = Sim::new(config, members, options).expect("valid");
-        let met = sim.now() + Duration::from_millis(200);
-        assert!(sim.poll(met).is_none(), "no request is pending");
+        idle(&mut sim, Duration::from_millis(200));
         let rng = Rng::from_seed(seed ^ 0x00c0_ffee);
         Self {
             sim,
@@ -380,23 +377,20 @@ impl Run {
     }
 }
 
-fn run(config: Config, nodes: usize, seed: u64) -> (Result<(), String>, Run) {
-    run_through(Run::new(config, nodes, seed))
-}
-
-fn run_through(mut run: Run) -> (Result<(), String>, Run) {
+fn run(kind: Kind, config: Config, nodes: usize, seed: u64) -> (Result<(), String>, Run) {
+    let mut run = Run::new(kind, config, nodes, seed);
     let result = run.load().and_then(|()| run.recover());
     (result, run)
 }
 
 #[track_caller]
-fn check(config: Config, nodes: usize, seeds: std::ops::Range<u64>) {
-    check_kind(config, nodes, seeds, Kind::default());
+fn check(config: Config, nodes: usize, seeds: Range<u64>) {
+    check_kind(config, nodes, seeds, PLAIN);
 }
 
 /// Runs and checks all `seeds`. Returns the number of tombstones that the nodes have collected since their last boot.
 #[track_caller]
-fn check_kind(config: Config, nodes: usize, seeds: std::ops::Range<u64>, kind: Kind) -> u64 {
+fn check_kind(config: Config, nodes: usize, seeds: Range<u64>, kind: Kind) -> u64 {
     let (mut done, mut collected) = (0, 0);
     let count = seeds.end - seeds.start;
     for seed in seeds {
@@ -404,8 +398,7 @@ fn check_kind(config: Config, nodes: usize, seeds: std::ops::Range<u64>, kind: K
             true => small(config.clone(), &Fragile::seeded(seed)),
             false => config.clone(),
         };
-        let run = Run::of(kind, config, nodes, seed);
-        let (result, run) = run_through(run);
+        let (result, run) = run(kind, config, nodes, seed);
         result.unwrap_or_else(|what| panic!("seed {seed}: {what}"));
         history::check(&run.ops, run.claim).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
         let gauges = run.nodes().flat_map(cluster::Node::gauges);
@@ -451,7 +444,7 @@ fn store_is_linearizable_with_other_overlapping_quorums() {
 #[test]
 fn store_is_linearizable_while_tombstones_are_collected() {
     let often = Config::default().with_anti_entropy_interval(Duration::from_millis(1));
-    let deletes = Kind { deletes: true, ..Kind::default() };
+    let deletes = Kind { deletes: true, ..PLAIN };
     let collected = [
         check_kind(often.clone(), 5, 400..460, deletes),
         check_kind(often.clone().with_quorums(3, 1, 3), 4, 460..490, deletes),
@@ -463,7 +456,7 @@ fn store_is_linearizable_while_tombstones_are_collected() {
 
 #[test]
 fn store_is_linearizable_with_on_disk_storage() {
-    let tables = Kind { tables: true, ..Kind::default() };
+    let tables = Kind { tables: true, ..PLAIN };
     let often = Config::default().with_anti_entropy_interval(Duration::from_millis(1));
     check_kind(Config::default(), 5, 900..940, tables);
     check_kind(often.clone(), 3, 940..970, Kind { deletes: true, ..tables });
@@ -496,7 +489,7 @@ fn cells_are_linearizable_and_lose_no_update() {
 
 /// Like `check_kind`, but also requires more than one layout change per two runs.
 #[track_caller]
-fn check_moving(config: Config, nodes: usize, seeds: std::ops::Range<u64>, kind: Kind) {
+fn check_moving(config: Config, nodes: usize, seeds: Range<u64>, kind: Kind) {
     let (before, runs) = (LAYOUTS.get(), seeds.end - seeds.start);
     check_kind(config, nodes, seeds, kind);
     let changes = LAYOUTS.get() - before;
@@ -552,32 +545,17 @@ fn weaker_configurations_meet_their_guarantees_and_converge() {
     check(Config::default().with_hints_max(3), 5, 380..390);
 }
 
-/// Returns `true` if any of `seeds` shows that `config` violates its guarantee.
+/// Runs `seeds`, and returns the first violation of the guarantee of `config`.
 #[cfg(feature = "mutants")]
-pub(crate) fn is_caught(config: &Config, nodes: usize, seeds: std::ops::Range<u64>) -> bool {
-    seeds.into_iter().any(|seed| {
-        let (result, run) = run(config.clone(), nodes, seed);
-        result.is_err() || history::check(&run.ops, config.guarantee()).is_err()
-    })
-}
-
-/// Runs `seeds` on CAS registers, and returns the first violation.
-#[cfg(feature = "mutants")]
-pub(crate) fn cells_hold(config: &Config, seeds: std::ops::Range<u64>) -> Result<(), String> {
-    seeds.into_iter().try_for_each(|seed| {
-        let run = Run::of(CELLS, config.clone(), 3, seed);
-        let (result, run) = run_through(run);
+pub(crate) fn holds(
+    config: &Config,
+    nodes: usize,
+    mut seeds: Range<u64>,
+    kind: Kind,
+) -> Result<(), String> {
+    seeds.try_for_each(|seed| {
+        let (result, run) = run(kind, config.clone(), nodes, seed);
         result.and_then(|()| history::check(&run.ops, config.guarantee()))
-    })
-}
-
-/// Returns the first of `seeds` that finds a violation during layout changes.
-#[cfg(feature = "mutants")]
-pub(crate) fn caught_moving(config: &Config, mut seeds: std::ops::Range<u64>) -> Option<u64> {
-    seeds.find(|&seed| {
-        let run = Run::of(MOVES, config.clone(), 5, seed);
-        let (result, run) = run_through(run);
-        result.is_err() || history::check(&run.ops, config.guarantee()).is_err()
     })
 }
 
@@ -586,7 +564,7 @@ pub(crate) fn caught_moving(config: &Config, mut seeds: std::ops::Range<u64>) ->
 fn weaker_configurations_fail_the_linearizability_check() {
     let caught = |config: Config| {
         (0..40).any(|seed| {
-            let ops = run(config.clone(), 5, seed).1.ops;
+            let ops = run(PLAIN, config.clone(), 5, seed).1.ops;
             history::check(&ops, Guarantee::Linearizable).is_err()
         })
     };
@@ -596,7 +574,7 @@ fn weaker_configurations_fail_the_linearizability_check() {
 
 #[test]
 fn same_seed_produces_the_same_run() {
-    let digest = |seed| run(Config::default(), 5, seed).1.sim.digest();
+    let digest = |seed| run(PLAIN, Config::default(), 5, seed).1.sim.digest();
     assert_eq!(digest(1), digest(1));
     assert_ne!(digest(1), digest(2));
 }

@@ -7,7 +7,8 @@ use cluster::NodeId;
 use quorum::invariants::converged;
 use quorum::{Config, Error, Message, Reply, Request, Value};
 
-use crate::rig::{Fate, Letter, Rig, all, among, n};
+use crate::rig::{Rig, n};
+use crate::wire::{Fate, Letter, all, among, dropping, is_store};
 
 /// Long enough to suspect a node, or to consider it live again.
 const A_WHILE: Duration = Duration::from_secs(2);
@@ -29,13 +30,9 @@ fn write_acknowledged_by_a_lost_disk_is_not_lost() {
     rig.done(n(1), Request::put("key", "old"));
     let write = rig.request(n(1), Request::put("key", "new"));
     rig.run(A_WHILE, among(&[n(1), n(2)]));
-    assert!(matches!(rig.answer(write), Some(Ok(_))));
-    rig.run(A_WHILE, |letter| match letter.message {
-        Message::Store { .. } => Fate::Drop,
-        _ => Fate::Deliver,
-    });
+    assert!(rig.is_done(write));
+    rig.run(A_WHILE, dropping(is_store));
     rig.wipe(n(2));
-    rig.restart(n(2));
 
     // Without n1, the other two nodes do not have the write, so they must refuse the read.
     let others = [n(2), n(3)];
@@ -61,12 +58,8 @@ fn rebuilding_node_stores_writes_but_does_not_count_towards_quorums() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.done(n(1), Request::put("key", "old"));
     rig.wipe(n(3));
-    rig.restart(n(3));
     // n3 receives every message except the pages of its rebuild.
-    let no_pages = |letter: &Letter| match letter.message {
-        Message::Page { .. } => Fate::Drop,
-        _ => Fate::Deliver,
-    };
+    let no_pages = dropping(|it| matches!(it.message, Message::Page { .. }));
     rig.run(A_WHILE, no_pages);
     let write = rig.request(
         n(1),
@@ -76,7 +69,7 @@ fn rebuilding_node_stores_writes_but_does_not_count_towards_quorums() {
     assert_eq!(rig.answer(write), Some(&Err(Error::Unavailable { live: 2, needed: 3 })));
     let write = rig.request(n(1), Request::put("key", "new"));
     rig.run(A_WHILE, no_pages);
-    assert!(matches!(rig.answer(write), Some(Ok(_))));
+    assert!(rig.is_done(write));
     assert_eq!(rig.entry(n(3), "key").value, Some(Value::from("new")));
     assert_eq!(rig.gauge(n(1), "hints"), 0, "n3 has the write");
 }
@@ -89,15 +82,13 @@ fn rebuild_resumes_after_a_crash() {
         rig.done(n(1), Request::put(format!("key {key:02}"), [7; 200].as_slice()));
     }
     rig.wipe(n(2));
-    rig.restart(n(2));
     let (pages, asked) = (Cell::new(0), RefCell::new(Vec::new()));
     let some = |letter: &Letter| match &letter.message {
         Message::Page { .. } if pages.replace(pages.get() + 1) >= 12 => Fate::Drop,
         _ => Fate::Deliver,
     };
     rig.deliver(some);
-    rig.crash(n(2));
-    rig.restart(n(2));
+    rig.reboot(n(2));
     let held = rig.node(n(2)).entries().count();
     assert!((12..64).contains(&held), "{held}");
     rig.run(A_WHILE, |letter| {
@@ -120,7 +111,7 @@ fn a_new_store_does_not_wait_for_a_node_that_is_silent() {
     rig.run(Duration::from_millis(100), among(&two));
     assert_eq!(rig.answer(write), None, "the third node may still be starting");
     rig.run(A_WHILE, among(&two));
-    assert!(matches!(rig.answer(write), Some(Ok(_))));
+    assert!(rig.is_done(write));
     rig.run(A_WHILE, all);
     assert_eq!(rig.read(n(3), "key", all), "value");
 }
@@ -135,9 +126,7 @@ fn lone_empty_node_refuses_requests_until_a_peer_appears() {
     let write = rig.request(n(1), Request::put("key", "value"));
     assert!(matches!(rig.answer(write), Some(Err(_))), "the write fails immediately");
     rig.run(A_WHILE, among(&[n(1), n(2)]));
-    let write = rig.request(n(1), Request::put("key", "value"));
-    rig.deliver(among(&[n(1), n(2)]));
-    assert!(matches!(rig.answer(write), Some(Ok(_))), "{:?}", rig.answer(write));
+    rig.done_with(n(1), Request::put("key", "value"), among(&[n(1), n(2)]));
     rig.run(A_WHILE, all);
     assert_eq!(rig.read(n(3), "key", all), "value");
 }
@@ -149,7 +138,6 @@ fn remaining_data_is_served_after_losing_a_majority_of_disks() {
     rig.done(n(1), Request::put("key", "value"));
     for node in [n(1), n(2)] {
         rig.wipe(node);
-        rig.restart(node);
     }
     rig.run(A_WHILE, all);
     assert_eq!(rig.read(n(2), "key", all), "value");

@@ -1,17 +1,16 @@
 //! Crash recovery, and the rule that no reply depends on data that is not durable.
 
-use cluster::{Boot, EffectsOf, Members, Node, Now, Timestamp, WallTime};
 use quorum::invariants::converged;
-use quorum::{Config, Entry, Incarnation, OpId, Record, Replica, Reply, Request, Version};
+use quorum::{Config, Entry, Incarnation, OpId, Record, Reply, Request, Version};
 
-use crate::rig::{Fate, Rig, Sync, all, among, n};
+use crate::rig::{Rig, Sync, boot, n};
+use crate::wire::{all, among, dropping, is_store, sent_to};
 
 #[test]
 fn nothing_is_acknowledged_before_it_is_durable() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.set_sync(Sync::Never);
-    let write = rig.request(n(1), Request::put("key", "value"));
-    rig.deliver(all);
+    let write = rig.send(n(1), Request::put("key", "value"), all);
     assert_eq!(rig.answer(write), None);
     assert_eq!(rig.entry(n(2), "key").version.counter(), 1, "stored, but not synced");
     rig.set_sync(Sync::AtOnce);
@@ -19,7 +18,7 @@ fn nothing_is_acknowledged_before_it_is_durable() {
     rig.run(std::time::Duration::from_millis(200), all);
     rig.done(n(1), Request::put("other", "value"));
     rig.deliver(all);
-    assert!(matches!(rig.answer(write), Some(Ok(_))));
+    assert!(rig.is_done(write));
 }
 
 /// Otherwise a read could return a value that a crash then undoes.
@@ -27,18 +26,10 @@ fn nothing_is_acknowledged_before_it_is_durable() {
 fn nothing_is_read_before_it_is_durable() {
     let mut rig = Rig::new(Config::default().with_quorums(3, 1, 3), 3);
     rig.set_sync(Sync::Never);
-    rig.request(n(1), Request::put("key", "value"));
-    rig.deliver(all);
-    let read = rig.request(n(2), Request::Get { key: "key".into(), read_quorum: Some(1) });
-    rig.deliver(all);
+    rig.send(n(1), Request::put("key", "value"), all);
+    let read = rig.send(n(2), Request::Get { key: "key".into(), read_quorum: Some(1) }, all);
     assert_eq!(rig.answer(read), None);
-    for node in [1, 2, 3] {
-        rig.crash(n(node));
-    }
-    rig.set_sync(Sync::AtOnce);
-    for node in [1, 2, 3] {
-        rig.restart(n(node));
-    }
+    rig.power_cycle();
     assert_eq!(rig.read(n(2), "key", all).0, None);
     assert_eq!(rig.violation, None);
 }
@@ -48,11 +39,8 @@ fn nothing_is_read_before_it_is_durable() {
 fn wiped_node_does_not_reuse_versions() {
     let mut rig = Rig::new(Config::default().trusting_disks(), 3);
     for (value, other) in [("old", n(2)), ("new", n(3))] {
-        let write = rig.request(n(1), Request::put("key", value));
-        rig.deliver(among(&[n(1), other]));
-        assert!(matches!(rig.answer(write), Some(Ok(_))), "{value}");
+        rig.done_with(n(1), Request::put("key", value), among(&[n(1), other]));
         rig.wipe(n(1));
-        rig.restart(n(1));
     }
     rig.run(Config::default().timeout(), all);
     for node in [1, 2, 3] {
@@ -68,12 +56,7 @@ fn acknowledged_writes_survive_a_power_loss() {
     rig.done(n(1), Request::put("gone", "value"));
     rig.done(n(1), Request::delete("gone"));
     let before = rig.node(n(2)).incarnation();
-    for node in [1, 2, 3] {
-        rig.crash(n(node));
-    }
-    for node in [1, 2, 3] {
-        rig.restart(n(node));
-    }
+    rig.power_cycle();
     assert_eq!(rig.read(n(3), "kept", all), "value");
     assert_eq!(rig.read(n(3), "gone", all).0, None);
     assert_eq!((rig.gauge(n(2), "keys"), rig.gauge(n(2), "tombstones")), (1, 1));
@@ -89,16 +72,11 @@ fn coordinator_does_not_reuse_versions_after_a_crash() {
     let (replicas, coordinator) = (&nodes[..3], nodes[3]);
     // The write reaches one replica, and then the coordinator crashes.
     rig.request(coordinator, Request::put("key", "before"));
-    rig.deliver(|letter| match letter.message {
-        quorum::Message::Store { .. } if letter.to != replicas[0] => Fate::Drop,
-        _ => Fate::Deliver,
-    });
-    rig.crash(coordinator);
-    rig.restart(coordinator);
+    rig.deliver(dropping(|it| is_store(it) && it.to != replicas[0]));
+    rig.reboot(coordinator);
     // The coordinator queries the other two replicas, which have no entry.
     let others = [coordinator, replicas[1], replicas[2]];
-    let after = rig.request(coordinator, Request::put("key", "after"));
-    rig.deliver(among(&others));
+    let after = rig.send(coordinator, Request::put("key", "after"), among(&others));
     let Some(Ok(Reply::Written { version, .. })) = rig.answer(after) else { panic!("a quorum") };
     let before = rig.entry(replicas[0], "key").version;
     assert_eq!((before.counter(), before.writer()), (version.counter(), version.writer()));
@@ -116,13 +94,11 @@ fn a_node_coordinates_nothing_before_its_incarnation_is_durable() {
     let early = rig.request(n(1), Request::put("key", "value"));
     assert!(rig.wire.is_empty(), "{:?}", rig.wire);
     // As a replica, the node serves requests immediately.
-    rig.request(n(2), Request::get("key"));
-    rig.deliver(all);
+    rig.send(n(2), Request::get("key"), all);
     assert_eq!(rig.answer(early), None);
     rig.set_sync(Sync::AtOnce);
-    rig.request(n(1), Request::Status);
-    rig.deliver(all);
-    assert!(matches!(rig.answer(early), Some(Ok(_))));
+    rig.send(n(1), Request::Status, all);
+    assert!(rig.is_done(early));
 }
 
 #[track_caller]
@@ -132,10 +108,7 @@ fn check_refused(records: Vec<Record>, problem: &str) {
 
 #[track_caller]
 fn check_refused_among(nodes: usize, records: Vec<Record>, problem: &str) {
-    let now = Now { monotonic: Timestamp::ZERO, wall: WallTime::from_nanos(0) };
-    let members = Members::first(nodes).expect("a cluster");
-    let boot = Boot { id: n(1), members, now, seed: 1, records };
-    let refusal = Replica::boot(&Config::default(), boot, &mut EffectsOf::<Replica>::new());
+    let refusal = boot(&Config::default(), nodes, &records);
     let refusal = refusal.expect_err("contradictory records");
     assert!(refusal.problem.contains(problem), "{refusal}");
 }
@@ -146,10 +119,7 @@ fn check_refused_among(nodes: usize, records: Vec<Record>, problem: &str) {
 fn legacy_log_written_with_other_members_is_refused() {
     let write = |nodes| {
         let mut rig = Rig::new(Config::default(), nodes);
-        for number in 0..20 {
-            rig.request(n(1), Request::put(format!("key {number}"), "value"));
-            rig.deliver(|letter| if letter.to == n(4) { Fate::Drop } else { Fate::Deliver });
-        }
+        rig.fill(20, "value", dropping(sent_to(n(4))));
         rig.pass(Config::default().timeout());
         rig
     };

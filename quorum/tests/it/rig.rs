@@ -4,26 +4,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use cluster::testing::Machine;
-use cluster::{Effect, Input, InputOf, Members, Node, NodeId, Now, RequestId, Timestamp, WallTime};
+use cluster::{
+    Boot, CorruptRecords, Effect, EffectsOf, Input, InputOf, Members, Node, NodeId, Now, RequestId,
+    Timestamp, WallTime,
+};
 use quorum::invariants::{Monitor, Violation};
-use quorum::{Config, Entry, Key, Message, Record, Replica, Reply, Request, Response, Value};
+use quorum::{Config, Entry, Key, Keys, Record, Replica, Reply, Request, Response, Value};
 
-/// A message in flight.
-#[derive(Clone, Debug)]
-pub(crate) struct Letter {
-    pub(crate) from: NodeId,
-    pub(crate) to: NodeId,
-    pub(crate) message: Message,
-}
+use crate::replies::{decoded, held};
+use crate::wire::{Fate, Letter, all};
 
-/// The action applied to a message in flight. `Keep` leaves the message on the wire.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
-    Deliver,
-    Drop,
-    Twice,
-    Keep,
-}
+/// Long enough to detect a failure or a recovery with the default configuration.
+pub(crate) const SETTLED: Duration = Duration::from_millis(600);
 
 /// The sync policy of all disks.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -53,17 +45,20 @@ pub(crate) fn n(number: u32) -> NodeId {
     NodeId::new(number)
 }
 
-/// Delivers every message.
-pub(crate) fn all(_: &Letter) -> Fate {
-    Fate::Deliver
+pub(crate) fn gauge(node: &Replica, name: &str) -> u64 {
+    node.gauges().iter().find(|(gauge, _)| *gauge == name).expect("a gauge").1
 }
 
-/// Delivers the messages between `nodes`, and drops all others.
-pub(crate) fn among(nodes: &[NodeId]) -> impl Fn(&Letter) -> Fate + '_ {
-    |letter| match nodes.contains(&letter.from) && nodes.contains(&letter.to) {
-        true => Fate::Deliver,
-        false => Fate::Drop,
-    }
+/// Boots the first of `nodes` members from `records`.
+pub(crate) fn boot(
+    config: &Config,
+    nodes: usize,
+    records: &[Record],
+) -> Result<Replica, CorruptRecords> {
+    let now = Now { monotonic: Timestamp::ZERO, wall: WallTime::from_nanos(0) };
+    let members = Members::first(nodes).expect("a cluster");
+    let boot = Boot { id: n(1), members, now, seed: 77, records: records.to_vec() };
+    Replica::boot(config, boot, &mut EffectsOf::<Replica>::new())
 }
 
 impl Rig {
@@ -124,8 +119,7 @@ impl Rig {
     }
 
     pub(crate) fn gauge(&self, id: NodeId, name: &str) -> u64 {
-        let gauges = self.node(id).gauges();
-        gauges.iter().find(|(gauge, _)| *gauge == name).expect("a gauge").1
+        gauge(self.node(id), name)
     }
 
     /// Sets the wall clock of `id` to run `ahead` of the true time.
@@ -164,23 +158,83 @@ impl Rig {
         self.answers.get(&request)
     }
 
+    /// Returns `true` if `request` has succeeded.
+    pub(crate) fn is_done(&self, request: RequestId) -> bool {
+        self.answer(request).is_some_and(Result::is_ok)
+    }
+
+    /// Returns the reply to `request`, which must have succeeded.
+    #[track_caller]
+    pub(crate) fn reply(&self, request: RequestId) -> Reply {
+        self.answer(request).expect("an answer").clone().expect("success")
+    }
+
+    /// Submits `request`, and applies `fate` to each message.
+    pub(crate) fn send(
+        &mut self,
+        node: NodeId,
+        request: Request,
+        fate: impl Fn(&Letter) -> Fate,
+    ) -> RequestId {
+        let id = self.request(node, request);
+        self.deliver(fate);
+        id
+    }
+
     /// Submits `request`, delivers all messages, and returns the successful reply.
     #[track_caller]
     pub(crate) fn done(&mut self, node: NodeId, request: Request) -> Reply {
-        let id = self.request(node, request);
-        self.deliver(all);
-        self.answer(id).expect("an answer").clone().expect("success")
+        self.done_with(node, request, all)
+    }
+
+    /// Like `done`, but applies `fate` to each message.
+    #[track_caller]
+    pub(crate) fn done_with(
+        &mut self,
+        node: NodeId,
+        request: Request,
+        fate: impl Fn(&Letter) -> Fate,
+    ) -> Reply {
+        let id = self.send(node, request, fate);
+        self.reply(id)
+    }
+
+    /// Writes `value` to `count` keys through n1, starting at "key 0". Each write must succeed under `fate`.
+    #[track_caller]
+    pub(crate) fn fill(&mut self, count: usize, value: &str, fate: impl Fn(&Letter) -> Fate) {
+        for key in 0..count {
+            self.done_with(n(1), Request::put(format!("key {key}"), value), &fate);
+        }
     }
 
     /// Reads `key` through `node`, applies `fate` to each message, and returns the value.
     #[track_caller]
     pub(crate) fn read(&mut self, node: NodeId, key: &str, fate: impl Fn(&Letter) -> Fate) -> Seen {
-        let id = self.request(node, Request::get(key));
-        self.deliver(fate);
-        match self.answer(id) {
-            Some(Ok(Reply::Value { value, .. })) => Seen(value.clone()),
-            other => panic!("a read of {key} at {node} ended as {other:?}"),
+        Seen(held(&self.done_with(node, Request::get(key), fate)).0)
+    }
+
+    /// Lists all keys that start with `prefix` through `node`, in pages of `max` keys.
+    pub(crate) fn list_all(&mut self, node: NodeId, prefix: &Key, max: usize) -> Vec<Key> {
+        let (mut found, mut after) = (Vec::new(), None);
+        loop {
+            let request = Request::List { prefix: prefix.clone(), after, max };
+            let Keys { keys, next } = decoded(&self.done(node, request));
+            found.extend(keys);
+            match next {
+                Some(next) => after = Some(next),
+                None => return found,
+            }
         }
+    }
+
+    /// Delivers all messages, and returns copies of them.
+    pub(crate) fn deliver_recorded(&mut self) -> Vec<Letter> {
+        let mut letters = Vec::new();
+        while let Some(letter) = self.wire.pop_front() {
+            letters.push(letter.clone());
+            self.hand_over(letter);
+        }
+        letters
     }
 
     /// Applies `fate` to each message until only kept messages remain.
@@ -248,14 +302,27 @@ impl Rig {
         self.machines.get_mut(&id).expect("a member").crash(0);
     }
 
-    /// Crashes the node and erases its disk.
-    pub(crate) fn wipe(&mut self, id: NodeId) {
-        self.machines.insert(id, Machine::default());
+    /// Crashes the node and restarts it.
+    pub(crate) fn reboot(&mut self, id: NodeId) {
+        self.crash(id);
+        self.restart(id);
     }
 
-    /// Crashes the node and replaces its log with `records`.
+    /// Crashes all nodes, and restarts them with disks that sync.
+    pub(crate) fn power_cycle(&mut self) {
+        self.sync = Sync::AtOnce;
+        self.members.clone().iter().for_each(|id| self.reboot(id));
+    }
+
+    /// Crashes the node, and restarts it with an empty disk.
+    pub(crate) fn wipe(&mut self, id: NodeId) {
+        self.replace_disk(id, Vec::new());
+    }
+
+    /// Crashes the node, and restarts it with the log `records`.
     pub(crate) fn replace_disk(&mut self, id: NodeId, records: Vec<Record>) {
         self.machines.insert(id, Machine::with_disk(records));
+        self.restart(id);
     }
 
     pub(crate) fn restart(&mut self, id: NodeId) {

@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use quorum::{Config, Error, Guarantee, Message, Repair, Reply, Request, Version};
+use quorum::{Config, Error, Guarantee, Repair, Reply, Request, Version};
 
-use crate::rig::{Fate, Letter, Rig, Seen, all, among, n};
+use crate::replies::written;
+use crate::rig::{Rig, Seen, n};
+use crate::wire::{Fate, Letter, all, among, delaying, dropping, is_store, stores_to};
 
 const TIMEOUT: Duration = Duration::from_millis(500);
-
-fn is_store(letter: &Letter) -> bool {
-    matches!(letter.message, Message::Store { .. })
-}
 
 /// Returns a cluster in which a write has reached only its coordinator: n1 has "new", and n2 and n3 have "old".
 fn stuck_write(config: Config) -> Rig {
@@ -18,7 +16,7 @@ fn stuck_write(config: Config) -> Rig {
     let mut rig = Rig::new(config.with_hints_max(0), 3);
     rig.done(n(1), Request::put("key", "old"));
     let stuck = rig.request(n(1), Request::put("key", "new"));
-    rig.run(TIMEOUT, |letter| if is_store(letter) { Fate::Drop } else { Fate::Deliver });
+    rig.run(TIMEOUT, dropping(is_store));
     assert_eq!(rig.answer(stuck), Some(&Err(Error::Unknown { acked: 1, needed: 2 })));
     rig
 }
@@ -56,8 +54,7 @@ fn a_read_without_its_write_back_times_out() {
     let mut rig = stuck_write(Config::default());
     // Disable syncs, because the disk of n2 would otherwise hold the second copy.
     rig.set_sync(crate::rig::Sync::Never);
-    let read = rig.request(n(2), Request::get("key"));
-    rig.deliver(among(&[n(1), n(2)]));
+    let read = rig.send(n(2), Request::get("key"), among(&[n(1), n(2)]));
     assert_eq!(rig.answer(read), None);
     rig.pass(TIMEOUT);
     assert_eq!(rig.answer(read), Some(&Err(Error::TimedOut { replied: 1, needed: 2 })));
@@ -75,9 +72,7 @@ fn a_read_skips_the_write_back_when_a_write_quorum_has_it() {
 fn write_completes_at_a_quorum_and_still_reaches_the_straggler() {
     let mut rig = Rig::new(Config::default(), 3);
     let write = rig.request(n(1), Request::put("key", "value"));
-    let slow = |letter: &Letter| {
-        if letter.to == n(3) && is_store(letter) { Fate::Keep } else { Fate::Deliver }
-    };
+    let slow = delaying(stores_to(n(3)));
     rig.deliver(slow);
     assert!(matches!(rig.answer(write), Some(Ok(Reply::Written { .. }))));
     assert_eq!(rig.entry(n(3), "key").version, Version::ZERO);
@@ -91,12 +86,12 @@ fn write_completes_at_a_quorum_and_still_reaches_the_straggler() {
 fn a_write_of_unknown_effect_may_replace_a_later_one() {
     let mut rig = Rig::new(Config::default(), 3);
     let unknown = rig.request(n(3), Request::put("key", "first"));
-    rig.run(TIMEOUT, |letter| if is_store(letter) { Fate::Drop } else { Fate::Deliver });
+    rig.run(TIMEOUT, dropping(is_store));
     assert_eq!(rig.answer(unknown), Some(&Err(Error::Unknown { acked: 1, needed: 2 })));
     let between = |letter: &Letter| among(&[n(1), n(2)])(letter);
     let later = rig.request(n(1), Request::put("key", "second"));
     rig.run(TIMEOUT, between);
-    assert!(matches!(rig.answer(later), Some(Ok(_))));
+    assert!(rig.is_done(later));
     assert_eq!(rig.read(n(2), "key", between), "second");
     rig.run(TIMEOUT, all);
     assert_eq!(rig.read(n(2), "key", all), "first");
@@ -112,11 +107,10 @@ fn duplicated_message_counts_once() {
     let mut rig = Rig::new(Config::default().with_quorums(3, 3, 3), 3);
     let not_n3 = |letter: &Letter| if letter.to == n(3) { Fate::Drop } else { Fate::Twice };
     for request in [Request::put("key", "value"), Request::get("key")] {
-        let id = rig.request(n(1), request);
-        rig.deliver(not_n3);
+        let id = rig.send(n(1), request, not_n3);
         assert_eq!(rig.answer(id), None);
         rig.run(TIMEOUT / 2, all);
-        assert!(rig.answer(id).is_some_and(Result::is_ok));
+        assert!(rig.is_done(id));
     }
 }
 
@@ -131,7 +125,7 @@ fn lost_messages_are_resent() {
             rig.pass(Config::default().resend_interval());
         }
         rig.run(TIMEOUT / 2, all);
-        assert!(rig.answer(id).is_some_and(Result::is_ok));
+        assert!(rig.is_done(id));
         assert!(rig.gauge(n(1), "resends") > 0);
     }
 }
@@ -140,10 +134,7 @@ fn lost_messages_are_resent() {
 #[test]
 fn unanswered_messages_are_resent_with_exponential_backoff() {
     let mut rig = Rig::new(Config::default().with_timeout(Duration::from_secs(2)), 3);
-    let slow = |letter: &Letter| match is_store(letter) && letter.to == n(3) {
-        true => Fate::Keep,
-        false => Fate::Deliver,
-    };
+    let slow = delaying(stores_to(n(3)));
     rig.request(n(1), Request::put("key", "value"));
     let mut copies = Vec::new();
     for tenth in 0..20 {
@@ -159,13 +150,11 @@ fn a_late_reply_is_still_used_for_repair() {
     for repair in [Repair::WriteBack, Repair::Background, Repair::Off] {
         let mut rig = Rig::new(Config::default().with_repair(repair).with_hints_max(0), 3);
         rig.request(n(1), Request::put("key", "value"));
-        let not_n3 = |letter: &Letter| {
-            if letter.to == n(3) && is_store(letter) { Fate::Drop } else { Fate::Deliver }
-        };
+        let not_n3 = dropping(stores_to(n(3)));
         rig.run(TIMEOUT, not_n3);
         assert_eq!(rig.entry(n(3), "key").version, Version::ZERO);
         // n1 and n2 form the quorum. n3 reports only later that it has no entry.
-        let late = |letter: &Letter| if letter.from == n(3) { Fate::Keep } else { Fate::Deliver };
+        let late = delaying(|it| it.from == n(3));
         assert_eq!(rig.read(n(1), "key", late), "value", "{repair:?}");
         rig.deliver(all);
         let repaired = rig.entry(n(3), "key") == rig.entry(n(1), "key");
@@ -180,8 +169,7 @@ fn non_overlapping_quorums_allow_stale_reads() {
     let config = Config::default().with_quorums(3, 1, 1);
     assert_eq!(config.guarantee(), Guarantee::Convergent);
     let mut rig = Rig::new(config, 3);
-    let written = rig.request(n(1), Request::put("key", "value"));
-    rig.deliver(|_| Fate::Drop);
+    let written = rig.send(n(1), Request::put("key", "value"), |_| Fate::Drop);
     let Some(Ok(Reply::Written { guarantee, .. })) = rig.answer(written) else {
         panic!("the coordinator's own disk satisfies W = 1")
     };
@@ -196,9 +184,7 @@ fn writer_queries_the_greatest_version_first() {
     for value in ["1", "2", "3"] {
         rig.done(n(1), Request::put("key", value));
     }
-    let Reply::Written { version, .. } = rig.done(n(2), Request::put("key", "last")) else {
-        panic!("a write")
-    };
+    let version = written(&rig.done(n(2), Request::put("key", "last")));
     assert_eq!((version.counter(), version.writer()), (4, n(2)));
     assert_eq!(rig.read(n(3), "key", all), "last");
 }
@@ -213,10 +199,7 @@ fn concurrent_writes_have_the_same_order_on_all_replicas() {
         rig.request(n(2), Request::put("key", "two again")),
     ];
     rig.deliver(all);
-    let versions = requests.map(|request| match rig.answer(request) {
-        Some(Ok(Reply::Written { version, .. })) => *version,
-        other => panic!("a write ended as {other:?}"),
-    });
+    let versions = requests.map(|request| written(&rig.reply(request)));
     assert!(versions.iter().all(|version| version.counter() == 1), "{versions:?}");
     assert!(versions[0] < versions[1] && versions[1] < versions[2]);
     quorum::invariants::converged(rig.nodes()).expect("equal replicas");
@@ -228,9 +211,7 @@ fn concurrent_writes_have_the_same_order_on_all_replicas() {
 fn an_old_write_that_arrives_late_does_not_undo_a_deletion() {
     let mut rig = Rig::new(Config::default(), 3);
     rig.request(n(1), Request::put("key", "value"));
-    let slow = |letter: &Letter| {
-        if letter.to == n(3) && is_store(letter) { Fate::Keep } else { Fate::Deliver }
-    };
+    let slow = delaying(stores_to(n(3)));
     rig.deliver(slow);
     rig.request(n(2), Request::delete("key"));
     let old = rig.wire.pop_front().expect("the straggler");

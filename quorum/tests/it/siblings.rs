@@ -3,38 +3,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster::sim::{Options, Sim};
 use cluster::{Cluster, Fault, LinkFault, Members, NodeId, RequestId, Rng, Timestamp};
 use quorum::invariants::{Monitor, converged};
-use quorum::{
-    Config, Context, Error, Key, Keys, Message, Repair, Replica, Reply, Request, Response,
-    Siblings, Value,
-};
+use quorum::{Config, Context, Error, Key, Message, Repair, Reply, Request, Siblings, Value};
 
-use crate::rig::{Fate, Letter, Rig, all, among, n};
+use crate::replies::{decoded, list, listed};
+use crate::rig::{Rig, n};
+use crate::simulation::{idle, simulate};
+use crate::wire::{Fate, Letter, all, among, delaying, dropping, is_store};
 
 fn cart() -> Key {
     Key::siblings("cart")
 }
 
-fn replace(value: &str, context: &Context) -> Request {
+fn replace(value: impl Into<Value>, context: &Context) -> Request {
     let (value, context) = (Some(value.into()), context.clone());
     Request::Replace { key: cart(), value, context, level: None, time_to_live: None }
 }
 
 #[track_caller]
-fn siblings(response: &Response) -> Siblings {
-    match response {
-        Ok(Reply::Value { value: Some(value), .. }) => Siblings::try_from(value).expect("siblings"),
-        other => panic!("{other:?}"),
-    }
-}
-
-#[track_caller]
 fn read(rig: &mut Rig, node: u32, fate: impl Fn(&Letter) -> Fate) -> Siblings {
-    let read = rig.request(n(node), Request::get(cart()));
-    rig.deliver(fate);
-    siblings(rig.answer(read).expect("an answer"))
+    decoded(&rig.done_with(n(node), Request::get(cart()), fate))
 }
 
 #[test]
@@ -43,10 +32,8 @@ fn concurrent_writes_are_kept_until_a_write_replaces_both() {
     let empty = read(&mut rig, 1, all);
     assert_eq!(empty.values, []);
     // Each write reaches its coordinator and n2, so neither coordinator sees the other write.
-    rig.request(n(1), replace("bread", &empty.context));
-    rig.deliver(among(&[n(1), n(2)]));
-    rig.request(n(3), replace("milk", &empty.context));
-    rig.deliver(among(&[n(2), n(3)]));
+    rig.send(n(1), replace("bread", &empty.context), among(&[n(1), n(2)]));
+    rig.send(n(3), replace("milk", &empty.context), among(&[n(2), n(3)]));
     let both = read(&mut rig, 1, all);
     assert_eq!(both.values, ["bread".into(), "milk".into()]);
     rig.done(n(2), replace("bread, milk", &both.context));
@@ -68,10 +55,9 @@ fn sibling_key_is_distinct_from_a_register_with_the_same_name() {
     rig.done(n(1), Request::put("cart", "a register"));
     assert_eq!(rig.read(n(2), "cart", all), "a register");
     assert_eq!(read(&mut rig, 2, all).values, ["bread".into()]);
-    let list = |prefix: Key| Request::List { prefix, after: None, max: 10 };
+
     for (prefix, expected) in [("".into(), "cart".into()), (Key::siblings(""), cart())] {
-        let Reply::Value { value: Some(keys), .. } = rig.done(n(3), list(prefix)) else { panic!() };
-        assert_eq!(quorum::Keys::try_from(&keys).expect("keys").keys, [expected]);
+        assert_eq!(listed(&rig.done(n(3), list(prefix, 10))), [expected]);
     }
 }
 
@@ -104,10 +90,8 @@ fn number(value: &Value) -> u64 {
 /// or the replicas do not converge.
 fn run(config: &Config, seed: u64) -> Result<(Vec<Write>, Vec<Read>), String> {
     let members = Members::first(5).expect("a cluster");
-    let mut sim: Sim<Replica> =
-        Sim::new(config.clone(), members.clone(), Options::seeded(seed)).expect("valid");
-    let met = sim.now() + Duration::from_millis(200);
-    assert!(sim.poll(met).is_none(), "no request is pending");
+    let mut sim = simulate(config.clone(), 5, seed);
+    idle(&mut sim, Duration::from_millis(200));
     let (mut rng, mut monitor) = (Rng::from_seed(seed ^ 0x5ab), Monitor::new());
     let (mut writes, mut reads) = (Vec::<Write>::new(), Vec::<Read>::new());
     let mut asked = BTreeMap::<RequestId, Asked>::new();
@@ -155,15 +139,7 @@ fn run(config: &Config, seed: u64) -> Result<(Vec<Write>, Vec<Read>), String> {
             let client = rng.index(seen.len());
             if rng.chance(500_000) {
                 let value = writes.len() as u64;
-                let bytes = Some(Value::from(value.to_be_bytes().as_slice()));
-                let context = seen[client].clone();
-                let request = Request::Replace {
-                    key: cart(),
-                    value: bytes,
-                    context,
-                    level: None,
-                    time_to_live: None,
-                };
+                let request = replace(value.to_be_bytes().as_slice(), &seen[client]);
                 let replaces = seen_values[client].clone();
                 writes.push(Write { value, start: sim.now(), end: None, replaces });
                 asked.insert(sim.submit(node, request), Asked::Write(writes.len() - 1));
@@ -178,8 +154,8 @@ fn run(config: &Config, seed: u64) -> Result<(Vec<Write>, Vec<Read>), String> {
                 (Some(Asked::Write(nth)), Ok(Ok(Reply::Written { .. }))) => {
                     writes[nth].end = Some(at);
                 }
-                (Some(Asked::Read(start)), Ok(response @ Ok(Reply::Value { .. }))) => {
-                    let Siblings { values, context } = siblings(&response);
+                (Some(Asked::Read(start)), Ok(Ok(reply @ Reply::Value { .. }))) => {
+                    let Siblings { values, context } = decoded(&reply);
                     let values: BTreeSet<u64> = values.iter().map(number).collect();
                     let client = rng.index(seen.len());
                     (seen[client], seen_values[client]) = (context, values.clone());
@@ -253,7 +229,7 @@ fn write_with_context_all_replaces_unread_siblings() {
     rig.done(n(2), Request::put(cart(), "milk"));
     let lasting = Duration::from_secs(60);
     rig.done(n(3), Request::replace("cart", "tea", Context::all()).expiring(lasting));
-    let values = siblings(&Ok(rig.done(n(1), Request::get(cart())))).values;
+    let values = read(&mut rig, 1, all).values;
     assert!(matches!(&values[..], [tea] if tea.as_bytes() == b"tea" && tea.until().is_some()));
 }
 
@@ -261,21 +237,16 @@ fn write_with_context_all_replaces_unread_siblings() {
 #[test]
 fn value_replaced_while_in_flight_is_not_resurrected() {
     let mut rig = Rig::new(Config::default().with_repair(Repair::Background), 3);
-    let is_store = |letter: &Letter| matches!(letter.message, Message::Store { .. });
-    let slow = |letter: &Letter| if is_store(letter) { Fate::Keep } else { Fate::Deliver };
-    rig.request(n(1), Request::put(cart(), "bread"));
-    rig.deliver(slow);
-    let read = rig.request(n(1), Request::get(cart()));
-    rig.deliver(slow);
-    let Siblings { values, context } = siblings(rig.answer(read).expect("an answer"));
+    let slow = delaying(is_store);
+    rig.send(n(1), Request::put(cart(), "bread"), slow);
+    let Siblings { values, context } = read(&mut rig, 1, slow);
     assert_eq!(values, ["bread".into()]);
 
     let late = std::mem::take(&mut rig.wire);
-    rig.request(n(2), Request::replace("cart", "toast", context));
-    rig.deliver(among(&[n(2), n(3)]));
+    rig.send(n(2), Request::replace("cart", "toast", context), among(&[n(2), n(3)]));
     rig.wire.extend(late);
     rig.deliver(all);
-    assert_eq!(siblings(&Ok(rig.done(n(3), Request::get(cart())))).values, ["toast".into()]);
+    assert_eq!(read(&mut rig, 3, all).values, ["toast".into()]);
 }
 
 /// A coordinator that is not a replica replaces "bread" with a write that reaches one replica and leaves no hint. Next,
@@ -288,7 +259,7 @@ fn after_a_write_without_hints(config: Config, others: usize) -> (Vec<Value>, bo
     };
     let incarnation = rig.node(coordinator).incarnation();
     rig.done(one, Request::put(cart(), "bread"));
-    let context = siblings(&Ok(rig.done(one, Request::get(cart())))).context;
+    let context = read(&mut rig, one.get(), all).context;
     let others = (0..others).map(|nth| Request::put(Key::siblings(nth.to_string()), "value"));
     for request in [Request::replace("cart", "toast", context)].into_iter().chain(others) {
         rig.request(coordinator, request);
@@ -298,11 +269,10 @@ fn after_a_write_without_hints(config: Config, others: usize) -> (Vec<Value>, bo
             _ => Fate::Deliver,
         });
     }
-    rig.request(coordinator, Request::put(cart(), "milk"));
-    rig.deliver(among(&[coordinator, two, three]));
+    rig.send(coordinator, Request::put(cart(), "milk"), among(&[coordinator, two, three]));
     rig.run(Duration::from_secs(3), all);
     assert_eq!(rig.violation, None);
-    let values = siblings(&Ok(rig.done(one, Request::get(cart())))).values;
+    let values = read(&mut rig, one.get(), all).values;
     (values, rig.node(coordinator).incarnation() != incarnation)
 }
 
@@ -325,7 +295,7 @@ fn corrupt_context_does_not_suppress_later_writes() {
         rig.done(n(1), Request::replace("cart", "bread", context));
         rig.done(n(2), Request::put(cart(), "milk"));
         rig.restart(n(1));
-        let values = siblings(&Ok(rig.done(n(1), Request::get(cart())))).values;
+        let values = read(&mut rig, 1, all).values;
         assert_eq!(values, ["bread".into(), "milk".into()]);
     }
 }
@@ -335,8 +305,7 @@ fn siblings_beyond_the_entry_size_limit_are_refused_until_replaced() {
     let mut rig = Rig::new(Config::default().with_entry_bytes_max(1_000), 3);
     let add = || Request::put(cart(), vec![0; 400]);
     (0..2).for_each(|_| drop(rig.done(n(1), add())));
-    let third = rig.request(n(1), add());
-    rig.deliver(all);
+    let third = rig.send(n(1), add(), all);
     assert!(matches!(rig.answer(third), Some(Err(Error::TooLarge { limit: 1_000, .. }))));
     rig.done(n(1), Request::replace("cart", vec![0; 400], Context::all()));
     rig.done(n(1), add());
@@ -345,16 +314,10 @@ fn siblings_beyond_the_entry_size_limit_are_refused_until_replaced() {
 #[test]
 fn key_is_listed_if_a_value_survives_a_concurrent_deletion() {
     let mut rig = Rig::new(Config::default(), 3);
-    let is_store = |letter: &Letter| matches!(letter.message, Message::Store { .. });
     // Advance the operation counter of n3, so that its deletion gets the greater version.
     (0..10).for_each(|_| drop(rig.done(n(3), Request::get(cart()))));
-    rig.request(n(3), Request::delete(cart()));
-    rig.deliver(|letter| if is_store(letter) { Fate::Drop } else { Fate::Deliver });
-    rig.request(n(1), Request::put(cart(), "bread"));
-    rig.deliver(among(&[n(1), n(2)]));
-    let list = Request::List { prefix: Key::siblings(""), after: None, max: 10 };
-    let list = rig.request(n(1), list);
-    rig.deliver(among(&[n(1), n(3)]));
-    let Some(Ok(Reply::Value { value: Some(keys), .. })) = rig.answer(list) else { panic!() };
-    assert_eq!(Keys::try_from(keys).expect("keys").keys, [cart()]);
+    rig.send(n(3), Request::delete(cart()), dropping(is_store));
+    rig.send(n(1), Request::put(cart(), "bread"), among(&[n(1), n(2)]));
+    let reply = rig.done_with(n(1), list(Key::siblings(""), 10), among(&[n(1), n(3)]));
+    assert_eq!(listed(&reply), [cart()]);
 }

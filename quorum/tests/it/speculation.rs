@@ -5,7 +5,8 @@ use std::time::Duration;
 use cluster::NodeId;
 use quorum::{Config, Message, Reply, Request};
 
-use crate::rig::{Fate, Rig, all, among, n};
+use crate::rig::{Rig, n};
+use crate::wire::{all, among, dropping, sent_to};
 
 const MILLI: Duration = Duration::from_millis(1);
 
@@ -49,7 +50,7 @@ pub(crate) fn survives_a_silent_replica(config: Config) -> bool {
     rig.crash(asked(&rig)[0]);
     rig.pass(2 * MILLI);
     rig.deliver(all);
-    rig.answer(read).is_some_and(Result::is_ok)
+    rig.is_done(read)
 }
 
 #[test]
@@ -63,7 +64,7 @@ fn silent_replica_is_not_contacted_first_by_the_next_read() {
     rig.request(n(1), Request::get("key"));
     let silent = asked(&rig)[0];
     rig.pass(2 * MILLI);
-    rig.deliver(|letter| if letter.to == silent { Fate::Drop } else { Fate::Deliver });
+    rig.deliver(dropping(sent_to(silent)));
     assert_ne!(read_taking(&mut rig, |_| Duration::ZERO), silent);
 }
 
@@ -82,8 +83,7 @@ fn reads_prefer_the_faster_replica_and_wait_for_its_usual_latency() {
 #[test]
 fn a_read_that_finds_two_versions_writes_back_and_ends() {
     let mut rig = filled(Config::default().with_hints_max(0));
-    rig.request(n(2), Request::put("key", "newer"));
-    rig.deliver(among(&[n(2), n(3)]));
+    rig.send(n(2), Request::put("key", "newer"), among(&[n(2), n(3)]));
     assert_eq!(rig.read(n(1), "key", all), "newer");
     assert_eq!(rig.entry(n(1), "key").value, Some("newer".into()));
     assert_eq!(rig.gauge(n(1), "operations"), 0);

@@ -3,25 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster::sim::{Options, Sim};
-use cluster::{Cluster, Fault, Members, Node, NodeId, Rng};
+use cluster::sim::Sim;
+use cluster::{Cluster, Members, Node, NodeId, Rng};
 use quorum::invariants::converged;
 use quorum::{Config, Level, Message, Record, Replica, Reply, Request, Value};
 
-use crate::rig::{Fate, Letter, Rig, all, among, n};
-use crate::tables::{Fragile, Rows, boot, small};
+use crate::rig::{Rig, boot, gauge, n};
+use crate::simulation::{crash, idle, restart, simulate, up};
+use crate::tables::{Fragile, Rows, small};
+use crate::wire::{Letter, all, among, dropping};
 
 const KEYS: usize = 100;
-const SETTLED: Duration = Duration::from_secs(3);
-
-/// Writes `value` to all keys through n1, and delivers messages only among `nodes`.
-fn write_all(rig: &mut Rig, value: &str, nodes: &[NodeId]) {
-    for key in 0..KEYS {
-        let request = rig.request(n(1), Request::put(format!("key {key}"), value));
-        rig.deliver(among(nodes));
-        assert!(matches!(rig.answer(request), Some(Ok(_))), "key {key}");
-    }
-}
+const A_WHILE: Duration = Duration::from_secs(3);
 
 #[track_caller]
 fn assert_holds_all(rig: &Rig, node: NodeId, value: &str) {
@@ -35,16 +28,16 @@ fn assert_holds_all(rig: &Rig, node: NodeId, value: &str) {
 fn node_with_a_rolled_back_table_does_not_count_until_rebuilt() {
     let tables = Fragile::seeded(1);
     let mut rig = Rig::new(small(Config::default(), &tables), 3);
-    write_all(&mut rig, "old", &[n(1), n(2), n(3)]);
+    rig.fill(KEYS, "old", all);
     let old = tables.copy(n(2));
-    write_all(&mut rig, "new", &[n(1), n(2)]);
+    rig.fill(KEYS, "new", among(&[n(1), n(2)]));
     rig.crash(n(2));
     tables.put_back(n(2), old);
     // Only n1 has the new values at this point. A restart must not make n2 forget that it lacks them.
     for _ in 0..2 {
         rig.restart(n(2));
         let read = rig.request(n(3), Request::get("key 0"));
-        rig.run(SETTLED, among(&[n(2), n(3)]));
+        rig.run(A_WHILE, among(&[n(2), n(3)]));
         assert!(matches!(rig.answer(read), Some(Err(_))), "{:?}", rig.answer(read));
         assert!(!rig.node(n(2)).is_whole());
     }
@@ -52,8 +45,7 @@ fn node_with_a_rolled_back_table_does_not_count_until_rebuilt() {
         rig.run(Duration::from_millis(10), all);
     }
     // The rebuild is not repeated, even if the node restarts immediately.
-    rig.crash(n(2));
-    rig.restart(n(2));
+    rig.reboot(n(2));
     assert_holds_all(&rig, n(2), "new");
     assert_eq!(rig.violation, None);
 }
@@ -62,8 +54,8 @@ fn node_with_a_rolled_back_table_does_not_count_until_rebuilt() {
 fn nodes_that_all_lost_their_tables_wait_until_the_tables_are_restored() {
     let (tables, nodes) = (Fragile::seeded(2), [n(1), n(2), n(3)]);
     let mut rig = Rig::new(small(Config::default(), &tables), 3);
-    write_all(&mut rig, "value", &nodes);
-    rig.run(SETTLED, all);
+    rig.fill(KEYS, "value", all);
+    rig.run(A_WHILE, all);
     let copies = nodes.map(|node| tables.copy(node));
     nodes.iter().for_each(|&node| rig.crash(node));
     for node in nodes {
@@ -71,7 +63,7 @@ fn nodes_that_all_lost_their_tables_wait_until_the_tables_are_restored() {
         rig.restart(node);
     }
     let read = rig.request(n(1), Request::get("key 0"));
-    rig.run(SETTLED, all);
+    rig.run(A_WHILE, all);
     assert!(matches!(rig.answer(read), Some(Err(_))), "{:?}", rig.answer(read));
     assert!(rig.nodes().all(|node| !node.is_whole()));
 
@@ -80,7 +72,7 @@ fn nodes_that_all_lost_their_tables_wait_until_the_tables_are_restored() {
         tables.put_back(node, copy);
         rig.restart(node);
     }
-    rig.run(SETTLED, all);
+    rig.run(A_WHILE, all);
     nodes.iter().for_each(|&node| assert_holds_all(&rig, node, "value"));
 }
 
@@ -99,8 +91,8 @@ fn late_write_to_a_waiting_node_does_not_hide_a_row_of_the_restored_table() {
     let mut rig = Rig::new(small(Config::default(), &tables), 3);
     rig.done(n(1), Request::put("key 0", "old"));
     let message = Message::Hint { key: "key 0".into(), entry: rig.entry(n(1), "key 0") };
-    write_all(&mut rig, "new", &[n(1), n(2)]);
-    rig.run(SETTLED, among(&[n(1), n(2)]));
+    rig.fill(KEYS, "new", among(&[n(1), n(2)]));
+    rig.run(A_WHILE, among(&[n(1), n(2)]));
     let intact = swap_table(&mut rig, &tables, n(2), Rows::new());
     rig.hand_over(Letter { from: n(3), to: n(2), message });
     swap_table(&mut rig, &tables, n(2), intact);
@@ -111,17 +103,14 @@ fn late_write_to_a_waiting_node_does_not_hide_a_row_of_the_restored_table() {
 fn rebuild_waits_for_a_source_that_loses_its_table_during_the_fetch() {
     let tables = Fragile::seeded(7);
     let mut rig = Rig::new(small(Config::default().with_hints_max(0), &tables), 3);
-    write_all(&mut rig, "value", &[n(1), n(2)]);
+    rig.fill(KEYS, "value", among(&[n(1), n(2)]));
     swap_table(&mut rig, &tables, n(1), Rows::new());
-    rig.deliver(|letter| match letter.message {
-        Message::Fetch { .. } => Fate::Drop,
-        _ => Fate::Deliver,
-    });
+    rig.deliver(dropping(|it| matches!(it.message, Message::Fetch { .. })));
     let intact = swap_table(&mut rig, &tables, n(2), Rows::new());
-    rig.run(SETTLED, all);
+    rig.run(A_WHILE, all);
     assert!(!rig.node(n(1)).is_whole() && !rig.node(n(2)).is_whole());
     swap_table(&mut rig, &tables, n(2), intact);
-    rig.run(SETTLED, all);
+    rig.run(A_WHILE, all);
     (1..=2).for_each(|node| assert_holds_all(&rig, n(node), "value"));
     assert_eq!(rig.violation, None);
 }
@@ -130,12 +119,12 @@ fn rebuild_waits_for_a_source_that_loses_its_table_during_the_fetch() {
 fn waiting_node_coordinates_writes_without_exhausting_the_operation_limit() {
     let tables = Fragile::seeded(8);
     let mut rig = Rig::new(small(Config::default().with_operations_max(4), &tables), 3);
-    write_all(&mut rig, "old", &[n(1), n(2), n(3)]);
+    rig.fill(KEYS, "old", all);
     swap_table(&mut rig, &tables, n(1), Rows::new());
     rig.wire.clear();
-    write_all(&mut rig, "new", &[n(1), n(2), n(3)]);
+    rig.fill(KEYS, "new", all);
     assert!(!rig.node(n(1)).is_whole());
-    rig.run(SETTLED, all);
+    rig.run(A_WHILE, all);
     assert_holds_all(&rig, n(1), "new");
 }
 
@@ -145,11 +134,11 @@ fn the_only_replica_of_a_key_stays_down_and_keeps_its_table() {
     let config = Config::default().with_quorums(1, 1, 1);
     let config = small(config, &tables);
     let mut rig = Rig::new(config.clone(), 3);
-    write_all(&mut rig, "old", &[n(1), n(2), n(3)]);
+    rig.fill(KEYS, "old", all);
     let old = tables.copy(n(1));
-    write_all(&mut rig, "new", &[n(1), n(2), n(3)]);
+    rig.fill(KEYS, "new", all);
     tables.put_back(n(1), old.clone());
-    let refusal = boot(&config, rig.disk(n(1)).to_vec()).expect_err("a stale table").to_string();
+    let refusal = boot(&config, 3, rig.disk(n(1))).expect_err("a stale table").to_string();
     assert!(refusal.contains("has lost writes; no other node has a copy"), "{refusal}");
     assert_eq!(tables.copy(n(1)), old);
 }
@@ -158,10 +147,10 @@ fn the_only_replica_of_a_key_stays_down_and_keeps_its_table() {
 fn a_log_that_is_older_than_its_table_is_refused() {
     let config = small(Config::default(), &Fragile::seeded(4));
     let mut rig = Rig::new(config.clone(), 3);
-    write_all(&mut rig, "old", &[n(1), n(2), n(3)]);
+    rig.fill(KEYS, "old", all);
     let old = rig.disk(n(1)).to_vec();
-    write_all(&mut rig, "new", &[n(1), n(2), n(3)]);
-    let refusal = boot(&config, old).expect_err("a stale log").to_string();
+    rig.fill(KEYS, "new", all);
+    let refusal = boot(&config, 3, &old).expect_err("a stale log").to_string();
     assert!(refusal.contains("the log is missing or an old copy"), "{refusal}");
 }
 
@@ -191,17 +180,13 @@ fn a_table_of_an_earlier_release_opens_and_gets_a_checkpoint() {
     assert!(machine.records().contains(&Record::Spilled { table: 8 }), "{:?}", machine.records());
 }
 
-fn run(sim: &mut Sim<Replica>, span: Duration) {
-    assert!(sim.poll(sim.now() + span).is_none(), "no request is pending");
-}
-
 /// Retries `request` at `node` until it succeeds.
-fn call(sim: &mut Sim<Replica>, node: NodeId, request: &Request) -> Reply {
+fn retry(sim: &mut Sim<Replica>, node: NodeId, request: &Request) -> Reply {
     for _ in 0..100 {
         sim.submit(node, request.clone());
         match sim.poll(sim.now() + Duration::from_secs(5)).expect("an answer").outcome {
             Ok(Ok(reply)) => return reply,
-            _ => run(sim, Duration::from_millis(100)),
+            _ => idle(sim, Duration::from_millis(100)),
         }
     }
     panic!("{request:?} does not succeed");
@@ -211,42 +196,40 @@ fn call(sim: &mut Sim<Replica>, node: NodeId, request: &Request) -> Reply {
 fn no_acknowledged_write_is_lost_when_simulated_tables_lose_their_newest_rows() {
     for seed in 0..10 {
         let (tables, mut rng) = (Fragile::seeded(seed), Rng::from_seed(seed));
-        let members = Members::first(3).expect("a cluster");
         let config = small(Config::default(), &tables);
-        let mut sim = Sim::new(config, members, Options::seeded(seed)).expect("valid");
-        let inject = |sim: &mut Sim<Replica>, fault| sim.inject(&fault).expect("supported");
+        let mut sim = simulate(config, 3, seed);
         let mut expected = BTreeMap::new();
-        run(&mut sim, SETTLED);
+        idle(&mut sim, A_WHILE);
         for round in 0..3 {
             let first = rng.index(3) as u32;
             let [damaged, lagging, intact] = [0, 1, 2].map(|step| n(1 + (first + step) % 3));
             let old = tables.copy(damaged);
-            inject(&mut sim, Fault::Crash { node: lagging });
+            crash(&mut sim, lagging);
             for step in 0..60 {
                 let (key, value) = (format!("key {}", rng.index(40)), format!("{round} {step}"));
-                call(&mut sim, intact, &Request::put(key.as_str(), value.as_str()));
+                retry(&mut sim, intact, &Request::put(key.as_str(), value.as_str()));
                 expected.insert(key, Value::from(value));
             }
-            inject(&mut sim, Fault::Crash { node: intact });
-            inject(&mut sim, Fault::Crash { node: damaged });
+            crash(&mut sim, intact);
+            crash(&mut sim, damaged);
             tables.put_back(damaged, old);
-            inject(&mut sim, Fault::Restart { node: damaged });
-            inject(&mut sim, Fault::Restart { node: lagging });
-            run(&mut sim, Duration::from_secs(1));
+            restart(&mut sim, damaged);
+            restart(&mut sim, lagging);
+            idle(&mut sim, Duration::from_secs(1));
             for (key, value) in &expected {
                 sim.submit(lagging, Request::get(key.as_str()));
-                let outcome = sim.poll(sim.now() + SETTLED).expect("an answer").outcome;
+                let outcome = sim.poll(sim.now() + A_WHILE).expect("an answer").outcome;
                 if let Ok(Ok(Reply::Value { value: read, .. })) = outcome {
                     assert_eq!(read.as_ref(), Some(value), "seed {seed}: a stale read of {key}");
                 }
             }
-            inject(&mut sim, Fault::Restart { node: intact });
+            restart(&mut sim, intact);
             // Interrupt the rebuild at a random point.
-            run(&mut sim, rng.span(Duration::ZERO..=Duration::from_millis(500)));
-            inject(&mut sim, Fault::Crash { node: damaged });
-            inject(&mut sim, Fault::Restart { node: damaged });
-            run(&mut sim, 10 * SETTLED);
-            let node = sim.node(damaged).expect("up");
+            idle(&mut sim, rng.span(Duration::ZERO..=Duration::from_millis(500)));
+            crash(&mut sim, damaged);
+            restart(&mut sim, damaged);
+            idle(&mut sim, 10 * A_WHILE);
+            let node = up(&sim, damaged);
             assert!(node.is_whole(), "seed {seed}");
             for (key, value) in &expected {
                 let held = node.entry(&key.as_str().into()).value;
@@ -261,48 +244,44 @@ fn no_acknowledged_write_is_lost_when_simulated_tables_lose_their_newest_rows() 
 /// rounds, one of them gets an outdated table back. In the last round, both intact tables stem from a rebuild.
 #[test]
 fn waiting_nodes_stay_bounded_under_writes_and_accept_their_intact_tables() {
-    let inject = |sim: &mut Sim<Replica>, fault| sim.inject(&fault).expect("supported");
     for seed in 0..5 {
         let (tables, pair) = (Fragile::seeded(seed), [n(1), n(2)]);
-        let members = Members::first(3).expect("a cluster");
         // With R = 1, a write at level `One` needs only n3.
         let config = small(Config::default().with_quorums(3, 1, 2).with_hints_max(4), &tables);
-        let mut sim = Sim::new(config, members, Options::seeded(seed)).expect("valid");
+        let mut sim = simulate(config, 3, seed);
         let swap_tables = |sim: &mut Sim<Replica>, rows: [Rows; 2]| {
-            pair.into_iter().for_each(|node| inject(sim, Fault::Crash { node }));
+            pair.into_iter().for_each(|node| crash(sim, node));
             let previous = pair.map(|node| tables.copy(node));
             for (node, rows) in pair.into_iter().zip(rows) {
                 tables.put_back(node, rows);
-                inject(sim, Fault::Restart { node });
+                restart(sim, node);
             }
             previous
         };
         let sizes = |sim: &Sim<Replica>| {
             pair.map(|node| {
-                let node = sim.node(node).expect("up");
-                let log = node.gauges().into_iter().find(|(name, _)| *name == "log-bytes");
-                (node.entries().count(), log.expect("a gauge").1)
+                let node = up(sim, node);
+                (node.entries().count(), gauge(node, "log-bytes"))
             })
         };
-        let are_whole =
-            |sim: &Sim<Replica>| pair.map(|node| sim.node(node).expect("up").is_whole());
-        run(&mut sim, SETTLED);
+        let are_whole = |sim: &Sim<Replica>| pair.map(|node| up(sim, node).is_whole());
+        idle(&mut sim, A_WHILE);
         for round in 0..3 {
             let value = format!("round {round}");
             let put = |key| Request::put(format!("key {key}"), value.as_str());
             let outdated = pair.get(round).map(|&node| tables.copy(node));
-            inject(&mut sim, Fault::Crash { node: n(3) });
+            crash(&mut sim, n(3));
             for key in 0..KEYS {
-                call(&mut sim, n(1), &put(key));
+                retry(&mut sim, n(1), &put(key));
             }
             let mut copies = swap_tables(&mut sim, Default::default());
-            inject(&mut sim, Fault::Restart { node: n(3) });
-            run(&mut sim, SETTLED);
+            restart(&mut sim, n(3));
+            idle(&mut sim, A_WHILE);
             let before = sizes(&sim);
             for key in KEYS..2 * KEYS {
-                call(&mut sim, n(1 + key as u32 % 3), &put(key).at(Level::One));
+                retry(&mut sim, n(1 + key as u32 % 3), &put(key).at(Level::One));
             }
-            run(&mut sim, SETTLED);
+            idle(&mut sim, A_WHILE);
             let after = sizes(&sim);
             assert_eq!(are_whole(&sim), [false; 2], "seed {seed}, {value}");
 
@@ -311,9 +290,9 @@ fn waiting_nodes_stay_bounded_under_writes_and_accept_their_intact_tables() {
             }
             swap_tables(&mut sim, copies);
             let accepted = are_whole(&sim);
-            run(&mut sim, 3 * SETTLED);
+            idle(&mut sim, 3 * A_WHILE);
             for (node, key) in (1..=3).flat_map(|node| (0..2 * KEYS).map(move |key| (node, key))) {
-                let held = sim.node(n(node)).expect("up").entry(&format!("key {key}").into());
+                let held = up(&sim, n(node)).entry(&format!("key {key}").into());
                 assert_eq!(held.value, Some(value.as_str().into()), "seed {seed}: n{node}, {key}");
             }
             assert_eq!(accepted, [round != 0, round != 1], "seed {seed}, {value}");

@@ -7,13 +7,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{Boot, EffectsOf, Members, Node, NodeId, Now, Rng, Timestamp, WallTime};
+use cluster::{Node, NodeId, Rng};
 use quorum::invariants::converged;
-use quorum::{
-    Config, Keys, Keyspace, LargeEntries, Record, Replica, Reply, Request, Table, Tables, Usage,
-};
+use quorum::{Config, Key, Keyspace, LargeEntries, Request, Table, Tables, Usage};
 
-use crate::rig::{Rig, all, n};
+use crate::replies::{list, listed};
+use crate::rig::{Rig, boot, n};
+use crate::wire::all;
 
 pub(crate) type Rows = BTreeMap<Vec<u8>, Bytes>;
 type Batch = Vec<(Vec<u8>, Option<Vec<u8>>)>;
@@ -158,13 +158,6 @@ pub(crate) fn small(config: Config, tables: &Fragile) -> Config {
     config.with_tables(tables.clone()).with_memory_max(2 << 10).with_stale_bytes_max(1 << 10)
 }
 
-fn keys(reply: Reply) -> Vec<String> {
-    let Reply::Value { value: Some(value), .. } = reply else { panic!("{reply:?}") };
-    let Keys { keys, next } = Keys::try_from(&value).expect("keys");
-    assert_eq!(next, None);
-    keys.iter().map(ToString::to_string).collect()
-}
-
 /// A node starts serving before it has looked up all keys of its log in the table, so it may count keys twice for a
 /// while.
 #[test]
@@ -185,8 +178,7 @@ fn table_lookups_are_deferred_at_startup() {
     }
     assert!(tables.rows() > 3 * 3_500, "{} rows", tables.rows());
     let restart = |rig: &mut Rig| {
-        rig.crash(n(2));
-        rig.restart(n(2));
+        rig.reboot(n(2));
         let counted = rig.gauge(n(2), "keys");
         assert!(counted > KEYS as u64, "{counted} keys: no lookup was deferred");
     };
@@ -226,8 +218,7 @@ fn spilled_entries_remain_readable() {
 
     for node in [1, 2, 3] {
         assert_eq!(rig.gauge(n(node), "keys"), 666);
-        rig.crash(n(node));
-        rig.restart(n(node));
+        rig.reboot(n(node));
         let records = rig.disk(n(node)).len();
         assert!(records < 200, "{records} records are read at the start");
         assert_eq!(rig.gauge(n(node), "keys"), 666, "after a crash");
@@ -238,10 +229,9 @@ fn spilled_entries_remain_readable() {
         let expected = [None, Some(value(0)), Some(value(key))][key % 3].clone();
         assert_eq!(seen.0, expected.map(Into::into), "key {key}");
     }
-    let list = Request::List { prefix: "key 1".into(), after: None, max: 1_000 };
-    let listed = keys(rig.done(n(2), list));
+    let keys = listed(&rig.done(n(2), list("key 1", 1_000)));
     let expected = (100..200).filter(|key| key % 3 != 0).map(|key| format!("key {key:03}"));
-    assert_eq!(listed, expected.collect::<Vec<_>>());
+    assert_eq!(keys, expected.map(Key::from).collect::<Vec<_>>());
     assert_eq!(converged(rig.nodes()), Ok(()));
     assert_eq!(rig.violation, None);
 
@@ -293,8 +283,7 @@ fn only_a_get_reads_a_large_value() {
         || [1, 2, 3].map(|node| tables.take_reads(n(node)).bytes).iter().sum::<usize>();
     bytes_read();
 
-    let list = Request::List { prefix: "".into(), after: None, max: 100 };
-    assert_eq!(keys(rig.done(n(2), list)).len(), 50);
+    assert_eq!(listed(&rig.done(n(2), list("", 100))).len(), 50);
     assert!((1..LARGE).contains(&bytes_read()), "a listing");
     rig.run(Duration::from_secs(5), all);
     assert!((1..LARGE).contains(&bytes_read()), "anti-entropy");
@@ -315,8 +304,7 @@ fn values_change_between_large_and_small_through_crashes() {
             let (node, key) = (n(1 + rng.index(3) as u32), format!("key {}", rng.index(20)));
             match rng.index(10) {
                 0 => {
-                    rig.crash(node);
-                    rig.restart(node);
+                    rig.reboot(node);
                     rig.run(Duration::from_millis(500), all);
                 }
                 1 | 2 => {
@@ -358,18 +346,9 @@ fn large_values_of_each_keyspace_are_listed_and_rebuilt_after_a_wipe() {
         rig.done(n(1), Request::put(key, "v".repeat(LARGE)));
     }
     rig.wipe(n(2));
-    rig.restart(n(2));
     rig.run(Duration::from_secs(10), all);
     for &keyspace in Keyspace::ALL {
-        let (mut listed, mut after) = (Vec::new(), None);
-        loop {
-            let list = Request::List { prefix: keyspace.key(""), after, max: 100 };
-            let Reply::Value { value: Some(page), .. } = rig.done(n(2), list) else { panic!() };
-            let Keys { keys, next } = Keys::try_from(&page).expect("keys");
-            listed.extend(keys);
-            let Some(next) = next else { break };
-            after = Some(next);
-        }
+        let listed = rig.list_all(n(2), &keyspace.key(""), 100);
         assert_eq!(listed, all_keys(keyspace).collect::<Vec<_>>());
         for key in listed {
             let value = rig.node(n(2)).entry(&key).value.expect("a value");
@@ -395,41 +374,27 @@ fn expired_values_are_removed_from_the_table() {
 #[test]
 fn wiped_node_rebuilds_its_table() {
     let mut rig = Rig::new(small(Config::default(), &Fragile::seeded(2)), 3);
-    for key in 0..500 {
-        rig.done(n(1), Request::put(format!("key {key}"), "value"));
-    }
+    rig.fill(500, "value", all);
     // The table survives the wipe, but it must not be used, because it could belong to another node.
     rig.wipe(n(2));
-    rig.restart(n(2));
     assert_eq!(rig.gauge(n(2), "keys"), 0);
     rig.run(Duration::from_secs(3), all);
     assert_eq!(rig.gauge(n(2), "keys"), 500);
     assert_eq!(converged(rig.nodes()), Ok(()));
 }
 
-pub(crate) fn boot(
-    config: &Config,
-    records: Vec<Record>,
-) -> Result<Replica, cluster::CorruptRecords> {
-    let now = Now { monotonic: Timestamp::from_millis(1), wall: WallTime::from_nanos(1) };
-    let members = Members::first(3).expect("a cluster");
-    let boot = Boot { id: n(1), members, now, seed: 77, records };
-    Replica::boot(config, boot, &mut EffectsOf::<Replica>::new())
-}
-
 #[test]
 fn log_requires_its_matching_table() {
     let config = small(Config::default(), &Fragile::seeded(3));
     let mut rig = Rig::new(config.clone(), 3);
-    for key in 0..100 {
-        rig.done(n(1), Request::put(format!("key {key}"), "value"));
-    }
+    rig.fill(100, "value", all);
     let records = rig.disk(n(1)).to_vec();
-    assert!(boot(&config, records.clone()).expect("startup").is_whole());
+    assert!(boot(&config, 3, &records).expect("startup").is_whole());
     let other = small(Config::default(), &Fragile::seeded(4));
-    let rebuilding = boot(&other, records.clone()).expect("the others have copies");
+    let rebuilding = boot(&other, 3, &records).expect("the others have copies");
     assert!(!rebuilding.is_whole());
-    let refused = boot(&Config::default(), records).expect_err("the table is missing").to_string();
+    let refused =
+        boot(&Config::default(), 3, &records).expect_err("the table is missing").to_string();
     assert!(refused.contains("expected table"), "{refused}");
 }
 
@@ -437,10 +402,8 @@ fn log_requires_its_matching_table() {
 #[test]
 fn on_disk_storage_can_be_enabled_on_an_existing_store() {
     let mut rig = Rig::new(Config::default(), 3);
-    for key in 0..300 {
-        rig.done(n(1), Request::put(format!("key {key}"), "value"));
-    }
-    let replica = boot(&small(Config::default(), &Fragile::seeded(5)), rig.disk(n(1)).to_vec());
+    rig.fill(300, "value", all);
+    let replica = boot(&small(Config::default(), &Fragile::seeded(5)), 3, rig.disk(n(1)));
     let gauges = replica.expect("startup").gauges();
     assert!(gauges.contains(&("keys", 300)), "{gauges:?}");
 }
@@ -449,9 +412,10 @@ fn on_disk_storage_can_be_enabled_on_an_existing_store() {
 #[cfg(feature = "tables")]
 #[test]
 fn on_disk_tables_keep_their_data_across_a_restart() {
+    use cluster::Members;
     use cluster::store::journals_in;
     use cluster::threads::{Options, Threads};
-    use quorum::{Store, tables_in};
+    use quorum::{Replica, Store, tables_in};
 
     const KEYS: usize = 2_000;
     let directory = tempfile::tempdir().expect("a directory");

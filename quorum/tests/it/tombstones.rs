@@ -2,21 +2,16 @@
 
 use std::time::Duration;
 
-use quorum::{Config, Message, Reply, Request, Version};
+use quorum::{Config, Message, Request};
 
-use crate::rig::{Fate, Letter, Rig, all, n};
+use crate::replies::written;
+use crate::rig::{Rig, n};
+use crate::wire::{all, collection_at, dropping, is_store};
 
 const A_WHILE: Duration = Duration::from_secs(3);
 
 fn tombstones(rig: &Rig) -> Vec<u64> {
     [1, 2, 3].map(|node| rig.gauge(n(node), "tombstones")).to_vec()
-}
-
-fn version(reply: Reply) -> Version {
-    match reply {
-        Reply::Value { version, .. } | Reply::Written { version, .. } => version,
-        Reply::Status(status) => panic!("{status:?}"),
-    }
 }
 
 #[test]
@@ -31,10 +26,7 @@ fn deleted_keys_leave_nothing_behind() {
     rig.run(2 * A_WHILE, all);
     assert_eq!(tombstones(&rig), [0; 3]);
     assert_eq!(rig.read(n(2), "other", all), "value");
-    for node in [1, 2, 3] {
-        rig.crash(n(node));
-        rig.restart(n(node));
-    }
+    rig.power_cycle();
     assert_eq!(tombstones(&rig), [0; 3], "after a restart");
     assert_eq!(rig.violation, None);
 }
@@ -44,45 +36,27 @@ fn deleted_keys_leave_nothing_behind() {
 fn write_after_a_collected_deletion_has_a_greater_version() {
     let mut rig = Rig::new(Config::default().with_quorums(3, 1, 3), 3);
     rig.done(n(1), Request::put("key", "old"));
-    let deleted = version(rig.done(n(1), Request::delete("key")));
+    let deleted = written(&rig.done(n(1), Request::delete("key")));
     // The third node misses the message to collect the tombstone.
-    rig.run(A_WHILE, |letter| match letter.message {
-        Message::Collect { .. } if letter.to == n(3) => Fate::Drop,
-        Message::Compare { .. } if letter.from == n(3) => Fate::Drop,
-        _ => Fate::Deliver,
-    });
+    rig.run(A_WHILE, dropping(collection_at(n(3))));
     assert_eq!(tombstones(&rig), [0, 0, 1]);
-    let written = version(rig.done(n(1), Request::put("key", "new")));
-    assert!(written > deleted, "{written} after {deleted}");
+    let rewritten = written(&rig.done(n(1), Request::put("key", "new")));
+    assert!(rewritten > deleted, "{rewritten} after {deleted}");
     for node in [1, 2, 3] {
         assert_eq!(rig.read(n(node), "key", all), "new");
     }
 }
 
-/// Delays copies of the `stray` messages of a write until the key is deleted and its tombstones are collected, then
-/// delivers them.
-fn late(stray: impl Fn(&Letter) -> bool, config: Config) -> Rig {
-    let mut rig = Rig::new(config, 3);
+#[test]
+fn a_message_that_is_older_than_the_deletion_does_not_undo_it() {
+    let mut rig = Rig::new(Config::default(), 3);
     rig.request(n(1), Request::put("key", "old"));
-    let mut strays = Vec::new();
-    while let Some(letter) = rig.wire.pop_front() {
-        if stray(&letter) {
-            strays.push(letter.clone());
-        }
-        rig.hand_over(letter);
-    }
+    let strays: Vec<_> = rig.deliver_recorded().into_iter().filter(is_store).collect();
     assert!(!strays.is_empty());
     rig.done(n(2), Request::delete("key"));
     rig.run(A_WHILE, all);
     assert_eq!(tombstones(&rig), [0; 3]);
     strays.into_iter().for_each(|letter| rig.hand_over(letter));
-    rig
-}
-
-#[test]
-fn a_message_that_is_older_than_the_deletion_does_not_undo_it() {
-    let is_store = |letter: &Letter| matches!(letter.message, Message::Store { .. });
-    let mut rig = late(is_store, Config::default());
     rig.deliver(all);
     assert_eq!(rig.read(n(3), "key", all).0, None);
     assert_eq!(rig.violation, None);
@@ -94,10 +68,7 @@ fn tombstones_stay_while_an_older_operation_is_under_way() {
     let mut rig = Rig::new(Config::default().with_timeout(Duration::from_secs(10)), 3);
     rig.done(n(2), Request::put("other", "value"));
     // The first node receives no replies to its version query, so its write stays pending.
-    let no_answers = |letter: &Letter| match letter.message {
-        Message::Tag { .. } if letter.to == n(1) => Fate::Drop,
-        _ => Fate::Deliver,
-    };
+    let no_answers = dropping(|it| matches!(it.message, Message::Tag { .. }) && it.to == n(1));
     rig.request(n(1), Request::put("key", "old"));
     rig.run(Duration::from_millis(50), no_answers);
     rig.request(n(2), Request::delete("other"));
@@ -134,10 +105,9 @@ fn wiped_node_with_a_new_incarnation_can_write_new_keys() {
         rig.done(n(1), Request::delete("key"));
         rig.run(A_WHILE, all);
         rig.wipe(n(1));
-        rig.restart(n(1));
         rig.run(A_WHILE, all);
         let write = rig.request(n(1), Request::put("new", "value"));
         rig.run(Duration::from_millis(300), all);
-        assert!(matches!(rig.answer(write), Some(Ok(_))), "{:?}", rig.answer(write));
+        assert!(rig.is_done(write), "{:?}", rig.answer(write));
     }
 }

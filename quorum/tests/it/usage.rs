@@ -1,7 +1,8 @@
 //! Storage usage by keyspace.
 
-use quorum::{Config, Key, Keys, Keyspace, Reply, Request, Size, Usage};
+use quorum::{Config, Key, Keyspace, Request, Size, Usage};
 
+use crate::replies::{decoded, list, listed};
 use crate::rig::{Rig, n};
 
 #[test]
@@ -16,10 +17,7 @@ fn each_key_counts_once_in_its_own_keyspace() {
         rig.done(n(3), Request::put(keyspace.key("key"), "value"));
     }
     rig.done(n(3), Request::put(Key::latest("other"), "value"));
-    let usage = |node| match rig.done(n(node), Request::Usage) {
-        Reply::Value { value: Some(value), .. } => Usage::try_from(&value).expect("a usage"),
-        other => panic!("{other:?}"),
-    };
+    let usage = |node| decoded(&rig.done(n(node), Request::Usage));
     let nodes: Vec<Usage> = (1..=5).map(usage).collect();
     let size = |keyspace| Usage::of_store(&nodes, keyspace);
     assert_eq!(size(Keyspace::Register), Size { keys: 99, tombstones: 1, bytes: 100 * 12 + 1 - 5 });
@@ -51,8 +49,7 @@ fn each_keyspace_lists_its_own_keys_wherever_they_sort() {
             .for_each(|name| drop(rig.done(n(1), Request::put(keyspace.key(name), "value"))));
     }
     for keyspace in Keyspace::ALL {
-        let list = Request::List { prefix: keyspace.key(""), after: None, max: 10 };
-        let Reply::Value { value: Some(keys), .. } = rig.done(n(2), list) else { panic!() };
-        assert_eq!(Keys::try_from(&keys).expect("keys").keys, names.map(|name| keyspace.key(name)));
+        let keys = listed(&rig.done(n(2), list(keyspace.key(""), 10)));
+        assert_eq!(keys, names.map(|name| keyspace.key(name)));
     }
 }
