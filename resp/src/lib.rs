@@ -92,6 +92,7 @@ mod concurrent;
 mod connection;
 mod connections;
 mod dispatcher;
+mod heartbeat;
 mod info;
 mod options;
 mod pattern;
@@ -109,6 +110,7 @@ use std::time::Duration;
 
 pub use command::Command;
 pub use concurrent::side_by_side;
+pub use heartbeat::Heartbeat;
 pub use info::about_server;
 pub use options::{Condition, ExpireIf, Expiry, integer};
 pub use pattern::matches;

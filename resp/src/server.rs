@@ -18,7 +18,7 @@ use crate::connection::{Connection, PIECE, Progress};
 use crate::connections::Connections;
 use crate::queue::{Asking, Lane, Queue};
 use crate::reply::Protocol;
-use crate::{Reply, Store};
+use crate::{Heartbeat, Reply, Store};
 
 /// The resource limits of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,6 +80,7 @@ pub struct Server {
     addr: SocketAddr,
     control: Arc<dyn Control>,
     threads: Vec<JoinHandle<()>>,
+    heartbeats: Vec<Heartbeat>,
 }
 
 /// The type-erased interface through which a [`Server`] controls its threads.
@@ -153,18 +154,35 @@ impl Server {
         });
         // Create the server before the threads, so that its `Drop` stops them if a later spawn fails.
         let control: Arc<dyn Control> = Arc::clone(&shared) as Arc<dyn Control>;
-        let mut server = Self { addr, control, threads: Vec::with_capacity(threads) };
+        let mut server = Self { addr, control, threads: Vec::new(), heartbeats: Vec::new() };
         for number in 0..threads {
             let shared = Arc::clone(&shared);
-            let name = format!("resp {number}");
-            let thread = std::thread::Builder::new().name(name).spawn(move || shared.serve())?;
-            server.threads.push(thread);
+            server.spawn(format!("resp {number}"), move || shared.serve())?;
         }
         for (lane, name) in Lane::of_store::<S>() {
-            let (shared, thread) = (Arc::clone(&shared), std::thread::Builder::new());
-            server.threads.push(thread.name(name.into()).spawn(move || shared.serve_lane(lane))?);
+            let shared = Arc::clone(&shared);
+            server.spawn(name.into(), move || shared.serve_lane(lane))?;
         }
         Ok(server)
+    }
+
+    fn spawn(&mut self, name: String, serve: impl FnOnce() + Send + 'static) -> io::Result<()> {
+        let heartbeat = Heartbeat::default();
+        self.heartbeats.push(heartbeat.clone());
+        self.threads.push(std::thread::Builder::new().name(name).spawn(move || {
+            heartbeat.install();
+            serve();
+        })?);
+        Ok(())
+    }
+
+    /// Returns a health check that is `true` while any thread of the server has made no progress for `limit`, because
+    /// the thread is stuck or has panicked. An idle thread is never stalled.
+    ///
+    /// `limit` must exceed the longest time that a call to the store can take without a [`Heartbeat::beat`].
+    pub fn stall_check(&self, limit: Duration) -> impl Fn() -> bool + Send + Sync + use<> {
+        let heartbeats = self.heartbeats.clone();
+        move || heartbeats.iter().any(|heartbeat| heartbeat.is_stalled_for(limit))
     }
 
     /// Returns the address that the server listens on.
@@ -222,11 +240,13 @@ impl<S: Store> Shared<S> {
     fn serve(&self) {
         let mut piece = vec![0; PIECE];
         let mut batch = Vec::new();
+        let heartbeat = Heartbeat::current();
         while self.wait(&mut batch) {
             // Serve connections with more input first. No other thread knows about them, and their requests may not
             // need the store, so they must not wait for the store's queue.
             loop {
                 let asking = self.receive(&mut batch, &mut piece);
+                heartbeat.beat();
                 let taken = self.enqueue(asking).take(&self.limits);
                 match taken {
                     Some(all) => self.carry_out(all, &mut batch),
@@ -240,6 +260,7 @@ impl<S: Store> Shared<S> {
                     self.poll(&mut poller, Some(Duration::ZERO), &mut batch);
                 }
             }
+            heartbeat.set_idle();
         }
     }
 
@@ -270,7 +291,9 @@ impl<S: Store> Shared<S> {
         batch: &mut Vec<(Token, Connection<S>)>,
     ) {
         let Poller { poll, events, .. } = poller;
-        if poll.poll(events, rest).is_err() {
+        let polled = poll.poll(events, rest);
+        Heartbeat::current().set_busy();
+        if polled.is_err() {
             // The only possible error is an interruption by a signal.
             return;
         }
@@ -394,7 +417,9 @@ impl<S: Store> Shared<S> {
     /// threads.
     fn serve_lane(&self, lane: Lane) {
         let mut batch = Vec::new();
+        let heartbeat = Heartbeat::current();
         while let Some(mut asking) = self.await_lane(lane) {
+            heartbeat.set_busy();
             match lane {
                 Lane::Info => self.answer_info(asking, &mut batch),
                 Lane::Slow => {
@@ -408,6 +433,7 @@ impl<S: Store> Shared<S> {
                 // If the wake-up fails, the queue is served at the next client event.
                 let _ = self.waker.wake();
             }
+            heartbeat.set_idle();
         }
     }
 

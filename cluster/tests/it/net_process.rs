@@ -2,6 +2,8 @@
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use cluster::net::Server;
@@ -223,6 +225,23 @@ fn probes_fail_while_the_connection_thread_hangs() {
     }
     drop(unblock);
     eventually("it recovers", || get(&health, "/ready").starts_with("HTTP/1.1 200 "));
+}
+
+#[test]
+fn probes_fail_while_an_added_check_reports_a_stall() {
+    let (servers, _) = servers(1);
+    let health = lookout_of(&servers[0]);
+    let is_stalled = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&is_stalled);
+    health.add_stall_check(move || flag.load(Ordering::SeqCst));
+    for (stalls, status) in
+        [(false, "HTTP/1.1 200 "), (true, "HTTP/1.1 503 "), (false, "HTTP/1.1 200 ")]
+    {
+        is_stalled.store(stalls, Ordering::SeqCst);
+        for path in ["/live", "/ready"] {
+            eventually(format!("{path}: {status}"), || get(&health, path).starts_with(status));
+        }
+    }
 }
 
 #[test]

@@ -2,11 +2,11 @@
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use resp::{Command, Limits, Pipeline, Reply, Server, Store, together};
+use resp::{Command, Heartbeat, Limits, Pipeline, Reply, Server, Store, together};
 
 use crate::{LONG, await_connections, connect, said, said_in, send, until};
 
@@ -17,6 +17,8 @@ struct Gate {
     held: AtomicUsize,
     let_go: AtomicUsize,
     runs: Mutex<Vec<usize>>,
+    /// Whether blocked calls report progress.
+    beats: AtomicBool,
 }
 
 impl Gate {
@@ -26,7 +28,12 @@ impl Gate {
 
     fn hold(&self) {
         let place = self.held.fetch_add(1, Ordering::SeqCst);
-        until("the call is released", || place < self.let_go.load(Ordering::SeqCst));
+        until("the call is released", || {
+            if self.beats.load(Ordering::SeqCst) {
+                Heartbeat::current().beat();
+            }
+            place < self.let_go.load(Ordering::SeqCst)
+        });
     }
 
     /// Releases all current and future calls.
@@ -306,4 +313,25 @@ fn a_long_pipeline_does_not_wait_for_info_of_another_client() {
     busy.set_read_timeout(Some(LONG / 2)).expect("a timeout");
     busy.read_exact(&mut vec![0; 5 * COUNT]).expect("replies to all requests");
     gate.open();
+}
+
+/// Each request blocks a different kind of thread.
+#[test]
+fn a_thread_is_stalled_only_while_it_has_work_and_makes_no_progress() {
+    for request in ["get hold\r\n", "keys *\r\n", "info\r\n"] {
+        let (server, gate) = gated::<false>(4, LONG);
+        let is_busy = server.stall_check(Duration::ZERO);
+        let is_stalled = server.stall_check(Duration::from_millis(50));
+        let _held = send(&server, request);
+        gate.await_held(1);
+        until("the stall is detected", &is_stalled);
+        assert!(!server.stall_check(Duration::MAX)());
+        gate.beats.store(true, Ordering::SeqCst);
+        until("the progress is detected", || !is_stalled());
+        assert!(is_busy());
+        gate.open();
+        until("all threads are idle", || !is_busy());
+        server.retire(LONG);
+        assert!(!is_busy(), "a graceful shutdown is not a stall");
+    }
 }

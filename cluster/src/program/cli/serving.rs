@@ -17,7 +17,7 @@ use super::manager::Manager;
 use super::output::{FlushOnDrop, Output, detached_stderr};
 use super::values::listen_address;
 use super::{Failure, Peers, mebibytes, node};
-use crate::runtime::net::process::{HealthServer, NodeDown, Stop, connections_hang, exposition};
+use crate::runtime::net::process::{HealthServer, NodeDown, StallChecks, Stop, exposition};
 use crate::runtime::net::{Limits, NetNode, Server};
 use crate::{DISK_REPLACED, Epoch, InvalidConfig, NodeId, NodeState, Settings, Standing};
 
@@ -68,6 +68,7 @@ pub struct Running<N: NetNode> {
     server: Server<N>,
     told: Receiver<()>,
     health: Option<HealthServer>,
+    stalls: StallChecks,
     _upkeep: Upkeep,
     /// Declared last, so that it flushes the lines that the other fields log when they are dropped.
     _log: Option<FlushOnDrop>,
@@ -155,9 +156,11 @@ impl Serving {
             health.map_err(Failure::system(format!("listen on {address} (--metrics-addr)")))
         };
         let health = self.watch.map(watched).transpose()?;
+        let stalls =
+            health.as_ref().map_or_else(|| StallChecks::new(&server), |it| it.stalls.clone());
         info!(target: TARGET, cluster = %self.peers.cluster, %node, %at, %life, "started");
         let log = detached_stderr().cloned().map(FlushOnDrop);
-        Ok(Running { server, told, health, _upkeep: upkeep, _log: log })
+        Ok(Running { server, told, health, stalls, _upkeep: upkeep, _log: log })
     }
 
     /// Requires the data directory to exist. A node that started empty because its volume was not mounted would have
@@ -195,6 +198,11 @@ impl<N: NetNode> Running<N> {
         &self.server
     }
 
+    /// Adds a [stall check](HealthServer::add_stall_check) to the health endpoints and the service manager's watchdog.
+    pub fn add_stall_check(&self, is_stalled: impl Fn() -> bool + Send + 'static) {
+        self.stalls.add(is_stalled);
+    }
+
     /// Serves until the process receives a stop signal, then [shuts the node down gracefully](Server::retire).
     ///
     /// # Errors
@@ -214,7 +222,7 @@ impl<N: NetNode> Running<N> {
             match state {
                 NodeState::Down if !was_up => manager.boots(),
                 NodeState::Down => {}
-                _ if was_up && connections_hang(&self.server) => {}
+                _ if was_up && self.stalls.any_stalled() => {}
                 _ if was_up => manager.is_alive(),
                 _ => {
                     info!(target: TARGET, %node, "up");

@@ -20,11 +20,11 @@ pub(crate) mod exposition;
 mod http;
 mod requests;
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use std::{fmt, io};
 
 use crossbeam_channel::RecvTimeoutError;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -33,7 +33,6 @@ use signal_hook::iterator::Signals;
 
 use self::http::HttpServer;
 pub(super) use self::requests::RequestMetrics;
-use super::reactor::Activity;
 use super::server_state::{self, ServerState};
 use super::tls::Tls;
 use super::{NetNode, Server};
@@ -132,10 +131,34 @@ impl NodeDown {
     }
 }
 
-/// Returns `true` if the connection thread of `server` is stalled.
-#[cfg(feature = "cli")]
-pub(crate) fn connections_hang<N: NetNode>(server: &Server<N>) -> bool {
-    server.reactor.activity().is_stalled_for(server_state::PATIENCE)
+/// A function that returns `true` while a thread is stalled.
+type StallCheck = Box<dyn Fn() -> bool + Send>;
+
+/// The checks of the threads that connect a node to its peers and clients. Clones share the checks.
+#[derive(Clone)]
+pub(crate) struct StallChecks(Arc<Mutex<Vec<StallCheck>>>);
+
+impl StallChecks {
+    /// Creates a list with the check of the connection thread of `server`.
+    pub(crate) fn new<N: NetNode>(server: &Server<N>) -> Self {
+        let (checks, connections) = (Self(Arc::default()), server.reactor.activity().clone());
+        checks.add(move || connections.is_stalled_for(server_state::PATIENCE));
+        checks
+    }
+
+    pub(crate) fn add(&self, is_stalled: impl Fn() -> bool + Send + 'static) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(is_stalled));
+    }
+
+    pub(crate) fn any_stalled(&self) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|is_stalled| is_stalled())
+    }
+}
+
+impl fmt::Debug for StallChecks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StallChecks").finish_non_exhaustive()
+    }
 }
 
 /// An HTTP server for health checks and metrics, which runs on its own thread until it is dropped.
@@ -166,6 +189,7 @@ pub(crate) fn connections_hang<N: NetNode>(server: &Server<N>) -> bool {
 #[derive(Debug)]
 pub struct HealthServer {
     http: HttpServer,
+    pub(crate) stalls: StallChecks,
     is_stopping: Arc<AtomicBool>,
 }
 
@@ -191,19 +215,29 @@ impl HealthServer {
         };
         let _ = server_state.intake.mailbox.send(Mail::Control(Control::Gauges(Box::new(booted))));
         server_state.intake.measure(RequestMetrics::register(server.id()));
-        let connections = server.reactor.activity().clone();
+        let stalls = StallChecks::new(server);
         let is_stopping = Arc::new(AtomicBool::new(false));
         let further = Mutex::new(further);
-        let watch =
-            Watch { server_state, connections, further, is_stopping: Arc::clone(&is_stopping) };
+        let watch = Watch {
+            server_state,
+            stalls: stalls.clone(),
+            further,
+            is_stopping: Arc::clone(&is_stopping),
+        };
         let name = format!("health {}", server.id());
         let http = HttpServer::start(address, name, move |request| watch.answer(request))?;
-        Ok(Self { http, is_stopping })
+        Ok(Self { http, stalls, is_stopping })
     }
 
     /// Returns the listen address.
     pub fn addr(&self) -> SocketAddr {
         self.http.addr()
+    }
+
+    /// Makes `/live` and `/ready` fail while `is_stalled` returns `true`. Use this for other threads that clients depend
+    /// on, such as those of a frontend. `is_stalled` must not block.
+    pub fn add_stall_check(&self, is_stalled: impl Fn() -> bool + Send + 'static) {
+        self.stalls.add(is_stalled);
     }
 
     /// Makes `/ready` fail permanently. Call this before the node hands over and stops accepting requests.
@@ -220,8 +254,7 @@ struct NodeReport {
 
 struct Watch<N: NetNode, F> {
     server_state: Arc<ServerState<N>>,
-    /// The activity of the connection thread.
-    connections: Activity,
+    stalls: StallChecks,
     further: Mutex<F>,
     is_stopping: Arc<AtomicBool>,
 }
@@ -265,7 +298,7 @@ impl<N: NetNode, F: Fn() -> String> Watch<N, F> {
 
     /// Returns the node's state, or `None` while the node is booting.
     fn state(&self) -> Option<NodeState> {
-        if self.connections.is_stalled_for(server_state::PATIENCE) {
+        if self.stalls.any_stalled() {
             return Some(NodeState::Down);
         }
         let has_answered = self.server_state.has_answered.load(Ordering::Relaxed);

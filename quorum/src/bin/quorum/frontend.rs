@@ -10,7 +10,9 @@ use std::time::{Duration, SystemTime};
 
 use cluster::NodeId;
 use quorum::{Call, Config, Error, Key, Keyspace, Request, Store, StoreError, Value};
-use resp::{Command, Condition, Expiry, Pipeline, REPLY_MAX, Reply, TypedCommand, side_by_side};
+use resp::{
+    Command, Condition, Expiry, Heartbeat, Pipeline, REPLY_MAX, Reply, TypedCommand, side_by_side,
+};
 
 use crate::consistency::Consistency;
 use crate::names::named;
@@ -35,12 +37,15 @@ pub(crate) struct Frontend {
     config: Config,
     cursors: Arc<Cursors>,
     window: Arc<Window>,
+    /// The heartbeat of the server thread that waits for this clone's commands.
+    heartbeat: Heartbeat,
 }
 
 impl Frontend {
     /// Creates a frontend for the local node `here`. `config` is the configuration of the nodes in `store`.
     pub(crate) fn new(here: NodeId, store: Store, config: Config, keyspace: Keyspace) -> Self {
-        Self { keyspace, here, store, config, cursors: Arc::default(), window: Arc::default() }
+        let (cursors, window, heartbeat) = Default::default();
+        Self { keyspace, here, store, config, cursors, window, heartbeat }
     }
 
     /// Returns the store key for the Redis key `name`.
@@ -93,7 +98,8 @@ impl resp::Store for Frontend {
                 self.take_all(pipeline, &mut requests);
                 return Begun::Together(requests.len() - before);
             }
-            let (frontend, pipeline) = (self.clone(), std::mem::take(&mut **pipeline));
+            let frontend = Self { heartbeat: Heartbeat::current(), ..self.clone() };
+            let pipeline = std::mem::take(&mut **pipeline);
             Begun::Apart(cluster::call::Call::run(async move { frontend.converse(pipeline).await }))
         });
         let begun: Vec<_> = begun.collect();
@@ -395,6 +401,7 @@ impl Frontend {
 
     /// Returns the number of keys that one command may read concurrently.
     async fn reads_together(&self) -> usize {
+        self.heartbeat.beat();
         self.window.keys(&self.store, self.here).await.min(TOGETHER)
     }
 
@@ -408,6 +415,7 @@ impl Frontend {
     }
 
     fn ask(&self, request: Request) -> Call<quorum::Reply> {
+        self.heartbeat.beat();
         self.store.ask_node(self.here, request)
     }
 }

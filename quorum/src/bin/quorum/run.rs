@@ -17,6 +17,8 @@ const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 /// The margin added to the request timeout (capped at one minute) to get the shutdown grace period for Redis clients.
 /// Every command that can complete has completed within that period.
 const PARTING: Duration = Duration::from_secs(2);
+/// The time by which a frontend thread may exceed the timeouts of a step before it fails the health checks.
+const STALL_MARGIN: Duration = Duration::from_secs(2);
 /// The keyspaces available to Redis clients, which expect a single value per key.
 const OF_ONE_VALUE: &[Keyspace] = &[Keyspace::Register, Keyspace::Latest, Keyspace::Cell];
 
@@ -85,15 +87,18 @@ impl Run {
         let settings =
             listener.iter().fold(Settings::new(), |it, _| it.with("redis-keyspace", keyspace));
         let running = self.serving.start_with::<Replica>(config.clone(), settings)?;
-        let store = Store::new(
-            Caller::over(running.server().port()?),
-            TIMEOUT_MARGIN.saturating_add(timeout),
-        );
+        let call_timeout = TIMEOUT_MARGIN.saturating_add(timeout);
+        let store = Store::new(Caller::over(running.server().port()?), call_timeout);
         let frontend = Frontend::new(self.serving.id(), store, config, keyspace);
         let connections_max = self.redis.clients_max();
         let limits = resp::Limits { connections_max, ..resp::Limits::default() };
         let serve = |listener| resp::Server::start(frontend, listener, limits);
         let frontend = listener.map(serve).transpose().context("cannot serve Redis clients")?;
+        if let Some(frontend) = &frontend {
+            // The longest step is the computation of the window, which makes two calls in sequence.
+            let limit = call_timeout.saturating_mul(2).saturating_add(STALL_MARGIN);
+            running.add_stall_check(frontend.stall_check(limit));
+        }
         // There is no leadership to transfer, but the node finishes the commands that its clients have in flight before
         // it stops.
         let parting = PARTING + timeout.min(Duration::from_secs(60));

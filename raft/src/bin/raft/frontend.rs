@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use cluster::{NodeId, Role};
 use raft::{CallError, Follower, Handle, Status};
-use resp::{Command, Pipeline, Reply, Store, TURN_MAX, Transaction, integer, together};
+use resp::{Command, Heartbeat, Pipeline, Reply, Store, TURN_MAX, Transaction, integer, together};
 
 use crate::map::{Answer, Batch, Look, Map, Millis, Outcome, Wanted, Write};
 use clock::Clock;
@@ -94,6 +94,8 @@ fn kind(command: &Command) -> Kind {
 
 /// Returns `map` with the timeout that remains for clients that started waiting at `since`.
 fn with_remaining_timeout(map: &Handle<Map>, since: Instant) -> Handle<Map> {
+    // A command such as `KEYS` makes any number of calls, and each of them is progress.
+    Heartbeat::current().beat();
     map.with_timeout(TIMEOUT.saturating_sub(since.elapsed()).max(TIMEOUT_MIN))
 }
 

@@ -15,6 +15,9 @@ use crate::map::Map;
 /// The time that a stopping node waits for in-flight Redis commands. Every command that can succeed completes within
 /// this time, even if an election is needed.
 const PARTING: Duration = Duration::from_secs(2);
+/// The time without progress after which a frontend thread fails the health checks. This is several times the timeout
+/// of a call to the map, so a node that waits for a leader stays live.
+const STALL_LIMIT: Duration = Duration::from_secs(5);
 
 #[derive(clap::Args)]
 pub(crate) struct Run {
@@ -88,6 +91,9 @@ impl Run {
             resp::Server::start(frontend, listener, limits)
         };
         let frontend = listener.map(serve).transpose().context("cannot serve Redis clients")?;
+        if let Some(frontend) = &frontend {
+            running.add_stall_check(frontend.stall_check(STALL_LIMIT));
+        }
         Ok(running.until_told(|server| {
             // Stop the frontend first, because the node must still answer the in-flight commands.
             if let Some(frontend) = frontend {
