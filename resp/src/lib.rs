@@ -112,7 +112,7 @@ pub use command::Command;
 pub use concurrent::side_by_side;
 pub use heartbeat::Heartbeat;
 pub use info::about_server;
-pub use options::{Condition, ExpireIf, Expiry, integer};
+pub use options::{Condition, ExpireIf, Expiry, float, integer};
 pub use pattern::matches;
 #[doc(hidden)]
 pub use pipeline::Pipeline as Turn;
@@ -122,7 +122,7 @@ pub use scan::{Scan, prefix};
 pub use server::{Limits, Server};
 pub use table::OPTIONAL_COMMANDS;
 pub use transaction::Transaction;
-pub use typed::TypedCommand;
+pub use typed::{Eval, TypedCommand};
 
 /// The maximum size of a multi-value reply, in bytes. A store rejects larger replies with [`Reply::too_long`], because
 /// a short request could name a large value many times. This is also the size at which a client's reply buffer is

@@ -154,6 +154,12 @@ pub fn integer(word: &[u8]) -> Option<i64> {
     std::str::from_utf8(word).ok().filter(|_| is_plain)?.parse().ok()
 }
 
+/// Parses `word` as a float the way Redis does, rejecting whitespace and NaN.
+pub fn float(word: &[u8]) -> Option<f64> {
+    let number: f64 = std::str::from_utf8(word).ok()?.parse().ok()?;
+    (!number.is_nan()).then_some(number)
+}
+
 pub(crate) fn number(word: &[u8]) -> Result<i64, Reply> {
     integer(word).ok_or_else(Reply::not_an_integer)
 }

@@ -133,6 +133,16 @@ impl Reply {
         Self::err("value is not an integer or out of range")
     }
 
+    /// Returns Redis's error for a value that is not a floating-point number.
+    pub fn not_a_float() -> Self {
+        Self::err("value is not a valid float")
+    }
+
+    /// Returns Redis's error for a digest that is not in the script cache.
+    pub fn no_script() -> Self {
+        Self::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned())
+    }
+
     /// Returns the error for a multi-value reply that exceeds [`REPLY_MAX`](crate::REPLY_MAX).
     pub fn too_long() -> Self {
         Self::err(format_args!("reply is too long, expected at most {} bytes", crate::REPLY_MAX))

@@ -252,9 +252,6 @@ impl Frontend {
             Command::Add { key, by } if self.of_cells() => {
                 self.add(consistency, self.key(key), by).await
             }
-            Command::Own { name: "KEYS", args } => self.keys(&args[0]).await,
-            Command::Own { name: "SCAN", args } => self.scan(&args).await,
-            Command::Own { name: "DBSIZE", .. } => self.size().await,
             Command::Own { name: Consistency::COMMAND, args } if args.is_empty() => {
                 Ok(Reply::Bytes(consistency.told(&self.config, self.keyspace).into_bytes()))
             }
@@ -282,6 +279,9 @@ impl Frontend {
         command: TypedCommand,
     ) -> Result<Reply, Reply> {
         match command {
+            TypedCommand::Keys(pattern) => self.keys(&pattern).await,
+            TypedCommand::Scan(scan) => self.scan(&scan).await,
+            TypedCommand::DbSize => self.size().await,
             TypedCommand::Ttl(key, unit) => {
                 Ok(expiry(held(self.get(consistency, key)).await?, SystemTime::now(), unit))
             }

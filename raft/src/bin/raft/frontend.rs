@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use cluster::{NodeId, Role};
 use raft::{CallError, Follower, Handle, Status};
-use resp::{Command, Heartbeat, Pipeline, Reply, Store, TURN_MAX, Transaction, integer, together};
+use resp::{Command, Heartbeat, Pipeline, Reply, Store, TURN_MAX, TypedCommand, integer, together};
 
 use crate::map::{Answer, Batch, Look, Map, Millis, Outcome, Wanted, Write};
 use clock::Clock;
 use script::Scripts;
-use step::{Step, Task};
+use step::{Step, Task, UNBATCHED};
 
 /// The timeout for this node's status query. Load balancers use it as a health check and wait for one second.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -83,10 +83,7 @@ enum Kind {
 
 fn kind(command: &Command) -> Kind {
     match command {
-        Command::Own {
-            name: "KEYS" | "SCAN" | "EVAL" | "EVALSHA" | "SCRIPT" | Transaction::WATCH,
-            ..
-        } => Kind::Alone,
+        Command::Own { name, .. } if UNBATCHED.contains(name) => Kind::Alone,
         command if command.reads() => Kind::Read,
         _ => Kind::Write,
     }
@@ -211,17 +208,14 @@ impl Access<'_> {
     }
 
     /// Executes a command that cannot be batched.
-    fn alone(&self, command: Command) -> Result<resp::Answer, Reply> {
+    fn alone(&self, command: TypedCommand) -> Result<resp::Answer, Reply> {
         let reply = match command {
-            Command::Own { name: "KEYS", args } => scan::keys(self, &args[0]),
-            Command::Own { name: "SCAN", args } => scan::scan(self, &args),
-            Command::Own { name: "SCRIPT", args } => self.scripts.manage(self, args),
-            Command::Own { name: name @ ("EVAL" | "EVALSHA"), args } => {
-                return self.scripts.eval(self, name == "EVALSHA", args);
-            }
-            Command::Own { name: Transaction::WATCH, args } => {
+            TypedCommand::Keys(pattern) => scan::keys(self, &pattern),
+            TypedCommand::Scan(scan) => scan::scan(self, &scan),
+            TypedCommand::Eval(eval) => return self.scripts.eval(self, eval),
+            TypedCommand::Watch(keys) => {
                 // Reading the keys removes those that have expired, which would otherwise count as a change later.
-                let keys = args.into_iter().map(|key| Wanted::Presence(key.into()));
+                let keys = keys.into_iter().map(|key| Wanted::Presence(key.into()));
                 let wanted = std::iter::once(Wanted::Moment).chain(keys).collect();
                 let values = self.look(wanted).map_err(|error| failed(&error))?;
                 let moment = values.into_iter().flatten().next().and_then(|text| integer(&text));
@@ -229,7 +223,7 @@ impl Access<'_> {
                     .map(Reply::Integer)
                     .ok_or_else(|| Reply::err("the map did not return its log index"))
             }
-            _ => Err(Reply::err("this command is not supported")),
+            command => self.scripts.manage(self, command),
         };
         reply.map(Into::into)
     }
@@ -266,8 +260,10 @@ impl Store for Frontend {
                 Kind::Read => access.read(pipeline),
                 Kind::Write => access.write(pipeline),
                 Kind::Alone => {
-                    if let Some(command) = pipeline.take() {
-                        pipeline.answer(access.alone(command).unwrap_or_else(Into::into));
+                    if let Some(Command::Own { name, args }) = pipeline.take() {
+                        let answer =
+                            TypedCommand::parse(name, args).and_then(|it| access.alone(it));
+                        pipeline.answer(answer.unwrap_or_else(Into::into));
                     }
                 }
             }

@@ -11,8 +11,7 @@ const PAGE: usize = 1_000;
 
 impl Frontend {
     /// Executes `SCAN`. Returns one page of keys, and a non-zero cursor if more keys may follow.
-    pub(super) async fn scan(&self, args: &[Vec<u8>]) -> Result<Reply, Reply> {
-        let scan = Scan::parse(args)?;
+    pub(super) async fn scan(&self, scan: &Scan) -> Result<Reply, Reply> {
         let after = match scan.cursor {
             0 => None,
             cursor => Some(self.cursors.resume(cursor).ok_or_else(|| {

@@ -15,8 +15,7 @@ use crate::map::Wanted;
 const PAGE: u64 = 1_000;
 
 /// Executes `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
-pub(super) fn scan(access: &Access, args: &[Vec<u8>]) -> Result<Reply, Reply> {
-    let scan = Scan::parse(args)?;
+pub(super) fn scan(access: &Access, scan: &Scan) -> Result<Reply, Reply> {
     let page = page(access, scan.cursor, scan.count.min(PAGE));
     let (next, keys) = page.map_err(|error| failed(&error))?;
     let keys = keys.into_iter().filter(|key| scan.fits(key));

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use resp::{Answer, Reply, integer};
+use resp::{Answer, Eval, Reply, TypedCommand};
 
 use super::{Access, TIMEOUT, TIMEOUT_MIN, failed};
 use crate::map::{Batch, Outcome, Wanted, Write};
@@ -48,14 +48,14 @@ pub(super) struct Scripts {
 
 impl Scripts {
     /// Executes `SCRIPT LOAD script`, `SCRIPT EXISTS digest …`, `SCRIPT FLUSH` or `SCRIPT KILL`.
-    pub(super) fn manage(&self, access: &Access<'_>, args: Vec<Vec<u8>>) -> Result<Reply, Reply> {
-        let (sub, rest) = args.split_first().expect("the command table requires a subcommand");
-        let is_mode =
-            |word: &[u8]| [&b"SYNC"[..], b"ASYNC"].iter().any(|it| word.eq_ignore_ascii_case(it));
-        let sub = String::from_utf8_lossy(&sub[..sub.len().min(128)]);
-        match (&*sub.to_ascii_lowercase(), rest) {
-            ("load", [source]) => {
-                let (deadline, source) = (deadline(access)?, Bytes::copy_from_slice(source));
+    pub(super) fn manage(
+        &self,
+        access: &Access<'_>,
+        command: TypedCommand,
+    ) -> Result<Reply, Reply> {
+        match command {
+            TypedCommand::ScriptLoad(source) => {
+                let (deadline, source) = (deadline(access)?, Bytes::from(source));
                 let mut worker = self.workers.take()?;
                 let report = worker.ask(&Order::Compile(source.clone()), deadline)?;
                 self.workers.put_back(worker);
@@ -64,51 +64,36 @@ impl Scripts {
                     _ => Ok(Reply::Bytes(self.cache.add(source).into_bytes())),
                 }
             }
-            ("exists", [_, ..]) => {
+            TypedCommand::ScriptExists(digests) => {
                 let known =
                     |digest: &Vec<u8>| Reply::Integer(self.cache.get(digest).is_some().into());
-                Ok(Reply::Array(rest.iter().map(known).collect()))
+                Ok(Reply::Array(digests.iter().map(known).collect()))
             }
-            ("flush", modes) if modes.len() <= 1 && modes.iter().all(|mode| is_mode(mode)) => {
+            TypedCommand::ScriptFlush => {
                 self.cache.clear();
                 Ok(Reply::Ok)
             }
-            ("flush", _) => Err(Reply::err("SCRIPT FLUSH only support SYNC|ASYNC option")),
             // Scripts are stopped at their time limit, so a script never blocks the node.
-            ("kill", []) => Err(Reply::Error("NOTBUSY No scripts in execution right now.".into())),
-            (name @ ("load" | "exists" | "kill"), _) => Err(Reply::err(format_args!(
-                "wrong number of arguments for 'script|{name}' command"
-            ))),
-            _ => Err(Reply::err(format_args!("unknown subcommand '{sub}'. Try SCRIPT HELP."))),
+            TypedCommand::ScriptKill => {
+                Err(Reply::Error("NOTBUSY No scripts in execution right now.".into()))
+            }
+            _ => Err(Reply::err("this command is not supported")),
         }
     }
 
-    /// Executes `EVAL script count key … arg …`, or `EVALSHA` if `by_digest` is set.
-    pub(super) fn eval(
-        &self,
-        access: &Access<'_>,
-        by_digest: bool,
-        args: Vec<Vec<u8>>,
-    ) -> Result<Answer, Reply> {
-        let args: Vec<Bytes> = args.into_iter().map(Bytes::from).collect();
-        let unknown = || Reply::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned());
-        if by_digest && args[0].len() != cache::DIGEST {
-            return Err(unknown());
-        }
-        let count = integer(&args[1]).ok_or_else(Reply::not_an_integer)?;
-        let count = usize::try_from(count);
-        let count = count.map_err(|_| Reply::err("Number of keys can't be negative"))?;
-        let (keys, rest) = args[2..]
-            .split_at_checked(count)
-            .ok_or_else(|| Reply::err("Number of keys can't be greater than number of args"))?;
-        let source =
-            if by_digest { self.cache.get(&args[0]).ok_or_else(unknown)? } else { args[0].clone() };
-        let (keys, args, now) = (keys.to_vec(), rest.to_vec(), access.now);
-        let job = Job { source, keys, args, now, value_max: access.value_max };
+    /// Executes `EVAL` or `EVALSHA`.
+    pub(super) fn eval(&self, access: &Access<'_>, eval: Eval) -> Result<Answer, Reply> {
+        let source = match eval.by_digest {
+            true => self.cache.get(&eval.script).ok_or_else(Reply::no_script)?,
+            false => eval.script.into(),
+        };
+        let keys = eval.keys.into_iter().map(Bytes::from).collect();
+        let args = eval.args.into_iter().map(Bytes::from).collect();
+        let job = Job { source, keys, args, now: access.now, value_max: access.value_max };
         loop {
             let mut run = Run { access, watched: BTreeMap::new(), bytes: 0, looks: 0 };
             let (answer, writes) = run.play(&self.workers, &job)?;
-            if !by_digest {
+            if !eval.by_digest {
                 self.cache.add(job.source.clone());
             }
             if run.commit(writes)? {

@@ -3,9 +3,12 @@
 use bytes::Bytes;
 use resp::{Command, Condition, Expiry, Reply, Transaction, TypedCommand, integer};
 
-use crate::map::edit::float;
 use crate::map::pair::Pair;
 use crate::map::{ExpireIf, Lifetime, Outcome, Wanted, When, Write};
+
+/// The commands that have no [`Step`], and are executed one at a time.
+pub(super) const UNBATCHED: &[&str] =
+    &["KEYS", "SCAN", "EVAL", "EVALSHA", "SCRIPT", Transaction::WATCH];
 
 /// The map operation for a command, and the format of the reply.
 pub(super) struct Step {
@@ -41,10 +44,6 @@ pub(super) enum Shape {
     First,
     /// An array with one reply per command of a transaction.
     Each(Vec<Result<Shape, Reply>>),
-}
-
-fn number(word: &[u8]) -> Result<i64, Reply> {
-    integer(word).ok_or_else(Reply::not_an_integer)
 }
 
 fn look(wanted: Wanted, shape: Shape) -> Result<Step, Reply> {
@@ -96,13 +95,8 @@ impl Step {
             Command::Add { key, by } => {
                 write(Write::Increase { key: key.into(), by }, Shape::Plain)
             }
-            Command::Own { name: Transaction::EXEC, args } => {
-                let transaction = Transaction::read(args);
-                transaction.map_or_else(
-                    || Err(Reply::syntax_error()),
-                    |it| Self::transaction(&it, value_max),
-                )
-            }
+            // A transaction cannot contain these commands, whatever their arguments are.
+            Command::Own { name, .. } if UNBATCHED.contains(&name) => Err(Reply::syntax_error()),
             Command::Own { name, args } => typed(TypedCommand::parse(name, args)?, value_max),
         }
     }
@@ -162,6 +156,11 @@ fn typed(command: TypedCommand, max: u32) -> Result<Step, Reply> {
         let writes = vec![Write::Look(vec![Wanted::Value(key)]), change];
         write(Write::Atomic { watched: Vec::new(), writes }, Shape::First)
     };
+    let splice = |key: Vec<u8>, from, value: Vec<u8>| {
+        write(Write::Splice { key: key.into(), from, value: value.into(), max }, Shape::Plain)
+    };
+    let rename =
+        |from: Vec<u8>, to: Vec<u8>, when| Write::Rename { from: from.into(), to: to.into(), when };
     match command {
         TypedCommand::Set(key, value, condition, expiry, returns_old) => {
             let (pair, when) = (Pair::new(&key, &value), when(condition));
@@ -201,55 +200,25 @@ fn typed(command: TypedCommand, max: u32) -> Result<Step, Reply> {
         }
         TypedCommand::Ttl(key, unit) => look(Wanted::Remaining(key.into()), Shape::Time(unit)),
         TypedCommand::ExpireTime(key, unit) => look(Wanted::Until(key.into()), Shape::Time(unit)),
-        TypedCommand::Other(name, args) => {
-            other(name, &args.into_iter().map(Bytes::from).collect::<Vec<_>>(), max)
+        TypedCommand::MSetNx(all) => write(Write::SetAllIfAbsent(pairs(all)), Shape::Flag),
+        TypedCommand::StrLen(key) => look(Wanted::Length(key.into()), Shape::Number),
+        TypedCommand::GetRange(key, start, end) => {
+            look(Wanted::Value(key.into()), Shape::Range(start, end))
         }
-        _ => Err(Reply::syntax_error()),
-    }
-}
-
-/// Translates a command that [`TypedCommand`] leaves unparsed.
-fn other(name: &str, args: &[Bytes], max: u32) -> Result<Step, Reply> {
-    match (name, args) {
-        ("MSETNX", all) if all.len().is_multiple_of(2) => {
-            let pairs = all.chunks(2).map(|pair| Pair::new(&pair[0], &pair[1]));
-            write(Write::SetAllIfAbsent(pairs.collect()), Shape::Flag)
+        TypedCommand::Append(key, value) => splice(key, None, value),
+        TypedCommand::SetRange(key, offset, value) => {
+            splice(key, Some(u32::try_from(offset).unwrap_or(u32::MAX)), value)
         }
-        ("MSETNX", _) => Err(Reply::err("wrong number of arguments for 'msetnx' command")),
-        ("STRLEN", [key]) => look(Wanted::Length(key.clone()), Shape::Number),
-        ("GETRANGE" | "SUBSTR", [key, start, end]) => {
-            look(Wanted::Value(key.clone()), Shape::Range(number(start)?, number(end)?))
+        TypedCommand::IncrByFloat(key, by) => {
+            write(Write::AddDecimal { key: key.into(), by: by.into() }, Shape::Plain)
         }
-        ("APPEND", [key, value]) => {
-            let (key, value) = (key.clone(), value.clone());
-            write(Write::Splice { key, from: None, value, max }, Shape::Plain)
-        }
-        ("SETRANGE", [key, from, value]) => {
-            let from = u64::try_from(number(from)?);
-            let from = from.map_err(|_| Reply::err("offset is out of range"))?;
-            let from = Some(u32::try_from(from).unwrap_or(u32::MAX));
-            write(Write::Splice { key: key.clone(), from, value: value.clone(), max }, Shape::Plain)
-        }
-        ("INCRBYFLOAT", [key, by]) => {
-            float(by).ok_or_else(|| told(Outcome::NoFloat))?;
-            write(Write::AddDecimal { key: key.clone(), by: by.clone() }, Shape::Plain)
-        }
-        ("TYPE", [key]) => look(Wanted::Presence(key.clone()), Shape::Type),
-        ("RENAME" | "RENAMENX", [from, to]) => {
-            let (when, shape) = match name {
-                "RENAME" => (When::Always, Shape::Plain),
-                _ => (When::IfAbsent, Shape::Flag),
-            };
-            write(Write::Rename { from: from.clone(), to: to.clone(), when }, shape)
-        }
-        ("DBSIZE", []) => look(Wanted::Count, Shape::Number),
-        ("RANDOMKEY", []) => look(Wanted::Any(super::chance()), Shape::Plain),
-        ("FLUSHDB" | "FLUSHALL", []) => write(Write::Flush, Shape::Plain),
-        ("FLUSHDB" | "FLUSHALL", [how])
-            if [&b"SYNC"[..], b"ASYNC"].iter().any(|it| how.eq_ignore_ascii_case(it)) =>
-        {
-            write(Write::Flush, Shape::Plain)
-        }
+        TypedCommand::Type(key) => look(Wanted::Presence(key.into()), Shape::Type),
+        TypedCommand::Rename(from, to) => write(rename(from, to, When::Always), Shape::Plain),
+        TypedCommand::RenameNx(from, to) => write(rename(from, to, When::IfAbsent), Shape::Flag),
+        TypedCommand::DbSize => look(Wanted::Count, Shape::Number),
+        TypedCommand::RandomKey => look(Wanted::Any(super::chance()), Shape::Plain),
+        TypedCommand::Flush => write(Write::Flush, Shape::Plain),
+        TypedCommand::Exec(transaction) => Step::transaction(&transaction, max),
         _ => Err(Reply::syntax_error()),
     }
 }
@@ -324,7 +293,7 @@ fn told(outcome: Outcome) -> Reply {
         Outcome::Count(count) => Reply::Integer(count),
         Outcome::NoNumber => Reply::not_an_integer(),
         Outcome::Overflow => Reply::err("increment or decrement would overflow"),
-        Outcome::NoFloat => Reply::err("value is not a valid float"),
+        Outcome::NoFloat => Reply::not_a_float(),
         Outcome::TooLong => Reply::too_long(),
         Outcome::ValueTooLong => Reply::err("string exceeds maximum allowed size (--value-max)"),
         Outcome::NotFinite => Reply::err("increment would produce NaN or Infinity"),

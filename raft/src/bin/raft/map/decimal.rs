@@ -20,7 +20,7 @@ pub(super) fn add(left: &[u8], right: &[u8]) -> Option<String> {
 
 /// Parses a number into units of the last decimal place, rounding half away from zero.
 fn parse(word: &[u8]) -> Option<i128> {
-    let number = super::edit::float(word).filter(|number| number.is_finite())?;
+    let number = resp::float(word).filter(|number| number.is_finite())?;
     let (text, expanded) = (std::str::from_utf8(word).ok()?, number.to_string());
     let text = if text.contains(['e', 'E']) { &expanded } else { text };
     let unsigned = text.trim_start_matches(['+', '-']);

@@ -1,7 +1,7 @@
 //! The write operations of the map.
 
 use bytes::Bytes;
-use resp::integer;
+use resp::{float, integer};
 
 use super::keys::{Held, Keys};
 use super::pair::Pair;
@@ -289,9 +289,3 @@ impl Map {
 
 /// Flushed keys and their deadlines, which are freed incrementally.
 pub(super) type Cleared = (Keys, std::collections::BTreeSet<(Millis, Bytes)>);
-
-/// Parses `word` as a float the way Redis does, rejecting whitespace and NaN.
-pub(crate) fn float(word: &[u8]) -> Option<f64> {
-    let number: f64 = std::str::from_utf8(word).ok()?.parse().ok()?;
-    (!number.is_nan()).then_some(number)
-}

@@ -8,7 +8,7 @@
 //! reader then advances the map's clock and retries, so a key never reappears after a client has seen it expire.
 
 mod decimal;
-pub(crate) mod edit;
+mod edit;
 mod frozen;
 mod keys;
 pub(crate) mod pair;

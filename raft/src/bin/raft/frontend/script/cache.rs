@@ -6,8 +6,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use sha1_smol::Sha1;
 
-/// The length of a digest.
-pub(super) const DIGEST: usize = 40;
 const SCRIPTS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 32 << 20;
 
