@@ -36,11 +36,17 @@ pub(crate) fn get(lookout: &HealthServer, path: &str) -> String {
     asked(lookout, format!("GET {path} HTTP/1.1\r\nHost: here\r\n\r\n").as_bytes())
 }
 
+#[track_caller]
+fn await_status(health: &HealthServer, path: &str, status: u16) {
+    let head = format!("HTTP/1.1 {status} ");
+    eventually(format!("{path} returns {status}"), || get(health, path).starts_with(&head));
+}
+
 #[test]
 fn health_endpoints_report_the_node_state() {
     let (mut servers, _) = servers(3);
     let lookout = lookout_of(&servers[0]);
-    eventually("it reaches a majority", || get(&lookout, "/ready").starts_with("HTTP/1.1 200 "));
+    await_status(&lookout, "/ready", 200);
     assert!(get(&lookout, "/live?verbose").starts_with("HTTP/1.1 200 "));
     let metrics = get(&lookout, "/metrics");
     for line in [
@@ -55,7 +61,7 @@ fn health_endpoints_report_the_node_state() {
         assert!(metrics.contains(line), "{line:?} in {metrics}");
     }
     servers.truncate(1);
-    eventually("it reaches no peer", || get(&lookout, "/ready").starts_with("HTTP/1.1 503 "));
+    await_status(&lookout, "/ready", 503);
     assert!(get(&lookout, "/live").starts_with("HTTP/1.1 200 "));
     servers.clear();
     assert!(get(&lookout, "/live").starts_with("HTTP/1.1 503 "));
@@ -109,7 +115,7 @@ fn a_node_that_boots_is_alive_and_not_ready() {
         });
     }
     drop(read);
-    eventually("it is ready", || get(&lookout, "/ready").starts_with("HTTP/1.1 200 "));
+    await_status(&lookout, "/ready", 200);
     assert!(get(&lookout, "/live").starts_with("HTTP/1.1 200 "));
 }
 
@@ -163,16 +169,16 @@ fn a_follower_that_cannot_reach_its_leader_is_not_ready() {
     let config = Config { role: Some(Role::Follower), leader: Some(n(2)), ..Config::default() };
     let (mut servers, _) = servers_of([config.clone(), config].into_iter());
     let health = lookout_of(&servers[0]);
-    eventually("it is ready", || get(&health, "/ready").starts_with("HTTP/1.1 200 "));
+    await_status(&health, "/ready", 200);
     servers.truncate(1);
-    eventually("it is not ready", || get(&health, "/ready").starts_with("HTTP/1.1 503 "));
+    await_status(&health, "/ready", 503);
 }
 
 #[test]
 fn a_node_that_is_stopping_is_live_but_not_ready() {
     let (servers, _) = servers(1);
     let health = lookout_of(&servers[0]);
-    eventually("it is ready", || get(&health, "/ready").starts_with("HTTP/1.1 200 "));
+    await_status(&health, "/ready", 200);
     health.set_stopping();
     assert!(get(&health, "/ready").starts_with("HTTP/1.1 503 "));
     assert!(get(&health, "/live").starts_with("HTTP/1.1 200 "));
@@ -201,7 +207,7 @@ fn probes_fail_while_the_disk_hangs() {
         "{live}{ready}"
     );
     assert!(metrics.contains("cluster_up{node=\"n1\"} 0\n"), "{metrics}");
-    eventually("it recovers", || get(&health, "/ready").starts_with("HTTP/1.1 200 "));
+    await_status(&health, "/ready", 200);
 }
 
 /// The node's worker thread still responds, but no peer or client is served.
@@ -221,10 +227,10 @@ fn probes_fail_while_the_connection_thread_hangs() {
     let unblock = Unblock;
     stranger.write_all(b"GET / HTTP/1.1\r\n\r\n").expect("it is sent");
     for path in ["/live", "/ready"] {
-        eventually(format!("{path} fails"), || get(&health, path).starts_with("HTTP/1.1 503 "));
+        await_status(&health, path, 503);
     }
     drop(unblock);
-    eventually("it recovers", || get(&health, "/ready").starts_with("HTTP/1.1 200 "));
+    await_status(&health, "/ready", 200);
 }
 
 #[test]
@@ -234,12 +240,10 @@ fn probes_fail_while_an_added_check_reports_a_stall() {
     let is_stalled = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&is_stalled);
     health.add_stall_check(move || flag.load(Ordering::SeqCst));
-    for (stalls, status) in
-        [(false, "HTTP/1.1 200 "), (true, "HTTP/1.1 503 "), (false, "HTTP/1.1 200 ")]
-    {
+    for (stalls, status) in [(false, 200), (true, 503), (false, 200)] {
         is_stalled.store(stalls, Ordering::SeqCst);
         for path in ["/live", "/ready"] {
-            eventually(format!("{path}: {status}"), || get(&health, path).starts_with(status));
+            await_status(&health, path, status);
         }
     }
 }

@@ -2,9 +2,10 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::thread;
+use std::time::Instant;
 
 use super::dev::wait::eventually;
-use super::{answers, asked, start};
+use super::{answers, asked, check_ttl, start};
 
 const ADDED: i64 = 50;
 
@@ -30,16 +31,18 @@ fn redis_counter_and_lock_commands_work_on_cas_registers() {
     assert!(added > ADDED, "{added} of {}", 3 * ADDED);
     assert_eq!(said(0, "GET visits"), added.to_string());
 
+    // `~n` stands for the remainder of a time to live of `n` seconds.
+    let since = Instant::now();
     for (place, line, expected) in [
         (0, "SET lock one NX PX 100000", "+OK"),
         (1, "SET lock two NX PX 100000", "$-1"),
         (2, "SETNX lock three", ":0"),
         (2, "GET lock", "one"),
-        (1, "TTL lock", ":100"),
+        (1, "TTL lock", "~100"),
         (0, "SET lock four XX GET", "one"),
         (1, "TTL lock", ":-1"),
         (1, "EXPIRE lock 50", ":1"),
-        (2, "TTL lock", ":50"),
+        (2, "TTL lock", "~50"),
         (0, "PERSIST lock", ":1"),
         (0, "PERSIST lock", ":0"),
         (2, "GETDEL lock", "four"),
@@ -55,7 +58,10 @@ fn redis_counter_and_lock_commands_work_on_cas_registers() {
         (1, "EXPIRE word 1 NX", "-ERR options of this command are not supported"),
         (1, "DBSIZE", ":0"),
     ] {
-        assert_eq!(said(place, line), expected, "{line}");
+        match expected.strip_prefix('~') {
+            Some(ttl) => check_ttl(&said(place, line), ttl.parse().expect("a number"), since),
+            None => assert_eq!(said(place, line), expected, "{line}"),
+        }
     }
     // The CLI can address both plain keys and CAS registers.
     assert_eq!(dev.said("put", &["--if-absent", "once", "yes"]).0, Some(0));

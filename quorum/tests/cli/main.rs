@@ -5,6 +5,7 @@ mod cells;
 mod consistency;
 #[path = "../../../cluster/tests/support/dev.rs"]
 mod dev;
+mod nodes;
 mod operations;
 mod pipeline;
 #[path = "../../../cluster/tests/support/program.rs"]
@@ -18,24 +19,49 @@ mod unheard;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::Stdio;
+use std::time::Instant;
 
 use dev::Dev;
 use dev::wait::{LONG, eventually};
 
 const QUORUM: &str = env!("CARGO_BIN_EXE_quorum");
 /// A busy machine can stall a node for longer than the default timeout, and a test would then see an error.
-const PATIENT: [&str; 2] = ["--timeout", "30s"];
+const PATIENT: &str = "--timeout=30s";
 
 /// Starts three nodes with a [long timeout](PATIENT) and these `options`, on ports starting at `from`.
 #[track_caller]
 fn start(from: u16, options: &[&str]) -> Dev {
-    Dev::start_with(QUORUM, from, &[&PATIENT, options].concat())
+    Dev::start_with(QUORUM, from, &[&[PATIENT], options].concat())
+}
+
+/// Returns the Redis address of the node at index `place`.
+fn front(dev: &Dev, place: u16) -> SocketAddr {
+    (Ipv4Addr::LOCALHOST, dev.port + place).into()
+}
+
+fn connect(address: SocketAddr) -> Option<TcpStream> {
+    TcpStream::connect(address).ok().filter(|stream| stream.set_read_timeout(Some(LONG)).is_ok())
+}
+
+/// Sends `request`, and returns all that arrives until the connection closes.
+fn exchange(address: SocketAddr, request: &str) -> Option<String> {
+    let mut stream = connect(address)?;
+    stream.write_all(request.as_bytes()).ok()?;
+    std::io::read_to_string(stream).ok()
+}
+
+/// Encodes a Redis command whose words may contain any bytes.
+fn request(words: &[&[u8]]) -> Vec<u8> {
+    let mut request = format!("*{}\r\n", words.len()).into_bytes();
+    for word in words {
+        request.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
+    }
+    request
 }
 
 /// Sends these Redis commands on one connection. Returns the first line of each reply, or the content of a bulk string.
 fn said(front: SocketAddr, asked: &[&str]) -> Option<Vec<String>> {
-    let stream = TcpStream::connect(front).ok()?;
-    stream.set_read_timeout(Some(LONG)).ok()?;
+    let stream = connect(front)?;
     (&stream).write_all(format!("{}\r\n", asked.join("\r\n")).as_bytes()).ok()?;
     let mut lines = BufReader::new(&stream).lines();
     let mut reply = || {
@@ -48,7 +74,7 @@ fn said(front: SocketAddr, asked: &[&str]) -> Option<Vec<String>> {
 
 /// Sends one command to the node at index `place`, and returns the reply.
 fn asked(dev: &Dev, place: u16, line: &str) -> Option<String> {
-    said((Ipv4Addr::LOCALHOST, dev.port + place).into(), &[line])?.pop()
+    said(front(dev, place), &[line])?.pop()
 }
 
 #[track_caller]
@@ -56,6 +82,15 @@ fn answers(dev: &Dev, place: u16, line: &str, expected: &str) {
     eventually(&format!("{line} is not {expected}"), || {
         (asked(dev, place, line)? == expected).then_some(())
     });
+}
+
+/// Asserts that `reply` is the `TTL` of a key that was given `seconds` to live after the instant `since`.
+#[track_caller]
+fn check_ttl(reply: &str, seconds: i64, since: Instant) {
+    let left = reply.strip_prefix(':').and_then(|left| left.parse().ok());
+    // Expiry times are in whole milliseconds, and the reply is rounded to the nearest second.
+    let least = seconds - (since.elapsed().as_millis() as i64 + 501) / 1000;
+    assert!(left.is_some_and(|left| (least..=seconds).contains(&left)), "{reply} of {seconds} s");
 }
 
 /// Covers both the Redis protocol and the CLI commands.
@@ -109,9 +144,10 @@ fn store_connects_from_an_address_string() {
 #[test]
 fn keys_expire() {
     let dev = start(11_200, &[]);
+    let since = Instant::now();
     answers(&dev, 0, "SETEX session 100 mine", "+OK");
     assert_eq!(asked(&dev, 1, "GET session").as_deref(), Some("mine"));
-    assert_eq!(asked(&dev, 2, "TTL session").as_deref(), Some(":100"));
+    check_ttl(&asked(&dev, 2, "TTL session").expect("an answer"), 100, since);
     assert_eq!(asked(&dev, 0, "SET session yours PX 1").as_deref(), Some("+OK"));
     answers(&dev, 1, "GET session", "$-1");
     assert_eq!(asked(&dev, 0, "TTL session").as_deref(), Some(":-2"));
@@ -214,10 +250,8 @@ fn backup_restores_into_another_store() {
 fn get_prints_only_the_value_and_a_newline() {
     let dev = start(11_700, &[]);
     let value = b"\xff\x00\r\n\xc3(";
-    let mut front = TcpStream::connect((Ipv4Addr::LOCALHOST, dev.port)).expect("the node listens");
-    front.set_read_timeout(Some(LONG)).expect("a timeout");
-    let head = format!("*3\r\n$3\r\nSET\r\n$3\r\nsky\r\n${}\r\n", value.len());
-    front.write_all(&[head.as_bytes(), value, b"\r\n"].concat()).expect("the request is sent");
+    let mut front = connect(front(&dev, 0)).expect("the node listens");
+    front.write_all(&request(&[b"SET", b"sky", value])).expect("the request is sent");
     let mut reply = String::new();
     BufReader::new(&front).read_line(&mut reply).expect("a reply");
     assert_eq!(reply, "+OK\r\n");
@@ -238,18 +272,13 @@ fn mset_sets_several_keys_and_keys_are_binary_safe() {
     assert_eq!(asked(&dev, 1, "GET sea").as_deref(), Some("green"));
     // The first key is not valid UTF-8. The other keys are valid, and resemble possible escaped forms of the first.
     let keys: [&[u8]; 3] = [b"\xff\x00", "\u{10ffff}\u{ff}\0".as_bytes(), "\u{ff}\0".as_bytes()];
-    let mut front = TcpStream::connect((Ipv4Addr::LOCALHOST, dev.port)).expect("the node listens");
-    front.set_read_timeout(Some(LONG)).expect("a timeout");
+    let mut front = connect(front(&dev, 0)).expect("the node listens");
     for (number, key) in keys.iter().enumerate() {
-        let head = format!("*3\r\n$3\r\nSET\r\n${}\r\n", key.len());
-        let value = format!("\r\n$1\r\n{number}\r\n");
-        front
-            .write_all(&[head.as_bytes(), key, value.as_bytes()].concat())
-            .expect("the request is sent");
+        let set = request(&[b"SET", key, number.to_string().as_bytes()]);
+        front.write_all(&set).expect("the request is sent");
     }
     for key in keys {
-        let head = format!("*2\r\n$3\r\nGET\r\n${}\r\n", key.len());
-        front.write_all(&[head.as_bytes(), key, b"\r\n"].concat()).expect("the request is sent");
+        front.write_all(&request(&[b"GET", key])).expect("the request is sent");
     }
     let lines = BufReader::new(&front).lines().take(9).map(|line| line.expect("an answer"));
     let expected = ["+OK", "+OK", "+OK", "$1", "0", "$1", "1", "$1", "2"];

@@ -1,10 +1,8 @@
 //! Pipelined commands on one connection.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
-use std::net::Ipv4Addr;
 
-use crate::{answers, said, start};
+use crate::{answers, front, said, start};
 
 /// Each command sees the earlier commands on its key, although commands on other keys execute concurrently.
 #[test]
@@ -35,14 +33,10 @@ fn pipeline_preserves_per_key_order_and_reply_order() {
         expected.push(answer);
     }
     let lines: Vec<&str> = asked.iter().map(|line| &**line).collect();
-    let told = said((Ipv4Addr::LOCALHOST, dev.port).into(), &lines).expect("all are answered");
-    let mut wrong = String::new();
+    let told = said(front(&dev, 0), &lines).expect("all are answered");
     for ((line, expected), told) in lines.iter().zip(&expected).zip(&told) {
-        if expected != told {
-            writeln!(wrong, "{line} was answered {told}, expected {expected}").expect("a text");
-        }
+        assert_eq!(told, expected, "{line}");
     }
-    assert_eq!(wrong, "");
 }
 
 #[test]
@@ -62,6 +56,6 @@ fn expiry_and_count_commands_see_exactly_the_preceding_writes() {
     ]
     .into_iter()
     .unzip();
-    let told = said((Ipv4Addr::LOCALHOST, dev.port).into(), &asked).expect("all are answered");
+    let told = said(front(&dev, 0), &asked).expect("all are answered");
     assert_eq!(told, expected);
 }

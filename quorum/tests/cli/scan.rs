@@ -2,28 +2,21 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::TcpStream;
 
-use super::{Dev, LONG, answers, asked, start};
+use super::{Dev, answers, asked, connect, front, request, start};
 
 /// A binary-safe Redis connection.
 struct Client(BufReader<TcpStream>);
 
 impl Client {
     fn of(dev: &Dev, place: u16) -> Self {
-        let stream =
-            TcpStream::connect((Ipv4Addr::LOCALHOST, dev.port + place)).expect("the node listens");
-        stream.set_read_timeout(Some(LONG)).expect("the timeout is set");
-        Self(BufReader::new(stream))
+        Self(BufReader::new(connect(front(dev, place)).expect("the node listens")))
     }
 
     /// Sends the command `words` and returns the first line of the reply.
     fn ask(&mut self, words: &[&[u8]]) -> String {
-        let mut request = format!("*{}\r\n", words.len()).into_bytes();
-        for word in words {
-            request.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
-        }
-        self.0.get_mut().write_all(&request).expect("the request is sent");
+        self.0.get_mut().write_all(&request(words)).expect("the request is sent");
         self.line()
     }
 

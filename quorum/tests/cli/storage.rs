@@ -2,84 +2,34 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use crate::dev::Process;
-use crate::dev::wait::{LONG, eventually, first_port};
-use crate::{PATIENT, QUORUM, said};
+use crate::dev::wait::eventually;
+use crate::nodes::Nodes;
+use crate::{PATIENT, connect, request, said};
 
 /// The number of values of [`VALUE_BYTES`] that makes a node spill entries to its table and drop them from its log.
 const KEYS: usize = 200;
 const VALUE_BYTES: usize = 64 << 10;
 
-/// A cluster in which every node uses on-disk storage and replicates all keys.
-struct Nodes {
-    running: Vec<Option<Process>>,
-    port: u16,
-    directory: tempfile::TempDir,
-}
-
 impl Nodes {
-    fn new(count: usize, ports_from: u16) -> Self {
-        let running = (0..count).map(|_| None).collect();
-        let directory = tempfile::tempdir().expect("a directory");
-        Self { running, port: first_port(ports_from), directory }
-    }
-
-    fn data(&self, node: usize) -> PathBuf {
-        self.directory.path().join(format!("n{node}"))
+    /// Creates a cluster in which every node uses on-disk storage and replicates all keys.
+    fn on_disk(count: usize, ports_from: u16) -> Self {
+        let quorums = format!("--read-quorum {0} --write-quorum {0}", count / 2 + 1);
+        let options = format!("{PATIENT} --disk-storage 16 --replication {count} {quorums}");
+        Self::new(count, ports_from, &options)
     }
 
     fn table(&self, node: usize) -> PathBuf {
         self.data(node).join(format!("table/n{node}"))
     }
 
-    fn front(&self, node: usize) -> SocketAddr {
-        (Ipv4Addr::LOCALHOST, self.port + node as u16 - 1).into()
-    }
-
-    fn log(&self, node: usize) -> String {
-        fs::read_to_string(self.data(node).with_extension("log")).expect("a log")
-    }
-
-    fn start(&mut self, node: usize) {
-        let count = self.running.len();
-        let address = |id| format!("{id}=127.0.0.1:{}", self.front(id).port() + 10_000);
-        let nodes = (1..=count).map(address).collect::<Vec<_>>().join(",");
-        let majority = count / 2 + 1;
-        let line = format!(
-            "run --id {node} --cluster test --nodes {nodes} --redis {} --disk-storage 16 --replication {count} \
-             --read-quorum {majority} --write-quorum {majority}",
-            self.front(node)
-        );
-        fs::create_dir_all(self.data(node)).expect("creation");
-        let log = fs::File::create(self.data(node).with_extension("log")).expect("creation");
-        let mut command = Command::new(QUORUM);
-        command.args(line.split(' ')).args(PATIENT).arg("--data").arg(self.data(node));
-        command.env_remove("RUST_LOG").stdin(Stdio::null()).stderr(log);
-        self.running[node - 1] = Some(Process(command.spawn().expect("the node starts")));
-    }
-
-    fn kill(&mut self, node: usize) {
-        self.running[node - 1] = None;
-    }
-
-    #[track_caller]
-    fn answers(&self, node: usize, line: &str, expected: &str) {
-        eventually(&format!("n{node} does not answer {line}"), || {
-            (said(self.front(node), &[line])?[0] == expected).then_some(())
-        });
-    }
-
     /// Waits until the node exits with an error, and returns its log.
     #[track_caller]
     fn failure(&mut self, node: usize) -> String {
-        let mut process = self.running[node - 1].take().expect("a running node");
-        let status = eventually("no exit", || process.0.try_wait().expect("a status"));
-        let log = self.log(node);
+        let (status, log) = self.exit(node);
         assert_eq!(status.code(), Some(1), "{log}");
         assert!(!log.contains("panicked") && !log.contains("Poisoned"), "{log}");
         log
@@ -87,13 +37,11 @@ impl Nodes {
 
     /// Sets keys to `fill` until a write fails, and returns the number of acknowledged writes.
     fn write(&self, fill: &str) -> usize {
-        let stream = TcpStream::connect(self.front(1)).expect("the node listens");
-        stream.set_read_timeout(Some(LONG)).expect("a timeout");
+        let stream = connect(self.front(1)).expect("the node listens");
         let (mut replies, value) = (BufReader::new(&stream).lines(), fill.repeat(VALUE_BYTES));
         let set = |key: &usize| {
-            let command =
-                format!("*3\r\n$3\r\nSET\r\n$3\r\n{key:03}\r\n${VALUE_BYTES}\r\n{value}\r\n");
-            (&stream).write_all(command.as_bytes()).is_ok()
+            let command = request(&[b"SET", format!("{key:03}").as_bytes(), value.as_bytes()]);
+            (&stream).write_all(&command).is_ok()
                 && replies.next().is_some_and(|reply| reply.is_ok_and(|it| it == "+OK"))
         };
         (0..KEYS).take_while(set).count()
@@ -137,14 +85,14 @@ fn copy(from: &Path, to: &Path) {
 
 #[test]
 fn a_single_node_with_an_old_or_missing_table_or_log_stays_down() {
-    let mut nodes = Nodes::new(1, 9_000);
+    let mut nodes = Nodes::on_disk(1, 9_000);
     nodes.start(1);
-    nodes.answers(1, "SET up yes", "+OK");
+    nodes.say(1, &["SET up yes"], &["+OK"]);
     nodes.kill_after_spill(1);
     let (table, old, current) = (nodes.table(1), nodes.data(8), nodes.data(9));
     copy(&table, &old);
     nodes.start(1);
-    nodes.answers(1, "GET up", "yes");
+    nodes.say(1, &["GET up"], &["yes"]);
     assert_eq!(nodes.write("b"), KEYS);
     nodes.kill(1);
 
@@ -168,17 +116,14 @@ fn a_single_node_with_an_old_or_missing_table_or_log_stays_down() {
 
 #[test]
 fn a_node_with_a_damaged_table_rebuilds_from_its_peers() {
-    let mut nodes = Nodes::new(3, 9_100);
+    let mut nodes = Nodes::on_disk(3, 9_100);
     (1..=3).for_each(|node| nodes.start(node));
-    nodes.answers(1, "SET up yes", "+OK");
+    nodes.say(1, &["SET up yes"], &["+OK"]);
     nodes.kill_after_spill(2);
     fs::remove_file(nodes.table(2).join("keyspaces/1/current")).expect("removal");
     nodes.start(2);
     eventually("no rebuild starts", || nodes.log(2).contains("table is unusable").then_some(()));
-    eventually("n2 does not rejoin the quorum", || {
-        let reply = said(nodes.front(2), &["CONSISTENCY all", "GET up"])?;
-        (reply[1] == "yes").then_some(())
-    });
+    nodes.say(2, &["CONSISTENCY all", "GET up"], &["+OK", "yes"]);
     assert!(nodes.table(2).with_extension("old-1").join("0.jnl").exists());
     nodes.kill(1);
     nodes.assert_reads(2, KEYS, "a");
@@ -186,7 +131,7 @@ fn a_node_with_a_damaged_table_rebuilds_from_its_peers() {
 
 #[test]
 fn partially_created_table_is_recreated() {
-    let mut nodes = Nodes::new(1, 9_200);
+    let mut nodes = Nodes::on_disk(1, 9_200);
     let created = ["lock", "0.jnl", "version", "keyspaces/0/v0"];
     for count in 1..=created.len() {
         fs::create_dir_all(nodes.table(1).join("keyspaces/0")).expect("creation");
@@ -194,7 +139,7 @@ fn partially_created_table_is_recreated() {
             fs::write(nodes.table(1).join(name), "").expect("write");
         }
         nodes.start(1);
-        nodes.answers(1, "SET up yes", "+OK");
+        nodes.say(1, &["SET up yes"], &["+OK"]);
         nodes.kill(1);
         fs::remove_dir_all(nodes.data(1)).expect("removal");
     }
@@ -203,9 +148,9 @@ fn partially_created_table_is_recreated() {
 #[cfg(target_os = "linux")]
 #[test]
 fn full_disk_stops_the_node_with_the_cause_and_loses_no_write() {
-    let mut nodes = Nodes::new(1, 9_300);
+    let mut nodes = Nodes::on_disk(1, 9_300);
     nodes.start(1);
-    nodes.answers(1, "SET up yes", "+OK");
+    nodes.say(1, &["SET up yes"], &["+OK"]);
     // The background worker writes this manifest after its first flush.
     let manifest = nodes.table(1).join("keyspaces/1/v1");
     std::os::unix::fs::symlink("/dev/full", &manifest).expect("creation");
@@ -220,7 +165,7 @@ fn full_disk_stops_the_node_with_the_cause_and_loses_no_write() {
 
 #[test]
 fn idle_node_exits_when_a_file_is_deleted_moved_or_replaced() {
-    let mut nodes = Nodes::new(1, 9_400);
+    let mut nodes = Nodes::on_disk(1, 9_400);
     let (data, moved) = (nodes.data(1), nodes.data(9));
     for (name, is_replaced) in [
         ("passport", false),
@@ -231,7 +176,7 @@ fn idle_node_exits_when_a_file_is_deleted_moved_or_replaced() {
         ("", false),
     ] {
         nodes.start(1);
-        nodes.answers(1, "SET up yes", "+OK");
+        nodes.say(1, &["SET up yes"], &["+OK"]);
         let path = data.join(name);
         if is_replaced {
             copy(&path, &moved);
@@ -249,10 +194,10 @@ fn idle_node_exits_when_a_file_is_deleted_moved_or_replaced() {
 
 #[test]
 fn new_and_existing_files_are_restricted_to_their_owner() {
-    let mut nodes = Nodes::new(1, 9_500);
+    let mut nodes = Nodes::on_disk(1, 9_500);
     for _ in 0..2 {
         nodes.start(1);
-        nodes.answers(1, "SET up yes", "+OK");
+        nodes.say(1, &["SET up yes"], &["+OK"]);
         nodes.kill(1);
         let files = files(&nodes.data(1));
         assert!(files.len() > 8, "{files:?}");

@@ -21,8 +21,7 @@ fn redis_cli_sets_and_gets_through_every_node() {
     if !has("redis-cli") {
         return;
     }
-    let nodes = Nodes::start();
-    answers(nodes.fronts[0], &["SET", "first", "1"], "+OK");
+    let nodes = Nodes::start().seeded();
     for (setting, front) in nodes.fronts.iter().enumerate() {
         let (key, value) = (format!("key{setting}"), format!("value{setting}"));
         assert_eq!(
@@ -41,7 +40,7 @@ fn redis_cli_sets_and_gets_through_every_node() {
 /// Otherwise a command that mistakes the Redis port for a peer port would wait for a handshake until it times out.
 #[test]
 fn redis_port_identifies_itself_to_non_redis_clients() {
-    let nodes = Nodes::start();
+    let nodes = Nodes::start().seeded();
     let asked = Instant::now();
     let named = format!("1={}", nodes.fronts[0]);
     let words = ["status", "--cluster", "tests", "--timeout", "1m", "--nodes", &named];
@@ -55,7 +54,7 @@ fn redis_benchmark_runs_through_every_node() {
     if !has("redis-benchmark") {
         return;
     }
-    let nodes = Nodes::start();
+    let nodes = Nodes::start().seeded();
     for front in &nodes.fronts {
         answers(*front, &["SET", "first", "1"], "+OK");
         let words = ["-t", "set,get,incr", "-n", "500", "-c", "20", "-P", "4", "-q"];
@@ -70,7 +69,7 @@ fn redis_benchmark_runs_through_every_node() {
 /// commands that only count keys, or pipelined commands with separate replies.
 #[test]
 fn oversized_reply_is_rejected() {
-    let nodes = Nodes::start();
+    let nodes = Nodes::start().seeded();
     let long = "x".repeat(400 << 10);
     answers(nodes.fronts[0], &["SET", "long", &long], "+OK");
     for &front in &nodes.fronts {
@@ -91,19 +90,19 @@ fn oversized_reply_is_rejected() {
 #[test]
 fn pipeline_replies_use_bounded_memory() {
     const COUNT: usize = 500;
-    let mut nodes = Nodes::start();
+    let mut nodes = Nodes::start().seeded();
     let long = "x".repeat(400 << 10);
     answers(nodes.fronts[0], &["SET", "long", &long], "+OK");
     for place in 0..3 {
         answers(nodes.fronts[place], &["GET", "long"], &long);
         let before = nodes.process(place).most_memory();
         for asked in [&["GET", "long"][..], &["SET", "long", "", "NX", "GET"]] {
-            let mut deaf = Redis::connect(nodes.fronts[place]).expect("connect");
+            let mut deaf = nodes.connect(place);
             deaf.send_all(&[asked; COUNT]).expect("send");
             answers(nodes.fronts[place], &["GET", "nothing"], "nil");
             (0..COUNT).for_each(|_| assert_eq!(deaf.reply().as_ref(), Some(&long), "{asked:?}"));
         }
-        let more = nodes.process(place).most_memory() - before;
+        let more = nodes.process(place).most_memory().saturating_sub(before);
         assert!(more < 100 << 20, "grew by {more} bytes for {} requested", 2 * COUNT * long.len());
     }
 }
@@ -112,8 +111,7 @@ fn pipeline_replies_use_bounded_memory() {
 /// separate them or because they return the old value.
 #[test]
 fn long_pipelines_do_not_block_other_clients() {
-    let nodes = Nodes::start();
-    answers(nodes.fronts[0], &["SET", "sea", "green"], "+OK");
+    let nodes = Nodes::start().seeded();
     for (sky, asked) in [("dawn", "SET KEY dawn\r\nGET KEY\r\n"), ("dusk", "SET KEY dusk GET\r\n")]
     {
         let pipelines = ["a", "b", "c"].map(|key| {
@@ -123,7 +121,7 @@ fn long_pipelines_do_not_block_other_clients() {
             answers(nodes.fronts[1], &["GET", key], sky);
             stream
         });
-        let mut redis = Redis::connect(nodes.fronts[0]).expect("connect");
+        let mut redis = nodes.connect(0);
         assert_eq!(redis.ask(&["GET", sky]).as_deref(), Some("nil"), "a pipeline finished first");
         drop(pipelines);
     }

@@ -20,7 +20,7 @@ fn restart(nodes: &mut Nodes, place: usize, offset: &str) {
     let mut command = nodes.command(place);
     command.env("LD_PRELOAD", library.trim()).env("FAKETIME", offset);
     command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
-    nodes.process(place).kill();
+    nodes.kill(place);
     nodes.running[place] = Some(Process::start(command));
     answers(nodes.fronts[place], &["SET", "ready", "1"], "+OK");
 }
@@ -66,7 +66,7 @@ fn one_wrong_clock_does_not_affect_expiry() {
         }
     }
     // With only two clocks to compare, there is no majority for either.
-    nodes.process(1).kill();
+    nodes.kill(1);
     for offset in ["+365d", "-365d"] {
         restart(&mut nodes, 2, offset);
         check_keys_expire(&nodes, 2);

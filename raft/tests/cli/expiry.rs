@@ -12,6 +12,21 @@ use raft::{LogIndex, Part, Snapshot as _, StateMachine};
 
 const HOUR: Millis = 3_600_000;
 
+fn apply(map: &mut Map, now: Millis, writes: Vec<Write>) -> Vec<Outcome> {
+    map.apply(LogIndex::new(1), &Batch { now, writes })
+}
+
+fn set_for(key: &str, value: &str, span: Millis) -> Write {
+    let pair = Pair::new(key.as_bytes(), value.as_bytes());
+    Write::SetFor { pair, when: When::Always, span, returns_old: false }
+}
+
+fn restored(snapshot: &[u8]) -> Map {
+    let mut map = Map::default();
+    <Map as StateMachine>::Snapshot::restore(&mut map, snapshot).expect("readable");
+    map
+}
+
 /// The map has seen one timestamp from a clock that is an hour ahead. A lock taken afterwards still lasts for its full
 /// duration.
 #[test]
@@ -20,7 +35,7 @@ fn key_keeps_its_ttl_after_a_clock_was_ahead() {
     let mut locks = |now, span| {
         let pair = Pair::new(b"lock", b"mine");
         let write = Write::SetFor { pair, when: When::IfAbsent, span, returns_old: false };
-        map.apply(LogIndex::new(1), &Batch { now, writes: vec![write] })
+        apply(&mut map, now, vec![write])
     };
     assert_eq!(locks(HOUR, 1), [Outcome::Done]);
     assert_eq!(locks(HOUR + 1, 30_000), [Outcome::Done], "the first has expired");
@@ -34,7 +49,6 @@ fn key_keeps_its_ttl_after_a_clock_was_ahead() {
 fn expired_keys_are_hidden_at_once_and_removed_incrementally() {
     const KEYS: u64 = 5_000;
     let mut map = Map::default();
-    let apply = |map: &mut Map, now, writes| map.apply(LogIndex::new(1), &Batch { now, writes });
     let set = |number: u64, when, span, returns_old| {
         let pair = Pair::new(number.to_string().as_bytes(), b"7");
         Write::SetFor { pair, when, span, returns_old }
@@ -91,12 +105,7 @@ fn written(map: &mut Map, mut between: impl FnMut(&mut Map)) -> Vec<u8> {
 /// Writes made while a snapshot is being read do not affect the keys, expiry times or clock that it restores.
 #[test]
 fn snapshot_is_unaffected_by_concurrent_writes() {
-    let set = |number: u64, span| {
-        let [key, value] = [number, number * 2].map(|it| it.to_string());
-        let pair = Pair::new(key.as_bytes(), value.as_bytes());
-        Write::SetFor { pair, when: When::Always, span, returns_old: false }
-    };
-    let apply = |map: &mut Map, now, writes| map.apply(LogIndex::new(1), &Batch { now, writes });
+    let set = |number: u64, span| set_for(&number.to_string(), &(number * 2).to_string(), span);
     let mut map = Map::default();
     apply(&mut map, 1, (0..5_000).map(|number| set(number, number + 1)).collect());
     apply(&mut map, 2_000, vec![Write::SetAll(vec![Pair::new(b"sky", b"blue")])]);
@@ -108,8 +117,7 @@ fn snapshot_is_unaffected_by_concurrent_writes() {
     });
     assert!(calm == busy && number > 1_000);
 
-    let mut back = Map::default();
-    <Map as StateMachine>::Snapshot::restore(&mut back, &calm).expect("readable");
+    let mut back = restored(&calm);
     let look = |map: &Map, now, key: &'static str| {
         map.query(&Look { now, keys: vec![Wanted::Value(key.into())] })
     };
@@ -131,11 +139,10 @@ fn snapshot_is_a_postcard_encoded_map() {
     let held = BTreeMap::from([("sky", ("blue", Some(5_u64))), ("sun", ("red", None))]);
     let bytes = postcard::to_allocvec(&(1_u64, held, [(5_u64, "sky")].as_slice()));
     let bytes = bytes.expect("encodable");
-    let mut map = Map::default();
-    <Map as StateMachine>::Snapshot::restore(&mut map, &bytes).expect("readable");
+    let mut map = restored(&bytes);
     let mut again = written(&mut map, |_| {});
     assert_eq!(again.len(), bytes.len());
-    map.apply(LogIndex::new(1), &Batch { now: 5, writes: vec![] });
+    apply(&mut map, 5, vec![]);
     again = written(&mut map, |_| {});
     assert_eq!(again[..bytes_held(&again)], *b"\x05\x01\x03sun\x03red\0\0");
 }
@@ -147,10 +154,6 @@ fn snapshot_preserves_modification_indexes_for_watch() {
     let apply = |map: &mut Map, index, now, write| {
         map.apply(LogIndex::new(index), &Batch { now, writes: vec![write] }).remove(0)
     };
-    let set = |key: &'static str, span| {
-        let pair = Pair::new(key.as_bytes(), b"1");
-        Write::SetFor { pair, when: When::Always, span, returns_old: false }
-    };
     let atomic = |key: &'static str, place| {
         let watched = vec![(key.into(), place)];
         Write::Atomic { watched, writes: vec![Write::Look(vec![Wanted::Presence(key.into())])] }
@@ -158,13 +161,12 @@ fn snapshot_preserves_modification_indexes_for_watch() {
     let moment = |map: &Map| map.query(&Look { now: 0, keys: vec![Wanted::Moment] });
     let mut map = Map::default();
     assert_eq!(moment(&map), Answer::Late, "the map has no log index yet");
-    apply(&mut map, 1, 1, set("sky", HOUR));
-    apply(&mut map, 2, 1, set("sea", 10));
+    apply(&mut map, 1, 1, set_for("sky", "1", HOUR));
+    apply(&mut map, 2, 1, set_for("sea", "1", 10));
     apply(&mut map, 3, 1, Write::Remove(vec!["sun".into()]));
     assert_eq!(moment(&map), Answer::Values(vec![Some("3".into())]));
-    let mut back = Map::default();
     let snapshot = written(&mut map, |_| {});
-    <Map as StateMachine>::Snapshot::restore(&mut back, &snapshot).expect("readable");
+    let mut back = restored(&snapshot);
     let seen = Outcome::Each(vec![Outcome::Found(vec![Some("".into())])]);
     let gone = Outcome::Each(vec![Outcome::Found(vec![None])]);
     for map in [&mut map, &mut back] {
@@ -187,7 +189,7 @@ fn only_new_entries_parse_numbers_strictly() {
     for text in ["007", "+7"] {
         let set = Write::SetAll(vec![Pair::new(&key(), text.as_bytes())]);
         let writes = vec![set, Write::Increase { key: key(), by }, Write::Add { key: key(), by }];
-        let outcomes = map.apply(LogIndex::new(1), &Batch { now: 1, writes });
+        let outcomes = apply(&mut map, 1, writes);
         assert_eq!(outcomes, [Outcome::Done, Outcome::NoNumber, Outcome::Count(8)], "{text}");
     }
 }
@@ -205,24 +207,18 @@ fn write_encoding_is_stable() {
 
 #[test]
 fn rewind_keeps_ttls_and_is_undone_by_an_equal_step_forward() {
-    let apply = |map: &mut Map, now, writes| map.apply(LogIndex::new(1), &Batch { now, writes });
-    let set = |key: &str, span| {
-        let pair = Pair::new(key.as_bytes(), b"1");
-        Write::SetFor { pair, when: When::Always, span, returns_old: false }
-    };
     let check = |map: &Map, ends: [Millis; 2]| {
         let keys = vec![Wanted::Until("near".into()), Wanted::Until("far".into())];
         let ends = ends.map(|end| Some(end.to_string().into())).to_vec();
         assert_eq!(map.query(&Look { now: 0, keys }), Answer::Values(ends));
     };
     let mut map = Map::default();
-    apply(&mut map, 3 * HOUR, vec![set("near", 500), set("far", 9 * HOUR)]);
+    apply(&mut map, 3 * HOUR, vec![set_for("near", "1", 500), set_for("far", "1", 9 * HOUR)]);
     apply(&mut map, HOUR, vec![Write::Rewind { from: 3 * HOUR, to: HOUR }]);
     check(&map, [HOUR + 500, 12 * HOUR]);
     apply(&mut map, 7, vec![Write::Rewind { from: 3 * HOUR, to: 7 }]);
     check(&map, [HOUR + 500, 12 * HOUR]);
-    let (snapshot, mut back) = (written(&mut map, |_| {}), Map::default());
-    <Map as StateMachine>::Snapshot::restore(&mut back, &snapshot).expect("readable");
+    let mut back = restored(&written(&mut map, |_| {}));
     for map in [&mut map, &mut back] {
         apply(map, 3 * HOUR, Vec::new());
         check(map, [3 * HOUR + 500, 12 * HOUR]);
@@ -252,5 +248,5 @@ fn a_batch_stops_where_its_outcomes_are_large() {
         Write::SetAll(vec![Pair::new(b"small", b"1"), Pair::new(b"large", &vec![0; 2 << 20])]);
     let writes =
         vec![set, get("small"), Write::StopIfFull, get("large"), Write::StopIfFull, get("small")];
-    assert_eq!(Map::default().apply(LogIndex::new(1), &Batch { now: 1, writes }).len(), 3);
+    assert_eq!(apply(&mut Map::default(), 1, writes).len(), 3);
 }

@@ -25,13 +25,8 @@ fn write(
         }
         let key = format!("{client}-{number}");
         let front = fronts[turn % fronts.len()];
-        let answer = match &mut redis {
-            None => {
-                redis = Redis::connect(front);
-                redis.as_mut().and_then(|redis| redis.ask(&["SET", &key, &key]))
-            }
-            Some(redis) => redis.ask(&["SET", &key, &key]),
-        };
+        redis = redis.or_else(|| Redis::connect(front));
+        let answer = redis.as_mut().and_then(|redis| redis.ask(&["SET", &key, &key]));
         match answer.as_deref() {
             Some("+OK") => {
                 keys.push(key);
@@ -64,8 +59,7 @@ fn no_acknowledged_write_is_lost_when_leaders_are_killed_fifty_times() {
             .collect();
         for _ in 0..KILLS {
             let leader = nodes.leader();
-            nodes.process(leader).kill();
-            nodes.running[leader] = None;
+            nodes.kill(leader);
             let before = acknowledged.load(Ordering::Relaxed);
             eventually("writes did not resume", || {
                 (acknowledged.load(Ordering::Relaxed) > before + CLIENTS).then_some(())

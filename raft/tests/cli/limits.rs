@@ -4,13 +4,9 @@ use crate::commands::{alone, is_timeout};
 use crate::processes::{Nodes, Redis, answers};
 use crate::wait::eventually;
 
-fn connect(nodes: &Nodes, place: usize) -> Redis {
-    Redis::connect(nodes.fronts[place]).expect("connect")
-}
-
 /// Sends a command, and retries it after timeouts caused by a busy machine.
 #[track_caller]
-fn ask_in_time(client: &mut Redis, words: &[&str]) -> String {
+pub(crate) fn ask_in_time(client: &mut Redis, words: &[&str]) -> String {
     eventually("it times out", || client.ask(words).filter(|reply| !is_timeout(reply)))
 }
 
@@ -23,7 +19,7 @@ fn check_refused(client: &mut Redis, words: &[&str], why: &str) {
 #[test]
 fn every_script_ends_and_the_node_keeps_serving() {
     let nodes = alone();
-    let mut client = connect(&nodes, 0);
+    let mut client = nodes.connect(0);
     for script in [
         "coroutine.wrap(function() while true do end end)()",
         "while true do xpcall(error, function() while true do end end) end",
@@ -41,7 +37,7 @@ fn every_script_ends_and_the_node_keeps_serving() {
 #[test]
 fn scripts_are_stopped_at_their_memory_limits() {
     let nodes = alone();
-    let mut client = connect(&nodes, 0);
+    let mut client = nodes.connect(0);
     for (script, why) in [
         ("local s = 'x' while true do s = s .. s end", "not enough memory"),
         (
@@ -73,7 +69,7 @@ fn scripts_are_stopped_at_their_memory_limits() {
 #[test]
 fn the_script_cache_evicts_the_oldest_script() {
     let nodes = alone();
-    let mut client = connect(&nodes, 0);
+    let mut client = nodes.connect(0);
     let load = |number| {
         let source = format!("return {number} --{}", "x".repeat(1 << 20));
         ask_in_time(&mut client, &["SCRIPT", "LOAD", &source])
@@ -96,14 +92,14 @@ fn a_running_script_does_not_outlive_its_node() {
         let mut fields = stat.rsplit_once(") ")?.1.split(' ').map(str::to_owned);
         fields.next().zip(fields.next())
     };
-    let mut client = connect(&nodes, 0);
+    let mut client = nodes.connect(0);
     assert_eq!(ask_in_time(&mut client, &["EVAL", "return 1", "0"]), ":1");
     let mut processes = std::fs::read_dir("/proc").expect("Linux").flatten().map(|it| it.path());
     let worker = processes.find(|it| stat(it).is_some_and(|(_, parent)| parent == node));
     let worker = worker.expect("a child process");
     client.send_all(&[&["EVAL", "while true do end", "0"]]).expect("send");
     answers(nodes.fronts[0], &["GET", "k"], "nil");
-    nodes.process(0).kill();
+    nodes.kill(0);
     eventually("the worker still runs", || {
         stat(&worker).is_none_or(|(state, _)| state == "Z").then_some(())
     });
@@ -112,7 +108,7 @@ fn a_running_script_does_not_outlive_its_node() {
 #[test]
 fn values_are_limited_to_8_mib() {
     let (nodes, value) = (alone(), "x".repeat(8 << 20));
-    let mut client = connect(&nodes, 0);
+    let mut client = nodes.connect(0);
     // On a busy machine the write may exceed the node's timeout.
     let reply = client.ask(&["SET", "k", &value]).expect("an answer");
     assert!(reply == "+OK" || reply.starts_with("-UNKNOWN "), "{reply}");
@@ -126,7 +122,7 @@ fn writes_that_return_large_values_take_effect_once_and_in_order() {
     let nodes = alone();
     answers(nodes.fronts[0], &["SETRANGE", "k", "1999999", "x"], ":2000000");
     let (old, count) = (&["SET", "k", "", "NX", "GET"][..], &["INCR", "n"][..]);
-    let replies = connect(&nodes, 0).ask_all(&[count, old, old, count, old, count]);
+    let replies = nodes.connect(0).ask_all(&[count, old, old, count, old, count]);
     let brief = |reply: &String| if reply.len() == 2_000_000 { "k".into() } else { reply.clone() };
     let replies: Vec<_> = replies.expect("answers").iter().map(brief).collect();
     assert_eq!(replies, [":1", "k", "k", ":2", "k", ":3"]);
@@ -136,7 +132,7 @@ fn writes_that_return_large_values_take_effect_once_and_in_order() {
 fn the_value_limit_is_configurable() {
     let nodes = Nodes::start_each(1, |_| vec!["--value-max".into(), "1".into()]);
     answers(nodes.fronts[0], &["SET", "key", &"x".repeat(1 << 20)], "+OK");
-    let (mut client, long) = (connect(&nodes, 0), "x".repeat((1 << 20) + 1));
+    let (mut client, long) = (nodes.connect(0), "x".repeat((1 << 20) + 1));
     for words in [
         &["SET", "key", &long][..],
         &["MSET", "a", "1", "key", &long],
@@ -153,7 +149,7 @@ fn the_value_limit_is_configurable() {
 fn the_old_values_of_a_transaction_count_towards_its_reply() {
     let nodes = alone();
     answers(nodes.fronts[0], &["SETRANGE", "k", "4999999", "x"], ":5000000");
-    let (mut client, old) = (connect(&nodes, 0), &["SET", "k", "", "NX", "GET"][..]);
+    let (mut client, old) = (nodes.connect(0), &["SET", "k", "", "NX", "GET"][..]);
     let replies = client.ask_all(&[&["MULTI"], old, old, &["EXEC"]]).expect("answers");
     assert_eq!((&*replies[3], client.reply().map(|it| it.len())), ("*2", Some(5_000_000)));
     assert!(client.reply().is_some_and(|it| it.starts_with("-ERR reply is too long")));

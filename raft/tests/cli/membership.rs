@@ -1,11 +1,16 @@
 //! Tests of the membership commands, and of recovery after the loss of a majority.
 
 use crate::processes::{Nodes, answers, output, raft};
+use crate::wait::eventually;
 
 /// Asserts that the `members` subcommand `wish` succeeds and prints the configuration `members`.
 #[track_caller]
 fn granted(nodes: &Nodes, wish: &[&str], members: &str) {
-    let (granted, said) = nodes.ask(&[&["members"], wish].concat());
+    // The leader rejects a change, without effect, while a proposed voter is still starting.
+    let (granted, said) = eventually("the voters do not catch up", || {
+        let result = nodes.ask(&[&["members"], wish].concat());
+        Some(result).filter(|(_, said)| !said.contains("reachable and caught up"))
+    });
     assert_eq!((granted, without_disks(&said)), (true, format!("{members}\n")), "{wish:?}");
 }
 
@@ -39,14 +44,13 @@ fn every_membership_change_succeeds_while_the_cluster_serves() {
     granted(&nodes, &["voters", "1,2,3"], "voters=(1 2 3)");
     granted(&nodes, &["add", "4"], "voters=(1 2 3 4)");
     // A node that lost its disk cannot vote until an operator renews it.
-    nodes.process(1).kill();
+    nodes.kill(1);
     std::fs::remove_dir_all(nodes.data(1)).expect("remove");
     nodes.boot(1);
     granted(&nodes, &["renew", "2"], "voters=(1 2 3 4)");
     answers(nodes.fronts[1], &["GET", "sky"], "grey");
     // The renewed node counts: with another node down, all three remaining voters are needed.
-    nodes.process(2).kill();
-    nodes.running[2] = None;
+    nodes.kill(2);
     answers(nodes.fronts[1], &["SET", "sky", "red"], "+OK");
 }
 
@@ -54,15 +58,11 @@ fn every_membership_change_succeeds_while_the_cluster_serves() {
 /// is stopped, `recover` reports its state and, on request, makes it the only voter. Other nodes can then join.
 #[test]
 fn survivor_recovers_after_permanent_loss_of_the_majority() {
-    let mut nodes = Nodes::start();
-    answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
-    // The read ensures that n1 has the write, regardless of which node is the leader.
-    answers(nodes.fronts[0], &["GET", "sky"], "blue");
+    let mut nodes = Nodes::start().seeded();
     let (led, said) = nodes.ask(&["transfer", "--to", "1"]);
     assert!(led || nodes.leader() == 0, "{said}");
     for place in [1, 2] {
-        nodes.process(place).kill();
-        nodes.running[place] = None;
+        nodes.kill(place);
         std::fs::remove_dir_all(nodes.data(place)).expect("remove");
     }
     let data = nodes.data(0);
@@ -75,7 +75,7 @@ fn survivor_recovers_after_permanent_loss_of_the_majority() {
     let recover = |words: &[&str]| recover_as("1", words);
     let (done, said) = recover(&["--survivors", "1"]);
     assert!(!done && said.contains("locked, expected nobody else"), "{said}");
-    nodes.running[0].take().expect("running").kill();
+    nodes.kill(0);
     let (done, said) = recover_as("2", &["--go-on-with", "2"]);
     assert!(!done && said.contains("is that of n1, expected that of n2"), "{said}");
     let (done, said) = recover(&[]);
@@ -97,8 +97,7 @@ fn survivor_recovers_after_permanent_loss_of_the_majority() {
 /// Each command starts at a random node. With twelve commands, at least one starts at the hung node in 99 % of runs.
 #[test]
 fn hung_member_blocks_neither_a_transfer_nor_its_own_removal() {
-    let mut nodes = Nodes::start_with(&["--election-timeout", "1s"]);
-    answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
+    let mut nodes = Nodes::start_with(&["--election-timeout", "1s"]).seeded();
     let leader = nodes.leader();
     let hung = (leader + 1) % 3;
     nodes.process(hung).signal("STOP");

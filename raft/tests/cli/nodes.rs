@@ -1,15 +1,16 @@
 //! Tests of individual nodes: shutdown, restart and error reporting.
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::processes::{Nodes, Process, Redis, answers, free_addresses, output, raft};
+use crate::limits::ask_in_time;
+use crate::processes::{Nodes, Process, answers, free_addresses, output, raft};
 use crate::wait::eventually;
 
 /// Without a leadership transfer, the followers would wait for the election timeout of at least four seconds.
 #[test]
 fn leader_transfers_leadership_on_sigterm() {
-    let mut nodes = Nodes::start_with(&["--election-timeout", "4s"]);
-    answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
+    let mut nodes = Nodes::start_with(&["--election-timeout", "4s"]).seeded();
     let leader = nodes.leader();
     let told = Instant::now();
     nodes.process(leader).signal("TERM");
@@ -23,20 +24,19 @@ fn leader_transfers_leadership_on_sigterm() {
 /// Writes until the first segment of every log is deleted, so that only snapshots contain the first keys.
 #[test]
 fn compacted_writes_survive_a_full_cluster_restart() {
-    let mut nodes = Nodes::start();
-    answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
+    let mut nodes = Nodes::start().seeded();
     answers(nodes.fronts[0], &["MSET", "sea", "green", "sun", "red"], "+OK");
-    let mut client = Redis::connect(nodes.fronts[0]).expect("connect");
+    let mut client = nodes.connect(0);
     let long = "x".repeat(900_000);
     for _ in 0..80 {
-        assert_eq!(client.ask(&["SET", "long", &long]).as_deref(), Some("+OK"));
+        assert_eq!(ask_in_time(&mut client, &["SET", "long", &long]), "+OK");
     }
     let first = "journal/segment-00000000000000000001";
     eventually("the logs were not compacted", || {
         client.ask(&["SET", "short", "x"])?;
         (0..3).all(|place| !nodes.data(place).join(first).exists()).then_some(())
     });
-    (0..3).for_each(|place| nodes.process(place).kill());
+    (0..3).for_each(|place| nodes.kill(place));
     (0..3).for_each(|place| nodes.boot(place));
     for (key, value) in [("sky", "blue"), ("sea", "green"), ("sun", "red"), ("short", "x")] {
         answers(nodes.fronts[1], &["GET", key], value);
@@ -46,12 +46,11 @@ fn compacted_writes_survive_a_full_cluster_restart() {
 /// The error names the lock file, and the peers of the first process are not affected.
 #[test]
 fn a_second_process_in_a_directory_is_refused() {
-    let mut nodes = Nodes::start();
-    answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
+    let mut nodes = Nodes::start().seeded();
     let addresses = free_addresses(2);
     let mut second = nodes.command(0);
     second.args(["--listen", &addresses[0].to_string()]);
-    let (ended, said) = output(second_front(second, &addresses[1].to_string()));
+    let (ended, said) = output(with_option(second, "--redis", &addresses[1].to_string()));
     assert_eq!(ended.status.code(), Some(1), "{said}");
     let lock = nodes.data(0).join("passport.lock");
     let locked = format!("{} is locked, expected nobody else", lock.display());
@@ -59,24 +58,19 @@ fn a_second_process_in_a_directory_is_refused() {
     answers(nodes.fronts[0], &["GET", "sky"], "blue");
     assert!(nodes.process(0).0.try_wait().expect("a child").is_none(), "the first exited");
     // The two remaining nodes form a majority only if they are still connected.
-    nodes.process(2).kill();
+    nodes.kill(2);
     answers(nodes.fronts[1], &["SET", "sky", "grey"], "+OK");
 }
 
 /// The node catches up from its peers, so without a warning the operator might not notice the loss.
 #[test]
 fn node_warns_about_a_missing_journal() {
-    let mut nodes = Nodes::start();
-    answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
-    nodes.process(2).kill();
+    let mut nodes = Nodes::start().seeded();
+    nodes.kill(2);
     std::fs::remove_dir_all(nodes.data(2).join("journal")).expect("remove");
-    let log = nodes.directory.path().join("log");
-    let mut command = nodes.command(2);
-    command.stderr(std::fs::File::create(&log).expect("a file"));
-    nodes.running[2] = Some(Process::start(command));
+    let command = nodes.command(2);
+    boot_until_logged(&mut nodes, command, "was started here before, but there is no journal");
     answers(nodes.fronts[2], &["GET", "sky"], "blue");
-    let said = std::fs::read_to_string(&log).expect("text");
-    assert!(said.contains("was started here before, but there is no journal"), "{said}");
 }
 
 /// The entries that the node needs exist only in snapshots, which include a member that is missing from its `--nodes`.
@@ -87,49 +81,51 @@ fn node_with_an_outdated_node_list_logs_why_it_cannot_catch_up() {
     let mut nodes = Nodes::start_each(4, |place| {
         let patience = if place == 3 { "5s" } else { "150ms" };
         ["--snapshot-every", "10", "--election-timeout", patience].map(Into::into).into()
-    });
-    answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
-    nodes.process(2).kill();
+    })
+    .seeded();
+    nodes.kill(2);
     for number in 0..20 {
         answers(nodes.fronts[0], &["SET", "number", &number.to_string()], "+OK");
     }
     // Such a short log is compacted only by a restart.
     for place in [0, 1, 3] {
-        nodes.process(place).kill();
+        nodes.kill(place);
         nodes.boot(place);
     }
     let named = nodes.named();
     let (short, _) = named.rsplit_once(',').expect("several");
-    let words = nodes.command(2).get_args().map(ToOwned::to_owned).collect::<Vec<_>>();
-    let mut command =
-        raft(words.into_iter().map(|word| if *word == *named { short.into() } else { word }));
+    let command = with_option(nodes.command(2), "--nodes", short);
+    let reason = "n4 is in the configuration, but not in the list of nodes";
+    boot_until_logged(&mut nodes, command, reason);
+}
+
+/// Starts the third node with `command`, and waits until the node logs `text`.
+#[track_caller]
+fn boot_until_logged(nodes: &mut Nodes, mut command: Command, text: &str) {
     let log = nodes.directory.path().join("log");
     command.stderr(std::fs::File::create(&log).expect("a file"));
     nodes.running[2] = Some(Process::start(command));
-    eventually("the reason was not logged", || {
-        let said = std::fs::read_to_string(&log).expect("text");
-        said.contains("n4 is in the configuration, but not in the list of nodes").then_some(())
+    eventually(&format!("{text:?} was not logged"), || {
+        std::fs::read_to_string(&log).expect("text").contains(text).then_some(())
     });
 }
 
-/// Replaces the value of `--redis` in `command`. Passing the option a second time would be an error.
-fn second_front(command: std::process::Command, front: &str) -> std::process::Command {
+/// Replaces the value of `option` in `command`. Passing the option a second time would be an error.
+fn with_option(command: Command, option: &str, value: &str) -> Command {
     let mut words: Vec<_> = command.get_args().map(ToOwned::to_owned).collect();
-    let place = words.iter().position(|word| word == "--redis").expect("a --redis option");
-    words[place + 1] = front.into();
+    let place = words.iter().position(|word| word == option).expect("the option");
+    words[place + 1] = value.into();
     raft(words)
 }
 
 /// Without a majority, a command fails with the corresponding Redis error instead of blocking forever.
 #[test]
 fn node_without_a_leader_replies_clusterdown() {
-    let mut nodes = Nodes::start();
-    answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
+    let mut nodes = Nodes::start().seeded();
     for place in [1, 2] {
-        nodes.process(place).kill();
-        nodes.running[place] = None;
+        nodes.kill(place);
     }
-    let mut redis = Redis::connect(nodes.fronts[0]).expect("connect");
+    let mut redis = nodes.connect(0);
     let answer = redis.ask(&["GET", "sky"]).expect("a reply");
     assert!(answer.starts_with("-CLUSTERDOWN "), "{answer}");
     let answer = redis.ask(&["SET", "sky", "grey"]).expect("a reply");
@@ -139,8 +135,7 @@ fn node_without_a_leader_replies_clusterdown() {
 
 #[test]
 fn status_lists_each_node_and_transfer_changes_the_leader() {
-    let mut nodes = Nodes::start();
-    answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
+    let mut nodes = Nodes::start().seeded();
     let leader = nodes.leader();
     let to = (leader + 1) % 3;
     let moved = nodes.ask(&["transfer", "--to", &(to + 1).to_string()]);
@@ -148,7 +143,7 @@ fn status_lists_each_node_and_transfer_changes_the_leader() {
     let (demoted, said) = nodes.ask(&["members", "demote", &(leader + 1).to_string()]);
     assert!(demoted, "{said}");
     assert!(said.contains(&format!("learners=({})", leader + 1)), "{said}");
-    nodes.process(leader).kill();
+    nodes.kill(leader);
     let (told, said) = nodes.ask(&["status"]);
     assert!(told, "{said}");
     let lines: Vec<_> = said.lines().collect();

@@ -1,22 +1,16 @@
 //! Compares the replies of `raft` with those of Redis 7.0, byte for byte.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 
-use crate::commands::{alone, is_timeout};
+use crate::commands::{alone, exchange, is_timeout};
 use crate::processes::{Process, Redis, answers, free_addresses};
 use crate::program::has;
-use crate::wait::{LONG, eventually};
+use crate::wait::eventually;
 
 /// Returns the replies to the commands of `line`, using the given RESP version.
 fn replies(server: SocketAddr, version: u8, line: &str) -> String {
-    let mut stream = TcpStream::connect(server).expect("connect");
-    stream.set_read_timeout(Some(LONG)).expect("a timeout");
-    let commands = format!("hello {version} | flushall | echo START | {line} | quit | ");
-    stream.write_all(commands.replace(" | ", "\r\n").as_bytes()).expect("send");
-    let mut replies = String::new();
-    stream.read_to_string(&mut replies).expect("read replies");
+    let replies = exchange(server, &format!("hello {version} | flushall | echo START | {line}"));
     replies.split_once("START\r\n").expect("the marker").1.to_owned()
 }
 

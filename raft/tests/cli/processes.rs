@@ -125,6 +125,18 @@ impl Nodes {
         nodes
     }
 
+    /// Sets `sky` to `blue`, and waits until every node returns that value.
+    #[track_caller]
+    pub(crate) fn seeded(self) -> Self {
+        answers(self.fronts[0], &["SET", "sky", "blue"], "+OK");
+        self.fronts.iter().for_each(|&front| answers(front, &["GET", "sky"], "blue"));
+        self
+    }
+
+    pub(crate) fn connect(&self, place: usize) -> Redis {
+        Redis::connect(self.fronts[place]).expect("connect")
+    }
+
     /// Runs a `raft` subcommand against this cluster. Returns whether it succeeded, and its output.
     pub(crate) fn ask(&self, words: &[&str]) -> (bool, String) {
         let named = self.named();
@@ -148,12 +160,8 @@ impl Nodes {
     /// Returns the command that starts the node at index `place`.
     pub(crate) fn command(&self, place: usize) -> Command {
         let mut command = raft(["run", "--cluster", "tests", "--nodes", &self.named()]);
-        command.args([
-            "--id",
-            &(place + 1).to_string(),
-            "--redis",
-            &self.fronts[place].to_string(),
-        ]);
+        command.arg("--id").arg((place + 1).to_string());
+        command.arg("--redis").arg(self.fronts[place].to_string());
         let data = self.data(place);
         std::fs::create_dir_all(&data).expect("create directory");
         command.arg("--data").arg(data).args((self.besides)(place));
@@ -162,6 +170,10 @@ impl Nodes {
 
     pub(crate) fn boot(&mut self, place: usize) {
         self.running[place] = Some(Process::start(self.command(place)));
+    }
+
+    pub(crate) fn kill(&mut self, place: usize) {
+        self.running[place].take().expect("running").kill();
     }
 
     pub(crate) fn process(&mut self, place: usize) -> &mut Process {

@@ -1,6 +1,8 @@
 //! Tests of Lua scripts, which Redis clients use to implement locks.
 
-use crate::commands::{alone, check, said};
+use std::time::Instant;
+
+use crate::commands::{alone, check_ttl, said};
 use crate::processes::{Nodes, Redis, answers};
 
 /// The scripts with which the Python client releases and extends a lock.
@@ -16,14 +18,15 @@ const EXTEND: &str = "local token = redis.call('get', KEYS[1]) \
 #[test]
 fn only_the_holder_can_release_or_extend_a_lock() {
     let nodes = alone();
-    let mut client = Redis::connect(nodes.fronts[0]).expect("connect");
+    let mut client = nodes.connect(0);
     let mut ask = |words: &[&str]| client.ask(words).expect("an answer");
+    let since = Instant::now();
     assert_eq!(ask(&["SET", "lock", "me", "NX", "PX", "20000"]), "+OK");
     let digest = ask(&["SCRIPT", "LOAD", RELEASE]);
     assert_eq!(ask(&["EVALSHA", &digest, "1", "lock", "you"]), ":0");
     assert_eq!(ask(&["EVAL", EXTEND, "1", "lock", "you", "60000", "0"]), ":0");
     assert_eq!(ask(&["EVAL", EXTEND, "1", "lock", "me", "60000", "0"]), ":1");
-    assert!(["80", "79", "78"].contains(&ask(&["TTL", "lock"]).trim_start_matches(':')));
+    check_ttl(&ask(&["TTL", "lock"]), 80, since);
     assert_eq!(ask(&["EVALSHA", &digest, "1", "lock", "me"]), ":1");
     assert_eq!(ask(&["EXISTS", "lock"]), ":0");
     assert_eq!(ask(&["SCRIPT", "FLUSH"]), "+OK");
@@ -33,29 +36,24 @@ fn only_the_holder_can_release_or_extend_a_lock() {
 #[test]
 fn script_replies_match_redis() {
     let nodes = alone();
-    check(
-        &nodes,
+    nodes.check(
         "eval 'return {1, 2.9, true, false, \"a\", {2}, nil, 3}' 0",
         "*6 :1 :2 :1 $-1 a *1 :2",
     );
-    check(&nodes, "eval 'return redis.call(\"set\", KEYS[1], ARGV[1])' 1 a 5 | get a", "+OK 5");
-    check(
-        &nodes,
+    nodes.check("eval 'return redis.call(\"set\", KEYS[1], ARGV[1])' 1 a 5 | get a", "+OK 5");
+    nodes.check(
         "eval 'redis.call(\"incr\", \"a\") return redis.call(\"incr\", \"a\")' 0 | get a",
         ":7 7",
     );
-    check(
-        &nodes,
+    nodes.check(
         "eval 'return redis.error_reply(\"MY way\")' 0 | eval 'return redis.sha1hex(\"\")' 0",
         "-MY way da39a3ee5e6b4b0d3255bfef95601890afd80709",
     );
-    check(
-        &nodes,
+    nodes.check(
         "eval 'return redis.pcall(\"incr\").err' 0",
         "ERR Wrong number of args calling Redis command from script",
     );
-    check(
-        &nodes,
+    nodes.check(
         "eval 'return 1' 2 a | eval 'return 1' x",
         "-ERR Number of keys can't be greater than number of args -ERR value is not an integer or out of range",
     );
@@ -85,7 +83,7 @@ fn a_script_that_fails_writes_nothing() {
 #[test]
 fn concurrent_scripts_on_one_key_lose_no_update() {
     const EACH: usize = 50;
-    let nodes = Nodes::start();
+    let nodes = Nodes::start().seeded();
     answers(nodes.fronts[0], &["SET", "count", "0"], "+OK");
     let add = "return redis.call('set', 'count', redis.call('get', 'count') + 1)";
     std::thread::scope(|scope| {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::authority::Authority;
-use crate::processes::{Nodes, answers};
+use crate::processes::Nodes;
 use crate::wait::eventually;
 
 /// Returns the TLS options that present the certificate `name` and trust the CA certificate `ca`.
@@ -33,8 +33,8 @@ fn invalid_certificates_are_rejected_with_a_reason() {
     let own = Arc::clone(&authority);
     let nodes = Nodes::start_each(3, move |place| {
         shown(&own, &format!("n{}", place + 1), own.path("ca.pem"))
-    });
-    answers(nodes.fronts[0], &["SET", "sky", "blue"], "+OK");
+    })
+    .seeded();
     let status = |certificate: Vec<String>| {
         let words = ["--log", "warn", "status", "--timeout", "1s"].map(String::from);
         let words = [&words[2..3], &words[3..], &words[..2], &certificate[..]].concat();

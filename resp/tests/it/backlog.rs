@@ -1,11 +1,11 @@
 //! Clients that send a whole pipeline before they read the first reply.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::{Shutdown, TcpStream};
 
 use resp::{BACKLOG_MAX, Limits, Server};
 
-use crate::{LONG, array, connect, said, start};
+use crate::{LONG, array, connect, receive, said, start};
 
 /// The length of the key and of the value, so requests and replies are about equally long.
 const LENGTH: usize = 10_000;
@@ -23,10 +23,8 @@ fn send(stream: &mut TcpStream, request: &str, count: usize) {
     (0..count).for_each(|_| stream.write_all(request.as_bytes()).expect("the server reads"));
 }
 
-fn read_all(mut stream: &TcpStream) -> String {
-    let mut replies = String::new();
-    stream.read_to_string(&mut replies).expect("the connection closes cleanly");
-    replies
+fn read_all(stream: &TcpStream) -> String {
+    std::io::read_to_string(stream).expect("the connection closes cleanly")
 }
 
 #[test]
@@ -57,11 +55,7 @@ fn a_client_that_reads_while_it_sends_has_no_limit() {
     let mut writer = stream.try_clone().expect("a second handle");
     std::thread::scope(|scope| {
         scope.spawn(|| send(&mut writer, &echo, count));
-        let mut reply = vec![0; value.len()];
-        for _ in 0..count {
-            (&stream).read_exact(&mut reply).expect("a reply");
-            assert!(reply == value.as_bytes());
-        }
+        (0..count).for_each(|_| receive(&stream, &value));
     });
 }
 

@@ -1,14 +1,14 @@
 //! Tests of requests that arrive while the store is busy.
 
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
+use std::net::{Shutdown, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use resp::{Command, Heartbeat, Limits, Pipeline, Reply, Server, Store, together};
 
-use crate::{LONG, await_connections, connect, said, said_in, send, until};
+use crate::{LONG, OK, await_connections, connect, receive, said, said_in, send, serve, until};
 
 /// A mock store that blocks on the key `hold`, on `KEYS` and on `INFO` until the test releases it.
 #[derive(Default)]
@@ -24,6 +24,18 @@ struct Gate {
 impl Gate {
     fn await_held(&self, times: usize) {
         until("the store is busy", || self.held.load(Ordering::SeqCst) == times);
+    }
+
+    /// Returns a new client whose request is blocked in the store.
+    fn occupy(&self, server: &Server) -> TcpStream {
+        let held = self.held.load(Ordering::SeqCst);
+        let stream = send(server, "get hold\r\n");
+        self.await_held(held + 1);
+        stream
+    }
+
+    fn runs(&self) -> Vec<usize> {
+        self.runs.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn hold(&self) {
@@ -75,26 +87,30 @@ impl<const GATHERS: bool> Store for Behind<GATHERS> {
 
 fn gated<const GATHERS: bool>(threads: usize, gathering_max: Duration) -> (Server, Arc<Gate>) {
     let gate = Arc::new(Gate::default());
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let limits = Limits { threads, gathering_max, ..Limits::default() };
-    let server = Server::start(Behind::<GATHERS>(Arc::clone(&gate)), listener, limits)
-        .expect("the server starts");
+    let server = serve(Behind::<GATHERS>(Arc::clone(&gate)), limits);
     (server, gate)
+}
+
+/// Waits until the server has seen all earlier requests.
+#[track_caller]
+fn await_requests(server: &Server) {
+    assert_eq!(said(server, b"ping\r\n"), "+PONG\r\n");
+}
+
+fn receive_ok(streams: impl IntoIterator<Item = TcpStream>) {
+    streams.into_iter().for_each(|stream| receive(&stream, OK));
 }
 
 #[test]
 fn requests_that_arrive_while_the_store_is_busy_are_batched() {
     let (server, gate) = gated::<false>(1, LONG);
-    let first = send(&server, "get hold\r\n");
-    gate.await_held(1);
+    let first = gate.occupy(&server);
     let others: Vec<_> = (0..50).map(|_| send(&server, "get a\r\n")).collect();
+    await_requests(&server);
     gate.open();
-    for mut stream in others.into_iter().chain([first]) {
-        let mut answer = [0; 5];
-        stream.read_exact(&mut answer).expect("a reply");
-        assert_eq!(&answer, b"+OK\r\n");
-    }
-    let runs = gate.runs.lock().unwrap_or_else(PoisonError::into_inner);
+    receive_ok(others.into_iter().chain([first]));
+    let runs = gate.runs();
     assert_eq!(runs.iter().sum::<usize>(), 51);
     assert!(runs.len() < 26, "too little batching: {runs:?}");
 }
@@ -104,37 +120,25 @@ fn requests_that_arrive_while_the_store_is_busy_are_batched() {
 #[test]
 fn gathering_waits_for_as_many_clients_as_are_being_served() {
     let (server, gate) = gated::<true>(4, LONG);
-    let runs = || gate.runs.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    let mut streams = Vec::new();
-    for count in 1..=2 {
-        streams.push(send(&server, "get hold\r\n"));
-        until("the store is busy", || runs().len() == count);
-    }
-    let mut third = send(&server, "get a\r\n");
-    // Once this `PING` is answered, the server has seen all earlier requests.
-    assert_eq!(said(&server, b"ping\r\n"), "+PONG\r\n");
-    let mut fourth = send(&server, "get a\r\n");
-    for stream in [&mut third, &mut fourth] {
-        stream.read_exact(&mut [0; 5]).expect("a reply");
-    }
-    assert_eq!(runs(), [1, 1, 2]);
-    let mut last = send(&server, "get a\r\n");
+    let held = [gate.occupy(&server), gate.occupy(&server)];
+    let third = send(&server, "get a\r\n");
+    await_requests(&server);
+    let fourth = send(&server, "get a\r\n");
+    receive_ok([third, fourth]);
+    assert_eq!(gate.runs(), [1, 1, 2]);
+    let last = send(&server, "get a\r\n");
     gate.open();
-    for stream in streams.iter_mut().chain([&mut last]) {
-        stream.read_exact(&mut [0; 5]).expect("no other client is left to wait for");
-    }
+    receive_ok(held.into_iter().chain([last]));
 }
 
 /// Socket events that arrive while the store is serving the client, including EOF, must not be lost.
 #[test]
 fn a_request_and_eof_that_arrive_during_a_store_call_are_handled() {
     let (server, gate) = gated::<false>(2, LONG);
-    let mut stream = send(&server, "get hold\r\n");
-    gate.await_held(1);
+    let mut stream = gate.occupy(&server);
     stream.write_all(b"get a\r\n").expect("the write succeeds");
     stream.shutdown(Shutdown::Write).expect("shutdown succeeds");
-    // Once this `PING` is answered, the server has seen all earlier requests.
-    assert_eq!(said(&server, b"ping\r\n"), "+PONG\r\n");
+    await_requests(&server);
     gate.open();
     let mut answers = String::new();
     stream.read_to_string(&mut answers).expect("the connection closes");
@@ -147,11 +151,9 @@ fn graceful_shutdown_answers_pending_requests() {
     let (server, gate) = gated::<true>(2, LONG);
     let mut idle = connect(&server);
     said_in(&mut idle, "echo here\r\n");
-    let mut held = send(&server, "get hold\r\n");
-    gate.await_held(1);
-    let mut queued = send(&server, "get a\r\n");
-    // Once this `PING` is answered, the server has seen all earlier requests.
-    assert_eq!(said(&server, b"ping\r\n"), "+PONG\r\n");
+    let held = gate.occupy(&server);
+    let queued = send(&server, "get a\r\n");
+    await_requests(&server);
     let addr = server.addr();
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -160,11 +162,10 @@ fn graceful_shutdown_answers_pending_requests() {
             gate.open();
         });
         server.retire(LONG);
-        for stream in [&mut held, &mut queued] {
+        for mut stream in [&held, &queued] {
             stream.set_nonblocking(true).expect("a non-blocking socket");
-            let mut answer = [0; 5];
-            stream.read_exact(&mut answer).expect("the reply has arrived");
-            assert_eq!((&answer, stream.read(&mut [0]).ok()), (b"+OK\r\n", Some(0)));
+            receive(stream, OK);
+            assert_eq!(stream.read(&mut [0]).ok(), Some(0));
         }
     });
     assert_eq!(Arc::strong_count(&gate), 1, "the threads have exited and dropped the store");
@@ -173,48 +174,34 @@ fn graceful_shutdown_answers_pending_requests() {
 #[test]
 fn graceful_shutdown_returns_after_the_timeout() {
     let (server, gate) = gated::<false>(2, LONG);
-    let mut held = send(&server, "get hold\r\n");
-    gate.await_held(1);
+    let held = gate.occupy(&server);
     server.retire(Duration::from_millis(1));
     assert_eq!(gate.let_go.load(Ordering::SeqCst), 0);
     gate.open();
-    held.read_exact(&mut [0; 5]).expect("a reply despite the timeout");
+    receive(&held, OK);
 }
 
 #[test]
 fn a_follow_up_request_does_not_wait_for_later_clients() {
     let (server, gate) = gated::<false>(2, LONG);
-    let mut first = send(&server, "get hold\r\n");
-    gate.await_held(1);
+    let mut first = gate.occupy(&server);
     first.write_all(b"ping\r\n").expect("the write succeeds");
-    let mut second = send(&server, "get hold\r\n");
-    // Once this `PING` is answered, the server has seen all earlier requests.
-    assert_eq!(said(&server, b"ping\r\n"), "+PONG\r\n");
+    let second = send(&server, "get hold\r\n");
+    await_requests(&server);
     gate.let_go.store(1, Ordering::SeqCst);
-    let mut answers = [0; 12];
-    first.read_exact(&mut answers).expect("a reply");
-    assert_eq!(&answers, b"+OK\r\n+PONG\r\n");
+    receive(&first, "+OK\r\n+PONG\r\n");
     gate.open();
-    second.read_exact(&mut [0; 5]).expect("a reply");
+    receive(&second, OK);
 }
 
 /// For example, if two clients' writes block because there is no leader, a third client can still read.
 #[test]
 fn gathering_times_out_while_the_store_hangs() {
     let (server, gate) = gated::<true>(4, Duration::from_millis(1));
-    let held: Vec<_> = (1..=2)
-        .map(|count| {
-            let stream = send(&server, "get hold\r\n");
-            let runs = || gate.runs.lock().unwrap_or_else(PoisonError::into_inner).len();
-            until("the store is busy", || runs() == count);
-            stream
-        })
-        .collect();
-    send(&server, "get a\r\n").read_exact(&mut [0; 5]).expect("a reply after the timeout");
+    let held = [gate.occupy(&server), gate.occupy(&server)];
+    receive(&send(&server, "get a\r\n"), OK);
     gate.open();
-    for mut stream in held {
-        stream.read_exact(&mut [0; 5]).expect("a reply");
-    }
+    receive_ok(held);
 }
 
 /// One thread stays free to accept clients and answer `PING`. The test connects more clients than the listen backlog
@@ -222,17 +209,12 @@ fn gathering_times_out_while_the_store_hangs() {
 #[test]
 fn the_server_accepts_clients_and_answers_ping_while_the_store_hangs() {
     let (server, gate) = gated::<false>(2, LONG);
-    let held = send(&server, "get hold\r\n");
-    gate.await_held(1);
+    let held = gate.occupy(&server);
     let waiting: Vec<_> = (0..300).map(|_| send(&server, "get a\r\n")).collect();
     await_connections(&server, 301);
     assert_eq!(said(&server, b"ping\r\n"), "+PONG\r\n");
     gate.open();
-    for mut stream in waiting.into_iter().chain([held]) {
-        let mut answer = [0; 5];
-        stream.read_exact(&mut answer).expect("a reply");
-        assert_eq!(&answer, b"+OK\r\n");
-    }
+    receive_ok(waiting.into_iter().chain([held]));
 }
 
 /// Client libraries send `INFO` when they connect, and a store may have to contact other machines to answer.
@@ -242,18 +224,14 @@ fn a_slow_info_call_is_shared_and_does_not_block_other_commands() {
     let first = send(&server, &"info\r\n".repeat(100));
     gate.await_held(1);
     let others = (0..50).map(|_| {
-        let mut stream = send(&server, "get a\r\ninfo\r\nget b\r\n");
-        stream.read_exact(&mut [0; 5]).expect("the request before INFO is answered");
+        let stream = send(&server, "get a\r\ninfo\r\nget b\r\n");
+        receive(&stream, OK);
         stream
     });
     let others: Vec<_> = others.collect();
     gate.open();
-    let answers = others.into_iter().map(|stream| (stream, "$0\r\n\r\n+OK\r\n".to_owned()));
-    for (mut stream, expected) in answers.chain([(first, "$0\r\n\r\n".repeat(100))]) {
-        let mut answer = vec![0; expected.len()];
-        stream.read_exact(&mut answer).expect("a reply");
-        assert_eq!(String::from_utf8_lossy(&answer), expected);
-    }
+    others.iter().for_each(|stream| receive(stream, "$0\r\n\r\n+OK\r\n"));
+    receive(&first, &"$0\r\n\r\n".repeat(100));
     let times = gate.held.load(Ordering::SeqCst);
     assert!(times < 26, "the store was called {times} times");
 }
@@ -262,16 +240,13 @@ fn a_slow_info_call_is_shared_and_does_not_block_other_commands() {
 #[test]
 fn info_is_answered_while_all_threads_are_busy() {
     let (server, gate) = gated::<true>(2, LONG);
-    let mut held = send(&server, "get hold\r\n");
-    gate.await_held(1);
-    let mut queued = send(&server, "get a\r\n");
+    let held = gate.occupy(&server);
+    let queued = send(&server, "get a\r\n");
     let mut asks_info = send(&server, "info\r\nget b\r\n");
     gate.await_held(2);
     gate.open();
     asks_info.read_exact(&mut [0; 11]).expect("replies to all requests");
-    for stream in [&mut held, &mut queued] {
-        stream.read_exact(&mut [0; 5]).expect("a reply");
-    }
+    receive_ok([held, queued]);
 }
 
 /// Only one worker thread may call the store, and three clients send `KEYS`.
@@ -281,14 +256,12 @@ fn slow_commands_do_not_block_other_clients() {
     let slow: Vec<_> =
         (0..3).map(|_| send(&server, "get a\r\nkeys *\r\ninfo\r\nget b\r\n")).collect();
     gate.await_held(1);
-    let mut other = send(&server, "get a\r\n");
+    let other = send(&server, "get a\r\n");
     other.set_read_timeout(Some(LONG / 2)).expect("a timeout");
-    other.read_exact(&mut [0; 5]).expect("a reply while KEYS is blocked");
+    receive(&other, OK);
     gate.open();
-    for mut stream in slow {
-        let mut answers = [0; 21];
-        stream.read_exact(&mut answers).expect("replies to all requests");
-        assert_eq!(&answers, b"+OK\r\n+OK\r\n$0\r\n\r\n+OK\r\n");
+    for stream in slow {
+        receive(&stream, "+OK\r\n+OK\r\n$0\r\n\r\n+OK\r\n");
     }
 }
 
@@ -297,17 +270,10 @@ fn slow_commands_do_not_block_other_clients() {
 fn a_long_pipeline_does_not_wait_for_info_of_another_client() {
     const COUNT: usize = 20_000;
     let (server, gate) = gated::<false>(3, LONG);
-    let _held: Vec<_> = (1..=2)
-        .map(|count| {
-            let stream = send(&server, "get hold\r\n");
-            gate.await_held(count);
-            stream
-        })
-        .collect();
+    let _held = [gate.occupy(&server), gate.occupy(&server)];
     let _asks_info = send(&server, "info\r\n");
     let mut busy = send(&server, &"get a\r\n".repeat(COUNT));
-    // Once this `PING` is answered, the server has seen all earlier requests.
-    assert_eq!(said(&server, b"ping\r\n"), "+PONG\r\n");
+    await_requests(&server);
     gate.let_go.store(2, Ordering::SeqCst);
     gate.await_held(3);
     busy.set_read_timeout(Some(LONG / 2)).expect("a timeout");

@@ -1,13 +1,13 @@
 //! Tests of backpressure, with short requests that have large replies.
 
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::io::Read;
+use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use resp::{Command, Limits, Pipeline, REPLY_MAX, Reply, Server, Store, together};
 
-use crate::{connect, said, until};
+use crate::{receive, said, send, serve, until};
 
 /// The length of each value, in bytes.
 const VALUE: usize = 64 << 10;
@@ -74,26 +74,20 @@ fn read_all(stream: &mut TcpStream, long: &Long) {
         assert!(reply.starts_with(b"$65536\r\nx") && reply.ends_with(b"x\r\n"), "{number}");
         long.read.fetch_add(1, Ordering::SeqCst);
     }
-    let mut last = [0; 4];
-    stream.read_exact(&mut last).expect("a reply");
-    assert_eq!(&last, b"$2\r\n", "the order is kept");
+    receive(stream, "$2\r\n");
 }
 
 /// Sends a short pipeline whose replies are too large to buffer in memory.
 fn ask(server: &Server) -> TcpStream {
-    let mut stream = connect(server);
-    stream.write_all("get a\r\n".repeat(COUNT).as_bytes()).expect("the write succeeds");
-    stream.write_all(b"echo ab\r\n").expect("the write succeeds");
-    stream
+    send(server, &("get a\r\n".repeat(COUNT) + "echo ab\r\n"))
 }
 
 /// Two clients read nothing at first. The server must stop executing their commands once the reply buffers are full,
 /// and must still answer another client.
 fn check(together: bool) {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let long = Arc::new(Long::default());
     let store = Behind { long: Arc::clone(&long), together };
-    let server = Server::start(store, listener, Limits::default()).expect("the server starts");
+    let server = serve(store, Limits::default());
     let mut deaf = [ask(&server), ask(&server)];
     until("the store is called", || long.told.load(Ordering::SeqCst) > 0);
     assert!(said(&server, b"get a\r\n").ends_with("x\r\n"));
@@ -118,9 +112,8 @@ fn unread_replies_pause_batched_pipelines() {
 /// The server sees the end of the input before it has executed the earlier commands.
 #[test]
 fn all_large_replies_are_sent_before_the_connection_closes() {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let store = Behind { long: Arc::default(), together: true };
-    let server = Server::start(store, listener, Limits::default()).expect("the server starts");
+    let server = serve(store, Limits::default());
     let count = 3 * REPLY_MAX / VALUE;
     for last in ["quit\r\nget a\r\n", "*1\r\n*1\r\n", "echo ab\r\n"] {
         let answer = said(&server, ("get a\r\n".repeat(count) + last).as_bytes());

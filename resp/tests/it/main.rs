@@ -14,6 +14,7 @@ use resp::{Command, Condition, Limits, Pipeline, Reply, Server, Store};
 
 /// A timeout that is long enough for any operation in these tests.
 const LONG: Duration = Duration::from_secs(20);
+const OK: &str = "+OK\r\n";
 
 /// An in-memory store without expiry. The session records the size of each batch of commands.
 #[derive(Default)]
@@ -72,9 +73,13 @@ impl Store for Map {
     }
 }
 
-fn start(limits: Limits) -> Server {
+fn serve(store: impl Store, limits: Limits) -> Server {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    Server::start(Map::default(), listener, limits).expect("the server starts")
+    Server::start(store, listener, limits).expect("the server starts")
+}
+
+fn start(limits: Limits) -> Server {
+    serve(Map::default(), limits)
 }
 
 fn connect(server: &Server) -> TcpStream {
@@ -270,12 +275,8 @@ fn a_client_that_stays_after_a_protocol_error_is_disconnected() {
 #[test]
 fn a_pipeline_is_passed_to_the_store_in_batches() {
     let server = start(Limits::default());
-    let mut stream = connect(&server);
-    stream
-        .write_all(&array(&["SET", "a", "1"]).repeat(50).into_bytes())
-        .expect("the write succeeds");
-    let mut answers = vec![0; 5 * 50];
-    stream.read_exact(&mut answers).expect("all are answered");
+    let mut stream = send(&server, &array(&["SET", "a", "1"]).repeat(50));
+    receive(&stream, &OK.repeat(50));
     let batches = said_in(&mut stream, "get batches\r\n");
     let handed = batches.split([',', '[', ']']).filter_map(|it| it.trim().parse().ok());
     let handed: Vec<usize> = handed.collect();
@@ -347,9 +348,7 @@ fn dropping_the_server_closes_its_connections() {
 /// One client requests more data than the socket buffers hold, and does not read the replies.
 #[test]
 fn a_client_that_does_not_read_does_not_block_others() {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    let limits = Limits { threads: 1, ..Limits::default() };
-    let server = Server::start(Map::default(), listener, limits).expect("the server starts");
+    let server = start(Limits { threads: 1, ..Limits::default() });
     let (long, count) = ("x".repeat(1 << 20), 64);
     let mut deaf = send(&server, &array(&["SET", "long", &long]));
     deaf.read_exact(&mut [0; 5]).expect("a reply");
@@ -364,9 +363,7 @@ fn a_client_that_does_not_read_does_not_block_others() {
 /// A connection does not need a thread of its own.
 #[test]
 fn many_connections_are_served_by_few_threads() {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    let limits = Limits { connections_max: 400, ..Limits::default() };
-    let server = Server::start(Map::default(), listener, limits).expect("the server starts");
+    let server = start(Limits { connections_max: 400, ..Limits::default() });
     let mut streams: Vec<_> = (0..400).map(|_| connect(&server)).collect();
     for stream in &mut streams {
         assert_eq!(said_in(stream, "echo here\r\n"), "$4\r\nhere\r\n");
@@ -394,4 +391,12 @@ fn send(server: &Server, line: &str) -> TcpStream {
     let mut stream = connect(server);
     stream.write_all(line.as_bytes()).expect("the write succeeds");
     stream
+}
+
+/// Asserts that the next bytes from `stream` are `expected`.
+#[track_caller]
+fn receive(mut stream: &TcpStream, expected: &str) {
+    let mut replies = vec![0; expected.len()];
+    stream.read_exact(&mut replies).expect("a reply");
+    assert_eq!(String::from_utf8_lossy(&replies), expected);
 }
