@@ -291,9 +291,7 @@ fn judge(args: &Args, selection: &Selection, killed: &[Killed]) -> anyhow::Resul
             .with_context(|| format!("--junit {}", path.display()))?;
     }
     if let Some(dir) = &args.report {
-        pages::write(dir, killed, selection, &cells, start.elapsed())?;
-        report::drills::add_to_index(dir, &drilled)
-            .with_context(|| format!("--report {}", dir.display()))?;
+        pages::write(dir, killed, selection, &cells, &drilled, start.elapsed())?;
     }
     command::print(shown(args, selection, &cells))?;
     let (_, failed_drills) = drills::print(&drilled)?;
@@ -303,12 +301,8 @@ fn judge(args: &Args, selection: &Selection, killed: &[Killed]) -> anyhow::Resul
     for (implementation, state) in &missing {
         say!("NEVER REACHED by {implementation}: {state}")?;
     }
-    if failed > 0 {
-        say!("{summed}: {failed} cells failed")?;
-        return Ok(ExitCode::FAILURE);
-    }
-    if failed_drills > 0 {
-        say!("{summed}: {failed_drills} drills failed")?;
+    if let Some(headline) = failure_headline(failed, failed_drills) {
+        say!("{summed}: {headline}")?;
         return Ok(ExitCode::FAILURE);
     }
     if runs == 0 {
@@ -323,6 +317,16 @@ fn judge(args: &Args, selection: &Selection, killed: &[Killed]) -> anyhow::Resul
         return Ok(ExitCode::FAILURE);
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the verdict for these numbers of failed cells and drills, or `None` if nothing failed.
+fn failure_headline(cells: usize, drills: usize) -> Option<String> {
+    match (cells, drills) {
+        (0, 0) => None,
+        (_, 0) => Some(format!("{cells} cells failed")),
+        (0, _) => Some(format!("{drills} drills failed")),
+        _ => Some(format!("{cells} cells and {drills} drills failed")),
+    }
 }
 
 /// Runs the selected drills.
@@ -575,4 +579,16 @@ fn tell(
         None => say!("  no event-log hash: real time cannot be replayed")?,
     }
     Ok(failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::failure_headline;
+
+    #[test]
+    fn headline_reports_failed_drills() {
+        assert_eq!(failure_headline(0, 0), None);
+        assert_eq!(failure_headline(0, 2).as_deref(), Some("2 drills failed"));
+        assert_eq!(failure_headline(3, 2).as_deref(), Some("3 cells and 2 drills failed"));
+    }
 }

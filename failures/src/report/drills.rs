@@ -1,12 +1,14 @@
 //! Reports that include the results of the operator drills.
 
+use std::io;
 use std::path::Path;
-use std::{fs, io};
 
-use maud::html;
+use maud::{Markup, html};
 use quick_junit::{NonSuccessKind, TestCase, TestCaseStatus, TestSuite};
 use serde::Serialize;
 
+use super::page::{self, Drills, Extras};
+use super::recording::Recording;
 use crate::drills::DrillResult;
 use crate::suite::Cell;
 
@@ -54,16 +56,24 @@ pub fn junit(
     report.to_string()
 }
 
-/// Adds a table of `drills` to the index that [`page::write`](super::page::write) wrote to `dir`. The table is the first
-/// section if a drill failed, and otherwise the last.
+/// Like [`page::write`], but the index also lists `drills`, and its headline counts the drills that failed.
 ///
 /// # Errors
-/// Returns an error if the index cannot be read or written.
-pub fn add_to_index(dir: &Path, drills: &[DrillResult]) -> io::Result<()> {
-    if drills.is_empty() {
-        return Ok(());
-    }
-    let section = html! {
+/// Returns an error if a file cannot be written.
+pub fn write_pages(
+    dir: &Path,
+    cells: &[Cell],
+    extras: &Extras<'_>,
+    recordings: &[Recording],
+    drills: &[DrillResult],
+) -> io::Result<()> {
+    let failed = drills.iter().filter(|drill| drill.failure.is_some()).count();
+    let section = if drills.is_empty() { Markup::default() } else { table(drills) };
+    page::write_with(dir, cells, extras, recordings, &Drills { failed, section })
+}
+
+fn table(drills: &[DrillResult]) -> Markup {
+    html! {
         section #drills aria-labelledby="drills-title" {
             h2 #drills-title { "Operator drills" }
             table {
@@ -83,12 +93,32 @@ pub fn add_to_index(dir: &Path, drills: &[DrillResult]) -> io::Result<()> {
             }
         }
     }
-    .into_string();
-    let path = dir.join("index.html");
-    let index = fs::read_to_string(&path)?;
-    let index = match drills.iter().any(|drill| drill.failure.is_some()) {
-        true => index.replacen("<main>", &format!("<main>{section}"), 1),
-        false => index.replacen("</main>", &format!("{section}</main>"), 1),
-    };
-    fs::write(path, index)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::drills::Failure;
+
+    #[test]
+    fn headline_reports_a_failed_drill() -> io::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let extras = Extras {
+            implementations: &[],
+            seeds: 1,
+            took: None,
+            pages: &[],
+            coverage: &[],
+            mutants: &[],
+        };
+        for fails in [false, true] {
+            let failure = fails.then(|| Failure { seed: 7, problem: "a write is lost".to_owned() });
+            let drill = DrillResult { name: "upgrade", implementation: "raft", runs: 0, failure };
+            write_pages(dir.path(), &[], &extras, &[], &[drill])?;
+            let index = std::fs::read_to_string(dir.path().join("index.html"))?;
+            assert_eq!(index.contains(">1 operator drill failed.</h1>"), fails);
+            assert_eq!(index.matches("<td>upgrade</td>").count(), 1);
+        }
+        Ok(())
+    }
 }

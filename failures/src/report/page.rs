@@ -26,6 +26,7 @@ use crate::suite::Cell;
 
 pub use failure::explained;
 pub use failure::failure;
+pub(super) use index::Drills;
 pub use index::{Extras, Killed, Sometimes, index};
 
 /// The scripts that decode and draw a run. A page inserts its own definition of the run after the first part, and its
@@ -51,6 +52,16 @@ pub fn write(
     extras: &Extras<'_>,
     recordings: &[Recording],
 ) -> io::Result<()> {
+    write_with(dir, cells, extras, recordings, &Drills::default())
+}
+
+pub(super) fn write_with(
+    dir: &Path,
+    cells: &[Cell],
+    extras: &Extras<'_>,
+    recordings: &[Recording],
+    drills: &Drills,
+) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     let mut pages = Vec::with_capacity(recordings.len());
     for recording in recordings {
@@ -59,7 +70,7 @@ pub fn write(
         pages.push(name);
     }
     let extras = Extras { pages: &pages, ..extras.clone() };
-    fs::write(dir.join("index.html"), index(cells, &extras))
+    fs::write(dir.join("index.html"), index::index_with(cells, &extras, drills))
 }
 
 /// Returns the file name of the page for the first finding of `recording`.

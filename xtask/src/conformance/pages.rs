@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use anyhow::Context;
 use cluster::command::say;
-use failures::report::failure_report;
-use failures::report::page::{self, Extras, Killed, Sometimes};
+use failures::drills::DrillResult;
+use failures::report::page::{Extras, Killed, Sometimes};
+use failures::report::{drills, failure_report};
 use failures::sometimes;
 use failures::suite::{self, Cell, Selection};
 
@@ -32,6 +33,7 @@ pub(super) fn write(
     killed: &[Killed],
     selection: &Selection,
     cells: &[Cell],
+    drilled: &[DrillResult],
     took: Duration,
 ) -> anyhow::Result<()> {
     let findings = failure_report::tell(selection, cells, dir);
@@ -44,7 +46,7 @@ pub(super) fn write(
         coverage: &coverage(cells),
         mutants: killed,
     };
-    page::write(dir, cells, &extras, &recordings)
+    drills::write_pages(dir, cells, &extras, &recordings, drilled)
         .with_context(|| format!("--report {}", dir.display()))?;
     for finding in &findings {
         finding.write_shrunk().with_context(|| format!("--report {}", dir.display()))?;

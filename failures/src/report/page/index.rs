@@ -66,6 +66,19 @@ impl Killed {
 
 /// Renders the index page as one HTML file that depends only on the failure pages that it links to.
 pub fn index(cells: &[Cell], extras: &Extras<'_>) -> String {
+    index_with(cells, extras, &Drills::default())
+}
+
+/// The part of the index page that reports the operator drills.
+#[derive(Default)]
+pub(in crate::report) struct Drills {
+    /// The number of drills that failed.
+    pub(in crate::report) failed: usize,
+    /// The results. They follow the headline if a drill failed, and otherwise come last.
+    pub(in crate::report) section: Markup,
+}
+
+pub(super) fn index_with(cells: &[Cell], extras: &Extras<'_>, drills: &Drills) -> String {
     let body = html! {
         a.skip href="#matrix" { "Go to the matrix" }
         header.top {
@@ -73,7 +86,8 @@ pub fn index(cells: &[Cell], extras: &Extras<'_>) -> String {
             (theme_button())
         }
         main {
-            (headline(cells, extras))
+            (headline(cells, extras, drills.failed))
+            @if drills.failed > 0 { (drills.section) }
             (summary(cells, extras))
             section #matrix aria-labelledby="matrix-title" {
                 div.bar {
@@ -93,6 +107,7 @@ pub fn index(cells: &[Cell], extras: &Extras<'_>) -> String {
             }
             (coverage(extras.coverage))
             (mutants(extras.mutants))
+            @if drills.failed == 0 { (drills.section) }
         }
     };
     page("Conformance", STYLE, &body, SCRIPT)
@@ -103,7 +118,7 @@ fn worlds(cells: &[Cell]) -> impl Iterator<Item = World> {
     World::ALL.into_iter().filter(|world| cells.iter().any(|cell| cell.world == *world))
 }
 
-fn headline(cells: &[Cell], extras: &Extras<'_>) -> Markup {
+fn headline(cells: &[Cell], extras: &Extras<'_>, failed_drills: usize) -> Markup {
     let vacuous =
         cells.iter().filter(|cell| matches!(cell.verdict, Verdict::Vacuous { .. })).count();
     let broken = cells.iter().filter(|cell| cell.failed()).count() - vacuous;
@@ -123,9 +138,14 @@ fn headline(cells: &[Cell], extras: &Extras<'_>) -> Markup {
         ("faults", thousands(faults)),
     ];
     totals.extend(took.map(|took| ("took", took)));
+    let plural = if failed_drills == 1 { "" } else { "s" };
+    let drills = format!("{failed_drills} operator drill{plural} failed.");
     html! {
         section.verdicts aria-labelledby="verdict" {
-            @if broken + vacuous == 0 && runs == 0 {
+            @if broken + vacuous == 0 && failed_drills > 0 {
+                p.kind.broken { span.mark aria-hidden="true" { "✕" } " Operator drills" }
+                h1 #verdict { (drills) }
+            } @else if broken + vacuous == 0 && runs == 0 {
                 p.kind { span.mark aria-hidden="true" { "—" } " " (cells.len()) " cells" }
                 h1 #verdict { "Nothing was run." }
             } @else if broken + vacuous == 0 {
@@ -140,6 +160,7 @@ fn headline(cells: &[Cell], extras: &Extras<'_>) -> Markup {
                     @if broken > 0 { "Claims were broken in " (broken) " of " (cells.len()) " cells." }
                     @if broken > 0 && vacuous > 0 { " " }
                     @if vacuous > 0 { "Some run proved nothing in " (vacuous) "." }
+                    @if failed_drills > 0 { " " (drills) }
                 }
             }
             dl.totals {
