@@ -4,12 +4,13 @@
 //! also performs operator actions: it restarts nodes with different member lists or settings, and swaps their
 //! directories.
 //!
-//! Drills of `quorum`'s layouts run in the simulator, with many seeds. The others run once, on real
+//! Drills of disk faults and of `quorum`'s layouts run in the simulator, with many seeds. The others run once, on real
 //! [servers](cluster::net::Server) in this process, with loopback connections and temporary directories.
 
 mod backups;
 #[cfg(feature = "mutants")]
 pub(crate) mod bugs;
+mod disks;
 mod machines;
 mod members;
 mod servers;
@@ -79,6 +80,7 @@ impl DrillResult {
 /// The inputs of one run.
 #[derive(Clone, Default)]
 struct Setup {
+    implementation: &'static str,
     seed: u64,
     quorum: quorum::Config,
     #[cfg(feature = "mutants")]
@@ -87,7 +89,8 @@ struct Setup {
 
 /// Returns every drill.
 pub fn all() -> Vec<Drill> {
-    stores::DRILLS.into_iter().chain(servers::drills()).chain(members::drills()).collect()
+    let simulated = stores::DRILLS.into_iter().chain(disks::drills());
+    simulated.chain(servers::drills()).chain(members::drills()).collect()
 }
 
 impl Drill {
@@ -116,7 +119,8 @@ impl Drill {
         }
         let runs = seeds.end.saturating_sub(seeds.start);
         let failure = seeds.into_par_iter().find_map_first(|seed| {
-            let problem = (self.procedure)(&Setup { seed, ..setup.clone() }).err()?;
+            let setup = Setup { implementation: self.implementation, seed, ..setup.clone() };
+            let problem = (self.procedure)(&setup).err()?;
             Some(Failure { seed, problem })
         });
         failure.map_or(Ok(runs), Err)

@@ -36,7 +36,7 @@ pub(super) struct Machines<'a, N: Operated> {
     /// The number of machines in the member list that newly started nodes receive.
     pub(super) listed: usize,
     listeners: Vec<(TcpListener, SocketAddr)>,
-    pub(super) root: TempDir,
+    root: TempDir,
     #[cfg_attr(
         not(feature = "mutants"),
         expect(dead_code, reason = "it only names a planted bug")
@@ -69,7 +69,9 @@ impl<'a, N: Operated> Machines<'a, N> {
         machines.wait_until_connected()?;
         let takes_part = |server: &Server<N>| {
             let standing = server.state().standing()?;
-            let is_available = server.gauges()?.contains(&(cluster::AVAILABLE_PERCENT, 100));
+            let gauges = server.gauges()?;
+            let is_available = gauges.contains(&(cluster::AVAILABLE_PERCENT, 100))
+                && gauges.contains(&(cluster::DISK_REPLACED, 0));
             Some(standing.leader.is_some() || standing.role == Role::Replica && is_available)
         };
         wait("every node to take part", || {
@@ -114,6 +116,18 @@ impl<'a, N: Operated> Machines<'a, N> {
         fs::remove_dir_all(self.directory(node)).map_err(text)
     }
 
+    /// Stops `node` and copies its directory.
+    pub(super) fn back_up(&mut self, node: usize) -> Outcome {
+        self.stop(node);
+        copy(&self.directory(node), &self.directory(node).with_extension("copy")).map_err(text)
+    }
+
+    /// Stops `node` and replaces its directory with the copy that [`back_up`](Self::back_up) made.
+    pub(super) fn put_back(&mut self, node: usize) -> Outcome {
+        self.wipe(node)?;
+        copy(&self.directory(node).with_extension("copy"), &self.directory(node)).map_err(text)
+    }
+
     /// Closes the connections that wait at the sockets, as the exit of a process would. All nodes must be stopped.
     pub(super) fn drop_waiting_connections(&self) -> Outcome {
         self.listeners.iter().try_for_each(|(listener, _)| {
@@ -150,7 +164,7 @@ pub(super) fn wait<T>(goal: &str, mut condition: impl FnMut() -> Option<T>) -> O
     }
 }
 
-pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;

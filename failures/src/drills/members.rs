@@ -1,4 +1,4 @@
-//! Drills that add machines and recover from the loss of a majority, on real servers.
+//! Drills that change the machines or settings of a cluster, or restore its data, on real servers.
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,11 +7,12 @@ use bully::Bully;
 use cluster::call::Caller;
 use cluster::net::Server;
 use cluster::{Members, NodeId};
-use dlock::{LockNode, Locks};
+use dlock::{FencingToken, LockNode, Locks};
+use quorum::Replica;
 use raft::recovery::{SkipError, Survivor, skip};
 use raft::{Change, Handle, Raft};
 
-use super::machines::{Machines, Operated, THIRD, copy, id, text, wait};
+use super::machines::{Machines, Operated, THIRD, id, text, wait};
 use super::store::Outcome;
 use super::{Drill, Setup};
 use crate::implementations::raft::{Command, Query, Registers, Told};
@@ -23,6 +24,10 @@ const SPARE: usize = 3;
 
 pub(super) fn drills() -> impl Iterator<Item = Drill> {
     let others = [
+        Drill::on_servers::<LockNode>("remove-machine", remove_machine),
+        Drill::on_servers::<LockNode>("advance-tokens", advance_tokens),
+        Drill::on_servers::<Replica>("change-setting", change_setting::<Replica>),
+        Drill::on_servers::<Replica>("accept-old-copies", accept_old_copies),
         Drill::on_servers::<Raft<Registers>>("skip-command", skip_command),
         Drill::on_servers::<Bully>("add-machine", |it| restart_electors(it, 4, Bully::config())),
         Drill::on_servers::<Bully>("remove-machine", |it| restart_electors(it, 2, Bully::config())),
@@ -44,13 +49,17 @@ fn of<N: Replicated>() -> [Drill; 5] {
     ]
 }
 
-/// A pattern with a replicated log. Each request is one attempt through a server, and returns `None` if it fails.
-pub(super) trait Replicated: Operated {
+/// A pattern that stores data. Each request is one attempt through a server, and returns `None` if it fails.
+pub(super) trait Stored: Operated {
     fn write(server: &Server<Self>, key: u32) -> Option<()>;
     fn is_written(server: &Server<Self>, key: u32) -> Option<bool>;
+}
+
+/// A pattern with a replicated log.
+pub(super) trait Replicated: Stored {
     /// Makes `node` a voter.
     fn add(server: &Server<Self>, node: NodeId) -> Option<()>;
-    /// Rewrites the log of the stopped `node` so that it is the only voter, as `recover --go-on-with` does.
+    /// Rewrites the log of the stopped `node` so that it is the only voter, as `recover --survivors` does.
     fn go_on_alone(directory: &Path, node: NodeId, members: Members) -> Outcome;
 }
 
@@ -58,7 +67,7 @@ fn handle(server: &Server<Raft<Registers>>) -> Option<Handle<Registers>> {
     Some(Handle::over(server.port().ok()?).with_timeout(TIMEOUT))
 }
 
-impl Replicated for Raft<Registers> {
+impl Stored for Raft<Registers> {
     fn write(server: &Server<Self>, key: u32) -> Option<()> {
         handle(server)?.write(Command { key, value: 1 }).wait().ok()
     }
@@ -66,7 +75,9 @@ impl Replicated for Raft<Registers> {
     fn is_written(server: &Server<Self>, key: u32) -> Option<bool> {
         Some(handle(server)?.read(Query::Value(key)).wait().ok()? == Told::Value(Some(1)))
     }
+}
 
+impl Replicated for Raft<Registers> {
     fn add(server: &Server<Self>, node: NodeId) -> Option<()> {
         let handle = handle(server)?;
         let has_vote =
@@ -86,7 +97,11 @@ fn locks(server: &Server<LockNode>) -> Option<Locks> {
     Some(Locks::sharing(Caller::over(server.port().ok()?), "drill").with_timeout(TIMEOUT))
 }
 
-impl Replicated for LockNode {
+fn change_voters(server: &Server<LockNode>, request: dlock::Request) -> Option<()> {
+    Caller::over(server.port().ok()?).ask(request, TIMEOUT).wait().ok()?.ok().map(drop)
+}
+
+impl Stored for LockNode {
     fn write(server: &Server<Self>, key: u32) -> Option<()> {
         let ttl = Some(Duration::from_secs(3_600));
         locks(server)?.try_acquire(key.to_string(), ttl).wait().ok().map(drop)
@@ -95,10 +110,11 @@ impl Replicated for LockNode {
     fn is_written(server: &Server<Self>, key: u32) -> Option<bool> {
         locks(server)?.is_locked(key.to_string()).wait().ok()
     }
+}
 
+impl Replicated for LockNode {
     fn add(server: &Server<Self>, node: NodeId) -> Option<()> {
-        let caller = Caller::over(server.port().ok()?);
-        caller.ask(dlock::Request::Readmit { node }, TIMEOUT).wait().ok()?.ok().map(drop)
+        change_voters(server, dlock::Request::Readmit { node })
     }
 
     fn go_on_alone(directory: &Path, node: NodeId, members: Members) -> Outcome {
@@ -107,7 +123,18 @@ impl Replicated for LockNode {
     }
 }
 
-impl<N: Replicated> Machines<'_, N> {
+impl Stored for Replica {
+    fn write(server: &Server<Self>, key: u32) -> Option<()> {
+        server.ask(quorum::Request::put(key.to_string(), "value"), TIMEOUT).ok()?.ok().map(drop)
+    }
+
+    fn is_written(server: &Server<Self>, key: u32) -> Option<bool> {
+        let reply = server.ask(quorum::Request::get(key.to_string()), TIMEOUT).ok()?.ok()?;
+        Some(matches!(reply, quorum::Reply::Value { value: Some(_), .. }))
+    }
+}
+
+impl<N: Stored> Machines<'_, N> {
     fn write(&self, through: usize, key: u32) -> Outcome {
         wait("a write", || N::write(self.servers[through].as_ref()?, key))
     }
@@ -120,7 +147,9 @@ impl<N: Replicated> Machines<'_, N> {
             }
         })
     }
+}
 
+impl<N: Replicated> Machines<'_, N> {
     /// Starts `node` with an empty directory, crashes it once, and makes it a voter.
     fn add(&mut self, through: usize, node: usize) -> Outcome {
         self.start(node)?;
@@ -128,6 +157,32 @@ impl<N: Replicated> Machines<'_, N> {
         self.stop(node);
         self.start(node)?;
         wait("the new node to be added", || N::add(self.servers[through].as_ref()?, id(node)))
+    }
+
+    /// Adds the spare machine after a rolling restart, during which each node misses the write of its own index.
+    fn grow(&mut self) -> Outcome {
+        self.listed += 1;
+        for node in 0..SPARE {
+            self.stop(node);
+            self.write((node + 1) % SPARE, node as u32)?;
+            self.start(node)?;
+        }
+        self.add(0, SPARE)
+    }
+
+    /// Backs up the third node, calls `meanwhile`, loses all machines, and restores the backup.
+    fn restore_after<T>(&mut self, meanwhile: impl FnOnce(&Self) -> Outcome<T>) -> Outcome<T> {
+        // With the first node down, the third must have the write.
+        self.stop(0);
+        self.write(THIRD, 1)?;
+        self.back_up(THIRD)?;
+        (0..SPARE).try_for_each(|node| self.start(node))?;
+        let result = meanwhile(self)?;
+        (0..THIRD).try_for_each(|node| self.wipe(node))?;
+        self.put_back(THIRD)?;
+        self.drop_waiting_connections()?;
+        self.recover_from_third(&[1])?;
+        Ok(result)
     }
 
     /// Rebuilds the cluster from the stopped third node, and then loses that node too.
@@ -148,33 +203,86 @@ impl<N: Replicated> Machines<'_, N> {
 fn add_machine<N: Replicated>(setup: &Setup) -> Outcome {
     let mut machines = Machines::<N>::found(setup)?;
     machines.write(0, 10)?;
-    machines.listed += 1;
-    for node in 0..SPARE {
-        machines.stop(node);
-        machines.write((node + 1) % SPARE, node as u32)?;
-        machines.start(node)?;
-    }
-    machines.add(0, SPARE)?;
+    machines.grow()?;
     // The three remaining nodes form a majority of four only if the new node is a voter.
     machines.wipe(0)?;
     machines.write(SPARE, 11)?;
     machines.verify(SPARE, &[0, 1, 2, 10, 11])
 }
 
+/// The fourth `dlock` machine is removed while another node is down, and a third node restarts right afterwards.
+fn remove_machine(setup: &Setup) -> Outcome {
+    let mut machines = Machines::<LockNode>::found(setup)?;
+    machines.grow()?;
+    machines.stop(0);
+    machines.write(SPARE, 10)?;
+    wait("the node to be removed", || {
+        change_voters(machines.servers[1].as_ref()?, dlock::Request::Remove { node: id(SPARE) })
+    })?;
+    machines.wipe(SPARE)?;
+    machines.stop(1);
+    machines.start(1)?;
+    // Two nodes form a majority only if the fourth node is no longer a voter.
+    machines.write(1, 11)?;
+    machines.stop(THIRD);
+    machines.start(0)?;
+    machines.verify(0, &[0, 1, 2, 10, 11])
+}
+
 /// All machines are lost, and the cluster is restored from a copy of one stopped node.
 fn restore_backup<N: Replicated>(setup: &Setup) -> Outcome {
-    let mut machines = Machines::<N>::found(setup)?;
-    let (directory, backup) = (machines.directory(THIRD), machines.root.path().join("backup"));
-    // With the first node down, the third must have the write.
-    machines.stop(0);
+    Machines::<N>::found(setup)?.restore_after(|machines| machines.write(0, 2))
+}
+
+/// After a restore, and with one machine lost, a lock is acquired until its token exceeds all tokens of the old
+/// cluster. The tokens of other locks must then be higher too, even after a restart of all nodes.
+fn advance_tokens(setup: &Setup) -> Outcome {
+    let grant = |machines: &Machines<'_, LockNode>, lock: &str| {
+        wait("a lock", || {
+            let locks = locks(machines.servers[0].as_ref()?)?;
+            let lease = locks.try_acquire(lock, None).wait().ok()?;
+            locks.release_all(&lease).wait().ok().map(|()| lease.token)
+        })
+    };
+    let mut machines = Machines::<LockNode>::found(setup)?;
+    let highest = machines.restore_after(|machines| {
+        (0..8).try_fold(FencingToken::default(), |_, _| grant(machines, "resource"))
+    })?;
+    wait("a higher token", || grant(&machines, "other").ok().filter(|&token| token > highest))?;
+    (0..THIRD).for_each(|node| machines.stop(node));
+    (0..THIRD).try_for_each(|node| machines.start(node))?;
+    match grant(&machines, "resource")? {
+        token if token > highest => Ok(()),
+        token => Err(format!("{token} is granted, but the resource has seen {highest}")),
+    }
+}
+
+/// Two `quorum` nodes are refused as old copies, and are accepted once every node's `identity` is deleted. One copy
+/// lacks a write, and the intact node is lost afterwards.
+fn accept_old_copies(setup: &Setup) -> Outcome {
+    let mut machines = Machines::<Replica>::found(setup)?;
+    machines.back_up(1)?;
     machines.write(THIRD, 1)?;
-    machines.stop(THIRD);
-    copy(&directory, &backup).map_err(text)?;
+    machines.back_up(THIRD)?;
+    (1..SPARE).try_for_each(|node| machines.start(node))?;
+    machines.wait_until_connected()?;
+    machines.write(THIRD, 2)?;
+    (1..SPARE).try_for_each(|node| machines.put_back(node))?;
+    for node in 1..SPARE {
+        machines.start(node)?;
+        wait("the old copy to be refused", || machines.servers[node].as_ref()?.refusal())?;
+    }
+    for node in 0..SPARE {
+        machines.stop(node);
+        std::fs::remove_file(machines.directory(node).join("identity")).map_err(text)?;
+    }
+    machines.drop_waiting_connections()?;
     (0..SPARE).try_for_each(|node| machines.start(node))?;
-    machines.write(0, 2)?;
-    (0..SPARE).try_for_each(|node| machines.wipe(node))?;
-    copy(&backup, &directory).map_err(text)?;
-    machines.recover_from_third(&[1])
+    machines.wait_until_connected()?;
+    machines.write(THIRD, 3)?;
+    machines.wipe(0)?;
+    // Key 2 was written after the copies were made, so it may be lost.
+    machines.verify(1, &[1, 3])
 }
 
 /// Two of three machines are lost, one of which had been down.
@@ -196,10 +304,7 @@ fn upgrade<N: Replicated>(setup: &Setup) -> Outcome {
     machines.stop(0);
     machines.write(THIRD, 2)?;
     (0..SPARE).for_each(|node| machines.stop(node));
-    let copies = [0, 1, THIRD].map(|node| machines.directory(node).with_extension("copy"));
-    for (node, backup) in copies.iter().enumerate() {
-        copy(&machines.directory(node), backup).map_err(text)?;
-    }
+    (0..SPARE).try_for_each(|node| machines.back_up(node))?;
     (1..SPARE).try_for_each(|node| machines.start(node))?;
     machines.stop(1);
     machines.start(1)?;
@@ -207,10 +312,7 @@ fn upgrade<N: Replicated>(setup: &Setup) -> Outcome {
     machines.stop(THIRD);
     machines.start(0)?;
     machines.verify(0, &[1, 2, 3]).map_err(|problem| format!("after the upgrade: {problem}"))?;
-    for (node, backup) in copies.iter().enumerate() {
-        machines.wipe(node)?;
-        copy(backup, &machines.directory(node)).map_err(text)?;
-    }
+    (0..SPARE).try_for_each(|node| machines.put_back(node))?;
     // A waiting handshake of the upgraded cluster would expose the directories as old copies.
     machines.drop_waiting_connections()?;
     (0..SPARE).try_for_each(|node| machines.start(node))?;
@@ -219,7 +321,7 @@ fn upgrade<N: Replicated>(setup: &Setup) -> Outcome {
 
 /// All nodes are stopped and started with a different setting. One node has missed a write, and another node is stopped
 /// again right after its start.
-fn change_setting<N: Replicated>(setup: &Setup) -> Outcome {
+fn change_setting<N: Stored>(setup: &Setup) -> Outcome {
     let mut machines = Machines::<N>::found(setup)?;
     machines.write(0, 1)?;
     machines.stop(0);

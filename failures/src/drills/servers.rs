@@ -9,7 +9,7 @@ use dlock::LockNode;
 use quorum::Replica;
 use raft::Raft;
 
-use super::machines::{Machines, Operated, THIRD, copy, text, wait};
+use super::machines::{Machines, Operated, THIRD, text, wait};
 use super::store::Outcome;
 use super::{Drill, Setup};
 use crate::implementations::raft::{self as logs, Registers};
@@ -50,7 +50,7 @@ impl Operated for Replica {
     }
 
     fn other_config() -> (quorum::Config, &'static str) {
-        (Self::config().with_write_quorum(1), "write-quorum")
+        (Self::config().with_write_quorum(3), "write-quorum")
     }
 }
 
@@ -87,13 +87,10 @@ fn other_settings<N: Operated>(setup: &Setup) -> Outcome {
 /// A node starts from an old copy of its directory. It must still be rejected after it and its peers restart.
 fn old_copy<N: Operated>(setup: &Setup) -> Outcome {
     let mut machines = Machines::<N>::found(setup)?;
-    let (directory, backup) = (machines.directory(THIRD), machines.root.path().join("backup"));
-    machines.stop(THIRD);
-    copy(&directory, &backup).map_err(text)?;
+    machines.back_up(THIRD)?;
     machines.start(THIRD)?;
     machines.wait_until_connected()?;
-    machines.wipe(THIRD)?;
-    copy(&backup, &directory).map_err(text)?;
+    machines.put_back(THIRD)?;
     let is_refused = |machines: &mut Machines<'_, N>| match machines.start_with(THIRD, N::config())
     {
         Err(StartError::Directory(_)) => Ok(true),

@@ -1,46 +1,112 @@
-//! Checks that every procedure in the operations manual has a drill.
+//! Checks that every procedure in the operations manual has a drill or a scenario.
 
-/// Each heading of the manual with its drills. A heading without drills is not a procedure on a running cluster, or has
-/// a comment that names the gap.
-const HEADINGS: &[(&str, &[&str])] = &[
-    ("Options and environment variables", &[]),
-    ("Start the nodes", &["found-with-short-list"]),
-    ("systemd", &[]),
-    ("Kubernetes", &[]),
-    ("Settings that must match", &["other-settings", "change-setting"]),
-    ("TLS and access control", &[]),
-    ("Clocks", &["wrong-clock"]),
-    ("Monitoring", &[]),
-    ("Disks", &[]),
-    ("Disk space", &[]),
-    ("A full disk", &[]), // The remedy is a plain restart.
-    ("A damaged log", &["emptied-disk"]),
-    ("Damaged on-disk storage", &["table-goes-back"]),
-    ("Deleted files", &[]),
-    ("Permissions", &[]),
-    ("A lost machine", &["emptied-disk", "rebuild-with-short-list"]),
-    ("An old copy of a directory", &["old-copy"]),
-    ("More or fewer machines", &[]),
-    ("Add a `raft` node", &["add-machine"]),
-    ("Add or remove a `dlock` node", &["add-machine"]),
-    ("Add or remove a `bully` node", &["add-machine", "remove-machine"]),
-    ("Change the nodes of `quorum`", &["replace-machine", "leave-out-two"]),
-    ("Abort a layout change", &["abort-change", "abort-races-completion"]),
-    ("Backups", &["restore-backup"]),
-    ("Fencing tokens after a restore", &[]), // No drill checks the tokens yet.
-    ("A lost majority", &["lost-majority"]),
-    ("A command that no node can read", &["skip-command"]),
-    ("Upgrades", &["upgrade"]),
+use failures::drills::{self, Drill};
+use failures::implementation::World;
+use failures::scenario::Scenario;
+
+use Coverage::{NoProcedure, Suite, Test};
+
+/// What exercises a section of the manual.
+enum Coverage {
+    /// A drill or scenario, which must exist for each of these implementations.
+    Suite(&'static str, &'static [&'static str]),
+    /// Only this test in this file, without other faults. The suite has no TLS and no service manager.
+    Test(&'static str, &'static str),
+    /// The section has no steps to perform on a cluster.
+    NoProcedure,
+}
+
+const ALL: &[&str] = &["bully", "raft", "dlock", "quorum"];
+const LOGS: &[&str] = &["raft", "dlock"];
+const QUORUM: &[&str] = &["quorum"];
+
+/// The headings of the manual, in order. A heading may have several rows.
+const HEADINGS: &[(&str, Coverage)] = &[
+    ("Options and environment variables", NoProcedure),
+    ("Start the nodes", Suite("first-election", ALL)),
+    ("Start the nodes", Suite("found-with-short-list", QUORUM)),
+    (
+        "systemd",
+        Test(
+            "node_notifies_systemd_of_readiness_leader_and_shutdown",
+            "bully/tests/cli/machine.rs",
+        ),
+    ),
+    // These steps configure Kubernetes, not the nodes.
+    ("Kubernetes", NoProcedure),
+    ("Settings that must match", Suite("other-settings", ALL)),
+    ("Settings that must match", Suite("change-setting", ALL)),
+    (
+        "TLS and access control",
+        Test("new_certificates_need_no_restart", "cluster/tests/it/net_tls.rs"),
+    ),
+    ("Clocks", Suite("wrong-clock", QUORUM)),
+    ("Monitoring", NoProcedure),
+    ("Disks", NoProcedure),
+    ("Disk space", NoProcedure),
+    ("A full disk", Suite("enlarge-disks", ALL)),
+    ("A damaged log", Suite("damaged-log", ALL)),
+    ("Damaged on-disk storage", Suite("table-goes-back", QUORUM)),
+    ("Deleted files", NoProcedure),
+    ("Permissions", NoProcedure),
+    ("A lost machine", Suite("emptied-disk", ALL)),
+    ("A lost machine", Suite("renew-lost-machine", LOGS)),
+    ("A lost machine", Suite("rebuild-with-short-list", QUORUM)),
+    ("An old copy of a directory", Suite("old-copy", ALL)),
+    ("An old copy of a directory", Suite("accept-old-copies", QUORUM)),
+    ("More or fewer machines", NoProcedure),
+    ("Add a `raft` node", Suite("add-machine", &["raft"])),
+    ("Add or remove a `dlock` node", Suite("add-machine", &["dlock"])),
+    ("Add or remove a `dlock` node", Suite("remove-machine", &["dlock"])),
+    ("Add or remove a `bully` node", Suite("add-machine", &["bully"])),
+    ("Add or remove a `bully` node", Suite("remove-machine", &["bully"])),
+    ("Change the nodes of `quorum`", Suite("replace-machine", QUORUM)),
+    ("Change the nodes of `quorum`", Suite("leave-out-two", QUORUM)),
+    ("Abort a layout change", Suite("abort-change", QUORUM)),
+    ("Abort a layout change", Suite("abort-races-completion", QUORUM)),
+    ("Backups", Suite("restore-backup", &["raft", "dlock", "quorum"])),
+    ("Fencing tokens after a restore", Suite("advance-tokens", &["dlock"])),
+    ("A lost majority", Suite("lost-majority", LOGS)),
+    ("A command that no node can read", Suite("skip-command", &["raft"])),
+    ("Upgrades", Suite("upgrade", ALL)),
 ];
 
+fn read(path: &str) -> String {
+    std::fs::read_to_string(super::root().join(path)).expect(path)
+}
+
 #[test]
-fn every_heading_of_the_operations_manual_is_mapped_to_existing_drills() {
-    let manual = std::fs::read_to_string(super::root().join("docs/operations.md")).expect("exists");
+fn every_heading_of_the_operations_manual_is_listed() {
+    let manual = read("docs/operations.md");
     let headings = manual.lines().filter(|line| line.starts_with("##"));
     let headings = Vec::from_iter(headings.map(|line| line.trim_start_matches('#').trim()));
-    assert_eq!(headings, Vec::from_iter(HEADINGS.iter().map(|&(heading, _)| heading)));
-    let drills = failures::drills::all();
-    for name in HEADINGS.iter().flat_map(|&(_, names)| names) {
-        assert!(drills.iter().any(|drill| drill.name == *name), "there is no drill {name}");
+    let mut listed = Vec::from_iter(HEADINGS.iter().map(|&(heading, _)| heading));
+    listed.dedup();
+    assert_eq!(headings, listed);
+}
+
+#[test]
+fn every_procedure_is_exercised_for_each_of_its_implementations() {
+    for (heading, coverage) in HEADINGS {
+        match *coverage {
+            Suite(name, implementations) => {
+                for &one in implementations {
+                    let is_it = |drill: &Drill| drill.name == name && drill.implementation == one;
+                    let exists = drills::all().iter().any(is_it)
+                        || Scenario::named(name).is_some_and(|it| it.applies_to(one, World::Sim));
+                    assert!(exists, "{heading}: {one} has no drill or scenario {name}");
+                }
+            }
+            Test(name, path) => assert!(read(path).contains(name), "{path} has no test {name}"),
+            NoProcedure => {}
+        }
+    }
+}
+
+#[test]
+fn every_drill_is_documented() {
+    let page = read("docs/judging.md");
+    for Drill { name, .. } in drills::all() {
+        assert!(page.contains(&format!("`{name}`")), "docs/judging.md omits the drill {name}");
     }
 }
