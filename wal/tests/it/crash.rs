@@ -3,6 +3,7 @@
 use anyhow::{Context as _, Result};
 use wal::{Options, Restart, Trouble};
 
+use crate::world::Step::{Append, Close, Compact, Crash, Head, Reopen, RollOver, Sync};
 use crate::world::{Step, World};
 use crate::{check, small};
 
@@ -10,12 +11,12 @@ use crate::{check, small};
 fn script() -> Vec<Step> {
     let mut steps = Vec::new();
     for round in 0..9 {
-        steps.extend([Step::Append(300), Step::Head(20), Step::Append(700), Step::Sync]);
-        steps.extend([Step::Append(900), Step::Append(10), Step::Sync]);
+        steps.extend([Append(300), Head(20), Append(700), Sync]);
+        steps.extend([Append(900), Append(10), Sync]);
         match round % 3 {
-            0 => steps.push(Step::Compact(3)),
-            1 => steps.push(Step::RollOver),
-            _ => steps.extend([Step::Compact(2), Step::Close, Step::Reopen]),
+            0 => steps.push(Compact(3)),
+            1 => steps.push(RollOver),
+            _ => steps.extend([Compact(2), Close, Reopen]),
         }
     }
     steps
@@ -28,7 +29,7 @@ fn run(
     (number, trouble, restart): (u64, Trouble, Restart),
     seed: u64,
 ) -> Result<bool> {
-    let mut world = World::new(seed, options.clone())?;
+    let mut world = World::new(seed, options.clone());
     world.directory.trouble_at(number, trouble);
     let mut troubled = false;
     for step in script() {
@@ -40,12 +41,11 @@ fn run(
             world.crash(restart);
             // Check the log immediately, and again after a power loss.
             world.open().context("after the fault")?;
-            world.step(Step::Append(33))?;
-            world.step(Step::Sync)?;
-            world.step(Step::Crash(Restart::Power)).context("after the fault and a power loss")?;
+            world.run(&[Append(33), Sync])?;
+            world.step(Crash(Restart::Power)).context("after the fault and a power loss")?;
         }
     }
-    world.step(Step::Crash(Restart::Power))?;
+    world.step(Crash(Restart::Power))?;
     Ok(world.directory.operations() >= number)
 }
 
@@ -54,8 +54,8 @@ pub(crate) fn at_every_operation(options: Options) -> Result<()> {
         for restart in [Restart::Power, Restart::Process] {
             for number in 1.. {
                 for seed in 0..6 {
-                    let told = || format!("{trouble:?} at {number}, {restart:?}, seed {seed}");
-                    if !run(&options, (number, trouble, restart), seed).with_context(told)? {
+                    let message = || format!("{trouble:?} at {number}, {restart:?}, seed {seed}");
+                    if !run(&options, (number, trouble, restart), seed).with_context(message)? {
                         break;
                     }
                 }
@@ -85,11 +85,11 @@ fn a_lost_or_misdirected_write_is_detected_or_loses_only_the_last_batch() {
     let (mut refused, mut opened) = (0, 0);
     for trouble in [Trouble::Lost, Trouble::Misdirected] {
         for number in 1..150 {
-            let mut world = World::new(number, small()).expect("a world");
+            let mut world = World::new(number, small());
             world.directory.trouble_at(number, trouble);
             let done = script().into_iter().try_for_each(|step| match step {
                 // Skip reopening. The open would fail here, or the model would have to know which records were lost.
-                Step::Close | Step::Reopen => Ok(()),
+                Close | Reopen => Ok(()),
                 // Stop soon after the fault, or compaction drops the damaged segment before recovery reads it.
                 _ if world.directory.operations() > number + 8 => Ok(()),
                 step => world.step(step),
@@ -102,8 +102,11 @@ fn a_lost_or_misdirected_write_is_detected_or_loses_only_the_last_batch() {
             match world.open_losing(1) {
                 Ok(_) => opened += 1,
                 Err(error) => {
-                    let told = format!("{error:#}");
-                    assert!(told.contains("opening: segment-"), "{trouble:?} at {number}: {told}");
+                    let message = format!("{error:#}");
+                    assert!(
+                        message.contains("opening: segment-"),
+                        "{trouble:?} at {number}: {message}"
+                    );
                     refused += 1;
                 }
             }
@@ -119,17 +122,17 @@ fn recovery_survives_a_crash_at_any_operation() {
     for number in (1..120).step_by(2) {
         for again in 1..12 {
             let restart = if again % 2 == 0 { Restart::Power } else { Restart::Process };
-            let mut world = World::new(number * 100 + again, small()).expect("a world");
+            let mut world = World::new(number * 100 + again, small());
             world.directory.trouble_at(number, Trouble::Crash);
-            let done = script().into_iter().try_for_each(|step| world.step(step)).is_ok();
+            let done = world.run(&script()).is_ok();
             assert!(!done, "the script has operation {number}");
             world.crash(restart);
             world.directory.trouble_at(world.directory.operations() + again, Trouble::Crash);
             let opened = world.open();
             within += u32::from(opened.is_err());
             world.crash(Restart::Power);
-            let told = || format!("crashes at {number}, and at {again} of opening");
-            world.open().with_context(told).expect("the log opens");
+            let message = || format!("crashes at {number}, and at {again} of opening");
+            world.open().with_context(message).expect("the log opens");
         }
     }
     assert!(within > 100, "{within} crashes within a recovery");
@@ -139,52 +142,43 @@ fn recovery_survives_a_crash_at_any_operation() {
 #[test]
 fn the_log_opens_and_compacts_on_a_disk_that_stays_full() {
     for prepare in [0, 1024] {
-        let (mut stopped, mut went_on) = (0, 0);
+        let (mut stopped, mut continued) = (0, 0);
         // Skip the operations that create the first segment.
         for (number, seed) in (6..190).flat_map(|number| (0..4).map(move |seed| (number, seed))) {
-            let told = || format!("{prepare} bytes ahead, full at {number}, seed {seed}");
-            let mut world = World::new(seed, small().prepare_bytes(prepare)).expect("a world");
+            let message = || format!("{prepare} bytes ahead, full at {number}, seed {seed}");
+            let mut world = World::new(seed, small().prepare_bytes(prepare));
             world.directory.trouble_at(number, Trouble::Full);
-            stopped += u32::from(script().into_iter().any(|step| world.step(step).is_err()));
+            stopped += u32::from(world.run(&script()).is_err());
             for restart in [Restart::Process, Restart::Power] {
                 world.crash(restart);
                 world.directory.leave_room(0);
-                world.open().with_context(told).expect("the log opens");
+                world.open().with_context(message).expect("the log opens");
             }
             for keep in [5, 2, 0] {
-                world.step(Step::Compact(keep)).with_context(told).expect("compaction succeeds");
+                world.step(Compact(keep)).with_context(message).expect("compaction succeeds");
             }
             let spare = world.directory.names().iter().any(|name| name.starts_with("spare-"));
             if prepare > 0 && spare {
-                world.step(Step::Append(100)).expect("append succeeds");
-                world.step(Step::Sync).with_context(told).expect("there is room");
-                went_on += 1;
+                world.step(Append(100)).expect("append succeeds");
+                world.step(Sync).with_context(message).expect("there is room");
+                continued += 1;
             }
-            world.step(Step::Crash(Restart::Power)).with_context(told).expect("the log opens");
+            world.step(Crash(Restart::Power)).with_context(message).expect("the log opens");
         }
         assert!(stopped > 100, "{stopped} stopped");
-        assert!(went_on > 100 || prepare == 0, "{went_on} runs continued");
+        assert!(continued > 100 || prepare == 0, "{continued} runs continued");
     }
 }
 
 /// Each compaction writes a mark, but the active segment reserves space for only a single mark.
 #[test]
 fn repeated_compactions_succeed_on_a_full_disk() {
-    let mut world = World::new(0, small().prepare_bytes(0)).expect("a world");
-    for _ in 0..8 {
-        for step in [Step::Append(100), Step::RollOver] {
-            world.step(step).expect("the step succeeds");
-        }
-    }
-    for step in [Step::Append(100), Step::Sync] {
-        world.step(step).expect("the step succeeds");
-    }
+    let mut world = World::new(0, small().prepare_bytes(0));
+    world.run(&[Append(100), RollOver].repeat(8)).expect("the steps succeed");
+    world.run(&[Append(100), Sync]).expect("the steps succeed");
     world.directory.leave_room(0);
     for keep in (0..8).rev() {
-        world
-            .step(Step::Compact(keep))
-            .with_context(|| format!("{keep} kept"))
-            .expect("the step succeeds");
+        world.step(Compact(keep)).with_context(|| format!("{keep} kept")).expect("no error");
     }
 }
 
@@ -192,15 +186,11 @@ fn repeated_compactions_succeed_on_a_full_disk() {
 #[test]
 fn appends_succeed_on_a_full_disk_while_a_spare_is_ready() {
     for len in (2000..4000).step_by(4) {
-        let mut world = World::new(0, small()).expect("a world");
-        for step in [Step::Append(len), Step::Sync] {
-            world.step(step).expect("the step succeeds");
-        }
+        let mut world = World::after(0, small(), &[Append(len), Sync]).expect("a log");
         world.directory.leave_room(0);
         while world.wal.as_ref().is_some_and(|wal| wal.segments() == 1) {
-            for step in [Step::Append(100), Step::Sync] {
-                world.step(step).with_context(|| format!("after {len} bytes")).expect("no error");
-            }
+            let result = world.run(&[Append(100), Sync]);
+            result.with_context(|| format!("after {len} bytes")).expect("no error");
         }
     }
 }
@@ -210,12 +200,12 @@ fn appends_succeed_on_a_full_disk_while_a_spare_is_ready() {
 fn batches_use_all_remaining_disk_space() {
     let options = small().segment_bytes(1 << 20).spares_max(0);
     for room in (0..3000).step_by(56) {
-        let mut world = World::new(0, options.clone()).expect("a world");
+        let mut world = World::new(0, options.clone());
         let fill = |world: &mut World| {
-            let steps = [Step::Append(100), Step::Sync].into_iter().cycle();
+            let steps = [Append(100), Sync].into_iter().cycle();
             steps.map_while(|step| world.step(step).ok()).count() / 2
         };
-        assert!(world.step(Step::Append(100)).and_then(|()| world.step(Step::Sync)).is_ok());
+        assert!(world.run(&[Append(100), Sync]).is_ok());
         world.directory.leave_room(room);
         let count = fill(&mut world);
         // The file had 1024 bytes. A batch takes 168, the segment's start 160, and the reserved mark and seal 64 each.

@@ -5,11 +5,10 @@ use std::slice;
 use anyhow::{Context as _, Result, bail, ensure};
 use wal::{OnCorruption, OpenError, Options, Restart, Sequence, SimDirectory, Trouble};
 
-use crate::world::{Step, World, read};
+use crate::world::Step::{Append, Close, Compact, Crash, Head, Reopen, RollOver, Sync};
+use crate::world::{FIRST, SECOND, World, edit, read};
 use crate::{check, small};
 
-const FIRST: &str = "segment-00000000000000000001";
-const SECOND: &str = "segment-00000000000000000002";
 /// The offset of the first batch, after the segment header and the start frame.
 const BATCHES: usize = 96 + 64;
 
@@ -24,21 +23,17 @@ fn frame(len: usize) -> usize {
 
 /// Creates a log of `count` batches, each with one 100-byte record, and then simulates a power loss.
 fn batches(options: &Options, count: usize) -> Result<World> {
-    let mut world = World::new(5, options.clone())?;
-    for _ in 0..count {
-        world.step(Step::Append(100))?;
-        world.step(Step::Sync)?;
-    }
+    let mut world = World::after(5, options.clone(), &[Append(100), Sync].repeat(count))?;
     world.crash(Restart::Power);
     Ok(world)
 }
 
 #[test]
 fn damage_to_provably_durable_data_is_rejected() {
-    check(damage_before_what_is_proven_is_refused);
+    check(durable_damage_is_rejected);
 }
 
-pub(crate) fn damage_before_what_is_proven_is_refused(options: Options) -> Result<()> {
+pub(crate) fn durable_damage_is_rejected(options: Options) -> Result<()> {
     let damages: [fn(&mut [u8]); 3] =
         [|frame| frame[70] ^= 4, |frame| frame.fill(0), |frame| frame.fill(0xAA)];
     for at in 0..3 {
@@ -48,7 +43,7 @@ pub(crate) fn damage_before_what_is_proven_is_refused(options: Options) -> Resul
             let start = BATCHES + at * frame(100);
             damage(&mut bytes[start..start + frame(100)]);
             world.directory.put(FIRST, &bytes);
-            let Err(OpenError::Corrupt(corrupt)) = read(&world.directory, &world.options) else {
+            let Err(OpenError::Corrupt(corrupt)) = world.read() else {
                 bail!("batch {at} is damaged, and the log is not refused");
             };
             let place = (corrupt.file.as_str(), corrupt.offset);
@@ -91,25 +86,22 @@ fn a_misplaced_valid_frame_is_rejected_even_at_the_tail() {
     let last = BATCHES + 3 * frame(100);
     bytes.copy_within(BATCHES..BATCHES + frame(100), last);
     world.directory.put(FIRST, &bytes);
-    let Err(refused) = read(&world.directory, &world.options) else { panic!("expected an error") };
-    let told = refused.to_string();
-    assert!(told.contains("the frame belongs to segment 1 at byte 160"), "{told}");
+    let Err(refused) = world.read() else { panic!("expected an error") };
+    let message = refused.to_string();
+    assert!(message.contains("the frame belongs to segment 1 at byte 160"), "{message}");
 }
 
 #[test]
 fn a_torn_tail_is_durably_truncated() {
-    check(a_torn_tail_is_cut_for_good);
+    check(torn_tail_is_truncated);
 }
 
 /// Tries every non-empty subset of missing sectors in the last batch.
-pub(crate) fn a_torn_tail_is_cut_for_good(options: Options) -> Result<()> {
+pub(crate) fn torn_tail_is_truncated(options: Options) -> Result<()> {
     let options = one_segment(&options);
     for missing in 1..16u32 {
-        let mut world = World::new(u64::from(missing), options.clone())?;
-        for step in [Step::Append(100), Step::Sync, Step::Append(900), Step::Append(800)] {
-            world.step(step)?;
-        }
-        world.step(Step::Sync)?;
+        let mut world = World::new(u64::from(missing), options.clone());
+        world.run(&[Append(100), Sync, Append(900), Append(800), Sync])?;
         world.crash(Restart::Process);
         let mut bytes = world.directory.contents(FIRST).context("the file exists")?;
         let (start, end) = (BATCHES + frame(100), BATCHES + frame(100) + 64 + 1708);
@@ -124,33 +116,25 @@ pub(crate) fn a_torn_tail_is_cut_for_good(options: Options) -> Result<()> {
         let torn = recovered.torn.map(|torn| (torn.file, torn.offset));
         let whole = missing == 15;
         ensure!(whole || torn == Some((FIRST.to_owned(), start as u64)), "{torn:?} was cut");
-        for step in [Step::Reopen, Step::Append(50), Step::Sync, Step::Append(60), Step::Sync] {
-            world.step(step)?;
-        }
-        world.step(Step::Reopen)?;
-        world.step(Step::Crash(Restart::Power))?;
+        world.run(&[Reopen, Append(50), Sync, Append(60), Sync, Reopen, Crash(Restart::Power)])?;
     }
     Ok(())
 }
 
 #[test]
 fn stale_frames_in_a_recycled_file_are_not_replayed() {
-    check(a_recycled_file_shows_nothing_old);
+    check(stale_frames_are_ignored);
 }
 
 /// All frames have the same length, so a stale frame begins exactly where the new frames end.
-pub(crate) fn a_recycled_file_shows_nothing_old(options: Options) -> Result<()> {
-    let mut world = World::new(4, options)?;
-    for _ in 0..120 {
-        for step in [Step::Append(100), Step::Sync, Step::Compact(10), Step::Reopen] {
-            world.step(step)?;
-        }
-    }
+pub(crate) fn stale_frames_are_ignored(options: Options) -> Result<()> {
+    let mut world = World::new(4, options);
+    world.run(&[Append(100), Sync, Compact(10), Reopen].repeat(120))?;
     let recycled = world.directory.names().into_iter().filter(|it| it.starts_with("segment"));
     let flags = recycled.filter_map(|it| world.directory.contents(&it)).map(|it| it[72]);
     ensure!(flags.into_iter().any(|flag| flag == 1), "a file was used again");
     for _ in 0..3 {
-        world.step(Step::Crash(Restart::Power))?;
+        world.step(Crash(Restart::Power))?;
     }
     Ok(())
 }
@@ -163,14 +147,9 @@ fn a_flipped_bit_is_detected_or_loses_only_the_last_batch() {
 /// Flips each bit of two small segments in turn. The open must either fail and name the file, or truncate at most the
 /// last batch, which is not proven to be durable.
 pub(crate) fn every_flipped_bit(options: Options) -> Result<()> {
-    let mut world = World::new(6, options.clone())?;
-    for step in [Step::Append(20), Step::Head(9), Step::Sync, Step::Append(30), Step::Sync] {
-        world.step(step)?;
-    }
-    for step in [Step::RollOver, Step::Append(25), Step::Append(8), Step::Sync, Step::Append(40)] {
-        world.step(step)?;
-    }
-    world.step(Step::Sync)?;
+    let mut world = World::new(6, options.clone());
+    world.run(&[Append(20), Head(9), Sync, Append(30), Sync])?;
+    world.run(&[RollOver, Append(25), Append(8), Sync, Append(40), Sync])?;
     world.crash(Restart::Power);
     let files: Vec<_> = world.directory.names();
     let contents: Vec<_> = files.iter().map(|it| world.directory.contents(it)).collect();
@@ -215,22 +194,15 @@ pub(crate) fn every_flipped_bit(options: Options) -> Result<()> {
 
 /// Creates four segments with two single-record batches each, and an empty fifth segment. Then simulates a power loss.
 fn segments(seed: u64) -> Result<World> {
-    let mut world = World::new(seed, small())?;
-    for _ in 0..4 {
-        for step in [Step::Append(100), Step::Sync, Step::Append(100), Step::Sync] {
-            world.step(step)?;
-        }
-        world.step(Step::RollOver)?;
-    }
+    let mut world = World::new(seed, small());
+    world.run(&[Append(100), Sync, Append(100), Sync, RollOver].repeat(4))?;
     world.crash(Restart::Power);
     Ok(world)
 }
 
 /// Applies `damage` to segment 2, starting at its second batch.
 fn damage_second(directory: &SimDirectory, damage: fn(&mut [u8])) {
-    let mut bytes = directory.contents(SECOND).expect("the file exists");
-    damage(&mut bytes[BATCHES + frame(100)..]);
-    directory.put(SECOND, &bytes);
+    edit(directory, SECOND, |bytes| damage(&mut bytes[BATCHES + frame(100)..]));
 }
 
 /// Returns a log from `segments` with the second batch of segment 2 damaged, and options that truncate on corruption.
@@ -279,19 +251,19 @@ fn repair_survives_a_crash_at_any_operation() {
         for (number, seed) in (1..40).flat_map(|number| (0..8).map(move |seed| (number, seed))) {
             let directory = segments(seed).expect("a log").directory;
             damage(&directory);
-            let told = format!("case {case} at {number}, seed {seed}");
-            give_up((&directory, &small()), (number, seed), (left, next), &told);
+            let message = format!("case {case} at {number}, seed {seed}");
+            check_repair((&directory, &small()), (number, seed), (left, next), &message);
         }
     }
 }
 
 /// Repairs the log with a crash at operation `number`, and repairs it again if necessary. Checks that `left` records
 /// remain and that the gap is reported.
-fn give_up(
+fn check_repair(
     (directory, options): (&SimDirectory, &Options),
     (number, seed): (u64, u64),
     (left, next): (usize, u64),
-    told: &str,
+    message: &str,
 ) {
     let truncate = options.clone().on_corruption(OnCorruption::Truncate);
     let restart = if seed % 2 == 0 { Restart::Power } else { Restart::Process };
@@ -304,10 +276,10 @@ fn give_up(
         }
         other => other.expect("the repair is complete"),
     };
-    let told = format!("{told}: {:?}", recovered.gaps);
-    assert_eq!((records.len(), recovered.next), (left, Sequence::new(next)), "{told}");
+    let message = format!("{message}: {:?}", recovered.gaps);
+    assert_eq!((records.len(), recovered.next), (left, Sequence::new(next)), "{message}");
     let lost = Sequence::new(left as u64 + 1);
-    assert!(recovered.gaps.iter().any(|gap| gap.start == lost), "{told}");
+    assert!(recovered.gaps.iter().any(|gap| gap.start == lost), "{message}");
 }
 
 /// The page may hold records, a proof of durability or nothing. Only a later successful read can show which.
@@ -319,16 +291,16 @@ fn an_unreadable_page_is_reported_and_discarded_only_on_request() {
         for (number, seed) in (1..20).flat_map(|number| (0..4).map(move |seed| (number, seed))) {
             let directory = batches(&options, 60).expect("a log").directory;
             directory.spoil(FIRST, page * 4096 + 700);
-            let told = format!("page {page} at {number}, seed {seed}");
+            let message = format!("page {page} at {number}, seed {seed}");
             let Err(OpenError::Corrupt(corrupt)) = read(&directory, &options) else {
-                panic!("{told}: expected a corruption error")
+                panic!("{message}: expected a corruption error")
             };
             assert_eq!((&*corrupt.file, corrupt.offset), (FIRST, page as u64 * 4096), "{corrupt}");
             assert!(corrupt.problem.contains("is unreadable"), "{corrupt}");
             let (passed, bytes) = (SimDirectory::new(seed), directory.contents(FIRST));
             passed.put(FIRST, &bytes.expect("the file exists"));
-            assert_eq!(read(&passed, &options).expect("the log opens").2.len(), 60, "{told}");
-            give_up((&directory, &options), (number, seed), (left, next), &told);
+            assert_eq!(read(&passed, &options).expect("the log opens").2.len(), 60, "{message}");
+            check_repair((&directory, &options), (number, seed), (left, next), &message);
         }
     }
 }
@@ -336,9 +308,7 @@ fn an_unreadable_page_is_reported_and_discarded_only_on_request() {
 #[test]
 fn a_corrupt_first_segment_header_cannot_be_repaired() {
     let (world, truncate) = damaged().expect("a log");
-    let mut bytes = world.directory.contents(FIRST).expect("the file exists");
-    bytes[0] ^= 1;
-    world.directory.put(FIRST, &bytes);
+    edit(&world.directory, FIRST, |bytes| bytes[0] ^= 1);
     assert!(matches!(read(&world.directory, &truncate), Err(OpenError::Corrupt(_))));
 }
 
@@ -346,38 +316,33 @@ fn a_corrupt_first_segment_header_cannot_be_repaired() {
 /// a mark.
 #[test]
 fn a_log_without_reserved_space_opens_on_a_full_disk() {
-    let mut world = World::new(3, small()).expect("a world");
-    for step in [Step::Append(100), Step::RollOver, Step::Append(100), Step::Sync] {
-        world.step(step).expect("the step succeeds");
-    }
+    let mut world = World::new(3, small());
+    world.run(&[Append(100), RollOver, Append(100), Sync]).expect("the steps succeed");
     world.crash(Restart::Power);
     for name in [FIRST, SECOND] {
-        let bytes = world.directory.contents(name).expect("the file exists");
-        world.directory.put(name, &bytes[..BATCHES + frame(100)]);
+        edit(&world.directory, name, |bytes| bytes.truncate(BATCHES + frame(100)));
     }
     world.directory.trouble_at(world.directory.operations() + 1, Trouble::Full);
     world.open().expect("the log opens");
-    world.step(Step::Crash(Restart::Power)).expect("the log also opens with free space");
+    world.step(Crash(Restart::Power)).expect("the log also opens with free space");
     world.crash(Restart::Power);
     world.directory.take(SECOND);
-    let Err(refused) = read(&world.directory, &world.options) else { panic!("expected an error") };
+    let Err(refused) = world.read() else { panic!("expected an error") };
     assert!(refused.to_string().contains(SECOND), "{refused}");
 }
 
 /// The page holds no records, and the seal can be rewritten once the disk remaps the page.
 #[test]
 fn a_log_opens_despite_an_unreadable_seal_page() {
-    let mut world = World::new(3, small().align(4096)).expect("a world");
-    for step in [Step::Append(100), Step::RollOver, Step::Append(100), Step::Sync] {
-        world.step(step).expect("the step succeeds");
-    }
+    let mut world = World::new(3, small().align(4096));
+    world.run(&[Append(100), RollOver, Append(100), Sync]).expect("the steps succeed");
     world.crash(Restart::Power);
     let bytes = world.directory.contents(FIRST).expect("the file exists");
     let seal = bytes.iter().rposition(|&byte| byte != 0).expect("something is written");
     assert!(seal > 2 * 4096, "the seal must be on a separate page");
     world.directory.spoil(FIRST, seal);
     for _ in 0..2 {
-        assert_eq!(read(&world.directory, &world.options).expect("the log opens").2.len(), 2);
+        assert_eq!(world.read().expect("the log opens").2.len(), 2);
     }
 }
 
@@ -390,9 +355,7 @@ fn a_lost_page_is_detected_after_a_close_or_reopen() {
             let mut world = batches(&options, count).expect("a log");
             world.open().expect("the log opens");
             if closed {
-                for step in [Step::Append(200), Step::Close] {
-                    world.step(step).expect("the step succeeds");
-                }
+                world.run(&[Append(200), Close]).expect("the steps succeed");
             }
             world.crash(Restart::Power);
             let sound = world.directory.contents(FIRST).expect("the file exists");
@@ -404,8 +367,8 @@ fn a_lost_page_is_detected_after_a_close_or_reopen() {
                 world.directory.put(FIRST, &bytes);
                 let refused =
                     matches!(read(&world.directory, &options), Err(OpenError::Corrupt(_)));
-                let told = || format!("{count} batches, aligned to {align}, closed: {closed}");
-                assert!(refused, "{page} bytes are lost: {}", told());
+                let message = || format!("{count} batches, aligned to {align}, closed: {closed}");
+                assert!(refused, "{page} bytes are lost: {}", message());
             }
         }
     }

@@ -3,7 +3,8 @@
 use anyhow::{Result, ensure};
 use wal::{AppendError, Options, Restart, SyncError, Trouble};
 
-use crate::world::{Step, World, read};
+use crate::world::Step::{Append, RollOver, Sync};
+use crate::world::{SECOND, World};
 use crate::{check, small};
 
 #[test]
@@ -14,10 +15,8 @@ fn a_failed_sync_poisons_the_log() {
 /// Rebello et al., "Can Applications Recover from fsync Failures?", USENIX ATC 2020.
 pub(crate) fn a_failed_sync_poisons(options: Options) -> Result<()> {
     for operation in 1..=2 {
-        let mut world = World::new(operation, options.clone())?;
-        world.step(Step::Append(100))?;
-        world.step(Step::Sync)?;
-        world.step(Step::Append(100))?;
+        let mut world = World::new(operation, options.clone());
+        world.run(&[Append(100), Sync, Append(100)])?;
         world.directory.trouble_at(world.directory.operations() + operation, Trouble::Error);
         let wal = world.wal.as_mut().expect("the log is open");
         ensure!(matches!(wal.sync(), Err(SyncError::Io { .. })), "the sync fails");
@@ -32,20 +31,18 @@ pub(crate) fn a_failed_sync_poisons(options: Options) -> Result<()> {
 
 #[test]
 fn recovery_rewrites_data_that_is_only_in_the_page_cache() {
-    check(what_only_the_page_cache_holds_is_written_again);
+    check(cached_data_is_rewritten);
 }
 
 /// After a failed sync, the page cache holds data that is marked clean but is not on the disk. Recovery must rewrite
 /// that data before treating it as durable.
-pub(crate) fn what_only_the_page_cache_holds_is_written_again(options: Options) -> Result<()> {
+pub(crate) fn cached_data_is_rewritten(options: Options) -> Result<()> {
     for seed in 0..20 {
-        let mut world = World::new(seed, options.clone())?;
-        for step in [Step::Append(100), Step::Sync, Step::Append(600), Step::Append(700)] {
-            world.step(step)?;
-        }
+        let mut world = World::new(seed, options.clone());
+        world.run(&[Append(100), Sync, Append(600), Append(700)])?;
         // Fail the third operation: the sync, which follows the preallocation and the write.
         world.directory.trouble_at(world.directory.operations() + 3, Trouble::Error);
-        let failed = world.step(Step::Sync).is_err();
+        let failed = world.step(Sync).is_err();
         ensure!(failed, "the sync fails");
         world.crash(Restart::Process);
         world.open()?;
@@ -60,23 +57,18 @@ pub(crate) fn what_only_the_page_cache_holds_is_written_again(options: Options) 
 fn recovery_rewrites_a_seal_that_is_only_in_the_page_cache() {
     let mut tried = 0;
     for number in 1..20 {
-        let mut world = World::new(number, small().segment_bytes(1 << 20)).expect("a world");
-        for step in [Step::Append(100), Step::Sync] {
-            world.step(step).expect("the step succeeds");
-        }
+        let mut world = World::new(number, small().segment_bytes(1 << 20));
+        world.run(&[Append(100), Sync]).expect("the steps succeed");
         world.directory.trouble_at(world.directory.operations() + number, Trouble::Error);
-        if world.step(Step::RollOver).is_ok() {
+        if world.step(RollOver).is_ok() {
             continue;
         }
         world.crash(Restart::Process);
-        for step in [Step::Append(100), Step::Sync] {
-            world.step(step).expect("the step succeeds");
-        }
+        world.run(&[Append(100), Sync]).expect("the steps succeed");
         world.crash(Restart::Power);
-        let last = "segment-00000000000000000002";
-        if world.directory.contents(last).is_some() {
-            world.directory.take(last);
-            assert!(read(&world.directory, &world.options).is_err(), "failed at {number}");
+        if world.directory.contents(SECOND).is_some() {
+            world.directory.take(SECOND);
+            assert!(world.read().is_err(), "failed at {number}");
             tried += 1;
         }
     }

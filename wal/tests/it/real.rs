@@ -13,8 +13,7 @@ use tempfile::TempDir;
 use wal::{AppendError, Files as _, OpenError, Options, Os, Recovered, Replay, Sequence, Wal};
 
 use crate::small;
-
-const FIRST: &str = "segment-00000000000000000001";
+use crate::world::FIRST;
 
 fn read(path: &Path) -> Result<(Wal, Recovered, Vec<Vec<u8>>), OpenError> {
     let mut records = Vec::new();

@@ -3,6 +3,10 @@
 use anyhow::{Context as _, Result, bail, ensure};
 use wal::{Options, Recovered, Replay, Restart, Sequence, SimDirectory, Wal};
 
+pub(crate) const FIRST: &str = "segment-00000000000000000001";
+pub(crate) const SECOND: &str = "segment-00000000000000000002";
+pub(crate) const THIRD: &str = "segment-00000000000000000003";
+
 /// One step of a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Step {
@@ -49,11 +53,17 @@ pub(crate) fn read(directory: &SimDirectory, options: &Options) -> Result<Opened
     Ok((wal, recovered, records))
 }
 
+/// Applies `change` to the contents of the file `name`.
+pub(crate) fn edit(directory: &SimDirectory, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
+    let mut bytes = directory.contents(name).expect("the file exists");
+    change(&mut bytes);
+    directory.put(name, &bytes);
+}
+
 impl World {
-    pub(crate) fn new(seed: u64, options: Options) -> Result<Self> {
-        let directory = SimDirectory::new(seed);
-        Ok(Self {
-            directory,
+    pub(crate) fn new(seed: u64, options: Options) -> Self {
+        Self {
+            directory: SimDirectory::new(seed),
             options,
             wal: None,
             records: Vec::new(),
@@ -62,7 +72,24 @@ impl World {
             durable: 0,
             kept: 1,
             counter: seed << 32,
-        })
+        }
+    }
+
+    /// Creates a log and applies `steps` to it.
+    pub(crate) fn after(seed: u64, options: Options, steps: &[Step]) -> Result<Self> {
+        let mut world = Self::new(seed, options);
+        world.run(steps)?;
+        Ok(world)
+    }
+
+    /// Applies `steps` in order, and stops at the first failure.
+    pub(crate) fn run(&mut self, steps: &[Step]) -> Result<()> {
+        steps.iter().try_for_each(|&step| self.step(step))
+    }
+
+    /// Opens the log without checking it against the model.
+    pub(crate) fn read(&self) -> Result<Opened, wal::OpenError> {
+        read(&self.directory, &self.options)
     }
 
     /// Returns unique contents for a record.
