@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bully::{Answer, Config, Error, Request};
-use cluster::{ClockFault, Epoch, Fault, Role};
+use cluster::{ClockFault, Epoch, Fault, Node, Role};
 
 use crate::support::{Run, TIMEOUT, check as check_with, millis, n, named};
 
@@ -12,14 +12,18 @@ fn check(scenario: impl Fn(&mut Run)) {
     check_with(&Config::default(), 5, 0..60, scenario);
 }
 
-fn led(run: &mut Run) {
-    run.expect_agreement(5, 1..=5);
+/// Like `check`, but starts `scenario` once all nodes follow n5.
+#[track_caller]
+fn check_led(scenario: impl Fn(&mut Run)) {
+    check(|run| {
+        run.expect_agreement(5, 1..=5);
+        scenario(run);
+    });
 }
 
 #[test]
 fn new_cluster_elects_the_highest_node_in_one_election() {
-    check(|run| {
-        led(run);
+    check_led(|run| {
         run.pass(TIMEOUT * 20);
         assert!(run.agree_on(5, 1..=5));
         assert_eq!(run.elections(), 1);
@@ -30,8 +34,7 @@ fn new_cluster_elects_the_highest_node_in_one_election() {
 
 #[test]
 fn every_node_reports_the_leader() {
-    check(|run| {
-        led(run);
+    check_led(|run| {
         let epoch = run.epoch_of(5);
         assert!(epoch > Epoch::ZERO);
         let led = run.ask(n(5), Request::Lead);
@@ -40,24 +43,21 @@ fn every_node_reports_the_leader() {
         assert_eq!(run.ask(n(2), Request::Lead), refusal);
         assert_eq!(run.ask(n(2), Request::Resign), refusal);
         for node in 1..=5 {
-            assert_eq!(run.ask(n(node), Request::Leader).map(Some), {
-                let leader = Some(n(5));
-                Ok(Some(Answer::Leader { leader, epoch }))
-            });
+            let expected = Answer::Leader { leader: Some(n(5)), epoch };
+            assert_eq!(run.ask(n(node), Request::Leader), Ok(expected));
         }
     });
 }
 
 #[test]
 fn crashed_leader_is_replaced_and_reelected_after_restart() {
-    check(|run| {
-        led(run);
+    check_led(|run| {
         let first = run.epoch_of(5);
         run.crash(5);
         run.expect_agreement(4, 1..=4);
         let second = run.epoch_of(4);
         run.restart(5);
-        led(run);
+        run.expect_agreement(5, 1..=5);
         let third = run.epoch_of(5);
         assert!(first < second && second < third, "the fencing token grows");
         run.pass(TIMEOUT * 20);
@@ -68,8 +68,7 @@ fn crashed_leader_is_replaced_and_reelected_after_restart() {
 
 #[test]
 fn follower_restart_causes_no_election() {
-    check(|run| {
-        led(run);
+    check_led(|run| {
         run.crash(3);
         run.pass(TIMEOUT * 3);
         run.restart(3);
@@ -81,8 +80,7 @@ fn follower_restart_causes_no_election() {
 
 #[test]
 fn election_requires_three_of_five_nodes() {
-    check(|run| {
-        led(run);
+    check_led(|run| {
         for node in [5, 4, 3] {
             run.crash(node);
         }
@@ -97,8 +95,7 @@ fn election_requires_three_of_five_nodes() {
 
 #[test]
 fn leader_in_a_minority_steps_down_and_the_majority_elects_another() {
-    check(|run| {
-        led(run);
+    check_led(|run| {
         run.partition(&[&[4, 5], &[1, 2, 3]]);
         run.expect_agreement(3, 1..=3);
         assert_eq!(run.acting(), [n(3)]);
@@ -106,19 +103,18 @@ fn leader_in_a_minority_steps_down_and_the_majority_elects_another() {
         run.pass(TIMEOUT * 10);
         assert_eq!(run.elections(), 2);
         run.heal();
-        led(run);
+        run.expect_agreement(5, 1..=5);
     });
 }
 
 #[test]
 fn partitioned_minority_does_not_disrupt_the_leader() {
-    check(|run| {
-        led(run);
+    check_led(|run| {
         run.partition(&[&[1, 2], &[3, 4, 5]]);
         run.pass(TIMEOUT * 20);
         assert!(run.agree_on(5, 3..=5));
         run.heal();
-        led(run);
+        run.expect_agreement(5, 1..=5);
         run.pass(TIMEOUT * 10);
         assert_eq!(run.elections(), 1, "candidates in the minority raised no epoch");
     });
@@ -126,36 +122,33 @@ fn partitioned_minority_does_not_disrupt_the_leader() {
 
 #[test]
 fn leader_that_cannot_receive_is_replaced() {
-    check(|run| {
-        led(run);
+    check_led(|run| {
         run.cut(&[1, 2, 3, 4], &[5]);
         run.expect_agreement(4, 1..=4);
         run.pass(TIMEOUT * 20);
         assert_eq!(run.acting(), [n(4)]);
         assert_eq!(run.elections(), 2, "n5's retries cause no further election");
         run.heal();
-        led(run);
+        run.expect_agreement(5, 1..=5);
     });
 }
 
 #[test]
 fn leader_that_cannot_send_is_replaced() {
-    check(|run| {
-        led(run);
+    check_led(|run| {
         run.cut(&[5], &[1, 2, 3, 4]);
         run.expect_agreement(4, 1..=4);
         run.pass(TIMEOUT * 20);
         assert_eq!(run.acting(), [n(4)]);
         assert_eq!(run.elections(), 2);
         run.heal();
-        led(run);
+        run.expect_agreement(5, 1..=5);
     });
 }
 
 #[test]
 fn highest_node_without_a_majority_cannot_depose_the_leader() {
-    check(|run| {
-        led(run);
+    check_led(|run| {
         run.partition(&[&[5], &[1, 2, 3]]);
         run.expect_agreement(4, 1..=4);
         let elections = run.elections();
@@ -163,45 +156,38 @@ fn highest_node_without_a_majority_cannot_depose_the_leader() {
         assert!(run.agree_on(4, 1..=4));
         assert_eq!(run.elections(), elections);
         run.heal();
-        led(run);
+        run.expect_agreement(5, 1..=5);
     });
 }
 
 #[test]
 fn bridge_partition_keeps_a_single_leader() {
-    check(|run| {
-        led(run);
+    check_led(|run| {
         run.partition(&[&[4, 5], &[1, 2]]);
         run.pass(TIMEOUT * 30);
         assert_eq!(run.acting(), [n(5)], "n3, n4 and n5 are a majority");
         assert_eq!(run.elections(), 1);
         run.heal();
-        led(run);
+        run.expect_agreement(5, 1..=5);
     });
 }
 
 #[test]
 fn paused_leader_loses_its_lease() {
-    check(|run| {
-        led(run);
+    check_led(|run| {
         run.inject(Fault::Pause { node: n(5) });
         run.expect_agreement(4, 1..=4);
-        let standing = {
-            use cluster::Node;
-            let now = run.sim.clock(n(5));
-            run.sim.node(n(5)).unwrap().standing(now)
-        };
+        let standing = run.sim.node(n(5)).unwrap().standing(run.sim.clock(n(5)));
         assert_ne!(standing.role, Role::Leader, "the lease expired during the pause");
         run.inject(Fault::Resume { node: n(5) });
-        led(run);
+        run.expect_agreement(5, 1..=5);
         assert_eq!(run.elections(), 3);
     });
 }
 
 #[test]
 fn epochs_keep_increasing_after_power_loss() {
-    check(|run| {
-        led(run);
+    check_led(|run| {
         let before = run.epoch_of(5);
         for _ in 0..3 {
             run.inject(Fault::PowerLoss);
@@ -209,7 +195,7 @@ fn epochs_keep_increasing_after_power_loss() {
             for node in 1..=5 {
                 run.restart(node);
             }
-            led(run);
+            run.expect_agreement(5, 1..=5);
         }
         assert!(run.epoch_of(5).get() >= before.get() + 3);
     });
@@ -217,8 +203,7 @@ fn epochs_keep_increasing_after_power_loss() {
 
 #[test]
 fn highest_node_leads_after_a_rolling_restart() {
-    check(|run| {
-        led(run);
+    check_led(|run| {
         for node in 1..=5 {
             run.crash(node);
             run.pass(TIMEOUT);
@@ -226,27 +211,25 @@ fn highest_node_leads_after_a_rolling_restart() {
             run.pass(TIMEOUT * 3);
             assert!(run.acting().len() <= 1);
         }
-        led(run);
+        run.expect_agreement(5, 1..=5);
     });
 }
 
 #[test]
 fn leader_steps_down_without_a_quorum_and_returns_with_it() {
-    check(|run| {
-        led(run);
+    check_led(|run| {
         run.partition(&[&[1], &[2], &[3], &[4], &[5]]);
         assert!(run.pass_until(TIMEOUT * 2, |run| run.acting().is_empty()));
         run.pass(TIMEOUT * 10);
         assert!(run.acting().is_empty());
         run.heal();
-        led(run);
+        run.expect_agreement(5, 1..=5);
     });
 }
 
 #[test]
 fn candidate_retries_if_the_higher_node_crashes_after_replying() {
-    check(|run| {
-        led(run);
+    check_led(|run| {
         run.crash(5);
         let standing = |run: &Run| (1..=4).all(|node| run.role_of(node) == Some(Role::Candidate));
         assert!(run.pass_until(TIMEOUT * 2, standing));
@@ -259,14 +242,13 @@ fn candidate_retries_if_the_higher_node_crashes_after_replying() {
 
 #[test]
 fn resigned_leader_stays_out_of_elections_temporarily() {
-    check(|run| {
-        led(run);
+    check_led(|run| {
         assert_eq!(run.ask(n(5), Request::Resign), Ok(Answer::Resigned));
         assert_eq!(run.ask(n(5), Request::Lead).map_err(|_| ()), Err(()));
         run.expect_agreement(4, 1..=5);
         run.pass(TIMEOUT * 2);
         assert!(run.agree_on(4, 1..=5));
-        led(run);
+        run.expect_agreement(5, 1..=5);
     });
 }
 
@@ -280,22 +262,19 @@ fn election_tolerates_message_loss_duplication_and_reordering() {
         run.restart(5);
         run.pass(TIMEOUT * 20);
         run.links(0, 0, 0, Duration::ZERO);
-        led(run);
+        run.expect_agreement(5, 1..=5);
     });
 }
 
 #[test]
 fn election_tolerates_maximum_clock_drift() {
     check(|run| {
-        for (node, drift_ppm) in [(1, 100_000), (2, -100_000), (3, 100_000), (5, -100_000)] {
-            let clock = ClockFault { drift_ppm, jump_nanos: 0 };
-            run.inject(Fault::Clock { node: n(node), clock });
-        }
-        led(run);
+        run.drift(&[(1, 100_000), (2, -100_000), (3, 100_000), (5, -100_000)]);
+        run.expect_agreement(5, 1..=5);
         run.partition(&[&[4, 5], &[1, 2, 3]]);
         run.expect_agreement(3, 1..=3);
         run.heal();
-        led(run);
+        run.expect_agreement(5, 1..=5);
     });
 }
 

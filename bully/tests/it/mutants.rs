@@ -3,22 +3,22 @@
 use std::time::Duration;
 
 use bully::{Config, Mutant};
-use cluster::{ClockFault, Fault, Role};
+use cluster::{Fault, Role};
 
 use crate::chaos::storm;
 use crate::support::{Run, TIMEOUT, calm, millis, n};
 
 /// A scenario that runs with the given seed and returns a description of the failure, if any.
-type Hunt = fn(Config, u64) -> Option<String>;
+type Scenario = fn(Config, u64) -> Option<String>;
 
 #[track_caller]
-fn check(mutant: Mutant, config: Config, seeds: u64, hunt: Hunt) {
+fn check(mutant: Mutant, config: Config, seeds: u64, scenario: Scenario) {
     let caught = (0..seeds)
-        .find_map(|seed| hunt(config.clone().plant(mutant), seed).map(|what| (seed, what)));
+        .find_map(|seed| scenario(config.clone().plant(mutant), seed).map(|what| (seed, what)));
     let Some((seed, what)) = caught else { panic!("{mutant:?} was not caught in {seeds} seeds") };
     println!("{mutant:?} caught at seed {seed}: {what}");
     for seed in (0..20).chain([seed]) {
-        assert_eq!(hunt(config.clone(), seed), None, "without the bug, at seed {seed}");
+        assert_eq!(scenario(config.clone(), seed), None, "without the bug, at seed {seed}");
     }
 }
 
@@ -29,6 +29,13 @@ fn guarded() -> Config {
 /// Returns a configuration in which candidates barely wait, so that they campaign while a faulty lease is still valid.
 fn hasty() -> Config {
     Config::default().with_answer_wait(millis(2))
+}
+
+/// Returns a cluster that has had time to elect its first leader.
+fn started(config: Config, nodes: usize, seed: u64) -> Run {
+    let mut run = Run::new(config, nodes, seed);
+    run.pass(TIMEOUT * 3);
+    run
 }
 
 fn safety(run: &Run) -> Option<String> {
@@ -51,8 +58,7 @@ fn after_a_storm(config: Config, seed: u64) -> Option<String> {
 }
 
 fn after_a_partition(config: Config, seed: u64) -> Option<String> {
-    let mut run = Run::new(config, 5, seed);
-    run.pass(TIMEOUT * 3);
+    let mut run = started(config, 5, seed);
     run.partition(&[&[4, 5], &[1, 2, 3]]);
     run.pass(TIMEOUT * 5);
     run.heal();
@@ -63,8 +69,7 @@ fn after_a_partition(config: Config, seed: u64) -> Option<String> {
 
 /// Checks that the highest node regains the leadership after a restart.
 fn on_return(config: Config, seed: u64) -> Option<String> {
-    let mut run = Run::new(config, 5, seed);
-    run.pass(TIMEOUT * 3);
+    let mut run = started(config, 5, seed);
     run.crash(5);
     run.pass(TIMEOUT * 5);
     run.restart(5);
@@ -73,8 +78,7 @@ fn on_return(config: Config, seed: u64) -> Option<String> {
 
 /// Checks that clients of the lower leader have stopped acting when the restarted highest node takes over.
 fn by_clients_on_return(config: Config, seed: u64) -> Option<String> {
-    let mut run = Run::new(config, 5, seed);
-    run.pass(TIMEOUT * 3);
+    let mut run = started(config, 5, seed);
     run.crash(5);
     run.pass(TIMEOUT * 5);
     run.restart(5);
@@ -84,8 +88,7 @@ fn by_clients_on_return(config: Config, seed: u64) -> Option<String> {
 
 /// Checks that the highest node regains the leadership after another node was elected while it was paused.
 fn on_waking(config: Config, seed: u64) -> Option<String> {
-    let mut run = Run::new(config, 5, seed);
-    run.pass(TIMEOUT * 3);
+    let mut run = started(config, 5, seed);
     run.inject(Fault::Pause { node: n(5) });
     run.pass(TIMEOUT * 3);
     run.inject(Fault::Resume { node: n(5) });
@@ -94,8 +97,7 @@ fn on_waking(config: Config, seed: u64) -> Option<String> {
 
 /// Crashes the node that replied to all candidates, before that node is elected.
 fn when_the_answerer_dies(config: Config, seed: u64) -> Option<String> {
-    let mut run = Run::new(config, 5, seed);
-    run.pass(TIMEOUT * 3);
+    let mut run = started(config, 5, seed);
     run.crash(5);
     run.pass_until(TIMEOUT * 2, |run| {
         (1..=4).all(|node| run.role_of(node) == Some(Role::Candidate))
@@ -107,8 +109,7 @@ fn when_the_answerer_dies(config: Config, seed: u64) -> Option<String> {
 
 /// Isolates the leader and restarts the other nodes.
 fn when_the_voters_boot(config: Config, seed: u64) -> Option<String> {
-    let mut run = Run::new(config, 3, seed);
-    run.pass(TIMEOUT * 3);
+    let mut run = started(config, 3, seed);
     run.crash(1);
     run.crash(2);
     run.partition(&[&[1, 2], &[3]]);
@@ -121,10 +122,7 @@ fn when_the_voters_boot(config: Config, seed: u64) -> Option<String> {
 /// Gives the leader a slow clock and its voters fast clocks, and then isolates the leader.
 fn when_clocks_drift(config: Config, seed: u64) -> Option<String> {
     let mut run = Run::new(config, 3, seed);
-    for (node, drift_ppm) in [(1, 100_000), (2, 100_000), (3, -100_000)] {
-        let clock = ClockFault { drift_ppm, jump_nanos: 0 };
-        run.inject(Fault::Clock { node: n(node), clock });
-    }
+    run.drift(&[(1, 100_000), (2, 100_000), (3, -100_000)]);
     run.pass(TIMEOUT * 3);
     run.partition(&[&[1, 2], &[3]]);
     run.pass(TIMEOUT * 3);
@@ -132,9 +130,8 @@ fn when_clocks_drift(config: Config, seed: u64) -> Option<String> {
 }
 
 /// Blocks the leader's outgoing messages while delayed and duplicated acknowledgements are still arriving.
-fn when_words_come_late(config: Config, seed: u64) -> Option<String> {
-    let mut run = Run::new(config, 3, seed);
-    run.pass(TIMEOUT * 3);
+fn when_acks_are_delayed(config: Config, seed: u64) -> Option<String> {
+    let mut run = started(config, 3, seed);
     run.links(0, 500_000, 500_000, millis(250));
     run.pass(TIMEOUT * 3);
     run.cut(&[3], &[1, 2]);
@@ -190,12 +187,12 @@ fn detects_epoch_granted_twice() {
 
 #[test]
 fn detects_lease_from_reply() {
-    check(Mutant::LeaseFromReply, hasty(), 300, when_words_come_late);
+    check(Mutant::LeaseFromReply, hasty(), 300, when_acks_are_delayed);
 }
 
 #[test]
 fn detects_stale_ack_counts() {
-    check(Mutant::StaleAckCounts, hasty(), 300, when_words_come_late);
+    check(Mutant::StaleAckCounts, hasty(), 300, when_acks_are_delayed);
 }
 
 #[test]

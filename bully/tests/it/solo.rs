@@ -29,6 +29,11 @@ pub(crate) struct Solo {
 }
 
 impl Solo {
+    /// Boots node `id` of `nodes` in guarded mode, with an empty disk.
+    pub(crate) fn guarded(id: u32, nodes: usize) -> Self {
+        Self::boot(&Config::default(), id, nodes, &[])
+    }
+
     pub(crate) fn boot(config: &Config, id: u32, nodes: usize, disk: &[Record]) -> Self {
         Self::try_boot(config, id, nodes, disk).unwrap()
     }
@@ -87,9 +92,7 @@ impl Solo {
         let effects = self.turn(Input::Request { id, body });
         let answers = effects.into_iter().find_map(|effect| match effect {
             Effect::Respond { response, .. } => Some(response),
-            Effect::Persist(_) | Effect::Send { .. } | Effect::Emit(_) | Effect::Forget { .. } => {
-                None
-            }
+            _ => None,
         });
         answers.expect("an immediate response")
     }
@@ -98,15 +101,18 @@ impl Solo {
         self.node.gauges().into_iter().find(|(known, _)| *known == name).unwrap().1
     }
 
+    pub(crate) fn known_leader(&self) -> Option<NodeId> {
+        self.node.standing(now(self.now)).leader
+    }
+
     pub(crate) fn acts(&self) -> bool {
         self.node.standing(now(self.now)).role == Role::Leader
     }
 
     /// Returns n3 of a three-node cluster in guarded mode, elected with the vote of n2.
     pub(crate) fn leader() -> Self {
-        let mut solo = Self::boot(&Config::default(), 3, 3, &[]);
-        let asked = solo.turn(Input::Timer);
-        let Message::Canvass { round, .. } = sent(&asked)[0].1 else { panic!("{asked:?}") };
+        let mut solo = Self::guarded(3, 3);
+        let round = canvass(&solo.turn(Input::Timer));
         let balloting = solo.hear(2, Message::Canvassed { epoch: e(0), round, view: View::Free });
         let (epoch, round) = ballot(&balloting).unwrap();
         solo.sync();
@@ -123,11 +129,15 @@ pub(crate) fn now(monotonic: Timestamp) -> Now {
 pub(crate) fn sent(effects: &[EffectOf<Bully>]) -> Vec<(NodeId, Message)> {
     let send = |effect: &EffectOf<Bully>| match effect {
         Effect::Send { to, message, .. } => Some((*to, *message)),
-        Effect::Persist(_) | Effect::Respond { .. } | Effect::Emit(_) | Effect::Forget { .. } => {
-            None
-        }
+        _ => None,
     };
     effects.iter().filter_map(send).collect()
+}
+
+/// Returns the round of the first message in `effects`, which must be a pre-vote request.
+pub(crate) fn canvass(effects: &[EffectOf<Bully>]) -> Round {
+    let Message::Canvass { round, .. } = sent(effects)[0].1 else { panic!("{effects:?}") };
+    round
 }
 
 pub(crate) fn ballot(effects: &[EffectOf<Bully>]) -> Option<(Epoch, Round)> {

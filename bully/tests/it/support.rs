@@ -160,6 +160,14 @@ impl Run {
         }));
     }
 
+    /// Sets the clock drift of each listed node, in parts per million.
+    pub(crate) fn drift(&mut self, drifts: &[(u32, i32)]) {
+        for &(node, drift_ppm) in drifts {
+            let clock = cluster::ClockFault { drift_ppm, jump_nanos: 0 };
+            self.inject(Fault::Clock { node: n(node), clock });
+        }
+    }
+
     /// Returns the nodes that currently act as leader.
     pub(crate) fn acting(&self) -> Vec<NodeId> {
         let nodes = self.sim.members().iter().copied();

@@ -17,6 +17,15 @@ fn check(scenario: impl Fn(&mut Run)) {
     }
 }
 
+/// Like `check`, but starts `scenario` once all nodes follow n5.
+#[track_caller]
+fn check_led(scenario: impl Fn(&mut Run)) {
+    check(|run| {
+        run.expect_agreement(5, 1..=5);
+        scenario(run);
+    });
+}
+
 #[test]
 fn new_cluster_elects_the_highest_node() {
     check_with(&Config::textbook(), 5, 0..60, |run| {
@@ -42,8 +51,7 @@ fn highest_survivor_is_elected_even_without_a_majority() {
 
 #[test]
 fn restarted_highest_node_takes_over() {
-    check(|run| {
-        run.expect_agreement(5, 1..=5);
+    check_led(|run| {
         run.crash(5);
         run.expect_agreement(4, 1..=4);
         let before = run.epoch_of(4);
@@ -55,8 +63,7 @@ fn restarted_highest_node_takes_over() {
 
 #[test]
 fn candidate_retries_if_the_higher_node_crashes_after_replying() {
-    check(|run| {
-        run.expect_agreement(5, 1..=5);
+    check_led(|run| {
         run.crash(5);
         let standing = |run: &Run| (1..=4).all(|node| run.role_of(node) == Some(Role::Candidate));
         assert!(run.pass_until(TIMEOUT * 2, standing));
@@ -68,8 +75,7 @@ fn candidate_retries_if_the_higher_node_crashes_after_replying() {
 
 #[test]
 fn partition_causes_split_brain_until_it_heals() {
-    check(|run| {
-        run.expect_agreement(5, 1..=5);
+    check_led(|run| {
         assert_eq!(run.broken("no split brain"), None);
         run.partition(&[&[4, 5], &[1, 2, 3]]);
         run.expect_agreement(3, 1..=3);
@@ -98,8 +104,7 @@ fn both_sides_of_a_partition_can_elect_a_leader_in_the_same_epoch() {
 
 #[test]
 fn paused_leader_is_reelected_in_a_later_epoch() {
-    check(|run| {
-        run.expect_agreement(5, 1..=5);
+    check_led(|run| {
         let before = run.epoch_of(5);
         run.inject(Fault::Pause { node: n(5) });
         run.expect_agreement(4, 1..=4);
@@ -125,8 +130,7 @@ fn nodes_converge_after_random_faults() {
 
 #[test]
 fn resigned_leader_stays_out_of_elections_temporarily() {
-    check(|run| {
-        run.expect_agreement(5, 1..=5);
+    check_led(|run| {
         assert_eq!(run.ask(n(5), Request::Resign), Ok(Answer::Resigned));
         run.expect_agreement(4, 1..=5);
         run.expect_agreement(5, 1..=5);

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bully::{Answer, Bully, Config, Error, Event, Message, Record, Request, Round, View};
-use cluster::{Effect, EffectOf, Epoch, Gate, Input, Node, NodeId, RequestId};
+use cluster::{Effect, EffectOf, Epoch, Gate, Input, NodeId, RequestId};
 
-use crate::solo::{START, Solo, ballot, e, heartbeat, now, r, sent};
+use crate::solo::{START, Solo, ballot, canvass, e, heartbeat, r, sent};
 use crate::support::{TIMEOUT, millis, n};
 
 #[test]
@@ -19,14 +19,14 @@ fn stale_coordinator_is_refused_even_after_a_restart() {
             let stale = Message::Coordinator { epoch: e(4), round: r(9) };
             let replies = solo.replies(2, stale);
             assert!(replies.contains(&Message::Refuse { epoch: e(5), round: r(9) }), "{replies:?}");
-            assert_ne!(solo.node.standing(now(solo.now)).leader, Some(n(2)));
+            assert_ne!(solo.known_leader(), Some(n(2)));
         }
     }
 }
 
 #[test]
 fn promise_is_durable_before_the_reply_is_sent() {
-    let mut solo = Solo::boot(&Config::default(), 1, 3, &[]);
+    let mut solo = Solo::guarded(1, 3);
     let effects = solo.hear(3, Message::Ballot { epoch: e(1), round: r(1), released: None });
     let record = effects.iter().position(|effect| matches!(effect, Effect::Persist(_)));
     let grant = effects.iter().position(|effect| {
@@ -51,7 +51,7 @@ fn promise_is_durable_before_the_reply_is_sent() {
 
 #[test]
 fn epoch_is_granted_once_and_a_bound_voter_does_not_reply() {
-    let mut solo = Solo::boot(&Config::default(), 1, 5, &[]);
+    let mut solo = Solo::guarded(1, 5);
     let ask = |epoch, round| Message::Ballot { epoch: e(epoch), round: r(round), released: None };
     assert_eq!(solo.replies(4, ask(3, 1)), [Message::Grant { epoch: e(3), round: r(1) }]);
     assert_eq!(solo.replies(5, ask(3, 2)), [Message::Refuse { epoch: e(3), round: r(2) }]);
@@ -66,7 +66,7 @@ fn epoch_is_granted_once_and_a_bound_voter_does_not_reply() {
 #[test]
 fn release_frees_only_voters_bound_to_its_sender() {
     let bound = || {
-        let mut solo = Solo::boot(&Config::default(), 1, 5, &[]);
+        let mut solo = Solo::guarded(1, 5);
         solo.hear(4, Message::Heartbeat { epoch: e(3), round: r(1) });
         solo
     };
@@ -105,7 +105,7 @@ fn lease_starts_when_the_acknowledged_round_was_sent() {
     solo.now = sent_at + lease;
     assert!(!solo.acts());
     // The lease expires without any input to the node.
-    assert_eq!(solo.node.standing(now(solo.now)).leader, None);
+    assert_eq!(solo.known_leader(), None);
     assert_eq!(solo.ask(Request::Lead), Err(Error::NotLeader { leader: None }));
     // The epoch is not released yet, because a client with a slow clock may still act briefly.
     assert_eq!(solo.node.elected_epoch(), Some(epoch));
@@ -150,10 +150,9 @@ fn resigning_leader_releases_voters_after_the_last_lead_expires() {
 
 #[test]
 fn leader_yields_only_to_a_higher_node_that_recently_acked() {
-    let mut solo = Solo::boot(&Config::default(), 2, 3, &[]);
+    let mut solo = Solo::guarded(2, 3);
     solo.turn(Input::Timer);
-    let asked = solo.wait(millis(75));
-    let Message::Canvass { round, .. } = sent(&asked)[0].1 else { panic!("{asked:?}") };
+    let round = canvass(&solo.wait(millis(75)));
     let free = Message::Canvassed { epoch: e(0), round, view: View::Free };
     let (epoch, round) = ballot(&solo.hear(1, free)).unwrap();
     solo.sync();
@@ -225,7 +224,7 @@ fn stale_answers_do_not_stop_a_candidate() {
 #[test]
 fn invalid_messages_are_dropped_and_counted() {
     let absurd = Epoch::new(u64::MAX);
-    let words = |epoch| {
+    let messages = |epoch| {
         [
             Message::Election { epoch, round: r(1) },
             Message::Answer { epoch, round: r(1) },
@@ -244,8 +243,8 @@ fn invalid_messages_are_dropped_and_counted() {
     let mut solo = Solo::leader();
     let mut dropped = 0;
     for (from, epoch) in [(9, e(9)), (0, e(9)), (3, e(9)), (2, absurd), (1, absurd)] {
-        for word in words(epoch) {
-            assert_eq!(sent(&solo.hear(from, word)), []);
+        for message in messages(epoch) {
+            assert_eq!(sent(&solo.hear(from, message)), []);
             dropped += 1;
             assert_eq!(solo.gauge("messages dropped"), dropped);
         }
@@ -258,8 +257,8 @@ fn invalid_messages_are_dropped_and_counted() {
     // Messages of guarded mode are dropped in textbook mode.
     let mut textbook = Solo::boot(&Config::textbook(), 3, 3, &[]);
     textbook.turn(Input::Timer);
-    for word in &words(e(1))[6..11] {
-        assert_eq!(sent(&textbook.hear(2, *word)), []);
+    for message in &messages(e(1))[6..11] {
+        assert_eq!(sent(&textbook.hear(2, *message)), []);
     }
     assert_eq!(textbook.gauge("messages dropped"), 5);
     assert!(textbook.acts());
@@ -295,7 +294,7 @@ fn restarted_voter_does_not_vote_for_one_timeout() {
 /// The last promise supersedes all earlier promises.
 #[test]
 fn old_promises_are_compacted() {
-    let mut solo = Solo::boot(&Config::default(), 1, 3, &[]);
+    let mut solo = Solo::guarded(1, 3);
     let mut dropped = 0;
     for number in 1..=2_500 {
         solo.hear(3, Message::Ballot { epoch: e(number), round: r(number), released: None });
@@ -312,10 +311,9 @@ fn old_promises_are_compacted() {
 
 /// Returns node `id` of a five-node cluster in guarded mode while it collects votes, and the requested epoch.
 fn balloting(id: u32) -> (Solo, Epoch) {
-    let mut solo = Solo::boot(&Config::default(), id, 5, &[]);
+    let mut solo = Solo::guarded(id, 5);
     solo.turn(Input::Timer);
-    let asked = solo.wait(millis(75));
-    let Message::Canvass { round, .. } = sent(&asked)[0].1 else { panic!("{asked:?}") };
+    let round = canvass(&solo.wait(millis(75)));
     let free = Message::Canvassed { epoch: e(0), round, view: View::Free };
     let voters: Vec<_> = (1..=5).filter(|&voter| voter != id).take(2).collect();
     assert_eq!(ballot(&solo.hear(voters[0], free)), None, "two of five are no majority");
@@ -331,9 +329,9 @@ fn lower_candidate_yields_to_a_higher_candidate() {
     let (mut solo, own) = balloting(3);
     let release = Message::Release { epoch: own, successor: None };
     assert_eq!(solo.replies(2, ask(own.next())), [], "lower");
-    let words = solo.replies(4, ask(own.next()));
-    assert!(words.contains(&release));
-    assert!(words.contains(&Message::Grant { epoch: own.next(), round: r(3) }));
+    let messages = solo.replies(4, ask(own.next()));
+    assert!(messages.contains(&release));
+    assert!(messages.contains(&Message::Grant { epoch: own.next(), round: r(3) }));
     // Grants for the released epoch do not make the node leader.
     for voter in [1, 2, 5] {
         for round in 0..10 {
@@ -367,7 +365,7 @@ fn ballot_fails_on_a_later_epoch_or_when_no_majority_is_possible() {
 
 #[test]
 fn voter_briefly_prefers_the_highest_candidate() {
-    let mut solo = Solo::boot(&Config::default(), 1, 5, &[]);
+    let mut solo = Solo::guarded(1, 5);
     let view = |solo: &mut Solo, from| match solo
         .replies(from, Message::Canvass { epoch: e(0), round: r(1) })[..]
     {
@@ -384,14 +382,13 @@ fn voter_briefly_prefers_the_highest_candidate() {
 
 #[test]
 fn challenge_requires_replies_from_a_majority_and_the_leader() {
-    let mut solo = Solo::boot(&Config::default(), 5, 5, &[]);
+    let mut solo = Solo::guarded(5, 5);
     let heartbeat = |round| Message::Heartbeat { epoch: e(1), round: r(round) };
     solo.hear(3, heartbeat(1));
     solo.wait(millis(200));
     solo.hear(3, heartbeat(2));
     assert_eq!(sent(&solo.wait(millis(99))), [], "it lets n3 settle");
-    let asked = solo.wait(millis(1));
-    let Message::Canvass { round, .. } = sent(&asked)[0].1 else { panic!("{asked:?}") };
+    let round = canvass(&solo.wait(millis(1)));
     let canvassed = |view| Message::Canvassed { epoch: e(1), round, view };
     let bound = canvassed(View::Bound { to: n(3), epoch: e(1) });
     for voter in [1, 2, 4] {
@@ -400,7 +397,7 @@ fn challenge_requires_replies_from_a_majority_and_the_leader() {
     let challenges = solo.replies(3, canvassed(View::Leads { epoch: e(1) }));
     assert!(matches!(challenges[..], [Message::Challenge { epoch, .. }] if epoch == e(1)));
     // The challenger follows n3 until n3 steps down. It then requests votes and forwards the release.
-    assert_eq!(solo.node.standing(now(solo.now)).leader, Some(n(3)));
+    assert_eq!(solo.known_leader(), Some(n(3)));
     let asked = solo.replies(3, Message::Release { epoch: e(1), successor: Some(n(5)) });
     let released = Some(e(1));
     assert!(
@@ -417,10 +414,10 @@ fn leader_campaigns_again_when_a_follower_has_a_later_epoch() {
     solo.hear(1, Message::Refuse { epoch: beyond, round: r(1) });
     solo.hear(1, Message::Refuse { epoch, round });
     assert!(solo.acts(), "refusals of an unknown round or with the same epoch are ignored");
-    let words = solo.replies(1, Message::Refuse { epoch: beyond, round });
+    let messages = solo.replies(1, Message::Refuse { epoch: beyond, round });
     assert!(!solo.acts());
-    assert!(words.contains(&Message::Release { epoch, successor: None }));
-    let Some(&Message::Canvass { round, .. }) = words.last() else { panic!("{words:?}") };
+    assert!(messages.contains(&Message::Release { epoch, successor: None }));
+    let Some(&Message::Canvass { round, .. }) = messages.last() else { panic!("{messages:?}") };
     let free = Message::Canvassed { epoch: beyond, round, view: View::Free };
     let (again, _) = ballot(&solo.hear(2, free)).unwrap();
     assert_eq!(again, beyond.next());
@@ -433,8 +430,8 @@ fn leader_with_an_expired_lease_can_vote_immediately() {
     assert_eq!(solo.replies(2, later), [], "it leads");
     solo.now += Config::default().lease();
     // No timer has fired yet.
-    let words = solo.replies(2, later);
-    assert!(words.contains(&Message::Grant { epoch: e(9), round: r(1) }), "{words:?}");
+    let messages = solo.replies(2, later);
+    assert!(messages.contains(&Message::Grant { epoch: e(9), round: r(1) }), "{messages:?}");
 }
 
 #[test]
@@ -442,12 +439,12 @@ fn heartbeat_after_a_release_is_ignored() {
     for config in [Config::default(), Config::textbook()] {
         let mut solo = Solo::boot(&config, 1, 3, &[]);
         solo.hear(3, Message::Heartbeat { epoch: e(2), round: r(1) });
-        assert_eq!(solo.node.standing(now(solo.now)).leader, Some(n(3)));
+        assert_eq!(solo.known_leader(), Some(n(3)));
         solo.hear(3, Message::Release { epoch: e(2), successor: None });
         // This heartbeat was sent before the release but arrives after it.
         let late = Message::Heartbeat { epoch: e(2), round: r(2) };
         assert!(!solo.replies(3, late).contains(&Message::Ack { epoch: e(2), round: r(2) }));
-        assert_eq!(solo.node.standing(now(solo.now)).leader, None);
+        assert_eq!(solo.known_leader(), None);
     }
 }
 
@@ -460,15 +457,14 @@ fn duplicate_heartbeat_does_not_reset_the_timeout() {
         solo.hear(3, Message::Heartbeat { epoch: e(2), round: r(5) });
         solo.hear(3, Message::Heartbeat { epoch: e(2), round: r(4) });
         solo.now += TIMEOUT / 2;
-        assert_eq!(solo.node.standing(now(solo.now)).leader, None);
+        assert_eq!(solo.known_leader(), None);
     }
 }
 
 #[test]
 fn candidate_retransmits_pre_vote_and_vote_requests() {
-    let mut solo = Solo::boot(&Config::default(), 5, 5, &[]);
-    let asked = sent(&solo.turn(Input::Timer));
-    let (_, Message::Canvass { round, .. }) = asked[0] else { panic!("{asked:?}") };
+    let mut solo = Solo::guarded(5, 5);
+    let round = canvass(&solo.turn(Input::Timer));
     solo.hear(1, Message::Canvassed { epoch: e(0), round, view: View::Free });
     solo.hear(2, Message::Canvassed { epoch: e(0), round, view: View::Booted });
     let again = sent(&solo.wait(millis(50)));
