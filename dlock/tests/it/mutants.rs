@@ -20,21 +20,21 @@ fn judges(mutant: Mutant) -> Vec<Judge> {
     use Judge::{Model, Scenario, Swarm};
     match mutant {
         Mutant::TokenForgottenWhenFree => {
-            vec![Model, Swarm, Scenario("tokens grow across everything")]
+            vec![Model, Swarm, Scenario("tokens_grow")]
         }
-        Mutant::TokenKeptOnRegrant => vec![Model, Swarm, Scenario("first come, first served")],
+        Mutant::TokenKeptOnRegrant => vec![Model, Swarm, Scenario("arrival_order")],
         Mutant::ReleaseByAnyone | Mutant::ReleaseByAnyToken | Mutant::RenewalAfterExpiry => {
-            vec![Model, Swarm, Scenario("release and renewal are verified")]
+            vec![Model, Swarm, Scenario("holder_checks")]
         }
-        Mutant::OwnClockExpiry => vec![Swarm, Scenario("a failover keeps leases")],
+        Mutant::OwnClockExpiry => vec![Swarm, Scenario("failover_keeps_leases")],
         Mutant::AnswersBeforeCommit => vec![Swarm],
-        Mutant::LastComeFirstServed => vec![Model, Scenario("first come, first served")],
+        Mutant::LastComeFirstServed => vec![Model, Scenario("arrival_order")],
         Mutant::RetryCountedTwice => {
-            vec![Model, Swarm, Scenario("a retry gets what the first sending got")]
+            vec![Model, Swarm, Scenario("retries")]
         }
-        Mutant::LeasesLostOnFailover => vec![Swarm, Scenario("a failover keeps leases")],
-        Mutant::GhostWaiters => vec![Model, Swarm, Scenario("a wait that ended never holds")],
-        Mutant::LocalReads => vec![Scenario("a deposed leader answers no reads")],
+        Mutant::LeasesLostOnFailover => vec![Swarm, Scenario("failover_keeps_leases")],
+        Mutant::GhostWaiters => vec![Model, Swarm, Scenario("timed_out_waiter")],
+        Mutant::LocalReads => vec![Scenario("deposed_reads")],
         // `harness` detects these bugs. Its clients send every kind of request, and it compares each checkpoint with
         // its node.
         Mutant::SnapshotForgetsToken
@@ -44,12 +44,11 @@ fn judges(mutant: Mutant) -> Vec<Judge> {
         // A harmless change.
         Mutant::TicksTwice => Vec::new(),
         Mutant::NeverTicks => {
-            vec![Swarm, Scenario("leases end without anyone asking"), Scenario(DEAD_HOLDER)]
+            vec![Swarm, Scenario("idle_expiry"), Scenario("dead_holder")]
         }
     }
 }
 
-const DEAD_HOLDER: &str = "a dead holder's lock goes to who waits";
 const SEEDS: u64 = 60;
 
 impl Judge {

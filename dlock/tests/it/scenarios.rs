@@ -5,61 +5,46 @@ use cluster::{Cluster, Fault};
 use dlock::{Config, Error, Reply, Request};
 
 use crate::support::{
-    Verdict, World, cancel, expect, granted, ms, release, release_hold, renew, take, wait_for,
+    Verdict, World, cancel, expect, ms, release, release_hold, renew, take, wait_for,
 };
 
-/// A scenario and its name.
-pub(crate) type Scenario = (&'static str, fn(&Config, u64) -> Verdict);
+/// A scenario, which takes a configuration and a seed.
+pub(crate) type Scenario = fn(&Config, u64) -> Verdict;
 
-pub(crate) const ALL: [Scenario; 11] = [
-    ("first come, first served", first_come_first_served),
-    ("leases end without anyone asking", leases_end_unasked),
-    ("an idle service writes nothing", idle_writes_nothing),
-    ("a dead holder's lock goes to who waits", dead_holder),
-    ("a failover keeps leases", failover_keeps_leases),
-    ("tokens grow across everything", tokens_grow),
-    ("a retry gets what the first sending got", retries),
-    ("a wait that ended never holds", ghosts),
-    ("a cancelled attempt never holds", cancelled),
-    ("release and renewal are verified", verified),
-    ("a deposed leader answers no reads", deposed_reads),
-];
-
-/// Runs the scenario `name` with `seeds` different seeds.
 #[track_caller]
-fn check(name: &str, seeds: u64) {
-    let (_, scenario) = ALL.iter().find(|(known, _)| *known == name).expect("a scenario");
-    for seed in 0..seeds {
-        if let Err(problem) = scenario(&Config::default(), seed) {
-            panic!("{name}, seed {seed}: {problem}");
-        }
+fn check(scenario: Scenario) {
+    for seed in 0..30 {
+        assert_eq!(scenario(&Config::default(), seed), Ok(()), "seed {seed}");
     }
 }
 
+/// Defines a test for each scenario, and lists the scenarios by name in `ALL`.
 macro_rules! scenarios {
-    ($($test:ident: $name:literal;)*) => {
-        $(#[test] fn $test() { check($name, 30); })*
+    ($($test:ident: $scenario:ident;)*) => {
+        #[cfg(feature = "mutants")]
+        pub(crate) const ALL: &[(&str, Scenario)] = &[$((stringify!($scenario), $scenario)),*];
+
+        $(#[test] fn $test() { check($scenario); })*
     };
 }
 
 scenarios! {
-    waiters_are_served_in_arrival_order: "first come, first served";
-    leases_expire_without_client_requests: "leases end without anyone asking";
-    an_idle_service_writes_nothing: "an idle service writes nothing";
-    dead_holders_lock_passes_to_the_first_waiter: "a dead holder's lock goes to who waits";
-    a_failover_keeps_leases: "a failover keeps leases";
-    tokens_grow_across_release_expiry_restart_and_failover: "tokens grow across everything";
-    retries_are_idempotent: "a retry gets what the first sending got";
-    timed_out_waiter_is_never_granted: "a wait that ended never holds";
-    cancelled_attempt_is_never_granted: "a cancelled attempt never holds";
-    release_and_renewal_are_verified: "release and renewal are verified";
-    a_deposed_leader_answers_no_reads: "a deposed leader answers no reads";
+    waiters_are_served_in_arrival_order: arrival_order;
+    leases_expire_without_client_requests: idle_expiry;
+    an_idle_service_writes_nothing: idle_writes_nothing;
+    dead_holders_lock_passes_to_the_first_waiter: dead_holder;
+    a_failover_keeps_leases: failover_keeps_leases;
+    tokens_grow_across_release_expiry_restart_and_failover: tokens_grow;
+    retries_are_idempotent: retries;
+    timed_out_waiter_is_never_granted: timed_out_waiter;
+    cancelled_attempt_is_never_granted: cancellation;
+    release_and_renewal_are_verified: holder_checks;
+    a_deposed_leader_answers_no_reads: deposed_reads;
 }
 
 /// Five waiters are granted the lock in the order in which the leader received their requests.
-fn first_come_first_served(config: &Config, seed: u64) -> Verdict {
-    let mut world = World::new(config, 3, seed);
-    let leader = world.await_leader()?;
+fn arrival_order(config: &Config, seed: u64) -> Verdict {
+    let (mut world, leader) = World::led(config, seed)?;
     let mut token = world.grant(take("r", "holder", 1, 5_000))?.token;
     let mut line = Vec::new();
     for number in 0..5 {
@@ -73,7 +58,7 @@ fn first_come_first_served(config: &Config, seed: u64) -> Verdict {
     for (owner, id) in line {
         world.run_for(ms(20))?;
         let released = world.submit(leader, release("r", &holder, token));
-        let grant = granted(&Request::List, world.answer(id, ms(1_000))?)?;
+        let grant = world.await_grant(id, ms(1_000))?;
         expect(matches!(world.answer(released, ms(1_000))?, Ok(Reply::Released { .. })), || {
             format!("{holder} could not release")
         })?;
@@ -83,7 +68,7 @@ fn first_come_first_served(config: &Config, seed: u64) -> Verdict {
     Ok(())
 }
 
-fn leases_end_unasked(config: &Config, seed: u64) -> Verdict {
+fn idle_expiry(config: &Config, seed: u64) -> Verdict {
     let mut world = World::new(config, 3, seed);
     world.await_leader()?;
     let grant = world.grant(take("r", "ann", 1, 500))?;
@@ -98,8 +83,7 @@ fn leases_end_unasked(config: &Config, seed: u64) -> Verdict {
 }
 
 fn idle_writes_nothing(config: &Config, seed: u64) -> Verdict {
-    let mut world = World::new(config, 3, seed);
-    let leader = world.await_leader()?;
+    let (mut world, leader) = World::led(config, seed)?;
     world.grant(take("r", "ann", 1, 60_000))?;
     let length = |world: &World| world.sim.node(leader).map(|node| node.raft().last_index());
     let before = length(&world);
@@ -113,13 +97,11 @@ fn idle_writes_nothing(config: &Config, seed: u64) -> Verdict {
 
 /// The holder sends no further requests. The first waiter gets the lock within the holder's TTL.
 fn dead_holder(config: &Config, seed: u64) -> Verdict {
-    let mut world = World::new(config, 3, seed);
-    let leader = world.await_leader()?;
+    let (mut world, leader) = World::led(config, seed)?;
     let first = world.grant(take("r", "dead", 1, 800))?;
-    let request = wait_for("r", "bob", 1, 1_000, 5_000);
     let sent = world.now();
-    let id = world.submit(leader, request.clone());
-    let grant = granted(&request, world.answer(id, ms(800 + 50))?)?;
+    let id = world.submit(leader, wait_for("r", "bob", 1, 1_000, 5_000));
+    let grant = world.await_grant(id, ms(800 + 50))?;
     expect(grant.token > first.token, || format!("{grant:?} after {first:?}"))?;
     // The validity starts when the request was sent, so it covers the wait plus the TTL at most.
     let waited = world.now().since(sent);
@@ -130,8 +112,7 @@ fn dead_holder(config: &Config, seed: u64) -> Verdict {
 
 /// After the leader crashes, the lease lasts at least as long as promised, and still expires eventually.
 fn failover_keeps_leases(config: &Config, seed: u64) -> Verdict {
-    let mut world = World::new(config, 3, seed);
-    let leader = world.await_leader()?;
+    let (mut world, leader) = World::led(config, seed)?;
     let sent = world.now();
     let grant = world.grant(take("r", "ann", 1, 3_000))?;
     world.run_for(ms(100))?;
@@ -189,8 +170,7 @@ fn tokens_grow(config: &Config, seed: u64) -> Verdict {
 
 /// A client that retries at the new leader after a lost reply still has a single hold or a single queue position.
 fn retries(config: &Config, seed: u64) -> Verdict {
-    let mut world = World::new(config, 3, seed);
-    let leader = world.await_leader()?;
+    let (mut world, leader) = World::led(config, seed)?;
     let first = world.grant(take("r", "ann", 1, 4_000))?;
     let again = world.grant(take("r", "ann", 1, 4_000))?;
     expect((again.token, again.holds) == (first.token, 1), || format!("{again:?}: {first:?}"))?;
@@ -215,8 +195,8 @@ fn retries(config: &Config, seed: u64) -> Verdict {
     let again = world.grant(take("r", "ann", 1, 4_000))?;
     expect((again.token, again.holds) == (first.token, 1), || format!("{again:?}: {first:?}"))?;
     world.ask(release_hold("r", "ann", first.token, 1))?.map_err(|error| error.to_string())?;
-    let bob = granted(&Request::List, world.answer(bob, ms(1_000))?)?;
-    let cat = granted(&Request::List, world.answer(cat, ms(3_000))?)?;
+    let bob = world.await_grant(bob, ms(1_000))?;
+    let cat = world.await_grant(cat, ms(3_000))?;
     expect(first.token < bob.token && bob.token < cat.token, || format!("{bob:?}, {cat:?}"))?;
     // A repeated release has no further effect.
     let twice = world.ask(release_hold("r", "ann", first.token, 1))?;
@@ -224,9 +204,8 @@ fn retries(config: &Config, seed: u64) -> Verdict {
 }
 
 /// A waiter that has timed out is not granted the lock when it is freed later.
-fn ghosts(config: &Config, seed: u64) -> Verdict {
-    let mut world = World::new(config, 3, seed);
-    let leader = world.await_leader()?;
+fn timed_out_waiter(config: &Config, seed: u64) -> Verdict {
+    let (mut world, leader) = World::led(config, seed)?;
     let first = world.grant(take("r", "ann", 1, 2_000))?;
     let bob = world.submit(leader, wait_for("r", "bob", 1, 1_000, 300));
     let timed_out = world.answer(bob, ms(300 + 50))?;
@@ -245,9 +224,8 @@ fn ghosts(config: &Config, seed: u64) -> Verdict {
 }
 
 /// A cancelled attempt never holds the lock afterwards, whether it was waiting, holding or had not yet arrived.
-fn cancelled(config: &Config, seed: u64) -> Verdict {
-    let mut world = World::new(config, 3, seed);
-    let leader = world.await_leader()?;
+fn cancellation(config: &Config, seed: u64) -> Verdict {
+    let (mut world, leader) = World::led(config, seed)?;
     let first = world.grant(take("r", "ann", 1, 5_000))?;
     let bob = world.submit(leader, wait_for("r", "bob", 1, 1_000, 5_000));
     let cat = world.submit(leader, wait_for("r", "cat", 1, 1_000, 5_000));
@@ -258,7 +236,7 @@ fn cancelled(config: &Config, seed: u64) -> Verdict {
     }
     let bob = world.answer(bob, ms(100))?;
     expect(bob == Err(Error::Cancelled), || format!("bob: {bob:?}"))?;
-    let cat = granted(&Request::List, world.answer(cat, ms(100))?)?;
+    let cat = world.await_grant(cat, ms(100))?;
     expect(cat.token > first.token, || format!("cat: {cat:?}"))?;
     world.ask(release("r", "cat", cat.token))?.map_err(|error| error.to_string())?;
     let dan = world.ask(take("r", "dan", 1, 1_000))?;
@@ -266,7 +244,7 @@ fn cancelled(config: &Config, seed: u64) -> Verdict {
 }
 
 /// Releases and renewals require the correct owner and token, and an unexpired lease.
-fn verified(config: &Config, seed: u64) -> Verdict {
+fn holder_checks(config: &Config, seed: u64) -> Verdict {
     let mut world = World::new(config, 3, seed);
     let first = world.grant(take("r", "ann", 1, 300))?;
     let refusals = [
@@ -294,8 +272,7 @@ fn verified(config: &Config, seed: u64) -> Verdict {
 
 /// A partitioned leader that does not yet know that it was deposed must not serve stale reads.
 fn deposed_reads(config: &Config, seed: u64) -> Verdict {
-    let mut world = World::new(config, 3, seed);
-    let old = world.await_leader()?;
+    let (mut world, old) = World::led(config, seed)?;
     let first = world.grant(take("r", "ann", 1, 60_000))?;
     let others = world.followers(old);
     world.inject(Fault::Partition { groups: vec![vec![old], others] });

@@ -1,9 +1,23 @@
 //! Tests of the service from a client's perspective, in the simulator.
 
-use cluster::{Cluster, Fault, NodeId, Timestamp};
-use dlock::{AttemptId, Config, Error, FencingToken, LockInfo, Reply, Request};
+use cluster::{Cluster, Fault, NodeId, RequestId, Timestamp};
+use dlock::{AttemptId, Config, Error, FencingToken, Grant, LockInfo, Reply, Request};
 
 use crate::support::{World, granted, ms, release, renew, take, wait_for};
+
+/// Returns a cluster in which ann holds the lock `r` for `ttl` milliseconds, with its leader and the grant.
+fn locked(ttl: u64) -> (World, NodeId, Grant) {
+    let (mut world, leader) = World::led(&Config::default(), 1).expect("a leader");
+    let grant = world.grant(take("r", "ann", 1, ttl)).expect("free");
+    (world, leader, grant)
+}
+
+/// Submits a request that waits up to `wait` milliseconds for the lock `r`, and runs the cluster for 100 ms.
+fn enqueue(world: &mut World, leader: NodeId, owner: &str, wait: u64) -> RequestId {
+    let request = world.submit(leader, wait_for("r", owner, 1, 1_000, wait));
+    world.run_for(ms(100)).expect("no violation");
+    request
+}
 
 /// Sends each request to a new cluster in order, and compares the responses with the expected responses.
 #[track_caller]
@@ -79,8 +93,7 @@ fn single_node_cluster_grants_locks() {
     let first = world.grant(take("r", "ann", 1, 1_000)).expect("free");
     let leader = world.leader().expect("a leader");
     let waiting = world.submit(leader, wait_for("r", "bob", 1, 1_000, 5_000));
-    let second = world.answer(waiting, ms(1_100)).expect("an answer");
-    let second = granted(&Request::List, second).expect("free by then");
+    let second = world.await_grant(waiting, ms(1_100)).expect("free by then");
     assert!(second.token > first.token);
     world.inject(Fault::PowerLoss);
     world.inject(Fault::Restart { node: leader });
@@ -90,8 +103,7 @@ fn single_node_cluster_grants_locks() {
 
 #[test]
 fn follower_redirects_to_the_leader() {
-    let mut world = World::new(&Config::default(), 3, 1);
-    let leader = world.await_leader().expect("a leader");
+    let (mut world, leader) = World::led(&Config::default(), 1).expect("a leader");
     world.run_for(ms(200)).expect("no violation");
     let follower = world.followers(leader)[0];
     for request in [take("r", "ann", 1, 1_000), Request::List, Request::HandOver] {
@@ -104,11 +116,8 @@ fn follower_redirects_to_the_leader() {
 /// The locks are unchanged. A waiting client is released immediately, and keeps its queue position when it retries.
 #[test]
 fn leadership_transfer_preserves_locks_and_queues() {
-    let mut world = World::new(&Config::default(), 3, 1);
-    let old = world.await_leader().expect("a leader");
-    let held = world.grant(take("r", "ann", 1, 10_000)).expect("free");
-    let waiting = world.submit(old, wait_for("r", "bob", 1, 1_000, 60_000));
-    world.run_for(ms(100)).expect("no violation");
+    let (mut world, old, held) = locked(10_000);
+    let waiting = enqueue(&mut world, old, "bob", 60_000);
     let asked = world.submit(old, Request::HandOver);
     let answer = world.answer(asked, ms(100)).expect("an answer");
     let Ok(Reply::HandedOver { to }) = answer else { panic!("{answer:?}") };
@@ -116,13 +125,9 @@ fn leadership_transfer_preserves_locks_and_queues() {
     assert_eq!(world.answer(waiting, ms(1)), Ok(Err(Error::Unknown)));
     assert_eq!(world.info("r").expect("an answer").map(|info| info.token), Some(held.token));
     assert_eq!(world.leader(), Some(to));
-    let [_later, waiting] = ["cat", "bob"].map(|name| {
-        let asked = world.submit(to, wait_for("r", name, 1, 1_000, 60_000));
-        world.run_for(ms(100)).expect("no violation");
-        asked
-    });
+    let [_later, waiting] = ["cat", "bob"].map(|name| enqueue(&mut world, to, name, 60_000));
     world.ask(release("r", "ann", held.token)).expect("an answer").expect("it was held");
-    let next = granted(&Request::HandOver, world.answer(waiting, ms(100)).expect("an answer"));
+    let next = world.await_grant(waiting, ms(100));
     assert!(next.expect("its turn").token > held.token);
 }
 
@@ -138,9 +143,7 @@ fn single_node_cannot_hand_over_or_be_removed() {
 /// Without readmission, a three-node cluster could never tolerate another failure.
 #[test]
 fn a_node_that_lost_its_disk_is_readmitted() {
-    let mut world = World::new(&Config::default(), 3, 1);
-    let leader = world.await_leader().expect("a leader");
-    let held = world.grant(take("r", "ann", 1, 60_000)).expect("free");
+    let (mut world, leader, held) = locked(60_000);
     let [wiped, other] = world.followers(leader)[..] else { panic!("two followers") };
     for fault in [Fault::Wipe { node: wiped }, Fault::Restart { node: wiped }] {
         world.inject(fault);
@@ -173,19 +176,13 @@ fn removing_failed_nodes_shrinks_the_quorum() {
 /// Waiters retry every second, which would otherwise fill the log.
 #[test]
 fn early_retry_by_a_waiter_adds_no_log_entry() {
-    let mut world = World::new(&Config::default(), 3, 1);
-    let leader = world.await_leader().expect("a leader");
-    let held = world.grant(take("r", "ann", 1, 60_000)).expect("free");
-    let ask = |world: &mut World| {
-        let asked = world.submit(leader, wait_for("r", "bob", 1, 1_000, 60_000));
-        world.run_for(ms(100)).expect("no violation");
-        (asked, world.log_end(leader))
-    };
-    let (_, first) = ask(&mut world);
-    let (asked, last) = (0..5).map(|_| ask(&mut world)).last().expect("five");
-    assert_eq!(first, last);
+    let (mut world, leader, held) = locked(60_000);
+    enqueue(&mut world, leader, "bob", 60_000);
+    let end = world.log_end(leader);
+    let [.., asked] = [(); 5].map(|()| enqueue(&mut world, leader, "bob", 60_000));
+    assert_eq!(world.log_end(leader), end);
     world.ask(release("r", "ann", held.token)).expect("an answer").expect("it was held");
-    let next = granted(&Request::List, world.answer(asked, ms(100)).expect("an answer"));
+    let next = world.await_grant(asked, ms(100));
     assert!(next.expect("its turn").token > held.token);
 }
 
@@ -195,8 +192,7 @@ fn early_retry_by_a_waiter_adds_no_log_entry() {
 fn dead_waiters_do_not_hold_the_lock_for_a_ttl_each() {
     for ttl in [2_000, 30_000] {
         let config = Config::default().with_waiter_silence_max(ms(6_000));
-        let mut world = World::new(&config, 3, 1);
-        let leader = world.await_leader().expect("a leader");
+        let (mut world, leader) = World::led(&config, 1).expect("a leader");
         let held = world.grant(take("r", "ann", 1, 60_000)).expect("free");
         for number in 0..20 {
             let dead = format!("dead-{number}");
@@ -210,7 +206,7 @@ fn dead_waiters_do_not_hold_the_lock_for_a_ttl_each() {
             assert!(world.now().since(released) < most, "a TTL of {ttl} ms");
             let asked = world.submit(leader, wait_for("r", "bob", 1, 1_000, 600_000));
             if let Ok(answer) = world.answer(asked, ms(500)) {
-                granted(&Request::List, answer).expect("its turn");
+                granted(answer).expect("its turn");
                 break;
             }
         }
@@ -220,9 +216,7 @@ fn dead_waiters_do_not_hold_the_lock_for_a_ttl_each() {
 /// A waiter that keeps retrying keeps its position indefinitely, even across leader changes, and adds few log entries.
 #[test]
 fn retrying_waiter_keeps_its_queue_position() {
-    let mut world = World::new(&Config::default(), 3, 1);
-    let mut leader = world.await_leader().expect("a leader");
-    let held = world.grant(take("r", "ann", 1, 600_000)).expect("free");
+    let (mut world, mut leader, held) = locked(600_000);
     let mut asked = Vec::new();
     let begun = world.log_end(leader).get();
     for second in 0..45 {
@@ -244,8 +238,7 @@ fn retrying_waiter_keeps_its_queue_position() {
     asked.sort_unstable();
     let mut last = held.token;
     for (name, id) in asked {
-        let answer = world.answer(id, ms(1_500)).expect("an answer");
-        let next = granted(&Request::List, answer).expect("its turn").token;
+        let next = world.await_grant(id, ms(1_500)).expect("its turn").token;
         assert!(next > last, "{name} was overtaken");
         last = next;
     }
@@ -255,9 +248,7 @@ fn retrying_waiter_keeps_its_queue_position() {
 /// and must still propose the tick.
 #[test]
 fn retry_by_a_waiter_does_not_delay_lease_expiry() {
-    let mut world = World::new(&Config::default(), 3, 1);
-    let leader = world.await_leader().expect("a leader");
-    world.grant(take("r", "ann", 1, 1_000)).expect("free");
+    let (mut world, leader, _) = locked(1_000);
     let wait = || wait_for("r", "bob", 1, 1_000, 60_000);
     world.submit(leader, wait());
     world.run_for(ms(930)).expect("no violation");
@@ -265,16 +256,14 @@ fn retry_by_a_waiter_does_not_delay_lease_expiry() {
     let asked = world.submit(leader, wait());
     world.run_for(ms(100)).expect("no violation");
     world.inject(Fault::Resume { node: leader });
-    let next = granted(&Request::List, world.answer(asked, ms(100)).expect("an answer"));
-    next.expect("the lease has ended");
+    world.await_grant(asked, ms(100)).expect("the lease has ended");
 }
 
 /// A leader without a majority grants no lock, however long it believes that it is the leader.
 #[test]
 fn partitioned_leader_grants_no_lock() {
     for seed in 0..20 {
-        let mut world = World::new(&Config::default(), 3, seed);
-        let old = world.await_leader().expect("a leader");
+        let (mut world, old) = World::led(&Config::default(), seed).expect("a leader");
         let others = world.followers(old);
         world.inject(Fault::Partition { groups: vec![vec![old], others] });
         let lost = world.submit(old, take("r", "ann", 1, 60_000));
@@ -294,8 +283,7 @@ fn partitioned_leader_grants_no_lock() {
 #[test]
 fn resumed_stale_leader_does_not_expire_a_renewed_lease() {
     for seed in 0..20 {
-        let mut world = World::new(&Config::default(), 3, seed);
-        let old = world.await_leader().expect("a leader");
+        let (mut world, old) = World::led(&Config::default(), seed).expect("a leader");
         let lease = world.grant(take("r", "ann", 1, 1_000)).expect("free");
         world.inject(Fault::Pause { node: old });
         world.run_for(ms(600)).expect("no violation");
@@ -312,9 +300,7 @@ fn resumed_stale_leader_does_not_expire_a_renewed_lease() {
 #[test]
 fn wall_clock_jumps_have_no_effect() {
     let digest = |jump_nanos| {
-        let mut world = World::new(&Config::default(), 3, 1);
-        world.await_leader().expect("a leader");
-        let lease = world.grant(take("r", "ann", 1, 1_000)).expect("free");
+        let (mut world, _, lease) = locked(1_000);
         for node in world.sim.members().to_vec() {
             let clock = cluster::ClockFault { drift_ppm: 0, jump_nanos };
             world.inject(Fault::Clock { node, clock });
@@ -330,16 +316,8 @@ fn wall_clock_jumps_have_no_effect() {
 /// A long wait is retried many times. The superseded requests must not accumulate on the leader.
 #[test]
 fn only_the_two_latest_requests_of_a_waiter_stay_pending() {
-    let mut world = World::new(&Config::default(), 3, 1);
-    let leader = world.await_leader().expect("a leader");
-    world.grant(take("r", "ann", 1, 5_000)).expect("free");
-    let sent: Vec<_> = (0..5)
-        .map(|_| {
-            let sent = world.submit(leader, wait_for("r", "bob", 1, 1_000, 5_000));
-            world.run_for(ms(100)).expect("no violation");
-            sent
-        })
-        .collect();
+    let (mut world, leader, _) = locked(5_000);
+    let sent = [(); 5].map(|()| enqueue(&mut world, leader, "bob", 5_000));
     for earlier in &sent[..3] {
         assert_eq!(world.answer(*earlier, ms(1)), Ok(Err(Error::Unknown)));
     }
@@ -349,18 +327,11 @@ fn only_the_two_latest_requests_of_a_waiter_stay_pending() {
 /// The original request and the retry both receive the same grant.
 #[test]
 fn original_request_and_retry_both_receive_the_grant() {
-    let mut world = World::new(&Config::default(), 3, 1);
-    let leader = world.await_leader().expect("a leader");
-    let first = world.grant(take("r", "ann", 1, 5_000)).expect("free");
-    let one = world.submit(leader, wait_for("r", "bob", 1, 1_000, 5_000));
-    world.run_for(ms(100)).expect("no violation");
-    let two = world.submit(leader, wait_for("r", "bob", 1, 1_000, 5_000));
-    world.run_for(ms(100)).expect("no violation");
+    let (mut world, leader, first) = locked(5_000);
+    let one = enqueue(&mut world, leader, "bob", 5_000);
+    let two = enqueue(&mut world, leader, "bob", 5_000);
     world.ask(release("r", "ann", first.token)).expect("an answer").expect("released");
-    let answer = |world: &mut World, id| {
-        granted(&Request::List, world.answer(id, ms(100)).expect("an answer")).expect("a grant")
-    };
-    let (one, two) = (answer(&mut world, one), answer(&mut world, two));
+    let [one, two] = [one, two].map(|id| world.await_grant(id, ms(100)).expect("a grant"));
     assert_eq!((one.token, one.holds), (two.token, two.holds));
     // Each validity is measured from its own request.
     let apart = one.valid_for - two.valid_for;

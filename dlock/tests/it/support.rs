@@ -49,6 +49,13 @@ impl World {
         }
     }
 
+    /// Returns a cluster of three nodes that has elected a leader, and that leader.
+    pub(crate) fn led(config: &Config, seed: u64) -> Result<(Self, NodeId), String> {
+        let mut world = Self::new(config, 3, seed);
+        let leader = world.await_leader()?;
+        Ok((world, leader))
+    }
+
     pub(crate) fn now(&self) -> Timestamp {
         self.sim.now()
     }
@@ -85,15 +92,15 @@ impl World {
         }
     }
 
-    /// Advances the simulation in steps of 1 ms until `is_so` returns `true`. Fails after `span`.
+    /// Advances the simulation in steps of 1 ms until `condition` returns `true`. Fails after `span`.
     pub(crate) fn run_until(
         &mut self,
         span: Duration,
         what: &str,
-        mut is_so: impl FnMut(&Self) -> bool,
+        mut condition: impl FnMut(&Self) -> bool,
     ) -> Verdict {
         let until = self.now() + span;
-        while !is_so(self) {
+        while !condition(self) {
             expect(self.now() < until, || format!("not within {span:?}: {what}"))?;
             self.run_for(ms(1))?;
         }
@@ -180,7 +187,16 @@ impl World {
     }
 
     pub(crate) fn grant(&mut self, request: Request) -> Result<Grant, String> {
-        granted(&request.clone(), self.ask(request)?)
+        granted(self.ask(request.clone())?).map_err(|problem| format!("{request:?}: {problem}"))
+    }
+
+    /// Waits at most `span` for the response to `request`, which must be a grant.
+    pub(crate) fn await_grant(
+        &mut self,
+        request: RequestId,
+        span: Duration,
+    ) -> Result<Grant, String> {
+        granted(self.answer(request, span)?)
     }
 
     pub(crate) fn is_locked(&mut self, resource: &str) -> Result<bool, String> {
@@ -199,10 +215,10 @@ impl World {
 }
 
 /// Returns the grant in `response`, or an error that describes the unexpected response.
-pub(crate) fn granted(request: &Request, response: Response) -> Result<Grant, String> {
+pub(crate) fn granted(response: Response) -> Result<Grant, String> {
     match response {
         Ok(Reply::Acquired(grant)) => Ok(grant),
-        other => Err(format!("{request:?} was answered {other:?}")),
+        other => Err(format!("expected a grant, got {other:?}")),
     }
 }
 

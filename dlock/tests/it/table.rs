@@ -104,15 +104,7 @@ fn print(output: &Output) -> String {
             format!("renewed {renewals} for {}", valid_for.as_millis())
         }
         Outcome::Answer(Ok(Reply::Cancelled)) => "ok".to_owned(),
-        Outcome::Answer(Ok(
-            other @ (Reply::Locked(_)
-            | Reply::Info(_)
-            | Reply::Locks(_)
-            | Reply::MembersChanged
-            | Reply::HandedOver { .. }),
-        )) => {
-            panic!("a command answered {other:?}")
-        }
+        Outcome::Answer(Ok(other)) => panic!("a command answered {other:?}"),
         Outcome::Answer(Err(error)) => match error {
             Error::Held { owner, remaining } => {
                 format!("held by {owner} {}", remaining.as_millis())
@@ -406,26 +398,15 @@ fn extreme_values_do_not_break_the_table() {
 #[test]
 fn history_of_ended_attempts_is_bounded() {
     let mut table = Config::default().table();
-    let take = |number, wait| Action::Acquire {
-        resource: "r".into(),
-        owner: "bob".into(),
-        attempt: AttemptId::new(number),
-        ttl: Duration::from_millis(10),
-        wait,
-    };
-    let mut apply = |action| table.apply_command(&Command { at: LogTime::ZERO, action }).outcome;
-    let cancel = |number| Action::Cancel {
-        resource: "r".into(),
-        owner: "bob".into(),
-        attempt: AttemptId::new(number),
-    };
+    let mut apply =
+        |verb, attempt| table.apply_command(&parse(&format!("@0 {verb} r bob #{attempt}"))).outcome;
     let count = LockTable::ENDED_MAX as u64;
     for number in 0..=count {
-        apply(cancel(number));
+        apply("cancel", number);
     }
-    assert_eq!(apply(take(1, None)), Outcome::Answer(Err(Error::Cancelled)));
-    assert_eq!(apply(take(count, None)), Outcome::Answer(Err(Error::Cancelled)));
-    let forgotten = apply(take(0, None));
+    assert_eq!(apply("take", 1), Outcome::Answer(Err(Error::Cancelled)));
+    assert_eq!(apply("take", count), Outcome::Answer(Err(Error::Cancelled)));
+    let forgotten = apply("take", 0);
     assert!(matches!(forgotten, Outcome::Answer(Ok(Reply::Acquired(_)))), "{forgotten:?}");
 }
 

@@ -22,6 +22,20 @@ fn start_with(config: Config) -> Threads<LockNode> {
         .expect("valid")
 }
 
+fn clients<const N: usize>(cluster: &Threads<LockNode>, names: [&str; N]) -> [Locks; N] {
+    names.map(|name| Locks::new(cluster.caller(), name))
+}
+
+/// Polls `condition` until it holds. Panics with `message` after ten seconds.
+#[track_caller]
+fn wait_until(message: &str, condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(10);
+    while !condition() {
+        assert!(Instant::now() < deadline, "{message}");
+        std::thread::yield_now();
+    }
+}
+
 /// Waits at most ten seconds for a leader.
 fn leader(cluster: &mut Threads<LockNode>) -> NodeId {
     let deadline = Instant::now() + Duration::from_secs(10);
@@ -41,13 +55,13 @@ fn await_waiters(locks: &Locks, count: usize) {
     await_info(locks, |info| info.waiters == count);
 }
 
-/// Waits until the state of the held lock `r` satisfies `is_so`.
+/// Waits until the state of the held lock `r` satisfies `condition`.
 #[track_caller]
-fn await_info(locks: &Locks, is_so: impl Fn(&LockInfo) -> bool) {
+fn await_info(locks: &Locks, condition: impl Fn(&LockInfo) -> bool) {
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
         let info = locks.info("r").wait().expect("an answer").expect("locked");
-        if is_so(&info) {
+        if condition(&info) {
             return;
         }
         assert!(Instant::now() < deadline, "still {info:?}");
@@ -64,8 +78,7 @@ fn restart_with_different_limits_preserves_grants() {
         Threads::start_on(config, members, Options::default(), open).expect("valid")
     };
     let cluster = start(2);
-    let [ann, bob, cat, dan] =
-        ["ann", "bob", "cat", "dan"].map(|name| Locks::new(cluster.caller(), name));
+    let [ann, bob, cat, dan] = clients(&cluster, ["ann", "bob", "cat", "dan"]);
     let first = ann.try_acquire("r", None).wait().expect("free");
     let second = bob.acquire("r", None, ms(60_000));
     await_waiters(&ann, 1);
@@ -79,7 +92,7 @@ fn restart_with_different_limits_preserves_grants() {
     cluster.shutdown();
 
     let cluster = start(1);
-    let [ann, bob] = ["ann", "bob"].map(|name| Locks::new(cluster.caller(), name));
+    let [ann, bob] = clients(&cluster, ["ann", "bob"]);
     assert_eq!(ann.info("r").wait().expect("an answer").map(|it| it.token), Some(third.token));
     let _waits = ann.acquire("r", None, ms(60_000));
     await_waiters(&ann, 1);
@@ -90,8 +103,7 @@ fn restart_with_different_limits_preserves_grants() {
 #[test]
 fn locks_can_be_acquired_renewed_and_released() {
     let cluster = start();
-    let ann = Locks::new(cluster.caller(), "ann");
-    let bob = Locks::new(cluster.caller(), "bob");
+    let [ann, bob] = clients(&cluster, ["ann", "bob"]);
     let sent = Instant::now();
     let mut lease = ann.try_acquire("r", None).wait().expect("free");
     assert!(lease.is_valid(Instant::now()));
@@ -115,9 +127,8 @@ fn locks_can_be_acquired_renewed_and_released() {
 #[test]
 fn release_wakes_a_waiter() {
     let cluster = start();
-    let ann = Locks::new(cluster.caller(), "ann");
+    let [ann, bob] = clients(&cluster, ["ann", "bob"]);
     let lease = ann.try_acquire("r", None).wait().expect("free");
-    let bob = Locks::new(cluster.caller(), "bob");
     let waiting = bob.acquire("r", None, Duration::from_secs(20));
     await_waiters(&ann, 1);
     ann.release(&lease).wait().expect("held");
@@ -130,9 +141,8 @@ fn release_wakes_a_waiter() {
 #[test]
 fn timed_out_waiter_gets_an_error_and_leaves_the_queue() {
     let cluster = start();
-    let ann = Locks::new(cluster.caller(), "ann");
+    let [ann, bob] = clients(&cluster, ["ann", "bob"]);
     let lease = ann.try_acquire("r", None).wait().expect("free");
-    let bob = Locks::new(cluster.caller(), "bob");
     let start = Instant::now();
     let outcome = bob.acquire("r", None, ms(100)).wait();
     assert_eq!(outcome, Err(LockError::Refused(Error::WaitTimedOut)));
@@ -148,7 +158,7 @@ fn timed_out_waiter_gets_an_error_and_leaves_the_queue() {
 fn long_wait_keeps_its_queue_position() {
     let silence_max = ms(4_000);
     let cluster = start_with(config().with_waiter_silence_max(silence_max));
-    let [ann, bob, cat] = ["ann", "bob", "cat"].map(|name| Locks::new(cluster.caller(), name));
+    let [ann, bob, cat] = clients(&cluster, ["ann", "bob", "cat"]);
     let lease = ann.try_acquire("r", Some(ms(60_000))).wait().expect("free");
     let first = bob.silence_max(ms(60_000)).acquire("r", None, ms(60_000));
     await_waiters(&ann, 1);
@@ -168,7 +178,7 @@ fn long_wait_keeps_its_queue_position() {
 #[test]
 fn acquire_rejoins_the_queue_after_an_inactivity_timeout() {
     let mut cluster = start_with(config().with_waiter_silence_max(ms(1)));
-    let [ann, bob] = ["ann", "bob"].map(|name| Locks::new(cluster.caller(), name));
+    let [ann, bob] = clients(&cluster, ["ann", "bob"]);
     let lease = ann.try_acquire("r", None).wait().expect("free");
     let waiting = bob.acquire("r", None, ms(20_000));
     let leader = leader(&mut cluster);
@@ -176,11 +186,7 @@ fn acquire_rejoins_the_queue_after_an_inactivity_timeout() {
         let gauges = cluster.gauges(leader).expect("it is up");
         gauges.into_iter().find(|&(name, _)| name == "ticks").expect("a gauge").1
     };
-    let deadline = Instant::now() + Duration::from_secs(10);
-    while ticks() < 3 {
-        assert!(Instant::now() < deadline, "the waiter was not removed");
-        std::thread::yield_now();
-    }
+    wait_until("the waiter was not removed", || ticks() >= 3);
     ann.release(&lease).wait().expect("held");
     assert!(waiting.wait().expect("granted before the timeout").token > lease.token);
     cluster.shutdown();
@@ -191,9 +197,8 @@ fn acquire_rejoins_the_queue_after_an_inactivity_timeout() {
 fn wait_survives_a_leader_crash() {
     let mut cluster = start();
     let dead = leader(&mut cluster);
-    let ann = Locks::new(cluster.caller(), "ann");
+    let [ann, bob] = clients(&cluster, ["ann", "bob"]);
     let lease = ann.try_acquire("r", None).wait().expect("free");
-    let bob = Locks::new(cluster.caller(), "bob");
     let waiting = bob.acquire("r", None, Duration::from_secs(30));
     await_waiters(&ann, 1);
     cluster.inject(&Fault::Crash { node: dead }).expect("threads can be stopped");
@@ -207,8 +212,7 @@ fn wait_survives_a_leader_crash() {
 #[test]
 fn an_acquire_that_is_dropped_is_cancelled() {
     let cluster = start();
-    let ann = Locks::new(cluster.caller(), "ann");
-    let bob = Locks::new(cluster.caller(), "bob");
+    let [ann, bob] = clients(&cluster, ["ann", "bob"]);
     let lease = ann.try_acquire("r", None).wait().expect("free");
     let waiting = bob.acquire("r", None, Duration::from_secs(60));
     await_waiters(&ann, 1);
@@ -216,16 +220,12 @@ fn an_acquire_that_is_dropped_is_cancelled() {
     await_waiters(&ann, 0);
     ann.release(&lease).wait().expect("held");
     for unwanted in [bob.try_acquire("r", None), bob.acquire("r", None, ms(100))] {
-        let deadline = Instant::now() + Duration::from_secs(10);
-        while !ann.is_locked("r").wait().expect("an answer") {
-            assert!(Instant::now() < deadline, "bob does not get it");
-        }
+        wait_until("bob was not granted the lock", || {
+            ann.is_locked("r").wait().expect("an answer")
+        });
         drop(unwanted);
     }
-    let deadline = Instant::now() + Duration::from_secs(10);
-    while ann.is_locked("r").wait().expect("an answer") {
-        assert!(Instant::now() < deadline, "bob's hold is left");
-    }
+    wait_until("bob still holds the lock", || !ann.is_locked("r").wait().expect("an answer"));
     cluster.shutdown();
 }
 
