@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use crate::manual_cluster::{ManualCluster, n};
+use crate::manual_cluster::ManualCluster;
 use crate::sim_cluster::{config, plain};
 
 #[derive(Clone, Debug)]
@@ -42,52 +42,48 @@ fn step(nodes: u32) -> impl Strategy<Value = Step> {
         2 => any::<prop::sample::Index>().prop_map(Step::Repeat),
         2 => any::<prop::sample::Index>().prop_map(Step::Drop),
         6 => node.clone().prop_map(Step::Sync),
-        1 => (node.clone(), 0..3usize).prop_map(|(node, lucky)| Step::Crash(node, lucky)),
+        1 => (node.clone(), 0..3usize).prop_map(|(node, surviving)| Step::Crash(node, surviving)),
         2 => node.prop_map(Step::Restart),
     ]
 }
 
-fn take(table: &mut ManualCluster, step: &Step, value: &mut u64) {
-    let any = |table: &ManualCluster, index: &prop::sample::Index| {
-        (!table.wires.is_empty()).then(|| index.index(table.wires.len()))
+fn take(cluster: &mut ManualCluster, step: &Step, value: &mut u64) {
+    let any = |cluster: &ManualCluster, index: &prop::sample::Index| {
+        (!cluster.wires.is_empty()).then(|| index.index(cluster.wires.len()))
     };
     match step {
-        Step::Tick(node) => {
-            if table.is_up(n(*node)) {
-                table.tick(n(*node));
-            }
-        }
+        Step::Tick(node) => cluster.tick(*node),
         Step::Write(node) => {
             *value += 1;
-            table.write(n(*node), *value);
+            cluster.write(*node, *value);
         }
         Step::Deliver(index) => {
-            if let Some(index) = any(table, index) {
-                table.deliver(index);
+            if let Some(index) = any(cluster, index) {
+                cluster.deliver(index);
             }
         }
         Step::DeliverMany(count) => {
             for _ in 0..*count {
-                if !table.wires.is_empty() {
-                    table.deliver(0);
+                if !cluster.wires.is_empty() {
+                    cluster.deliver(0);
                 }
             }
         }
         Step::Repeat(index) => {
-            if let Some(index) = any(table, index) {
-                let copy = table.wires[index].clone();
-                table.inject(copy.from, copy.to, copy.message);
+            if let Some(index) = any(cluster, index) {
+                let copy = cluster.wires[index].clone();
+                cluster.inject(copy.from, copy.to, copy.message);
             }
         }
         Step::Drop(index) => {
-            if let Some(index) = any(table, index) {
-                table.wires.remove(index);
+            if let Some(index) = any(cluster, index) {
+                cluster.wires.remove(index);
             }
         }
-        Step::Sync(node) => table.sync(n(*node)),
-        Step::Crash(node, lucky) => table.crash(n(*node), *lucky),
-        Step::Restart(node) => table.restart(n(*node)),
-        Step::Wipe(node) => table.replace_disk(n(*node), Vec::new()),
+        Step::Sync(node) => cluster.sync(*node),
+        Step::Crash(node, surviving) => cluster.crash(*node, *surviving),
+        Step::Restart(node) => cluster.restart(*node),
+        Step::Wipe(node) => cluster.wipe(*node),
     }
 }
 
@@ -111,22 +107,9 @@ proptest! {
         let elections = if textbook { plain() } else { config() };
         let config = elections.with_inflight_max(window).with_entries_max(window);
         let config = config.with_snapshot_every(every).with_keep_behind(keep).with_lag_max(8);
-        let mut table = ManualCluster::new(nodes as usize, config.with_chunk_bytes(chunk), seed);
-        table.drops_percent = drops;
-        table.instant_disks = false;
-        let mut value = 0;
-        for step in &steps {
-            let node_of = |step: &Step| match step {
-                Step::Tick(node) | Step::Write(node) | Step::Sync(node) | Step::Restart(node) => *node,
-                Step::Crash(node, _) | Step::Wipe(node) => *node,
-                Step::Deliver(_) | Step::DeliverMany(_) | Step::Repeat(_) | Step::Drop(_) => 1,
-            };
-            if node_of(step) <= nodes {
-                take(&mut table, step, &mut value);
-            }
-            prop_assert_eq!(&table.violation, &None);
-        }
-        heal(&mut table, nodes, value + 1)?;
+        let mut cluster = ManualCluster::seeded(nodes as usize, config.with_chunk_bytes(chunk), seed);
+        cluster.drops_percent = drops;
+        run(&mut cluster, nodes, &steps)?;
     }
 }
 
@@ -153,65 +136,66 @@ proptest! {
         }
         let elections = if textbook { plain() } else { config() };
         let config = elections.with_snapshot_every(every).with_keep_behind(0).with_lag_max(8);
-        let mut table = ManualCluster::checked(nodes as usize, config, seed);
+        let mut cluster = ManualCluster::checked(nodes as usize, config, seed);
         if met {
-            table.settle(&(1..=nodes).collect::<Vec<_>>());
+            cluster.settle(&(1..=nodes).collect::<Vec<_>>());
         }
-        table.instant_disks = false;
-        let mut value = 0;
-        for step in &steps {
-            let node = match step {
-                Step::Tick(node) | Step::Write(node) | Step::Sync(node) | Step::Restart(node)
-                | Step::Crash(node, _) | Step::Wipe(node) => *node,
-                Step::Deliver(_) | Step::DeliverMany(_) | Step::Repeat(_) | Step::Drop(_) => 1,
-            };
-            if node <= nodes {
-                take(&mut table, step, &mut value);
-            }
-            prop_assert_eq!(&table.violation, &None);
-        }
-        heal(&mut table, nodes, value + 1)?;
+        run(&mut cluster, nodes, &steps)?;
     }
 }
 
+/// Takes each step that applies to a cluster of `nodes` nodes and checks the invariants, then heals the cluster.
+fn run(cluster: &mut ManualCluster, nodes: u32, steps: &[Step]) -> Result<(), TestCaseError> {
+    cluster.instant_disks = false;
+    let mut value = 0;
+    for step in steps {
+        let node = match step {
+            Step::Tick(node) | Step::Write(node) | Step::Sync(node) => *node,
+            Step::Crash(node, _) | Step::Restart(node) | Step::Wipe(node) => *node,
+            Step::Deliver(_) | Step::DeliverMany(_) | Step::Repeat(_) | Step::Drop(_) => 1,
+        };
+        if node <= nodes {
+            take(cluster, step, &mut value);
+        }
+        prop_assert_eq!(&cluster.violation, &None);
+    }
+    heal(cluster, nodes, value + 1)
+}
+
 /// Removes all faults, and checks that every node commits a write within a bounded number of elections.
-fn heal(table: &mut ManualCluster, nodes: u32, value: u64) -> Result<(), TestCaseError> {
+fn heal(cluster: &mut ManualCluster, nodes: u32, value: u64) -> Result<(), TestCaseError> {
     let all: Vec<u32> = (1..=nodes).collect();
-    table.instant_disks = true;
+    cluster.instant_disks = true;
     for &id in &all {
-        table.restart(n(id));
-        table.sync(n(id));
+        cluster.restart(id);
+        cluster.sync(id);
     }
     for attempt in 0..20 {
-        let leads = |table: &ManualCluster, id: u32| table.node(n(id)).is_leader();
-        let leader = all.iter().copied().find(|&id| leads(table, id));
+        let leader = all.iter().copied().find(|&id| cluster.is_leader(id));
         // If the leader is stale, this makes it learn the later term.
-        table.tick(n(leader.unwrap_or(1 + attempt % nodes)));
-        table.settle(&all);
-        let key = |id: &u32| (table.node(n(*id)).term(), leads(table, *id));
+        cluster.round(leader.unwrap_or(1 + attempt % nodes), &all);
+        let key = |id: &u32| (cluster.node(*id).term(), cluster.is_leader(*id));
         let highest = all.iter().copied().max_by_key(key).unwrap();
-        if !leads(table, highest) {
+        if !cluster.is_leader(highest) {
             continue;
         }
-        table.write(n(highest), value);
-        table.settle(&all);
+        cluster.replicate(highest, [value], &all);
         // One heartbeat finds the missing entries, and one propagates the commit index. A lagging follower needs two
         // more if it lost a snapshot chunk.
         for _ in 0..5 {
-            table.tick_after(n(highest), Duration::from_millis(50));
-            table.settle(&all);
+            cluster.tick_after(highest, Duration::from_millis(50));
+            cluster.settle(&all);
         }
-        prop_assert_eq!(&table.violation, &None);
-        if !leads(table, highest) {
+        prop_assert_eq!(&cluster.violation, &None);
+        if !cluster.is_leader(highest) {
             // The leader stepped down because it had no contact with a majority for too long.
             continue;
         }
         for &id in &all {
-            prop_assert_eq!(table.node(n(id)).last(), table.node(n(highest)).last());
-            prop_assert_eq!(table.commit(id), table.commit(highest));
-            let values = |id: u32| &table.node(n(id)).machine().values;
-            prop_assert_eq!(values(id), values(highest));
-            prop_assert_eq!(values(id).last(), Some(&value));
+            prop_assert_eq!(cluster.node(id).last(), cluster.node(highest).last());
+            prop_assert_eq!(cluster.commit(id), cluster.commit(highest));
+            prop_assert_eq!(cluster.values(id), cluster.values(highest));
+            prop_assert_eq!(cluster.values(id).last(), Some(&value));
         }
         return Ok(());
     }

@@ -68,18 +68,11 @@ fn answer_status(asked: Asked, leader: Option<NodeId>) {
 fn the_leader_is_found_and_remembered() {
     let mock = MockCluster::new();
     let call = mock.handle.write_sessionless(5);
-    let first = mock.next();
-    assert_eq!(first.node, n(1));
-    first.refuse(not_leader(Some(3)));
-    let second = mock.next();
-    assert_eq!(second.node, n(3));
-    second.written(4);
+    mock.next_at(n(1)).refuse(not_leader(Some(3)));
+    mock.next_at(n(3)).written(4);
     assert_eq!(call.wait(), Ok(4));
     let call = mock.handle.read(());
-    let third = mock.next();
-    assert_eq!(third.node, n(3));
-    third.answer(Ok(Reply::Answer(8)));
-    assert_eq!(call.wait(), Ok(8));
+    mock.next_at(n(3)).serve_read(call, 8);
 }
 
 /// A node outside the configuration rejects reads, so the call tries the next node.
@@ -90,21 +83,12 @@ fn follower_read_skips_a_non_member() {
     let first = mock.next();
     let after = n(1 + first.node.get() % 3);
     first.refuse(Error::NoSuchMember);
-    let second = mock.next();
-    assert_eq!(second.node, after);
-    second.answer(Ok(Reply::Answer(8)));
-    assert_eq!(call.wait(), Ok(8));
+    mock.next_at(after).serve_read(call, 8);
     // Follower reads stay with that node while it responds. The cached leader is tracked separately.
     let call = mock.handle.read_at(ReadLevel::Follower, ());
-    let third = mock.next();
-    assert_eq!(third.node, after);
-    third.answer(Ok(Reply::Answer(9)));
-    assert_eq!(call.wait(), Ok(9));
+    mock.next_at(after).serve_read(call, 9);
     let call = mock.handle.read(());
-    let fourth = mock.next();
-    assert_eq!(fourth.node, n(1));
-    fourth.answer(Ok(Reply::Answer(9)));
-    assert_eq!(call.wait(), Ok(9));
+    mock.next_at(n(1)).serve_read(call, 9);
     // For a transfer, `NoSuchMember` refers to the target, so the call fails.
     let call = mock.handle.transfer(Some(n(9)));
     mock.next().refuse(Error::NoSuchMember);
@@ -127,10 +111,7 @@ fn call_after_an_unanswered_call_starts_at_another_node() {
         [(ReadLevel::Index, n(2)), (ReadLevel::Follower, after(silent_reader.node))]
     {
         let call = mock.handle.read_at(level, ());
-        let next = mock.next();
-        assert_eq!(next.node, expected, "{level:?}");
-        next.answer(Ok(Reply::Answer(8)));
-        assert_eq!(call.wait(), Ok(8));
+        mock.next_at(expected).serve_read(call, 8);
     }
 }
 
@@ -150,8 +131,7 @@ fn calls_with_short_timeouts_move_past_a_hung_node() {
     let call = mock.handle.read(());
     let next = mock.next();
     assert_eq!((silent.node, next.node), (n(1), n(2)));
-    next.answer(Ok(Reply::Answer(8)));
-    assert_eq!(call.wait(), Ok(8));
+    next.serve_read(call, 8);
 }
 
 /// Calls eventually move to another node even if each call is dropped immediately.
@@ -162,8 +142,7 @@ fn immediately_dropped_calls_move_past_a_hung_node() {
         let call = mock.handle.read(());
         let asked = mock.next();
         if asked.node == n(2) {
-            asked.answer(Ok(Reply::Answer(8)));
-            assert_eq!(call.wait(), Ok(8));
+            asked.serve_read(call, 8);
             break;
         }
         assert!(begun.elapsed() < LONG, "calls keep going to {}", asked.node);
@@ -497,12 +476,9 @@ fn call_to_a_specific_node_is_not_redirected() {
     unavailable(call.wait());
     let call = mock.handle.read_from(n(2), raft::ReadLevel::Follower, ());
     for _ in 0..3 {
-        let asked = mock.next();
-        assert_eq!(asked.node, n(2));
-        asked.refuse(not_leader(Some(1)));
+        mock.next_at(n(2)).refuse(not_leader(Some(1)));
     }
-    mock.next().answer(Ok(Reply::Answer(5)));
-    assert_eq!(call.wait(), Ok(5));
+    mock.next().serve_read(call, 5);
 }
 
 /// The session stays open while a clone of the handle or a call exists.
@@ -519,9 +495,7 @@ fn session_closes_after_the_last_handle_and_call_are_dropped() {
     let close = mock.next();
     assert!(matches!(close.request, Request::Close(it) if it == SessionId::new(7)));
     close.refuse(Error::NotLeader { leader: Some(n(2)) });
-    let close = mock.next();
-    assert_eq!(close.node, n(2));
-    close.answer(Ok(Reply::Closed));
+    mock.next_at(n(2)).answer(Ok(Reply::Closed));
 }
 
 #[test]
@@ -553,10 +527,10 @@ fn call_wakes_only_the_most_recent_waker() {
         let waker = Waker::from(Arc::clone(wakes));
         assert!(Pin::new(&mut call).poll(&mut Context::from_waker(&waker)).is_pending());
     }
-    asked.answer(Ok(Reply::Answer(3)));
+    asked.answer(Ok(Reply::Answer(vec![3])));
     assert_eq!(wakes.each_ref().map(|it| it.0.load(Ordering::SeqCst)), [0, 1]);
     let poll = Pin::new(&mut call).poll(&mut Context::from_waker(Waker::noop()));
-    assert_eq!(poll, Poll::Ready(Ok(3)));
+    assert_eq!(poll, Poll::Ready(Ok(vec![3])));
 }
 
 #[test]

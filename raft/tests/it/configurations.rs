@@ -23,7 +23,7 @@ fn scripts() -> Vec<(PathBuf, String)> {
 }
 
 /// Returns etcd's error message for the given error.
-fn in_their_words(misstep: ConfigurationError, command: &str) -> &'static str {
+fn etcd_message(misstep: ConfigurationError, command: &str) -> &'static str {
     match misstep {
         ConfigurationError::NoVoters => "removed all voters",
         ConfigurationError::ManyVoters => {
@@ -66,7 +66,7 @@ impl Changer {
         self.commands += 1;
         match next {
             Ok(next) => self.configuration = next,
-            Err(misstep) => return in_their_words(misstep, command).to_owned(),
+            Err(misstep) => return etcd_message(misstep, command).to_owned(),
         }
         self.print(began)
     }

@@ -6,17 +6,26 @@ use cluster::{
     Boot, Effect, Effects, EffectsOf, Input, Members, Node, Now, PersistCount, RequestId, WallTime,
 };
 use raft::{
-    Append, Appended, Completed, Config, Entry, Error, Event, Identity, Image, Kind, LogIndex,
-    Message, Payload, Position, Raft, ReadLevel, Record, Reply, Request, Round, StateMachine, Term,
+    Append, Appended, Completed, Config, Entry, Error, Event, Kind, LogIndex, Message, Payload,
+    Position, Raft, ReadLevel, Record, Reply, Request, Round, Term,
 };
 
+use crate::counter::{Command, Counter, Query};
 use crate::journal::{HEAVY, Journal};
 use crate::manual_cluster::n;
+use crate::messages::{ack, at, vote_denied, vote_granted};
 use crate::sim_cluster::plain;
 use crate::snapshots::{captured, led, small};
 
 /// Effects with the wrapper's own response and event types, which the core never produces.
 type Out = Effects<Message<u64>, Record<u64>, &'static str, char>;
+
+const START: Now = Now { monotonic: cluster::Timestamp::ZERO, wall: WallTime::from_nanos(0) };
+
+/// Returns the boot parameters of n1 in a cluster of `count` nodes, at time zero.
+fn boot<R>(count: usize, records: Vec<R>) -> Boot<R> {
+    Boot { id: n(1), members: Members::first(count).unwrap(), now: START, seed: 3, records }
+}
 
 struct Wrapper {
     core: Raft<Journal>,
@@ -26,14 +35,8 @@ struct Wrapper {
 
 impl Wrapper {
     fn new(nodes: usize) -> Self {
-        let now = Now { monotonic: cluster::Timestamp::ZERO, wall: WallTime::from_nanos(0) };
-        let members = Members::first(nodes).unwrap();
-        let boot = Boot { id: n(1), members, now, seed: 3, records: Vec::new() };
-        Self {
-            core: Raft::boot_core(&plain().trusting_disks(), boot).unwrap(),
-            out: Out::new(),
-            now,
-        }
+        let core = Raft::boot_core(&plain().trusting_disks(), boot(nodes, Vec::new())).unwrap();
+        Self { core, out: Out::new(), now: START }
     }
 
     /// Flushes and syncs until all records are durable. Returns the messages sent.
@@ -87,18 +90,10 @@ fn commands_complete_in_order_with_their_request_ids() {
 fn flush_writes_one_record_and_sends_one_append_per_follower() {
     let mut node = Wrapper::new(3);
     node.tick();
-    let vote = Message::Vote { term: Term::new(1), granted: true, by: Identity::default() };
-    node.core.receive(node.now, n(2), vote, &mut node.out);
+    node.core.receive(node.now, n(2), vote_granted(1), &mut node.out);
     node.flush();
-    let matched = raft::Appended::Matched(LogIndex::new(1));
     for follower in [n(2), n(3)] {
-        let message = Message::Appended {
-            term: Term::new(1),
-            round: Round::ZERO,
-            outcome: matched,
-            by: Identity::default(),
-        };
-        node.core.receive(node.now, follower, message, &mut node.out);
+        node.core.receive(node.now, follower, ack(1, 1), &mut node.out);
     }
     node.flush();
     let before = node.out.persisted();
@@ -135,23 +130,17 @@ fn deposed_leader_fails_each_pending_request() {
     let refused = Err(Error::NotLeader { leader: None });
     assert_eq!(node.core.propose(node.now, None, 1), refused);
     node.tick();
-    let vote = Message::Vote { term: Term::new(1), granted: true, by: Identity::default() };
-    node.core.receive(node.now, n(2), vote, &mut node.out);
+    node.core.receive(node.now, n(2), vote_granted(1), &mut node.out);
     let (write, read) = (RequestId::new(0, 1), RequestId::new(0, 2));
     node.core.propose(node.now, Some(write), 1).unwrap();
     node.core.read_index(node.now, read).unwrap();
-    let later = Message::Vote { term: Term::new(2), granted: false, by: Identity::default() };
-    node.core.receive(node.now, n(3), later, &mut node.out);
+    node.core.receive(node.now, n(3), vote_denied(2), &mut node.out);
     node.flush();
-    let completed: Vec<_> = node
-        .core
-        .take_completed()
-        .into_iter()
-        .map(|completed| match completed {
-            Completed::Failed { request, error } => (request, error),
-            completed => panic!("{completed:?}"),
-        })
-        .collect();
+    let failure = |completed| match completed {
+        Completed::Failed { request, error } => (request, error),
+        completed => panic!("{completed:?}"),
+    };
+    let completed: Vec<_> = node.core.take_completed().into_iter().map(failure).collect();
     assert_eq!(completed, [(write, Error::Deposed), (read, Error::NotLeader { leader: None })]);
     let term = Term::new(1);
     assert_eq!(
@@ -197,33 +186,17 @@ fn status_reflects_the_state_of_the_node() {
     assert_eq!(status.followers, []);
 }
 
-/// A state machine with several megabytes of state.
-#[derive(Clone, serde::Serialize, serde::Deserialize)]
-struct Large(Vec<u8>);
-
-impl StateMachine for Large {
-    type Command = u64;
-    type Output = ();
-    type Query = ();
-    type Answer = ();
-    type Snapshot = Image<Self>;
-
-    fn apply(&mut self, _: LogIndex, _: &u64) {}
-
-    fn query(&self, (): &()) {}
-}
-
 /// The runtime keeps syncing and flushing while there is data to sync, so the node must pause the snapshot to receive
 /// other inputs.
 #[test]
 fn node_handles_inputs_between_snapshot_chunks() {
     const STATE: usize = 5 << 20;
-    let now = Now { monotonic: cluster::Timestamp::ZERO, wall: WallTime::from_nanos(0) };
-    let members = Members::first(1).unwrap();
-    let boot = Boot { id: n(1), members, now, seed: 3, records: Vec::new() };
-    let config = Config::new(Large(vec![7; STATE])).trusting_disks().with_snapshot_every(1);
-    let mut out = EffectsOf::<Raft<Large>>::new();
-    let mut node = Raft::boot(&config, boot, &mut out).unwrap();
+    let now = START;
+    let config = Config::new(Counter { count: 0, bytes: vec![7; STATE] })
+        .trusting_disks()
+        .with_snapshot_every(1);
+    let mut out = EffectsOf::<Raft<Counter>>::new();
+    let mut node = Raft::boot(&config, boot(1, Vec::new()), &mut out).unwrap();
     let (mut turns, mut taken, mut synced) = (0, false, PersistCount(0));
     while !taken {
         turns += 1;
@@ -250,44 +223,26 @@ fn node_handles_inputs_between_snapshot_chunks() {
     }
 }
 
-/// A state machine with slow commands. The sleep simulates work and is not used for synchronization.
-#[derive(Clone, serde::Serialize, serde::Deserialize)]
-struct Slow(usize);
-
-impl StateMachine for Slow {
-    type Command = ();
-    type Output = ();
-    type Query = ();
-    type Answer = usize;
-    type Snapshot = Image<Self>;
-
-    fn apply(&mut self, _: LogIndex, (): &()) {
-        std::thread::sleep(Duration::from_millis(2));
-        self.0 += 1;
-    }
-
-    fn query(&self, (): &()) -> usize {
-        self.0
-    }
-}
-
 /// Otherwise heartbeats would be late, and every leader would be deposed under load.
 #[test]
 fn slow_state_machine_is_applied_over_several_flushes() {
-    const COMMANDS: usize = 200;
-    let mut now = Now { monotonic: cluster::Timestamp::ZERO, wall: WallTime::from_nanos(0) };
-    let members = Members::first(1).unwrap();
-    let boot = Boot { id: n(1), members, now, seed: 3, records: Vec::new() };
-    let mut out = EffectsOf::<Raft<Slow>>::new();
+    const COMMANDS: u64 = 200;
+    let mut now = START;
+    let mut out = EffectsOf::<Raft<Counter>>::new();
     out.set_patience(Duration::from_millis(10));
-    let mut node = Raft::boot(&Config::new(Slow(0)).trusting_disks(), boot, &mut out).unwrap();
+    let mut node = Raft::boot(
+        &Config::new(Counter::default()).trusting_disks(),
+        boot(1, Vec::new()),
+        &mut out,
+    )
+    .unwrap();
     now.monotonic = node.deadline().unwrap();
     node.handle(now, Input::Timer, &mut out);
     node.flush(now, &mut out);
     node.handle(now, Input::Durable(out.persisted()), &mut out);
-    for number in 0..COMMANDS as u64 {
+    for number in 0..COMMANDS {
         let id = RequestId::new(1, number);
-        node.handle(now, Input::Request { id, body: Request::Write(()) }, &mut out);
+        node.handle(now, Input::Request { id, body: Request::Write(Command::Slow) }, &mut out);
     }
     node.flush(now, &mut out);
     node.handle(now, Input::Durable(out.persisted()), &mut out);
@@ -299,7 +254,7 @@ fn slow_state_machine_is_applied_over_several_flushes() {
         if flushes == 1 {
             assert!(node.deadline() <= Some(now.monotonic), "the rest would wait for a heartbeat");
             for (number, level) in (0..).zip([ReadLevel::Index, ReadLevel::Follower]) {
-                let (id, body) = (RequestId::new(2, number), Request::ReadAt(level, ()));
+                let (id, body) = (RequestId::new(2, number), Request::ReadAt(level, Query::Count));
                 node.handle(now, Input::Request { id, body }, &mut out);
             }
         }
@@ -315,25 +270,22 @@ fn slow_state_machine_is_applied_over_several_flushes() {
 /// If the follower acknowledged every append, unapplied entries would accumulate until it ran out of memory.
 #[test]
 fn follower_with_an_apply_backlog_withholds_acknowledgements() {
-    let now = Now { monotonic: cluster::Timestamp::ZERO, wall: WallTime::from_nanos(0) };
-    let members = Members::first(3).unwrap();
-    let boot = Boot { id: n(1), members, now, seed: 3, records: Vec::new() };
-    let config = Config::new(Slow(0)).trusting_disks().with_pending_bytes_max(1_000);
-    let mut out = EffectsOf::<Raft<Slow>>::new();
+    let now = START;
+    let config = Config::new(Counter::default()).trusting_disks().with_pending_bytes_max(1_000);
+    let mut out = EffectsOf::<Raft<Counter>>::new();
     out.set_patience(Duration::from_millis(10));
-    let mut node = Raft::boot(&config, boot, &mut out).unwrap();
+    let mut node = Raft::boot(&config, boot(3, Vec::new()), &mut out).unwrap();
     let term = Term::new(1);
-    let position = |index| match index {
-        0 => Position::default(),
-        _ => Position { term, index: LogIndex::new(index) },
-    };
     // Sends `count` entries after index `sent`, and returns the highest acknowledged index.
-    let mut append = |node: &mut Raft<Slow>, sent: u64, count: u64| {
-        let entry =
-            |index| Entry { term, index: LogIndex::new(index), payload: Payload::Command(()) };
+    let mut append = |node: &mut Raft<Counter>, sent: u64, count: u64| {
+        let entry = |index| Entry {
+            term,
+            index: LogIndex::new(index),
+            payload: Payload::Command(Command::Slow),
+        };
         let body = Message::Append(Append {
             term,
-            prev: position(sent),
+            prev: if sent == 0 { Position::ZERO } else { at(1, sent) },
             entries: (sent + 1..=sent + count).map(entry).collect(),
             commit: LogIndex::new(sent + count),
             round: Round::ZERO,
@@ -365,14 +317,12 @@ fn follower_with_an_apply_backlog_withholds_acknowledgements() {
 /// for new writes.
 #[test]
 fn new_leader_accepts_writes_despite_inherited_pending_entries() {
-    let now = Now { monotonic: cluster::Timestamp::ZERO, wall: WallTime::from_nanos(0) };
+    let now = START;
     let config = plain().trusting_disks().with_pending_max(3);
     let mut records = Vec::new();
     for life in 1..=3 {
-        let members = Members::first(1).unwrap();
-        let boot = Boot { id: n(1), members, now, seed: 3, records: records.clone() };
         let mut out = Out::new();
-        let mut core = Raft::boot_core(&config, boot).unwrap();
+        let mut core = Raft::boot_core(&config, boot(1, records.clone())).unwrap();
         let now = Now { monotonic: core.deadline().unwrap(), ..now };
         core.tick(now, &mut out);
         core.flush_core(now, &mut out);

@@ -4,60 +4,39 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use cluster::store::{Journal, Store as _, StoreError};
+use cluster::store::{self, Store as _, StoreError};
 use cluster::{
     Boot, Cluster as _, Effect, EffectOf, EffectsOf, Fault, Gate, Input, InputOf, Members,
     Node as _, NodeId, Now, RequestId, Timestamp, WallTime,
 };
-use raft::{Config, Group, Image, LogIndex, Raft, Record, Reply, Request, StateMachine};
-use serde::{Deserialize, Serialize};
+use raft::{Config, Group, Raft, Record, Reply, Request};
 use wal::{Restart, SimDirectory, Trouble};
 
-/// A state machine that stores every written value, in order.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct List(pub(crate) Vec<u64>);
+use crate::journal::Journal;
 
-impl StateMachine for List {
-    type Command = u64;
-    /// The index of the value in the list.
-    type Output = usize;
-    type Query = ();
-    type Answer = Vec<u64>;
-    type Snapshot = Image<Self>;
-
-    fn apply(&mut self, _: LogIndex, value: &u64) -> usize {
-        self.0.push(*value);
-        self.0.len() - 1
-    }
-
-    fn query(&self, (): &()) -> Vec<u64> {
-        self.0.clone()
-    }
-}
-
-type Log = Journal<Record<u64>, SimDirectory>;
+type Log = store::Journal<Record<u64>, SimDirectory>;
 
 /// Uses small limits, so that the run includes many segment rollovers, snapshots and compactions.
-fn config() -> Config<List> {
-    Config::new(List::default()).with_snapshot_every(8).with_keep_behind(4).with_lag_max(8)
+fn config() -> Config<Journal> {
+    Config::new(Journal::default()).with_snapshot_every(8).with_keep_behind(4).with_lag_max(8)
 }
 
 fn log_options() -> wal::Options {
-    Journal::<()>::options().segment_bytes(4096).prepare_bytes(512)
+    store::Journal::<()>::options().segment_bytes(4096).prepare_bytes(512)
 }
 
 /// One incarnation of a node, with its write-ahead log.
 struct Incarnation {
-    raft: Raft<List>,
+    raft: Raft<Journal>,
     log: Log,
-    out: EffectsOf<Raft<List>>,
+    out: EffectsOf<Raft<Journal>>,
 }
 
 struct Host {
     id: NodeId,
     directory: SimDirectory,
     incarnation: Option<Incarnation>,
-    inbox: VecDeque<InputOf<Raft<List>>>,
+    inbox: VecDeque<InputOf<Raft<Journal>>>,
 }
 
 /// The single fault to inject in a run.
@@ -78,7 +57,7 @@ struct Room {
     now: Now,
     seed: u64,
     asked: u64,
-    answers: BTreeMap<RequestId, Reply<List>>,
+    answers: BTreeMap<RequestId, Reply<Journal>>,
     /// Every value that was submitted.
     sent: BTreeSet<u64>,
     /// The acknowledged values, keyed by their index in the list.
@@ -113,7 +92,7 @@ impl Room {
             Ok((log, records)) => {
                 let members = self.members.clone();
                 let boot = Boot { id: host.id, members, now: self.now, seed: self.seed, records };
-                let mut out = EffectsOf::<Raft<List>>::new();
+                let mut out = EffectsOf::<Raft<Journal>>::new();
                 let raft = Raft::boot(&config(), boot, &mut out).expect("the records are sound");
                 host.incarnation = Some(Incarnation { raft, log, out });
                 host.inbox.clear();
@@ -195,7 +174,7 @@ impl Room {
         result
     }
 
-    fn ask(&mut self, place: usize, body: Request<List>) -> RequestId {
+    fn ask(&mut self, place: usize, body: Request<Journal>) -> RequestId {
         self.asked += 1;
         let id = RequestId::new(0, self.asked);
         self.hosts[place].inbox.push_back(Input::Request { id, body });
@@ -262,7 +241,7 @@ impl Room {
 /// Executes a node's effects with at most one sync. Returns `true` if any record became durable.
 fn carry_out(
     incarnation: &mut Incarnation,
-    leave: &mut Vec<EffectOf<Raft<List>>>,
+    leave: &mut Vec<EffectOf<Raft<Journal>>>,
 ) -> Result<bool, StoreError> {
     let mut waiting = Vec::new();
     let mut wrote = false;
@@ -365,7 +344,7 @@ fn group_with_a_directory_keeps_its_data_across_restarts() {
     let directory = tempfile::TempDir::new().expect("a directory");
     let config = || config().with_election_timeout(LIMIT / 40..=LIMIT / 20);
     for incarnation in 0..3 {
-        let builder = Group::builder(List::default()).directory(directory.path()).timeout(LIMIT);
+        let builder = Group::builder(Journal::default()).directory(directory.path()).timeout(LIMIT);
         let mut group = builder.config(|_| config()).start().expect("valid");
         let list = group.handle();
         let before: Vec<u64> = (0..incarnation * 40).collect();
@@ -385,14 +364,14 @@ fn group_with_a_directory_keeps_its_data_across_restarts() {
 #[test]
 fn a_group_without_a_majority_of_journals_does_not_start() {
     let directory = tempfile::TempDir::new().expect("a directory");
-    let start = || Group::builder(List::default()).directory(directory.path()).start();
+    let start = || Group::builder(Journal::default()).directory(directory.path()).start();
     let spoil = |node| {
         let path = directory.path().join(node);
         std::fs::remove_dir_all(&path).expect("remove");
         std::fs::write(&path, "no journal").expect("write");
         path.display().to_string()
     };
-    let write = |group: Group<List>| group.handle().write(1).wait().expect("call succeeds");
+    let write = |group: Group<Journal>| group.handle().write(1).wait().expect("call succeeds");
     write(start().expect("all journals are valid"));
     spoil("n2");
     write(start().expect("the others are a majority"));

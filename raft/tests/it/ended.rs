@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use cluster::sim::Options;
-use cluster::{Cluster, Fault, Input};
+use cluster::{Fault, Input};
 use raft::Config;
 
 use crate::journal::Journal;
-use crate::manual_cluster::n;
-use crate::paper::{at, last_vote, request_vote, table};
-use crate::sim_cluster::{SECOND, SimCluster, config};
-
-const MILLI: Duration = Duration::from_millis(1);
+use crate::manual_cluster::{ManualCluster, n};
+use crate::messages::{at, request_vote};
+use crate::sim_cluster::{MILLI, SECOND, SimCluster, config};
 
 /// Returns the time from a leader crash to the next leader, for each of 50 seeds. The election timeout is one to two
 /// seconds.
@@ -24,7 +22,7 @@ fn outages(nodes: usize, tells_ends: bool) -> Vec<Duration> {
         let leader = cluster.await_leader();
         cluster.run(SECOND);
         let crash = cluster.sim_now();
-        cluster.sim.inject(&Fault::Crash { node: leader }).expect("inject");
+        cluster.crash(leader);
         cluster.wait("another leader", 10 * SECOND, |cluster| cluster.leader().is_some());
         cluster.sim_now().since(crash)
     };
@@ -44,123 +42,118 @@ fn exit_hint_triggers_failover_before_the_election_timeout() {
 /// Voters start elections in turn. A voter that has received the hint grants its vote despite leader stickiness.
 #[test]
 fn hinted_voters_campaign_in_turn_and_grant_votes() {
-    let mut table = table(5, config());
-    table.elect(5, &[1, 2, 3, 4]);
-    let told = table.clock();
+    let mut cluster = ManualCluster::new(5, config());
+    cluster.elect(5, &[1, 2, 3, 4]);
+    let told = cluster.clock();
     for node in [1, 3] {
-        table.input(n(node), Input::Ended { node: n(5) });
+        cluster.input(node, Input::Ended { node: n(5) });
     }
     // Each turn lasts an eighth of 150 ms. n1 has the first turn and n3 the third.
-    assert_eq!(table.deadline(n(1)).since(told), 150 * MILLI / 8);
-    assert_eq!(table.deadline(n(3)).since(told), 150 * MILLI / 8 * 3);
-    table.inject(n(1), n(3), request_vote(2, at(1, 1)));
-    assert_eq!(last_vote(&table), (2, true));
+    assert_eq!(cluster.deadline(1).since(told), 150 * MILLI / 8);
+    assert_eq!(cluster.deadline(3).since(told), 150 * MILLI / 8 * 3);
+    cluster.inject(1, 3, request_vote(2, at(1, 1)));
+    assert_eq!(cluster.last_vote(), (2, true));
     // A voter that has not received the hint ignores the request.
-    table.wires.clear();
-    table.inject(n(1), n(2), request_vote(2, at(1, 1)));
-    assert!(table.wires.is_empty());
+    cluster.wires.clear();
+    cluster.inject(1, 2, request_vote(2, at(1, 1)));
+    assert!(cluster.wires.is_empty());
 }
 
 /// The replies of the only other live voter are lost. The candidate retries after every voter has had a turn.
 #[test]
 fn hinted_voter_retries_after_a_full_round_of_turns() {
-    let mut table = table(3, config());
-    table.elect(3, &[1, 2]);
-    let told = table.clock();
+    let mut cluster = ManualCluster::new(3, config());
+    cluster.elect(3, &[1, 2]);
+    let told = cluster.clock();
     for node in [1, 2] {
-        table.input(n(node), Input::Ended { node: n(3) });
+        cluster.input(node, Input::Ended { node: n(3) });
     }
     let turn = 150 * MILLI / 8;
     for number in [1, 3, 5] {
-        assert_eq!(table.deadline(n(1)).since(told), number * turn);
-        table.tick(n(1));
-        table.wires.retain(|wire| wire.to == n(2));
-        while !table.wires.is_empty() && number < 5 {
-            table.deliver(0);
-            table.wires.retain(|wire| wire.to == n(2));
+        assert_eq!(cluster.deadline(1).since(told), number * turn);
+        cluster.tick(1);
+        cluster.wires.retain(|wire| wire.to == 2);
+        while !cluster.wires.is_empty() && number < 5 {
+            cluster.deliver(0);
+            cluster.wires.retain(|wire| wire.to == 2);
         }
     }
-    table.settle(&[1, 2]);
-    assert!(table.node(n(1)).is_leader());
-    assert!(table.deadline(n(2)).since(table.clock()) >= 150 * MILLI, "normal timeout");
-    table.assert_safe();
+    cluster.settle(&[1, 2]);
+    assert!(cluster.is_leader(1));
+    assert!(cluster.deadline(2).since(cluster.clock()) >= 150 * MILLI, "normal timeout");
+    cluster.assert_safe();
 }
 
 /// If only one node receives the hint, the other voters reject it only until their leader stickiness expires.
 #[test]
 fn sole_hinted_voter_is_elected_once_stickiness_expires() {
-    let mut table = table(3, config());
-    table.elect(3, &[1, 2]);
-    let told = table.clock();
-    table.input(n(1), Input::Ended { node: n(3) });
-    while !table.node(n(1)).is_leader() {
-        table.tick(n(1));
-        table.settle(&[1, 2]);
-        assert!(table.clock().since(told) <= 150 * MILLI * 5 / 4, "the hint had no effect");
+    let mut cluster = ManualCluster::new(3, config());
+    cluster.elect(3, &[1, 2]);
+    let told = cluster.clock();
+    cluster.input(1, Input::Ended { node: n(3) });
+    while !cluster.is_leader(1) {
+        cluster.round(1, &[1, 2]);
+        assert!(cluster.clock().since(told) <= 150 * MILLI * 5 / 4, "the hint had no effect");
     }
-    table.assert_safe();
+    cluster.assert_safe();
 }
 
 /// Any message from a leader restores the normal timeout, even from the leader that was reported as exited.
 #[test]
 fn message_from_the_leader_cancels_the_exit_hint() {
-    let mut table = table(3, config());
-    table.elect(3, &[1, 2]);
-    table.input(n(1), Input::Ended { node: n(3) });
-    table.tick(n(1));
-    table.wires.clear();
-    table.tick(n(3));
-    table.settle(&[1, 3]);
-    assert_eq!(table.node(n(1)).leader(), Some(n(3)));
-    table.tick(n(1));
-    assert!(table.deadline(n(1)).since(table.clock()) >= 150 * MILLI);
+    let mut cluster = ManualCluster::new(3, config());
+    cluster.elect(3, &[1, 2]);
+    cluster.input(1, Input::Ended { node: n(3) });
+    cluster.tick(1);
+    cluster.wires.clear();
+    cluster.round(3, &[1, 3]);
+    assert_eq!(cluster.node(1).leader(), Some(n(3)));
+    cluster.tick(1);
+    assert!(cluster.deadline(1).since(cluster.clock()) >= 150 * MILLI);
 }
 
 /// Entries from the exited leader become durable after the hint. The sync must not count as contact with a leader.
 #[test]
 fn late_sync_does_not_cancel_the_exit_hint() {
-    let mut table = table(3, config());
-    table.elect(1, &[2, 3]);
-    table.instant_disks = false;
-    table.write(n(1), 7);
-    table.settle(&[1, 2]);
-    table.input(n(2), Input::Ended { node: n(1) });
-    let stands = table.deadline(n(2));
-    table.sync(n(2));
-    assert_eq!(table.deadline(n(2)), stands);
+    let mut cluster = ManualCluster::led(3, config());
+    cluster.instant_disks = false;
+    cluster.replicate(1, [7], &[1, 2]);
+    cluster.input(2, Input::Ended { node: n(1) });
+    let stands = cluster.deadline(2);
+    cluster.sync(2);
+    assert_eq!(cluster.deadline(2), stands);
 }
 
 /// A witness never starts an election, so the other voters do not wait for its turn.
 #[test]
 fn witnesses_are_skipped_in_the_campaign_order() {
-    let mut table = table(3, config().with_witnesses([n(1)]));
-    table.elect(3, &[1, 2]);
-    let told = table.clock();
-    table.input(n(2), Input::Ended { node: n(3) });
-    assert_eq!(table.deadline(n(2)).since(told), 150 * MILLI / 8);
+    let mut cluster = ManualCluster::new(3, config().with_witnesses([n(1)]));
+    cluster.elect(3, &[1, 2]);
+    let told = cluster.clock();
+    cluster.input(2, Input::Ended { node: n(3) });
+    assert_eq!(cluster.deadline(2).since(told), 150 * MILLI / 8);
 }
 
 #[test]
 fn exit_hint_for_a_follower_is_ignored() {
-    let mut table = table(3, config());
-    table.elect(1, &[2, 3]);
-    let before = table.deadline(n(2));
-    table.input(n(2), Input::Ended { node: n(3) });
-    assert_eq!(table.deadline(n(2)), before);
-    table.wires.clear();
-    table.inject(n(3), n(2), request_vote(9, at(9, 9)));
-    assert!(table.wires.is_empty());
+    let mut cluster = ManualCluster::led(3, config());
+    let before = cluster.deadline(2);
+    cluster.input(2, Input::Ended { node: n(3) });
+    assert_eq!(cluster.deadline(2), before);
+    cluster.wires.clear();
+    cluster.inject(3, 2, request_vote(9, at(9, 9)));
+    assert!(cluster.wires.is_empty());
 }
 
 /// A leader's lease relies on its followers not electing another node for a while, so they must ignore the hint.
 pub(crate) fn a_lease_outlives_hints(config: Config<Journal>) {
-    let mut table = table(3, config.with_lease(1_000));
-    table.pass(SECOND);
-    table.elect(1, &[2, 3]);
-    table.input(n(2), Input::Ended { node: n(1) });
-    table.wires.clear();
-    table.inject(n(3), n(2), request_vote(9, at(9, 9)));
-    assert!(table.wires.is_empty(), "n2 replied during the lease");
+    let mut cluster = ManualCluster::new(3, config.with_lease(1_000));
+    cluster.pass(SECOND);
+    cluster.elect(1, &[2, 3]);
+    cluster.input(2, Input::Ended { node: n(1) });
+    cluster.wires.clear();
+    cluster.inject(3, 2, request_vote(9, at(9, 9)));
+    assert!(cluster.wires.is_empty(), "n2 replied during the lease");
 }
 
 #[test]
@@ -181,12 +174,12 @@ fn a_wrong_hint_costs_an_election_at_most() {
             delay_max: 100 * MILLI,
             ..cluster::LinkFault::default()
         };
-        cluster.sim.inject(&Fault::Links(late)).expect("inject");
+        cluster.inject(&Fault::Links(late));
         let leader = cluster.leader().expect("a leader");
-        cluster.sim.inject(&Fault::Crash { node: leader }).expect("inject");
-        cluster.sim.inject(&Fault::Restart { node: leader }).expect("inject");
+        cluster.crash(leader);
+        cluster.restart(leader);
         cluster.run(SECOND);
-        cluster.sim.inject(&Fault::Links(cluster::LinkFault::default())).expect("inject");
+        cluster.inject(&Fault::Links(cluster::LinkFault::default()));
         cluster.await_leader();
         assert!(cluster.write(2) > place, "seed {seed}");
         cluster.assert_safe();

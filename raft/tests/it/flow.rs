@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use cluster::sim::Options;
 use cluster::{Cluster, LinkFault};
-use raft::{Change, Config, Error, Message, Reply, Request};
+use raft::{Change, Config, Error, Reply, Request};
 
 use crate::journal::Journal;
-use crate::manual_cluster::{ManualCluster, n};
-use crate::paper::table;
+use crate::manual_cluster::ManualCluster;
 use crate::sim_cluster::{SECOND, SimCluster, config};
 
 /// Limits an append to three commands and the window to eight. A `Journal` command has eight bytes.
@@ -16,73 +14,52 @@ fn small(config: Config<Journal>) -> Config<Journal> {
     config.with_append_bytes_max(24).with_inflight_bytes_max(64)
 }
 
-/// Returns the number of entries in each pending append to node `id`.
-fn appends_to(table: &ManualCluster, id: u32) -> Vec<usize> {
-    let of = |message: &Message<u64>| match message {
-        Message::Append(append) => Some(append.entries.len()),
-        _ => None,
-    };
-    table
-        .wires
-        .iter()
-        .filter(|wire| wire.to == n(id))
-        .filter_map(|wire| of(&wire.message))
-        .collect()
-}
-
-fn written(table: &ManualCluster, id: u32) -> usize {
-    table.node(n(id)).last_index().get() as usize - 1
+fn written(cluster: &ManualCluster, id: u32) -> usize {
+    cluster.node(id).last_index().get() as usize - 1
 }
 
 #[test]
 fn a_command_that_is_too_large_is_refused() {
-    let mut table = table(3, config().with_entry_bytes_max(7));
-    table.elect(1, &[2, 3]);
-    let request = table.write(n(1), 10);
-    let answer = table.answer(request);
-    assert!(matches!(answer, Some(Err(Error::TooLarge { bytes: 8, limit: 7 }))), "{answer:?}");
-    assert_eq!(written(&table, 1), 0);
-    assert!(table.wires.is_empty(), "nothing was done");
+    let mut cluster = ManualCluster::led(3, config().with_entry_bytes_max(7));
+    let request = cluster.write(1, 10);
+    cluster.assert_failed(request, Error::TooLarge { bytes: 8, limit: 7 });
+    assert_eq!(written(&cluster, 1), 0);
+    assert!(cluster.wires.is_empty(), "nothing was done");
 }
 
 #[test]
 fn appends_and_windows_are_bounded_by_bytes() {
-    let mut table = table(3, small(config()));
-    table.elect(1, &[2, 3]);
-    for value in 1..=50 {
-        table.write(n(1), value);
-    }
+    let mut cluster = ManualCluster::led(3, small(config()));
+    cluster.write_all(1, 1..=50);
     // The window holds exactly eight entries of eight bytes.
-    assert_eq!(appends_to(&table, 2), [1; 8]);
-    table.wires.clear();
-    table.tick(n(1));
+    assert_eq!(cluster.appends_to(2), [1; 8]);
+    cluster.wires.clear();
+    cluster.tick(1);
     // The window is full, so the heartbeat is an empty append.
-    assert_eq!(appends_to(&table, 2), [0]);
-    assert_eq!(appends_to(&table, 3), [0]);
+    assert_eq!(cluster.appends_to(2), [0]);
+    assert_eq!(cluster.appends_to(3), [0]);
     // The followers reject the heartbeat. The leader sends one probe, and then the rest in appends of three entries.
     let mut largest = 0;
-    while !table.wires.is_empty() {
-        let (two, three) = (appends_to(&table, 2), appends_to(&table, 3));
+    while !cluster.wires.is_empty() {
+        let (two, three) = (cluster.appends_to(2), cluster.appends_to(3));
         largest = largest.max(two.iter().copied().max().unwrap_or(0));
         assert!(two.iter().sum::<usize>() <= 10 && three.iter().sum::<usize>() <= 10);
-        table.deliver(0);
+        cluster.deliver(0);
     }
     assert_eq!(largest, 3);
-    assert_eq!((written(&table, 2), written(&table, 3)), (50, 50));
-    assert_eq!(table.commit(1), 51);
+    assert_eq!((written(&cluster, 2), written(&cluster, 3)), (50, 50));
+    assert_eq!(cluster.commit(1), 51);
 }
 
 /// An entry cannot be split, so one entry is always allowed regardless of its size.
 #[test]
 fn a_window_smaller_than_an_entry_lets_one_through_at_a_time() {
-    let mut table = table(3, config().with_append_bytes_max(1).with_inflight_bytes_max(1));
-    table.elect(1, &[2, 3]);
-    for value in 1..=5 {
-        table.write(n(1), value);
-    }
-    assert_eq!(appends_to(&table, 2), [1]);
-    table.settle(&[1, 2, 3]);
-    assert_eq!(table.commit(1), 6);
+    let mut cluster =
+        ManualCluster::led(3, config().with_append_bytes_max(1).with_inflight_bytes_max(1));
+    cluster.write_all(1, 1..=5);
+    assert_eq!(cluster.appends_to(2), [1]);
+    cluster.settle(&[1, 2, 3]);
+    assert_eq!(cluster.commit(1), 6);
 }
 
 /// A common mistake is to let lost appends occupy the window forever.
@@ -92,37 +69,29 @@ fn lost_appends_do_not_block_the_window() {
 }
 
 pub(crate) fn windows_open_again(config: Config<Journal>) {
-    let mut table = table(3, small(config));
-    table.elect(1, &[2, 3]);
+    let mut cluster = ManualCluster::led(3, small(config));
     for round in 1..=20 {
-        for value in 1..=8 {
-            table.write(n(1), round * 10 + value);
-        }
+        cluster.write_all(1, (1..=8).map(|value| round * 10 + value));
         // All appends are lost, and so is the following probe.
-        table.wires.clear();
-        table.tick(n(1));
-        table.wires.clear();
-        table.beat(1, &[2, 3], Duration::from_millis(100));
-        assert_eq!(written(&table, 2), 8 * round as usize, "round {round}");
-        assert_eq!(table.commit(1), 1 + 8 * round);
+        cluster.wires.clear();
+        cluster.tick(1);
+        cluster.wires.clear();
+        cluster.beat(1, &[2, 3], Duration::from_millis(100));
+        assert_eq!(written(&cluster, 2), 8 * round as usize, "round {round}");
+        assert_eq!(cluster.commit(1), 1 + 8 * round);
     }
 }
 
 /// The window also reopens if the appends arrive but their acknowledgements are lost.
 #[test]
 fn lost_acknowledgements_do_not_block_the_window() {
-    let mut table = table(3, small(config()));
-    table.elect(1, &[2, 3]);
+    let mut cluster = ManualCluster::led(3, small(config()));
     for round in 1..=20 {
-        for value in 1..=8 {
-            table.write(n(1), round * 10 + value);
-        }
-        while let Some(place) = table.wires.iter().position(|wire| wire.to != n(1)) {
-            table.deliver(place);
-        }
-        table.wires.clear();
-        table.beat(1, &[2, 3], Duration::from_millis(100));
-        assert_eq!(table.commit(1), 1 + 8 * round);
+        cluster.write_all(1, (1..=8).map(|value| round * 10 + value));
+        cluster.deliver_all(|wire| wire.to != 1);
+        cluster.wires.clear();
+        cluster.beat(1, &[2, 3], Duration::from_millis(100));
+        assert_eq!(cluster.commit(1), 1 + 8 * round);
     }
 }
 
@@ -133,7 +102,7 @@ fn follower_on_a_lossy_link_does_not_starve() {
     for seed in 0..10 {
         for window in [2, 1000] {
             let config = config().with_inflight_max(window).with_entries_max(16);
-            let mut cluster = SimCluster::with(3, config, Options::seeded(seed));
+            let mut cluster = SimCluster::new(3, config, seed);
             cluster.await_leader();
             cluster.inject(&cluster::Fault::Links(LinkFault {
                 loss_ppm: 100_000,
@@ -151,12 +120,9 @@ fn follower_on_a_lossy_link_does_not_starve() {
                 }
                 cluster.run(Duration::from_millis(10));
             }
-            let came: Vec<u64> = cluster
-                .members()
-                .into_iter()
-                .map(|id| cluster.node(id).last_index().get())
-                .collect();
-            let (least, most) = (came.iter().min().unwrap(), came.iter().max().unwrap());
+            let last_index = |id| cluster.node(id).last_index().get();
+            let ends: Vec<u64> = cluster.members().into_iter().map(last_index).collect();
+            let (least, most) = (ends.iter().min().unwrap(), ends.iter().max().unwrap());
             // The lag is less than 200 ms worth of writes.
             assert!(most - least < 200, "seed {seed}, window {window}: {least} of {most}");
             cluster.inject(&cluster::Fault::Links(LinkFault::default()));
@@ -173,11 +139,10 @@ fn follower_on_a_lossy_link_does_not_starve() {
 /// it did in openraft#1810.
 #[test]
 fn hung_follower_blocks_neither_writes_nor_its_removal() {
-    let mut cluster =
-        SimCluster::with(3, config().with_entries_max(8).with_inflight_max(4), Options::seeded(5));
+    let mut cluster = SimCluster::new(3, config().with_entries_max(8).with_inflight_max(4), 5);
     cluster.write(1);
     let leader = cluster.await_leader();
-    let hung = cluster.members().into_iter().find(|&id| id != leader).unwrap();
+    let hung = cluster.others(leader)[0];
     cluster.inject(&cluster::Fault::Pause { node: hung });
     let (before, _) = cluster.sim.messages();
     for value in 2..500 {

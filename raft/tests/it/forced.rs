@@ -7,10 +7,9 @@ use cluster::store::{Store, StoreError};
 use cluster::threads::Options;
 use cluster::{Members, NodeId, PersistCount};
 use raft::recovery::{RecoveryError, Survey, Survivor};
-use raft::{
-    Builder, Change, Config, DiskId, Error, Group, MemberStatus, ReadLevel, Record, Request,
-};
+use raft::{Change, Config, DiskId, Error, Group, MemberStatus, ReadLevel, Record, Request};
 
+use crate::handles::write_all;
 use crate::journal::Journal;
 use crate::manual_cluster::{ManualCluster, n};
 use crate::mock_cluster::LONG;
@@ -19,9 +18,9 @@ use crate::sim_cluster::{config, plain};
 
 /// An in-memory store for use with `ManualCluster`. The second field counts the calls to `close`.
 #[derive(Default)]
-struct Shelf(Vec<Record<u64>>, u32);
+struct MemoryStore(Vec<Record<u64>>, u32);
 
-impl Store<Record<u64>> for &mut Shelf {
+impl Store<Record<u64>> for &mut MemoryStore {
     fn append(&mut self, record: Record<u64>) -> Result<(), StoreError> {
         self.0.push(record);
         Ok(())
@@ -46,7 +45,7 @@ fn members() -> Members {
 }
 
 fn group(directory: &Path) -> Group<Journal> {
-    let builder: Builder<Journal> = Group::builder(Journal::default()).nodes(5);
+    let builder = Group::builder(Journal::default()).nodes(5);
     let builder = builder.directory(directory).timeout(LONG).options(Options::default());
     builder.start().expect("valid config")
 }
@@ -69,9 +68,7 @@ fn manual_recovery_continues_with_two_of_five_nodes() {
     let path = directory.path();
     let running = group(path);
     let handle = running.handle();
-    for value in 1..=50 {
-        handle.write(value).wait().unwrap();
-    }
+    write_all(&handle, 1..=50);
     assert!(
         matches!(open(path, 1), Err(RecoveryError::Open(_))),
         "recovery must not open the journal of a running node"
@@ -101,7 +98,7 @@ fn manual_recovery_continues_with_two_of_five_nodes() {
     let handle = running.handle();
     let count = handle.write(51).wait().expect("the two serve");
     assert!(count >= 50, "acknowledged writes were lost");
-    let held = handle.read_at(ReadLevel::Index, ()).wait().unwrap();
+    let held = handle.read_at(ReadLevel::Index, ()).wait().unwrap().len();
     assert!(held > count);
     // The lost nodes have restarted with empty disks, and are not voters until they are added.
     for id in 3..=5 {
@@ -120,9 +117,7 @@ fn cluster_is_restored_from_a_copy_of_one_directory() {
     let (before, after) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let running = group(before.path());
     let handle = running.handle();
-    for value in 1..=50 {
-        handle.write(value).wait().unwrap();
-    }
+    write_all(&handle, 1..=50);
     let applied = |id| handle.status(n(id)).wait().unwrap().applied;
     while applied(2) < applied(1).max(applied(3)) {
         std::thread::yield_now();
@@ -137,7 +132,7 @@ fn cluster_is_restored_from_a_copy_of_one_directory() {
     for id in [1, 3] {
         handle.change(Change::AddVoter(n(id))).wait().expect("the node catches up");
     }
-    let held = handle.read(()).wait().unwrap();
+    let held = handle.read(()).wait().unwrap().len();
     assert!(held >= 50, "{held} of 50 are there");
     assert_eq!(handle.write(51).wait(), Ok(held));
     assert_eq!(handle.status(n(3)).wait().unwrap().recognition, MemberStatus::Voter);
@@ -160,24 +155,24 @@ fn manual_recovery_rejects_invalid_input() {
     let path = directory.path();
     assert!(matches!(open(path, 1), Err(RecoveryError::Open(_))), "no journal exists");
     assert!(!path.join("n1").exists(), "a directory was created");
-    let refused = |keep: &[NodeId], shelf: &mut Shelf| {
-        let records = shelf.0.clone();
+    let refused = |keep: &[NodeId], store: &mut MemoryStore| {
+        let records = store.0.clone();
         let config = plain().with_voters([n(1), n(2), n(3)]);
-        let survivor = Survivor::on(&mut *shelf, records, n(1), members(), &config).unwrap();
+        let survivor = Survivor::on(&mut *store, records, n(1), members(), &config).unwrap();
         let refusal = survivor.go_on_with(keep).expect_err("invalid input");
         refusal.to_string()
     };
-    let empty = refused(&[n(1)], &mut Shelf::default());
+    let empty = refused(&[n(1)], &mut MemoryStore::default());
     assert!(empty.contains("empty"), "{empty}");
-    let mut table = ManualCluster::new(5, plain().with_voters([n(1), n(2), n(3)]), 1);
-    table.elect(1, &[2, 3]);
-    let mut shelf = Shelf(table.records(n(1)).to_vec(), 0);
-    let before = shelf.0.len();
-    let kept = refused(&[n(2), n(3)], &mut shelf);
+    let mut cluster = ManualCluster::seeded(5, plain().with_voters([n(1), n(2), n(3)]), 1);
+    cluster.elect(1, &[2, 3]);
+    let mut store = MemoryStore(cluster.records(1).to_vec(), 0);
+    let before = store.0.len();
+    let kept = refused(&[n(2), n(3)], &mut store);
     assert!(kept.contains("n1 is not among the nodes to keep"), "{kept}");
-    let voter = refused(&[n(1), n(4)], &mut shelf);
+    let voter = refused(&[n(1), n(4)], &mut store);
     assert!(voter.contains("n4 has no vote"), "{voter}");
-    assert_eq!(shelf.0.len(), before, "nothing was done");
+    assert_eq!(store.0.len(), before, "nothing was done");
 }
 
 /// Three of five nodes are presumed lost, and the other two are recovered. The three then return with their disks
@@ -187,84 +182,70 @@ fn manual_recovery_fences_lost_nodes_that_return() {
     for config in
         [plain(), config(), plain().with_snapshot_every(3).with_keep_behind(0).with_lag_max(0)]
     {
-        lost_ones_return(config);
+        lost_nodes_return(config);
     }
 }
 
 /// Recovers with n1 and n2 as the voters, and elects n1, which has the longer log. All nodes must be down.
-fn go_on_with_two(table: &mut ManualCluster, config: &Config<Journal>) {
-    let mut shelf = Shelf(table.records(n(1)).to_vec(), 0);
-    let records = shelf.0.clone();
-    let survivor = Survivor::on(&mut shelf, records, n(1), members(), config).unwrap();
+fn recover_with_two(cluster: &mut ManualCluster, config: &Config<Journal>) {
+    let mut store = MemoryStore(cluster.records(1).to_vec(), 0);
+    let records = store.0.clone();
+    let survivor = Survivor::on(&mut store, records, n(1), members(), config).unwrap();
     survivor.go_on_with(&[n(1), n(2)]).unwrap();
-    assert_eq!(shelf.1, 1, "recovery must close the store");
-    table.wires.clear();
-    table.replace_disk(n(1), shelf.0);
-    table.restart(n(2));
-    table.wires.clear();
-    for _ in 0..2 {
-        table.tick(n(1));
-        table.settle(&[1, 2]);
-    }
-    assert!(table.node(n(1)).is_leader());
+    assert_eq!(store.1, 1, "recovery must close the store");
+    cluster.wires.clear();
+    cluster.replace_disk(1, store.0);
+    cluster.restart(2);
+    cluster.wires.clear();
+    cluster.rounds(1, &[1, 2], 2);
+    assert!(cluster.is_leader(1));
 }
 
-fn lost_ones_return(config: Config<Journal>) {
-    let mut table = ManualCluster::checked(5, config.clone(), 1);
+fn lost_nodes_return(config: Config<Journal>) {
+    let mut cluster = ManualCluster::checked(5, config.clone(), 1);
     let all = [1, 2, 3, 4, 5];
-    table.settle(&all);
-    table.elect(3, &all);
-    for value in 1..=6 {
-        table.write(n(3), value);
-        table.settle(&all);
-    }
-    table.write(n(3), 7);
-    table.settle(&[1, 3]);
-    for id in all {
-        table.crash(n(id), 0);
-    }
-    let survey = |table: &ManualCluster, id: u32| {
-        let mut shelf = Shelf(table.records(n(id)).to_vec(), 0);
-        let records = shelf.0.clone();
-        Survivor::on(&mut shelf, records, n(id), members(), &config).unwrap().survey()
+    cluster.settle(&all);
+    cluster.elect(3, &all);
+    cluster.replicate(3, 1..=6, &all);
+    cluster.replicate(3, [7], &[1, 3]);
+    cluster.crash_all(&all);
+    let survey = |cluster: &ManualCluster, id: u32| {
+        let mut store = MemoryStore(cluster.records(id).to_vec(), 0);
+        let records = store.0.clone();
+        Survivor::on(&mut store, records, n(id), members(), &config).unwrap().survey()
     };
-    assert!(survey(&table, 1).last > survey(&table, 2).last, "n1 has the longer log");
-    go_on_with_two(&mut table, &config);
-    table.write(n(1), 8);
-    table.settle(&[1, 2]);
-    let values = |table: &ManualCluster, id: u32| table.node(n(id)).machine().values.clone();
-    assert_eq!(values(&table, 1), [1, 2, 3, 4, 5, 6, 7, 8]);
+    assert!(survey(&cluster, 1).last > survey(&cluster, 2).last, "n1 has the longer log");
+    recover_with_two(&mut cluster, &config);
+    cluster.replicate(1, [8], &[1, 2]);
+    assert_eq!(cluster.values(1), [1, 2, 3, 4, 5, 6, 7, 8]);
     // A majority of the old configuration returns, and elects a leader before it contacts the recovered nodes.
     for id in [3, 4, 5] {
-        table.restart(n(id));
+        cluster.restart(id);
     }
-    table.wires.clear();
-    table.tick(n(4));
-    table.settle(&[3, 4, 5]);
-    let lost_leader = [3, 4, 5].into_iter().find(|&id| table.node(n(id)).is_leader());
+    cluster.wires.clear();
+    cluster.round(4, &[3, 4, 5]);
+    let lost_leader = [3, 4, 5].into_iter().find(|&id| cluster.is_leader(id));
     let lost_leader = lost_leader.unwrap_or_else(|| {
-        table.elect(3, &[4, 5]);
+        cluster.elect(3, &[4, 5]);
         3
     });
-    let term = table.node(n(1)).term();
+    let term = cluster.node(1).term();
     // That leader steps down as soon as it contacts the recovered nodes.
-    table.tick(n(lost_leader));
-    table.settle(&all);
-    assert!(!table.node(n(lost_leader)).is_leader(), "a later generation deposes it");
+    cluster.round(lost_leader, &all);
+    assert!(!cluster.is_leader(lost_leader), "a later generation deposes it");
     for _ in 0..3 {
         for id in [3, 4, 5] {
-            table.tick(n(id));
-            table.settle(&all);
+            cluster.round(id, &all);
         }
     }
-    assert!(table.node(n(1)).is_leader());
-    assert_eq!(table.node(n(1)).term(), term, "the lost nodes changed the term");
+    assert!(cluster.is_leader(1));
+    assert_eq!(cluster.node(1).term(), term, "the lost nodes changed the term");
     for id in [3, 4, 5] {
-        assert!(table.node(n(id)).term() <= term && !table.node(n(id)).is_leader());
+        assert!(cluster.node(id).term() <= term && !cluster.is_leader(id));
     }
-    table.ask(n(1), Request::Write(9));
-    table.settle(&[1, 2]);
-    assert_eq!(values(&table, 1), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    cluster.ask(1, Request::Write(9));
+    cluster.settle(&[1, 2]);
+    assert_eq!(cluster.values(1), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
 }
 
 /// The survivors open new sessions at log indexes where the lost nodes had opened other sessions. The clients of the
@@ -272,22 +253,20 @@ fn lost_ones_return(config: Config<Journal>) {
 #[test]
 fn manual_recovery_does_not_reuse_the_ids_of_lost_sessions() {
     let config = plain();
-    let mut table = ManualCluster::new(5, config.clone(), 1);
+    let mut cluster = ManualCluster::seeded(5, config.clone(), 1);
     let all = [1, 2, 3, 4, 5];
-    table.elect(3, &all);
+    cluster.elect(3, &all);
     let lost = [3, 4, 5];
-    let sessions: Vec<_> = (0..5).map(|_| open_among(&mut table, 3, &lost)).collect();
-    let end = table.commit(3);
-    for id in all {
-        table.crash(n(id), 0);
-    }
-    go_on_with_two(&mut table, &config);
-    let session = open_among(&mut table, 1, &[1, 2]);
-    assert!(table.commit(1) <= end, "the index of a lost session is reused");
+    let sessions: Vec<_> = (0..5).map(|_| open_among(&mut cluster, 3, &lost)).collect();
+    let end = cluster.commit(3);
+    cluster.crash_all(&all);
+    recover_with_two(&mut cluster, &config);
+    let session = open_among(&mut cluster, 1, &[1, 2]);
+    assert!(cluster.commit(1) <= end, "the index of a lost session is reused");
     let mut submit = |session, value| {
-        let request = table.ask(n(1), submission(session, 1, 1, value));
-        table.settle(&[1, 2]);
-        answer(&table, request)
+        let request = cluster.ask(1, submission(session, 1, 1, value));
+        cluster.settle(&[1, 2]);
+        answer(&cluster, request)
     };
     assert!(submit(session, 7).is_ok());
     for session in sessions {

@@ -5,13 +5,12 @@ use std::time::{Duration, Instant};
 use cluster::many::{GroupId, Many, Tagged};
 use cluster::sim::{Options, Sim};
 use cluster::{Cluster as _, Fault, Members, Node as _, NodeId, Role};
-use raft::{
-    Append, CallError, Config, Entries, Entry, Error, Group, GroupsBuilder, Handle, Kind, LogIndex,
-    Message, Payload, Position, Raft, Request, Round, Term,
-};
+use raft::{CallError, Config, Error, Group, GroupsBuilder, Handle, Raft, Request};
 
 use crate::journal::Journal;
-use crate::sim_cluster::{SECOND, config};
+use crate::manual_cluster::gauge;
+use crate::messages::{append, at};
+use crate::sim_cluster::{SECOND, config, run_for};
 
 pub(crate) type Node = Many<Raft<Journal>>;
 
@@ -38,9 +37,9 @@ pub(crate) fn leader(sim: &Sim<Node>, group: GroupId) -> Option<NodeId> {
     leaders.max_by_key(|&id| of(sim, id, group).map(Raft::term))
 }
 
-fn pass(sim: &mut Sim<Node>, span: Duration) {
-    let until = sim.now() + span;
-    while sim.poll(until).is_some() {}
+/// Returns the sum of the gauge `name` over all nodes.
+pub(crate) fn total(sim: &Sim<Node>, name: &str) -> u64 {
+    sim.members().iter().map(|&id| gauge(sim.node(id).expect("up"), name)).sum()
 }
 
 /// Returns the number of network messages per heartbeat interval for 1000 idle three-node groups whose deadlines are
@@ -49,18 +48,13 @@ fn idle_cost(tick: Duration) -> u64 {
     let count = 1000;
     let builder = groups(3, count, config()).share(|config| config.with_tick(tick));
     let mut sim = sim(3, builder);
-    pass(&mut sim, 2 * SECOND);
+    run_for(&mut sim, 2 * SECOND);
     assert!(GroupId::first(count).all(|group| leader(&sim, group).is_some()));
     let (before, heartbeats) = (sim.messages().0, 10);
-    let told = |sim: &Sim<Node>| -> u64 {
-        let gauges = |&id: &NodeId| sim.node(id).expect("up").gauges();
-        let all = sim.members().iter().flat_map(gauges);
-        all.filter(|it| it.0 == "messages bundled").map(|it| it.1).sum()
-    };
-    let told_before = told(&sim);
-    pass(&mut sim, heartbeats * Duration::from_millis(50));
+    let bundled_before = total(&sim, "messages bundled");
+    run_for(&mut sim, heartbeats * Duration::from_millis(50));
     // Each group still exchanges two heartbeats and two replies per interval.
-    let each = (told(&sim) - told_before) / u64::from(heartbeats);
+    let each = (total(&sim, "messages bundled") - bundled_before) / u64::from(heartbeats);
     assert!((3_900..4_100).contains(&each), "{each} group messages per heartbeat");
     (sim.messages().0 - before) / u64::from(heartbeats)
 }
@@ -79,18 +73,11 @@ fn thousand_idle_groups_send_few_messages() {
 /// `message_size` determines how many messages fit into one bundle.
 #[test]
 fn message_size_grows_with_the_number_of_entries() {
-    let size = Raft::<Journal>::message_size;
-    let entry = |index| {
-        let (term, index) = (Term::new(1), LogIndex::new(index));
-        Entry { term, index, payload: Payload::Command(index.get()) }
+    let size = |count| {
+        let list: Vec<_> = (1..=count).map(|value| (1, value)).collect();
+        Raft::<Journal>::message_size(&append(1, at(0, 0), &list, 0))
     };
-    let append = |count| {
-        let entries = Entries::from((1..=count).map(entry).collect::<Vec<_>>());
-        let (term, prev, round) = (Term::new(1), Position::default(), Round::default());
-        let commit = LogIndex::ZERO;
-        Message::Append(Append { term, prev, entries, commit, round, kind: Kind::Full })
-    };
-    let (empty, one, many) = (size(&append(0)), size(&append(1)), size(&append(100)));
+    let (empty, one, many) = (size(0), size(1), size(100));
     assert!(one >= empty + 8 && many - empty == 100 * (one - empty), "{empty}, {one}, {many}");
 }
 
@@ -99,14 +86,14 @@ fn message_size_grows_with_the_number_of_entries() {
 #[test]
 fn leaders_are_spread_over_the_nodes() {
     let mut sim = sim(3, groups(3, 9, config()));
-    pass(&mut sim, 2 * SECOND);
+    run_for(&mut sim, 2 * SECOND);
     for group in GroupId::first(9) {
         let preferred = sim.members()[group.get() as usize % 3];
         assert_eq!(leader(&sim, group), Some(preferred), "{group}");
     }
     let dead = sim.members()[0];
     sim.inject(&Fault::Crash { node: dead }).expect("accepted");
-    pass(&mut sim, 3 * SECOND);
+    run_for(&mut sim, 3 * SECOND);
     for group in GroupId::first(9) {
         let next = sim.members()[(group.get() as usize % 3).max(1)];
         assert_eq!(leader(&sim, group), Some(next), "{group}");
@@ -129,10 +116,10 @@ fn stalled_group_does_not_block_other_groups() {
         false => config,
     });
     let mut sim = sim(5, builder);
-    pass(&mut sim, 2 * SECOND);
+    run_for(&mut sim, 2 * SECOND);
     assert_eq!(leader(&sim, hung), Some(one));
     sim.inject(&Fault::Crash { node: two }).expect("accepted");
-    pass(&mut sim, 2 * SECOND);
+    run_for(&mut sim, 2 * SECOND);
     let mut refused = 0;
     for round in 0..50 {
         for value in 0..100 {
@@ -174,7 +161,7 @@ fn each_group_has_an_independent_handle() {
         places[value as usize % 5] += 1;
     }
     for (handle, count) in handles.iter().zip(places) {
-        assert_eq!(handle.read(()).wait(), Ok(count));
+        assert_eq!(handle.read(()).wait().unwrap().len(), count);
         let statuses = groups.members().iter().map(|&node| handle.status(node).wait());
         let roles: Vec<Role> = statuses.map(|it| it.expect("up").role).collect();
         assert!(roles.contains(&Role::Leader), "{roles:?}");
@@ -217,7 +204,8 @@ fn groups_with_a_directory_keep_their_data_across_restarts() {
             }
         }
         for (place, id) in groups.ids().enumerate() {
-            let count = groups.handle(id).expect("present").read(()).wait().expect("call succeeds");
+            let count =
+                groups.handle(id).expect("present").read(()).wait().expect("call succeeds").len();
             let least = (life + 1) * if place == 0 { 1 } else { 30 };
             assert!(count as u64 >= least, "{id} holds {count} of {least}");
         }

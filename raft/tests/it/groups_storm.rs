@@ -10,12 +10,11 @@ use cluster::{Cluster, Fault, LinkFault, Members, NodeId, RequestId, Rng, Timest
 use raft::invariants::Monitor;
 use raft::{Config, Reply, Request};
 
-use crate::groups::{Node, leader, of};
+use crate::groups::{Node, leader, of, total};
 use crate::journal::{History, Journal, What};
-use crate::sim_cluster::config;
+use crate::sim_cluster::{MILLI, config};
 use crate::storm::any_fault;
 
-const MILLI: Duration = Duration::from_millis(1);
 const GROUPS: u32 = 4;
 
 /// The observations of one group.
@@ -38,14 +37,14 @@ struct Storm {
 }
 
 /// The statistics of a run.
-struct Weather {
+struct Statistics {
     answered: usize,
     copied: u64,
     digest: u64,
 }
 
 /// Injects random faults for three seconds, then heals the cluster. An error describes the violated property.
-fn storm(seed: u64) -> Result<Weather, String> {
+fn storm(seed: u64) -> Result<Statistics, String> {
     storm_as(seed, |config| config)
 }
 
@@ -53,7 +52,7 @@ fn storm(seed: u64) -> Result<Weather, String> {
 fn storm_as(
     seed: u64,
     change: impl FnOnce(many::Config<Config<Journal>>) -> many::Config<Config<Journal>>,
-) -> Result<Weather, String> {
+) -> Result<Statistics, String> {
     let mut rng = Rng::from_seed(seed);
     let mut options = Options::seeded(seed);
     if rng.chance(500_000) {
@@ -67,8 +66,8 @@ fn storm_as(
         .with_bundle_bytes_max(1 + rng.index(4_000))
         .with_spare(rng.below(40));
     let mut storm = Storm::new(nodes, change(config), options, rng);
-    storm.rage();
-    storm.calm()
+    storm.inject_faults();
+    storm.heal_and_check()
 }
 
 /// Returns a random configuration. Half of the groups take frequent small snapshots and release their records, while
@@ -105,7 +104,7 @@ impl Storm {
         }
     }
 
-    fn rage(&mut self) {
+    fn inject_faults(&mut self) {
         let end = Timestamp::from_millis(3_000);
         while self.sim.now() < end && self.violation.is_none() {
             let pause = self.rng.span(20 * MILLI..=250 * MILLI);
@@ -127,7 +126,7 @@ impl Storm {
     }
 
     /// Heals all faults. Each group must then serve a request and converge within six seconds.
-    fn calm(mut self) -> Result<Weather, String> {
+    fn heal_and_check(mut self) -> Result<Statistics, String> {
         self.sim.inject(&Fault::Heal).expect("accepted");
         self.sim.inject(&Fault::Links(LinkFault::default())).expect("accepted");
         for node in self.sim.members().to_vec() {
@@ -152,7 +151,7 @@ impl Storm {
         self.judge()
     }
 
-    fn judge(self) -> Result<Weather, String> {
+    fn judge(self) -> Result<Statistics, String> {
         if let Some(violation) = self.violation {
             return Err(violation);
         }
@@ -167,10 +166,8 @@ impl Storm {
             seen.history.judge(values).map_err(|what| format!("{group}: {what}"))?;
             answered += seen.history.done.len();
         }
-        let gauges = |&id: &NodeId| cluster::Node::gauges(self.sim.node(id).expect("up"));
-        let gauges = self.sim.members().iter().flat_map(gauges);
-        let copied = gauges.filter(|it| it.0 == "records copied").map(|it| it.1).sum();
-        Ok(Weather { answered, copied, digest: self.sim.digest() })
+        let copied = total(&self.sim, "records copied");
+        Ok(Statistics { answered, copied, digest: self.sim.digest() })
     }
 
     /// Returns a group that has not served a request since the faults ended, or whose nodes have not converged.
@@ -240,7 +237,7 @@ impl Storm {
                 (Request::Write(value), Reply::Written { output, .. }) => {
                     What::Wrote { value, place: output }
                 }
-                (Request::Read(()), Reply::Answer(len)) => What::Read { len },
+                (Request::Read(()), Reply::Answer(values)) => What::Read { len: values.len() },
                 (request, reply) => panic!("{reply:?} to {request:?}"),
             };
             let seen = self.groups.get_mut(&group).expect("a group");
@@ -260,13 +257,9 @@ fn many_groups_stay_safe_and_recover_under_random_faults() {
     let seeds = 120;
     let (mut answered, mut copied) = (0, 0);
     for seed in 0..seeds {
-        match storm(seed) {
-            Ok(weather) => {
-                answered += weather.answered;
-                copied += weather.copied;
-            }
-            Err(what) => panic!("seed {seed}: {what}"),
-        }
+        let run = storm(seed).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
+        answered += run.answered;
+        copied += run.copied;
     }
     // Guard against a vacuous pass.
     assert!(
@@ -284,7 +277,7 @@ fn many_group_fault_run_is_deterministic() {
 
 /// Crashes one node after `effects` effects, while the groups write, take snapshots and have their records copied. Then
 /// cuts the power to all nodes. Returns `true` if the crash point was reached.
-fn struck(effects: u32) -> Result<bool, String> {
+fn crash_after(effects: u32) -> Result<bool, String> {
     let frequent = config().with_snapshot_every(5).with_keep_behind(2).with_lag_max(8);
     let configs = GroupId::first(GROUPS).map(|group| {
         let rank = |node: NodeId| node.get() - 1;
@@ -300,15 +293,15 @@ fn struck(effects: u32) -> Result<bool, String> {
     let died = storm.sim.node(first).is_none();
     storm.sim.inject(&Fault::PowerLoss).expect("accepted");
     storm.restart_all();
-    let weather = storm.calm()?;
-    assert!(weather.answered > 50, "{} answers", weather.answered);
+    let run = storm.heal_and_check()?;
+    assert!(run.answered > 50, "{} answers", run.answered);
     Ok(died)
 }
 
 #[test]
 fn many_groups_survive_a_crash_after_any_effect() {
     for effects in 0.. {
-        match struck(effects) {
+        match crash_after(effects) {
             Ok(true) => {}
             Ok(false) => return assert!(effects > 100, "{effects} effects"),
             Err(what) => panic!("after {effects} effects: {what}"),

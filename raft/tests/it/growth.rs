@@ -2,24 +2,25 @@
 
 use std::time::Duration;
 
-use raft::{Config, LogIndex};
+use cluster::sim::{Options, Sim};
+use cluster::{Cluster, Fault, Members};
+use raft::{Config, LogIndex, Raft, Reply, Request, Sequence, StateMachine, Submission};
 
-use crate::sim_cluster::config;
+use crate::counter::{Command, Counter, GROWTH};
+use crate::manual_cluster::gauge;
+use crate::sim_cluster::{HEARTBEAT, SimCluster, config, run_for};
 
-const HEARTBEAT: Duration = Duration::from_millis(50);
+fn simulate<S: StateMachine>(config: Config<S>) -> Sim<Raft<S>> {
+    Sim::new(config, Members::first(3).unwrap(), Options::seeded(3)).unwrap()
+}
 
 /// With compaction enabled, the log, the stored records and the session table stay bounded (dragonboat#103,
 /// NuRaft#295).
 #[test]
 fn memory_stays_bounded_with_compaction() {
-    use cluster::sim::{Options, Sim};
-    use cluster::{Cluster, Members};
-    use raft::{Raft, Reply, Request, Sequence, Submission};
-
     const COMMANDS: u64 = 200_000;
-    let config = Config::new(Sum(0)).with_snapshot_every(1_000).with_keep_behind(100);
-    let members = Members::first(3).unwrap();
-    let mut sim = Sim::<Raft<Sum>>::new(config, members, Options::seeded(3)).unwrap();
+    let config = Config::new(Counter::default()).with_snapshot_every(1_000).with_keep_behind(100);
+    let mut sim = simulate(config);
     let leader = loop {
         sim.poll(sim.now() + HEARTBEAT);
         if let Some(&leader) = sim.members().iter().find(|&&id| sim.peek(id).leads()) {
@@ -35,10 +36,10 @@ fn memory_stays_bounded_with_compaction() {
             let (sequence, unanswered) = (Sequence::new(asked), Sequence::new(answered));
             let request = match session {
                 Some(session) if asked % 2 == 0 => {
-                    let command = 1;
+                    let command = Command::Increment;
                     Request::Submit(Submission { session, sequence, unanswered, command })
                 }
-                Some(_) | None => Request::Write(1),
+                Some(_) | None => Request::Write(Command::Increment),
             };
             sim.submit(leader, request);
         }
@@ -55,57 +56,30 @@ fn memory_stays_bounded_with_compaction() {
                 assert!(entries <= 2_500, "{entries} entries at {id} after {answered}");
                 let records = sim.durable(id).len();
                 assert!(records <= 4_000, "{records} records at {id} after {answered}");
-                let gauges = cluster::Node::gauges(node);
-                let outputs = gauges.iter().find(|(name, _)| *name == "session outputs").unwrap().1;
+                let outputs = gauge(node, "session outputs");
                 assert!(outputs <= 500, "{outputs} outputs at {id} after {answered}");
             }
         }
     }
-    assert_eq!(sim.node(leader).unwrap().machine(), &Sum(COMMANDS));
+    assert_eq!(sim.node(leader).unwrap().machine().count, COMMANDS);
     // The nodes can boot from the compacted records.
-    sim.inject(&cluster::Fault::PowerLoss).unwrap();
+    sim.inject(&Fault::PowerLoss).unwrap();
     for id in sim.members().to_vec() {
-        sim.inject(&cluster::Fault::Restart { node: id }).unwrap();
+        sim.inject(&Fault::Restart { node: id }).unwrap();
     }
-    let until = sim.now() + Duration::from_secs(2);
-    while sim.poll(until).is_some() {}
+    run_for(&mut sim, Duration::from_secs(2));
     for &id in sim.members() {
-        assert_eq!(sim.node(id).unwrap().machine(), &Sum(COMMANDS), "{id}");
-    }
-}
-
-/// A state machine of constant size.
-#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
-struct Sum(u64);
-
-impl raft::StateMachine for Sum {
-    type Command = u64;
-    type Output = u64;
-    type Query = ();
-    type Answer = u64;
-    type Snapshot = raft::Image<Self>;
-
-    fn apply(&mut self, _: LogIndex, command: &u64) -> u64 {
-        self.0 += command;
-        self.0
-    }
-
-    fn query(&self, (): &()) -> u64 {
-        self.0
+        assert_eq!(sim.node(id).unwrap().machine().count, COMMANDS, "{id}");
     }
 }
 
 /// A follower that is far behind catches up from a snapshot, and the cluster keeps serving writes in the meantime.
 #[test]
 fn lagging_follower_catches_up_without_interrupting_writes() {
-    use crate::sim_cluster::SimCluster;
-    use cluster::Cluster;
-    use cluster::sim::Options;
-
     let config = config().with_snapshot_every(200).with_keep_behind(20).with_lag_max(2_000);
-    let mut cluster = SimCluster::with(3, config.with_chunk_bytes(100), Options::seeded(5));
+    let mut cluster = SimCluster::new(3, config.with_chunk_bytes(100), 5);
     let leader = cluster.await_leader();
-    let away = cluster.members().into_iter().find(|&id| id != leader).unwrap();
+    let away = cluster.others(leader)[0];
     cluster.cut_off(&[away]);
     for value in 1..=1_500 {
         cluster.submit(leader, value);
@@ -126,11 +100,10 @@ fn lagging_follower_catches_up_without_interrupting_writes() {
         assert!(cluster.sim.now() < until, "it has not caught up");
         value += 1;
         let leader = cluster.await_leader();
-        let answered = cluster.ask(leader, raft::Request::Write(value), Duration::from_millis(700));
+        let answered = cluster.ask(leader, Request::Write(value), Duration::from_millis(700));
         assert!(answered.is_some(), "{value} was not served");
     }
-    let gauges = cluster::Node::gauges(cluster.node(away));
-    let installs = gauges.iter().find(|(name, _)| *name == "snapshots installed").unwrap().1;
+    let installs = gauge(cluster.node(away), "snapshots installed");
     assert_eq!(installs, 1);
     assert!(value < 1_500 + 150, "{value}");
 }
@@ -139,15 +112,10 @@ fn lagging_follower_catches_up_without_interrupting_writes() {
 /// it, even if there are no writes.
 #[test]
 fn leader_retakes_a_large_snapshot_for_a_lagging_follower() {
-    use cluster::sim::{Options, Sim};
-    use cluster::{Cluster, Fault, Members};
-    use raft::{Raft, Request};
-
-    let config = Config::new(Blob::default()).with_snapshot_every(5).with_keep_behind(0);
+    let config = Config::new(Counter::default()).with_snapshot_every(5).with_keep_behind(0);
     let config = config.with_lag_max(0);
-    let mut sim =
-        Sim::<Raft<Blob>>::new(config, Members::first(3).unwrap(), Options::seeded(3)).unwrap();
-    let run = |sim: &mut Sim<Raft<Blob>>, span| {
+    let mut sim = simulate(config);
+    let run = |sim: &mut Sim<Raft<Counter>>, span| {
         let until = sim.now() + span;
         while let Some(completion) = sim.poll(until) {
             assert!(completion.outcome.unwrap().is_ok());
@@ -158,46 +126,17 @@ fn leader_retakes_a_large_snapshot_for_a_lagging_follower() {
     let away = sim.members().iter().copied().find(|&id| id != leader).unwrap();
     sim.inject(&Fault::Crash { node: away }).unwrap();
     for byte in 0..20 {
-        sim.submit(leader, Request::Write(byte));
+        sim.submit(leader, Request::Write(Command::Grow(byte)));
         run(&mut sim, Duration::from_millis(100));
     }
     run(&mut sim, Duration::from_secs(2));
-    let taken = |sim: &Sim<Raft<Blob>>| {
-        let gauges = cluster::Node::gauges(sim.node(leader).unwrap());
-        gauges.into_iter().find(|(name, _)| *name == "snapshots taken").unwrap().1
-    };
+    let taken = |sim: &Sim<Raft<Counter>>| gauge(sim.node(leader).unwrap(), "snapshots taken");
     let before = taken(&sim);
     sim.inject(&Fault::Restart { node: away }).unwrap();
     run(&mut sim, Duration::from_secs(5));
     assert_eq!(taken(&sim), before + 1);
     assert_eq!(sim.node(away).unwrap().machine(), sim.node(leader).unwrap().machine());
-    assert_eq!(sim.node(away).unwrap().machine().0.len(), 20 * Blob::MORE);
-}
-
-/// A state machine that grows by 200 kB with each command.
-#[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
-struct Blob(Vec<u8>);
-
-impl Blob {
-    const MORE: usize = 200_000;
-}
-
-impl raft::StateMachine for Blob {
-    type Command = u8;
-    type Output = ();
-    type Query = ();
-    type Answer = ();
-    type Snapshot = raft::Image<Self>;
-
-    fn apply(&mut self, _: LogIndex, command: &u8) {
-        self.0.resize(self.0.len() + Self::MORE, *command);
-    }
-
-    fn query(&self, (): &()) {}
-
-    fn size_of(_: &u8) -> usize {
-        Self::MORE
-    }
+    assert_eq!(sim.node(away).unwrap().machine().bytes.len(), 20 * GROWTH);
 }
 
 /// A large state machine can provide its snapshot in pieces, and can return `Part::Later` while a piece is produced in
@@ -218,18 +157,12 @@ fn a_snapshot_may_be_read_in_one_piece() {
 /// was writing a snapshot.
 #[track_caller]
 fn check_late_snapshots(at_once: usize) -> usize {
-    use cluster::sim::{Options, Sim};
-    use cluster::{Cluster, Members};
-    use raft::{Raft, Request};
-
     let config = Config::new(Slow { values: Vec::new(), at_once })
         .with_snapshot_every(50)
         .with_keep_behind(0);
     let config = config.with_chunk_bytes(32);
-    let mut sim =
-        Sim::<Raft<Slow>>::new(config, Members::first(3).unwrap(), Options::seeded(3)).unwrap();
-    let until = sim.now() + Duration::from_secs(1);
-    while sim.poll(until).is_some() {}
+    let mut sim = simulate(config);
+    run_for(&mut sim, Duration::from_secs(1));
     let leader = sim.members().iter().copied().find(|&id| sim.peek(id).leads()).unwrap();
     let mut answered_while_writing = 0;
     for value in 0..120 {
@@ -242,15 +175,13 @@ fn check_late_snapshots(at_once: usize) -> usize {
             answered_while_writing += usize::from(behind.snapshot_index().get() < due);
         }
     }
-    let until = sim.now() + Duration::from_secs(20);
-    while sim.poll(until).is_some() {}
+    run_for(&mut sim, Duration::from_secs(20));
     for id in sim.members().to_vec() {
         assert!(sim.node(id).unwrap().snapshot_index() >= LogIndex::new(50), "{id}");
-        sim.inject(&cluster::Fault::Crash { node: id }).unwrap();
-        sim.inject(&cluster::Fault::Restart { node: id }).unwrap();
+        sim.inject(&Fault::Crash { node: id }).unwrap();
+        sim.inject(&Fault::Restart { node: id }).unwrap();
     }
-    let until = sim.now() + Duration::from_secs(2);
-    while sim.poll(until).is_some() {}
+    run_for(&mut sim, Duration::from_secs(2));
     for &id in sim.members() {
         assert_eq!(sim.node(id).unwrap().machine().values, (0..120).collect::<Vec<_>>());
     }
@@ -264,7 +195,7 @@ struct Slow {
     at_once: usize,
 }
 
-impl raft::StateMachine for Slow {
+impl StateMachine for Slow {
     type Command = u64;
     type Output = ();
     type Query = ();

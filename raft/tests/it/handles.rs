@@ -5,16 +5,14 @@ use std::sync::{LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use cluster::{Cluster, Fault, Members, NodeId, NodeState, Role, Timestamp};
-use raft::{
-    CallError, Change, Config, Group, Handle, Image, LogIndex, ReadLevel, StateMachine, Status,
-};
-use serde::{Deserialize, Serialize};
+use raft::{CallError, Change, Config, Group, Handle, ReadLevel, Status};
 
+use crate::counter::{Counter, Query};
 use crate::journal::{History, Journal, What};
 use crate::manual_cluster::n;
 
 /// A timeout that no correct run reaches.
-const LONG: Duration = Duration::from_secs(30);
+pub(crate) const LONG: Duration = Duration::from_secs(30);
 
 fn start(nodes: usize) -> Group<Journal> {
     start_with(nodes, |config| config)
@@ -28,6 +26,14 @@ fn start_with(
     let timeout = Duration::from_millis(300)..=Duration::from_millis(600);
     let builder = Group::builder(Journal::default()).nodes(nodes).timeout(LONG);
     builder.config(|config| change(config.with_election_timeout(timeout))).start().unwrap()
+}
+
+/// Writes each of `values`, and waits for each reply.
+#[track_caller]
+pub(crate) fn write_all(handle: &Handle<Journal>, values: impl IntoIterator<Item = u64>) {
+    for value in values {
+        handle.write(value).wait().expect("the write succeeds");
+    }
 }
 
 pub(crate) fn crash_all(group: &mut Group<Journal>) {
@@ -89,7 +95,7 @@ fn concurrent_writes_apply_exactly_once_while_leaders_crash() {
     writes.sort_unstable();
     let (places, values): (Vec<_>, Vec<_>) = writes.into_iter().unzip();
     assert!(places.iter().copied().eq(0..places.len()), "lost or duplicate writes: {places:?}");
-    assert_eq!(shared.read(()).wait(), Ok(places.len()));
+    assert_eq!(shared.read(()).wait().unwrap().len(), places.len());
     history.judge(&values).unwrap();
     group.shutdown();
 }
@@ -107,7 +113,7 @@ fn write_and_read(
         let place = handle.write(value).wait().unwrap();
         history.lock().unwrap().push(asked, now(), What::Wrote { value, place });
         let asked = now();
-        let len = handle.read(()).wait().unwrap();
+        let len = handle.read(()).wait().unwrap().len();
         history.lock().unwrap().push(asked, now(), What::Read { len });
         if over.load(Ordering::Relaxed) {
             return;
@@ -120,7 +126,10 @@ fn write_and_read(
 fn calls_are_awaited_in_any_executor() {
     let group = start(3);
     let (one, other) = (group.handle(), group.handle());
-    async fn write_all(handle: Handle<Journal>, from: u64) -> Result<Vec<usize>, CallError> {
+    async fn write_concurrently(
+        handle: Handle<Journal>,
+        from: u64,
+    ) -> Result<Vec<usize>, CallError> {
         let calls: Vec<_> = (from..from + 200).map(|value| handle.write(value)).collect();
         let mut places = Vec::new();
         for call in calls {
@@ -129,8 +138,8 @@ fn calls_are_awaited_in_any_executor() {
         Ok(places)
     }
     let mut places = std::thread::scope(|scope| {
-        let pollster = scope.spawn(|| pollster::block_on(write_all(one, 0)));
-        let futures = scope.spawn(|| futures_executor::block_on(write_all(other, 200)));
+        let pollster = scope.spawn(|| pollster::block_on(write_concurrently(one, 0)));
+        let futures = scope.spawn(|| futures_executor::block_on(write_concurrently(other, 200)));
         let mut places = pollster.join().unwrap().unwrap();
         places.extend(futures.join().unwrap().unwrap());
         places
@@ -203,9 +212,9 @@ fn calls_can_address_individual_nodes() {
     assert!(leader.gauge("leaderships") >= 1 && leader.commit <= leader.last);
     let followers = handle.members().iter().filter(|&&node| node != leader.node);
     for &node in followers {
-        let len = handle.read_from(node, ReadLevel::Follower, ()).wait();
-        assert_eq!(len, Ok(place + 1), "linearizable at {node}");
-        assert!(handle.read_from(node, ReadLevel::Local, ()).wait().unwrap() <= place + 1);
+        let len = handle.read_from(node, ReadLevel::Follower, ()).wait().unwrap().len();
+        assert_eq!(len, place + 1, "linearizable at {node}");
+        assert!(handle.read_from(node, ReadLevel::Local, ()).wait().unwrap().len() <= place + 1);
     }
     let to = *handle.members().iter().find(|&&node| node != leader.node).unwrap();
     assert_eq!(handle.transfer(Some(to)).wait(), Ok(to));
@@ -214,34 +223,16 @@ fn calls_can_address_individual_nodes() {
     group.shutdown();
 }
 
-/// A state machine that panics on the query `true`.
-#[derive(Clone, Serialize, Deserialize)]
-struct Touchy;
-
-impl StateMachine for Touchy {
-    type Command = ();
-    type Output = ();
-    type Query = bool;
-    type Answer = ();
-    type Snapshot = Image<Self>;
-
-    fn apply(&mut self, _: LogIndex, (): &()) {}
-
-    fn query(&self, is_touched: &bool) {
-        assert!(!is_touched, "deliberate panic");
-    }
-}
-
 /// Otherwise the retries of the call would crash one node after another.
 #[test]
 fn panicking_query_does_not_crash_the_node() {
-    let group = Group::builder(Touchy).nodes(3).timeout(LONG).start().unwrap();
+    let group = Group::builder(Counter::default()).nodes(3).timeout(LONG).start().unwrap();
     let handle = group.handle();
     for level in [ReadLevel::Index, ReadLevel::Follower, ReadLevel::Local] {
-        assert_eq!(handle.read_at(level, true).wait(), Err(CallError::QueryPanicked));
+        assert_eq!(handle.read_at(level, Query::Panic).wait(), Err(CallError::QueryPanicked));
     }
     for &node in handle.members() {
-        assert_eq!(handle.read_from(node, ReadLevel::Local, false).wait(), Ok(()), "{node}");
+        assert_eq!(handle.read_from(node, ReadLevel::Local, Query::Count).wait(), Ok(0), "{node}");
     }
     group.shutdown();
 }
@@ -306,7 +297,7 @@ fn leader_can_be_replaced_during_writes() {
         let written = writer.join().expect("exit");
         let caught_up = || {
             let read = handle.read_from(n(4), ReadLevel::Local, ()).wait();
-            (read == Ok(written)).then_some(())
+            read.ok().filter(|values| values.len() == written)
         };
         eventually("n4 did not catch up", caught_up);
         let strange = Change::Promote(leader);

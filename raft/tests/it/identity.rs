@@ -4,94 +4,69 @@
 use std::time::Instant;
 
 use cluster::{Cluster, Fault};
-use raft::{Change, Config, DiskId, Group, MemberStatus, Message, Position, Reply, Request, Term};
+use raft::{Change, Config, DiskId, Error, Group, MemberStatus, Message, Position, Reply};
 
+use crate::handles::write_all;
 use crate::journal::Journal;
 use crate::manual_cluster::{ManualCluster, n};
+use crate::messages::pre_vote;
 use crate::mock_cluster::LONG;
 use crate::sim_cluster::plain;
 
 /// Returns a cluster with disk checks enabled, whose initial voters have exchanged their disk ids.
 fn founded(count: u32, config: Config<Journal>) -> ManualCluster {
-    let mut table = ManualCluster::checked(count as usize, config, 1);
+    let mut cluster = ManualCluster::checked(count as usize, config, 1);
     let all: Vec<u32> = (1..=count).collect();
-    table.settle(&all);
+    cluster.settle(&all);
     for &id in &all {
-        assert_eq!(recognition(&table, id), MemberStatus::Voter, "n{id} has met all others");
+        assert_eq!(cluster.recognition(id), MemberStatus::Voter, "n{id} has met all others");
     }
-    table
-}
-
-pub(crate) fn recognition(table: &ManualCluster, id: u32) -> MemberStatus {
-    table.node(n(id)).recognition()
-}
-
-pub(crate) fn wipe(table: &mut ManualCluster, id: u32) {
-    table.replace_disk(n(id), Vec::new());
-}
-
-/// Delivers the oldest pending message from `from` to `to`.
-#[track_caller]
-fn deliver(table: &mut ManualCluster, from: u32, to: u32) {
-    let fits = |wire: &crate::manual_cluster::Wire| wire.from == n(from) && wire.to == n(to);
-    let place = table.wires.iter().position(fits).expect("a message on that link");
-    table.deliver(place);
-}
-
-fn beat(table: &mut ManualCluster, leader: u32, nodes: &[u32]) {
-    for _ in 0..6 {
-        table.tick(n(leader));
-        table.settle(nodes);
-    }
+    cluster
 }
 
 #[test]
 fn initial_voters_exchange_disk_ids_before_the_first_election() {
-    let mut table = ManualCluster::checked(3, plain(), 1);
-    assert_eq!(recognition(&table, 1), MemberStatus::Awaited);
+    let mut cluster = ManualCluster::checked(3, plain(), 1);
+    assert_eq!(cluster.recognition(1), MemberStatus::Awaited);
     // While n3 has not been contacted, no node starts an election or votes.
-    table.settle(&[1, 2]);
-    for _ in 0..4 {
-        table.tick(n(1));
-        table.settle(&[1, 2]);
-    }
-    assert_eq!(table.node(n(1)).term().get(), 0);
-    assert_eq!(recognition(&table, 1), MemberStatus::Awaited);
+    cluster.settle(&[1, 2]);
+    cluster.rounds(1, &[1, 2], 4);
+    assert_eq!(cluster.term(1), 0);
+    assert_eq!(cluster.recognition(1), MemberStatus::Awaited);
     for id in [1, 2, 3] {
-        table.tick(n(id));
+        cluster.tick(id);
     }
-    table.settle(&[1, 2, 3]);
-    table.elect(1, &[2, 3]);
-    let configuration = table.node(n(1)).configuration().clone();
-    assert_eq!(table.node(n(1)).configured_at().get(), 1, "the first entry is the configuration");
+    cluster.settle(&[1, 2, 3]);
+    cluster.elect(1, &[2, 3]);
+    let configuration = cluster.node(1).configuration().clone();
+    assert_eq!(cluster.node(1).configured_at().get(), 1, "the first entry is the configuration");
     for id in [1, 2, 3] {
-        let disk = table.node(n(id)).status().disk;
+        let disk = cluster.node(id).status().disk;
         assert_ne!(disk, DiskId::UNNAMED);
         assert_eq!(configuration.disk(n(id)), disk);
-        assert_eq!(table.node(n(id)).configuration(), &configuration);
+        assert_eq!(cluster.node(id).configuration(), &configuration);
     }
-    table.assert_safe();
+    cluster.assert_safe();
 }
 
 #[test]
 fn initial_voter_remembers_the_disk_ids_across_a_restart() {
-    let mut table = founded(3, plain());
-    let disk = table.node(n(1)).status().disk;
+    let mut cluster = founded(3, plain());
+    let disk = cluster.node(1).status().disk;
     for id in [1, 2] {
-        table.crash(n(id), 0);
-        table.restart(n(id));
+        cluster.reboot(id);
     }
-    table.wires.clear();
-    assert_eq!(table.node(n(1)).status().disk, disk, "the disk keeps its id");
-    table.elect(1, &[2]);
+    cluster.wires.clear();
+    assert_eq!(cluster.node(1).status().disk, disk, "the disk keeps its id");
+    cluster.elect(1, &[2]);
 }
 
 #[test]
 fn single_node_bootstraps_without_peers() {
-    let mut table = founded(1, plain());
-    table.elect(1, &[]);
-    table.write(n(1), 7);
-    assert_eq!(table.commit(1), 2);
+    let mut cluster = founded(1, plain());
+    cluster.elect(1, &[]);
+    cluster.write(1, 7);
+    assert_eq!(cluster.commit(1), 2);
 }
 
 #[test]
@@ -101,27 +76,26 @@ fn raft_rs_571_wiped_node_does_not_vote_twice_in_a_term() {
 
 /// Two of five nodes vote for n1 and then lose their disks. Other candidates then request their votes in the same term.
 pub(crate) fn wiped_founders_abstain(config: Config<Journal>) {
-    let mut table = founded(5, config);
-    table.tick(n(1));
+    let mut cluster = founded(5, config);
+    cluster.tick(1);
     for voter in [2, 3] {
-        deliver(&mut table, 1, voter);
-        deliver(&mut table, voter, 1);
+        cluster.deliver_next(1, voter);
+        cluster.deliver_next(voter, 1);
     }
-    assert!(table.node(n(1)).is_leader());
-    table.wires.clear();
-    wipe(&mut table, 2);
-    wipe(&mut table, 3);
-    table.settle(&[1, 2, 3, 4, 5]);
-    assert_eq!(recognition(&table, 2), MemberStatus::Replaced);
-    assert_eq!(table.gauge(n(2), "disk replaced"), 1);
+    assert!(cluster.is_leader(1));
+    cluster.wires.clear();
+    cluster.wipe(2);
+    cluster.wipe(3);
+    cluster.settle(&[1, 2, 3, 4, 5]);
+    assert_eq!(cluster.recognition(2), MemberStatus::Replaced);
+    assert_eq!(cluster.gauge(2, "disk replaced"), 1);
     for candidate in [3, 4] {
-        table.tick(n(candidate));
-        table.settle(&[2, 3, 4, 5]);
+        cluster.round(candidate, &[2, 3, 4, 5]);
     }
-    table.assert_safe();
-    assert!(!table.node(n(3)).is_leader() && !table.node(n(4)).is_leader());
-    assert!(table.gauge(n(2), "votes withheld") > 0);
-    assert_eq!(table.node(n(2)).vote(), None);
+    cluster.assert_safe();
+    assert!(!cluster.is_leader(3) && !cluster.is_leader(4));
+    assert!(cluster.gauge(2, "votes withheld") > 0);
+    assert_eq!(cluster.node(2).vote(), None);
 }
 
 #[test]
@@ -131,48 +105,40 @@ fn raft_rs_571_votes_and_acks_from_a_replaced_disk_do_not_count() {
 
 /// `n1` and `n2` commit an entry that `n3` lacks, and then `n2` loses its disk.
 pub(crate) fn another_disk_does_not_count(config: Config<Journal>) {
-    let mut table = founded(3, config.with_entries_max(1));
-    table.elect(1, &[2, 3]);
+    let mut cluster = founded(3, config.with_entries_max(1));
+    cluster.elect(1, &[2, 3]);
     for value in 1..=3 {
-        table.write(n(1), value);
-        table.settle(if value == 3 { &[1, 2] } else { &[1, 2, 3] });
+        cluster.replicate(1, [value], if value == 3 { &[1, 2] } else { &[1, 2, 3] });
     }
-    assert_eq!(table.commit(1), 4);
-    wipe(&mut table, 2);
+    assert_eq!(cluster.commit(1), 4);
+    cluster.wipe(2);
     // n2 receives the log again, but its acknowledgements do not commit anything.
-    beat(&mut table, 1, &[1, 2]);
-    table.write(n(1), 4);
-    table.settle(&[1, 2]);
-    assert_eq!(table.node(n(2)).last_index().get(), 5, "it is caught up");
-    assert_eq!(recognition(&table, 2), MemberStatus::Replaced);
-    assert_eq!(table.commit(1), 4, "only one valid voter has the entry");
-    wipe(&mut table, 2);
-    let first = table.wires.iter().position(|wire| matches!(wire.message, Message::Hello { .. }));
+    cluster.rounds(1, &[1, 2], 6);
+    cluster.replicate(1, [4], &[1, 2]);
+    assert_eq!(cluster.node(2).last_index().get(), 5, "it is caught up");
+    assert_eq!(cluster.recognition(2), MemberStatus::Replaced);
+    assert_eq!(cluster.commit(1), 4, "only one valid voter has the entry");
+    cluster.wipe(2);
+    let first = cluster.wires.iter().position(|wire| matches!(wire.message, Message::Hello { .. }));
     assert!(first.is_some(), "n2 sends a new hello");
-    table.wires.clear();
-    while table.node(n(2)).last_index().get() < 2 {
-        table.tick(n(1));
-        deliver(&mut table, 1, 2);
-        deliver(&mut table, 2, 1);
-        table.wires.retain(|wire| wire.to != n(3));
+    cluster.wires.clear();
+    while cluster.node(2).last_index().get() < 2 {
+        cluster.tick(1);
+        cluster.deliver_next(1, 2);
+        cluster.deliver_next(2, 1);
+        cluster.wires.retain(|wire| wire.to != 3);
     }
     // At this point `n2` has a shorter log than `n3`, so the log check alone would let it vote for `n3`.
-    table.crash(n(1), 0);
-    table.wires.clear();
-    for _ in 0..2 {
-        table.tick(n(3));
-        table.settle(&[2, 3]);
-    }
-    table.assert_safe();
-    assert!(!table.node(n(3)).is_leader(), "a vote from a replaced disk counted");
-    table.restart(n(1));
-    table.settle(&[1, 3]);
-    for _ in 0..2 {
-        table.tick(n(1));
-        table.settle(&[1, 3]);
-    }
-    assert!(table.node(n(1)).is_leader(), "those two suffice");
-    table.assert_safe();
+    cluster.crash(1, 0);
+    cluster.wires.clear();
+    cluster.rounds(3, &[2, 3], 2);
+    cluster.assert_safe();
+    assert!(!cluster.is_leader(3), "a vote from a replaced disk counted");
+    cluster.restart(1);
+    cluster.settle(&[1, 3]);
+    cluster.rounds(1, &[1, 3], 2);
+    assert!(cluster.is_leader(1), "those two suffice");
+    cluster.assert_safe();
 }
 
 #[test]
@@ -183,22 +149,18 @@ fn openraft_898_raft_rs_314_wiped_node_rejoins_without_a_panic() {
 
 /// The leader must discard the wiped node's earlier progress and replicate everything again.
 pub(crate) fn a_wiped_node_catches_up(config: Config<Journal>) {
-    let mut table = founded(3, config);
-    table.elect(1, &[2, 3]);
-    for value in 1..=7 {
-        table.write(n(1), value);
-        table.settle(&[1, 2, 3]);
-    }
-    wipe(&mut table, 2);
-    beat(&mut table, 1, &[1, 2, 3]);
-    assert_eq!(table.node(n(2)).last(), table.node(n(1)).last());
-    assert_eq!(table.node(n(2)).machine().values, table.node(n(1)).machine().values);
-    assert_eq!(recognition(&table, 2), MemberStatus::Replaced, "n2 is not a voter");
-    let before = table.node(n(1)).term();
-    table.tick(n(2));
-    table.settle(&[1, 2, 3]);
-    assert_eq!(table.node(n(1)).term(), before, "n2 changed the term");
-    table.assert_safe();
+    let mut cluster = founded(3, config);
+    cluster.elect(1, &[2, 3]);
+    cluster.replicate(1, 1..=7, &[1, 2, 3]);
+    cluster.wipe(2);
+    cluster.rounds(1, &[1, 2, 3], 6);
+    assert_eq!(cluster.node(2).last(), cluster.node(1).last());
+    assert_eq!(cluster.values(2), cluster.values(1));
+    assert_eq!(cluster.recognition(2), MemberStatus::Replaced, "n2 is not a voter");
+    let before = cluster.node(1).term();
+    cluster.round(2, &[1, 2, 3]);
+    assert_eq!(cluster.node(1).term(), before, "n2 changed the term");
+    cluster.assert_safe();
 }
 
 #[test]
@@ -209,164 +171,155 @@ fn raft_rs_571_wiped_node_is_renewed_through_a_joint_configuration() {
 /// A renewal swaps the old disk for the new disk through a joint configuration, so every entry committed during the
 /// change has a majority in both configurations.
 pub(crate) fn renewal_is_a_joint_change(config: Config<Journal>) {
-    let mut table = founded(3, config);
-    table.elect(1, &[2, 3]);
-    table.write(n(1), 1);
-    table.settle(&[1, 2, 3]);
-    let lost = table.node(n(2)).status().disk;
-    wipe(&mut table, 2);
-    beat(&mut table, 1, &[1, 2, 3]);
-    let disk = table.node(n(2)).status().disk;
+    let mut cluster = founded(3, config);
+    cluster.elect(1, &[2, 3]);
+    cluster.replicate(1, [1], &[1, 2, 3]);
+    let lost = cluster.node(2).status().disk;
+    cluster.wipe(2);
+    cluster.rounds(1, &[1, 2, 3], 6);
+    let disk = cluster.node(2).status().disk;
     assert_ne!(disk, lost);
-    let request = table.ask(n(1), Request::Change(Change::Renew(n(2))));
+    let request = cluster.change(1, Change::Renew(n(2)));
     // During the change, the node does not count in the outgoing half, which names the lost disk.
     let mut joint = None;
     for _ in 0..6 {
-        table.tick(n(1));
-        while !table.wires.is_empty() {
-            table.deliver(0);
-            let configuration = table.node(n(1)).configuration();
+        cluster.tick(1);
+        while !cluster.wires.is_empty() {
+            cluster.deliver(0);
+            let configuration = cluster.node(1).configuration();
             if configuration.is_joint() {
                 joint.get_or_insert_with(|| configuration.clone());
             }
         }
     }
-    table.assert_safe();
+    cluster.assert_safe();
     let joint = joint.expect("it went through a joint configuration");
     assert_eq!((joint.outgoing_disk(n(2)), joint.disk(n(2))), (lost, disk));
-    match table.answer(request) {
+    match cluster.answer(request) {
         Some(Ok(Reply::Changed { configuration, .. })) => {
             assert_eq!(configuration.disk(n(2)), disk);
             assert!(!configuration.is_joint());
         }
         other => panic!("expected a change, got {other:?}"),
     }
-    assert_eq!(recognition(&table, 2), MemberStatus::Voter);
+    assert_eq!(cluster.recognition(2), MemberStatus::Voter);
     // The acknowledgements of n2 count again, so n3 is not needed for a commit.
-    table.write(n(1), 2);
-    table.settle(&[1, 2]);
-    assert_eq!(table.commit(1), table.node(n(1)).last_index().get());
-    table.crash(n(1), 0);
-    table.wires.clear();
-    for _ in 0..2 {
-        table.tick(n(2));
-        table.settle(&[2, 3]);
-    }
-    assert!(table.node(n(2)).is_leader());
-    table.assert_safe();
+    cluster.replicate(1, [2], &[1, 2]);
+    assert_eq!(cluster.commit(1), cluster.node(1).last_index().get());
+    cluster.crash(1, 0);
+    cluster.wires.clear();
+    cluster.rounds(2, &[2, 3], 2);
+    assert!(cluster.is_leader(2));
+    cluster.assert_safe();
 }
 
 #[test]
 fn a_wiped_node_is_renewed_while_another_is_down() {
-    let mut table = founded(5, plain());
-    table.elect(1, &[2, 3, 4, 5]);
-    wipe(&mut table, 2);
-    table.crash(n(5), 0);
-    beat(&mut table, 1, &[1, 2, 3, 4]);
-    let request = table.ask(n(1), Request::Change(Change::Renew(n(2))));
-    beat(&mut table, 1, &[1, 2, 3, 4]);
-    assert!(matches!(table.answer(request), Some(Ok(Reply::Changed { .. }))));
-    assert_eq!(recognition(&table, 2), MemberStatus::Voter);
-    table.assert_safe();
+    let mut cluster = founded(5, plain());
+    cluster.elect(1, &[2, 3, 4, 5]);
+    cluster.wipe(2);
+    cluster.crash(5, 0);
+    cluster.rounds(1, &[1, 2, 3, 4], 6);
+    let request = cluster.change(1, Change::Renew(n(2)));
+    cluster.rounds(1, &[1, 2, 3, 4], 6);
+    assert!(matches!(cluster.answer(request), Some(Ok(Reply::Changed { .. }))));
+    assert_eq!(cluster.recognition(2), MemberStatus::Voter);
+    cluster.assert_safe();
 }
 
 #[test]
 fn add_voter_renews_a_wiped_voter() {
-    let mut table = founded(3, plain());
-    table.elect(1, &[2, 3]);
-    wipe(&mut table, 2);
-    beat(&mut table, 1, &[1, 2, 3]);
-    assert_eq!(recognition(&table, 2), MemberStatus::Replaced);
-    let request = table.ask(n(1), Request::Change(Change::AddVoter(n(2))));
-    beat(&mut table, 1, &[1, 2, 3]);
-    assert!(matches!(table.answer(request), Some(Ok(Reply::Changed { .. }))));
-    assert_eq!(recognition(&table, 2), MemberStatus::Voter);
-    table.assert_safe();
+    let mut cluster = founded(3, plain());
+    cluster.elect(1, &[2, 3]);
+    cluster.wipe(2);
+    cluster.rounds(1, &[1, 2, 3], 6);
+    assert_eq!(cluster.recognition(2), MemberStatus::Replaced);
+    let request = cluster.change(1, Change::AddVoter(n(2)));
+    cluster.rounds(1, &[1, 2, 3], 6);
+    assert!(matches!(cluster.answer(request), Some(Ok(Reply::Changed { .. }))));
+    assert_eq!(cluster.recognition(2), MemberStatus::Voter);
+    cluster.assert_safe();
 }
 
 #[test]
 fn non_voter_cannot_be_renewed() {
-    let mut table = ManualCluster::new(3, plain().with_voters([n(1), n(2)]), 1);
-    table.elect(1, &[2]);
-    let request = table.ask(n(1), Request::Change(Change::Renew(n(3))));
-    assert!(matches!(table.answer(request), Some(Err(raft::Error::UnfitMember))));
+    let mut cluster = ManualCluster::seeded(3, plain().with_voters([n(1), n(2)]), 1);
+    cluster.elect(1, &[2]);
+    cluster.assert_change_refused(1, Change::Renew(n(3)), Error::UnfitMember);
 }
 
 #[test]
 fn initial_voter_persists_a_peer_disk_id_before_replying() {
-    founders_are_written_down_first(plain());
+    disk_ids_are_persisted_first(plain());
 }
 
 /// A node must persist another initial voter's disk id before replying, so that a crash cannot undo the reply.
-pub(crate) fn founders_are_written_down_first(config: Config<Journal>) {
-    let mut table = ManualCluster::checked(3, config, 1);
-    table.wires.clear();
-    table.instant_disks = false;
-    table.tick(n(1));
-    deliver(&mut table, 1, 2);
+pub(crate) fn disk_ids_are_persisted_first(config: Config<Journal>) {
+    let mut cluster = ManualCluster::checked(3, config, 1);
+    cluster.wires.clear();
+    cluster.instant_disks = false;
+    cluster.tick(1);
+    cluster.deliver_next(1, 2);
     let answered =
-        |table: &ManualCluster| table.wires.iter().any(|wire| (wire.from, wire.to) == (n(2), n(1)));
-    assert!(!answered(&table), "n2 replied before the sync");
-    table.sync(n(2));
-    assert!(answered(&table));
+        |cluster: &ManualCluster| cluster.wires.iter().any(|wire| (wire.from, wire.to) == (2, 1));
+    assert!(!answered(&cluster), "n2 replied before the sync");
+    cluster.sync(2);
+    assert!(answered(&cluster));
 }
 
 #[test]
 fn messages_from_an_old_copy_of_a_disk_are_ignored() {
-    an_old_copy_is_not_heard(plain());
+    old_disk_copy_is_ignored(plain());
 }
 
 /// `n2` votes for `n1`, and is then restored from a copy of its disk taken before the vote.
-pub(crate) fn an_old_copy_is_not_heard(config: Config<Journal>) {
-    let mut table = founded(3, config);
-    let copy = table.records(n(2)).to_vec();
-    table.crash(n(2), 0);
-    table.restart(n(2));
-    table.wires.clear();
+pub(crate) fn old_disk_copy_is_ignored(config: Config<Journal>) {
+    let mut cluster = founded(3, config);
+    let copy = cluster.records(2).to_vec();
+    cluster.reboot(2);
+    cluster.wires.clear();
     // n3 learns of the second boot of n2, and n1 receives the vote of n2.
-    let (term, last) = (Term::ZERO, Position::ZERO);
-    table.inject(n(3), n(2), Message::PreVote { term, last, agrees: last });
-    deliver(&mut table, 2, 3);
-    table.tick(n(1));
-    deliver(&mut table, 1, 2);
-    deliver(&mut table, 2, 1);
-    assert!(table.node(n(1)).is_leader());
+    cluster.inject(3, 2, pre_vote(0, Position::ZERO));
+    cluster.deliver_next(2, 3);
+    cluster.tick(1);
+    cluster.deliver_next(1, 2);
+    cluster.deliver_next(2, 1);
+    assert!(cluster.is_leader(1));
     // n3 starts an election in the same term.
-    table.replace_disk(n(2), copy);
-    table.wires.clear();
-    table.tick(n(3));
-    deliver(&mut table, 3, 2);
-    deliver(&mut table, 2, 3);
-    table.assert_safe();
-    assert_eq!(table.gauge(n(3), "impostors ignored"), 1);
+    cluster.replace_disk(2, copy);
+    cluster.wires.clear();
+    cluster.tick(3);
+    cluster.deliver_next(3, 2);
+    cluster.deliver_next(2, 3);
+    cluster.assert_safe();
+    assert_eq!(cluster.gauge(3, "impostors ignored"), 1);
 }
 
 #[test]
 fn restarted_node_is_not_mistaken_for_an_old_copy() {
-    let mut table = founded(3, plain());
+    let mut cluster = founded(3, plain());
     for _ in 0..3 {
-        table.crash(n(2), 0);
-        table.restart(n(2));
-        table.settle(&[1, 2, 3]);
+        cluster.reboot(2);
+        cluster.settle(&[1, 2, 3]);
     }
-    table.elect(1, &[2]);
-    assert_eq!(table.gauge(n(1), "impostors ignored"), 0, "every boot is later than the last");
+    cluster.elect(1, &[2]);
+    assert_eq!(cluster.gauge(1, "impostors ignored"), 0, "every boot is later than the last");
 }
 
 #[test]
 fn invalid_hello_messages_are_dropped() {
     let hello = |disk| Message::Hello { disk, known: Some(DiskId::new(9)), asks: true };
-    let mut table = ManualCluster::new(3, plain(), 1);
-    table.inject(n(2), n(1), hello(DiskId::new(7)));
-    assert_eq!(table.gauge(n(1), "messages dropped"), 1, "hellos need disk checks");
-    let mut table = ManualCluster::checked(3, plain().with_voters([n(1), n(2)]), 1);
-    table.wires.clear();
+    let mut cluster = ManualCluster::seeded(3, plain(), 1);
+    cluster.inject(2, 1, hello(DiskId::new(7)));
+    assert_eq!(cluster.gauge(1, "messages dropped"), 1, "hellos need disk checks");
+    let mut cluster = ManualCluster::checked(3, plain().with_voters([n(1), n(2)]), 1);
+    cluster.wires.clear();
     for (from, disk) in [(3, DiskId::new(7)), (2, DiskId::UNNAMED), (9, DiskId::new(7))] {
-        table.inject(n(from), n(1), hello(disk));
+        cluster.inject(from, 1, hello(disk));
     }
-    assert_eq!(table.gauge(n(1), "messages dropped"), 3);
-    assert!(table.wires.is_empty(), "an invalid hello got a reply");
-    assert_eq!(recognition(&table, 1), MemberStatus::Awaited);
+    assert_eq!(cluster.gauge(1, "messages dropped"), 3);
+    assert!(cluster.wires.is_empty(), "an invalid hello got a reply");
+    assert_eq!(cluster.recognition(1), MemberStatus::Awaited);
 }
 
 /// The end-to-end test for raft-rs#571, on threads. The status reports the lost disk, and one call restores the node as
@@ -375,9 +328,7 @@ fn invalid_hello_messages_are_dropped() {
 fn wiped_node_is_renewed_through_a_handle() {
     let mut group = Group::builder(Journal::default()).timeout(LONG).start().expect("valid config");
     let handle = group.handle();
-    for value in 0..20 {
-        handle.write(value).wait().expect("all are up");
-    }
+    write_all(&handle, 0..20);
     let leader = handle.status(n(1)).wait().unwrap().leader;
     let lost = [1, 2, 3].map(n).into_iter().find(|&id| Some(id) != leader).expect("one follows");
     let await_status = |id, expected| {

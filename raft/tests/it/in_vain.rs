@@ -1,15 +1,14 @@
 //! Tests of snapshot transfers that cannot succeed, on a manually driven cluster.
 
 use raft::{
-    Appended, Change, Config, Error, Identity, Install, Installed, Message, Position, Reply,
-    Request, Round, Term,
+    Appended, Change, Config, Error, Identity, Install, Installed, Message, Position, Reply, Round,
+    Term,
 };
 
 use crate::journal::Journal;
 use crate::manual_cluster::{ManualCluster, Wire, n};
-use crate::paper::table;
-use crate::sim_cluster::config;
-use crate::snapshots::{HEARTBEAT, small, write};
+use crate::sim_cluster::{HEARTBEAT, config};
+use crate::snapshots::{small, write};
 
 /// Returns the reply of a follower that receives every chunk but cannot restore the snapshot.
 fn unreadable(install: &Install) -> Installed {
@@ -19,14 +18,14 @@ fn unreadable(install: &Install) -> Installed {
 
 /// Delivers all pending messages, and replies on behalf of `n4` to each snapshot chunk with `outcome`. Returns the
 /// number of times that the first chunk was sent.
-fn answer_for_n4(table: &mut ManualCluster, outcome: impl Fn(&Install) -> Installed) -> usize {
+fn answer_for_n4(cluster: &mut ManualCluster, outcome: impl Fn(&Install) -> Installed) -> usize {
     let mut parts = 0;
-    while !table.wires.is_empty() {
-        let Wire { from, to, message } = table.wires.remove(0);
+    while !cluster.wires.is_empty() {
+        let Wire { from, to, message } = cluster.wires.remove(0);
         let (term, round, by) = (Term::new(1), Round::ZERO, Identity::default());
         let answer = match message {
-            message if to != n(4) => {
-                table.inject(from, to, message);
+            message if to != 4 => {
+                cluster.inject(from, to, message);
                 continue;
             }
             Message::Install(install) => {
@@ -40,71 +39,71 @@ fn answer_for_n4(table: &mut ManualCluster, outcome: impl Fn(&Install) -> Instal
             }
             _ => continue,
         };
-        table.inject(n(4), n(1), answer);
+        cluster.inject(4, 1, answer);
     }
     parts
 }
 
 /// Returns four nodes, three of which are voters. `n1` is the leader and has a snapshot.
 fn four(config: Config<Journal>) -> ManualCluster {
-    let mut table = table(4, small(config).with_voters((1..=3).map(n)));
-    table.elect(1, &[2, 3]);
-    write(&mut table, &[1, 2, 3], 1..=23);
-    table
+    let mut cluster = ManualCluster::new(4, small(config).with_voters((1..=3).map(n)));
+    cluster.elect(1, &[2, 3]);
+    write(&mut cluster, &[1, 2, 3], 1..=23);
+    cluster
 }
 
 /// A node that cannot restore the snapshot, for example because it runs a different program, must not block membership
 /// changes forever.
 #[test]
 fn add_voter_fails_if_the_node_cannot_restore_the_snapshot() {
-    let mut table = four(config());
-    let asked = table.ask(n(1), Request::Change(Change::AddVoter(n(4))));
+    let mut cluster = four(config());
+    let asked = cluster.change(1, Change::AddVoter(n(4)));
     for _ in 0..10 {
-        table.tick_after(n(1), HEARTBEAT);
-        answer_for_n4(&mut table, unreadable);
-        let followers = table.node(n(1)).followers();
+        cluster.tick_after(1, HEARTBEAT);
+        answer_for_n4(&mut cluster, unreadable);
+        let followers = cluster.node(1).followers();
         let installs = followers.iter().find(|it| it.node == n(4)).map(|it| it.installs);
-        assert_eq!(installs, table.answer(asked).is_none().then_some(true));
+        assert_eq!(installs, cluster.answer(asked).is_none().then_some(true));
     }
-    assert!(matches!(table.answer(asked), Some(Err(Error::NotCaughtUp))));
+    cluster.assert_failed(asked, Error::NotCaughtUp);
 }
 
 /// The transfer is so slow that the log moves too far ahead before it completes.
 #[test]
 fn add_voter_fails_if_the_snapshot_transfer_is_too_slow() {
-    let mut table = four(config());
-    let asked = table.ask(n(1), Request::Change(Change::AddVoter(n(4))));
+    let mut cluster = four(config());
+    let asked = cluster.change(1, Change::AddVoter(n(4)));
     let mut value = 24;
-    while table.answer(asked).is_none() {
-        table.tick_after(n(1), HEARTBEAT);
-        answer_for_n4(&mut table, |install| Installed::Holds(install.offset.min(9)));
+    while cluster.answer(asked).is_none() {
+        cluster.tick_after(1, HEARTBEAT);
+        answer_for_n4(&mut cluster, |install| Installed::Holds(install.offset.min(9)));
         for _ in 0..10 {
-            table.write(n(1), value);
+            cluster.write(1, value);
             value += 1;
         }
         assert!(value < 300, "the change never ended");
     }
-    assert!(matches!(table.answer(asked), Some(Err(Error::NotCaughtUp))));
+    cluster.assert_failed(asked, Error::NotCaughtUp);
 }
 
 /// The leader retries with exponential backoff, and stops once the learner is removed.
 #[test]
 fn unreadable_snapshot_is_resent_with_backoff() {
-    let mut table = four(config());
-    let asked = table.ask(n(1), Request::Change(Change::AddLearner(n(4))));
-    let beats = |table: &mut ManualCluster, count| {
+    let mut cluster = four(config());
+    let asked = cluster.change(1, Change::AddLearner(n(4)));
+    let beats = |cluster: &mut ManualCluster, count| {
         let beat = |_| {
-            table.tick_after(n(1), HEARTBEAT);
-            answer_for_n4(table, unreadable)
+            cluster.tick_after(1, HEARTBEAT);
+            answer_for_n4(cluster, unreadable)
         };
         (0..count).map(beat).sum::<usize>()
     };
-    let times = beats(&mut table, 100);
+    let times = beats(&mut cluster, 100);
     assert!((6..=8).contains(&times), "{times} times in 100 heartbeats");
-    assert!(matches!(table.answer(asked), Some(Ok(Reply::Changed { .. }))));
-    let removed = table.ask(n(1), Request::Change(Change::Remove(n(4))));
-    assert_eq!(beats(&mut table, 1_000), 0);
-    assert!(matches!(table.answer(removed), Some(Ok(Reply::Changed { .. }))));
-    table.tick_after(n(1), HEARTBEAT);
-    assert!(table.wires.iter().all(|wire| wire.to != n(4)), "n4 still gets messages");
+    assert!(matches!(cluster.answer(asked), Some(Ok(Reply::Changed { .. }))));
+    let removed = cluster.change(1, Change::Remove(n(4)));
+    assert_eq!(beats(&mut cluster, 1_000), 0);
+    assert!(matches!(cluster.answer(removed), Some(Ok(Reply::Changed { .. }))));
+    cluster.tick_after(1, HEARTBEAT);
+    assert!(cluster.wires.iter().all(|wire| wire.to != 4), "n4 still gets messages");
 }

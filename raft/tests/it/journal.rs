@@ -22,8 +22,7 @@ impl StateMachine for Journal {
     /// The zero-based index of the value.
     type Output = usize;
     type Query = ();
-    /// The number of values.
-    type Answer = usize;
+    type Answer = Vec<u64>;
     type Snapshot = Image<Self>;
 
     fn apply(&mut self, index: LogIndex, command: &u64) -> usize {
@@ -32,8 +31,8 @@ impl StateMachine for Journal {
         self.values.len() - 1
     }
 
-    fn query(&self, (): &()) -> usize {
-        self.values.len()
+    fn query(&self, (): &()) -> Vec<u64> {
+        self.values.clone()
     }
 
     fn size_of(value: &u64) -> usize {

@@ -8,6 +8,7 @@ mod calls;
 mod complaints;
 mod configurations;
 mod core;
+mod counter;
 mod departure;
 mod durable;
 mod ended;
@@ -26,6 +27,7 @@ mod longer_list;
 mod loyalty;
 mod manual_cluster;
 mod membership;
+mod messages;
 mod mit;
 mod mock_cluster;
 #[cfg(feature = "mutants")]
@@ -55,7 +57,6 @@ mod storm;
 mod threads;
 mod transfer;
 mod unreadable;
-#[cfg(feature = "net")]
 mod wire;
 mod wire_groups;
 mod witness;

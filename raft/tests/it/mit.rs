@@ -6,22 +6,14 @@ use cluster::sim::Options;
 use cluster::{Cluster, Fault, LinkFault, NodeId, Rng};
 use raft::{Error, Reply, Request};
 
-use crate::sim_cluster::{SECOND, SimCluster, config, plain};
-
-const MILLI: Duration = Duration::from_millis(1);
+use crate::sim_cluster::{MILLI, SECOND, SimCluster, config, plain};
 
 /// Runs `test` on a simulated cluster of `nodes` nodes for each seed in `0..seeds`.
 fn over_seeds(seeds: u64, nodes: usize, test: impl Fn(&mut SimCluster, &mut Rng)) {
     for seed in 0..seeds {
-        let mut cluster = SimCluster::new(nodes, seed);
+        let mut cluster = SimCluster::new(nodes, config(), seed);
         test(&mut cluster, &mut Rng::from_seed(seed));
         cluster.assert_safe();
-    }
-}
-
-fn write_all(cluster: &mut SimCluster, values: impl IntoIterator<Item = u64>) {
-    for value in values {
-        cluster.write(value);
     }
 }
 
@@ -110,12 +102,12 @@ fn agreement_continues_while_a_follower_disconnects_and_rejoins() {
     over_seeds(30, 3, |cluster, _| {
         let leader = cluster.await_leader();
         cluster.write(1);
-        let follower = cluster.members().into_iter().find(|&id| id != leader).unwrap();
+        let follower = cluster.others(leader)[0];
         cluster.cut_off(&[follower]);
-        write_all(cluster, 2..=6);
+        cluster.write_all(2..=6);
         cluster.run(SECOND);
         cluster.cut_off(&[]);
-        write_all(cluster, 7..=9);
+        cluster.write_all(7..=9);
         let journal = cluster.await_convergence();
         // A write may have been retried if the follower's return interrupted it.
         let mut once = journal.clone();
@@ -131,9 +123,7 @@ fn no_agreement_without_a_majority() {
         cluster.run(SECOND);
         let leader = cluster.await_leader();
         cluster.write(1);
-        let others: Vec<NodeId> =
-            cluster.members().into_iter().filter(|&id| id != leader).take(3).collect();
-        cluster.cut_off(&others);
+        cluster.cut_off(&cluster.others(leader)[..3]);
         // The leader steps down without a majority, so the outcome of the write is unknown.
         let answer = cluster.ask(leader, Request::Write(2), 2 * SECOND);
         assert!(matches!(answer, Some(Ok(Err(Error::Deposed)))), "{answer:?}");
@@ -196,8 +186,7 @@ fn long_divergent_logs_are_repaired_quickly() {
         for round in 0..6 {
             // A leader with only one follower appends fifty entries that are never committed.
             let leader = cluster.await_leader();
-            let mut others: Vec<NodeId> =
-                cluster.members().into_iter().filter(|&id| id != leader).collect();
+            let mut others = cluster.others(leader);
             rng.shuffle(&mut others);
             let (with_leader, without) = others.split_at(1);
             let minority = vec![leader, with_leader[0]];
@@ -243,9 +232,7 @@ fn writes_survive_crashes_of_all_nodes() {
                     cluster.crash(leader);
                 }
             }
-            for id in cluster.members() {
-                cluster.restart(id);
-            }
+            cluster.restart_all();
         }
         cluster.write(100);
         let mut journal = cluster.await_convergence();
@@ -265,9 +252,7 @@ fn figure_8(seed: u64, links: LinkFault, rounds: u64) {
     cluster.inject(&Fault::Links(links));
     let mut up = cluster.members().len();
     for round in 0..rounds {
-        let leaders: Vec<NodeId> =
-            cluster.members().into_iter().filter(|&id| cluster.sim.peek(id).leads()).collect();
-        for leader in leaders {
+        for leader in cluster.acting_leaders() {
             cluster.submit(leader, round);
             if up > 3 && rng.chance(700_000) {
                 let wait = rng.span(Duration::ZERO..=8 * MILLI);
@@ -278,11 +263,8 @@ fn figure_8(seed: u64, links: LinkFault, rounds: u64) {
         }
         cluster.run(rng.span(MILLI..=250 * MILLI));
         if up < 4 || rng.chance(200_000) {
-            let down: Vec<NodeId> = cluster
-                .members()
-                .into_iter()
-                .filter(|&id| cluster.sim.node(id).is_none())
-                .collect();
+            let mut down = cluster.members();
+            down.retain(|&id| cluster.sim.node(id).is_none());
             if let Some(&id) = rng.pick(&down) {
                 cluster.restart(id);
                 up += 1;
@@ -290,9 +272,7 @@ fn figure_8(seed: u64, links: LinkFault, rounds: u64) {
         }
     }
     cluster.inject(&Fault::Links(LinkFault::default()));
-    for id in cluster.members() {
-        cluster.restart(id);
-    }
+    cluster.restart_all();
     cluster.write(u64::MAX);
     cluster.await_convergence();
     assert!(cluster.monitor.leaders().len() > 3, "{} leaders", cluster.monitor.leaders().len());
@@ -322,9 +302,9 @@ fn figure_8_is_safe_on_an_unreliable_network() {
 #[test]
 fn cluster_recovers_after_a_node_rejoins_with_a_higher_term() {
     for seed in 0..30 {
-        let mut cluster = SimCluster::with(5, plain(), Options::seeded(seed));
+        let mut cluster = SimCluster::new(5, plain(), seed);
         let leader = cluster.await_leader();
-        let away = cluster.members().into_iter().find(|&id| id != leader).unwrap();
+        let away = cluster.others(leader)[0];
         cluster.cut_off(&[away]);
         cluster.run(5 * SECOND);
         cluster.write(1);
@@ -341,7 +321,7 @@ fn cluster_recovers_after_a_node_rejoins_with_a_higher_term() {
 fn a_restarted_node_catches_up_over_thousands_of_entries() {
     over_seeds(3, 3, |cluster, _| {
         let leader = cluster.await_leader();
-        let away = cluster.members().into_iter().find(|&id| id != leader).unwrap();
+        let away = cluster.others(leader)[0];
         cluster.crash(away);
         for value in 0..5_000 {
             cluster.submit(leader, value);
@@ -358,9 +338,9 @@ fn a_restarted_node_catches_up_over_thousands_of_entries() {
 #[test]
 fn same_seed_produces_the_same_run() {
     let run = |seed| {
-        let mut cluster = SimCluster::new(5, seed);
+        let mut cluster = SimCluster::new(5, config(), seed);
         let leader = cluster.await_leader();
-        write_all(&mut cluster, 0..20);
+        cluster.write_all(0..20);
         cluster.crash(leader);
         cluster.write(20);
         cluster.sim.digest()

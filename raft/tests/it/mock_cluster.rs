@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster::{NoAnswer, NodeId, Port, ReplyTo};
 use raft::{
-    Error, Handle, LogIndex, Raft, Reply, Request, Response, Sequence, SessionId, Submission,
+    Call, Error, Handle, LogIndex, Raft, Reply, Request, Response, Sequence, SessionId, Submission,
 };
 
 use crate::journal::Journal;
@@ -35,6 +35,13 @@ impl Asked {
         self.answer(Ok(Reply::Written { index: LogIndex::new(9), output }));
     }
 
+    /// Replies to a read with `value`, and asserts that `call` returns it.
+    #[track_caller]
+    pub(crate) fn serve_read(self, call: Call<Vec<u64>>, value: u64) {
+        self.answer(Ok(Reply::Answer(vec![value])));
+        assert_eq!(call.wait(), Ok(vec![value]));
+    }
+
     pub(crate) fn fail(self, why: NoAnswer) {
         self.reply.complete(Err(why));
     }
@@ -53,26 +60,26 @@ impl Asked {
 /// A handle to three mock nodes that the test controls.
 pub(crate) struct MockCluster {
     pub(crate) handle: Handle<Journal>,
-    play: Play,
+    requests: Requests,
 }
 
 /// The queue of requests sent to the mock nodes.
-pub(crate) struct Play(Receiver<Asked>);
+pub(crate) struct Requests(Receiver<Asked>);
 
 impl std::ops::Deref for MockCluster {
-    type Target = Play;
+    type Target = Requests;
 
-    fn deref(&self) -> &Play {
-        &self.play
+    fn deref(&self) -> &Requests {
+        &self.requests
     }
 }
 
-struct Wings {
+struct MockPort {
     members: [NodeId; 3],
     asked: Sender<Asked>,
 }
 
-impl Port<Raft<Journal>> for Wings {
+impl Port<Raft<Journal>> for MockPort {
     fn members(&self) -> &[NodeId] {
         &self.members
     }
@@ -87,13 +94,13 @@ impl MockCluster {
     pub(crate) fn new() -> Self {
         let (sender, asked) = channel();
         let members = [n(1), n(2), n(3)];
-        let handle = Handle::over(Arc::new(Wings { members, asked: sender }));
-        Self { handle, play: Play(asked) }
+        let handle = Handle::over(Arc::new(MockPort { members, asked: sender }));
+        Self { handle, requests: Requests(asked) }
     }
 
     /// Drops the handle and returns the request queue.
-    pub(crate) fn without_handle(self) -> Play {
-        self.play
+    pub(crate) fn without_handle(self) -> Requests {
+        self.requests
     }
 
     /// Returns a mock cluster whose handle has an open session with id 7.
@@ -111,21 +118,24 @@ impl MockCluster {
     }
 }
 
-impl Play {
+impl Requests {
     /// Waits for the next request.
     #[track_caller]
     pub(crate) fn next(&self) -> Asked {
         self.0.recv_timeout(LONG).expect("a request arrives")
     }
 
-    /// Returns the next request without waiting.
-    fn try_next(&self) -> Option<Asked> {
-        self.0.try_recv().ok()
+    /// Waits for the next request, and asserts that it was sent to `node`.
+    #[track_caller]
+    pub(crate) fn next_at(&self, node: NodeId) -> Asked {
+        let asked = self.next();
+        assert_eq!(asked.node, node);
+        asked
     }
 
     #[track_caller]
     pub(crate) fn nothing_asked(&self) {
-        if let Some(asked) = self.try_next() {
+        if let Ok(asked) = self.0.try_recv() {
             panic!("{:?} reached {}", asked.request, asked.node);
         }
     }

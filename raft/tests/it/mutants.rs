@@ -6,14 +6,14 @@ use raft::{Config, Mutant};
 
 use crate::journal::Journal;
 use crate::sim_cluster::{config, plain};
-use crate::storm::{storm, storm_as_it_is};
+use crate::storm::{storm, storm_with_fixed_config};
 use crate::{
     departure, ended, flow, identity, levels, loyalty, membership, paper, prevote, reads, renewal,
     replication, retention, safety, sessions, snapshots, transfer, witness,
 };
 
 /// Returns the targeted test for a planted bug in the basic algorithm of the paper.
-fn sentence(mutant: Mutant) -> Option<fn(Config<Journal>)> {
+fn basic_test(mutant: Mutant) -> Option<fn(Config<Journal>)> {
     match mutant {
         Mutant::VotesTwice => Some(paper::one_vote_a_term),
         Mutant::VotesBeforeDurable => Some(paper::votes_wait_for_the_disk),
@@ -36,81 +36,22 @@ fn sentence(mutant: Mutant) -> Option<fn(Config<Journal>)> {
         Mutant::CommitsBeyondVerified => Some(replication::commits_only_what_was_verified),
         Mutant::ReadsWithoutQuorum => Some(reads::a_read_waits_for_a_majority),
         Mutant::ReadsBeforeNoop => Some(reads::a_new_leader_reads_after_its_noop),
-        Mutant::ReusesRounds => Some(reads::a_later_read_asks_anew),
+        Mutant::ReusesRounds => Some(reads::later_read_needs_a_new_round),
         Mutant::FixedTimeouts => Some(paper::timeouts_are_random),
         Mutant::CandidateIgnoresLeader => Some(paper::candidate_accepts_leader_of_its_term),
         Mutant::AppliesRetries => Some(sessions::applied_once),
         Mutant::ClosesWhereAsked => Some(sessions::closed_everywhere),
-        Mutant::ExpiresByOwnLimit => Some(sessions::expire_alike),
-        Mutant::ForgetsSessions => Some(sessions::known_by_snapshot),
+        Mutant::ExpiresByOwnLimit => Some(sessions::all_nodes_evict_the_same_session),
+        Mutant::ForgetsSessions => Some(sessions::snapshot_carries_sessions),
         Mutant::ForgetsBeforeDurable => Some(snapshots::crashes_between_records),
         Mutant::RefusesBelowSnapshot => Some(snapshots::acknowledged_below),
         Mutant::KeepsConflictAfterInstall => Some(snapshots::conflicts),
         Mutant::UnverifiedSnapshot => Some(snapshots::damaged),
         Mutant::AcknowledgesSnapshotBeforeDurable => Some(snapshots::durable_first),
-        Mutant::ResendsSnapshots => Some(snapshots::only_what_is_lacking),
-        Mutant::CompactsPastInstalls => Some(retention::no_loop),
+        Mutant::ResendsSnapshots => Some(snapshots::only_missing_chunks_are_resent),
+        Mutant::CompactsPastInstalls => Some(retention::one_snapshot_suffices),
         Mutant::CommitsAllAtBoot => Some(snapshots::restarts),
-        Mutant::CommitsWithoutMajority | Mutant::AppliesBackwards => None,
-        Mutant::PreVoteRaisesTerm
-        | Mutant::PreVoteResetsTimer
-        | Mutant::PreVoteHidesTerm
-        | Mutant::RefusesItsOwnLeader
-        | Mutant::LendsNothing
-        | Mutant::LeadsWithoutQuorum
-        | Mutant::LeadsOnAHungDisk
-        | Mutant::SlowDiskStands
-        | Mutant::TransferRespectsLoyalty
-        | Mutant::TransfersToALaggard
-        | Mutant::ProposesDuringTransfer
-        | Mutant::KeepsLeaseAfterTransfer
-        | Mutant::LeaseNeverEnds
-        | Mutant::LeaseIgnoresDrift
-        | Mutant::ForgetsLeaseAtBoot
-        | Mutant::FollowerReadsUnconfirmed
-        | Mutant::FollowerReadsUnapplied
-        | Mutant::OldReadIndex => None,
-        Mutant::CountsOutgoingOnly
-        | Mutant::CountsLearners
-        | Mutant::LearnersStand
-        | Mutant::ChangesBeforeNoop
-        | Mutant::ChangesTwiceAtOnce
-        | Mutant::ChangesManyAtOnce
-        | Mutant::LeavesJointEarly
-        | Mutant::StaysJoint
-        | Mutant::AddsWithoutCatchUp
-        | Mutant::RemovedCountsItself
-        | Mutant::RemovedLeadsOn
-        | Mutant::KeepsTruncatedConfiguration
-        | Mutant::ForgetsConfiguration
-        | Mutant::GuestsDepose
-        | Mutant::RenewsTooSoon
-        | Mutant::AnswersOutsiders
-        | Mutant::HintsBreakLeases => None,
-        Mutant::CountsAnyDisk
-        | Mutant::WipedFounderVotes
-        | Mutant::KnowsFoundersUnsaved
-        | Mutant::RenewsInOneStep
-        | Mutant::KeepsProgressOfAnotherDisk
-        | Mutant::HearsOlderLives => None,
-        Mutant::WitnessStands
-        | Mutant::AnyNumberOfWitnesses
-        | Mutant::WitnessVotesForAll
-        | Mutant::WitnessesFirst
-        | Mutant::WitnessesBeforeDisks
-        | Mutant::PromotesInPlace => None,
-        // See `LEFT_TO_THE_SUITE`.
-        Mutant::BacksOffForEver
-        | Mutant::CheckpointForgetsVote
-        | Mutant::CheckpointForgetsTail
-        | Mutant::TransfersElsewhere
-        | Mutant::RemembersOneAnswer
-        | Mutant::HalfIsMajority
-        | Mutant::GreetsOnce
-        | Mutant::LaterCheckpointsForgetTail
-        | Mutant::IgnoresReadLevel => None,
-        // These variants are harmless.
-        Mutant::HeartbeatsTwiceAsOften | Mutant::NoopTwice => None,
+        _ => None,
     }
 }
 
@@ -129,98 +70,94 @@ const LEFT_TO_THE_SUITE: [Mutant; 9] = [
 ];
 
 /// Returns the targeted test for a planted bug in an extension from the thesis.
-fn sentence_of_the_thesis(mutant: Mutant) -> Option<fn(Config<Journal>)> {
+fn extension_test(mutant: Mutant) -> Option<fn(Config<Journal>)> {
     match mutant {
         Mutant::PreVoteRaisesTerm | Mutant::PreVoteResetsTimer => {
             Some(prevote::pre_vote_does_not_reset_election_timers)
         }
         Mutant::PreVoteHidesTerm => Some(prevote::pre_vote_rejection_carries_the_higher_term),
-        Mutant::RefusesItsOwnLeader => {
-            Some(prevote::pre_vote_does_not_reject_the_leader_one_follows)
-        }
-        Mutant::LendsNothing => Some(prevote::a_voter_lends_what_the_asker_lacks),
+        Mutant::RefusesItsOwnLeader => Some(prevote::own_leader_gets_a_pre_vote),
+        Mutant::LendsNothing => Some(prevote::voter_sends_missing_entries),
         Mutant::LeadsWithoutQuorum => Some(loyalty::a_leader_without_a_majority_steps_down),
         Mutant::LeadsOnAHungDisk => Some(loyalty::a_leader_whose_disk_hangs_steps_down),
-        Mutant::SlowDiskStands => Some(loyalty::a_slow_disk_is_no_silence),
-        Mutant::TransferRespectsLoyalty => Some(transfer::transfer_bypasses_loyalty),
+        Mutant::SlowDiskStands => Some(loyalty::slow_sync_restarts_the_timer),
+        Mutant::TransferRespectsLoyalty => Some(transfer::transfer_bypasses_stickiness),
         Mutant::TransfersToALaggard => Some(transfer::transfer_waits_for_the_whole_log),
-        Mutant::ProposesDuringTransfer => {
-            Some(transfer::a_leader_that_hands_over_takes_no_commands)
-        }
+        Mutant::ProposesDuringTransfer => Some(transfer::transfer_blocks_writes),
         Mutant::KeepsLeaseAfterTransfer => Some(transfer::the_lease_ends_with_a_transfer),
         Mutant::LeaseNeverEnds | Mutant::LeaseIgnoresDrift => Some(levels::leases_end),
         Mutant::HintsBreakLeases => Some(ended::a_lease_outlives_hints),
-        Mutant::ForgetsLeaseAtBoot => Some(levels::a_boot_forgets_no_lease),
+        Mutant::ForgetsLeaseAtBoot => Some(levels::lease_survives_a_restart),
         Mutant::FollowerReadsUnconfirmed => Some(levels::a_follower_read_waits_for_a_majority),
         Mutant::FollowerReadsUnapplied => Some(levels::a_follower_read_waits_until_it_has_applied),
-        Mutant::OldReadIndex => Some(levels::an_old_answer_is_no_answer),
-        _ => sentence_on_membership(mutant),
+        Mutant::OldReadIndex => Some(levels::stale_read_index_is_ignored),
+        _ => membership_test(mutant),
     }
 }
 
 /// Returns the targeted test for a planted bug in membership changes.
-fn sentence_on_membership(mutant: Mutant) -> Option<fn(Config<Journal>)> {
+fn membership_test(mutant: Mutant) -> Option<fn(Config<Journal>)> {
     match mutant {
         Mutant::CountsOutgoingOnly => Some(membership::joint_consensus_needs_both_majorities),
         Mutant::CountsLearners => Some(membership::learners_do_not_count),
-        Mutant::LearnersStand => Some(membership::who_has_no_vote_does_not_stand),
+        Mutant::LearnersStand => Some(membership::non_voters_do_not_campaign),
         Mutant::ChangesBeforeNoop => Some(membership::changes_wait_for_the_noop),
         Mutant::ChangesTwiceAtOnce => Some(membership::one_at_a_time),
         Mutant::ChangesManyAtOnce | Mutant::LeavesJointEarly => {
-            Some(membership::many_voters_go_through_a_joint_configuration)
+            Some(membership::replacement_is_a_joint_change)
         }
         Mutant::StaysJoint => Some(membership::the_next_leader_leaves_the_joint_configuration),
         Mutant::AddsWithoutCatchUp => Some(membership::a_new_voter_catches_up_first),
-        Mutant::RemovedCountsItself => Some(departure::a_leader_that_goes_does_not_count_itself),
-        Mutant::RemovedLeadsOn => Some(departure::a_leader_that_is_out_steps_down),
+        Mutant::RemovedCountsItself => Some(departure::removed_leader_does_not_count),
+        Mutant::RemovedLeadsOn => Some(departure::removed_leader_steps_down),
         Mutant::KeepsTruncatedConfiguration => {
             Some(membership::overwritten_configurations_are_undone)
         }
         Mutant::ForgetsConfiguration => Some(membership::snapshots_carry_the_configuration),
-        Mutant::AnswersOutsiders => Some(departure::who_is_out_answers_no_reads),
-        Mutant::GuestsDepose | Mutant::RenewsTooSoon => Some(renewal::nothing_under_way_is_lost),
+        Mutant::AnswersOutsiders => Some(departure::removed_node_rejects_reads),
+        Mutant::GuestsDepose | Mutant::RenewsTooSoon => Some(renewal::pending_writes_complete),
         _ => None,
     }
 }
 
 /// Returns the targeted test for a planted bug in disk identity.
-fn sentence_on_identity(mutant: Mutant) -> Option<fn(Config<Journal>)> {
+fn identity_test(mutant: Mutant) -> Option<fn(Config<Journal>)> {
     match mutant {
         Mutant::CountsAnyDisk => Some(identity::another_disk_does_not_count),
         Mutant::WipedFounderVotes => Some(identity::wiped_founders_abstain),
-        Mutant::KnowsFoundersUnsaved => Some(identity::founders_are_written_down_first),
+        Mutant::KnowsFoundersUnsaved => Some(identity::disk_ids_are_persisted_first),
         Mutant::RenewsInOneStep => Some(identity::renewal_is_a_joint_change),
         Mutant::KeepsProgressOfAnotherDisk => Some(identity::a_wiped_node_catches_up),
-        Mutant::HearsOlderLives => Some(identity::an_old_copy_is_not_heard),
+        Mutant::HearsOlderLives => Some(identity::old_disk_copy_is_ignored),
         _ => None,
     }
 }
 
 /// Returns the targeted test for a planted bug in witness support.
-fn sentence_on_witnesses(mutant: Mutant) -> Option<fn(Config<Journal>)> {
+fn witness_test(mutant: Mutant) -> Option<fn(Config<Journal>)> {
     match mutant {
-        Mutant::WitnessStands => Some(witness::it_does_not_stand),
+        Mutant::WitnessStands => Some(witness::witness_does_not_campaign),
         Mutant::AnyNumberOfWitnesses => Some(witness::a_majority_holds_a_full_replica),
-        Mutant::WitnessVotesForAll => Some(witness::it_refuses_shorter_logs),
-        Mutant::WitnessesFirst => Some(witness::it_sends_them_last),
-        Mutant::WitnessesBeforeDisks => Some(witness::it_sends_them_what_a_disk_holds),
+        Mutant::WitnessVotesForAll => Some(witness::witness_refuses_shorter_logs),
+        Mutant::WitnessesFirst => Some(witness::witness_receives_entries_last),
+        Mutant::WitnessesBeforeDisks => Some(witness::witness_receives_durable_entries),
         Mutant::PromotesInPlace => Some(witness::a_disk_without_commands_is_not_promoted),
         _ => None,
     }
 }
 
 /// A function that maps a planted bug to its targeted test, if there is one.
-type Sentence = fn(Mutant) -> Option<fn(Config<Journal>)>;
+type TestFor = fn(Mutant) -> Option<fn(Config<Journal>)>;
 
 /// Asserts that each targeted test passes without its planted bug and fails with it. Returns the number of bugs
 /// checked.
 #[track_caller]
-fn catch(sentence: Sentence, configured: fn(Mutant) -> Config<Journal>) -> usize {
+fn catch(test_for: TestFor, configured: fn(Mutant) -> Config<Journal>) -> usize {
     let mut tried = 0;
     for mutant in Mutant::ALL {
-        let Some(sentence) = sentence(mutant) else { continue };
-        sentence(configured(mutant));
-        let caught = catch_unwind(AssertUnwindSafe(|| sentence(configured(mutant).plant(mutant))));
+        let Some(test) = test_for(mutant) else { continue };
+        test(configured(mutant));
+        let caught = catch_unwind(AssertUnwindSafe(|| test(configured(mutant).plant(mutant))));
         assert!(caught.is_err(), "{mutant:?} was not caught");
         tried += 1;
     }
@@ -229,12 +166,12 @@ fn catch(sentence: Sentence, configured: fn(Mutant) -> Config<Journal>) -> usize
 
 #[test]
 fn targeted_tests_catch_the_planted_witness_bugs() {
-    assert_eq!(catch(sentence_on_witnesses, |_| plain()), 6);
+    assert_eq!(catch(witness_test, |_| plain()), 6);
 }
 
 #[test]
 fn targeted_tests_catch_the_planted_disk_identity_bugs() {
-    assert_eq!(catch(sentence_on_identity, |_| plain()), 6);
+    assert_eq!(catch(identity_test, |_| plain()), 6);
 }
 
 #[test]
@@ -247,15 +184,15 @@ fn targeted_tests_catch_the_planted_bugs_in_thesis_extensions() {
     ];
     let configured = |mutant| match mutant {
         _ if LEASES.contains(&mutant) => levels::leased(),
-        _ if sentence_on_membership(mutant).is_some() => plain(),
+        _ if membership_test(mutant).is_some() => plain(),
         _ => config(),
     };
-    assert_eq!(catch(sentence_of_the_thesis, configured), 35);
+    assert_eq!(catch(extension_test, configured), 35);
 }
 
 #[test]
 fn targeted_tests_catch_the_planted_bugs_in_the_basic_algorithm() {
-    assert!(catch(sentence, |_| plain()) > 0);
+    assert!(catch(basic_test, |_| plain()) > 0);
 }
 
 /// The planted bugs in the basic algorithm that random fault runs need not catch, for one of these reasons:
@@ -264,7 +201,7 @@ fn targeted_tests_catch_the_planted_bugs_in_the_basic_algorithm() {
 /// - A crash must lose a vote or a snapshot just before its sync, and another specific event must follow.
 /// - Random runs never corrupt messages, close sessions, open many sessions or delay a reply by a whole term.
 /// - A premature read is visible only if the leader is deposed at that moment.
-const LEFT_TO_THE_PAPER: [Mutant; 15] = [
+const BASIC_TARGETED_ONLY: [Mutant; 15] = [
     Mutant::CountsOldAnswers,
     Mutant::HintsByOne,
     Mutant::WindowStaysShut,
@@ -284,7 +221,7 @@ const LEFT_TO_THE_PAPER: [Mutant; 15] = [
 
 /// The planted bugs in the extensions that random fault runs need not catch. They only cause delays or extra elections,
 /// or need a rare combination of clock drift, crashes and membership changes.
-const LEFT_TO_THE_THESIS: [Mutant; 23] = [
+const EXTENSIONS_TARGETED_ONLY: [Mutant; 23] = [
     Mutant::PreVoteRaisesTerm,
     Mutant::PreVoteResetsTimer,
     Mutant::PreVoteHidesTerm,
@@ -316,25 +253,25 @@ fn random_faults_catch_the_planted_bugs_that_affect_clients_or_logs() {
         if LEFT_TO_THE_SUITE.contains(&mutant) {
             continue;
         }
-        if LEFT_TO_THE_PAPER.contains(&mutant) {
-            assert!(sentence(mutant).is_some());
+        if BASIC_TARGETED_ONLY.contains(&mutant) {
+            assert!(basic_test(mutant).is_some());
             continue;
         }
-        if sentence_on_identity(mutant).or(sentence_on_witnesses(mutant)).is_some() {
+        if identity_test(mutant).or(witness_test(mutant)).is_some() {
             continue;
         }
-        if LEFT_TO_THE_THESIS.contains(&mutant) {
-            assert!(sentence_of_the_thesis(mutant).is_some());
+        if EXTENSIONS_TARGETED_ONLY.contains(&mutant) {
+            assert!(extension_test(mutant).is_some());
             continue;
         }
         let caught = (0..2_000).find_map(|seed| {
             // A planted bug may also trigger an assertion.
-            let weather = catch_unwind(AssertUnwindSafe(|| match sentence_of_the_thesis(mutant) {
+            let run = catch_unwind(AssertUnwindSafe(|| match extension_test(mutant) {
                 Some(_) => storm(seed, config().plant(mutant)),
                 // Textbook elections are more frequent, which exposes more bugs.
-                None => storm_as_it_is(seed, plain().plant(mutant)),
+                None => storm_with_fixed_config(seed, plain().plant(mutant)),
             }));
-            match weather {
+            match run {
                 Ok(Ok(_)) => None,
                 Ok(Err(what)) => Some((seed, what)),
                 Err(_) => Some((seed, "a panic".to_owned())),

@@ -11,14 +11,14 @@ use metrics::{
 };
 use raft::{CallError, Change, Group};
 
-use crate::handles::{await_leader, crash_all, eventually};
+use crate::handles::{await_leader, crash_all, eventually, write_all};
 use crate::journal::Journal;
 use crate::manual_cluster::n;
 use crate::news;
 
 /// A metrics recorder that stores every metric by name and labels.
 #[derive(Clone, Default)]
-struct Figures(Arc<Mutex<BTreeMap<String, Arc<AtomicU64>>>>);
+struct Metrics(Arc<Mutex<BTreeMap<String, Arc<AtomicU64>>>>);
 
 /// A histogram that only counts its samples.
 struct Count(Arc<AtomicU64>);
@@ -30,7 +30,7 @@ impl HistogramFn for Count {
     }
 }
 
-impl Figures {
+impl Metrics {
     fn of(&self, key: &Key) -> Arc<AtomicU64> {
         let labels: Vec<_> =
             key.labels().map(|it| format!("{}={}", it.key(), it.value())).collect();
@@ -56,7 +56,7 @@ impl Figures {
     }
 }
 
-impl Recorder for Figures {
+impl Recorder for Metrics {
     fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
     fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
@@ -81,9 +81,9 @@ fn told(group: &str, parts: &[&str]) -> Option<()> {
 }
 
 /// Starts a group called `name`, and captures its metrics and log events.
-fn start(name: &str, outstanding_max: usize) -> (Group<Journal>, Figures) {
+fn start(name: &str, outstanding_max: usize) -> (Group<Journal>, Metrics) {
     news::listen("raft");
-    let figures = Figures::default();
+    let figures = Metrics::default();
     let builder = Group::builder(Journal::default()).name(name).outstanding_max(outstanding_max);
     let builder = builder.config(|config| config.with_snapshot_every(20).with_keep_behind(0));
     let group = metrics::with_local_recorder(&figures, || builder.start().unwrap());
@@ -95,9 +95,7 @@ fn start(name: &str, outstanding_max: usize) -> (Group<Journal>, Figures) {
 fn calls_are_counted_and_timed() {
     let (mut group, figures) = start("calls", 1);
     let handle = group.handle();
-    for value in 0..5 {
-        handle.write(value).wait().unwrap();
-    }
+    write_all(&handle, 0..5);
     handle.read(()).wait().unwrap();
     assert!(told("calls", &["DEBUG span=call", "call=read"]).is_some());
     assert_eq!(handle.transfer(Some(n(9))).wait(), Err(CallError::NoSuchMember));
@@ -127,9 +125,7 @@ fn calls_are_counted_and_timed() {
 fn node_state_is_reported_in_metrics_and_logs() {
     let (mut group, figures) = start("nodes", 100);
     let handle = group.handle();
-    for value in 0..50 {
-        handle.write(value).wait().unwrap();
-    }
+    write_all(&handle, 0..50);
     let leader = await_leader(&handle);
     let node = format!("node={}", leader.node);
     eventually("no election event", || told("nodes", &["INFO", &node, "elected leader"]));

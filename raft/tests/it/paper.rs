@@ -1,5 +1,4 @@
-//! Tests of the paper's rules for terms and elections (§5.1, §5.2) on a manually driven cluster, and helpers shared
-//! with other modules.
+//! Tests of the paper's rules for terms and elections (§5.1, §5.2) on a manually driven cluster.
 //!
 //! Each test covers one rule, and its name starts with the section. `mutants.rs` also runs the functions that take a
 //! `Config` with planted bugs.
@@ -7,92 +6,37 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raft::{
-    Append, Appended, Config, Entries, Entry, Error, Identity, Kind, LogIndex, Message, Payload,
-    Position, Round, Term,
-};
+use raft::{Appended, Config, Error};
 
 use crate::journal::Journal;
 use crate::manual_cluster::{ManualCluster, n};
+use crate::messages::{append, at, matched, request_vote, vote_denied, vote_granted};
 use crate::sim_cluster::plain;
-
-pub(crate) fn table(count: usize, config: Config<Journal>) -> ManualCluster {
-    ManualCluster::new(count, config, 7)
-}
-
-pub(crate) fn at(term: u64, index: u64) -> Position {
-    Position { term: Term::new(term), index: LogIndex::new(index) }
-}
-
-/// Returns entries that follow index `prev`, built from `(term, value)` pairs. The value 0 stands for a no-op.
-pub(crate) fn entries(prev: u64, list: &[(u64, u64)]) -> Entries<u64> {
-    let entry = |(place, &(term, value)): (usize, &(u64, u64))| {
-        let payload = if value == 0 { Payload::Noop } else { Payload::Command(value) };
-        let index = LogIndex::new(prev).plus(place).next();
-        Entry { term: Term::new(term), index, payload }
-    };
-    list.iter().enumerate().map(entry).collect()
-}
-
-pub(crate) fn append(term: u64, prev: Position, list: &[(u64, u64)], commit: u64) -> Message<u64> {
-    Message::Append(Append {
-        term: Term::new(term),
-        prev,
-        entries: entries(prev.index.get(), list),
-        commit: LogIndex::new(commit),
-        round: Round::ZERO,
-        kind: Kind::Full,
-    })
-}
-
-pub(crate) fn request_vote(term: u64, last: Position) -> Message<u64> {
-    Message::RequestVote { term: Term::new(term), last, transfer: false }
-}
-
-/// Returns the term of the last pending message, which must be a vote, and whether the vote was granted.
-pub(crate) fn last_vote(table: &ManualCluster) -> (u64, bool) {
-    match table.wires.last().map(|wire| &wire.message) {
-        Some(Message::Vote { term, granted, .. }) => (term.get(), *granted),
-        other => panic!("expected a vote, got {other:?}"),
-    }
-}
-
-pub(crate) fn last_appended(table: &ManualCluster) -> (u64, Appended) {
-    match table.wires.last().map(|wire| &wire.message) {
-        Some(Message::Appended { term, outcome, .. }) => (term.get(), *outcome),
-        other => panic!("expected an append reply, got {other:?}"),
-    }
-}
-
-pub(crate) fn matched(index: u64) -> Appended {
-    Appended::Matched(LogIndex::new(index))
-}
 
 // Figure 2 and §5.1: terms.
 
 #[test]
 fn figure_2_stale_request_is_rejected_with_the_current_term() {
-    let mut table = table(3, plain());
-    table.inject(n(2), n(1), append(5, at(0, 0), &[], 0));
-    table.inject(n(3), n(1), append(4, at(0, 0), &[(4, 1)], 1));
-    assert_eq!(last_appended(&table), (5, Appended::Stale));
-    assert_eq!(table.log(1), []);
-    table.inject(n(3), n(1), request_vote(4, at(4, 9)));
-    assert_eq!(last_vote(&table), (5, false));
+    let mut cluster = ManualCluster::new(3, plain());
+    cluster.inject(2, 1, append(5, at(0, 0), &[], 0));
+    cluster.inject(3, 1, append(4, at(0, 0), &[(4, 1)], 1));
+    assert_eq!(cluster.last_appended(), (5, Appended::Stale));
+    assert_eq!(cluster.log(1), []);
+    cluster.inject(3, 1, request_vote(4, at(4, 9)));
+    assert_eq!(cluster.last_vote(), (5, false));
 }
 
 /// "If a candidate or leader discovers that its term is out of date, it immediately reverts to
 /// follower state" (§5.1).
 pub(crate) fn higher_term_deposes(config: Config<Journal>) {
-    let mut table = table(3, config);
-    table.elect(1, &[2]);
-    let request = table.write(n(1), 1);
-    table.wires.clear();
-    let message = Message::Vote { term: Term::new(9), granted: false, by: Identity::default() };
-    table.inject(n(3), n(1), message);
-    assert!(!table.node(n(1)).is_leader(), "n1 is still the leader");
-    assert_eq!(table.node(n(1)).term(), Term::new(9));
-    assert!(matches!(table.answer(request), Some(Err(Error::Deposed))));
+    let mut cluster = ManualCluster::new(3, config);
+    cluster.elect(1, &[2]);
+    let request = cluster.write(1, 1);
+    cluster.wires.clear();
+    cluster.inject(3, 1, vote_denied(9));
+    assert!(!cluster.is_leader(1), "n1 is still the leader");
+    assert_eq!(cluster.term(1), 9);
+    cluster.assert_failed(request, Error::Deposed);
 }
 
 #[test]
@@ -104,22 +48,22 @@ fn section_5_1_leader_steps_down_on_a_higher_term() {
 
 #[test]
 fn section_5_2_election_starts_only_after_the_full_timeout() {
-    let mut table = table(3, plain());
-    table.tick_after(n(1), Duration::from_millis(149));
-    assert!(table.wires.is_empty());
-    table.tick(n(1));
-    assert_eq!(table.node(n(1)).term(), Term::new(1));
-    assert_eq!(table.wires.len(), 2);
+    let mut cluster = ManualCluster::new(3, plain());
+    cluster.tick_after(1, Duration::from_millis(149));
+    assert!(cluster.wires.is_empty());
+    cluster.tick(1);
+    assert_eq!(cluster.term(1), 1);
+    assert_eq!(cluster.wires.len(), 2);
 }
 
 /// "Raft uses randomized election timeouts" (§5.2). Each election draws a new timeout.
 pub(crate) fn timeouts_are_random(config: Config<Journal>) {
-    let mut table = table(3, config);
+    let mut cluster = ManualCluster::new(3, config);
     let mut spans = BTreeSet::new();
     for _ in 0..20 {
-        let before = cluster::Node::deadline(table.node(n(1))).unwrap();
-        table.tick(n(1));
-        let after = cluster::Node::deadline(table.node(n(1))).unwrap();
+        let before = cluster.deadline(1);
+        cluster.tick(1);
+        let after = cluster.deadline(1);
         spans.insert(after.since(before));
     }
     let range = Duration::from_millis(150)..=Duration::from_millis(300);
@@ -134,14 +78,14 @@ fn section_5_2_election_timeouts_are_random() {
 
 /// "Each server will vote for at most one candidate in a given term" (§5.2).
 pub(crate) fn one_vote_a_term(config: Config<Journal>) {
-    let mut table = table(3, config);
-    table.inject(n(2), n(1), request_vote(1, at(0, 0)));
-    assert_eq!(last_vote(&table), (1, true));
-    table.inject(n(3), n(1), request_vote(1, at(0, 0)));
-    assert_eq!(last_vote(&table), (1, false));
+    let mut cluster = ManualCluster::new(3, config);
+    cluster.inject(2, 1, request_vote(1, at(0, 0)));
+    assert_eq!(cluster.last_vote(), (1, true));
+    cluster.inject(3, 1, request_vote(1, at(0, 0)));
+    assert_eq!(cluster.last_vote(), (1, false));
     // The same candidate retries because the reply was lost.
-    table.inject(n(2), n(1), request_vote(1, at(0, 0)));
-    assert_eq!(last_vote(&table), (1, true));
+    cluster.inject(2, 1, request_vote(1, at(0, 0)));
+    assert_eq!(cluster.last_vote(), (1, true));
 }
 
 #[test]
@@ -151,22 +95,21 @@ fn section_5_2_node_votes_once_per_term() {
 
 #[test]
 fn section_5_2_a_vote_is_remembered_through_a_crash() {
-    let mut table = table(3, plain());
-    table.inject(n(2), n(1), request_vote(1, at(0, 0)));
-    table.crash(n(1), 0);
-    table.restart(n(1));
-    table.inject(n(3), n(1), request_vote(1, at(0, 0)));
-    assert_eq!(last_vote(&table), (1, false));
+    let mut cluster = ManualCluster::new(3, plain());
+    cluster.inject(2, 1, request_vote(1, at(0, 0)));
+    cluster.reboot(1);
+    cluster.inject(3, 1, request_vote(1, at(0, 0)));
+    assert_eq!(cluster.last_vote(), (1, false));
 }
 
 /// Term and vote are "updated on stable storage before responding to RPCs" (figure 2).
 pub(crate) fn votes_wait_for_the_disk(config: Config<Journal>) {
-    let mut table = table(3, config);
-    table.instant_disks = false;
-    table.inject(n(2), n(1), request_vote(1, at(0, 0)));
-    assert!(table.wires.is_empty(), "{:?}", table.wires);
-    table.sync(n(1));
-    assert_eq!(last_vote(&table), (1, true));
+    let mut cluster = ManualCluster::new(3, config);
+    cluster.instant_disks = false;
+    cluster.inject(2, 1, request_vote(1, at(0, 0)));
+    assert!(cluster.wires.is_empty(), "{:?}", cluster.wires);
+    cluster.sync(1);
+    assert_eq!(cluster.last_vote(), (1, true));
 }
 
 #[test]
@@ -176,73 +119,59 @@ fn figure_2_votes_wait_for_the_disk() {
 
 #[test]
 fn figure_2_candidate_persists_its_own_vote_before_campaigning() {
-    let mut table = table(3, plain());
-    table.instant_disks = false;
-    table.tick(n(1));
-    assert!(table.wires.is_empty(), "sent before the sync: {:?}", table.wires);
-    let vote = Message::Vote { term: Term::new(1), granted: true, by: Identity::default() };
-    table.inject(n(2), n(1), vote);
-    assert!(!table.node(n(1)).is_leader(), "one durable vote of three");
-    table.sync(n(1));
-    assert!(table.node(n(1)).is_leader());
+    let mut cluster = ManualCluster::new(3, plain());
+    cluster.instant_disks = false;
+    cluster.tick(1);
+    assert!(cluster.wires.is_empty(), "sent before the sync: {:?}", cluster.wires);
+    cluster.inject(2, 1, vote_granted(1));
+    assert!(!cluster.is_leader(1), "one durable vote of three");
+    cluster.sync(1);
+    assert!(cluster.is_leader(1));
 }
 
 #[test]
 fn section_5_2_a_duplicate_vote_counts_once() {
-    let mut table = table(5, plain());
-    table.tick(n(1));
+    let mut cluster = ManualCluster::new(5, plain());
+    cluster.tick(1);
     for _ in 0..3 {
-        table.inject(
-            n(2),
-            n(1),
-            Message::Vote { term: Term::new(1), granted: true, by: Identity::default() },
-        );
+        cluster.inject(2, 1, vote_granted(1));
     }
-    assert!(!table.node(n(1)).is_leader(), "two of five");
-    table.inject(
-        n(3),
-        n(1),
-        Message::Vote { term: Term::new(1), granted: true, by: Identity::default() },
-    );
-    assert!(table.node(n(1)).is_leader());
+    assert!(!cluster.is_leader(1), "two of five");
+    cluster.inject(3, 1, vote_granted(1));
+    assert!(cluster.is_leader(1));
 }
 
 #[test]
 fn section_5_2_a_vote_of_an_earlier_term_does_not_count() {
-    let mut table = table(3, plain());
-    table.tick(n(1));
-    table.tick(n(1));
-    assert_eq!(table.node(n(1)).term(), Term::new(2));
-    table.inject(
-        n(2),
-        n(1),
-        Message::Vote { term: Term::new(1), granted: true, by: Identity::default() },
-    );
-    assert!(!table.node(n(1)).is_leader());
+    let mut cluster = ManualCluster::new(3, plain());
+    cluster.tick(1);
+    cluster.tick(1);
+    assert_eq!(cluster.term(1), 2);
+    cluster.inject(2, 1, vote_granted(1));
+    assert!(!cluster.is_leader(1));
 }
 
 #[test]
 fn section_5_2_only_a_granted_vote_resets_the_election_timer() {
-    let mut table = table(3, plain());
-    let deadline = |table: &ManualCluster| cluster::Node::deadline(table.node(n(1))).unwrap();
-    table.tick_after(n(1), Duration::from_millis(100));
-    let first = deadline(&table);
-    table.inject(n(2), n(1), request_vote(1, at(0, 0)));
-    let granted = deadline(&table);
+    let mut cluster = ManualCluster::new(3, plain());
+    cluster.tick_after(1, Duration::from_millis(100));
+    let first = cluster.deadline(1);
+    cluster.inject(2, 1, request_vote(1, at(0, 0)));
+    let granted = cluster.deadline(1);
     assert_ne!(granted, first);
-    table.inject(n(3), n(1), request_vote(1, at(0, 0)));
-    assert_eq!(deadline(&table), granted);
+    cluster.inject(3, 1, request_vote(1, at(0, 0)));
+    assert_eq!(cluster.deadline(1), granted);
 }
 
 /// "If the leader's term is at least as large as the candidate's current term, then the candidate
 /// recognizes the leader as legitimate and returns to follower state" (§5.2).
 pub(crate) fn candidate_accepts_leader_of_its_term(config: Config<Journal>) {
-    let mut table = table(3, config);
-    table.tick(n(1));
-    table.inject(n(2), n(1), append(1, at(0, 0), &[(1, 0)], 0));
-    assert_eq!(last_appended(&table), (1, matched(1)));
-    assert_eq!(table.node(n(1)).leader(), Some(n(2)));
-    assert_eq!(table.node(n(1)).vote(), Some(n(1)), "the vote is kept for the term");
+    let mut cluster = ManualCluster::new(3, config);
+    cluster.tick(1);
+    cluster.inject(2, 1, append(1, at(0, 0), &[(1, 0)], 0));
+    assert_eq!(cluster.last_appended(), (1, matched(1)));
+    assert_eq!(cluster.node(1).leader(), Some(n(2)));
+    assert_eq!(cluster.node(1).vote(), Some(n(1)), "the vote is kept for the term");
 }
 
 #[test]
@@ -252,13 +181,13 @@ fn section_5_2_a_candidate_accepts_the_leader_of_its_term() {
 
 #[test]
 fn section_5_2_split_vote_is_resolved_in_the_next_term() {
-    let mut table = table(4, plain());
-    table.tick(n(1));
-    table.tick(n(2));
-    table.wires.retain(|wire| [wire.from, wire.to] != [n(1), n(4)]);
-    table.wires.retain(|wire| [wire.from, wire.to] != [n(2), n(3)]);
-    table.settle(&[1, 2, 3, 4]);
-    assert!((1..=4).all(|id| !table.node(n(id)).is_leader()));
-    table.elect(1, &[2, 3, 4]);
-    assert_eq!(table.node(n(1)).term(), Term::new(2));
+    let mut cluster = ManualCluster::new(4, plain());
+    cluster.tick(1);
+    cluster.tick(2);
+    cluster.wires.retain(|wire| [wire.from, wire.to] != [1, 4]);
+    cluster.wires.retain(|wire| [wire.from, wire.to] != [2, 3]);
+    cluster.settle(&[1, 2, 3, 4]);
+    assert!((1..=4).all(|id| !cluster.is_leader(id)));
+    cluster.elect(1, &[2, 3, 4]);
+    assert_eq!(cluster.term(1), 2);
 }

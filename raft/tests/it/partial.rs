@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use cluster::sim::Options;
 use cluster::{Cluster, Fault, NodeId};
 use raft::Config;
 
@@ -45,10 +44,10 @@ fn settles(cluster: &mut SimCluster, nodes: &[NodeId], value: u64) -> Duration {
 }
 
 fn cluster(nodes: usize, config: Config<Journal>, seed: u64) -> (SimCluster, NodeId, Vec<NodeId>) {
-    let mut cluster = SimCluster::with(nodes, config, Options::seeded(seed));
+    let mut cluster = SimCluster::new(nodes, config, seed);
     cluster.write(1);
     let leader = cluster.await_leader();
-    let others = cluster.members().into_iter().filter(|&id| id != leader).collect();
+    let others = cluster.others(leader);
     (cluster, leader, others)
 }
 
@@ -118,9 +117,7 @@ pub(crate) fn constrained_election(config: Config<Journal>) {
         let hub = others[0];
         // Commit some entries while the hub is disconnected.
         cluster.cut_off(&[hub]);
-        for value in 2..50 {
-            cluster.write(value);
-        }
+        cluster.write_all(2..50);
         cluster.run(Duration::from_millis(100));
         cluster.cut_off(&[]);
         // Before the hub catches up, isolate the leader and connect the other nodes only to the hub.

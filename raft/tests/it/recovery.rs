@@ -8,7 +8,7 @@ use raft::{
 
 use crate::journal::Journal;
 use crate::manual_cluster::n;
-use crate::paper::entries;
+use crate::messages::entries;
 use crate::sim_cluster::config;
 
 fn ballot(term: u64, vote: Option<u32>) -> Record<u64> {

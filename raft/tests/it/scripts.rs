@@ -123,7 +123,7 @@ fn commit_index_does_not_lag_as_in_the_etcd_script() {
     let Some(text) = scripts().remove(name) else { return };
     let Outcome { replay, .. } = replay(name, &text).expect("the replay matches");
     for id in 1..=3 {
-        assert_eq!(replay.table.commit(id), 3, "n{id}");
+        assert_eq!(replay.cluster.commit(id), 3, "n{id}");
     }
 }
 

@@ -9,6 +9,9 @@ use raft::{Config, LogIndex, Raft, Reply, Request, Response};
 
 use crate::journal::Journal;
 
+pub(crate) const MILLI: Duration = Duration::from_millis(1);
+/// The default heartbeat interval.
+pub(crate) const HEARTBEAT: Duration = Duration::from_millis(50);
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 pub(crate) struct SimCluster {
@@ -27,9 +30,15 @@ pub(crate) fn plain() -> Config<Journal> {
     config().with_textbook_elections()
 }
 
+/// Runs `sim` for `span` and discards all responses.
+pub(crate) fn run_for(sim: &mut impl Cluster, span: Duration) {
+    let until = sim.now() + span;
+    while sim.poll(until).is_some() {}
+}
+
 impl SimCluster {
-    pub(crate) fn new(nodes: usize, seed: u64) -> Self {
-        Self::with(nodes, config(), Options::seeded(seed))
+    pub(crate) fn new(nodes: usize, config: Config<Journal>, seed: u64) -> Self {
+        Self::with(nodes, config, Options::seeded(seed))
     }
 
     pub(crate) fn with(nodes: usize, config: Config<Journal>, options: Options) -> Self {
@@ -43,6 +52,16 @@ impl SimCluster {
 
     pub(crate) fn members(&self) -> Vec<NodeId> {
         self.sim.members().to_vec()
+    }
+
+    /// Returns all members except `node`.
+    pub(crate) fn others(&self, node: NodeId) -> Vec<NodeId> {
+        self.members().into_iter().filter(|&id| id != node).collect()
+    }
+
+    /// Returns the nodes that act as leader, including any that are unaware of a later term.
+    pub(crate) fn acting_leaders(&self) -> Vec<NodeId> {
+        self.members().into_iter().filter(|&id| self.sim.peek(id).leads()).collect()
     }
 
     pub(crate) fn poll(&mut self, until: Timestamp) -> Option<Completion<Response<Journal>>> {
@@ -149,6 +168,13 @@ impl SimCluster {
     }
 
     #[track_caller]
+    pub(crate) fn write_all(&mut self, values: impl IntoIterator<Item = u64>) {
+        for value in values {
+            self.write(value);
+        }
+    }
+
+    #[track_caller]
     pub(crate) fn inject(&mut self, fault: &Fault) {
         self.sim.inject(fault).unwrap();
     }
@@ -161,13 +187,17 @@ impl SimCluster {
         self.inject(&Fault::Restart { node });
     }
 
+    pub(crate) fn restart_all(&mut self) {
+        for node in self.members() {
+            self.restart(node);
+        }
+    }
+
     /// Isolates each of `nodes` from every other node, and connects all remaining nodes.
     pub(crate) fn cut_off(&mut self, nodes: &[NodeId]) {
         self.inject(&Fault::Heal);
         for &node in nodes {
-            let others: Vec<NodeId> =
-                self.members().into_iter().filter(|&other| other != node).collect();
-            self.inject(&Fault::Partition { groups: vec![vec![node], others] });
+            self.inject(&Fault::Partition { groups: vec![vec![node], self.others(node)] });
         }
         self.cut_off = nodes.to_vec();
     }

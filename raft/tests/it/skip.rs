@@ -1,5 +1,8 @@
 //! Tests of recovering from a log that contains a command that cannot be decoded.
 
+use std::fmt::Debug;
+use std::hash::Hash;
+use std::marker::PhantomData;
 use std::path::Path;
 
 use cluster::NodeId;
@@ -13,13 +16,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
-enum Old {
+pub(crate) enum Old {
     Add(u64),
 }
 
 /// The command type of a later release.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
-enum New {
+pub(crate) enum New {
     Add(u64),
     Name(String),
 }
@@ -37,16 +40,8 @@ impl Command for Widened {
     }
 }
 
-trait Command:
-    Clone
-    + std::fmt::Debug
-    + std::hash::Hash
-    + Eq
-    + Send
-    + Sync
-    + Serialize
-    + DeserializeOwned
-    + 'static
+pub(crate) trait Command:
+    Clone + Debug + Hash + Eq + Send + Sync + Serialize + DeserializeOwned + 'static
 {
     fn number(&self) -> u64;
 }
@@ -68,12 +63,19 @@ impl Command for New {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-struct Sum<C>(u64, std::marker::PhantomData<C>);
+pub(crate) struct Sum<C>(u64, PhantomData<C>);
+
+impl<C> Sum<C> {
+    pub(crate) fn zero() -> Self {
+        Self(0, PhantomData)
+    }
+}
 
 impl<C: Command> StateMachine for Sum<C> {
     type Command = C;
     type Output = ();
-    type Query = ();
+    /// A query returns the sum that the command would produce.
+    type Query = C;
     type Answer = u64;
     type Snapshot = Image<Self>;
 
@@ -81,13 +83,13 @@ impl<C: Command> StateMachine for Sum<C> {
         self.0 += command.number();
     }
 
-    fn query(&self, (): &()) -> u64 {
-        self.0
+    fn query(&self, command: &C) -> u64 {
+        self.0 + command.number()
     }
 }
 
 fn start<C: Command>(path: &Path) -> Result<Group<Sum<C>>, StartError> {
-    Group::builder(Sum::<C>(0, std::marker::PhantomData)).directory(path).start()
+    Group::builder(Sum::zero()).directory(path).start()
 }
 
 #[test]
@@ -116,7 +118,7 @@ fn group_restarts_after_an_undecodable_command_is_skipped() {
         assert!(skipped.backup.is_dir() && !skipped.is_in_snapshot, "{skipped:?}");
     }
     let group = start::<Old>(path).expect("all can be read");
-    assert_eq!(group.handle().read(()).wait(), Ok(2 * 210));
+    assert_eq!(group.handle().read(Old::Add(0)).wait(), Ok(2 * 210));
 }
 
 #[test]
@@ -131,7 +133,7 @@ fn error_after_adding_a_field_advises_the_old_build_instead_of_skip() {
     assert!(refusal.contains("start the build that wrote the command"), "{refusal}");
     assert!(!refusal.contains("--skip") && !refusal.contains("recovery::skip"), "{refusal}");
     let group = start::<Old>(directory.path()).expect("the earlier build starts");
-    assert_eq!(group.handle().read(()).wait(), Ok(7));
+    assert_eq!(group.handle().read(Old::Add(0)).wait(), Ok(7));
 }
 
 fn entries<C>(commands: Vec<Payload<C>>) -> raft::Entries<C> {

@@ -14,13 +14,13 @@ use raft::{
 };
 
 use crate::journal::{History, Journal, What};
-use crate::sim_cluster::{SimCluster, config};
+use crate::sim_cluster::{MILLI, SimCluster, config};
 
-const MILLI: Duration = Duration::from_millis(1);
 const SEEDS_OF_CHANGES: u64 = 300;
 
 /// The statistics of one run.
-pub(crate) struct Weather {
+#[derive(Default)]
+pub(crate) struct Statistics {
     pub(crate) answered: usize,
     pub(crate) leaders: usize,
     /// The number of completed membership changes.
@@ -36,7 +36,7 @@ struct Storm {
     asked: BTreeMap<RequestId, (Timestamp, Asked)>,
     values: u64,
     /// Whether leaders are replaced faster than they can replicate, as in figure 8 of the paper.
-    is_restless: bool,
+    has_leader_churn: bool,
     with_session: bool,
     session: Option<SessionId>,
     /// The session's pending command: its sequence number, its value and the time at which it was first sent.
@@ -65,7 +65,7 @@ enum Asked {
 }
 
 /// Injects random faults for four seconds, then heals the cluster. An error describes the violated property.
-pub(crate) fn storm(seed: u64, config: Config<Journal>) -> Result<Weather, String> {
+pub(crate) fn storm(seed: u64, config: Config<Journal>) -> Result<Statistics, String> {
     // The injected clock drift stays within the lease's bound of 50 %.
     let config = match seed % 4 {
         0 => config.with_textbook_elections(),
@@ -79,7 +79,10 @@ pub(crate) fn storm(seed: u64, config: Config<Journal>) -> Result<Weather, Strin
 
 /// Like `storm`, but keeps the election settings of `config`, and makes no membership changes or disk wipes.
 #[cfg(feature = "mutants")]
-pub(crate) fn storm_as_it_is(seed: u64, config: Config<Journal>) -> Result<Weather, String> {
+pub(crate) fn storm_with_fixed_config(
+    seed: u64,
+    config: Config<Journal>,
+) -> Result<Statistics, String> {
     storm_of(seed, config, None, None)
 }
 
@@ -88,15 +91,15 @@ fn storm_of(
     config: Config<Journal>,
     mut operator: Option<Rng>,
     wiper: Option<Rng>,
-) -> Result<Weather, String> {
+) -> Result<Statistics, String> {
     let mut rng = Rng::from_seed(seed);
     let nodes = if rng.chance(500_000) { 3 } else { 5 };
-    let is_restless = rng.chance(300_000);
+    let has_leader_churn = rng.chance(300_000);
     let mut options = Options::seeded(seed);
     if rng.chance(500_000) {
-        options.sync = MILLI..=(if is_restless { 6 } else { 20 }) * MILLI;
+        options.sync = MILLI..=(if has_leader_churn { 6 } else { 20 }) * MILLI;
     }
-    let config = if is_restless {
+    let config = if has_leader_churn {
         // Replicate few entries at a time, so that a new leader's no-op arrives well after the entries of earlier
         // terms. These runs use faster disks, because lagging nodes would otherwise never catch up.
         config.with_entries_max(1 + rng.index(2)).with_inflight_max(1)
@@ -125,7 +128,7 @@ fn storm_of(
         history,
         asked,
         values: 0,
-        is_restless,
+        has_leader_churn,
         with_session,
         session: None,
         unanswered: None,
@@ -137,30 +140,28 @@ fn storm_of(
         wipes: 0,
         changes: 0,
     };
-    storm.rage();
-    storm.calm()
+    storm.inject_faults();
+    storm.heal_and_check()
 }
 
 impl Storm {
-    fn rage(&mut self) {
+    fn inject_faults(&mut self) {
         let end = Timestamp::from_millis(4_000);
         while self.cluster.sim.now() < end && self.cluster.violation.is_none() {
-            let longest = if self.is_restless { 60 } else { 250 };
+            let longest = if self.has_leader_churn { 60 } else { 250 };
             let pause = self.rng.span(20 * MILLI..=longest * MILLI);
             self.work(self.cluster.sim.now() + pause);
-            let fault = if self.is_restless { self.coup() } else { self.fault() };
+            let fault = if self.has_leader_churn { self.figure_8_fault() } else { self.fault() };
             let fault = self.loss().unwrap_or(fault);
             self.cluster.inject(&fault);
             if fault == Fault::PowerLoss {
-                for node in self.cluster.members() {
-                    self.cluster.restart(node);
-                }
+                self.cluster.restart_all();
             }
         }
     }
 
     /// Heals all faults. Within five seconds a leader must serve a request, and all nodes must converge.
-    fn calm(mut self) -> Result<Weather, String> {
+    fn heal_and_check(mut self) -> Result<Statistics, String> {
         self.cluster.inject(&Fault::Heal);
         self.cluster.inject(&Fault::Links(LinkFault::default()));
         for node in self.cluster.members() {
@@ -199,7 +200,7 @@ impl Storm {
         }
         let answered = self.history.done.len();
         let leaders = self.cluster.monitor.leaders().len();
-        Ok(Weather { answered, leaders, changes: self.changes, wipes: self.wipes })
+        Ok(Statistics { answered, leaders, changes: self.changes, wipes: self.wipes })
     }
 
     /// Returns a running node that reports its disk as replaced.
@@ -246,14 +247,8 @@ impl Storm {
             let node = self.cluster.node(leader);
             let configuration = node.configuration();
             let committed = node.configured_at() <= node.commit_index();
-            committed
-                && !configuration.is_joint()
-                && self
-                    .cluster
-                    .members()
-                    .iter()
-                    .all(|member| configuration.voters().contains(member))
-                && self.replaced().is_none()
+            let all = self.cluster.members().iter().all(|id| configuration.voters().contains(id));
+            committed && !configuration.is_joint() && all && self.replaced().is_none()
         })
     }
 
@@ -278,10 +273,10 @@ impl Storm {
 
     /// Returns a fault for the figure 8 scenario. It crashes the leader, leaves the leader in a minority, heals the
     /// network, or restarts a node with its uncommitted entries.
-    fn coup(&mut self) -> Fault {
+    fn figure_8_fault(&mut self) -> Fault {
         let mut members = self.cluster.members();
         let any = *self.rng.pick(&members).expect("non-empty");
-        let leader = members.iter().copied().find(|&id| self.cluster.sim.peek(id).leads());
+        let leader = self.cluster.acting_leaders().first().copied();
         match (self.rng.below(4), leader) {
             (0, Some(node)) => Fault::Crash { node },
             (1, Some(leader)) => {
@@ -297,7 +292,7 @@ impl Storm {
 
     fn fault(&mut self) -> Fault {
         let members = self.cluster.members();
-        let leader = members.iter().copied().find(|&id| self.cluster.sim.peek(id).leads());
+        let leader = self.cluster.acting_leaders().first().copied();
         any_fault(&mut self.rng, members, leader)
     }
 
@@ -305,8 +300,7 @@ impl Storm {
     fn work(&mut self, until: Timestamp) {
         while self.cluster.sim.now() < until {
             let members = self.cluster.members();
-            let leaders: Vec<NodeId> =
-                members.iter().copied().filter(|&id| self.cluster.sim.peek(id).leads()).collect();
+            let leaders = self.cluster.acting_leaders();
             let any = *self.rng.pick(&members).expect("non-empty");
             let node = self.rng.pick(&leaders).copied().unwrap_or(any);
             for _ in 0..1 + self.rng.below(4) {
@@ -427,7 +421,7 @@ impl Storm {
                 return;
             }
             (Ok(Ok(Reply::Closed)), Asked::Close) => return,
-            (Ok(Ok(Reply::Answer(len))), Asked::Read) => What::Read { len },
+            (Ok(Ok(Reply::Answer(values))), Asked::Read) => What::Read { len: values.len() },
             (Ok(Ok(reply)), _) => panic!("unexpected reply: {reply:?}"),
             (Ok(Err(_)) | Err(_), _) => return,
         };
@@ -479,19 +473,22 @@ fn others(members: &[NodeId], node: NodeId) -> Vec<NodeId> {
     members.iter().copied().filter(|&other| other != node).collect()
 }
 
+/// Runs a storm for each of `seeds`, and returns the total statistics. Panics if a run fails.
+fn run_all(seeds: impl Iterator<Item = u64>) -> Statistics {
+    let mut total = Statistics::default();
+    for seed in seeds {
+        let run = storm(seed, config()).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
+        total.answered += run.answered;
+        total.leaders += run.leaders;
+        total.changes += run.changes;
+        total.wipes += run.wipes;
+    }
+    total
+}
+
 #[test]
 fn cluster_stays_safe_and_recovers_under_random_faults() {
-    let (mut answered, mut leaders, mut changes) = (0, 0, 0);
-    for seed in 0..150 {
-        match storm(seed, config()) {
-            Ok(weather) => {
-                answered += weather.answered;
-                leaders += weather.leaders;
-                changes += weather.changes;
-            }
-            Err(what) => panic!("seed {seed}: {what}"),
-        }
-    }
+    let Statistics { answered, leaders, changes, .. } = run_all(0..150);
     // Guard against a vacuous pass.
     assert!(answered > 150 * 20 && leaders > 150 * 2, "{answered} answers, {leaders} leaders");
     assert!(changes > 50 * 5, "{changes} membership changes");
@@ -502,13 +499,7 @@ fn cluster_stays_safe_and_recovers_under_random_faults() {
 #[test]
 fn cluster_stays_safe_under_random_faults_with_disk_loss() {
     let storms = std::env::var("RAFT_STORMS").ok().and_then(|it| it.parse().ok()).unwrap_or(300);
-    let mut wipes = 0;
-    for seed in (0..storms).map(|place| 2_000 + 3 * place) {
-        match storm(seed, config()) {
-            Ok(weather) => wipes += weather.wipes as u64,
-            Err(what) => panic!("seed {seed}: {what}"),
-        }
-    }
+    let wipes = run_all((0..storms).map(|run| 2_000 + 3 * run)).wipes as u64;
     assert!(wipes > storms, "{wipes} disks lost");
 }
 
@@ -516,12 +507,6 @@ fn cluster_stays_safe_under_random_faults_with_disk_loss() {
 /// through any leader.
 #[test]
 fn cluster_stays_safe_under_random_faults_with_membership_changes() {
-    let mut changes = 0;
-    for seed in (0..SEEDS_OF_CHANGES).map(|place| 1_000 + 3 * place) {
-        match storm(seed, config()) {
-            Ok(weather) => changes += weather.changes as u64,
-            Err(what) => panic!("seed {seed}: {what}"),
-        }
-    }
+    let changes = run_all((0..SEEDS_OF_CHANGES).map(|run| 1_000 + 3 * run)).changes as u64;
     assert!(changes > SEEDS_OF_CHANGES * 5, "{changes} membership changes");
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use cluster::threads::{Options, Threads};
 use cluster::{Cluster, Fault, Members, NodeId};
-use raft::{LogIndex, Payload, Raft, Reply, Request};
+use raft::{LogIndex, Raft, Reply, Request};
 
 use crate::journal::Journal;
 use crate::sim_cluster::config;
@@ -42,7 +42,7 @@ fn writes_and_reads_continue_after_a_leader_crash() {
     let leader = await_leader(&mut cluster);
     cluster.inject(&Fault::Crash { node: leader }).unwrap();
     let reply = client.ask(Request::Read(()), LIMIT).wait().unwrap().unwrap();
-    assert!(matches!(reply, Reply::Answer(100)), "{reply:?}");
+    assert!(matches!(&reply, Reply::Answer(values) if values.len() == 100), "{reply:?}");
     client.ask(Request::Write(100), LIMIT).wait().unwrap().unwrap();
     cluster.inject(&Fault::Restart { node: leader }).unwrap();
     let deadline = Instant::now() + LIMIT;
@@ -50,19 +50,8 @@ fn writes_and_reads_continue_after_a_leader_crash() {
     let values = loop {
         let reply = client.call(leader, committed.clone(), LIMIT).wait().unwrap().unwrap();
         let Reply::Committed(entries) = reply else { panic!("{reply:?}") };
-        let values: Vec<u64> = entries
-            .iter()
-            .filter_map(|entry| match entry.payload {
-                Payload::Command(value) => Some(value),
-                Payload::Noop
-                | Payload::Open { .. }
-                | Payload::OpenOn { .. }
-                | Payload::Close(_)
-                | Payload::Submit(_)
-                | Payload::Configuration(_)
-                | Payload::Withheld => None,
-            })
-            .collect();
+        let values: Vec<u64> =
+            entries.iter().filter_map(|entry| entry.payload.command().copied()).collect();
         if values.len() > 100 {
             break values;
         }
@@ -75,27 +64,17 @@ fn writes_and_reads_continue_after_a_leader_crash() {
 #[test]
 fn concurrent_clients_have_each_write_applied_once() {
     let cluster = start(5);
-    let places: Vec<usize> = std::thread::scope(|scope| {
-        let clients: Vec<_> = (0..8)
-            .map(|number| {
-                let client = cluster.caller();
-                scope.spawn(move || {
-                    (0..200)
-                        .map(|value| {
-                            let write = Request::Write(number * 1000 + value);
-                            match client.ask(write, LIMIT).wait().unwrap().unwrap() {
-                                Reply::Written { output, .. } => output,
-                                reply => panic!("{reply:?}"),
-                            }
-                        })
-                        .collect::<Vec<_>>()
-                })
-            })
-            .collect();
-        clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
-    });
-    let mut sorted = places.clone();
-    sorted.sort_unstable();
-    assert_eq!(sorted, (0..1600).collect::<Vec<_>>());
+    let client = |number: u64| {
+        let caller = cluster.caller();
+        let write = move |value| match caller.ask(Request::Write(value), LIMIT).wait().unwrap() {
+            Ok(Reply::Written { output, .. }) => output,
+            other => panic!("{other:?}"),
+        };
+        std::thread::spawn(move || (number * 1000..).take(200).map(write).collect::<Vec<_>>())
+    };
+    let clients: Vec<_> = (0..8).map(client).collect();
+    let mut places: Vec<_> = clients.into_iter().flat_map(|it| it.join().unwrap()).collect();
+    places.sort_unstable();
+    assert_eq!(places, (0..1600).collect::<Vec<_>>());
     cluster.shutdown();
 }

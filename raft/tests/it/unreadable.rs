@@ -2,12 +2,14 @@
 //! log, and such a query does not break the connection.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, TcpListener};
 
 use cluster::net::{ClusterId, Remote, Server};
 use cluster::{Cluster as _, Fault, NodeId, Port as _};
 use raft::{CallError, Config, Group, Handle, Image, LogIndex, Raft, StateMachine};
 use serde::{Deserialize, Serialize};
+
+use crate::skip::{New, Old, Sum};
+use crate::wire::listen;
 
 /// The encoding of a number as a `Word`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -227,13 +229,12 @@ impl StateMachine for Echo {
 /// Over the network, only the affected call fails. The connection and its other calls continue.
 #[test]
 fn unreadable_query_or_answer_fails_without_closing_the_connection() {
-    let door = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    let nodes = [(NodeId::new(1), door.local_addr().expect("local address"))];
+    let (node, listener) = listen(1);
     let cluster = || ClusterId::new("echo").expect("a name");
     let config = Config::new(Echo).with_voters([NodeId::new(1)]);
     let builder = Server::<Raft<Echo>>::builder(cluster(), NodeId::new(1), config);
-    let _server = builder.nodes(nodes).listener(door).start().expect("start");
-    let port = Remote::<Raft<Echo>>::builder(cluster(), nodes).connect().expect("start");
+    let _server = builder.nodes([node]).listener(listener).start().expect("start");
+    let port = Remote::<Raft<Echo>>::builder(cluster(), [node]).connect().expect("start");
     let handle = Handle::over(port.clone());
     assert_eq!(handle.read(Word::Plain(7)).wait(), Ok(Word::Plain(7)));
 
@@ -256,55 +257,24 @@ fn unreadable_query_or_answer_fails_without_closing_the_connection() {
     assert_eq!(handle.write(7).wait(), Ok(Word::Plain(7)));
 }
 
-/// A state machine whose commands and queries have the type `C`.
-#[derive(Clone, Serialize, Deserialize)]
-struct Sink<C>(std::marker::PhantomData<C>);
-
-#[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
-enum Earlier {
-    Known,
-}
-
-#[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
-enum Later {
-    Known,
-    Added,
-}
-
-macro_rules! sinks {
-    ($($command:ty),*) => {$(
-        impl StateMachine for Sink<$command> {
-            type Command = $command;
-            type Output = ();
-            type Query = $command;
-            type Answer = ();
-            type Snapshot = Image<Self>;
-
-            fn apply(&mut self, _: LogIndex, _: &$command) {}
-
-            fn query(&self, _: &$command) {}
-        }
-    )*};
-}
-sinks!(Earlier, Later);
-
 #[test]
 fn unknown_variant_is_rejected_with_a_specific_error() {
-    let door = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    let nodes = [(NodeId::new(1), door.local_addr().expect("local address"))];
-    let cluster = || ClusterId::new("sink").expect("a name");
-    let config = Config::new(Sink(std::marker::PhantomData));
-    let builder = Server::<Raft<Sink<Earlier>>>::builder(cluster(), NodeId::new(1), config);
-    let _server = builder.nodes(nodes).listener(door).start().expect("start");
-    let port = Remote::<Raft<Sink<Later>>>::builder(cluster(), nodes).connect();
+    let (node, listener) = listen(1);
+    let cluster = || ClusterId::new("sum").expect("a name");
+    let config = Config::new(Sum::zero());
+    let builder = Server::<Raft<Sum<Old>>>::builder(cluster(), NodeId::new(1), config);
+    let _server = builder.nodes([node]).listener(listener).start().expect("start");
+    let port = Remote::<Raft<Sum<New>>>::builder(cluster(), [node]).connect();
     let handle = Handle::over(port.expect("start"));
-    assert_eq!(handle.write(Later::Known).wait(), Ok(()));
-    let added = || Later::Added;
-    for call in [handle.write(added()), handle.write_sessionless(added()), handle.read(added())] {
-        let error = call.wait().expect_err("the node cannot decode it");
+    assert_eq!(handle.write(New::Add(1)).wait(), Ok(()));
+    let added = || New::Name("sky".into());
+    let writes = [handle.write(added()), handle.write_sessionless(added())];
+    let read = handle.read(added()).wait().map(drop);
+    for result in writes.map(|call| call.wait()).into_iter().chain([read]) {
+        let error = result.expect_err("the node cannot decode it");
         let text = error.to_string();
         assert!(error.is_without_effect(), "{text}");
-        assert!(text.contains("unreadable::Later`") && text.contains("unknown variant"), "{text}");
+        assert!(text.contains("skip::New`") && text.contains("unknown variant"), "{text}");
     }
-    assert_eq!(handle.write(Later::Known).wait(), Ok(()));
+    assert_eq!(handle.write(New::Add(1)).wait(), Ok(()));
 }

@@ -9,45 +9,43 @@ use cluster::net::{ClusterId, Server, StartError};
 use cluster::{NodeId, Role, Timestamp};
 use raft::{Change, Config, Handle, Raft, ReadLevel, hand_over};
 
-use crate::durable::List;
-use crate::handles::eventually;
-use crate::journal::{History, What};
+use crate::handles::{LONG, eventually};
+use crate::journal::{History, Journal, What};
 use crate::manual_cluster::n;
-
-/// A timeout that no correct run reaches.
-const LONG: Duration = Duration::from_secs(30);
 
 /// Three servers, each with its own directory.
 struct Rack {
     directory: tempfile::TempDir,
     nodes: Vec<(NodeId, SocketAddr)>,
-    servers: Vec<Option<Server<Raft<List>>>>,
+    servers: Vec<Option<Server<Raft<Journal>>>>,
 }
 
-fn cluster_id() -> ClusterId {
+pub(crate) fn cluster_id() -> ClusterId {
     ClusterId::new("lists").expect("a name")
+}
+
+/// Binds a free loopback port for node `id`. Returns the node's entry in the list of members, and the listener.
+pub(crate) fn listen(id: u32) -> ((NodeId, SocketAddr), TcpListener) {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+    ((n(id), listener.local_addr().expect("local address")), listener)
 }
 
 impl Rack {
     fn start() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        let doors: Vec<_> = (0..3)
-            .map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port"))
-            .collect();
-        let addresses = doors.iter().map(|door| door.local_addr().expect("local address"));
-        let nodes: Vec<_> = (1..).map(n).zip(addresses).collect();
+        let (nodes, listeners): (Vec<_>, Vec<_>) = (1..=3).map(listen).unzip();
         let mut rack = Self { directory, nodes, servers: vec![None, None, None] };
-        for (place, door) in doors.into_iter().enumerate() {
-            rack.boot(place, Some(door));
+        for (place, listener) in listeners.into_iter().enumerate() {
+            rack.boot(place, Some(listener));
         }
         rack
     }
 
-    fn boot(&mut self, place: usize, door: Option<TcpListener>) {
+    fn boot(&mut self, place: usize, listener: Option<TcpListener>) {
         let (id, _) = self.nodes[place];
         // A long election timeout avoids spurious elections on a busy machine. The small snapshot interval forces log
         // compaction, so that restarted nodes need snapshots.
-        let config = Config::new(List::default())
+        let config = Config::new(Journal::default())
             .with_voters((1..=3).map(n))
             .with_election_timeout(Duration::from_millis(300)..=Duration::from_millis(600))
             .with_snapshot_every(500)
@@ -56,21 +54,21 @@ impl Rack {
         let builder = Server::builder(cluster_id(), id, config)
             .nodes(self.nodes.iter().copied())
             .directory(path);
-        let builder = match door {
-            Some(door) => builder.listener(door),
+        let builder = match listener {
+            Some(listener) => builder.listener(listener),
             None => builder,
         };
         self.servers[place] = Some(builder.start().expect("start"));
     }
 
-    fn handle(&self) -> Handle<List> {
+    fn handle(&self) -> Handle<Journal> {
         let handle = Handle::connect(cluster_id(), self.nodes.iter().copied());
         handle.expect("start").with_timeout(LONG)
     }
 
     /// Waits until the node has applied every entry that was committed at the time of the call.
     #[track_caller]
-    fn await_caught_up(&self, place: usize, handle: &Handle<List>) {
+    fn await_caught_up(&self, place: usize, handle: &Handle<Journal>) {
         let (id, _) = self.nodes[place];
         let commit = eventually("no leader", || {
             let asked = self.nodes.iter().map(|&(id, _)| handle.status(id).wait());
@@ -94,7 +92,7 @@ impl Rack {
 /// Runs several clients while `disturb` runs. Asserts that no call fails, that every write is applied exactly once, and
 /// that the history is linearizable.
 #[track_caller]
-fn check(disturb: impl FnOnce(&mut Rack, &Handle<List>)) {
+fn check(disturb: impl FnOnce(&mut Rack, &Handle<Journal>)) {
     let mut rack = Rack::start();
     let start = Instant::now();
     let now = || Timestamp::ZERO + start.elapsed();
@@ -201,8 +199,8 @@ fn in_process_client_can_use_the_port_of_any_server() {
 #[test]
 fn cluster_grows_beyond_its_initial_node_list() {
     check(|rack, handle| {
-        let door = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-        rack.nodes.push((n(4), door.local_addr().expect("local address")));
+        let (node, listener) = listen(4);
+        rack.nodes.push(node);
         rack.servers.push(None);
         for place in 0..3 {
             let server = rack.servers[place].take().expect("running");
@@ -210,7 +208,7 @@ fn cluster_grows_beyond_its_initial_node_list() {
             rack.boot(place, None);
             rack.await_caught_up(place, handle);
         }
-        rack.boot(3, Some(door));
+        rack.boot(3, Some(listener));
         let voters = rack.handle().change(Change::AddVoter(n(4))).wait().expect("node catches up");
         assert_eq!(voters.voters().len(), 4);
         rack.await_caught_up(3, &rack.handle());
@@ -220,12 +218,12 @@ fn cluster_grows_beyond_its_initial_node_list() {
 /// Otherwise a valid command could never be sent, and would block all later commands.
 #[test]
 fn server_rejects_an_entry_limit_that_exceeds_the_frame_limit() {
-    let start = |config: Config<List>| {
+    let start = |config: Config<Journal>| {
         let own = [(n(1), SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))];
-        Server::<Raft<List>>::builder(cluster_id(), n(1), config).nodes(own).start()
+        Server::<Raft<Journal>>::builder(cluster_id(), n(1), config).nodes(own).start()
     };
-    assert!(start(Config::new(List::default())).is_ok());
-    let refusal = start(Config::new(List::default()).with_entry_bytes_max(16 << 20));
+    assert!(start(Config::new(Journal::default())).is_ok());
+    let refusal = start(Config::new(Journal::default()).with_entry_bytes_max(16 << 20));
     let refusal = refusal.expect_err("a whole frame is limited to 16 MiB").to_string();
     assert!(refusal.contains("frame_max"), "{refusal}");
 }
@@ -235,11 +233,11 @@ fn connect_to_reaches_the_listed_nodes() {
     let rack = Rack::start();
     let nodes = rack.nodes.iter().map(|(id, address)| format!("{}={address}", id.get()));
     let nodes = nodes.collect::<Vec<_>>().join(",");
-    let list = Handle::<List>::connect_to("lists", &nodes).expect("valid").with_timeout(LONG);
+    let list = Handle::<Journal>::connect_to("lists", &nodes).expect("valid").with_timeout(LONG);
     list.write(7).wait().expect("the write succeeds");
     assert_eq!(list.read(()).wait(), Ok(vec![7]));
     for (cluster, nodes) in [("", &*nodes), ("lists", "1")] {
-        let result = Handle::<List>::connect_to(cluster, nodes);
+        let result = Handle::<Journal>::connect_to(cluster, nodes);
         assert!(matches!(result, Err(StartError::Invalid { .. })), "{cluster:?} {nodes:?}");
     }
 }

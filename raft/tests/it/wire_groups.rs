@@ -1,37 +1,32 @@
 //! Tests of many groups over TCP.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::many::Many;
-use cluster::net::{ClusterId, Remote, Server};
+use cluster::net::{Remote, Server};
 use cluster::{NodeId, Port, Role};
 use raft::{Group, GroupId, Handle, Raft, hand_over_groups};
 
-use crate::durable::List;
-use crate::manual_cluster::n;
+use crate::handles::LONG;
+use crate::journal::Journal;
+use crate::wire::{cluster_id, listen};
 
-/// A timeout that no correct run reaches.
-const LONG: Duration = Duration::from_secs(30);
 const GROUPS: u32 = 8;
 
-type Lists = Many<Raft<List>>;
-
-fn cluster_id() -> ClusterId {
-    ClusterId::new("lists").expect("a name")
-}
+type Lists = Many<Raft<Journal>>;
 
 fn boot(
     id: NodeId,
     nodes: &[(NodeId, SocketAddr)],
     path: &Path,
-    door: Option<TcpListener>,
+    listener: Option<TcpListener>,
 ) -> Server<Lists> {
     // A long timeout avoids spurious elections on a busy machine.
     let timeout = Duration::from_millis(300)..=Duration::from_millis(600);
-    let config = Group::builder(List::default())
+    let config = Group::builder(Journal::default())
         .nodes(nodes.len())
         .config(|config| config.with_election_timeout(timeout))
         .groups(GroupId::first(GROUPS))
@@ -39,8 +34,8 @@ fn boot(
     let builder = Server::builder(cluster_id(), id, config)
         .nodes(nodes.iter().copied())
         .directory(path.join(id.to_string()));
-    let builder = match door {
-        Some(door) => builder.listener(door),
+    let builder = match listener {
+        Some(listener) => builder.listener(listener),
         None => builder,
     };
     builder.start().expect("start")
@@ -50,12 +45,10 @@ fn boot(
 #[test]
 fn many_groups_survive_a_rolling_restart() {
     let directory = tempfile::tempdir().expect("a directory");
-    let doors: Vec<_> =
-        (0..3).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port")).collect();
-    let addresses = doors.iter().map(|door| door.local_addr().expect("local address"));
-    let nodes: Vec<_> = (1..).map(n).zip(addresses).collect();
-    let boot = |(place, door): (usize, _)| boot(nodes[place].0, &nodes, directory.path(), door);
-    let mut servers: Vec<_> = doors.into_iter().map(Some).enumerate().map(boot).collect();
+    let (nodes, listeners): (Vec<_>, Vec<_>) = (1..=3).map(listen).unzip();
+    let boot =
+        |(place, listener): (usize, _)| boot(nodes[place].0, &nodes, directory.path(), listener);
+    let mut servers: Vec<_> = listeners.into_iter().map(Some).enumerate().map(boot).collect();
 
     let port = Remote::<Lists>::builder(cluster_id(), nodes.iter().copied()).connect();
     let port: Arc<dyn Port<Lists>> = port.expect("start");

@@ -2,17 +2,12 @@
 
 use std::time::Duration;
 
-use cluster::sim::Options;
 use cluster::{Fault, NodeId};
-use raft::{Change, Config, MemberStatus, Reply, Request};
+use raft::{Change, MemberStatus, Reply, Request};
 
 use crate::journal::Journal;
 use crate::manual_cluster::n;
 use crate::sim_cluster::{SECOND, SimCluster, config};
-
-fn cluster(nodes: usize, config: Config<Journal>, seed: u64) -> SimCluster {
-    SimCluster::with(nodes, config, Options::seeded(seed))
-}
 
 /// Waits until each of the full replicas in `nodes` has applied exactly `values`.
 #[track_caller]
@@ -27,6 +22,14 @@ fn await_values(cluster: &mut SimCluster, nodes: &[NodeId], values: &[u64]) {
 fn led_by(cluster: &mut SimCluster) -> NodeId {
     cluster.wait("leader", 5 * SECOND, |cluster| cluster.leader().is_some());
     cluster.leader().expect("just seen")
+}
+
+/// Writes the next consecutive value, adds it to `values`, and returns its index in the state machine.
+#[track_caller]
+fn write_next(cluster: &mut SimCluster, values: &mut Vec<u64>) -> usize {
+    let value = values.len() as u64;
+    values.push(value);
+    cluster.write(value)
 }
 
 /// Retries `change` until it succeeds, and returns the resulting configuration.
@@ -47,22 +50,20 @@ fn make(cluster: &mut SimCluster, change: &Change) -> String {
 #[test]
 fn cluster_keeps_serving_without_either_full_replica() {
     for seed in 0..30 {
-        let mut cluster = cluster(3, config().with_witnesses([n(3)]), seed);
+        let mut cluster = SimCluster::new(3, config().with_witnesses([n(3)]), seed);
         let mut values = Vec::new();
         for turn in 0..6 {
             let leader = led_by(&mut cluster);
             assert!(leader != n(3), "seed {seed}");
             for _ in 0..5 {
-                values.push(values.len() as u64);
-                cluster.write(values.len() as u64 - 1);
+                write_next(&mut cluster, &mut values);
             }
             let victim = n(1 + (turn + seed as u32) % 2);
             // Crash right after a write, while the followers may be behind.
             cluster.submit(leader, 1_000);
             cluster.crash(victim);
             let survivor = n(3 - victim.get());
-            let place = cluster.write(values.len() as u64);
-            values.push(values.len() as u64);
+            let place = write_next(&mut cluster, &mut values);
             let held = cluster.node(survivor).machine().values.clone();
             let known: Vec<u64> = held.iter().copied().filter(|&value| value < 1_000).collect();
             assert_eq!(known, values, "seed {seed}");
@@ -77,15 +78,13 @@ fn cluster_keeps_serving_without_either_full_replica() {
 #[test]
 fn five_nodes_with_two_witnesses_tolerate_any_single_crash() {
     for seed in 0..10 {
-        let mut cluster = cluster(5, config().with_witnesses([n(4), n(5)]), seed);
+        let mut cluster = SimCluster::new(5, config().with_witnesses([n(4), n(5)]), seed);
         let mut values = Vec::new();
         for victim in (1..=5).map(n) {
             led_by(&mut cluster);
-            cluster.write(values.len() as u64);
-            values.push(values.len() as u64);
+            write_next(&mut cluster, &mut values);
             cluster.crash(victim);
-            cluster.write(values.len() as u64);
-            values.push(values.len() as u64);
+            write_next(&mut cluster, &mut values);
             cluster.restart(victim);
             cluster.run(Duration::from_millis(500));
         }
@@ -101,7 +100,7 @@ fn five_nodes_with_two_witnesses_tolerate_any_single_crash() {
 #[test]
 fn a_wiped_witness_is_renewed() {
     for seed in 0..10 {
-        let mut cluster = cluster(3, config().with_witnesses([n(3)]), seed);
+        let mut cluster = SimCluster::new(3, config().with_witnesses([n(3)]), seed);
         led_by(&mut cluster);
         cluster.write(1);
         cluster.inject(&Fault::Wipe { node: n(3) });
@@ -130,30 +129,28 @@ fn a_wiped_witness_is_renewed() {
 fn witnesses_can_be_added_and_removed_under_load() {
     for seed in 0..10 {
         let mut cluster =
-            cluster(4, config().with_voters([n(1), n(2)]).with_snapshot_every(20), seed);
+            SimCluster::new(4, config().with_voters([n(1), n(2)]).with_snapshot_every(20), seed);
         let mut values = Vec::new();
-        let wishes = [
+        let changes = [
             Change::AddWitness(n(3)),
             Change::Remove(n(3)),
             Change::AddWitness(n(3)),
             Change::Replace { old: n(3), new: n(4) },
         ];
-        for wish in &wishes {
+        for change in &changes {
             for _ in 0..15 {
-                cluster.write(values.len() as u64);
-                values.push(values.len() as u64);
+                write_next(&mut cluster, &mut values);
             }
             let leader = led_by(&mut cluster);
             for late in 0..20 {
                 cluster.submit(leader, 1_000 + late);
             }
-            make(&mut cluster, wish);
+            make(&mut cluster, change);
         }
         let leader = led_by(&mut cluster);
         assert_eq!(cluster.node(leader).configuration().witnesses().iter().next(), Some(&n(4)));
         cluster.crash(leader);
-        cluster.write(values.len() as u64);
-        values.push(values.len() as u64);
+        write_next(&mut cluster, &mut values);
         let survivor = n(3 - leader.get());
         let held = cluster.node(survivor).machine().values.iter().copied();
         assert_eq!(held.filter(|&value| value < 1_000).collect::<Vec<_>>(), values, "{seed}");
@@ -164,7 +161,7 @@ fn witnesses_can_be_added_and_removed_under_load() {
 /// unavailable until it returns.
 #[test]
 fn cluster_waits_for_the_only_full_replica_with_a_committed_entry() {
-    let mut cluster = cluster(3, config().with_witnesses([n(3)]), 1);
+    let mut cluster = SimCluster::new(3, config().with_witnesses([n(3)]), 1);
     let leader = led_by(&mut cluster);
     let other = n(3 - leader.get());
     cluster.crash(other);

@@ -109,7 +109,7 @@ impl Replay {
             let Some(said) = self.said.get_mut(&id) else { continue };
             let configurations = std::mem::take(&mut said.configurations);
             let (term, vote, commit) = (said.term, said.vote, said.commit);
-            let node = self.table.node(n(id));
+            let node = self.cluster.node(id);
             if let Some(term) = term.filter(|&term| term > 0) {
                 let own = node.term().get();
                 assert_eq!(own, term + self.ahead.terms, "the term of n{id}");
@@ -163,7 +163,7 @@ impl Replay {
 
     /// Returns the configurations in the log of node `id`, up to index `upto`.
     fn configurations(&self, id: u32, upto: u64) -> Vec<String> {
-        let entries = self.table.node(n(id)).entries(LogIndex::new(1), usize::MAX);
+        let entries = self.cluster.node(id).entries(LogIndex::new(1), usize::MAX);
         let until = entries.take_while(|entry| entry.index.get() <= upto);
         let mut all: Vec<String> = until
             .filter_map(|entry| match &entry.payload {
@@ -172,7 +172,7 @@ impl Replay {
             })
             .collect();
         // The initial configuration has no log entry, and neither does a compacted configuration.
-        let node = self.table.node(n(id));
+        let node = self.cluster.node(id);
         if all.is_empty() && node.configured_at().get() <= upto {
             all.push(node.configuration().to_string());
         }
@@ -193,7 +193,7 @@ impl Replay {
                 (u64::from(numbers(line)[0]), value.copied().unwrap_or(0))
             })
             .collect();
-        let mut log = self.table.durable_log(id);
+        let mut log = self.cluster.durable_log(id);
         // Compare only the commands, because each side has extra entries without commands.
         if self.ahead != Ahead::default() {
             for log in [&mut log, &mut expected] {
@@ -214,7 +214,7 @@ impl Replay {
             if self.untold.contains(&id) {
                 continue;
             }
-            let node = self.table.node(n(id));
+            let node = self.cluster.node(id);
             let term = field(line, "Term:").map(|term| term + self.ahead.terms);
             assert_eq!(Some(node.term().get()), term, "the term of n{id}: {line}");
             self.compared += 1;
@@ -244,7 +244,7 @@ impl Replay {
             let id = numbers(line)[0];
             let matched = field(line, "match=").and_then(|index| self.index(index));
             if let Some(matched) = matched {
-                let last = self.table.node(n(id)).last_index().get();
+                let last = self.cluster.node(id).last_index().get();
                 // While messages are in flight, a node may have more entries than the leader knows of.
                 let fits = last == matched || last > matched && !self.at_rest;
                 assert!(fits, "the log of n{id} reaches index {last}, not {matched}: {line}");

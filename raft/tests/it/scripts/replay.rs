@@ -59,7 +59,7 @@ enum Underway {
 }
 
 pub(super) struct Replay {
-    pub(super) table: ManualCluster,
+    pub(super) cluster: ManualCluster,
     /// The index of etcd's initial snapshot. Our logs start empty.
     pub(super) base: u64,
     pub(super) ahead: Ahead,
@@ -113,7 +113,7 @@ impl Replay {
             configured(first)
         };
         let mut replay = Self {
-            table: ManualCluster::new(count as usize, config, 3),
+            cluster: ManualCluster::seeded(count as usize, config, 3),
             base: first.numbers("index").first().copied().unwrap_or(0).into(),
             ahead: Ahead::default(),
             values: BTreeMap::new(),
@@ -137,7 +137,7 @@ impl Replay {
         if !learners.is_empty() {
             replay.begin_with_learners(count, &learners);
         }
-        replay.table.instant_disks = !first.is_on("async-storage-writes");
+        replay.cluster.instant_disks = !first.is_on("async-storage-writes");
         replay
     }
 
@@ -145,13 +145,13 @@ impl Replay {
     /// because our initial configuration can contain only voters.
     fn begin_with_learners(&mut self, count: u32, learners: &[u32]) {
         let steps: Vec<Step> = learners.iter().map(|&id| Step::Learner(n(id))).collect();
-        let first = self.table.node(n(1)).configuration();
+        let first = self.cluster.node(1).configuration();
         let next = first.simple(&steps).expect("learners may be added at once");
         let entry = entry(Term::new(1), LogIndex::new(1), next);
         let ballot = Record::Ballot { term: Term::new(1), vote: None };
         for id in 1..=count {
             let records = vec![ballot.clone(), Record::Entries(vec![entry.clone()].into())];
-            self.table.replace_disk(n(id), records);
+            self.cluster.replace_disk(id, records);
         }
         self.ahead = Ahead { terms: 1, entries: 1 };
     }
@@ -159,8 +159,8 @@ impl Replay {
     /// Holds newly sent messages at their senders. Drops `TimeoutNow` unless the script requested the transfer, because
     /// etcd's leaders never transfer leadership unprompted.
     fn keep(&mut self) {
-        let heir = self.heir.map(n);
-        let sent = std::mem::take(&mut self.table.wires);
+        let heir = self.heir;
+        let sent = std::mem::take(&mut self.cluster.wires);
         self.kept.extend(sent.into_iter().filter(|wire| match wire.message {
             Message::TimeoutNow { .. } => heir == Some(wire.to),
             // etcd has no log catch-up for lagging candidates.
@@ -171,7 +171,7 @@ impl Replay {
 
     /// Releases the held messages of `nodes`, ordered by sender.
     fn release(&mut self, nodes: &[u32]) {
-        let mine = |wire: &Wire| nodes.contains(&wire.from.get());
+        let mine = |wire: &Wire| nodes.contains(&wire.from);
         let (mut gone, kept): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.kept).into_iter().partition(mine);
         gone.sort_by_key(|wire| wire.from);
@@ -188,14 +188,14 @@ impl Replay {
             _ => return None,
         };
         let term = term.get() - self.ahead.terms;
-        Some(format!("{}->{} {name} Term:{term}", wire.from.get(), wire.to.get()))
+        Some(format!("{}->{} {name} Term:{term}", wire.from, wire.to))
     }
 
     fn deliver(&mut self, Wire { from, to, message }: Wire) {
         if matches!(message, Message::Append(_)) {
-            self.deprived.remove(&to.get());
+            self.deprived.remove(&to);
         }
-        self.table.inject(from, to, message);
+        self.cluster.inject(from, to, message);
         self.keep();
     }
 
@@ -203,16 +203,16 @@ impl Replay {
     fn settle(&mut self, nodes: &[u32]) {
         for _ in 0..10_000 {
             self.release(nodes);
-            if let Some(place) = self.held.iter().position(|wire| nodes.contains(&wire.to.get())) {
+            if let Some(place) = self.held.iter().position(|wire| nodes.contains(&wire.to)) {
                 let wire = self.held.remove(place);
                 self.deliver(wire);
                 continue;
             }
             for &id in nodes {
-                self.table.sync(n(id));
+                self.cluster.sync(id);
                 self.keep();
             }
-            if !self.kept.iter().any(|wire| nodes.contains(&wire.from.get())) {
+            if !self.kept.iter().any(|wire| nodes.contains(&wire.from)) {
                 return;
             }
         }
@@ -224,10 +224,10 @@ impl Replay {
     fn sync_batch(&mut self, id: u32) {
         let batches = self.batches.entry(id).or_default();
         while let Some(count) = batches.pop_front() {
-            if self.table.is_durable(n(id), count) {
+            if self.cluster.is_durable(id, count) {
                 continue;
             }
-            self.table.sync_upto(n(id), count);
+            self.cluster.sync_upto(id, count);
             self.keep();
             // Messages that waited for the sync are released immediately.
             return self.release(&[id]);
@@ -241,27 +241,27 @@ impl Replay {
             return;
         };
         let hears = |id: u32| !self.deprived.contains(&id);
-        let untold = |&id: &u32| hears(id) && self.table.commit(id) < self.table.commit(leader);
+        let untold = |&id: &u32| hears(id) && self.cluster.commit(id) < self.cluster.commit(leader);
         if nodes.iter().any(untold) {
-            self.table.tick_alone(n(leader), None);
-            self.table.wires.retain(|wire| hears(wire.to.get()));
+            self.cluster.tick_alone(leader, None);
+            self.cluster.wires.retain(|wire| hears(wire.to));
             self.keep();
             self.settle(nodes);
         }
     }
 
     pub(super) fn leads(&self, id: u32) -> bool {
-        self.table.node(n(id)).is_leader()
+        self.cluster.is_leader(id)
     }
 
     pub(super) fn newest_leader(&self) -> Option<u32> {
         let leaders = self.nodes.iter().copied().filter(|&id| self.leads(id));
-        leaders.max_by_key(|&id| self.table.node(n(id)).term())
+        leaders.max_by_key(|&id| self.cluster.node(id).term())
     }
 
     /// Returns the node that handles a proposal made at `id`. etcd's followers forward proposals to the leader.
     fn taker(&self, id: u32) -> u32 {
-        self.table.node(n(id)).leader().map_or(id, |leader| leader.get())
+        self.cluster.node(id).leader().map_or(id, |leader| leader.get())
     }
 
     /// Executes a command and compares the result with the expected output.
@@ -269,7 +269,7 @@ impl Replay {
     pub(super) fn follow(&mut self, command: &Command<'_>) {
         let Command { line, printed, .. } = command;
         self.carry_out(command);
-        self.table.assert_safe();
+        self.cluster.assert_safe();
         let words = Words::of(line);
         match words.name {
             "raft-log" => return self.compare_log(words.nodes[0], printed),
@@ -315,7 +315,7 @@ impl Replay {
             "process-ready" => {
                 self.release(nodes);
                 for &id in nodes {
-                    self.batches.entry(id).or_default().push_back(self.table.written(n(id)));
+                    self.batches.entry(id).or_default().push_back(self.cluster.written(id));
                 }
             }
             "process-append-thread" => nodes.iter().for_each(|&id| self.sync_batch(id)),
@@ -323,7 +323,7 @@ impl Replay {
             "transfer-leadership" => {
                 let (from, to) = (words.numbers("from")[0], words.numbers("to")[0]);
                 self.heir = Some(to);
-                self.table.ask(n(from), Request::Transfer { to: Some(n(to)) });
+                self.cluster.ask(from, Request::Transfer { to: Some(n(to)) });
                 self.keep();
             }
             "deliver-msgs" => self.deliver_some(&words),
@@ -338,10 +338,10 @@ impl Replay {
 
     /// Advances the clock of node `id` by `span`, or until it starts an election if `span` is `None`.
     fn tick(&mut self, id: u32, span: Option<Duration>) {
-        self.table.tick_alone(n(id), span);
+        self.cluster.tick_alone(id, span);
         if span.is_none() {
             // Unlike etcd, our candidate requests votes only after its own vote is durable.
-            self.table.sync(n(id));
+            self.cluster.sync(id);
         }
         self.keep();
     }
@@ -351,9 +351,9 @@ impl Replay {
         let fresh = 100 + self.values.len() as u64;
         let value = *self.values.entry(text.to_owned()).or_insert(fresh);
         let taker = self.taker(id.parse().expect("the number of a node"));
-        let request = self.table.ask(n(taker), Request::Write(value));
+        let request = self.cluster.ask(taker, Request::Write(value));
         self.keep();
-        let refused = matches!(self.table.answer(request), Some(Err(_)));
+        let refused = matches!(self.cluster.answer(request), Some(Err(_)));
         let dropped = printed.contains(&"raft proposal dropped");
         assert_eq!(refused, dropped, "whether n{taker} refuses {text:?}");
         self.compared += usize::from(refused);
@@ -368,12 +368,12 @@ impl Replay {
         };
         let (dropped, held): (Vec<_>, Vec<_>) = std::mem::take(&mut self.held)
             .into_iter()
-            .partition(|wire| drop.contains(&wire.to.get()) && fits(wire));
-        self.deprived.extend(dropped.iter().map(|wire| wire.to.get()));
+            .partition(|wire| drop.contains(&wire.to) && fits(wire));
+        self.deprived.extend(dropped.iter().map(|wire| wire.to));
         self.held = held;
         let (now, later): (Vec<_>, Vec<_>) = std::mem::take(&mut self.held)
             .into_iter()
-            .partition(|wire| words.nodes.contains(&wire.to.get()) && fits(wire));
+            .partition(|wire| words.nodes.contains(&wire.to) && fits(wire));
         self.held = later;
         for wire in now {
             self.deliver(wire);
@@ -389,7 +389,7 @@ impl Replay {
     fn propose_change(&mut self, words: &Words<'_>, command: &Command<'_>) {
         let leader = self.taker(words.nodes[0]);
         let steps = steps(&command.arguments);
-        let current = self.table.node(n(leader)).configuration().clone();
+        let current = self.cluster.node(leader).configuration().clone();
         let transition = words.option("transition").unwrap_or("auto");
         let next = if steps.is_empty() {
             current.leave_joint()
@@ -402,9 +402,9 @@ impl Replay {
         assert_eq!(next.is_err(), ignored, "whether {:?} is refused", command.arguments);
         self.compared += usize::from(ignored);
         match next {
-            Ok(next) => match wish(&current, &steps, &next) {
+            Ok(next) => match change(&current, &steps, &next) {
                 Some(change) => {
-                    let request = self.table.ask(n(leader), Request::Change(change));
+                    let request = self.cluster.change(leader, change);
                     self.underway = Some(Underway::Asked(request));
                     self.keep();
                 }
@@ -419,28 +419,28 @@ impl Replay {
     /// without auto-leave. Writes `next` to the leader's disk, restarts the leader, and has the voters of `next`
     /// re-elect it.
     fn write_change(&mut self, leader: u32, next: Configuration) {
-        let node = self.table.node(n(leader));
+        let node = self.cluster.node(leader);
         let index = node.last_index().next();
         let (before, after) = (node.configuration().nodes(), next.nodes());
         let gone = before.difference(&after).map(|node| node.get());
         self.untold.extend(gone.filter(|&id| id != leader));
         let entry = entry(node.term(), index, next);
-        let mut records = self.table.records(n(leader)).to_vec();
+        let mut records = self.cluster.records(leader).to_vec();
         records.push(Record::Entries(vec![entry].into()));
-        let instant_disks = std::mem::replace(&mut self.table.instant_disks, true);
-        self.table.replace_disk(n(leader), records);
-        self.table.tick_alone(n(leader), None);
-        while let Some(place) = self.table.wires.iter().position(|wire| {
+        let instant_disks = std::mem::replace(&mut self.cluster.instant_disks, true);
+        self.cluster.replace_disk(leader, records);
+        self.cluster.tick_alone(leader, None);
+        while let Some(place) = self.cluster.wires.iter().position(|wire| {
             matches!(wire.message, Message::RequestVote { .. } | Message::Vote { .. })
         }) {
-            self.table.deliver(place);
+            self.cluster.deliver(place);
         }
-        self.table.instant_disks = instant_disks;
+        self.cluster.instant_disks = instant_disks;
         self.keep();
         assert!(
             self.leads(leader),
             "n{leader} was not elected with {:?}",
-            self.table.node(n(leader)).configuration()
+            self.cluster.node(leader).configuration()
         );
         self.ahead.terms += 1;
         self.ahead.entries += 1;
@@ -452,13 +452,13 @@ impl Replay {
     pub(super) fn is_changing(&mut self) -> bool {
         let through = match &self.underway {
             None => true,
-            Some(Underway::Asked(request)) => match self.table.answer(*request) {
+            Some(Underway::Asked(request)) => match self.cluster.answer(*request) {
                 None => false,
                 Some(Ok(_)) => true,
                 Some(Err(error)) => panic!("a change has failed: {error}"),
             },
             Some(Underway::Written(index)) => {
-                self.nodes.iter().any(|&id| self.table.node(n(id)).commit_index() >= *index)
+                self.nodes.iter().any(|&id| self.cluster.node(id).commit_index() >= *index)
             }
         };
         if through {
@@ -493,13 +493,13 @@ fn entry(term: Term, index: LogIndex, next: Configuration) -> Entry<u64> {
 }
 
 /// Returns a `Change` that turns `current` into `next`, if there is one.
-fn wish(current: &Configuration, steps: &[Step], next: &Configuration) -> Option<Change> {
+fn change(current: &Configuration, steps: &[Step], next: &Configuration) -> Option<Change> {
     let single = |step: &Step| match *step {
         Step::Voter(node) | Step::Witness(node) => [Change::AddVoter(node), Change::Promote(node)],
         Step::Learner(node) => [Change::AddLearner(node), Change::Demote(node)],
         Step::Remove(node) => [Change::Remove(node), Change::Remove(node)],
     };
     let all = Change::Voters(next.voters().clone());
-    let mut wishes = steps.iter().flat_map(single).chain([all]);
-    wishes.find(|change| change.apply(current).as_ref() == Ok(next))
+    let mut changes = steps.iter().flat_map(single).chain([all]);
+    changes.find(|change| change.apply(current).as_ref() == Ok(next))
 }
