@@ -8,13 +8,14 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use cluster::net::{Builder, ClusterId, Reason, Remote, Server, StartError, Tls};
+use cluster::net::{Builder, ClusterId, Limits, Reason, Remote, Server, StartError, Tls};
 use cluster::{NoAnswer, NodeId, Port, ReplyTo, Sink};
 
 use authority::Authority;
 use rcgen::{CertificateParams, date_time_ymd};
 
 use crate::net::{LONG, Outcome, ask, doors, orders};
+use crate::net_hostile::{CLIENT, connect, hello, next_frame, start};
 use crate::net_news::NET;
 use crate::net_process::{get, lookout_of};
 use crate::news;
@@ -112,34 +113,84 @@ impl Sink<Answer> for Slow {
     }
 }
 
+/// A client that has stopped reading, and whose pending responses exceed the socket buffers.
+struct SlowClient {
+    /// The client resumes reading when this is dropped.
+    release: Sender<()>,
+    outcomes: Receiver<Outcome>,
+    /// Declared after `release`, because dropping the port joins the blocked thread.
+    port: Arc<Remote<Scribe>>,
+}
+
+/// The number of large responses that a `SlowClient` waits for. A single `Done` follows them.
+const RESPONSES: u64 = 20;
+/// The number of values in each large response.
+const NUMBERS: u64 = 500_000;
+/// A timeout that does not expire during a test.
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn is_complete(heard: &Outcome) -> bool {
+    matches!(heard, Ok(Answer::Heard(it)) if it.len() as u64 == NUMBERS)
+}
+
+fn server_with_a_slow_client(authority: &Authority) -> (Server<Scribe>, SlowClient) {
+    authority.sign("n1", "n1.orders", 4000);
+    let (mut doors, nodes) = doors(1);
+    // The OS resets a connection whose receiver does not read for `patience`.
+    let limits = Limits { patience: HOUR, ..Limits::default() };
+    let builder = Server::<Scribe>::builder(orders(), n(1), Config::default());
+    let builder = builder.nodes(nodes.iter().copied()).listener(doors.remove(0));
+    let server = builder.limits(limits).tls(authority.tls("n1")).start().expect("it starts");
+    let port = remote(&nodes, authority.tls("n1"));
+    assert_eq!(ask(&*port, 1, Ask::Flood { to: n(1), count: NUMBERS }), Ok(Answer::Done));
+    eventually("all messages arrive", || is_complete(&ask(&*port, 1, Ask::Heard)));
+    let ((release, go_on), (sender, outcomes)) = (channel(), channel());
+    let slow = Arc::new(Slow { go_on: Mutex::new(go_on), outcomes: sender });
+    let client = SlowClient { release, outcomes, port };
+    for tag in 0..RESPONSES {
+        client.port.submit(n(1), Ask::Heard, ReplyTo::new(slow.clone(), tag));
+    }
+    client.port.submit(n(1), Ask::Append(7), ReplyTo::new(slow, RESPONSES));
+    eventually("all requests are handled", || server.ask(Ask::Count, LONG) == Ok(Answer::Count(1)));
+    (server, client)
+}
+
+/// Asserts that a graceful shutdown does not wait out its timeout for a hung client that has no responses to read.
+fn retire_with_an_idle_client() {
+    let (server, _) = start(Limits::default());
+    let mut idle = connect(&server);
+    idle.write_all(&hello("orders", 1, CLIENT)).expect("it is sent");
+    next_frame(&mut idle).expect("a welcome");
+    let retires = std::thread::spawn(move || server.retire(Duration::MAX, |_| {}));
+    eventually("it has retired", || retires.is_finished());
+    retires.join().expect("it does not panic");
+}
+
 /// The server must not close a connection that still has buffered data, either in the socket or in the TLS layer.
 #[test]
 fn slow_client_receives_all_responses_during_graceful_shutdown() {
-    let (_authority, mut servers, port) = servers(1);
-    let server = servers.remove(0);
-    let numbers = 500_000;
-    assert_eq!(ask(&*port, 1, Ask::Flood { to: n(1), count: numbers }), Ok(Answer::Done));
-    let all =
-        |heard: &Outcome| matches!(heard, Ok(Answer::Heard(it)) if it.len() as u64 == numbers);
-    eventually("all messages arrive", || all(&ask(&*port, 1, Ask::Heard)));
-    let ((release, go_on), (outcomes, outcome)) = (channel(), channel());
-    let slow = Arc::new(Slow { go_on: Mutex::new(go_on), outcomes });
-    // The responses exceed the socket buffers.
-    let asked = 20;
-    for tag in 0..asked {
-        port.submit(n(1), Ask::Heard, ReplyTo::new(slow.clone(), tag));
-    }
-    port.submit(n(1), Ask::Append(7), ReplyTo::new(slow, asked));
-    let count = || server.ask(Ask::Count, LONG);
-    eventually("all requests are handled", || count() == Ok(Answer::Count(1)));
+    let authority = Authority::new();
+    let (server, client) = server_with_a_slow_client(&authority);
     let address = server.addr();
-    let retires = std::thread::spawn(move || server.retire(LONG, |_| {}));
+    let retires = std::thread::spawn(move || server.retire(HOUR, |_| {}));
     eventually("the listener closes", || TcpStream::connect(address).is_err());
-    drop(release);
-    for _ in 0..asked {
-        assert!(all(&outcome.recv_timeout(LONG).expect("an outcome")), "an answer is lost");
+    // The client stays blocked for longer than a server waits for an idle client.
+    retire_with_an_idle_client();
+    drop(client.release);
+    let next = || client.outcomes.recv_timeout(LONG).expect("an outcome");
+    for _ in 0..RESPONSES {
+        assert!(is_complete(&next()), "an answer is lost");
     }
-    assert_eq!(outcome.recv_timeout(LONG), Ok(Ok(Answer::Done)));
+    assert_eq!(next(), Ok(Answer::Done));
+    retires.join().expect("it does not panic");
+}
+
+#[test]
+fn graceful_shutdown_abandons_a_slow_client_after_its_timeout() {
+    let authority = Authority::new();
+    let (server, _client) = server_with_a_slow_client(&authority);
+    let retires = std::thread::spawn(move || server.retire(Duration::from_millis(1), |_| {}));
+    eventually("it has retired", || retires.is_finished());
     retires.join().expect("it does not panic");
 }
 

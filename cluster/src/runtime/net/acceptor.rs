@@ -20,7 +20,7 @@ use super::frame::{self, Frame, Kind};
 use super::handshake::{self, BootId, Hello, Welcome};
 use super::intake::RequestIntake;
 use super::logging;
-use super::reactor::LoopContext;
+use super::reactor::{Drain, LoopContext};
 use super::reader::{Progress, Reader};
 use super::refusal::{Reason, Refused};
 use super::unsent::Unsent;
@@ -176,9 +176,8 @@ impl<N: NetNode> Acceptor<N> {
         std::mem::take(&mut self.new_peers)
     }
 
-    /// Stops accepting connections, and sends each client a farewell after its last response. Returns `true` once all
-    /// connections are closed.
-    pub(super) fn drain(&mut self, cx: &mut LoopContext<'_>) -> bool {
+    /// Stops accepting connections, and sends each client a farewell after its last response.
+    pub(super) fn drain(&mut self, cx: &mut LoopContext<'_>) -> Drain {
         if self.listener.take().is_some() {
             // Only clients wait for responses, and peers should notice the shutdown early.
             for token in self.tokens(|state| !matches!(state, InboundState::Client(_))) {
@@ -190,7 +189,13 @@ impl<N: NetNode> Acceptor<N> {
         for token in self.tokens(answered) {
             self.close_with(cx, token, frame::append_farewell);
         }
-        self.inbound.is_empty()
+        if self.inbound.is_empty() {
+            Drain::Closed
+        } else if self.inbound.values().any(|inbound| inbound.connection.is_concluding()) {
+            Drain::Sending
+        } else {
+            Drain::Sent
+        }
     }
 
     fn tokens(&self, of: impl Fn(&InboundState<N>) -> bool) -> Vec<Token> {
@@ -413,6 +418,8 @@ impl<N: NetNode> Acceptor<N> {
                 let refused = Refused::new(Reason::Silent, "it did not say in time who it is");
                 self.refuse(cx, token, &refused);
             }
+            // During a shutdown, the event loop's deadline applies instead.
+            InboundState::Closing(_) if self.listener.is_none() => {}
             InboundState::Closing(until) if until <= cx.now => self.disconnect(token),
             InboundState::Handshaking(_)
             | InboundState::Closing(_)

@@ -221,6 +221,11 @@ impl Connection {
         }
     }
 
+    /// Returns `true` if the final frame has been queued, but has not reached the socket yet.
+    pub(super) fn is_concluding(&self) -> bool {
+        self.inner().as_ref().is_some_and(|inner| inner.concluded && !inner.broken)
+    }
+
     /// Closes the connection after a best-effort flush, without sending a final frame.
     pub(super) fn close(&self) {
         let inner = self.inner().take();

@@ -8,11 +8,26 @@ use std::time::{Duration, Instant};
 use mio::event::Event;
 use mio::{Events, Poll, Registry, Token, Waker};
 
+use crate::contract::time::after;
+
 /// The token for wakeups. All other tokens belong to the handler.
 const WAKE: Token = Token(usize::MAX);
 /// The size of the read buffer, in bytes.
 const ROOM: usize = 1 << 16;
 const EVENTS: usize = 1024;
+/// The time allowed for clients to close their connections once all data has been sent. This takes a round trip, and a
+/// hung client must not delay the exit any longer.
+pub(super) const LINGER: Duration = Duration::from_secs(1);
+
+/// The progress of a graceful shutdown.
+pub(super) enum Drain {
+    /// A connection still has buffered data.
+    Sending,
+    /// All data has been sent, but a connection is still open.
+    Sent,
+    /// All connections are closed.
+    Closed,
+}
 
 /// The callbacks of the event loop for socket readiness and timers.
 pub(super) trait Handler: Send + 'static {
@@ -22,10 +37,9 @@ pub(super) trait Handler: Send + 'static {
     /// Runs the work that is due after each round of events, and returns the deadline for the next tick.
     fn on_tick(&mut self, cx: &mut LoopContext<'_>) -> Option<Instant>;
 
-    /// Notifies connected clients of the shutdown. Returns `true` when finished, and is otherwise called again after
-    /// the next round of events.
-    fn drain(&mut self, _context: &mut LoopContext<'_>) -> bool {
-        true
+    /// Notifies connected clients of the shutdown. Called after each round of events until the thread exits.
+    fn drain(&mut self, _context: &mut LoopContext<'_>) -> Drain {
+        Drain::Closed
     }
 
     /// Closes all connections before the thread exits.
@@ -121,8 +135,9 @@ impl PreparedLoop {
 fn run(mut poll: Poll, mut handler: impl Handler, waker: &LoopWaker) {
     let mut events = Events::with_capacity(EVENTS);
     let mut room = vec![0; ROOM];
+    let mut linger_until = None;
     let is_over = |end: &Instant| *end <= Instant::now();
-    while !waker.end.get().is_some_and(is_over) {
+    while !waker.end.get().into_iter().chain(&linger_until).any(is_over) {
         let now = Instant::now();
         waker.activity.set(Some(now));
         let mut cx = LoopContext { registry: poll.registry(), room: &mut room, now, waker };
@@ -131,12 +146,15 @@ fn run(mut poll: Poll, mut handler: impl Handler, waker: &LoopWaker) {
         }
         let next = handler.on_tick(&mut cx);
         let end = waker.end.get().copied();
-        if end.is_some() && handler.drain(&mut cx) {
-            break;
-        }
+        linger_until = match end.map(|_| handler.drain(&mut cx)) {
+            None | Some(Drain::Sending) => None,
+            Some(Drain::Sent) => linger_until.or_else(|| Some(Instant::now() + LINGER)),
+            Some(Drain::Closed) => break,
+        };
         let left = next
             .into_iter()
             .chain(end)
+            .chain(linger_until)
             .min()
             .map(|next| next.saturating_duration_since(Instant::now()));
         waker.activity.set(None);
@@ -159,7 +177,7 @@ impl Reactor {
     /// Stops the event loop, allowing at most `drain` for notifying clients. Joins the thread unless called from that
     /// thread, and returns its panic, if any.
     pub(super) fn stop(&mut self, drain: Duration) -> std::thread::Result<()> {
-        self.waker.end.get_or_init(|| Instant::now() + drain);
+        self.waker.end.get_or_init(|| after(Instant::now(), drain));
         self.waker.wake();
         let own = std::thread::current().id();
         let thread = self.thread.take().filter(|thread| thread.thread().id() != own);

@@ -12,13 +12,14 @@ use super::data_dir::DataDir;
 use super::id::{ClusterId, Incarnation};
 use super::intake::RequestIntake;
 use super::logging;
-use super::reactor::Reactor;
+use super::reactor::{LINGER, Reactor};
 use super::refusal::Reason;
 use super::remote::{Local, Remote};
 use super::server_builder::Builder;
 use super::server_state::ServerState;
 use super::ticker::Ticker;
 use super::{NetNode, StartError};
+use crate::contract::time::after;
 use crate::runtime::call::{CallError, ConnectionErrors};
 use crate::runtime::threads::Refusal;
 use crate::runtime::threads::mailbox::{Control, Mail};
@@ -27,11 +28,9 @@ use crate::{Emitted, Fault, InvalidConfig, NoAnswer, NodeId, NodeState, ReplyTo,
 
 /// The node's index in its worker pool, which contains no other node.
 pub(super) const PLACE: usize = 0;
-/// The time allowed for clients to receive the farewell. This takes a round trip, and a hung client must not delay the
-/// exit any longer.
-const DRAIN: Duration = Duration::from_secs(1);
 /// The time allowed for the node to stop in a graceful shutdown. A hung final sync must not block the exit.
 const LAST_SYNC: Duration = Duration::from_secs(5);
+
 /// A node of a cluster that serves peers and clients over TCP. The node and its disk use one thread, and all
 /// connections share another.
 ///
@@ -206,7 +205,8 @@ impl<N: NetNode> Server<N> {
     /// 1. Calls `hand_over`, in which the protocol can transfer its responsibilities, such as leadership.
     /// 2. Rejects all new requests, without effect.
     /// 3. Stops the node once the pending requests from other processes are answered, or after `patience`.
-    /// 4. Notifies the clients, waiting at most another second. Clients then know that a request still in transit had
+    /// 4. Sends the responses that slow clients have not read yet, for the remainder of `patience`.
+    /// 5. Notifies the clients, waiting at most another second. Clients then know that a request still in transit had
     ///    no effect, and can retry it at another node.
     ///
     /// Wait for this process's own pending calls before you call `retire`.
@@ -219,11 +219,11 @@ impl<N: NetNode> Server<N> {
     pub fn retire(mut self, patience: Duration, hand_over: impl FnOnce(&Self)) {
         hand_over(&self);
         self.server_state.intake.shut();
-        let deadline = Instant::now() + patience;
+        let deadline = after(Instant::now(), patience);
         while self.server_state.intake.is_busy() && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(1));
         }
-        self.end(Some(LAST_SYNC), DRAIN);
+        self.end(Some(LAST_SYNC), Some(deadline));
     }
 
     /// Stops the server immediately, waiting only for disk operations in progress and a final sync.
@@ -231,23 +231,31 @@ impl<N: NetNode> Server<N> {
     /// # Panics
     /// Resumes the panic if the node or the connection thread has panicked.
     pub fn shutdown(mut self) {
-        self.end(None, Duration::ZERO);
+        self.end(None, None);
     }
 
-    fn end(&mut self, patience: Option<Duration>, drain: Duration) {
-        if let Err(panic) = self.stop(patience, drain) {
+    fn end(&mut self, patience: Option<Duration>, send_until: Option<Instant>) {
+        if let Err(panic) = self.stop(patience, send_until) {
             std::panic::resume_unwind(panic);
         }
     }
 
     /// Stops all threads. Waits for the node's thread for at most `patience`, or indefinitely if `patience` is `None`.
-    fn stop(&mut self, patience: Option<Duration>, drain: Duration) -> std::thread::Result<()> {
+    /// Without `send_until`, connections are closed immediately.
+    fn stop(
+        &mut self,
+        patience: Option<Duration>,
+        send_until: Option<Instant>,
+    ) -> std::thread::Result<()> {
         // Stop the node first, so that the connection thread can still write its last responses.
         let _ = self.server_state.intake.mailbox.send(Mail::Control(Control::Stop));
         let until = patience.map(|patience| Instant::now() + patience);
         let host = self.host.take().map_or(Ok(()), |host| self.join(host, until));
         let ticker = self.ticker.take().map_or(Ok(()), |ticker| self.join(ticker.stop(), until));
         let panic = self.workers.take_panics().into_iter().next();
+        let drain = send_until.map_or(Duration::ZERO, |until| {
+            until.saturating_duration_since(Instant::now()) + LINGER
+        });
         host.and(ticker).and(panic.map_or(Ok(()), Err)).and(self.reactor.stop(drain))
     }
 
@@ -268,7 +276,7 @@ impl<N: NetNode> Server<N> {
 impl<N: NetNode> Drop for Server<N> {
     fn drop(&mut self) {
         // Panicking in `drop` could abort the process.
-        let _ = self.stop(None, Duration::ZERO);
+        let _ = self.stop(None, None);
     }
 }
 

@@ -9,7 +9,7 @@ use super::NetNode;
 use super::acceptor::Acceptor;
 use super::connector::Connector;
 use super::peer_link::PeerLink;
-use super::reactor::{Handler, LoopContext};
+use super::reactor::{Drain, Handler, LoopContext};
 use super::server::PLACE;
 use crate::runtime::threads::mailbox::Mailbox;
 use crate::runtime::threads::workers::WorkerPool;
@@ -49,7 +49,7 @@ impl<N: NetNode> Handler for ServerHandler<N> {
         [connectors, acceptor].into_iter().flatten().min()
     }
 
-    fn drain(&mut self, cx: &mut LoopContext<'_>) -> bool {
+    fn drain(&mut self, cx: &mut LoopContext<'_>) -> Drain {
         self.acceptor.drain(cx)
     }
 
