@@ -120,10 +120,12 @@
 mod acceptor;
 mod address;
 mod admission;
+mod boot;
 mod budget;
 mod client;
 mod connection;
 mod connector;
+mod counters;
 mod data_dir;
 mod destination;
 mod disk;

@@ -33,8 +33,12 @@ mod clock;
 pub(crate) mod host;
 mod links;
 pub(crate) mod mailbox;
+pub(crate) mod scheduler;
+#[cfg(test)]
+mod schedules;
 mod spinner;
 pub(crate) mod storage;
+mod sync;
 pub(crate) mod workers;
 
 use std::collections::VecDeque;
@@ -58,9 +62,10 @@ use answers::Answers;
 use host::{FailureNotice, Host};
 use links::Links;
 use mailbox::{ClusterPort, Control, Mail, Mailbox, PeerMailboxes, RequestIds};
+use scheduler::Scheduler;
 use spinner::Spinner;
 use storage::{Opener, Storage};
-use workers::{Panic, Scheduler, WorkerPool};
+use workers::{Panic, WorkerPool};
 
 /// Options for the threaded runtime.
 #[derive(Clone, Debug)]

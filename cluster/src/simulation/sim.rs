@@ -34,7 +34,8 @@ pub use crate::Emitted;
 #[cfg(feature = "mutants")]
 pub use crate::runtime::disk::mutants::Mutant;
 pub use crate::runtime::disk::mutants::Planted;
-pub use trace::{Handled, MessageNumber, TraceEvent, Traced};
+pub use queue::MessageNumber;
+pub use trace::{Handled, TraceEvent, Traced};
 
 use host::{Host, State, Step};
 use network::Network;

@@ -6,7 +6,6 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::Failure;
-use super::serving::spawn;
 
 /// The capacity of a queue, in bytes.
 const QUEUED_MAX: usize = 1 << 20;
@@ -84,7 +83,8 @@ impl Output {
     pub(super) fn start(name: &str, stream: impl Write + Send + 'static) -> Result<Self, Failure> {
         let shared = Arc::new(Shared::default());
         let own = Arc::clone(&shared);
-        spawn(name, move || own.write_to(stream))?;
+        let thread = std::thread::Builder::new().name(name.to_owned());
+        thread.spawn(move || own.write_to(stream)).map_err(Failure::system("start a thread"))?;
         Ok(Self(shared))
     }
 

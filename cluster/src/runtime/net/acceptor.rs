@@ -13,16 +13,17 @@ use rustc_hash::FxHashMap;
 
 use super::NetNode;
 use super::admission::Admission;
+use super::boot::{BootId, Initiator};
 use super::client::{Client, ClientBudgets};
-use super::connection::{self, Connection, ConnectionError};
+use super::connection::{self, Connection};
 use super::connector::NetContext;
 use super::frame::{self, Frame, Kind};
-use super::handshake::{self, BootId, Hello, Welcome};
+use super::handshake::{self, Hello, Welcome};
 use super::intake::RequestIntake;
 use super::logging;
 use super::reactor::{Drain, LoopContext};
 use super::reader::{Progress, Reader};
-use super::refusal::{Reason, Refused};
+use super::refusal::{ConnectionError, Reason, Refused};
 use super::unsent::Unsent;
 use crate::runtime::threads::mailbox::{Mail, OnDelivered};
 use crate::{Members, NodeId};
@@ -477,16 +478,16 @@ impl<N: NetNode> AcceptorContext<N> {
         connection.limit(hello.frame_max);
         let mut declaration = None;
         let state = match hello.initiator {
-            handshake::Initiator::Node { id, boot_id } => {
+            Initiator::Node { id, boot_id } => {
                 connection.is_for(&cluster.host_of(id))?;
                 self.admission.admit(id, boot_id, theirs.as_ref())?;
                 declaration = theirs.and_then(|_| self.admission.declare(id));
                 InboundState::Peer(id)
             }
-            handshake::Initiator::Client if clients >= limits.clients_max => {
+            Initiator::Client if clients >= limits.clients_max => {
                 return Err(Refused::new(Reason::Full, format!("{clients} clients are connected")));
             }
-            handshake::Initiator::Client => {
+            Initiator::Client => {
                 let (connection, budgets) = (Arc::clone(connection), &self.budgets);
                 InboundState::Client(Client::new(connection, budgets, &self.answers, &self.net))
             }

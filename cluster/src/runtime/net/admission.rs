@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::boot::{BootId, KnownBoots};
 use super::disk::Disk;
-use super::handshake::{BootId, KnownBoots};
 use super::identity::Mark;
 use super::mutants::{Bug, Planted};
 use super::refusal::{Reason, Refused};

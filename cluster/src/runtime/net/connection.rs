@@ -1,6 +1,5 @@
 //! A non-blocking socket and its send buffer.
 
-use std::fmt;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,7 +11,7 @@ use socket2::{SockRef, TcpKeepalive};
 
 use super::budget::Share;
 use super::frame::{self, Kind, Unsendable};
-use super::refusal::Refused;
+use super::refusal::{ConnectionError, Refused};
 use super::tls::Session;
 
 /// The maximum capacity that an empty buffer retains, because there may be many idle connections.
@@ -73,34 +72,6 @@ pub(super) enum ReadOutcome {
     Nothing,
     /// The connection is closed.
     End,
-}
-
-/// An error that ends a connection.
-#[derive(Debug)]
-pub(super) enum ConnectionError {
-    Io(io::Error),
-    Refused(Refused),
-}
-
-impl fmt::Display for ConnectionError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io(error) => error.fmt(f),
-            Self::Refused(refused) => write!(f, "refused: {}", refused.detail),
-        }
-    }
-}
-
-impl From<io::Error> for ConnectionError {
-    fn from(error: io::Error) -> Self {
-        Self::Io(error)
-    }
-}
-
-impl From<Refused> for ConnectionError {
-    fn from(refused: Refused) -> Self {
-        Self::Refused(refused)
-    }
 }
 
 impl Connection {

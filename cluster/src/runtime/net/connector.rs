@@ -24,17 +24,19 @@ use mio::{Interest, Token};
 
 use super::address::{Address, Resolve};
 use super::admission::Declaration;
+use super::boot::Initiator;
 use super::budget::Budget;
-use super::connection::{self, Connection, ConnectionError};
+use super::connection::{self, Connection};
+use super::counters::NetCounters;
 use super::destination::Destination;
 use super::frame::{self, Frame, Kind};
-use super::handshake::{self, Hello, Initiator, Welcome};
+use super::handshake::{self, Hello, Welcome};
 use super::id::ClusterId;
 use super::limits::Limits;
 use super::logging;
 use super::reactor::LoopContext;
 use super::reader::{Progress, Reader};
-use super::refusal::{NetCounters, Reason, Refused};
+use super::refusal::{ConnectionError, Reason, Refused};
 use super::tls::Tls;
 use crate::{NodeId, Rng};
 

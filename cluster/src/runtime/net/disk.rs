@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
+use super::boot::BootId;
 use super::data_dir::{self, DataDirError};
-use super::handshake::BootId;
 use super::identity::{Identity, Mark, Verdict};
 use super::jitter;
 use crate::NodeId;

@@ -23,7 +23,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::handshake::BootId;
+use super::boot::BootId;
 use super::id::Incarnation;
 use crate::NodeId;
 

@@ -8,6 +8,9 @@ use super::process::RequestMetrics;
 use crate::runtime::threads::mailbox::{Mailbox, RequestIds};
 use crate::{NoAnswer, Node, ReplyTo};
 
+/// The node's index in its worker pool, which contains no other node.
+pub(super) const PLACE: usize = 0;
+
 /// The entry point for a node's requests. Rejects all requests once it is shut.
 pub(super) struct RequestIntake<N: Node> {
     pub(super) mailbox: Mailbox<N>,

@@ -5,11 +5,10 @@ use std::path::Path;
 
 use tracing::{debug, info, warn};
 
-use super::connection::ConnectionError;
+use super::boot::Initiator;
 use super::destination::Destination;
 use super::frame::Unsendable;
-use super::handshake::Initiator;
-use super::refusal::Refused;
+use super::refusal::{ConnectionError, Refused};
 use crate::NodeId;
 
 /// Logs a new connection to `node`. Client connections use the debug level, because a process may have many.

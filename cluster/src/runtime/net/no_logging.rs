@@ -3,11 +3,10 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use super::connection::ConnectionError;
+use super::boot::Initiator;
 use super::destination::Destination;
 use super::frame::Unsendable;
-use super::handshake::Initiator;
-use super::refusal::Refused;
+use super::refusal::{ConnectionError, Refused};
 use crate::NodeId;
 
 pub(super) fn on_open(_caller: Initiator, _node: NodeId, _at: SocketAddr) {}

@@ -4,9 +4,8 @@ use std::io;
 
 use mio::net::TcpStream;
 
-use super::connection::ConnectionError;
 use super::id::ClusterId;
-use super::refusal::Refused;
+use super::refusal::{ConnectionError, Refused};
 use crate::{InvalidConfig, NodeId};
 
 /// An uninhabited placeholder for the TLS configuration.

@@ -6,18 +6,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use serde::Serialize;
 
 use super::admission::{Admission, Declaration};
-use super::connection::{Connection, ConnectionError, PushOutcome};
+use super::connection::{Connection, PushOutcome};
 use super::connector::ConnectorEvents;
+use super::counters::NetCounters;
 use super::destination::Destination;
 use super::disk::Disk;
 use super::frame::{Frame, Kind};
 use super::handshake::Welcome;
 use super::identity::Mark;
 use super::logging;
-use super::refusal::{NetCounters, Reason, Refused};
+use super::refusal::{ConnectionError, Reason, Refused};
 use super::unsent::Unsent;
-use crate::runtime::threads::host::Transport;
-use crate::runtime::threads::mailbox::{Mail, Mailbox};
+use crate::runtime::threads::mailbox::{Mail, Mailbox, Transport};
 use crate::{Members, Node, NodeId};
 
 /// The outbound link to a peer, which may currently be disconnected.

@@ -1,9 +1,9 @@
 //! Assembles received bytes into frames.
 
 use super::budget::Share;
-use super::connection::{Connection, ConnectionError, KEPT_MAX, ReadOutcome};
+use super::connection::{Connection, KEPT_MAX, ReadOutcome};
 use super::frame::{self, Frame, GREETING_MAX};
-use super::refusal::{Reason, Refused};
+use super::refusal::{ConnectionError, Reason, Refused};
 
 /// The maximum number of consecutive reads from a connection before other connections are served.
 const READS_MAX: usize = 8;

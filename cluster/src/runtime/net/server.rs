@@ -15,7 +15,6 @@ use super::logging;
 use super::reactor::{LINGER, Reactor};
 use super::refusal::Reason;
 use super::remote::{Local, Remote};
-use super::server_builder::Builder;
 use super::server_state::ServerState;
 use super::ticker::Ticker;
 use super::{NetNode, StartError};
@@ -26,8 +25,6 @@ use crate::runtime::threads::mailbox::{Control, Mail};
 use crate::runtime::threads::workers::WorkerPool;
 use crate::{Emitted, Fault, InvalidConfig, NoAnswer, NodeId, NodeState, ReplyTo, Unsupported};
 
-/// The node's index in its worker pool, which contains no other node.
-pub(super) const PLACE: usize = 0;
 /// The time allowed for the node to stop in a graceful shutdown. A hung final sync must not block the exit.
 const LAST_SYNC: Duration = Duration::from_secs(5);
 
@@ -50,11 +47,6 @@ pub struct Server<N: NetNode> {
 }
 
 impl<N: NetNode> Server<N> {
-    /// Returns a builder for node `here` of `cluster`.
-    pub fn builder(cluster: ClusterId, here: NodeId, config: N::Config) -> Builder<N> {
-        Builder::new(cluster, here, config)
-    }
-
     /// Returns the name of the cluster.
     pub fn cluster(&self) -> &ClusterId {
         &self.server_state.net.cluster

@@ -17,20 +17,20 @@ use wal::Wal;
 use super::acceptor::{Acceptor, AcceptorContext};
 use super::address::{self, Address, Resolve};
 use super::admission::{self, Admission, Finding};
+use super::boot::{BootId, Initiator};
 use super::budget::Budget;
 use super::client::ClientBudgets;
 use super::connector::{Connector, NetContext};
 use super::data_dir::DataDir;
 use super::disk::Disk;
-use super::handshake::{BootId, Initiator};
 use super::id::{ClusterId, Incarnation};
-use super::intake::RequestIntake;
+use super::intake::{PLACE, RequestIntake};
 use super::limits::Limits;
 use super::logging;
 use super::mutants::Planted;
 use super::peer_link::{PeerLink, PeerTransport};
 use super::reactor::PreparedLoop;
-use super::server::{PLACE, Server};
+use super::server::Server;
 use super::server_handler::ServerHandler;
 use super::server_state::ServerState;
 use super::ticker::Ticker;
@@ -40,8 +40,9 @@ use super::{NetNode, StartError, jitter, node_map};
 use crate::runtime::store::{Journal, Opened, Store};
 use crate::runtime::threads::host::{self, Host};
 use crate::runtime::threads::mailbox::{Control, Mail, Mailbox};
+use crate::runtime::threads::scheduler::Scheduler;
 use crate::runtime::threads::storage::{Opener, Storage};
-use crate::runtime::threads::workers::{Scheduler, WorkerPool};
+use crate::runtime::threads::workers::WorkerPool;
 use crate::runtime::threads::{Options, Refusal};
 use crate::{InvalidConfig, Members, NodeId, Rng, Settings};
 
@@ -93,9 +94,10 @@ enum Listen {
     By(TcpListener),
 }
 
-impl<N: NetNode> Builder<N> {
-    pub(super) fn new(cluster: ClusterId, here: NodeId, config: N::Config) -> Self {
-        Self {
+impl<N: NetNode> Server<N> {
+    /// Returns a builder for node `here` of `cluster`.
+    pub fn builder(cluster: ClusterId, here: NodeId, config: N::Config) -> Builder<N> {
+        Builder {
             config,
             cluster,
             here,
@@ -114,7 +116,9 @@ impl<N: NetNode> Builder<N> {
             planted: Planted::default(),
         }
     }
+}
 
+impl<N: NetNode> Builder<N> {
     /// Adds the member `id`, with the address at which peers and clients reach it. The address is a [`SocketAddr`], or
     /// an [`Address`], which may contain a host name. Call this for every member, including this node.
     pub fn node(mut self, id: NodeId, address: impl Into<Address>) -> Self {

@@ -8,9 +8,9 @@ use mio::event::Event;
 use super::NetNode;
 use super::acceptor::Acceptor;
 use super::connector::Connector;
+use super::intake::PLACE;
 use super::peer_link::PeerLink;
 use super::reactor::{Drain, Handler, LoopContext};
-use super::server::PLACE;
 use crate::runtime::threads::mailbox::Mailbox;
 use crate::runtime::threads::workers::WorkerPool;
 

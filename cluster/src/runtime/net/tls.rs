@@ -15,9 +15,8 @@ use rustls::server::ParsedCertificate;
 use rustls::{AlertDescription, ClientConnection, Connection, Error, ServerConnection};
 
 use self::credentials::{Credentials, Loaded};
-use super::connection::ConnectionError;
 use super::id::ClusterId;
-use super::refusal::{Reason, Refused};
+use super::refusal::{ConnectionError, Reason, Refused};
 use crate::{InvalidConfig, NodeId};
 
 /// Certificates for encrypted, mutually authenticated connections between nodes and clients.

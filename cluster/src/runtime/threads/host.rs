@@ -19,9 +19,9 @@ use super::Refusal;
 use super::answers::Answers;
 use super::clock::SystemClock;
 use super::links::Delayed;
-use super::mailbox::Mail;
+use super::mailbox::{Mail, Transport};
+use super::scheduler::Until;
 use super::storage::Storage;
-use super::workers::Until;
 use crate::runtime::store::StoreError;
 
 /// The time budget for deferrable work, during which a node may delay its messages.
@@ -52,18 +52,6 @@ impl FailureNotice {
     fn write(&self, refusal: Option<Refusal>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = refusal;
     }
-}
-
-/// The destination of a node's outgoing messages. This is the only part of a host that differs between runtimes.
-pub(crate) trait Transport<N: Node>: Send {
-    /// Sends `body` to `to`, no later than the end of the batch. The message is lost if `to` is unknown or unreachable.
-    fn send(&mut self, to: NodeId, body: N::Message);
-
-    /// Transmits all buffered messages and responses. Called after a batch, and before the host does slow work.
-    fn flush(&mut self);
-
-    /// Notes that the node has written a record.
-    fn note_write(&mut self) {}
 }
 
 /// The parameters for creating a host.

@@ -12,10 +12,21 @@ use crate::{
     Rng,
 };
 
-use super::host::Transport;
 use super::links::{Fate, Links};
-use super::workers::Scheduler;
+use super::scheduler::Scheduler;
 use super::{Refusal, Shared};
+
+/// The destination of a node's outgoing messages. This is the only part of a host that differs between runtimes.
+pub(crate) trait Transport<N: Node>: Send {
+    /// Sends `body` to `to`, no later than the end of the batch. The message is lost if `to` is unknown or unreachable.
+    fn send(&mut self, to: NodeId, body: N::Message);
+
+    /// Transmits all buffered messages and responses. Called after a batch, and before the host does slow work.
+    fn flush(&mut self);
+
+    /// Notes that the node has written a record.
+    fn note_write(&mut self) {}
+}
 
 /// A guard that is dropped after the node has handled the accompanying message.
 pub(crate) type OnDelivered = Box<dyn Send>;

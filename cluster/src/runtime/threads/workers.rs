@@ -14,10 +14,6 @@
 //!                                      notify └───┘ then it is wanted when left
 //! ```
 
-mod scheduler;
-#[cfg(test)]
-mod schedules;
-
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,9 +22,8 @@ use std::thread::{self, JoinHandle};
 use crate::Node;
 
 use super::host::Host;
+use super::scheduler::{Scheduler, Until};
 use super::spinner::Spinner;
-pub(crate) use scheduler::Scheduler;
-pub(crate) use scheduler::Until;
 
 /// The payload of a node's panic.
 pub(crate) type Panic = Box<dyn Any + Send>;
@@ -141,12 +136,6 @@ pub(super) fn start<N: Node>(workers: &Arc<WorkerPool<N>>) -> Vec<JoinHandle<()>
         }
     }
     threads
-}
-
-/// The scheduler's synchronisation primitives. Tests substitute a model checker's versions.
-mod sync {
-    pub(super) use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize};
-    pub(super) use std::sync::{Condvar, Mutex};
 }
 
 /// Locks `mutex` and ignores poisoning, because the protected data is never left inconsistent.

@@ -161,3 +161,13 @@ impl<'a> Frame<'a> {
         self.written.0.wrapping_sub(count.0)
     }
 }
+
+/// Mixes a small number into the fingerprint `print`.
+pub(super) fn salted(print: u128, salt: u64) -> u128 {
+    const ODD: u128 = 0x2360_ED05_1FC6_5DA4_4385_DF64_9FCC_F645;
+    if salt == 0 {
+        return print;
+    }
+    let mixed = (print ^ u128::from(salt).wrapping_mul(ODD)).wrapping_mul(ODD);
+    mixed ^ mixed >> 64
+}

@@ -7,9 +7,8 @@ use crate::{
     Effect, EffectOf, Input, InputOf, Members, Node, NodeId, Now, RequestId, Timestamp, WallTime,
 };
 
-use super::fingerprint::{Fingerprint, Frame, Naming};
+use super::fingerprint::{Fingerprint, Frame, Naming, salted};
 use super::search::Broken;
-use super::step_cache::salted;
 use super::{Disk, Explorable};
 
 /// The value of a node's monotonic clock at boot, with free clocks.

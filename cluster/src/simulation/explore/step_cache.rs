@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::{Node, NodeId};
 
 use super::Explorable;
+use super::fingerprint::salted;
 use super::host::Host;
 use super::property::Ended;
 use super::search::{Broken, Mixed};
@@ -86,14 +87,4 @@ impl<N: Explorable> StepCache<N> {
         shard.insert(key.0, Arc::clone(&turn));
         Ok(turn)
     }
-}
-
-/// Mixes a small number into the fingerprint `print`.
-pub(super) fn salted(print: u128, salt: u64) -> u128 {
-    const ODD: u128 = 0x2360_ED05_1FC6_5DA4_4385_DF64_9FCC_F645;
-    if salt == 0 {
-        return print;
-    }
-    let mixed = (print ^ u128::from(salt).wrapping_mul(ODD)).wrapping_mul(ODD);
-    mixed ^ mixed >> 64
 }

@@ -9,8 +9,7 @@ use crate::{
 
 use super::Sim;
 use super::host::{Host, State};
-use super::queue::Event;
-use super::trace::MessageNumber;
+use super::queue::{Event, MessageNumber};
 
 impl<N: Node> Sim<N> {
     /// Flushes the node, executes its effects and sets its timer.

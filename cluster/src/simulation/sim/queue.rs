@@ -2,9 +2,29 @@
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::fmt;
 
-use super::trace::MessageNumber;
+use serde::Serialize;
+
 use crate::{Completion, Node, NodeId, RequestId, Timestamp};
+
+/// The sequence number of a message, unique within a run. Both deliveries of a duplicated message have the same number.
+///
+/// Prints as `m17`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[serde(transparent)]
+pub struct MessageNumber(pub u64);
+
+impl MessageNumber {
+    /// The placeholder for inputs that are not messages.
+    pub(super) const NONE: Self = Self(0);
+}
+
+impl fmt::Debug for MessageNumber {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "m{}", self.0)
+    }
+}
 
 /// A scheduled event.
 pub(super) enum Event<N: Node> {

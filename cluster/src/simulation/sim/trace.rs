@@ -6,29 +6,11 @@ use std::fmt;
 use serde::Serialize;
 
 use super::network::Deliveries;
-use super::queue::{Event, Queue};
+use super::queue::{Event, MessageNumber, Queue};
 use crate::{
     CorruptRecords, Fault, Input, InputOf, Members, NoAnswer, Node, NodeId, NodeState,
     PersistCount, RequestId, Standing, Timestamp,
 };
-
-/// The sequence number of a message, unique within a run. Both deliveries of a duplicated message have the same number.
-///
-/// Prints as `m17`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
-#[serde(transparent)]
-pub struct MessageNumber(pub u64);
-
-impl MessageNumber {
-    /// The placeholder for inputs that are not messages.
-    pub(super) const NONE: Self = Self(0);
-}
-
-impl fmt::Debug for MessageNumber {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "m{}", self.0)
-    }
-}
 
 /// A timestamped event in a simulation. `Display` formats it as a single line.
 #[derive(Clone, Debug, PartialEq, Serialize)]

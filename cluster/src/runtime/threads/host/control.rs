@@ -7,7 +7,7 @@ use crate::{Boot, ClockFault, DiskFault, NoAnswer, Node, NodeState, Now, Timesta
 
 use super::{DiskAccess, Host, Sync, Then, no_effects};
 use crate::runtime::threads::mailbox::{Control, Mail};
-use crate::runtime::threads::workers::Until;
+use crate::runtime::threads::scheduler::Until;
 
 impl<N: Node> Host<N> {
     pub(super) fn obey(&mut self, now: Now, control: Control<N>) -> Then {
