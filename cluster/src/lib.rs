@@ -68,6 +68,7 @@
 //! [`Gate::Durable`] is the only mechanism that holds an effect back for durability, and every effect that promises
 //! durability must use it.
 
+mod compat;
 mod contract;
 #[cfg(feature = "command")]
 mod program;

@@ -139,6 +139,7 @@
 
 mod attempts;
 mod clock;
+mod compat;
 mod config;
 mod error;
 mod fenced;

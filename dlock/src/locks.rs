@@ -117,13 +117,6 @@ impl Locks {
         Self { timeout, ..self.clone() }
     }
 
-    /// The name of [`with_timeout`](Locks::with_timeout) in earlier releases.
-    #[deprecated(note = "renamed to `with_timeout`")]
-    #[must_use]
-    pub fn patience(self, span: Duration) -> Self {
-        self.with_timeout(span)
-    }
-
     /// Sets the time to wait for a node's reply before trying another node. The default is 1 s.
     ///
     /// A call that is waiting for a lock retries at least every two seconds regardless, to keep its position in the

@@ -43,6 +43,5 @@ pub use values::{mebibytes, node, span, span_or_zero};
 
 pub use crate::program::command::{complain, end, fail, print, say};
 
-// Aliases for the names used in earlier releases.
 #[doc(hidden)]
-pub use {ClusterArgs as Whom, RecoverArgs as Left, Unhealthy as Unwell};
+pub use crate::compat::cli::{Left, Unwell, Whom};

@@ -7,15 +7,13 @@ use std::error::Error;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
+#[doc(hidden)]
+pub use crate::compat::command::Unheard;
 #[doc(inline)]
 pub use crate::{complain, say};
 
 /// The exit code that a shell reports for a process killed by SIGPIPE, the usual result of writing to a closed pipe.
 const UNREAD: u8 = 128 + 13;
-
-/// The name of [`OutputError`] in earlier releases.
-#[doc(hidden)]
-pub use OutputError as Unheard;
 
 /// The error returned when a write to standard output fails.
 #[derive(Debug, thiserror::Error)]

@@ -16,8 +16,6 @@
 
 mod caller;
 mod connection_errors;
-#[allow(deprecated, missing_docs, reason = "kept for backward compatibility")]
-mod deprecated;
 mod operation;
 mod pending_call;
 mod preferred_node;
@@ -37,9 +35,6 @@ use std::time::{Duration, Instant};
 
 pub use caller::{Caller, RoutedReply, RoutedRequest};
 pub use connection_errors::ConnectionErrors;
-#[doc(hidden)]
-#[allow(deprecated, reason = "kept for backward compatibility")]
-pub use deprecated::{Alarmed, Courier, Favourite, Found, Heard, Obstacles, Question, Search};
 pub use operation::{Attempt, Operation, Prepared, RetryDecision};
 pub use preferred_node::PreferredNode;
 #[doc(hidden)]
@@ -50,6 +45,11 @@ pub use task::spawn;
 pub use timer_thread::AlarmKey;
 pub use timer_thread::{Alarm, TimerThread};
 
+#[doc(hidden)]
+#[allow(deprecated, reason = "kept for backward compatibility")]
+pub use crate::compat::call::{
+    Alarmed, Courier, Favourite, Found, Heard, Obstacles, Question, Search,
+};
 use crate::{NoAnswer, TooLong};
 
 /// The error returned when a call receives no response.
@@ -125,7 +125,7 @@ pub trait Running<R>: Send + Sync {
 }
 
 impl<R> Call<R> {
-    fn running(running: Arc<dyn Running<R>>) -> Self {
+    pub(crate) fn running(running: Arc<dyn Running<R>>) -> Self {
         Self { stage: Stage::Running(running) }
     }
 

@@ -192,6 +192,9 @@ pub use server_builder::Builder;
 #[cfg(feature = "tls")]
 pub use tls::{Tls, TlsError};
 
+#[doc(hidden)]
+pub use crate::compat::net::{PassportError, Spoken};
+
 /// A node that can run over the network. Implemented for every [`Node`] with serializable messages, requests and
 /// responses.
 pub trait NetNode:
@@ -211,14 +214,6 @@ impl<N> NetNode for N where
         >
 {
 }
-
-/// The name of [`NetNode`] in earlier releases.
-#[doc(hidden)]
-pub use NetNode as Spoken;
-
-/// The name of [`DataDirError`] in earlier releases.
-#[doc(hidden)]
-pub use DataDirError as PassportError;
 
 /// The error returned when a server or client fails to start.
 #[derive(Debug, thiserror::Error)]

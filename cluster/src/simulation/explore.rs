@@ -51,6 +51,9 @@ pub use fingerprint::{Fingerprint, Frame};
 pub use property::{Always, AtEnd, Ended, Happened, Property, Step, View};
 pub use search::{Audit, Broken, Counterexample, Limits, Report, Space, Verdict, search};
 
+#[doc(hidden)]
+pub use crate::compat::explore::Play;
+
 use step_cache::StepCache;
 use world::World;
 
@@ -151,10 +154,6 @@ impl<Q> Ask<Q> {
         Self { like_last: true, ..self }
     }
 }
-
-/// The name of [`OpeningStep`] in earlier releases.
-#[doc(hidden)]
-pub use OpeningStep as Play;
 
 /// One step of an [opening](Model::opening).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

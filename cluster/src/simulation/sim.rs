@@ -34,10 +34,11 @@ pub use crate::Emitted;
 #[cfg(feature = "mutants")]
 pub use crate::runtime::disk::mutants::Mutant;
 pub use crate::runtime::disk::mutants::Planted;
+pub use host::Stepped;
 pub use queue::MessageNumber;
 pub use trace::{Handled, TraceEvent, Traced};
 
-use host::{Host, State, Step};
+use host::{Host, State};
 use network::Network;
 use queue::{Event, Queue};
 use trace::Recorder;
@@ -337,17 +338,17 @@ impl<N: Node> Sim<N> {
     /// Processes the next event in the queue, if that event is due by `until`.
     ///
     /// Returns the node that the event was addressed to, even if the node did not handle the event.
-    pub fn step(&mut self, until: Timestamp) -> Step {
+    pub fn step(&mut self, until: Timestamp) -> Stepped {
         let Some(at) = self.queue.next_at().filter(|&at| at <= until) else {
             self.now = self.now.max(until);
-            return Step::Idle;
+            return Stepped::Idle;
         };
         self.now = at;
         let Some(index) = self.queue.next_host(at) else {
             if let Some(Event::Answer(completion)) = self.queue.pop() {
                 self.arrive(completion);
             }
-            return Step::Client;
+            return Stepped::Client;
         };
         let mut handled = false;
         // Events that arrive at the same instant form a single batch, as they would in a real inbox.
@@ -360,7 +361,7 @@ impl<N: Node> Sim<N> {
             self.start_sync(index);
             self.set_alarm(index);
         }
-        Step::Node(self.hosts[index].id)
+        Stepped::Node(self.hosts[index].id)
     }
 
     /// Like [`Cluster::poll`], but calls `after` after every step.
@@ -370,19 +371,19 @@ impl<N: Node> Sim<N> {
     pub fn poll_observed(
         &mut self,
         until: Timestamp,
-        mut after: impl FnMut(&Self, Step),
+        mut after: impl FnMut(&Self, Stepped),
     ) -> Option<Completion<N::Response>> {
         loop {
             if let Some(completion) = self.arrived.pop_front() {
                 return Some(completion);
             }
-            // Only a `Step::Client` can produce a completion.
+            // Only a `Stepped::Client` can produce a completion.
             loop {
                 let step = self.step(until);
                 match step {
-                    Step::Idle => return None,
-                    Step::Node(_) => after(self, step),
-                    Step::Client => {
+                    Stepped::Idle => return None,
+                    Stepped::Node(_) => after(self, step),
+                    Stepped::Client => {
                         after(self, step);
                         break;
                     }
@@ -509,5 +510,3 @@ impl<N: Node> Cluster for Sim<N> {
         Ok(())
     }
 }
-
-pub use host::Step as Stepped;

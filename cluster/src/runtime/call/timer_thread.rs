@@ -23,12 +23,12 @@ pub struct Alarm {
 
 /// A background thread that wakes tasks at given times. Dropping the `TimerThread` stops the thread.
 pub struct TimerThread {
-    pub(super) alarms: Arc<Alarms>,
+    pub(crate) alarms: Arc<Alarms>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 #[derive(Default)]
-pub(super) struct Alarms {
+pub(crate) struct Alarms {
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -113,7 +113,7 @@ impl Alarms {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn insert(&self, at: Instant, waker: Waker) -> Option<AlarmKey> {
+    pub(crate) fn insert(&self, at: Instant, waker: Waker) -> Option<AlarmKey> {
         let mut state = self.lock();
         if state.stopped {
             return None;
@@ -133,7 +133,7 @@ impl Alarms {
         Some(key)
     }
 
-    pub(super) fn remove(&self, key: AlarmKey) {
+    pub(crate) fn remove(&self, key: AlarmKey) {
         let taken = self.lock().alarms.remove(&key);
         // Drop the waker outside the lock, because it may hold the last reference to a call.
         drop(taken);

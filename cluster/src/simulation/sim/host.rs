@@ -22,7 +22,7 @@ const LEAST_WAIT: Duration = Duration::from_micros(1);
 
 /// The target of a simulation step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Step {
+pub enum Stepped {
     /// The step processed events for this node.
     Node(NodeId),
     /// The step delivered a completion to a client.

@@ -1,14 +1,13 @@
-//! Deprecated names, kept for backward compatibility.
+//! The earlier names and interfaces of [`crate::call`].
 
 use std::any::Any;
 use std::sync::Arc;
 use std::task::{Wake, Waker};
 use std::time::Instant;
 
-use super::timer_thread::AlarmKey;
-use super::{
-    Call, Caller, ConnectionErrors, PreferredNode, RetryDecision, RetryState, RoutedReply,
-    RoutedRequest, Running, TimerThread,
+use crate::call::{
+    AlarmKey, Call, Caller, ConnectionErrors, PreferredNode, RetryDecision, RetryState,
+    RoutedReply, RoutedRequest, Running, TimerThread,
 };
 use crate::{Node, NodeId};
 

@@ -1,0 +1,24 @@
+//! Names from earlier releases. Each submodule is re-exported by the public module with the same name.
+
+#![allow(deprecated, missing_docs, reason = "documented under their new names")]
+
+pub(crate) mod call;
+
+#[cfg(feature = "cli")]
+pub(crate) mod cli {
+    pub use crate::cli::{ClusterArgs as Whom, RecoverArgs as Left, Unhealthy as Unwell};
+}
+
+#[cfg(feature = "command")]
+pub(crate) mod command {
+    pub use crate::command::OutputError as Unheard;
+}
+
+pub(crate) mod explore {
+    pub use crate::explore::OpeningStep as Play;
+}
+
+#[cfg(feature = "net")]
+pub(crate) mod net {
+    pub use crate::net::{DataDirError as PassportError, NetNode as Spoken};
+}
