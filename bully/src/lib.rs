@@ -167,6 +167,8 @@
 //! # }
 //! ```
 
+#![cfg_attr(cluster_no_simulator, allow(dead_code, reason = "used by the omitted modules"))]
+
 mod compat;
 mod config;
 mod election;
@@ -180,6 +182,7 @@ mod campaign;
 mod lease;
 mod promise;
 
+#[cfg(not(cluster_no_simulator))]
 pub mod invariants;
 mod mutants;
 
@@ -188,6 +191,7 @@ pub use cluster;
 pub use config::{Config, Mode};
 pub use election::{Belief, Call, Election, ElectionError, Lead, Leader};
 pub use error::Error;
+#[cfg(not(cluster_no_simulator))]
 pub use invariants::{Monitor, Violation};
 pub use message::{Answer, Event, Message, Record, Request, Response, Round, View};
 #[cfg(not(feature = "mutants"))]

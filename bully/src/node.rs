@@ -4,6 +4,7 @@
 //! `voter` replies to candidates, `leader` maintains the leadership, and `recovery` handles the loss of a disk.
 
 mod candidate;
+#[cfg(not(cluster_no_simulator))]
 mod explore;
 mod follower;
 mod leader;

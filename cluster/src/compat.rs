@@ -14,6 +14,7 @@ pub(crate) mod command {
     pub use crate::command::OutputError as Unheard;
 }
 
+#[cfg(not(cluster_no_simulator))]
 pub(crate) mod explore {
     pub use crate::explore::OpeningStep as Play;
 }

@@ -5,6 +5,7 @@ pub(crate) mod digest;
 pub(crate) mod effects;
 pub(crate) mod extended;
 pub(crate) mod fault;
+pub(crate) mod fingerprint;
 pub(crate) mod id;
 pub(crate) mod node;
 mod planted;

@@ -67,12 +67,22 @@
 //! A node does not read a clock, use its own source of randomness, spawn threads, take locks or perform I/O.
 //! [`Gate::Durable`] is the only mechanism that holds an effect back for durability, and every effect that promises
 //! durability must use it.
+//!
+//! # Building without the simulator
+//! The compiler flag `--cfg cluster_no_simulator` omits [`sim`], [`testing`], [`store::conformance`] and the model
+//! checker. [`explore`] then contains only `Explorable`, `Fingerprint` and `Frame`, so protocols compile unchanged.
+
+#![cfg_attr(
+    cluster_no_simulator,
+    allow(dead_code, unreachable_pub, reason = "used by the omitted modules")
+)]
 
 mod compat;
 mod contract;
 #[cfg(feature = "command")]
 mod program;
 mod runtime;
+#[cfg(not(cluster_no_simulator))]
 mod simulation;
 pub mod store;
 
@@ -106,8 +116,15 @@ pub use runtime::encoding;
 pub use runtime::net;
 #[doc(inline)]
 pub use runtime::{call, many, threads};
+#[cfg(not(cluster_no_simulator))]
 #[doc(inline)]
 pub use simulation::{explore, sim, testing};
+
+/// The interface that a protocol implements for the model checker. This build omits the model checker itself.
+#[cfg(cluster_no_simulator)]
+pub mod explore {
+    pub use crate::contract::fingerprint::{Explorable, Fingerprint, Frame};
+}
 
 /// Compiles and runs the README's example as a doctest.
 #[cfg(doctest)]

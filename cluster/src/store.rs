@@ -9,5 +9,6 @@
 //! run [`conformance`] against it.
 
 pub use crate::runtime::store::*;
+#[cfg(not(cluster_no_simulator))]
 #[doc(inline)]
 pub use crate::simulation::conformance;

@@ -137,6 +137,8 @@
 //! # }
 //! ```
 
+#![cfg_attr(cluster_no_simulator, allow(dead_code, reason = "used by the omitted modules"))]
+
 mod attempts;
 mod clock;
 mod compat;
@@ -144,6 +146,7 @@ mod config;
 mod error;
 mod fenced;
 mod id;
+#[cfg(not(cluster_no_simulator))]
 pub mod invariants;
 mod locks;
 mod message;

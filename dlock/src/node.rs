@@ -1,5 +1,6 @@
 //! A node of the lock service: the Raft log, the lock table, the leader's clock and the pending requests.
 
+#[cfg(not(cluster_no_simulator))]
 mod explore;
 
 use std::collections::BTreeMap;

@@ -161,6 +161,8 @@
 //! 2014). Section and figure numbers refer to the paper unless stated otherwise. "The thesis" is D. Ongaro, *Consensus:
 //! Bridging Theory and Practice* (2014).
 
+#![cfg_attr(cluster_no_simulator, allow(dead_code, reason = "used by the omitted modules"))]
+
 mod config;
 mod error;
 mod id;
@@ -181,10 +183,12 @@ mod reads;
 mod replication;
 mod snapshot;
 
+#[cfg(not(cluster_no_simulator))]
 pub mod invariants;
 pub mod recovery;
 
 mod compat;
+#[cfg(not(cluster_no_simulator))]
 mod explore;
 mod mutants;
 

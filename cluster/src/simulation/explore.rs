@@ -9,8 +9,8 @@
 //! - A client submits a request.
 //! - A node crashes, keeping any prefix of its unsynced records, or restarts.
 //!
-//! The nodes are the production code, not a model of it. Any [`Node`] can be explored if it can be cloned and can
-//! fingerprint its state ([`Explorable`]).
+//! The nodes are the production code, not a model of it. Any [`Node`](crate::Node) can be explored if it can be cloned
+//! and can fingerprint its state ([`Explorable`]).
 //!
 //! ```text
 //!                  ┌ n2 ← n1 ┐          ┌ n3's disk syncs ┐
@@ -36,18 +36,15 @@
 //! - **Batches.** Each input is a separate batch, so the coalescing of several inputs is not explored.
 //! - A **disk** either behaves as [`Disk`] specifies, or the node crashes. A crash never loses synced records.
 
-mod fingerprint;
 mod host;
 mod property;
 mod search;
 mod step_cache;
 mod world;
 
-use std::hash::Hash;
+use crate::{InvalidConfig, Members, NodeId};
 
-use crate::{InvalidConfig, Members, Node, NodeId};
-
-pub use fingerprint::{Fingerprint, Frame};
+pub use crate::contract::fingerprint::{Explorable, Fingerprint, Frame};
 pub use property::{Always, AtEnd, Ended, Happened, Property, Step, View};
 pub use search::{Audit, Broken, Counterexample, Limits, Report, Space, Verdict, search};
 
@@ -56,51 +53,6 @@ pub use crate::compat::explore::Play;
 
 use step_cache::StepCache;
 use world::World;
-
-/// A node that the exhaustive search can explore.
-///
-/// **Two nodes with equal fingerprints must behave identically for all future inputs.** Omitting relevant state from
-/// the fingerprint silently skips states, whereas including irrelevant state only slows the search. Each implementation
-/// should justify its omissions, and [`Limits::audit`] tests them.
-pub trait Explorable:
-    Node<Config: Sync, Request: Sync, Response: Sync, Message: Sync, Record: Sync, Event: Sync>
-    + Clone
-    + Sync
-{
-    /// Whether the protocol is symmetric under permutations of the node ids, so that no node is preferred because of
-    /// its id.
-    ///
-    /// If `true`, the methods below must write ids through [`Frame::name`], and must write per-member state in the
-    /// order of [`Frame::places`].
-    const INTERCHANGEABLE: bool = false;
-
-    /// Whether a node's behaviour depends on its boot seed. If `false`, [`reseed`](Self::reseed) must compensate for
-    /// the seed being the same on every boot.
-    const BOOT_SEED_MATTERS: bool = true;
-
-    /// Resets the node's random number generator, if any, to `seed`. Called before every input, so that the generator
-    /// is not part of the node's state.
-    fn reseed(&mut self, seed: u64);
-
-    /// Writes all state that affects the node's future behaviour.
-    fn fingerprint(&self, frame: &Frame<'_>, into: &mut Fingerprint);
-
-    /// Writes a message to the fingerprint.
-    fn fingerprint_message(message: &Self::Message, _frame: &Frame<'_>, into: &mut Fingerprint) {
-        message.hash(into);
-    }
-
-    /// Writes a record that is not yet durable to the fingerprint.
-    fn fingerprint_record(record: &Self::Record, _frame: &Frame<'_>, into: &mut Fingerprint) {
-        record.hash(into);
-    }
-
-    /// Writes the state that a boot would recover from `records`, the durable prefix of a disk. Prefixes with equal
-    /// fingerprints must be equivalent regardless of the records that follow.
-    fn fingerprint_disk(records: &[Self::Record], frame: &Frame<'_>, into: &mut Fingerprint) {
-        records.iter().for_each(|record| Self::fingerprint_record(record, frame, into));
-    }
-}
 
 /// The input of a search: a cluster, its client requests and the bounds.
 #[derive(Clone, Debug)]
@@ -275,7 +227,7 @@ impl<N: Explorable> Model<N> {
     /// Explores every schedule within the bounds, and checks each schedule with its own copy of `property`.
     ///
     /// # Errors
-    /// Returns an error if [`Node::validate`] rejects the configuration, or if the script or the opening refers to a
+    /// Returns an error if [`Node::validate`](crate::Node::validate) rejects the configuration, or if the script or the opening refers to a
     /// node or request that does not exist.
     pub fn explore<P: Property<N>>(
         &self,

@@ -7,9 +7,9 @@ use crate::{
     Effect, EffectOf, Input, InputOf, Members, Node, NodeId, Now, RequestId, Timestamp, WallTime,
 };
 
-use super::fingerprint::{Fingerprint, Frame, Naming, salted};
 use super::search::Broken;
 use super::{Disk, Explorable};
+use crate::contract::fingerprint::{Fingerprint, Frame, Naming, salted};
 
 /// The value of a node's monotonic clock at boot, with free clocks.
 const ORIGIN: Timestamp = Timestamp::from_millis(1_000_000);

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use crate::{Node, NodeId, Now};
 
 use super::Explorable;
-use super::fingerprint::{Fingerprint, Frame};
 use super::host::Host;
 use super::search::Broken;
+use crate::contract::fingerprint::{Fingerprint, Frame};
 
 /// A property that must hold in every state or for every history.
 ///

@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::{Node, NodeId};
 
 use super::Explorable;
-use super::fingerprint::salted;
 use super::host::Host;
 use super::property::Ended;
 use super::search::{Broken, Mixed};
+use crate::contract::fingerprint::salted;
 
 /// A message in flight.
 pub(super) struct Envelope<N: Node> {

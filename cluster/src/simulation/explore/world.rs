@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use crate::{Input, NodeId, Timestamp};
 
-use super::fingerprint::{Fingerprint, Frame, Naming, salted};
 use super::host::{Host, Said, request_id};
 use super::property::{Ended, Happened, Property, Step, View};
 use super::search::{Broken, Space};
 use super::step_cache::{Envelope, HostStep, StepCache, StepKey};
 use super::{Clocks, Disk, Explorable, Links, Model};
+use crate::contract::fingerprint::{Fingerprint, Frame, Naming, salted};
 
 /// The state space of a model. Each path is checked by its own copy of `property`.
 pub(super) struct World<'a, N: Explorable, P> {

@@ -1,12 +1,57 @@
 //! State fingerprints, and the normalization of ids, times and counts within a state.
 
 use std::cell::Cell;
-use std::hash::Hasher;
+use std::hash::{Hash, Hasher};
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::contract::digest::little_endian_integers;
-use crate::{Members, NodeId, PersistCount, Timestamp};
+use crate::{Members, Node, NodeId, PersistCount, Timestamp};
+
+/// A node that the exhaustive search can explore.
+///
+/// **Two nodes with equal fingerprints must behave identically for all future inputs.** Omitting relevant state from
+/// the fingerprint silently skips states, whereas including irrelevant state only slows the search. Each implementation
+/// should justify its omissions, and [`Limits::audit`](crate::explore::Limits::audit) tests them.
+pub trait Explorable:
+    Node<Config: Sync, Request: Sync, Response: Sync, Message: Sync, Record: Sync, Event: Sync>
+    + Clone
+    + Sync
+{
+    /// Whether the protocol is symmetric under permutations of the node ids, so that no node is preferred because of
+    /// its id.
+    ///
+    /// If `true`, the methods below must write ids through [`Frame::name`], and must write per-member state in the
+    /// order of [`Frame::places`].
+    const INTERCHANGEABLE: bool = false;
+
+    /// Whether a node's behaviour depends on its boot seed. If `false`, [`reseed`](Self::reseed) must compensate for
+    /// the seed being the same on every boot.
+    const BOOT_SEED_MATTERS: bool = true;
+
+    /// Resets the node's random number generator, if any, to `seed`. Called before every input, so that the generator
+    /// is not part of the node's state.
+    fn reseed(&mut self, seed: u64);
+
+    /// Writes all state that affects the node's future behaviour.
+    fn fingerprint(&self, frame: &Frame<'_>, into: &mut Fingerprint);
+
+    /// Writes a message to the fingerprint.
+    fn fingerprint_message(message: &Self::Message, _frame: &Frame<'_>, into: &mut Fingerprint) {
+        message.hash(into);
+    }
+
+    /// Writes a record that is not yet durable to the fingerprint.
+    fn fingerprint_record(record: &Self::Record, _frame: &Frame<'_>, into: &mut Fingerprint) {
+        record.hash(into);
+    }
+
+    /// Writes the state that a boot would recover from `records`, the durable prefix of a disk. Prefixes with equal
+    /// fingerprints must be equivalent regardless of the records that follow.
+    fn fingerprint_disk(records: &[Self::Record], frame: &Frame<'_>, into: &mut Fingerprint) {
+        records.iter().for_each(|record| Self::fingerprint_record(record, frame, into));
+    }
+}
 
 /// A [`Hasher`] that computes a 128-bit fingerprint (XXH3) of a state.
 ///
@@ -54,7 +99,7 @@ impl Hasher for Fingerprint {
 
 /// A permutation of the nodes.
 #[derive(Clone, Debug)]
-pub(super) struct Naming {
+pub(crate) struct Naming {
     members: Members,
     /// Maps each original member index to the permuted index.
     new: Vec<u32>,
@@ -64,13 +109,13 @@ pub(super) struct Naming {
 
 impl Naming {
     /// Returns the identity permutation.
-    pub(super) fn plain(members: &Members) -> Self {
+    pub(crate) fn plain(members: &Members) -> Self {
         let old: Vec<usize> = (0..members.count()).collect();
         Self::of(members, old)
     }
 
     /// Returns all permutations, starting with the identity.
-    pub(super) fn all(members: &Members) -> Vec<Self> {
+    pub(crate) fn all(members: &Members) -> Vec<Self> {
         let mut orders = vec![Vec::new()];
         for count in 0..members.count() {
             orders = orders
@@ -96,7 +141,7 @@ impl Naming {
     }
 
     /// Returns the permuted index of the member at index `place`.
-    pub(super) fn place(&self, place: usize) -> u32 {
+    pub(crate) fn place(&self, place: usize) -> u32 {
         self.new[place]
     }
 }
@@ -105,10 +150,10 @@ impl Naming {
 /// fingerprints.
 #[derive(Clone, Copy, Debug)]
 pub struct Frame<'a> {
-    pub(super) now: Timestamp,
-    pub(super) written: PersistCount,
-    pub(super) timed: bool,
-    pub(super) naming: &'a Naming,
+    pub(crate) now: Timestamp,
+    pub(crate) written: PersistCount,
+    pub(crate) timed: bool,
+    pub(crate) naming: &'a Naming,
 }
 
 impl<'a> Frame<'a> {
@@ -163,7 +208,7 @@ impl<'a> Frame<'a> {
 }
 
 /// Mixes a small number into the fingerprint `print`.
-pub(super) fn salted(print: u128, salt: u64) -> u128 {
+pub(crate) fn salted(print: u128, salt: u64) -> u128 {
     const ODD: u128 = 0x2360_ED05_1FC6_5DA4_4385_DF64_9FCC_F645;
     if salt == 0 {
         return print;
