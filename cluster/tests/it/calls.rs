@@ -11,6 +11,7 @@ use cluster::threads::{Options, Threads};
 use cluster::{Cluster, Fault, Members, NoAnswer, NodeId, Port, ReplyTo};
 
 use crate::scribe::{Answer, Ask, Config, Scribe, n};
+use crate::support::{unavailable, unknown};
 
 const LONG: Duration = Duration::from_secs(20);
 const SHORT: Duration = Duration::from_millis(60);
@@ -98,16 +99,6 @@ impl Stage {
 
 fn elsewhere(reply: ReplyTo<Answer>, to: Option<u32>) {
     reply.complete(Ok(Answer::NotHere(to.map(n))));
-}
-
-#[track_caller]
-fn unknown<T: std::fmt::Debug>(outcome: Result<T, CallError>) {
-    assert!(matches!(outcome, Err(CallError::Unknown { .. })), "{outcome:?}");
-}
-
-#[track_caller]
-fn unavailable<T: std::fmt::Debug>(outcome: Result<T, CallError>) {
-    assert!(matches!(outcome, Err(CallError::Unavailable { .. })), "{outcome:?}");
 }
 
 #[test]

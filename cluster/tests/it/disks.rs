@@ -6,19 +6,7 @@ use cluster::sim::{Options, Sim, Stepped};
 use cluster::{Cluster, Damage, DiskFault, Fault, NoAnswer, NodeState, Timestamp};
 
 use crate::scribe::{Answer, Ask, Config, Note, Scribe, configured, done, n, pass, sim};
-
-fn inject(sim: &mut Sim<Scribe>, fault: Fault) {
-    sim.inject(&fault).expect("supported");
-}
-
-fn disk(sim: &mut Sim<Scribe>, node: u32, disk: DiskFault) {
-    inject(sim, Fault::Disk { node: n(node), disk });
-}
-
-fn reboot(sim: &mut Sim<Scribe>, node: u32) {
-    inject(sim, Fault::Crash { node: n(node) });
-    inject(sim, Fault::Restart { node: n(node) });
-}
+use crate::support::{disk, inject, reboot};
 
 fn heard(sim: &Sim<Scribe>, node: u32) -> Vec<Note> {
     sim.node(n(node)).expect("up").heard.iter().map(|(_, note)| *note).collect()

@@ -6,6 +6,7 @@ use cluster::sim::{Options, Sim, Stepped};
 use cluster::{Cluster, Fault, NoAnswer, NodeState, Timestamp};
 
 use crate::scribe::{Answer, Ask, Config, Note, Scribe, configured, done, members, n, pass, sim};
+use crate::support::reboot;
 
 /// Injects `fault` after `boundary` steps, and returns the acknowledged writes that are missing from the disks.
 ///
@@ -121,8 +122,7 @@ fn process_crash_loses_a_random_suffix_of_unsynced_records() {
         }
         until_dirty(&mut sim, 1);
         assert_eq!(sim.node(n(1)).expect("up").written.len(), 3, "one batch");
-        sim.inject(&Fault::Crash { node: n(1) }).expect("supported");
-        sim.inject(&Fault::Restart { node: n(1) }).expect("supported");
+        reboot(&mut sim, 1);
         let written = sim.node(n(1)).expect("up").written.clone();
         assert_eq!(written, (0..written.len() as u64).collect::<Vec<_>>(), "a prefix");
         kept[written.len()] += 1;
@@ -232,8 +232,7 @@ fn node_that_rejects_its_records_stays_down() {
     done(&mut sim, 1, Ask::Append(12));
     done(&mut sim, 1, Ask::Append(13));
     assert_eq!(sim.refusal(n(1)), None);
-    sim.inject(&Fault::Crash { node: n(1) }).expect("supported");
-    sim.inject(&Fault::Restart { node: n(1) }).expect("supported");
+    reboot(&mut sim, 1);
     assert_eq!(sim.state(n(1)), NodeState::Down);
     assert!(sim.node(n(1)).is_none());
     let refusal = sim.refusal(n(1)).expect("it refused").to_string();

@@ -9,10 +9,7 @@ use cluster::{Cluster, Fault, NoAnswer, NodeState, Rng, Timestamp};
 use crate::scribe::{
     Answer, Ask, Config, News, Scribe, configured, done, members, n, numbers, pass, sim,
 };
-
-fn inject(sim: &mut Sim<Scribe>, fault: Fault) {
-    sim.inject(&fault).expect("supported");
-}
+use crate::support::{inject, reboot};
 
 #[test]
 fn paused_node_handles_held_inputs_after_resuming() {
@@ -97,8 +94,7 @@ fn crash_fails_pending_requests_as_lost() {
     inject(&mut sim, Fault::Pause { node: n(1) });
     let held = sim.submit(n(1), Ask::Count);
     assert!(pass(&mut sim, 10).is_empty());
-    inject(&mut sim, Fault::Crash { node: n(1) });
-    inject(&mut sim, Fault::Restart { node: n(1) });
+    reboot(&mut sim, 1);
     let mut ends: Vec<_> =
         pass(&mut sim, 10).into_iter().map(|it| (it.request, it.outcome)).collect();
     ends.sort_by_key(|(id, _)| *id);
@@ -192,8 +188,7 @@ fn message_sent_before_a_restart_is_delivered_afterwards() {
 fn events_are_emitted_in_order() {
     let mut sim = sim(1, 1);
     done(&mut sim, 1, Ask::Append(5));
-    inject(&mut sim, Fault::Crash { node: n(1) });
-    inject(&mut sim, Fault::Restart { node: n(1) });
+    reboot(&mut sim, 1);
     let emitted = sim.take_emitted();
     assert!(emitted.is_sorted_by_key(|it| it.at) && emitted.iter().all(|it| it.node == n(1)));
     let news: Vec<_> = emitted.into_iter().map(|it| it.event).collect();

@@ -51,6 +51,7 @@ mod network;
 mod news;
 mod scribe;
 mod stores;
+mod support;
 mod threads_calls;
 mod threads_clocks;
 mod threads_disks;

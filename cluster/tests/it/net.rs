@@ -7,34 +7,16 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
-use cluster::call::CallError;
-use cluster::net::{ClusterId, DataDirError, Limits, Reason, Remote, Server, StartError};
+use cluster::net::{Builder, ClusterId, DataDirError, Limits, Reason, Remote, Server, StartError};
 use cluster::{Fault, NoAnswer, NodeId, Port, ReplyTo, Sink};
 use tempfile::TempDir;
 
 use crate::scribe::{Answer, Ask, Config, Scribe, eventually, n};
+pub(crate) use crate::support::{Basket, Outcome};
+use crate::support::{unavailable, unknown};
 use crate::threads_stores::Disk;
 
 pub(crate) const LONG: Duration = Duration::from_secs(20);
-
-/// The outcome of a request.
-pub(crate) type Outcome = Result<Answer, NoAnswer>;
-
-/// A sink that sends each outcome and its tag to a channel.
-pub(crate) struct Basket(Sender<(u64, Outcome)>);
-
-impl Basket {
-    pub(crate) fn new() -> (Arc<Self>, Receiver<(u64, Outcome)>) {
-        let (sender, receiver) = channel();
-        (Arc::new(Self(sender)), receiver)
-    }
-}
-
-impl Sink<Answer> for Basket {
-    fn complete(self: Arc<Self>, tag: u64, outcome: Outcome) {
-        let _ = self.0.send((tag, outcome));
-    }
-}
 
 pub(crate) fn orders() -> ClusterId {
     ClusterId::new("orders").expect("a name")
@@ -48,6 +30,13 @@ pub(crate) fn doors(count: u32) -> (Vec<TcpListener>, Vec<(NodeId, SocketAddr)>)
     let addresses = doors.iter().map(|door| door.local_addr().expect("it is bound"));
     let nodes = (1..).map(n).zip(addresses).collect();
     (doors, nodes)
+}
+
+/// Returns a builder for node 1 of `count` nodes, with its listener bound, and the node addresses.
+pub(crate) fn first_of(count: u32) -> (Builder<Scribe>, Vec<(NodeId, SocketAddr)>) {
+    let (mut doors, nodes) = doors(count);
+    let builder = Server::builder(orders(), n(1), Config::default());
+    (builder.nodes(nodes.iter().copied()).listener(doors.remove(0)), nodes)
 }
 
 /// Starts `count` servers on loopback with in-memory disks.
@@ -69,6 +58,13 @@ pub(crate) fn servers_of(
 
 pub(crate) fn remote(nodes: &[(NodeId, SocketAddr)]) -> Arc<Remote<Scribe>> {
     Remote::builder(orders(), nodes.iter().copied()).connect().expect("it starts")
+}
+
+/// Sends a request with tag 1 to n1, and returns the channel for its outcome.
+pub(crate) fn submit(port: &dyn Port<Scribe>, ask: Ask) -> Receiver<(u64, Outcome)> {
+    let (basket, outcomes) = Basket::new();
+    port.submit(n(1), ask, ReplyTo::new(basket, 1));
+    outcomes
 }
 
 /// Sends a request to `node` and waits for the outcome.
@@ -127,8 +123,7 @@ fn stopped_node_loses_pending_requests_and_becomes_unreachable() {
     let port = remote(&nodes);
     assert_eq!(ask(&*port, 1, Ask::Count), Ok(Answer::Count(0)));
     assert_eq!(ask(&*port, 9, Ask::Count), Err(NoAnswer::Unreachable));
-    let (basket, outcomes) = Basket::new();
-    port.submit(n(1), Ask::Ignore, ReplyTo::new(basket, 1));
+    let outcomes = submit(&*port, Ask::Ignore);
     assert_eq!(ask(&*port, 1, Ask::Count), Ok(Answer::Count(0)), "the earlier request has arrived");
     drop(servers.pop());
     assert_eq!(outcomes.recv_timeout(LONG), Ok((1, Err(NoAnswer::Lost))));
@@ -144,13 +139,10 @@ fn stopped_node_loses_pending_requests_and_becomes_unreachable() {
 fn server_sends_requests_to_its_local_node() {
     let server = servers(1).0.remove(0);
     assert_eq!(server.ask(Ask::Append(7), LONG), Ok(Answer::Done));
-    let silent = server.ask(Ask::Ignore, Duration::from_millis(1));
-    assert!(matches!(silent, Err(CallError::Unknown { .. })), "{silent:?}");
+    unknown(server.ask(Ask::Ignore, Duration::from_millis(1)));
     server.inject(&Fault::CrashAfter { node: n(1), effects: 0 }).expect("a server can do that");
-    let lost = server.ask(Ask::Append(8), LONG);
-    assert!(matches!(lost, Err(CallError::Unknown { .. })), "{lost:?}");
-    let refused = server.ask(Ask::Count, LONG);
-    assert!(matches!(refused, Err(CallError::Unavailable { .. })), "{refused:?}");
+    unknown(server.ask(Ask::Append(8), LONG));
+    unavailable(server.ask(Ask::Count, LONG));
 }
 
 /// A request that is still pending at the timeout may have been executed, so it fails as `Lost`.
@@ -158,8 +150,7 @@ fn server_sends_requests_to_its_local_node() {
 fn graceful_shutdown_respects_its_timeout() {
     let (mut servers, nodes) = servers(1);
     let port = remote(&nodes);
-    let (basket, outcomes) = Basket::new();
-    port.submit(n(1), Ask::Ignore, ReplyTo::new(basket, 1));
+    let outcomes = submit(&*port, Ask::Ignore);
     assert_eq!(ask(&*port, 1, Ask::Count), Ok(Answer::Count(0)), "the earlier request has arrived");
     servers.remove(0).retire(Duration::from_millis(1), |_| {});
     assert_eq!(outcomes.recv_timeout(LONG), Ok((1, Err(NoAnswer::Lost))));
@@ -238,11 +229,7 @@ fn peers_are_notified_when_a_process_exits() {
 #[test]
 fn data_directory_is_locked_by_one_server() {
     let directory = tempfile::tempdir().expect("a directory");
-    let start = || {
-        let (mut doors, nodes) = doors(1);
-        let builder = Server::<Scribe>::builder(orders(), n(1), Config::default());
-        builder.nodes(nodes).listener(doors.remove(0)).directory(directory.path()).start()
-    };
+    let start = || first_of(1).0.directory(directory.path()).start();
     let first = start().expect("it starts");
     let life = first.incarnation();
     let second = start().map(|it| it.incarnation());
@@ -285,10 +272,8 @@ impl Drop for Held {
 
 /// Starts a single-node server on loopback that uses `disk`.
 fn server_on(disk: &Disk) -> (Server<Scribe>, Vec<(NodeId, SocketAddr)>, TempDir) {
-    let (mut doors, nodes) = doors(1);
     let (own, directory) = (disk.clone(), tempfile::tempdir().expect("a directory"));
-    let builder = Server::<Scribe>::builder(orders(), n(1), Config::default());
-    let builder = builder.nodes(nodes.iter().copied()).listener(doors.remove(0));
+    let (builder, nodes) = first_of(1);
     let builder = builder.directory_on(directory.path(), move || Ok((own.clone(), Vec::new())));
     (builder.start().expect("it starts"), nodes, directory)
 }
@@ -302,8 +287,7 @@ fn hung_disk_blocks_the_node_but_not_its_connections() {
     assert_eq!(ask(&*port, 1, Ask::Count), Ok(Answer::Count(0)));
     disk.hold(true);
     let held = Held(disk.clone());
-    let (basket, outcomes) = Basket::new();
-    port.submit(n(1), Ask::Append(7), ReplyTo::new(basket, 1));
+    let outcomes = submit(&*port, Ask::Append(7));
     eventually("the sync hangs", || disk.is_held_up());
     let others = ClusterId::new("others").expect("a name");
     let stranger = Remote::<Scribe>::builder(others, nodes).connect().expect("it starts");
@@ -321,8 +305,7 @@ fn graceful_shutdown_completes_while_the_disk_hangs() {
     let port = remote(&nodes);
     disk.hold(true);
     let held = Held(disk.clone());
-    let (basket, outcomes) = Basket::new();
-    port.submit(n(1), Ask::Append(7), ReplyTo::new(basket, 1));
+    let outcomes = submit(&*port, Ask::Append(7));
     eventually("the sync hangs", || disk.is_held_up());
     let retires = thread::spawn(move || server.retire(Duration::from_millis(1), |_| {}));
     eventually("it has retired", || retires.is_finished());

@@ -9,11 +9,8 @@ use cluster::net::{Builder, PROTOCOL, Reason, Server, StartError};
 use cluster::{NodeId, Settings};
 
 use crate::net::{LONG, doors, orders};
-use crate::net_hostile::frame;
+use crate::net_hostile::{HELLO, REFUSAL, frame};
 use crate::scribe::{Ask, Config, Scribe, eventually, n};
-
-const HELLO: u8 = 1;
-const REFUSAL: u8 = 3;
 
 /// Listening sockets that outlive their servers.
 struct Hosts(Vec<TcpListener>, Vec<(NodeId, SocketAddr)>);

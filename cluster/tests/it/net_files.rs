@@ -1,7 +1,6 @@
 //! Tests a server under a low limit on open files.
 
 use std::fs::File;
-use std::io::Write as _;
 use std::process::Command;
 
 use cluster::Port as _;
@@ -9,7 +8,7 @@ use cluster::net::Reason;
 use rlimit::Resource;
 
 use crate::net::{ask, remote, servers};
-use crate::net_hostile::{CLIENT, WELCOME, connect, hello, next_frame};
+use crate::net_hostile::{CLIENT, admitted, connect, hello};
 use crate::scribe::{Answer, Ask, n};
 
 /// The environment variable that marks a child process running a single test.
@@ -72,8 +71,6 @@ fn silent_connection_is_evicted_when_file_descriptors_run_out() {
     let mut files: Vec<_> = std::iter::from_fn(|| File::open("/dev/null").ok()).collect();
     drop(files.pop().expect("some were left"));
     // The client end of this connection takes the last file descriptor.
-    let mut late = connect(&servers[0]);
-    late.write_all(&hello("orders", 1, CLIENT)).expect("it is sent");
-    assert_eq!(next_frame(&mut late).expect("it is let in").0, WELCOME);
+    let _late = admitted(&servers[0], &hello("orders", 1, CLIENT));
     assert!(servers[0].refused(Reason::Full) > 0, "no connection was evicted");
 }

@@ -11,7 +11,7 @@ use cluster::{NoAnswer, NodeId, Port, ReplyTo};
 use proptest::prelude::*;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::net::{Basket, LONG, ask, doors, ended, orders, remote};
+use crate::net::{Basket, LONG, ask, doors, ended, first_of, orders, remote};
 use crate::scribe::{Answer, Ask, Config, Scribe, eventually, n};
 
 type Nodes = Vec<(NodeId, SocketAddr)>;
@@ -70,10 +70,8 @@ fn peer(id: u8, life: u8) -> Vec<u8> {
 
 /// Starts node 1 of a three-node cluster whose other nodes never start. Returns the server and the node addresses.
 pub(crate) fn start(limits: Limits) -> (Server<Scribe>, Nodes) {
-    let (mut doors, nodes) = doors(3);
-    let builder = Server::<Scribe>::builder(orders(), n(1), Config::default());
-    let builder = builder.nodes(nodes.iter().copied()).listener(doors.remove(0)).limits(limits);
-    (builder.start().expect("it starts"), nodes)
+    let (builder, nodes) = first_of(3);
+    (builder.limits(limits).start().expect("it starts"), nodes)
 }
 
 pub(crate) fn connect(server: &Server<Scribe>) -> TcpStream {
@@ -81,6 +79,20 @@ pub(crate) fn connect(server: &Server<Scribe>) -> TcpStream {
     stream.set_read_timeout(Some(LONG)).expect("a deadline");
     stream.set_nodelay(true).expect("TCP_NODELAY is set");
     stream
+}
+
+/// Connects to `server`, sends `hello`, and asserts that the server replies with a welcome.
+#[track_caller]
+pub(crate) fn admitted(server: &Server<Scribe>, hello: &[u8]) -> TcpStream {
+    let mut stream = connect(server);
+    stream.write_all(hello).expect("it is sent");
+    assert_eq!(next_frame(&mut stream).map(|it| it.0), Some(WELCOME));
+    stream
+}
+
+/// Returns the value of a network metric.
+fn traffic(server: &Server<Scribe>, name: &str) -> u64 {
+    server.traffic().into_iter().find(|it| it.0 == name).expect("the metric exists").1
 }
 
 /// Returns the kind and body of the next frame, or `None` if the connection has closed.
@@ -124,8 +136,7 @@ fn check(server: &Server<Scribe>, bytes: &[u8], reason: Reason, said: &str) {
 #[track_caller]
 fn serves_on(server: &Server<Scribe>, nodes: &[(NodeId, SocketAddr)]) {
     assert!(matches!(ask(&*remote(nodes), 1, Ask::Count), Ok(Answer::Count(_))));
-    let waiting = || server.traffic().into_iter().find(|it| it.0 == "net-waiting-bytes");
-    eventually("all buffers are released", || waiting().is_some_and(|it| it.1 == 0));
+    eventually("all buffers are released", || traffic(server, "net-waiting-bytes") == 0);
 }
 
 /// A peer's exit is reported even if the only contact was an inbound connection from that peer.
@@ -133,10 +144,7 @@ fn serves_on(server: &Server<Scribe>, nodes: &[(NodeId, SocketAddr)]) {
 fn exit_of_an_inbound_only_peer_is_reported() {
     let (server, _) = start(Limits::default());
     for life in 1..=3 {
-        let mut stream = connect(&server);
-        stream.write_all(&hello("orders", 1, &peer(2, life))).expect("it is sent");
-        assert_eq!(next_frame(&mut stream).expect("a welcome").0, WELCOME);
-        drop(stream);
+        drop(admitted(&server, &hello("orders", 1, &peer(2, life))));
         eventually("the exit is reported", || ended(&server) == u64::from(life));
     }
 }
@@ -191,14 +199,10 @@ fn frames_that_violate_the_handshake_are_refused() {
 #[test]
 fn older_incarnation_is_refused_and_newer_replaces_the_connection() {
     let (server, nodes) = start(Limits::default());
-    let mut first = connect(&server);
-    first.write_all(&hello("orders", 1, &peer(2, 5))).expect("it is sent");
-    assert_eq!(next_frame(&mut first).map(|it| it.0), Some(WELCOME));
+    let mut first = admitted(&server, &hello("orders", 1, &peer(2, 5)));
     let earlier = hello("orders", 1, &peer(2, 4));
     check(&server, &earlier, Reason::Incarnation, "n2 in its life b4 was met in b5 before");
-    let mut second = connect(&server);
-    second.write_all(&hello("orders", 1, &peer(2, 6))).expect("it is sent");
-    assert_eq!(next_frame(&mut second).map(|it| it.0), Some(WELCOME));
+    let mut second = admitted(&server, &hello("orders", 1, &peer(2, 6)));
     let (kind, body) = next_frame(&mut first).expect("a refusal");
     assert_eq!((kind, body[0]), (REFUSAL, Reason::Replaced as u8));
     let note = frame(PROTOCOL, MESSAGE, &[2, 42]);
@@ -250,12 +254,7 @@ fn ten_thousand_silent_connections_do_not_block_clients() {
 #[test]
 fn client_limit_does_not_apply_to_peers() {
     let (server, _) = start(Limits { clients_max: 2, ..Limits::default() });
-    let greet = |hello: &[u8]| {
-        let mut stream = connect(&server);
-        stream.write_all(hello).expect("it is sent");
-        assert_eq!(next_frame(&mut stream).map(|it| it.0), Some(WELCOME));
-        stream
-    };
+    let greet = |hello: &[u8]| admitted(&server, hello);
     let client = hello("orders", 1, CLIENT);
     let _first = greet(&client);
     let second = greet(&client);
@@ -318,16 +317,8 @@ fn client_that_never_reads_does_not_disconnect_other_clients() {
 fn new_client_is_refused_when_buffers_are_full() {
     let (server, _, port) = talkative();
     let here = server.port().expect("it starts");
-    let waiting = || {
-        let figure = server.traffic().into_iter().find(|it| it.0 == "net-waiting-bytes");
-        figure.expect("the metric exists").1 as usize
-    };
-    let greet = || {
-        let mut stream = connect(&server);
-        stream.write_all(&hello("orders", 1, CLIENT)).expect("it is sent");
-        assert_eq!(next_frame(&mut stream).expect("a welcome").0, WELCOME);
-        stream
-    };
+    let waiting = || traffic(&server, "net-waiting-bytes") as usize;
+    let greet = || admitted(&server, &hello("orders", 1, CLIENT));
     let (mut deaf, mut slow) = (greet(), greet());
     while waiting() < 400_000 {
         deaf.write_all(&frame(PROTOCOL, REQUEST, &[1, HEARD])).expect("it is sent");
@@ -349,9 +340,7 @@ fn unfinished_frames_do_not_block_other_clients() {
     let limits = Limits { memory_max: 1 << 20, frame_max: 1 << 17, ..Limits::default() };
     let (server, nodes) = start(limits);
     let begin = |part: &[u8]| {
-        let mut stream = connect(&server);
-        stream.write_all(&hello("orders", 1, CLIENT)).expect("it is sent");
-        assert_eq!(next_frame(&mut stream).expect("a welcome").0, WELCOME);
+        let mut stream = admitted(&server, &hello("orders", 1, CLIENT));
         stream.write_all(part).expect("it is sent");
         stream
     };
@@ -397,12 +386,13 @@ fn peer_that_never_reads_does_not_block_the_node() {
     };
     eventually("all are connected", || first.peers().eq([n(2), n(3)]));
     let port = remote(&nodes);
-    let figure =
-        |name| first.traffic().into_iter().find(|it| it.0 == name).expect("the metric exists").1;
-    while figure("net-unsent") == 0 {
+    while traffic(&first, "net-unsent") == 0 {
         assert_eq!(ask(&*port, 1, Ask::Flood { to: n(2), count: 100_000 }), Ok(Answer::Done));
     }
-    assert!(figure("net-waiting-bytes") < 2 * link_max as u64, "the send buffer is bounded");
+    assert!(
+        traffic(&first, "net-waiting-bytes") < 2 * link_max as u64,
+        "the send buffer is bounded"
+    );
     assert_eq!(ask(&*port, 1, Ask::Flood { to: n(3), count: 1000 }), Ok(Answer::Done));
     let numbers = Ok(Answer::Heard((0..1000).collect()));
     eventually("n3 receives all messages", || ask(&*port, 3, Ask::Heard) == numbers);
@@ -416,8 +406,7 @@ const HEARD: u8 = 9;
 #[test]
 fn requests_beyond_the_limit_are_rejected() {
     let (server, nodes) = start(Limits { requests_max: 3, ..Limits::default() });
-    let port =
-        Remote::<Scribe>::builder(orders(), nodes.iter().copied()).connect().expect("it starts");
+    let port = remote(&nodes);
     let (basket, outcomes) = Basket::new();
     for tag in 0..5 {
         port.submit(n(1), Ask::Ignore, ReplyTo::new(basket.clone(), tag));
@@ -435,9 +424,7 @@ fn requests_beyond_the_limit_are_rejected() {
 fn pending_requests_leave_memory_for_peer_messages() {
     let limits = Limits { memory_max: 1 << 14, frame_max: 1 << 10, ..Limits::default() };
     let (server, nodes) = start(limits);
-    let mut second = connect(&server);
-    second.write_all(&hello("orders", 1, &peer(2, 1))).expect("it is sent");
-    assert_eq!(next_frame(&mut second).map(|it| it.0), Some(WELCOME));
+    let mut second = admitted(&server, &hello("orders", 1, &peer(2, 1)));
     let port = remote(&nodes);
     let (basket, outcomes) = Basket::new();
     let mut outcome = None;

@@ -4,24 +4,21 @@ use std::sync::Arc;
 
 use cluster::call::{CallError, Caller};
 use cluster::net::{Limits, Remote, Server};
-use cluster::{NoAnswer, NoAnswerKind, Port, ReplyTo, TooLong};
+use cluster::{NoAnswer, NoAnswerKind, Port, TooLong};
 
-use crate::net::{Basket, LONG, ask, doors, orders};
-use crate::scribe::{Answer, Ask, Config, Scribe, eventually, n};
+use crate::net::{LONG, ask, first_of, orders, submit};
+use crate::scribe::{Answer, Ask, Scribe, eventually, n};
 
 /// Starts a node and a client with the given frame limits, and submits a request that is never answered.
 ///
 /// The returned closure reports whether that request is still pending.
 fn start(node: usize, client: usize) -> (Server<Scribe>, Arc<Remote<Scribe>>, impl Fn() -> bool) {
     let limits = |frame_max| Limits { frame_max, ..Limits::default() };
-    let (mut doors, nodes) = doors(1);
-    let builder = Server::<Scribe>::builder(orders(), n(1), Config::default());
-    let builder = builder.nodes(nodes.iter().copied()).listener(doors.remove(0));
+    let (builder, nodes) = first_of(1);
     let server = builder.limits(limits(node)).start().expect("it starts");
     let port = Remote::<Scribe>::builder(orders(), nodes).limits(limits(client));
     let port = port.connect().expect("it starts");
-    let (basket, outcomes) = Basket::new();
-    port.submit(n(1), Ask::Ignore, ReplyTo::new(basket, 1));
+    let outcomes = submit(&*port, Ask::Ignore);
     (server, port, move || outcomes.try_recv().is_err())
 }
 

@@ -14,8 +14,8 @@ use cluster::{NoAnswer, NodeId, Port, ReplyTo, Sink};
 use authority::Authority;
 use rcgen::{CertificateParams, date_time_ymd};
 
-use crate::net::{LONG, Outcome, ask, doors, orders};
-use crate::net_hostile::{CLIENT, connect, hello, next_frame, start};
+use crate::net::{LONG, Outcome, ask, doors, first_of, orders};
+use crate::net_hostile::{CLIENT, admitted, connect, hello, start};
 use crate::net_news::NET;
 use crate::net_process::{get, lookout_of};
 use crate::news;
@@ -38,6 +38,11 @@ impl Authority {
 fn server(door: TcpListener, id: u32, nodes: &[(NodeId, SocketAddr)], tls: Tls) -> Server<Scribe> {
     let builder = Server::builder(orders(), n(id), Config::default()).nodes(nodes.iter().copied());
     builder.listener(door).tls(tls).start().expect("it starts")
+}
+
+fn single_server(tls: Tls) -> (Server<Scribe>, Vec<(NodeId, SocketAddr)>) {
+    let (builder, nodes) = first_of(1);
+    (builder.tls(tls).start().expect("it starts"), nodes)
 }
 
 fn remote(nodes: &[(NodeId, SocketAddr)], tls: Tls) -> Arc<Remote<Scribe>> {
@@ -135,11 +140,9 @@ fn is_complete(heard: &Outcome) -> bool {
 
 fn server_with_a_slow_client(authority: &Authority) -> (Server<Scribe>, SlowClient) {
     authority.sign("n1", "n1.orders", 4000);
-    let (mut doors, nodes) = doors(1);
     // The OS resets a connection whose receiver does not read for `patience`.
     let limits = Limits { patience: HOUR, ..Limits::default() };
-    let builder = Server::<Scribe>::builder(orders(), n(1), Config::default());
-    let builder = builder.nodes(nodes.iter().copied()).listener(doors.remove(0));
+    let (builder, nodes) = first_of(1);
     let server = builder.limits(limits).tls(authority.tls("n1")).start().expect("it starts");
     let port = remote(&nodes, authority.tls("n1"));
     assert_eq!(ask(&*port, 1, Ask::Flood { to: n(1), count: NUMBERS }), Ok(Answer::Done));
@@ -158,9 +161,7 @@ fn server_with_a_slow_client(authority: &Authority) -> (Server<Scribe>, SlowClie
 /// Asserts that a graceful shutdown does not wait out its timeout for a hung client that has no responses to read.
 fn retire_with_an_idle_client() {
     let (server, _) = start(Limits::default());
-    let mut idle = connect(&server);
-    idle.write_all(&hello("orders", 1, CLIENT)).expect("it is sent");
-    next_frame(&mut idle).expect("a welcome");
+    let _idle = admitted(&server, &hello("orders", 1, CLIENT));
     let retires = std::thread::spawn(move || server.retire(Duration::MAX, |_| {}));
     eventually("it has retired", || retires.is_finished());
     retires.join().expect("it does not panic");
@@ -200,8 +201,7 @@ fn graceful_shutdown_abandons_a_slow_client_after_its_timeout() {
 fn check_refused(authority: &Authority, host: &str, client: Tls, at_server: bool) {
     let name = format!("server-{host}");
     authority.sign(&name, host, 4000);
-    let (mut doors, nodes) = doors(1);
-    let server = server(doors.remove(0), 1, &nodes, authority.tls(&name));
+    let (server, nodes) = single_server(authority.tls(&name));
     let port = remote(&nodes, client);
     assert_eq!(ask(&*port, 1, Ask::Count), Err(NoAnswer::Unreachable));
     eventually("it is counted", || {
@@ -285,10 +285,8 @@ fn numeric_cluster_name_is_rejected_with_tls() {
 fn plaintext_connection_is_refused() {
     let authority = Authority::new();
     authority.sign("n1", "n1.orders", 4000);
-    let (mut doors, nodes) = doors(1);
-    let server = server(doors.remove(0), 1, &nodes, authority.tls("n1"));
-    let mut stream = TcpStream::connect(server.addr()).expect("it listens");
-    stream.set_read_timeout(Some(LONG)).expect("a deadline");
+    let (server, _) = single_server(authority.tls("n1"));
+    let mut stream = connect(&server);
     stream.write_all(b"GET / HTTP/1.1\r\n\r\n").expect("it is sent");
     // Ignore any TLS alert, and wait for the connection to close.
     let _ = stream.read_to_end(&mut Vec::new());
@@ -301,8 +299,7 @@ fn new_certificates_need_no_restart() {
     let authority = Authority::new();
     authority.sign("n1", "n1.orders", 2020);
     authority.sign("ann", "ann", 2020);
-    let (mut doors, nodes) = doors(1);
-    let server = server(doors.remove(0), 1, &nodes, authority.tls("n1"));
+    let (server, nodes) = single_server(authority.tls("n1"));
     let port = remote(&nodes, authority.tls("ann"));
     eventually("it is refused", || port.refused(Reason::Certificate) > 0);
     authority.sign("n1", "n1.orders", 4000);
@@ -317,8 +314,7 @@ fn a_renewal_is_loaded_as_soon_as_its_files_are_usable() {
     let authority = Authority::new();
     authority.sign("n1", "n1.orders", 2020);
     authority.sign("ann", "ann", 4000);
-    let (mut doors, nodes) = doors(1);
-    let server = server(doors.remove(0), 1, &nodes, authority.tls("n1"));
+    let (server, nodes) = single_server(authority.tls("n1"));
     let health = lookout_of(&server);
     let check = |year, failed: u8| {
         let (metrics, expiry) =
@@ -354,8 +350,7 @@ fn a_renewal_is_loaded_as_soon_as_its_files_are_usable() {
 fn an_intermediate_that_expires_first_sets_the_expiry() {
     let authority = Authority::new();
     authority.sign_through_intermediate("n1", "n1.orders", 3000);
-    let (mut doors, nodes) = doors(1);
-    let server = server(doors.remove(0), 1, &nodes, authority.tls("n1"));
+    let (server, _) = single_server(authority.tls("n1"));
     let metrics = get(&lookout_of(&server), "/metrics");
     let expiry = date_time_ymd(3000, 12, 31).unix_timestamp();
     assert!(metrics.contains(&format!("timestamp_seconds{{node=\"n1\"}} {expiry}\n")), "{metrics}");
@@ -369,8 +364,7 @@ fn files_that_were_saved_on_windows_work() {
         let text = fs::read_to_string(&path).expect("text");
         fs::write(path, format!("\u{feff}{}", text.replace('\n', "\r\n"))).expect("it is written");
     }
-    let (mut doors, nodes) = doors(1);
-    let _server = server(doors.remove(0), 1, &nodes, authority.tls("n1"));
+    let (_server, nodes) = single_server(authority.tls("n1"));
     assert_eq!(ask(&*remote(&nodes, authority.tls("n1")), 1, Ask::Count), Ok(Answer::Count(0)));
 }
 

@@ -10,8 +10,7 @@ use cluster::{NoAnswer, NoAnswerKind, Port, ReplyTo, Sink};
 
 use crate::net::{Basket, LONG, Outcome, doors, orders};
 use crate::net_hostile::{
-    CLIENT, FAREWELL, HELLO, REQUEST, RESPONSE, WELCOME, connect, frame, hello, next_frame, start,
-    welcome,
+    CLIENT, FAREWELL, HELLO, REQUEST, RESPONSE, admitted, frame, hello, next_frame, start, welcome,
 };
 use crate::scribe::{Answer, Ask, Scribe, eventually, n};
 
@@ -92,9 +91,7 @@ fn request_waits_only_for_the_first_connection_attempt() {
 #[test]
 fn graceful_shutdown_sends_a_farewell_to_clients() {
     let (server, _) = start(Limits::default());
-    let mut stream = connect(&server);
-    stream.write_all(&hello("orders", 1, CLIENT)).expect("it is sent");
-    assert_eq!(next_frame(&mut stream).expect("a welcome").0, WELCOME);
+    let mut stream = admitted(&server, &hello("orders", 1, CLIENT));
     let mut asking = stream.try_clone().expect("the same socket");
     let count = |tag| frame(PROTOCOL, REQUEST, &[tag, 1]);
     asking.write_all(&count(1)).expect("it is sent");

@@ -6,6 +6,7 @@ use cluster::sim::{Options, Sim, Stepped};
 use cluster::{Cluster, Fault, LinkFault, Timestamp};
 
 use crate::scribe::{Ask, Config, Scribe, configured, done, n, numbers, pass, sim};
+use crate::support::{NONE, all};
 
 /// Sends `count` numbered messages from `from` to `to`, and returns the numbers that arrived.
 #[track_caller]
@@ -18,12 +19,6 @@ fn flood(sim: &mut Sim<Scribe>, from: u32, to: u32, count: u64) -> Vec<u64> {
 
 fn links(sim: &mut Sim<Scribe>, links: LinkFault) {
     sim.inject(&Fault::Links(links)).expect("supported");
-}
-
-const NONE: [u64; 0] = [];
-
-fn all(count: u64) -> Vec<u64> {
-    (0..count).collect()
 }
 
 #[test]

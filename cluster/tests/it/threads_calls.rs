@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use cluster::call::{CallError, Caller};
 use cluster::threads::{Options, Threads};
-use cluster::{Cluster, Fault, NoAnswer, NodeState, Role};
+use cluster::{Cluster, Fault, NoAnswer, NodeState, RequestId, Role};
 
 use crate::scribe::{Answer, Ask, Config, News, Scribe, eventually, members, n};
+use crate::support::{inject, unavailable, unknown};
 
 /// A timeout that should never expire in these tests.
 pub(crate) const LONG: Duration = Duration::from_secs(20);
@@ -17,13 +18,33 @@ pub(crate) fn start(nodes: usize, config: Config) -> Threads<Scribe> {
     Threads::start(config, members(nodes), Options::default()).expect("a valid configuration")
 }
 
-pub(crate) fn inject(cluster: &mut Threads<Scribe>, fault: Fault) {
-    cluster.inject(&fault).expect("supported");
-}
-
 pub(crate) fn gauge(cluster: &Threads<Scribe>, node: u32, name: &str) -> u64 {
     let gauges = cluster.gauges(n(node)).expect("it runs");
     gauges.into_iter().find(|(it, _)| *it == name).expect("a gauge of the scribe's").1
+}
+
+/// Waits for the next completion, asserts that it belongs to `id`, and returns its outcome.
+#[track_caller]
+pub(crate) fn outcome_of(cluster: &mut Threads<Scribe>, id: RequestId) -> Result<Answer, NoAnswer> {
+    let end = cluster.poll(cluster.now() + LONG).expect("a completion");
+    assert_eq!(end.request, id);
+    end.outcome
+}
+
+/// Appends `value` on n1, and returns the outcome.
+#[track_caller]
+pub(crate) fn try_append(cluster: &mut Threads<Scribe>, value: u64) -> Result<Answer, NoAnswer> {
+    let id = cluster.submit(n(1), Ask::Append(value));
+    outcome_of(cluster, id)
+}
+
+/// Returns the number of records on n1.
+#[track_caller]
+pub(crate) fn count(cluster: &Threads<Scribe>) -> u64 {
+    match cluster.caller().call(n(1), Ask::Count, LONG).wait() {
+        Ok(Answer::Count(count)) => count,
+        other => panic!("{other:?}"),
+    }
 }
 
 #[test]
@@ -148,11 +169,6 @@ fn ask_skips_nodes_that_are_down() {
     cluster.shutdown();
 }
 
-#[track_caller]
-fn unavailable(outcome: Result<Answer, CallError>) {
-    assert!(matches!(outcome, Err(CallError::Unavailable { .. })), "{outcome:?}");
-}
-
 /// Sends a leader-only request to a cluster without a leader, until a call fails with `Unavailable`. Returns the
 /// elapsed time.
 ///
@@ -172,11 +188,6 @@ fn leaderless(client: &Caller<Scribe>) -> Duration {
 /// attempts.
 fn asked_at_most(waited: Duration) -> u64 {
     3 * (2 + waited.as_millis() as u64 / 5)
-}
-
-#[track_caller]
-fn unknown(outcome: Result<Answer, CallError>) {
-    assert!(matches!(outcome, Err(CallError::Unknown { .. })), "{outcome:?}");
 }
 
 #[test]
@@ -303,8 +314,7 @@ fn submit_all_delivers_requests_as_one_batch() {
     let flushes = gauge(&cluster, 1, "flushes");
     let ids = cluster.submit_all(n(1), (0..5_000).map(Ask::Append));
     for &id in &ids {
-        let end = cluster.poll(cluster.now() + LONG).expect("an answer");
-        assert_eq!((end.request, end.outcome), (id, Ok(Answer::Done)));
+        assert_eq!(outcome_of(&mut cluster, id), Ok(Answer::Done));
     }
     // Allow a flush for the batch, a flush for `Input::Durable`, and the flushes caused by reading the gauges.
     assert!(gauge(&cluster, 1, "flushes") <= flushes + 4);

@@ -6,29 +6,11 @@ use cluster::threads::{Refusal, Threads};
 use cluster::{Cluster, Damage, DiskFault, Fault, NoAnswer, NodeState};
 
 use crate::scribe::{Answer, Ask, Config, Scribe, eventually, n};
-use crate::threads_calls::{LONG, gauge, inject, start};
-
-fn disk(cluster: &mut Threads<Scribe>, node: u32, disk: DiskFault) {
-    inject(cluster, Fault::Disk { node: n(node), disk });
-}
+use crate::support::{disk, inject, reboot};
+use crate::threads_calls::{LONG, count, gauge, outcome_of, start, try_append};
 
 fn append(cluster: &Threads<Scribe>, value: u64) {
     assert_eq!(cluster.caller().call(n(1), Ask::Append(value), LONG).wait(), Ok(Answer::Done));
-}
-
-fn count(cluster: &Threads<Scribe>) -> u64 {
-    match cluster.caller().call(n(1), Ask::Count, LONG).wait() {
-        Ok(Answer::Count(count)) => count,
-        other => panic!("{other:?}"),
-    }
-}
-
-/// Appends `value` on n1, and returns the outcome.
-fn end(cluster: &mut Threads<Scribe>, value: u64) -> Result<Answer, NoAnswer> {
-    let id = cluster.submit(n(1), Ask::Append(value));
-    let end = cluster.poll(cluster.now() + LONG).expect("a completion");
-    assert_eq!(end.request, id);
-    end.outcome
 }
 
 /// An append has seven effects: the record, two messages to each of two peers, the response and the event. The record
@@ -38,7 +20,7 @@ fn node_can_crash_after_each_effect_of_a_batch() {
     for effects in 0..=7_u32 {
         let mut cluster = start(3, Config::default());
         inject(&mut cluster, Fault::CrashAfter { node: n(1), effects });
-        let answered = end(&mut cluster, 7);
+        let answered = try_append(&mut cluster, 7);
         let expected = if effects >= 6 { Ok(Answer::Done) } else { Err(NoAnswer::Lost) };
         assert_eq!(answered, expected, "{effects} effects");
         assert_eq!(cluster.state(n(1)), NodeState::Down, "{effects} effects");
@@ -59,8 +41,7 @@ fn restart_cancels_a_scheduled_crash() {
     inject(&mut cluster, Fault::Restart { node: n(1) });
     append(&cluster, 1);
     inject(&mut cluster, Fault::CrashAfter { node: n(1), effects: 0 });
-    inject(&mut cluster, Fault::Crash { node: n(1) });
-    inject(&mut cluster, Fault::Restart { node: n(1) });
+    reboot(&mut cluster, 1);
     append(&cluster, 2);
     cluster.shutdown();
 }
@@ -74,8 +55,7 @@ fn slow_disk_delays_only_gated_effects() {
     let id = cluster.submit(n(1), Ask::Append(1));
     assert_eq!(count(&cluster), 1, "an ungated response is not delayed");
     eventually("the ungated message arrives", || gauge(&cluster, 2, "heard") >= 1);
-    let end = cluster.poll(cluster.now() + LONG).expect("an answer");
-    assert_eq!((end.request, end.outcome), (id, Ok(Answer::Done)));
+    assert_eq!(outcome_of(&mut cluster, id), Ok(Answer::Done));
     assert!(asked.elapsed() >= slow, "{:?}", asked.elapsed());
     eventually("the gated message arrives", || gauge(&cluster, 2, "heard") == 2);
     cluster.shutdown();
@@ -112,8 +92,7 @@ fn power_loss_discards_unsynced_records() {
     let lost = cluster.submit(n(1), Ask::Append(2));
     assert_eq!(count(&cluster), 2, "written, not durable");
     inject(&mut cluster, Fault::PowerLoss);
-    let end = cluster.poll(cluster.now() + LONG).expect("a completion");
-    assert_eq!((end.request, end.outcome), (lost, Err(NoAnswer::Lost)));
+    assert_eq!(outcome_of(&mut cluster, lost), Err(NoAnswer::Lost));
     disk(&mut cluster, 1, DiskFault::default());
     inject(&mut cluster, Fault::Restart { node: n(1) });
     assert_eq!(count(&cluster), 1);
@@ -129,7 +108,7 @@ fn write_to_a_full_disk_crashes_the_node() {
     disk(&mut cluster, 1, DiskFault { full: true, ..DiskFault::default() });
     for _ in 0..3 {
         assert_eq!(count(&cluster), 1);
-        assert_eq!(end(&mut cluster, 2), Err(NoAnswer::Lost));
+        assert_eq!(try_append(&mut cluster, 2), Err(NoAnswer::Lost));
         assert_eq!(cluster.state(n(1)), NodeState::Down);
         let why = cluster.refusal(n(1)).expect("the disk failure is recorded");
         assert!(why.to_string().contains("the disk is full"), "{why}");

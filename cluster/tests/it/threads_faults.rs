@@ -6,7 +6,8 @@ use cluster::threads::{Refusal, Threads};
 use cluster::{ClockFault, Cluster, Fault, LinkFault, NoAnswer, NodeState};
 
 use crate::scribe::{Answer, Ask, Config, News, Scribe, eventually, n};
-use crate::threads_calls::{LONG, gauge, inject, start};
+use crate::support::{NONE, all, inject, reboot};
+use crate::threads_calls::{LONG, gauge, outcome_of, start};
 
 /// Sends `count` numbered messages from `from` to `to`.
 #[track_caller]
@@ -22,12 +23,6 @@ fn numbers(cluster: &Threads<Scribe>, node: u32) -> Vec<u64> {
         Ok(Answer::Heard(numbers)) => numbers,
         other => panic!("{other:?}"),
     }
-}
-
-const NONE: [u64; 0] = [];
-
-fn all(count: u64) -> Vec<u64> {
-    (0..count).collect()
 }
 
 #[test]
@@ -66,8 +61,7 @@ fn node_that_rejects_its_records_stays_down() {
     let mut cluster = start(1, Config { poison: Some(13), ..Config::default() });
     assert_eq!(cluster.caller().call(n(1), Ask::Append(13), LONG).wait(), Ok(Answer::Done));
     assert_eq!(cluster.refusal(n(1)), None);
-    inject(&mut cluster, Fault::Crash { node: n(1) });
-    inject(&mut cluster, Fault::Restart { node: n(1) });
+    reboot(&mut cluster, 1);
     assert_eq!(cluster.state(n(1)), NodeState::Down);
     assert!(matches!(cluster.refusal(n(1)), Some(Refusal::Records(it)) if it.position == 0));
     cluster.shutdown();
@@ -82,15 +76,13 @@ fn paused_node_handles_held_inputs_after_resuming() {
     assert!(cluster.poll(cluster.now() + Duration::from_millis(30)).is_none());
     assert_eq!(cluster.state(n(2)), NodeState::Paused);
     inject(&mut cluster, Fault::Resume { node: n(2) });
-    let end = cluster.poll(cluster.now() + LONG).expect("an answer");
-    assert_eq!((end.request, end.outcome), (held, Ok(Answer::Heard(all(100)))));
+    assert_eq!(outcome_of(&mut cluster, held), Ok(Answer::Heard(all(100))));
     // A crash discards the held inputs.
     inject(&mut cluster, Fault::Pause { node: n(2) });
     flood(&cluster, 1, 2, 5);
     let lost = cluster.submit(n(2), Ask::Heard);
     inject(&mut cluster, Fault::Crash { node: n(2) });
-    let end = cluster.poll(cluster.now() + LONG).expect("a completion");
-    assert_eq!((end.request, end.outcome), (lost, Err(NoAnswer::Lost)));
+    assert_eq!(outcome_of(&mut cluster, lost), Err(NoAnswer::Lost));
     inject(&mut cluster, Fault::Restart { node: n(2) });
     inject(&mut cluster, Fault::Pause { node: n(2) });
     inject(&mut cluster, Fault::Resume { node: n(2) });

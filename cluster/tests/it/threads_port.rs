@@ -1,29 +1,14 @@
 //! Tests the callback-based `Port` of the threaded runtime.
 
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use cluster::{Fault, NoAnswer, Port, ReplyTo, Sink};
 
 use crate::scribe::{Answer, Ask, Config, Scribe, n};
-use crate::threads_calls::{LONG, inject, start};
+use crate::support::{Basket, inject};
+use crate::threads_calls::{LONG, start};
 
-type Outcome = Result<Answer, NoAnswer>;
-
-struct Told(Mutex<Sender<(u64, Outcome)>>);
-
-impl Sink<Answer> for Told {
-    fn complete(self: Arc<Self>, tag: u64, outcome: Outcome) {
-        let _ = self.0.lock().unwrap().send((tag, outcome));
-    }
-}
-
-fn told() -> (Arc<Told>, Receiver<(u64, Outcome)>) {
-    let (sender, receiver) = channel();
-    (Arc::new(Told(Mutex::new(sender))), receiver)
-}
-
-fn ask(port: &Arc<dyn Port<Scribe>>, node: u32, tag: u64, sink: &Arc<Told>) {
+fn ask(port: &Arc<dyn Port<Scribe>>, node: u32, tag: u64, sink: &Arc<Basket>) {
     let sink = Arc::clone(sink) as Arc<dyn Sink<Answer>>;
     port.submit(n(node), Ask::Append(tag), ReplyTo::new(sink, tag));
 }
@@ -33,7 +18,7 @@ fn ask(port: &Arc<dyn Port<Scribe>>, node: u32, tag: u64, sink: &Arc<Told>) {
 fn each_request_is_called_back_once() {
     let cluster = start(3, Config::default());
     let port = cluster.port();
-    let (sink, ends) = told();
+    let (sink, ends) = Basket::new();
     std::thread::scope(|scope| {
         for thread in 0..4 {
             let (port, sink) = (&port, &sink);
@@ -64,7 +49,7 @@ fn each_request_is_called_back_once() {
 fn unanswerable_requests_complete_with_an_error() {
     let mut cluster = start(3, Config::default());
     let port = cluster.port();
-    let (sink, ends) = told();
+    let (sink, ends) = Basket::new();
     let end = || ends.recv_timeout(LONG).expect("an outcome");
     inject(&mut cluster, Fault::Crash { node: n(1) });
     ask(&port, 1, 1, &sink);
@@ -83,7 +68,7 @@ fn unanswerable_requests_complete_with_an_error() {
 /// The client receives an outcome even if the request is dropped without a reply.
 #[test]
 fn dropped_reply_completes_as_lost() {
-    let (sink, ends) = told();
+    let (sink, ends) = Basket::new();
     drop(ReplyTo::new(sink as Arc<dyn Sink<Answer>>, 7));
     assert_eq!(ends.recv_timeout(LONG), Ok((7, Err(NoAnswer::Lost))));
 }

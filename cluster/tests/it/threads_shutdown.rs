@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use cluster::call::CallError;
 use cluster::{Cluster, Fault, NoAnswer, NodeState};
 
 use crate::scribe::{Answer, Ask, Config, n};
-use crate::threads_calls::{LONG, inject, start};
+use crate::support::{inject, unavailable, unknown};
+use crate::threads_calls::{LONG, outcome_of, start};
 
 /// Returns a configuration, and an `Arc` whose reference count includes all live hosts and nodes.
 fn witnessed() -> (Config, Arc<()>) {
@@ -33,8 +33,7 @@ fn shutdown_joins_every_thread() {
         assert_eq!(client.call(n(1), Ask::Append(1), LONG).wait(), Ok(Answer::Done));
         cluster.shutdown();
         nobody_left(&witness);
-        let outcome = client.call(n(1), Ask::Count, LONG).wait();
-        assert!(matches!(outcome, Err(CallError::Unavailable { .. })), "{outcome:?}");
+        unavailable(client.call(n(1), Ask::Count, LONG).wait());
     }
 }
 
@@ -75,8 +74,7 @@ fn shutdown_completes_pending_calls() {
             std::thread::yield_now();
         }
         cluster.shutdown();
-        let outcome = waits.join().expect("no panic");
-        assert!(matches!(outcome, Err(CallError::Unknown { .. })), "{outcome:?}");
+        unknown(waits.join().expect("no panic"));
     });
     assert!(start.elapsed() < LONG, "the call ended before its timeout");
 }
@@ -122,17 +120,14 @@ fn panicked_node_stays_down_and_shutdown_propagates_the_panic() {
     let client = cluster.caller();
     let start = Instant::now();
     let ignored = cluster.submit(n(2), Ask::Ignore);
-    let outcome = client.call(n(2), Ask::Panic, LONG).wait();
-    assert!(matches!(outcome, Err(CallError::Unknown { .. })), "{outcome:?}");
-    let end = cluster.poll(cluster.now() + LONG).expect("a completion");
-    assert_eq!((end.request, end.outcome), (ignored, Err(NoAnswer::Lost)));
+    unknown(client.call(n(2), Ask::Panic, LONG).wait());
+    assert_eq!(outcome_of(&mut cluster, ignored), Err(NoAnswer::Lost));
     // The node stays down, and the other nodes continue.
     assert_eq!(cluster.state(n(2)), NodeState::Down);
     assert!(cluster.gauges(n(2)).is_none());
     inject(&mut cluster, Fault::Restart { node: n(2) });
     assert_eq!(cluster.state(n(2)), NodeState::Down);
-    let outcome = client.call(n(2), Ask::Count, LONG).wait();
-    assert!(matches!(outcome, Err(CallError::Unavailable { .. })), "{outcome:?}");
+    unavailable(client.call(n(2), Ask::Count, LONG).wait());
     assert_eq!(client.call(n(1), Ask::Append(1), LONG).wait(), Ok(Answer::Done));
     assert!(start.elapsed() < LONG, "no call waited for its timeout");
     let panic = catch_unwind(AssertUnwindSafe(|| cluster.shutdown())).expect_err("shutdown panics");
@@ -144,8 +139,7 @@ fn panicked_node_stays_down_and_shutdown_propagates_the_panic() {
 fn drop_does_not_propagate_a_node_panic() {
     let (config, witness) = witnessed();
     let cluster = start(2, config);
-    let outcome = cluster.caller().call(n(1), Ask::Panic, LONG).wait();
-    assert!(matches!(outcome, Err(CallError::Unknown { .. })), "{outcome:?}");
+    unknown(cluster.caller().call(n(1), Ask::Panic, LONG).wait());
     drop(cluster);
     nobody_left(&witness);
 }

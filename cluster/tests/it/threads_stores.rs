@@ -11,7 +11,8 @@ use cluster::{
 };
 
 use crate::scribe::{Answer, Ask, Config, Scribe, eventually, n};
-use crate::threads_calls::{LONG, gauge, inject};
+use crate::support::{inject, reboot};
+use crate::threads_calls::{LONG, count, gauge, outcome_of, try_append};
 
 /// A mock store whose syncs can be blocked.
 #[derive(Clone, Default)]
@@ -105,21 +106,6 @@ fn append(cluster: &mut Threads<Scribe>, value: u64) -> RequestId {
     cluster.submit(n(1), Ask::Append(value))
 }
 
-#[track_caller]
-fn end(cluster: &mut Threads<Scribe>, id: RequestId) -> Result<Answer, NoAnswer> {
-    let end = cluster.poll(cluster.now() + LONG).expect("a completion");
-    assert_eq!(end.request, id);
-    end.outcome
-}
-
-#[track_caller]
-fn count(cluster: &Threads<Scribe>) -> u64 {
-    match cluster.caller().call(n(1), Ask::Count, LONG).wait() {
-        Ok(Answer::Count(count)) => count,
-        other => panic!("{other:?}"),
-    }
-}
-
 #[test]
 fn batch_is_synced_once_after_ungated_effects_are_released() {
     let (disk, mut cluster) = start(2);
@@ -132,9 +118,9 @@ fn batch_is_synced_once_after_ungated_effects_are_released() {
     assert!(cluster.poll(cluster.now()).is_none());
     assert_eq!(disk.state().appended, [0], "the rest is still in the inbox");
     disk.hold(false);
-    assert_eq!(end(&mut cluster, first), Ok(Answer::Done));
+    assert_eq!(outcome_of(&mut cluster, first), Ok(Answer::Done));
     for id in ids {
-        assert_eq!(end(&mut cluster, id), Ok(Answer::Done));
+        assert_eq!(outcome_of(&mut cluster, id), Ok(Answer::Done));
     }
     assert_eq!(disk.state().ended, 2, "one for the first, one for the hundred");
     assert_eq!(disk.state().durable, (0..=100).collect::<Vec<_>>());
@@ -184,13 +170,11 @@ fn hung_disks_do_not_block_other_nodes() {
 #[test]
 fn failed_sync_stops_the_node_and_drops_gated_effects() {
     let (disk, mut cluster) = start(2);
-    let id = append(&mut cluster, 1);
-    assert_eq!(end(&mut cluster, id), Ok(Answer::Done));
+    assert_eq!(try_append(&mut cluster, 1), Ok(Answer::Done));
     eventually("both messages arrive", || gauge(&cluster, 2, "heard") == 2);
     assert_eq!(cluster.refusal(n(1)), None);
     disk.state().fails = true;
-    let id = append(&mut cluster, 2);
-    assert_eq!(end(&mut cluster, id), Err(NoAnswer::Lost));
+    assert_eq!(try_append(&mut cluster, 2), Err(NoAnswer::Lost));
     assert_eq!(cluster.state(n(1)), NodeState::Down);
     let because = "it smokes".to_owned();
     assert_eq!(cluster.refusal(n(1)), Some(Refusal::Failed(StoreError::Failed { because })));
@@ -198,8 +182,7 @@ fn failed_sync_stops_the_node_and_drops_gated_effects() {
     disk.state().fails = false;
     inject(&mut cluster, Fault::Restart { node: n(1) });
     assert_eq!((count(&cluster), cluster.refusal(n(1))), (1, None));
-    let id = append(&mut cluster, 3);
-    assert_eq!(end(&mut cluster, id), Ok(Answer::Done));
+    assert_eq!(try_append(&mut cluster, 3), Ok(Answer::Done));
     eventually("all messages except Safe(2) arrive", || gauge(&cluster, 2, "heard") == 5);
     cluster.shutdown();
 }
@@ -208,12 +191,11 @@ fn failed_sync_stops_the_node_and_drops_gated_effects() {
 fn forget_effect_is_passed_to_the_store() {
     let (disk, mut cluster) = start(1);
     for value in 1..=3 {
-        let id = append(&mut cluster, value);
-        assert_eq!(end(&mut cluster, id), Ok(Answer::Done));
+        assert_eq!(try_append(&mut cluster, value), Ok(Answer::Done));
     }
     let synced = disk.state().ended;
     let id = cluster.submit(n(1), Ask::Forget(2));
-    assert_eq!(end(&mut cluster, id), Ok(Answer::Done));
+    assert_eq!(outcome_of(&mut cluster, id), Ok(Answer::Done));
     assert_eq!(disk.state().forgotten, [2]);
     // A journal deletes files during a sync, so the host must sync even if nothing more is written.
     eventually("it is synced once more", || disk.state().ended == synced + 1);
@@ -226,8 +208,7 @@ fn a_process_may_die_between_any_two_effects() {
     for effects in 0..=7 {
         let (disk, mut cluster) = start(3);
         inject(&mut cluster, Fault::CrashAfter { node: n(1), effects });
-        let id = append(&mut cluster, 7);
-        let answered = end(&mut cluster, id);
+        let answered = try_append(&mut cluster, 7);
         assert_eq!(answered.is_ok(), effects == 7, "{effects} effects");
         assert_eq!(cluster.state(n(1)), NodeState::Down);
         let heard = gauge(&cluster, 2, "heard") + gauge(&cluster, 3, "heard");
@@ -273,12 +254,9 @@ mod journals {
         for life in 0..4 {
             let mut cluster = start_on(1, journals_in(directory.path()));
             assert_eq!(count(&cluster), 2 * life);
-            let id = append(&mut cluster, 2 * life);
-            assert_eq!(end(&mut cluster, id), Ok(Answer::Done));
-            inject(&mut cluster, Fault::Crash { node: n(1) });
-            inject(&mut cluster, Fault::Restart { node: n(1) });
-            let id = append(&mut cluster, 2 * life + 1);
-            assert_eq!(end(&mut cluster, id), Ok(Answer::Done));
+            assert_eq!(try_append(&mut cluster, 2 * life), Ok(Answer::Done));
+            reboot(&mut cluster, 1);
+            assert_eq!(try_append(&mut cluster, 2 * life + 1), Ok(Answer::Done));
             // Drop the cluster without calling `shutdown`.
         }
     }
@@ -288,8 +266,7 @@ mod journals {
         let directory = TempDir::new().expect("a directory");
         for value in 0..2 {
             let mut cluster = start_on(1, journals_in(directory.path()));
-            let id = append(&mut cluster, 0x0123_4567_89AB + value);
-            assert_eq!(end(&mut cluster, id), Ok(Answer::Done));
+            assert_eq!(try_append(&mut cluster, 0x0123_4567_89AB + value), Ok(Answer::Done));
         }
         let segment = directory.path().join("n1/segment-00000000000000000001");
         let mut bytes = std::fs::read(&segment).expect("the log");
@@ -305,8 +282,7 @@ mod journals {
             }
             other => panic!("{other:?}"),
         }
-        let id = append(&mut cluster, 1);
-        assert_eq!(end(&mut cluster, id), Err(NoAnswer::Unreachable));
+        assert_eq!(try_append(&mut cluster, 1), Err(NoAnswer::Unreachable));
         cluster.shutdown();
     }
 }

@@ -1,0 +1,58 @@
+//! Faults, sinks and assertions for the tests of all runtimes.
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use cluster::call::CallError;
+use cluster::{Cluster, DiskFault, Fault, NoAnswer, Sink};
+
+use crate::scribe::{Answer, n};
+
+/// The outcome of a request.
+pub(crate) type Outcome = Result<Answer, NoAnswer>;
+
+/// A sink that sends each outcome and its tag to a channel.
+pub(crate) struct Basket(Sender<(u64, Outcome)>);
+
+impl Basket {
+    pub(crate) fn new() -> (Arc<Self>, Receiver<(u64, Outcome)>) {
+        let (sender, receiver) = channel();
+        (Arc::new(Self(sender)), receiver)
+    }
+}
+
+impl Sink<Answer> for Basket {
+    fn complete(self: Arc<Self>, tag: u64, outcome: Outcome) {
+        let _ = self.0.send((tag, outcome));
+    }
+}
+
+#[track_caller]
+pub(crate) fn inject(cluster: &mut impl Cluster, fault: Fault) {
+    cluster.inject(&fault).expect("supported");
+}
+
+pub(crate) fn disk(cluster: &mut impl Cluster, node: u32, disk: DiskFault) {
+    inject(cluster, Fault::Disk { node: n(node), disk });
+}
+
+pub(crate) fn reboot(cluster: &mut impl Cluster, node: u32) {
+    inject(cluster, Fault::Crash { node: n(node) });
+    inject(cluster, Fault::Restart { node: n(node) });
+}
+
+#[track_caller]
+pub(crate) fn unknown<T: std::fmt::Debug>(outcome: Result<T, CallError>) {
+    assert!(matches!(outcome, Err(CallError::Unknown { .. })), "{outcome:?}");
+}
+
+#[track_caller]
+pub(crate) fn unavailable<T: std::fmt::Debug>(outcome: Result<T, CallError>) {
+    assert!(matches!(outcome, Err(CallError::Unavailable { .. })), "{outcome:?}");
+}
+
+pub(crate) const NONE: [u64; 0] = [];
+
+pub(crate) fn all(count: u64) -> Vec<u64> {
+    (0..count).collect()
+}
