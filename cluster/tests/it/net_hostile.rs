@@ -270,7 +270,9 @@ fn client_limit_does_not_apply_to_peers() {
 
 /// Starts a server whose responses to [`HEARD`] are about 100 kB each, and whose buffers hold about five of them.
 fn talkative() -> (Server<Scribe>, Nodes, Arc<Remote<Scribe>>) {
-    let limits = Limits { memory_max: 1 << 20, frame_max: 1 << 17, ..Limits::default() };
+    // The OS must not reset a client that does not read before the server disconnects it.
+    let patience = Duration::from_secs(600);
+    let limits = Limits { memory_max: 1 << 20, frame_max: 1 << 17, patience, ..Limits::default() };
     let (server, nodes) = start(limits);
     let port = remote(&nodes);
     assert_eq!(ask(&*port, 1, Ask::Flood { to: n(1), count: 40_000 }), Ok(Answer::Done));
