@@ -23,3 +23,8 @@ pub(crate) mod explore {
 pub(crate) mod net {
     pub use crate::net::{DataDirError as PassportError, NetNode as Spoken};
 }
+
+#[cfg(feature = "process")]
+pub(crate) mod process {
+    pub use crate::net::process::{HealthServer as Lookout, NodeDown as Fallen};
+}

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 #[cfg(feature = "process")]
-use super::process::RequestMetrics;
+use super::process::requests::RequestMetrics;
 use crate::runtime::threads::mailbox::{Mailbox, RequestIds};
 use crate::{NoAnswer, Node, ReplyTo};
 

@@ -1,7 +1,7 @@
 //! Signal handling and health checks for a server process.
 //!
 //! ```no_run
-//! # fn run<N: cluster::net::Spoken>(
+//! # fn run<N: cluster::net::NetNode>(
 //! #     server: cluster::net::Server<N>,
 //! #     hand_over: impl FnOnce(&cluster::net::Server<N>),
 //! # ) -> Result<(), Box<dyn std::error::Error>> {
@@ -18,7 +18,7 @@
 mod catalog;
 pub(crate) mod exposition;
 mod http;
-mod requests;
+pub(super) mod requests;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,7 +32,7 @@ use signal_hook::flag;
 use signal_hook::iterator::Signals;
 
 use self::http::HttpServer;
-pub(super) use self::requests::RequestMetrics;
+use self::requests::RequestMetrics;
 use super::server_state::{self, ServerState};
 use super::tls::Tls;
 use super::{NetNode, Server};
@@ -360,6 +360,5 @@ impl<N: NetNode, F: Fn() -> String> Watch<N, F> {
     }
 }
 
-// Aliases for the names used in earlier releases.
 #[doc(hidden)]
-pub use {HealthServer as Lookout, NodeDown as Fallen};
+pub use crate::compat::process::{Fallen, Lookout};
