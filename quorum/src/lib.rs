@@ -130,6 +130,9 @@
 //!
 //! [R and W]: Config::with_quorums
 
+#![cfg_attr(cluster_no_simulator, allow(dead_code, reason = "used by the omitted modules"))]
+
+#[cfg(not(cluster_no_simulator))]
 pub mod invariants;
 
 mod answer;
@@ -139,6 +142,7 @@ mod dispatch;
 mod env;
 mod error;
 mod expiry;
+#[cfg(not(cluster_no_simulator))]
 mod explore;
 mod keyspace;
 mod layout;
