@@ -225,6 +225,9 @@ fn parse_errors_name_the_line_and_the_expected_value() {
     check_bad("\nnods = 3", 2, &["unknown field `nods`", "nodes"]);
     check_bad("seed = \"x\"", 1, &["`seed`", "\"x\"", "a whole number from 0"]);
     check_bad("seed = -1", 1, &["`seed`", "`-1`", "a whole number from 0"]);
+    for span in ["", "10", "1s 2", "soon", "18446744073709551615s 1000000000ns"] {
+        check_bad(&format!("warm-up = {span:?}"), 1, &[span, "a duration"]);
+    }
     check_bad("nodes = -1", 1, &["`nodes`", "-1"]);
     check_bad("nodes = 1e9", 1, &["`nodes`"]);
     check_bad("nodes = 99999999999999999999", 1, &["`nodes`"]);

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use humantime_serde::re::humantime::parse_duration;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use toml::Spanned;
 
@@ -43,7 +44,25 @@ pub(super) struct Span(pub(super) Duration);
 
 impl<'de> Deserialize<'de> for Span {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        humantime_serde::deserialize(deserializer).map(Self)
+        struct Text;
+        impl de::Visitor<'_> for Text {
+            type Value = Span;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a duration")
+            }
+
+            fn visit_str<E: de::Error>(self, text: &str) -> Result<Span, E> {
+                // humantime panics if a carry from the nanoseconds overflows its sum, so each term is parsed separately.
+                let is_same_term =
+                    |a: &u8, b: &u8| !a.is_ascii_alphabetic() || b.is_ascii_alphabetic();
+                let terms = text.trim_end().as_bytes().chunk_by(is_same_term);
+                let spans = terms.map(|term| parse_duration(str::from_utf8(term).ok()?).ok());
+                let sum = spans.reduce(|sum, span| sum?.checked_add(span?)).flatten();
+                sum.map(Span).ok_or_else(|| E::invalid_value(de::Unexpected::Str(text), &self))
+            }
+        }
+        deserializer.deserialize_str(Text)
     }
 }
 
