@@ -108,10 +108,11 @@ pub(crate) enum Why {
     Corrupt(Corrupt),
 }
 
-pub(crate) struct Recovery<'a, F: Files, V> {
+pub(crate) struct Recovery<'a, F: Files> {
     pub(crate) files: &'a mut F,
     pub(crate) options: &'a Options,
-    pub(crate) visit: V,
+    /// A trait object, so that recovery is not compiled again for each caller.
+    pub(crate) visit: &'a mut dyn FnMut(Replay<'_>),
     pub(crate) log: u64,
     /// The sequence number that the next record must have.
     pub(crate) expected: Sequence,
@@ -123,8 +124,12 @@ fn corrupt<T: Into<String>>(file: String, offset: u64, problem: T) -> Corrupt {
     Corrupt { file, offset, problem: problem.into() }
 }
 
-impl<'a, F: Files, V: FnMut(Replay<'_>)> Recovery<'a, F, V> {
-    pub(crate) fn new(files: &'a mut F, options: &'a Options, visit: V) -> Self {
+impl<'a, F: Files> Recovery<'a, F> {
+    pub(crate) fn new(
+        files: &'a mut F,
+        options: &'a Options,
+        visit: &'a mut dyn FnMut(Replay<'_>),
+    ) -> Self {
         Self {
             files,
             options,

@@ -5,13 +5,13 @@ use crate::error::{Corrupt, Failed, Naming as _, OpenError};
 use crate::files::{Files, PAGE};
 use crate::format::{self, FRAME_LEN, FrameHeader, Kind, SegmentHeader, Sequence};
 use crate::mutants::Mutant;
-use crate::recovery::{Found, Recovery, Replay, Stop, Torn, Why};
+use crate::recovery::{Found, Recovery, Stop, Torn, Why};
 use crate::segment::{self, Active, Reader, is_unreadable, segment_name};
 
 /// The length of a gap frame, in bytes.
 const GAP_LEN: u64 = FRAME_LEN as u64 + 8;
 
-impl<F: Files, V: FnMut(Replay<'_>)> Recovery<'_, F, V> {
+impl<F: Files> Recovery<'_, F> {
     /// Completes recovery of a log without corruption. Erases the torn tail, if any, and makes the remaining data
     /// durable.
     pub(crate) fn repair_tail(

@@ -109,7 +109,7 @@ impl<F: Files> Wal<F> {
         let (found, fresh) = if segments.is_empty() {
             (None, Some(first_segment(&mut files, &options)?))
         } else {
-            (Some(Recovery::new(&mut files, &options, visit).run(&segments)?), None)
+            (Some(Recovery::new(&mut files, &options, &mut { visit }).run(&segments)?), None)
         };
         if unfinished && fresh.is_none() {
             files.remove(NEXT).or_failed("remove", NEXT)?;
