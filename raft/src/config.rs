@@ -605,7 +605,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_above_the_record_limit_are_rejected_by_name() {
+    fn error_names_the_setting_that_exceeds_the_record_limit() {
         let members = Members::first(3).expect("three members are valid");
         let check = |[entry, append, chunk]: [usize; 3]| {
             let config = Config::<Idle>::default().with_entry_bytes_max(entry);

@@ -50,7 +50,7 @@ fn promise_is_durable_before_the_reply_is_sent() {
 }
 
 #[test]
-fn epoch_is_granted_once_and_a_bound_voter_does_not_reply() {
+fn voter_grants_an_epoch_once_and_ignores_other_candidates_until_timeout() {
     let mut solo = Solo::guarded(1, 5);
     let ask = |epoch, round| Message::Ballot { epoch: e(epoch), round: r(round), released: None };
     assert_eq!(solo.replies(4, ask(3, 1)), [Message::Grant { epoch: e(3), round: r(1) }]);

@@ -67,7 +67,7 @@ pub struct Atomic<N: Explorable> {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 struct Configuration {
     value: Option<u64>,
-    /// The pending operations that have taken effect, in ascending order, each with the value that it read.
+    /// The pending operations that have taken effect, sorted by script index. Each has the value that it read, if any.
     done: Vec<(u8, Option<u64>)>,
 }
 

@@ -18,7 +18,8 @@ const COLOURS: [RGBColor; 5] = [
     RGBColor(150, 60, 160),
 ];
 
-/// Plots the medians of `rows` against the number of outstanding commands on log-log axes. Returns the file's path.
+/// Plots each row's median throughput and p99 latency against the number of outstanding commands, on log-log axes.
+/// Returns the file's path.
 pub(crate) fn draw(title: &str, counts: &[usize], rows: &[Row]) -> anyhow::Result<PathBuf> {
     let directory = PathBuf::from(env!("CARGO_TARGET_TMPDIR"));
     fs::create_dir_all(&directory)?;

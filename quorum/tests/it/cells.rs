@@ -156,7 +156,7 @@ pub(crate) fn promises_are_kept(config: Config) -> Result<(), String> {
         rig.reboot(node);
     }
     rig.deliver(all);
-    // This ballot is lower than the promised ballot, but higher than the accepted ballot.
+    // Build a ballot below the promised ballot but above the accepted ballot.
     let promised = late.iter().find_map(|letter| match letter.message {
         Message::Promised { ballot, .. } => Some(ballot),
         _ => None,

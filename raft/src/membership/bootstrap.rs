@@ -184,7 +184,7 @@ impl<S: StateMachine> Raft<S> {
         if self.config.planted.is(Mutant::KnowsFoundersUnsaved) {
             return self.out.send_now(to, hello);
         }
-        // The message confirms the receiver's disk id, so it waits until the record of that id is durable.
+        // The message confirms the receiver's disk id, so `send` holds it until this node has stored that id durably.
         self.out.send(to, hello);
     }
 
