@@ -81,7 +81,9 @@ pub(crate) fn text(value: &Value) -> &str {
 }
 
 fn is_library(package: &Value) -> bool {
-    list(&package["targets"]).any(|target| list(&target["kind"]).any(|kind| kind == "lib"))
+    // `publish` is null unless the package is private to the workspace.
+    package["publish"].is_null()
+        && list(&package["targets"]).any(|target| list(&target["kind"]).any(|kind| kind == "lib"))
 }
 
 fn folder() -> PathBuf {

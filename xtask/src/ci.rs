@@ -5,13 +5,13 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use cluster::command::say;
+use launcher::{CI_FEATURES, TARGETS, cargo_as_tested};
 
 use crate::demos;
 use crate::play::TARGET as BROWSERS;
 use crate::releases;
 use crate::rust_versions;
 use crate::shell::{Kept, again_with, at_once, cargo, root, step, step_beside, yielding};
-use crate::test::{TARGETS, cargo_as_tested};
 
 /// Cargo arguments that select every benchmark, including those that `cargo bench` skips by default.
 const BENCHES: [&str; 2] = ["--bench", "*"];
@@ -27,7 +27,7 @@ const FRESH_SLICE: u64 = 1_000;
 pub(crate) fn run() -> anyhow::Result<ExitCode> {
     // A single optimised build of this program runs every step except the reference implementations.
     if !cfg!(all(feature = "mutants", feature = "browser")) {
-        return again_with("mutants,browser");
+        return again_with(CI_FEATURES);
     }
     let kept = Kept::new()?;
     step("formatting", &mut cargo(&["fmt", "--all", "--check"]))?;
@@ -54,6 +54,14 @@ fn lint(kept: &Kept) -> anyhow::Result<()> {
     step("lints without metrics and traces", &mut cargo(&lints))?;
     let lints = ["clippy", "--package", "cluster", "--no-default-features", "--features", "net"];
     step("lints without TLS", cargo(&lints).args(["--", "-Dwarnings"]))?;
+    let lints = ["clippy", "--package", "xtask", "--no-default-features", "--", "-Dwarnings"];
+    step("lints of the launcher's build of xtask", &mut cargo(&lints))?;
+    let mut lints = cargo(&["clippy", "--package", "cluster"]);
+    lints.args(demos::PATTERNS.map(|name| ["--package", name]).as_flattened());
+    step(
+        "lints without the simulator",
+        lints.args(["--", "--cfg=cluster_no_simulator", "-Dwarnings"]),
+    )?;
     // Each library's examples must build with only that library's own features.
     for package in demos::PATTERNS {
         let check = ["check", "--quiet", "--package", package, "--examples"];

@@ -10,14 +10,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-#[cfg(not(feature = "rivals"))]
-use crate::shell::again_with;
 use anyhow::{Context, bail};
 use clap::builder::PossibleValuesParser;
 use cluster::command::{self, say};
 use failures::implementation::{Implementation, NODE_WORLDS, NoStart, Setting, World};
 use failures::implementations::RIVALS;
-use failures::processes;
 use failures::report;
 use failures::report::page::Killed;
 use failures::run::{NoRun, Options, Report, run_case};
@@ -28,6 +25,7 @@ use failures::sometimes;
 use failures::suite::{self, Cell, Selection};
 
 use crate::input;
+use crate::shell::again_with;
 
 /// The maximum size of a scenario file or a `--mutants` file.
 const MEBIBYTES_MAX: u64 = 4;
@@ -168,6 +166,9 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     if !is_enough(&args.implementation, args.rivals) {
         return again_with("rivals");
     }
+    if !cfg!(feature = "processes") && args.world.iter().any(|it| it == World::Net.name()) {
+        return again_with("processes");
+    }
     if args.trace && args.seed.is_none() && args.scenario_file.is_none() {
         bail!("--trace requires a single run: add --seed or --scenario-file");
     }
@@ -225,6 +226,7 @@ fn select(args: &Args) -> anyhow::Result<Selection> {
     };
     // Drop runtimes that no selected implementation supports, even if they were requested.
     worlds.retain(|world| implementations.iter().any(|one| one.worlds.contains(world)));
+    #[cfg(feature = "processes")]
     check_hosts(&implementations, &worlds)?;
     if let Some(nodes) = args.nodes {
         for implementation in &implementations {
@@ -261,13 +263,14 @@ fn spare_processes(implementation: &mut Implementation) {
 
 /// Prints a notice if the `net` runtime is selected but namespaces are unavailable. Fails in that case if
 /// `CI_REQUIRE_ENGINES` is set.
+#[cfg(feature = "processes")]
 fn check_hosts(implementations: &[Implementation], worlds: &[World]) -> anyhow::Result<()> {
     let lives = |one: &Implementation| one.worlds.contains(&World::Net);
     if worlds.contains(&World::Net)
         && implementations.iter().any(lives)
-        && let Err(why) = processes::available()
+        && let Err(why) = failures::processes::available()
     {
-        say!("{why}: processes run {}", processes::kind())?;
+        say!("{why}: processes run {}", failures::processes::kind())?;
         if std::env::var_os("CI_REQUIRE_ENGINES").is_some() {
             bail!("namespaces are required here");
         }
@@ -472,7 +475,7 @@ fn shrink(
     };
     fs::write(path, shrunk.case.to_toml()).with_context(|| path.display().to_string())?;
     let Shrunk { events, events_before, runs, .. } = shrunk;
-    say!("  cut down from {events_before} events to {events}, in {runs} runs")?;
+    say!("  shrunk from {events_before} events to {events}, in {runs} runs")?;
     say!("  replay: cargo xtask conformance --scenario-file {}", path.display())?;
     Ok(())
 }
@@ -488,6 +491,9 @@ fn replay_file(args: &Args, path: &Path) -> anyhow::Result<ExitCode> {
     #[cfg(not(feature = "rivals"))]
     if !is_enough(&names, args.rivals) {
         return again_with("rivals");
+    }
+    if !cfg!(feature = "processes") && case.world == World::Net {
+        return again_with("processes");
     }
     let mut failed = false;
     let mut runs = 0;
@@ -518,13 +524,13 @@ fn tell_case(
 ) -> anyhow::Result<bool> {
     let failed = tell(implementation, case.beyond.as_deref(), report)?;
     let Some(shown) = case.is_met(report) else { return Ok(failed) };
-    let broken = case.breaks.map(|it| format!("that {it} is broken"));
-    let reached = case.reaches.as_ref().map(|it| format!("this to be reached: {it}"));
+    let broken = case.breaks.map(|it| format!("{it} is broken"));
+    let reached = case.reaches.as_ref().map(|it| format!("the run reaches the state \"{it}\""));
     let expected = broken.into_iter().chain(reached).collect::<Vec<_>>().join(", and ");
     if shown {
-        say!("  the file expects {expected}; so it is")?;
+        say!("  expectation met: {expected}")?;
     } else {
-        say!("  the file expects {expected}; it is not so")?;
+        say!("  expectation NOT met: {expected}")?;
     }
     Ok(!shown)
 }

@@ -2,8 +2,9 @@
 
 use std::process::{Command, ExitCode};
 
+use launcher::cargo_as_tested;
+
 use crate::shell::{Kept, cargo, root, step};
-use crate::test::cargo_as_tested;
 
 /// The crates of the patterns.
 pub(crate) const PATTERNS: [&str; 4] = ["bully", "raft", "dlock", "quorum"];

@@ -37,7 +37,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     table.load_style(UTF8_FULL_CONDENSED);
     table.set_content_arrangement(ContentArrangement::Dynamic);
     table.set_header([
-        "pattern", "run", "searched", "expected", "came out", "distinct", "reached", "depth", "s",
+        "pattern", "run", "searched", "expected", "result", "distinct", "reached", "depth", "s",
         "states/s",
     ]);
     for column in 5..10 {
@@ -63,7 +63,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     say!("{table}")?;
     say!("{count} runs in {:.0} s", start.elapsed().as_secs_f64())?;
     if failed.is_empty() {
-        say!("every run came out as expected")?;
+        say!("every run had the expected result")?;
         return Ok(ExitCode::SUCCESS);
     }
     say!("not as expected: {}", failed.join("; "))?;
@@ -72,11 +72,11 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
 
 fn row(run: &Run, report: &Report) -> [String; 10] {
     let expected = match run.expected {
-        Expected::Holds => "all holds".to_owned(),
+        Expected::Holds => "no violation".to_owned(),
         Expected::Breaks(guarantee) => format!("breaks {guarantee}"),
     };
     let outcome = match &report.verdict {
-        Verdict::Exhausted => "all holds, all searched".to_owned(),
+        Verdict::Exhausted => "no violation in any state".to_owned(),
         Verdict::Stopped => "stopped by the limit".to_owned(),
         Verdict::Broken(counterexample) => {
             let (steps, broken) = (counterexample.steps.len(), counterexample.broken.guarantee);

@@ -6,6 +6,7 @@ mod check;
 mod ci;
 mod conformance;
 mod demos;
+#[cfg_attr(not(feature = "search"), path = "no_exhaustive.rs")]
 mod exhaustive;
 mod guide;
 mod input;
@@ -71,6 +72,7 @@ enum Command {
 /// could not be executed or one of its steps failed.
 fn main() -> ExitCode {
     // The `net` runtime starts this same program as its node processes.
+    #[cfg(feature = "processes")]
     failures::processes::become_node();
     run(Cli::parse().command).unwrap_or_else(|error| fail("error", error, 2))
 }

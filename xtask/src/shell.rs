@@ -1,35 +1,13 @@
 //! Helpers that run other commands and report their results.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context, bail};
 use cluster::command::say;
-
-/// Returns a cargo command that runs in the workspace root.
-pub(crate) fn cargo(args: &[&str]) -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.args(args).current_dir(root());
-    as_from_a_shell(&mut command);
-    command
-}
-
-/// Removes the package variables that cargo set for this process from the environment of `command`. Build scripts watch
-/// these variables, so a nested cargo would otherwise rebuild up-to-date crates.
-pub(crate) fn as_from_a_shell(command: &mut Command) -> &mut Command {
-    let is_own = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_own)) {
-        command.env_remove(name);
-    }
-    command
-}
-
-/// Returns the workspace root.
-pub(crate) fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is in the workspace")
-}
+pub(crate) use launcher::{as_from_a_shell, cargo, root};
 
 /// Runs `command` to completion as the step named `what`.
 ///
@@ -53,7 +31,7 @@ pub(crate) fn step(what: &str, command: &mut Command) -> anyhow::Result<()> {
 ///
 /// Same as [`step`].
 pub(crate) fn step_beside(what: &str, command: &mut Command) -> anyhow::Result<()> {
-    say!("── {what}: begins")?;
+    say!("── {what}: started")?;
     let start = Instant::now();
     let output = command.output().with_context(|| format!("{what}: cannot start {command:?}"))?;
     let said = [output.stdout, output.stderr].concat();
@@ -125,22 +103,13 @@ impl Kept {
     }
 }
 
-/// Rebuilds this program with `feature`, which the default build lacks, and reruns it with the same arguments.
+/// Rebuilds this program with `feature` and the default features, and reruns it with the same arguments.
 ///
 /// # Errors
 ///
 /// Fails if cargo cannot be started.
 pub(crate) fn again_with(feature: &str) -> anyhow::Result<ExitCode> {
-    let manifest = root().join("Cargo.toml");
     // Keep this build's features, so that only the workspace's own crates are rebuilt.
     let rivals = if cfg!(feature = "rivals") { ",rivals" } else { "" };
-    let features = format!("{feature}{rivals}");
-    let mut command = cargo(&["run", "--quiet", "--release", "--package", "xtask", "--features"]);
-    command.arg(features).arg("--manifest-path").arg(manifest).arg("--");
-    command.args(std::env::args_os().skip(1));
-    // Relative paths in the arguments refer to the original working directory.
-    command.current_dir(std::env::current_dir().context("the current folder")?);
-    let status = command.status().context("cannot start cargo")?;
-    let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(2);
-    Ok(ExitCode::from(code))
+    launcher::xtask(&format!("default,{feature}{rivals}")).context("cannot start cargo")
 }

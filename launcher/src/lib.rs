@@ -1,0 +1,147 @@
+//! The cargo commands behind `cargo xtask`. The launcher and the `xtask` program share them.
+
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::process::{Command, ExitCode};
+
+/// Returns a cargo command that runs in the workspace root.
+pub fn cargo(args: &[&str]) -> Command {
+    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command.args(args).current_dir(root());
+    as_from_a_shell(&mut command);
+    command
+}
+
+/// Removes the package variables that cargo set for this process from the environment of `command`. Build scripts watch
+/// these variables, so a nested cargo would otherwise rebuild up-to-date crates.
+pub fn as_from_a_shell(command: &mut Command) -> &mut Command {
+    let is_own = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_own)) {
+        command.env_remove(name);
+    }
+    command
+}
+
+/// Returns the workspace root.
+pub fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this package is in the workspace")
+}
+
+/// The features for test builds: the patterns' binaries, which the tests run, and planted bugs. A planted bug is only
+/// active in a test that configures it.
+const FEATURES: &str = "bully/cli,raft/cli,dlock/cli,quorum/cli,bully/mutants,raft/mutants,dlock/mutants,\
+    quorum/mutants,cluster/mutants,harness/mutants,wal/mutants";
+/// The features that build the adapters for the reference implementations.
+const ADAPTERS: &str = "harness/rivals,xtask/rivals";
+/// The targets that contain tests. Of the patterns' binaries, only `raft` and `quorum` have unit tests.
+pub const TARGETS: [&str; 5] = ["--tests", "--bin", "raft", "--bin", "quorum"];
+
+/// Returns `cargo <command>` for the whole workspace with the tests' features, so that all such builds share their
+/// artifacts.
+pub fn cargo_as_tested(command: &str, rivals: bool) -> Command {
+    let mut cargo = cargo(&[command, "--workspace", "--features", FEATURES]);
+    if rivals {
+        cargo.args(["--features", ADAPTERS]);
+    } else {
+        cargo.args(["--exclude", "rivals"]);
+    }
+    cargo
+}
+
+/// Runs the workspace's tests whose names contain `filter`.
+///
+/// # Errors
+///
+/// Fails if cargo cannot be started or a test fails.
+pub fn test(filter: Option<&str>, rivals: bool) -> io::Result<ExitCode> {
+    for (name, targets) in [("tests", TARGETS.as_slice()), ("examples in the docs", &["--doc"])] {
+        let mut tests = cargo_as_tested("test", rivals);
+        let status = tests.args(targets).arg("--no-fail-fast").args(filter).status()?;
+        if !status.success() {
+            return Err(io::Error::other(format!("{name} failed ({status})")));
+        }
+    }
+    if !rivals {
+        let notice = "── tests of the rivals' adapters: skipped; --rivals builds and runs them";
+        let _ = writeln!(io::stdout(), "{notice}");
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Builds `xtask` with exactly `features`, and runs it with the arguments of this process. On Unix, it replaces this
+/// process, so that it receives the signals.
+///
+/// # Errors
+///
+/// Fails if cargo cannot be started.
+pub fn xtask(features: &str) -> io::Result<ExitCode> {
+    let mut command = cargo(&["run", "--package", "xtask", "--no-default-features"]);
+    let profile = std::env::var_os("XTASK_PROFILE").filter(|name| !name.is_empty());
+    command.arg("--profile").arg(profile.unwrap_or_else(|| "xtask".into()));
+    command.args(["--features", features, "--manifest-path"]).arg(root().join("Cargo.toml"));
+    // Relative paths in the arguments refer to the original working directory.
+    command.arg("--").args(std::env::args_os().skip(1)).current_dir(std::env::current_dir()?);
+    #[cfg(unix)]
+    return Err(std::os::unix::process::CommandExt::exec(&mut command));
+    #[cfg(not(unix))]
+    Ok(command.status()?.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(2).into())
+}
+
+/// The features of `xtask` that `cargo xtask ci` needs.
+pub const CI_FEATURES: &str = "default,mutants,browser";
+
+/// The work that a command line requires.
+#[derive(PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Plan<'a> {
+    /// Call [`test()`] with these arguments. The tests do not need the `xtask` program.
+    Test(Option<&'a str>, bool),
+    /// Call [`xtask`] with these features. `xtask` rebuilds itself if an option needs another feature.
+    Xtask(&'static str),
+}
+
+impl<'a> Plan<'a> {
+    /// Returns the plan for `args`. Help and invalid arguments are left to `xtask`.
+    pub fn of(args: &[&'a str]) -> Self {
+        match *args {
+            ["test"] => Self::Test(None, false),
+            ["test", "--rivals"] => Self::Test(None, true),
+            ["test", filter] | ["test", "--rivals", filter] | ["test", filter, "--rivals"]
+                if !filter.starts_with('-') =>
+            {
+                Self::Test(Some(filter), args.contains(&"--rivals"))
+            }
+            [.., "-h" | "--help"] => Self::Xtask(""),
+            ["exhaustive", ..] => Self::Xtask("default"),
+            ["mutants", ..] => Self::Xtask("default,mutants"),
+            ["ci"] => Self::Xtask(CI_FEATURES),
+            _ => Self::Xtask(""),
+        }
+    }
+
+    /// Executes the plan.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`test()`] or [`xtask`].
+    pub fn run(self) -> io::Result<ExitCode> {
+        match self {
+            Self::Test(filter, rivals) => test(filter, rivals),
+            Self::Xtask(features) => xtask(features),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Plan;
+
+    #[test]
+    fn only_valid_test_commands_skip_the_build_of_xtask() {
+        assert_eq!(Plan::of(&["test", "lease"]), Plan::Test(Some("lease"), false));
+        assert_eq!(Plan::of(&["test", "lease", "--rivals"]), Plan::Test(Some("lease"), true));
+        for args in [&[][..], &["test", "--help"], &["test", "--rival"], &["test", "a", "b"]] {
+            assert_eq!(Plan::of(args), Plan::Xtask(""), "{args:?}");
+        }
+    }
+}
