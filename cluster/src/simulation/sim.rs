@@ -236,6 +236,12 @@ impl<N: Node> Sim<N> {
         Some(N::boot(&self.config, boot, &mut EffectsOf::<N>::new()))
     }
 
+    /// Sets the configuration that each node uses from its next boot. The caller must ensure that
+    /// [`Node::validate`] accepts it.
+    pub fn set_config(&mut self, config: N::Config) {
+        self.config = config;
+    }
+
     /// Returns the state of `id`. A non-member is reported as down.
     pub fn peek(&self, id: NodeId) -> NodeState {
         let Some(index) = self.members.index_of(id) else { return NodeState::Down };

@@ -1,4 +1,6 @@
-//! A simulated drill that backs up and restores `quorum`, with the requests that the program's commands send.
+//! Simulated drills that back up and restore `quorum`, with the requests that the program's commands send.
+
+use std::time::Duration;
 
 use cluster::{Fault, NodeId};
 use quorum::{Key, Keys, Reply, Request, Value};
@@ -21,8 +23,34 @@ pub(super) fn backup_and_restore(setup: &Setup) -> Outcome {
     store.start(&[lagging, wiped], &all);
     store.disturb();
     let backup = back_up(&mut store, lagging, kept)?;
+    restore(backup, setup.quorum.clone(), setup.seed)
+}
 
-    let (mut target, all @ [a, _, _]) = Store::new(setup.quorum.clone(), setup.seed)?;
+/// The data moves to a new store with R = 1 and W = 3 while a replica lags. Before that, the replica must refuse to start
+/// with a different N.
+pub(super) fn change_quorums(setup: &Setup) -> Outcome {
+    let (mut store, all @ [lagging, kept, _, _]) = Store::new(setup.quorum.clone(), setup.seed)?;
+    store.found(&all)?;
+    store.write(kept, "old", None)?;
+    store.stop(lagging);
+    store.write(kept, "value", None)?;
+    store.configure(setup.quorum.clone().with_quorums(4, 2, 3));
+    store.start(&[lagging], &all);
+    store.pass(Duration::from_secs(1));
+    if store.node(lagging).is_some() {
+        return Err(format!("{lagging} started with a different replication factor"));
+    }
+    store.configure(setup.quorum.clone());
+    store.start(&[lagging], &all);
+    store.disturb();
+    let backup = back_up(&mut store, lagging, kept)?;
+    restore(backup, setup.quorum.clone().with_quorums(3, 1, 3), setup.seed)
+}
+
+/// Restores `backup` into a new store that loses power once, and checks that every node reads the restored values.
+fn restore(backup: Vec<(Key, Value)>, config: quorum::Config, seed: u64) -> Outcome {
+    let level = config.read_level();
+    let (mut target, all @ [a, _, _]) = Store::new(config, seed)?;
     target.found(&all)?;
     target.write(a, "stale", None)?;
     target.disturb();
@@ -35,7 +63,7 @@ pub(super) fn backup_and_restore(setup: &Setup) -> Outcome {
         }
     }
     target.expect("value");
-    target.verify()
+    all.into_iter().try_for_each(|node| target.check_reads(node, level, true))
 }
 
 /// Lists and reads all keys through `node`, while a client rewrites keys and adds new keys through `writer`.

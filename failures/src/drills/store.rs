@@ -47,6 +47,11 @@ impl Store {
         self.sim.inject(fault).expect("drills name only members");
     }
 
+    /// Sets the configuration that each node uses from its next boot.
+    pub(super) fn configure(&mut self, config: Config) {
+        self.sim.set_config(config);
+    }
+
     /// Starts or restarts `nodes`, each with `list` as its member list.
     pub(super) fn start(&mut self, nodes: &[NodeId], list: &[NodeId]) {
         for &node in nodes {

@@ -5,25 +5,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{ClockFault, Fault, Node, NodeId};
-use quorum::{Level, Replica, Request, Table, Tables};
+use quorum::{Datacentre, Level, Replica, Request, Table, Tables};
 
 use super::store::{Outcome, Store};
 use super::{Drill, Setup};
 use crate::implementation::World;
-use crate::settings::tables::SimulatedTables;
+use crate::settings::tables::{Contents, SimulatedTables};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-pub(super) const DRILLS: [Drill; 10] = [
+pub(super) const DRILLS: [Drill; 14] = [
     drill("upgrade", upgrade),
     drill("replace-machine", replace_machine),
     drill("leave-out-two", leave_out_two),
     drill("rebuild-with-short-list", rebuild_with_short_list),
     drill("found-with-short-list", found_with_short_list),
+    drill("change-weights", change_weights),
+    drill("move-zone", move_zone),
     drill("abort-change", abort_change),
     drill("abort-races-completion", abort_races_completion),
     drill("wrong-clock", wrong_clock),
     drill("table-goes-back", table_goes_back),
+    drill("put-table-back", put_table_back),
+    drill("change-quorums", super::backups::change_quorums),
     drill("restore-backup", super::backups::backup_and_restore),
 ];
 
@@ -125,6 +129,61 @@ fn found_with_short_list(setup: &Setup) -> Outcome {
     store.verify()
 }
 
+/// New weights move keys to a node that has missed writes. Then another node fails.
+fn change_weights(setup: &Setup) -> Outcome {
+    let (mut store, all @ [lagging, light, writer, _, _]) =
+        Store::new(setup.quorum.clone(), setup.seed)?;
+    store.found(&all)?;
+    store.stop(lagging);
+    store.write(light, "value", None)?;
+    store.start(&[lagging], &all);
+    store.disturb();
+    let weights = [(lagging, 400), (light, 10)].into();
+    let request = Request::Layout { change: Some(all.to_vec()), weights, is_preview: false };
+    store.retry("the change to begin", |store| {
+        store.ask(writer, request.clone());
+        let layouts = store.node(writer)?.layouts();
+        (layouts.next.as_ref().unwrap_or(&layouts.current).weight(light) == 10).then_some(())
+    })?;
+    if store.rng.below(2) == 0 {
+        store.write(writer, "new", None)?;
+    }
+    store.retry("the keys to move", |store| {
+        let has_moved = |it: &Replica| {
+            it.layouts().next.is_none() && it.ring().share(lagging) > 2.0 * it.ring().share(light)
+        };
+        all.iter().all(|&node| store.node(node).is_some_and(has_moved)).then_some(())
+    })?;
+    store.stop(writer);
+    store.verify()
+}
+
+/// A node moves to another zone, and its keys move to a node that has missed writes. The store must then tolerate the
+/// loss of the enlarged zone.
+fn move_zone(setup: &Setup) -> Outcome {
+    let (mut store, all @ [lagging, moved, c, d, e]) =
+        Store::new(setup.quorum.clone(), setup.seed)?;
+    let in_zones =
+        |zones| setup.quorum.clone().with_datacentres([Datacentre::with_zones("main", zones)]);
+    store.configure(in_zones([vec![lagging, moved], vec![c, d], vec![e]]));
+    store.found(&all)?;
+    store.stop(lagging);
+    store.write(moved, "value", None)?;
+    store.configure(in_zones([vec![lagging], vec![moved, c, d], vec![e]]));
+    for node in [e, d, c, moved, lagging] {
+        store.start(&[node], &all);
+        store.check_reads(node, Level::Quorum, true)?;
+    }
+    store.disturb();
+    store.retry("the keys to move", |store| {
+        store.ask_layout(moved, &all);
+        let has_moved = |it: &Replica| it.layouts().current.number() > 1;
+        all.iter().all(|&node| store.node(node).is_some_and(has_moved)).then_some(())
+    })?;
+    [moved, c, d].into_iter().for_each(|node| store.stop(node));
+    store.verify()
+}
+
 /// Both joining machines fail during a layout change. The operator reverts the change, after which the store must
 /// tolerate another failure.
 fn abort_change(setup: &Setup) -> Outcome {
@@ -219,11 +278,16 @@ impl Tables for Shared {
     }
 }
 
-/// A node's on-disk storage silently loses its newest rows, while the only other copy is on a node that is down.
-fn table_goes_back(setup: &Setup) -> Outcome {
+/// Returns a configuration that keeps almost all entries in on-disk storage, and that storage.
+fn on_disk(setup: &Setup) -> (quorum::Config, Arc<SimulatedTables>) {
     let tables = Arc::new(SimulatedTables::seeded(setup.seed));
     let config = setup.quorum.clone().with_tables(Shared(Arc::clone(&tables)));
-    let config = config.with_memory_max(1 << 10).with_stale_bytes_max(1 << 10);
+    (config.with_memory_max(1 << 10).with_stale_bytes_max(1 << 10), tables)
+}
+
+/// A node's on-disk storage silently loses its newest rows, while the only other copy is on a node that is down.
+fn table_goes_back(setup: &Setup) -> Outcome {
+    let (config, tables) = on_disk(setup);
     let (mut store, all @ [damaged, lagging, kept]) = Store::new(config, setup.seed)?;
     store.found(&all)?;
     store.write(kept, "old", None)?;
@@ -241,5 +305,42 @@ fn table_goes_back(setup: &Setup) -> Outcome {
     store.disturb();
     store.wait_until_whole()?;
     store.stop(kept);
+    store.verify()
+}
+
+/// Both nodes with copies of some writes lose their on-disk storage. They wait under load and through a power loss, until
+/// the operator puts the storage of one node back.
+fn put_table_back(setup: &Setup) -> Outcome {
+    let (config, tables) = on_disk(setup);
+    // Hints would be a third copy of the writes.
+    let (mut store, all @ [restored, rebuilt, lagging]) =
+        Store::new(config.with_hints_max(0), setup.seed)?;
+    store.found(&all)?;
+    store.write(restored, "old", None)?;
+    store.stop(lagging);
+    store.write(restored, "new", None)?;
+    store.pass(2 * SECOND);
+    store.stop(restored);
+    store.stop(rebuilt);
+    let intact = tables.snapshot(restored);
+    tables.restore(restored, Contents::default());
+    tables.restore(rebuilt, Contents::default());
+    store.start(&all, &all);
+    store.disturb();
+    for number in 0..60 {
+        // This keyspace needs no read quorum for a write.
+        let key = quorum::Keyspace::Latest.key(format!("load {number}"));
+        store.ask(all[number % all.len()], Request::put(key, "value").at(Level::Replicas(1)));
+        store.pass(SECOND / 20);
+    }
+    store.inject(&Fault::PowerLoss);
+    store.pass(2 * SECOND);
+    store.check_reads(lagging, Level::Quorum, false)?;
+    store.stop(restored);
+    tables.restore(restored, intact);
+    store.start(&[restored], &all);
+    store.disturb();
+    store.wait_until_whole()?;
+    store.stop(restored);
     store.verify()
 }
