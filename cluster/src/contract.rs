@@ -1,5 +1,6 @@
 //! The contract between protocols and runtimes. This module imports no other part of the crate.
 
+pub(crate) mod access;
 pub(crate) mod cluster;
 pub(crate) mod digest;
 pub(crate) mod effects;

@@ -87,6 +87,7 @@ mod runtime;
 mod simulation;
 pub mod store;
 
+pub use contract::access::Access;
 pub use contract::cluster::{
     Cluster, Completion, Emitted, Epoch, NoAnswer, NoAnswerKind, NodeState, Role, TooLong,
 };

@@ -13,9 +13,12 @@ pub(crate) mod bugs;
 #[cfg(feature = "processes")]
 mod certificates;
 mod disks;
+mod growth;
+mod joining;
 mod machines;
 mod members;
 mod rebuild;
+mod restores;
 mod servers;
 mod store;
 mod stores;
@@ -93,12 +96,15 @@ struct Setup {
     certificates: Option<std::path::PathBuf>,
     #[cfg(feature = "mutants")]
     server_bug: Option<cluster::net::Bug>,
+    #[cfg(feature = "mutants")]
+    backup_bug: Option<raft::backup::Bug>,
 }
 
 /// Returns every drill.
 pub fn all() -> Vec<Drill> {
     let simulated = stores::DRILLS.into_iter().chain([rebuild::DRILL]).chain(disks::drills());
     let drills = simulated.chain(servers::drills()).chain(members::drills());
+    let drills = drills.chain(growth::drills()).chain(joining::drills()).chain(restores::drills());
     #[cfg(feature = "processes")]
     let drills = drills.chain(certificates::drills());
     drills.collect()

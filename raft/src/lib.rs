@@ -183,6 +183,7 @@ mod reads;
 mod replication;
 mod snapshot;
 
+pub mod backup;
 #[cfg(not(cluster_no_simulator))]
 pub mod invariants;
 pub mod recovery;

@@ -2,12 +2,13 @@
 
 use std::fmt::Debug;
 use std::hash::Hash;
+use std::task::Waker;
 
 use serde::Serialize;
 
 use crate::{
-    Effect, Effects, Epoch, InvalidConfig, Members, NodeId, Now, PersistCount, RequestId, Role,
-    Settings, Timestamp,
+    Access, Effect, Effects, Epoch, InvalidConfig, Members, NodeId, Now, PersistCount, RequestId,
+    Role, Settings, Timestamp,
 };
 
 /// The name of the gauge that is non-zero if a node restarted on a different disk than the cluster has on record.
@@ -42,6 +43,10 @@ pub trait Node: Sized + Send + 'static {
     /// If it does, a node may return to its own disk after it has run on another one. Otherwise a server refuses the
     /// earlier disk, because it lacks the promises that the node made in between.
     const TRACKS_DISKS: bool = false;
+
+    /// Whether the protocol implements [`on_members_changed`](Node::on_members_changed). Otherwise, a node keeps the
+    /// member list with which it booted.
+    const CHANGES_MEMBERS: bool = false;
 
     /// The configuration, which is the same on all nodes of a cluster.
     type Config: Clone + Debug + Send + 'static;
@@ -89,6 +94,19 @@ pub trait Node: Sized + Send + 'static {
     /// may be called repeatedly, and again after each later boot. The default implementation does nothing.
     fn on_disk_replaced(&mut self, _now: Now, _out: &mut EffectsOf<Self>) {}
 
+    /// Replaces the list of nodes that this node can address. The list always contains this node, and later boots
+    /// receive it too.
+    ///
+    /// Nodes learn of a change at different times, so the list must not change a quorum by itself. This method is
+    /// called like [`handle`](Node::handle), and only if [`CHANGES_MEMBERS`](Node::CHANGES_MEMBERS) is set.
+    fn on_members_changed(&mut self, _now: Now, _members: &Members, _out: &mut EffectsOf<Self>) {}
+
+    /// Gives the node a waker that schedules a [`flush`](Node::flush) from any thread.
+    ///
+    /// Runtimes that run in real time call this method once, between the boot and the first flush. A node that receives
+    /// a waker may move slow work to a thread. A node that receives none is simulated, and must do that work itself.
+    fn set_waker(&mut self, _waker: Waker) {}
+
     /// Ends a batch of inputs and appends the effects that were deferred for batching.
     ///
     /// `now` is no earlier than the arrival of any input in the batch. This method is also called once after boot, and
@@ -131,6 +149,12 @@ pub trait Node: Sized + Send + 'static {
     /// every limit.
     fn message_max(_config: &Self::Config) -> usize {
         0
+    }
+
+    /// Returns the role that a client needs for `request`, if the server restricts access. The default is
+    /// [`Access::Admin`].
+    fn access(_request: &Self::Request) -> Access {
+        Access::Admin
     }
 
     /// Returns a redirect if `response` means that the request was not executed and should be sent to another node.

@@ -120,6 +120,7 @@
 mod acceptor;
 mod address;
 mod admission;
+mod awaitable;
 mod boot;
 mod budget;
 mod client;
@@ -135,6 +136,7 @@ mod id;
 mod identity;
 mod intake;
 mod limits;
+pub mod lineage;
 mod mutants;
 pub(crate) mod node_list;
 mod peer_link;

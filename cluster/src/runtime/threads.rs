@@ -233,6 +233,7 @@ impl<N: Node> Threads<N> {
                 batch_max: options.batch_max,
                 storage: opener.clone().map_or_else(Storage::memory, Storage::store),
                 inbox,
+                waker: Arc::new(shared.mailboxes[index].clone()).into(),
                 transport: Box::new(transport),
                 notice: shared.notices[index].clone(),
                 polled: shared.polled.clone(),

@@ -4,6 +4,8 @@
 
 #![allow(clippy::print_stdout)]
 
+#[cfg(feature = "net")]
+mod awaiting;
 mod calls;
 mod clocks;
 mod contract;
@@ -33,6 +35,8 @@ mod net_files;
 mod net_hostile;
 #[cfg(feature = "tls")]
 mod net_lengths;
+#[cfg(feature = "net")]
+mod net_lineage;
 #[cfg(feature = "tls")]
 mod net_names;
 #[cfg(feature = "tracing")]

@@ -8,6 +8,7 @@ mod program;
 #[path = "../../../cluster/tests/support/unheard.rs"]
 mod unheard;
 
+mod backup;
 mod codes;
 #[cfg(target_os = "linux")]
 mod ended;

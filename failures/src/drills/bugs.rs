@@ -28,9 +28,9 @@ pub struct Planted {
     pub name: String,
     /// The drill.
     pub drill: Drill,
-    setup: Setup,
+    pub(super) setup: Setup,
     /// The guarantee that the failure must name, if other failures do not count.
-    breaks: Option<Guarantee>,
+    pub(super) breaks: Option<Guarantee>,
 }
 
 impl std::fmt::Display for Planted {
@@ -69,5 +69,6 @@ pub fn planted() -> Vec<Planted> {
         setup: Setup { server_bug: Some(bug), ..Setup::default() },
         breaks: None,
     });
-    of_quorum.chain(of_servers).collect()
+    let others = [super::growth::planted(), super::joining::planted(), super::restores::planted()];
+    of_quorum.chain(of_servers).chain(others.into_iter().flatten()).collect()
 }

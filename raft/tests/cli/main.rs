@@ -4,6 +4,7 @@
 
 #[path = "../../../cluster/tests/support/authority.rs"]
 mod authority;
+mod backup;
 mod clients;
 #[cfg(target_os = "linux")]
 mod clocks;
@@ -20,6 +21,7 @@ mod oracle;
 mod processes;
 #[path = "../../../cluster/tests/support/program.rs"]
 mod program;
+mod redis_access;
 mod scripts;
 mod tls;
 #[path = "../../../cluster/tests/support/unheard.rs"]

@@ -4,6 +4,8 @@
 
 mod absurd_parts;
 mod arbitrary;
+mod awaiting;
+mod backup;
 mod calls;
 mod complaints;
 mod configurations;

@@ -354,6 +354,7 @@ impl<N: NetNode> Builder<N> {
             batch_max: self.options.batch_max,
             storage: self.directory.map_or_else(Storage::memory, |(_, open)| Storage::store(open)),
             inbox,
+            waker: Arc::new(intake.mailbox.clone()).into(),
             transport: Box::new(transport),
             notice: host::FailureNotice::default(),
             // Completions are not polled here, because each request has its own reply handle.

@@ -5,6 +5,7 @@ mod control;
 use crate::contract::effects::{NodeIo, Waiting};
 use std::collections::BinaryHeap;
 use std::sync::{Arc, Mutex};
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender};
@@ -63,6 +64,8 @@ pub(crate) struct Start<N: Node> {
     pub(crate) batch_max: usize,
     pub(crate) storage: Storage<N::Record>,
     pub(crate) inbox: Receiver<Mail<N>>,
+    /// Sends [`Mail::Wake`] to `inbox`.
+    pub(crate) waker: Waker,
     pub(crate) transport: Box<dyn Transport<N>>,
     pub(crate) notice: FailureNotice,
     /// The channel to the polling thread.
@@ -254,6 +257,15 @@ impl<N: Node> Host<N> {
                     node.on_disk_replaced(now, &mut self.effects);
                 }
             }
+            #[cfg(feature = "net")]
+            Mail::Members(members) => {
+                if let Some(node) = &mut self.node {
+                    node.on_members_changed(now, &members, &mut self.effects);
+                }
+                self.setup.members = members;
+            }
+            // Every batch ends with a flush.
+            Mail::Wake => {}
             Mail::Request { id, body, reply } => self.take_request(now, id, body, reply),
             Mail::Requests { first, bodies } => {
                 for (id, body) in first.following().zip(bodies) {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Wake;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{SendError, Sender};
@@ -52,6 +53,11 @@ pub(crate) enum Mail<N: Node> {
     /// A peer reports that this node previously ran on a different disk.
     #[cfg(feature = "net")]
     DiskReplaced,
+    /// The list of nodes has changed.
+    #[cfg(feature = "net")]
+    Members(Members),
+    /// The node's [waker](Node::set_waker) was woken.
+    Wake,
     /// A command from the cluster's owner.
     Control(Control<N>),
 }
@@ -62,9 +68,9 @@ impl<N: Node> Mail<N> {
         match self {
             Self::Requests { bodies, .. } => bodies.len(),
             Self::Several { requests, .. } => requests.len(),
-            Self::Request { .. } | Self::Message { .. } | Self::Control(_) => 1,
+            Self::Request { .. } | Self::Message { .. } | Self::Wake | Self::Control(_) => 1,
             #[cfg(feature = "net")]
-            Self::Ended { .. } | Self::DiskReplaced => 1,
+            Self::Ended { .. } | Self::DiskReplaced | Self::Members(_) => 1,
         }
     }
 }
@@ -164,6 +170,12 @@ impl<N: Node> Mailbox<N> {
     #[cfg(feature = "net")]
     pub(crate) fn has_mail(&self) -> bool {
         !self.inbox.is_empty()
+    }
+}
+
+impl<N: Node> Wake for Mailbox<N> {
+    fn wake(self: Arc<Self>) {
+        let _ = self.send(Mail::Wake);
     }
 }
 

@@ -1,6 +1,7 @@
 //! The `dlock` program: a lock service with one process per node. `dlock dev` starts a local cluster for experiments,
 //! `dlock run` starts a single node for deployment, and `dlock lock` runs a command while holding a lock.
 
+mod backup;
 mod client_commands;
 mod command;
 mod hold;
@@ -58,6 +59,8 @@ enum Command {
     Remove(client_commands::Member),
     /// Rebuild the cluster offline from the surviving nodes after a majority is permanently lost
     Recover(RecoverArgs),
+    #[command(flatten)]
+    Backup(backup::Command),
     /// Run a command while holding a lock, and exit with the command's exit code
     Lock(lock::Lock),
     /// Wait to become the leader, and then run a command. If the leadership is lost, kill the command and exit with 76
@@ -158,6 +161,7 @@ impl Command {
             Self::ForceRelease(lock) => lock.force_release()?,
             Self::Readmit(readmit) => readmit.readmit()?,
             Self::Remove(remove) => remove.remove()?,
+            Self::Backup(command) => command.run()?,
             Self::Recover(left) => recover::run(&left)?,
             Self::Lock(lock) => return lock.run(),
             Self::Elect(exec) => return lock::Lock::election(exec).run(),

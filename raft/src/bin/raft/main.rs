@@ -1,6 +1,7 @@
 //! A replicated map that serves Redis clients, with one process per node. `raft dev` starts a local cluster for
 //! experiments, and `raft run` starts a single node for deployment.
 
+mod backup;
 mod client_commands;
 mod frontend;
 mod map;
@@ -36,6 +37,8 @@ enum Command {
     Members(client_commands::Members),
     /// Continue with the surviving nodes after a majority is permanently lost; stop all nodes first
     Recover(recover::Recover),
+    #[command(flatten)]
+    Backup(backup::Command),
     /// Run Lua scripts for the node that started this process
     #[command(name = frontend::script::SUBCOMMAND, hide = true)]
     ScriptWorker,
@@ -59,6 +62,7 @@ impl Command {
             Self::Status(status) => status.run(),
             Self::Transfer(transfer) => transfer.run(),
             Self::Members(members) => members.run(),
+            Self::Backup(command) => command.run(),
             Self::Recover(recover) => recover::run(&recover),
             Self::ScriptWorker => frontend::script::serve(),
             Self::Manual(manual) => Ok(print(manual.text(Arguments::command())?)?),

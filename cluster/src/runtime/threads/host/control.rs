@@ -108,6 +108,7 @@ impl<N: Node> Host<N> {
         };
         match N::boot(&self.setup.config, boot, &mut self.effects) {
             Ok(mut node) => {
+                node.set_waker(self.setup.waker.clone());
                 if self.is_disk_replaced {
                     node.on_disk_replaced(self.now(), &mut self.effects);
                 }
@@ -185,9 +186,9 @@ impl<N: Node> Drop for Host<N> {
                         self.answer(id, Some(reply), Err(NoAnswer::Unreachable));
                     }
                 }
-                Mail::Control(_) | Mail::Message { .. } => {}
+                Mail::Control(_) | Mail::Message { .. } | Mail::Wake => {}
                 #[cfg(feature = "net")]
-                Mail::Ended { .. } | Mail::DiskReplaced => {}
+                Mail::Ended { .. } | Mail::DiskReplaced | Mail::Members(_) => {}
             }
         }
         self.flush_outputs();

@@ -1,0 +1,1 @@
+//! The methods of a server that return futures and streams.

@@ -1,0 +1,1 @@
+//! Distinguishes a restored cluster from the cluster that was backed up.

@@ -1,0 +1,1 @@
+//! Futures and streams of the runtimes.

@@ -1,0 +1,1 @@
+//! Restored clusters refuse the nodes of the old cluster.

@@ -1,0 +1,1 @@
+//! The `backup`, `verify` and `restore` commands.

@@ -1,0 +1,1 @@
+//! Tests a `raft` state machine under simulated faults.

@@ -1,0 +1,1 @@
+//! Awaiting events, failures and shutdowns.
