@@ -116,6 +116,10 @@ pub use runtime::encoding;
 #[cfg(feature = "net")]
 #[doc(inline)]
 pub use runtime::net;
+pub use runtime::threads::failure::{Failed, FailureCause, NodeFailure};
+pub use runtime::threads::queue::Lagged;
+pub use runtime::threads::shutdown::Shutdown;
+pub use runtime::threads::streams::{Events, LeadershipChanges};
 #[doc(inline)]
 pub use runtime::{call, many, threads};
 #[cfg(not(cluster_no_simulator))]

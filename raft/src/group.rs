@@ -10,13 +10,13 @@ use std::time::Duration;
 use cluster::call::TimerThread;
 use cluster::store::journals_in;
 use cluster::threads::{Options, Refusal, Threads};
-use cluster::{InvalidConfig, Members, Node, NodeId};
+use cluster::{Events, Failed, InvalidConfig, LeadershipChanges, Members, Node, NodeId, Shutdown};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::client::ClientState;
 use crate::observe::{Meter, Watch};
-use crate::{Config, Handle, Raft, StateMachine};
+use crate::{Config, Event, Handle, Raft, StateMachine};
 pub use many::{Groups, GroupsBuilder};
 
 /// The error returned when a group fails to start. No threads are left running.
@@ -103,6 +103,21 @@ impl<S: StateMachine> Group<S> {
         self.cluster.restart(node)
     }
 
+    /// Returns a stream of the events that the nodes emit after this call.
+    pub fn events(&self) -> Events<Event> {
+        self.cluster.events()
+    }
+
+    /// Returns a stream of the role, term and known leader of `node`, starting with the current state.
+    pub fn leadership(&self, node: NodeId) -> LeadershipChanges {
+        self.cluster.leadership(node)
+    }
+
+    /// Returns a future that completes when any node fails to boot, loses its storage or panics.
+    pub fn failed(&self) -> Failed {
+        self.cluster.failed()
+    }
+
     /// Returns the underlying runtime, for subscribing to events or injecting faults.
     pub fn cluster(&mut self) -> &mut Threads<Raft<S>> {
         &mut self.cluster
@@ -117,6 +132,14 @@ impl<S: StateMachine> Group<S> {
         cluster.shutdown();
         drop(watch);
         drop(calls);
+    }
+
+    /// Starts a [`shutdown`](Self::shutdown) on another thread, and returns a future for its completion.
+    ///
+    /// # Panics
+    /// Panics if a thread cannot be spawned. The future resumes the panic of a node.
+    pub fn shutdown_async(self) -> Shutdown {
+        Shutdown::spawn(move || self.shutdown())
     }
 }
 

@@ -30,14 +30,18 @@
 
 mod answers;
 mod clock;
+pub(crate) mod failure;
 pub(crate) mod host;
 mod links;
 pub(crate) mod mailbox;
+pub(crate) mod queue;
 pub(crate) mod scheduler;
 #[cfg(test)]
 mod schedules;
+pub(crate) mod shutdown;
 mod spinner;
 pub(crate) mod storage;
+pub(crate) mod streams;
 mod sync;
 pub(crate) mod workers;
 
@@ -59,12 +63,15 @@ use crate::{
 };
 
 use answers::Answers;
-use host::{FailureNotice, Host};
+use failure::{Failed, FailureNotice};
+use host::Host;
 use links::Links;
 use mailbox::{ClusterPort, Control, Mail, Mailbox, PeerMailboxes, RequestIds};
 use scheduler::Scheduler;
+use shutdown::Shutdown;
 use spinner::Spinner;
 use storage::{Opener, Storage};
+use streams::{Events, LeadershipChanges};
 use workers::{Panic, WorkerPool};
 
 /// Options for the threaded runtime.
@@ -270,6 +277,27 @@ impl<N: Node> Threads<N> {
         receiver
     }
 
+    /// Returns a stream of the events that the nodes emit after this call. Unlike [`subscribe`](Self::subscribe), it
+    /// uses bounded memory.
+    pub fn events(&self) -> Events<N::Event> {
+        let (events, subscription) = Events::new();
+        self.shared.tell_all(|| Control::Stream(subscription()));
+        events
+    }
+
+    /// Returns a stream of the role, epoch and known leader of node `id`, starting with the current state. A node that
+    /// is not a member is reported as down.
+    pub fn leadership(&self, id: NodeId) -> LeadershipChanges {
+        let (changes, subscription) = LeadershipChanges::new();
+        self.shared.tell(id, Control::Stream(subscription));
+        changes
+    }
+
+    /// Returns a future that completes when any node fails to boot, loses its storage or panics.
+    pub fn failed(&self) -> Failed {
+        Failed::any_of(&Vec::from_iter(self.shared.members.iter().zip(&self.shared.notices)))
+    }
+
     /// Returns the metrics of node `id` by name, or `None` if the node is paused, down or not a member.
     pub fn gauges(&self, id: NodeId) -> Option<Vec<(&'static str, u64)>> {
         self.question(id, Control::gauges).flatten()
@@ -338,6 +366,14 @@ impl<N: Node> Threads<N> {
         if let Some(panic) = self.stop().into_iter().next() {
             std::panic::resume_unwind(panic);
         }
+    }
+
+    /// Starts a [`shutdown`](Self::shutdown) on another thread, and returns a future for its completion.
+    ///
+    /// # Panics
+    /// Panics if a thread cannot be spawned. The future resumes the panic of a node.
+    pub fn shutdown_async(self) -> Shutdown {
+        Shutdown::spawn(move || self.shutdown())
     }
 
     fn stop(&mut self) -> Vec<Panic> {

@@ -4,14 +4,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::many::{self, GroupId, GroupPort, Many};
+use cluster::many::{self, GroupId, GroupPort, Many, Tagged};
 use cluster::threads::{Refusal, Threads};
-use cluster::{Members, NodeId};
+use cluster::{Events, Failed, Members, NodeId, Shutdown};
 
 use super::{Builder, Calls, StartError};
 use crate::client::ClientState;
 use crate::observe::Meter;
-use crate::{Config, Handle, Raft, StateMachine};
+use crate::{Config, Event, Handle, Raft, StateMachine};
 
 /// Many replicated state machines that run on the threads of one process.
 ///
@@ -93,6 +93,16 @@ impl<S: StateMachine> Groups<S> {
         self.cluster.restart(node)
     }
 
+    /// Returns a stream of the events that the nodes emit after this call.
+    pub fn events(&self) -> Events<Tagged<Event>> {
+        self.cluster.events()
+    }
+
+    /// Returns a future that completes when any node fails to boot, loses its storage or panics.
+    pub fn failed(&self) -> Failed {
+        self.cluster.failed()
+    }
+
     /// Returns the underlying runtime, for subscribing to events or injecting faults.
     pub fn cluster(&mut self) -> &mut Threads<Many<Raft<S>>> {
         &mut self.cluster
@@ -106,6 +116,14 @@ impl<S: StateMachine> Groups<S> {
         let Self { cluster, calls, .. } = self;
         cluster.shutdown();
         drop(calls);
+    }
+
+    /// Starts a [`shutdown`](Self::shutdown) on another thread, and returns a future for its completion.
+    ///
+    /// # Panics
+    /// Panics if a thread cannot be spawned. The future resumes the panic of a node.
+    pub fn shutdown_async(self) -> Shutdown {
+        Shutdown::spawn(move || self.shutdown())
     }
 }
 

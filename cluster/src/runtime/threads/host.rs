@@ -4,7 +4,6 @@ mod control;
 
 use crate::contract::effects::{NodeIo, Waiting};
 use std::collections::BinaryHeap;
-use std::sync::{Arc, Mutex};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
@@ -16,14 +15,14 @@ use crate::{
     Now, PersistCount, ReplyTo, RequestId, Rng, Timestamp,
 };
 
-use super::Refusal;
 use super::answers::Answers;
 use super::clock::SystemClock;
+pub(crate) use super::failure::FailureNotice;
 use super::links::Delayed;
 use super::mailbox::{Mail, Transport};
 use super::scheduler::Until;
 use super::storage::Storage;
-use crate::runtime::lock;
+use super::streams::Subscribers;
 use crate::runtime::store::StoreError;
 
 /// The time budget for deferrable work, during which a node may delay its messages.
@@ -40,20 +39,6 @@ fn no_effects<N: Node>() -> EffectsOf<N> {
     let mut effects = EffectsOf::<N>::new();
     effects.set_patience(PATIENCE);
     effects
-}
-
-/// The failure that brought a node down, if any. Can be read without waiting for the thread that runs the node.
-#[derive(Clone, Default)]
-pub(crate) struct FailureNotice(Arc<Mutex<Option<Refusal>>>);
-
-impl FailureNotice {
-    pub(super) fn read(&self) -> Option<Refusal> {
-        lock(&self.0).clone()
-    }
-
-    fn write(&self, refusal: Option<Refusal>) {
-        *lock(&self.0) = refusal;
-    }
 }
 
 pub(crate) struct Start<N: Node> {
@@ -88,7 +73,7 @@ pub(crate) struct Host<N: Node> {
     effects: EffectsOf<N>,
     /// The responses of the current batch that are destined for the polling thread.
     answers: Vec<(RequestId, Result<N::Response, NoAnswer>)>,
-    subscribers: Vec<Sender<Emitted<N::Event>>>,
+    subscribers: Subscribers<N::Event>,
     /// The unanswered requests, each with its completion handle if it has a handle.
     asked: FxHashMap<RequestId, Option<ReplyTo<N::Response>>>,
     /// The messages delayed by a link fault, earliest first.
@@ -142,7 +127,7 @@ impl<N: Node> Host<N> {
             crash_after: None,
             effects: no_effects::<N>(),
             answers: Vec::new(),
-            subscribers: Vec::new(),
+            subscribers: Subscribers::new(),
             asked: FxHashMap::default(),
             delayed: BinaryHeap::new(),
             delayed_count: 0,
@@ -151,6 +136,10 @@ impl<N: Node> Host<N> {
             is_disk_replaced: false,
             stopped: false,
         }
+    }
+
+    pub(super) fn notice(&self) -> &FailureNotice {
+        &self.setup.notice
     }
 
     /// Boots the node for the first time.
@@ -454,7 +443,7 @@ impl<N: Node> NodeIo<N> for Host<N> {
                     self.answer(request, reply, Ok(response));
                 }
             }
-            Effect::Emit(event) => self.emit(&event),
+            Effect::Emit(event) => self.emit(event),
         }
         self.count_effect()
     }
@@ -486,7 +475,7 @@ impl<N: Node> Host<N> {
     ///
     /// The contents of the disk are unknown after a failed `fsync`, so the operation is not retried.
     pub(super) fn die_of(&mut self, error: StoreError) -> bool {
-        self.setup.notice.write(Some(error.into()));
+        self.setup.notice.set_refusal(Some(error.into()));
         self.die()
     }
 
@@ -511,16 +500,18 @@ impl<N: Node> Host<N> {
             let _ = self.setup.polled.send(Answers { at: self.true_now(), list });
         }
         self.setup.transport.flush();
+        if self.subscribers.want_states() {
+            self.subscribers.send_state(self.state(self.now()));
+        }
     }
 
-    fn emit(&mut self, event: &N::Event) {
-        if self.subscribers.is_empty() {
-            return;
+    fn emit(&mut self, event: N::Event) {
+        if self.subscribers.want_events() {
+            self.subscribers.send_event(&Emitted {
+                at: self.true_now(),
+                node: self.setup.id,
+                event,
+            });
         }
-        let at = self.true_now();
-        let node = self.setup.id;
-        self.subscribers.retain(|subscriber| {
-            subscriber.send(Emitted { at, node, event: event.clone() }).is_ok()
-        });
     }
 }

@@ -15,6 +15,7 @@ use crate::{
 
 use super::links::{Fate, Links};
 use super::scheduler::Scheduler;
+use super::streams::Subscription;
 use super::{Refusal, Shared};
 
 /// The destination of a node's outgoing messages. This is the only part of a host that differs between runtimes.
@@ -80,6 +81,7 @@ pub(crate) type TakeGauges = Box<dyn FnOnce(Option<Vec<(&'static str, u64)>>) + 
 
 pub(crate) enum Control<N: Node> {
     Subscribe(Sender<Emitted<N::Event>>),
+    Stream(Subscription<N::Event>),
     State(Sender<NodeState>),
     /// Passes the node's gauges to the callback.
     Gauges(TakeGauges),
@@ -231,7 +233,7 @@ impl<N: Node> Port<N> for ClusterPort<N> {
 
     fn obstacle(&self, node: NodeId) -> Option<String> {
         let index = self.shared.members.index_of(node)?;
-        Some(self.shared.notices[index].read()?.to_string())
+        Some(self.shared.notices[index].refusal()?.to_string())
     }
 }
 

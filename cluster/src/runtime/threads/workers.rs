@@ -22,6 +22,7 @@ use std::thread::JoinHandle;
 use crate::Node;
 use crate::runtime::{lock, spawn_thread};
 
+use super::failure::FailureNotice;
 use super::host::Host;
 use super::scheduler::{Scheduler, Until};
 use super::spinner::Spinner;
@@ -34,6 +35,8 @@ pub(crate) struct WorkerPool<N: Node> {
     /// A slot is `None` once its host has stopped. Only the thread that has claimed a node locks the slot, so the locks
     /// are uncontended.
     hosts: Vec<Mutex<Option<Host<N>>>>,
+    /// The notice of each host, which outlives the host.
+    notices: Vec<FailureNotice>,
     panics: Mutex<Vec<Panic>>,
     spins: u32,
 }
@@ -41,8 +44,13 @@ pub(crate) struct WorkerPool<N: Node> {
 impl<N: Node> WorkerPool<N> {
     /// Creates a pool. The index of each host in `hosts` is its index in `scheduler`.
     pub(crate) fn new(scheduler: Arc<Scheduler>, hosts: Vec<Host<N>>, spins: u32) -> Self {
+        let notices = hosts.iter().map(|host| host.notice().clone()).collect();
         let hosts = hosts.into_iter().map(|host| Mutex::new(Some(host))).collect();
-        Self { scheduler, hosts, panics: Mutex::default(), spins }
+        Self { scheduler, hosts, notices, panics: Mutex::default(), spins }
+    }
+
+    pub(crate) fn notice(&self, place: usize) -> &FailureNotice {
+        &self.notices[place]
     }
 
     /// The main loop of a worker thread. Boots the node at index `home`, and then runs any node until all have stopped.
@@ -89,6 +97,7 @@ impl<N: Node> WorkerPool<N> {
         let outcome = outcome.or_else(|panic| Ok(host.fail(*panic.downcast()?)));
         // A host that has panicked is dropped and never runs again.
         let until = outcome.unwrap_or_else(|panic| {
+            self.notice(place).set_panic(message_of(&panic));
             lock(&self.panics).push(panic);
             None
         });
@@ -114,6 +123,11 @@ impl<N: Node> WorkerPool<N> {
     pub(crate) fn take_panics(&self) -> Vec<Panic> {
         std::mem::take(&mut lock(&self.panics))
     }
+}
+
+fn message_of(panic: &Panic) -> &str {
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    formatted.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")
 }
 
 /// Starts the threads of `workers`.

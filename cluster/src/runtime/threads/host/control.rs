@@ -12,7 +12,8 @@ use crate::runtime::threads::scheduler::Until;
 impl<N: Node> Host<N> {
     pub(super) fn obey(&mut self, now: Now, control: Control<N>) -> Then {
         match control {
-            Control::Subscribe(subscriber) => self.subscribers.push(subscriber),
+            Control::Subscribe(channel) => self.subscribers.add_channel(channel),
+            Control::Stream(subscription) => self.subscribers.add_stream(subscription),
             Control::State(reply) => {
                 let _ = reply.send(self.state(now));
             }
@@ -21,7 +22,7 @@ impl<N: Node> Host<N> {
                 tell(node.map(N::gauges));
             }
             Control::Refusal(reply) => {
-                let _ = reply.send(self.setup.notice.read());
+                let _ = reply.send(self.setup.notice.refusal());
             }
             #[cfg(feature = "net")]
             Control::Problem(reply) => {
@@ -29,7 +30,7 @@ impl<N: Node> Host<N> {
             }
             #[cfg(feature = "net")]
             Control::Refuse(refusal) => {
-                self.setup.notice.write(Some(refusal));
+                self.setup.notice.set_refusal(Some(refusal));
                 self.crash(false);
             }
             // The effects that this batch has produced so far are lost, as they may be in a real crash.
@@ -91,7 +92,7 @@ impl<N: Node> Host<N> {
         let records = match self.setup.storage.boot(self.setup.id) {
             Ok(records) => records,
             Err(refusal) => {
-                self.setup.notice.write(Some(refusal));
+                self.setup.notice.set_refusal(Some(refusal));
                 return;
             }
         };
@@ -113,10 +114,10 @@ impl<N: Node> Host<N> {
                     node.on_disk_replaced(self.now(), &mut self.effects);
                 }
                 self.node = Some(node);
-                self.setup.notice.write(None);
+                self.setup.notice.set_refusal(None);
             }
             Err(refusal) => {
-                self.setup.notice.write(Some(refusal.into()));
+                self.setup.notice.set_refusal(Some(refusal.into()));
                 // Discard the effects of the failed boot.
                 self.effects = no_effects::<N>();
                 // Close the store, since no node is using it.
@@ -154,7 +155,7 @@ impl<N: Node> Host<N> {
         }
     }
 
-    fn state(&self, now: Now) -> NodeState {
+    pub(super) fn state(&self, now: Now) -> NodeState {
         match &self.node {
             None => NodeState::Down,
             Some(_) if self.paused => NodeState::Paused,
