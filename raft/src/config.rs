@@ -396,6 +396,9 @@ impl<S: StateMachine> Config<S> {
     /// if something else prevents a node with a lost or copied disk from rejoining under its old id. Such a node could
     /// vote twice, or lack entries that it had acknowledged. The setting must never change during the lifetime of a
     /// cluster.
+    ///
+    /// The log does not record the initial voters in this mode. Set them with [`with_voters`](Self::with_voters) if
+    /// the member list may ever change.
     #[must_use]
     pub fn trusting_disks(mut self) -> Self {
         self.trusts_disks = true;

@@ -8,7 +8,7 @@ pub(crate) mod size;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use cluster::PersistCount;
+use cluster::{Members, PersistCount};
 
 use crate::log::deferred_free::DeferredFree;
 use crate::log::entries::{Entries, Parts, Run, parts, runs_of};
@@ -102,6 +102,11 @@ impl<C> Log<C> {
     /// Replaces the initial configuration with `first`, which includes the voters' disk ids.
     pub(crate) fn found(&mut self, first: Configuration) {
         self.history.found(first);
+    }
+
+    /// Resolves the configurations against a new member list.
+    pub(crate) fn set_members(&mut self, members: &Members) {
+        self.history.set_members(members);
     }
 
     /// Returns the position of the last compacted entry.

@@ -7,4 +7,5 @@ pub(crate) mod configuration;
 pub(crate) mod history;
 pub(crate) mod identity;
 pub(crate) mod kind;
+mod list;
 pub mod witness;

@@ -306,6 +306,9 @@ pub enum Bug {
     /// A replacement machine counts towards majorities immediately, before its empty disk is renewed.
     #[cfg(feature = "mutants")]
     CountsBeforeRenewal,
+    /// When the member list changes, a leader attributes the progress of each follower to the node that now has that
+    /// follower's index.
+    KeepsProgressByIndex,
 }
 
 #[cfg(feature = "mutants")]
@@ -315,6 +318,7 @@ impl Bug {
         Self::ForgetsOwnVoteWithoutPreVote,
         Self::RelabelsPendingSnapshot,
         Self::CountsBeforeRenewal,
+        Self::KeepsProgressByIndex,
     ];
 }
 

@@ -93,6 +93,7 @@ pub struct Raft<S: StateMachine> {
 impl<S: StateMachine> Node for Raft<S> {
     const PATTERN: &'static str = "raft";
     const TRACKS_DISKS: bool = true;
+    const CHANGES_MEMBERS: bool = true;
 
     type Config = Config<S>;
     type Request = Request<S>;
@@ -130,6 +131,10 @@ impl<S: StateMachine> Node for Raft<S> {
         mem::swap(&mut self.out, out);
     }
 
+    fn on_members_changed(&mut self, _now: Now, members: &Members, _out: &mut EffectsOf<Self>) {
+        self.set_members(members);
+    }
+
     fn flush(&mut self, now: Now, out: &mut EffectsOf<Self>) {
         mem::swap(&mut self.out, out);
         self.end_batch(now);
@@ -162,6 +167,10 @@ impl<S: StateMachine> Node for Raft<S> {
 
     fn gauges(&self) -> Vec<(&'static str, u64)> {
         self.metrics()
+    }
+
+    fn problem(&self) -> Option<String> {
+        self.unlisted_member()
     }
 
     fn message_size(message: &Message<S::Command>) -> usize {

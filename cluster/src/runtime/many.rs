@@ -167,12 +167,18 @@ impl<N: Node> Many<N> {
 
 // Batches.
 impl<N: Node> Many<N> {
-    /// Passes `input` to the group at index `place`.
-    fn hand(&mut self, place: usize, now: Now, input: InputOf<N>) {
+    /// Returns the group at index `place`, and includes it in the next flush.
+    fn touch(&mut self, place: usize) -> &mut Slot<N> {
         let slot = &mut self.slots[place];
         if !std::mem::replace(&mut slot.touched, true) {
             self.touched.push(place);
         }
+        slot
+    }
+
+    /// Passes `input` to the group at index `place`.
+    fn hand(&mut self, place: usize, now: Now, input: InputOf<N>) {
+        let slot = self.touch(place);
         slot.node.handle(now, input, &mut slot.out);
     }
 
@@ -248,6 +254,7 @@ impl<N: Node> Many<N> {
 impl<N: Node> Node for Many<N> {
     const PATTERN: &'static str = "many";
     const TRACKS_DISKS: bool = N::TRACKS_DISKS;
+    const CHANGES_MEMBERS: bool = N::CHANGES_MEMBERS;
 
     type Config = Config<N::Config>;
     type Request = Tagged<N::Request>;
@@ -344,6 +351,15 @@ impl<N: Node> Node for Many<N> {
         }
     }
 
+    fn on_members_changed(&mut self, now: Now, members: &Members, _: &mut EffectsOf<Self>) {
+        self.members = members.clone();
+        self.outgoing.resize(members.count());
+        for place in 0..self.slots.len() {
+            let slot = self.touch(place);
+            slot.node.on_members_changed(now, members, &mut slot.out);
+        }
+    }
+
     fn flush(&mut self, now: Now, out: &mut EffectsOf<Self>) {
         let mut touched = std::mem::take(&mut self.touched);
         // Divide the time budget evenly among the groups.
@@ -403,6 +419,10 @@ impl<N: Node> Node for Many<N> {
 
     fn message_size(Bundle(messages): &Self::Message) -> usize {
         messages.iter().map(|message| N::message_size(&message.body)).sum()
+    }
+
+    fn access(request: &Self::Request) -> crate::Access {
+        N::access(&request.body)
     }
 
     fn redirect(response: &Self::Response) -> Option<Redirect> {

@@ -197,6 +197,23 @@ impl<N: Node> Sim<N> {
         let index = self.members.index_of(node).expect("checked above");
         self.hosts[index].members = Some(members);
     }
+
+    /// Like [`set_members`](Self::set_members), but also passes the list to the running node, if the protocol
+    /// [supports that](Node::CHANGES_MEMBERS).
+    ///
+    /// # Panics
+    /// Panics like `set_members`, or if the node is paused.
+    pub fn change_members(&mut self, node: NodeId, members: &Members) {
+        self.set_members(node, members.clone());
+        (self.now, node, members).hash(&mut self.digest);
+        let index = self.members.index_of(node).expect("checked above");
+        let host = &mut self.hosts[index];
+        assert!(host.state != State::Paused, "a paused node cannot learn of a new list");
+        if let Some(running) = host.node.as_mut().filter(|_| N::CHANGES_MEMBERS) {
+            running.on_members_changed(host.clock.read(self.now), members, &mut host.effects);
+            self.finish_batch(index);
+        }
+    }
 }
 
 // Inspection of internal state, which only the simulator supports.

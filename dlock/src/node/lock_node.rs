@@ -73,6 +73,7 @@ impl LockNode {
 impl Node for LockNode {
     const PATTERN: &'static str = "dlock";
     const TRACKS_DISKS: bool = true;
+    const CHANGES_MEMBERS: bool = true;
 
     type Config = Config;
     type Request = Request;
@@ -110,6 +111,10 @@ impl Node for LockNode {
         }
     }
 
+    fn on_members_changed(&mut self, _now: Now, members: &Members, _out: &mut EffectsOf<Self>) {
+        self.core.raft.set_members(members);
+    }
+
     fn flush(&mut self, now: Now, out: &mut EffectsOf<Self>) {
         for completed in self.core.begin_flush(now, out) {
             self.core.settle(now, completed, out);
@@ -127,6 +132,10 @@ impl Node for LockNode {
 
     fn gauges(&self) -> Vec<(&'static str, u64)> {
         self.core.gauges()
+    }
+
+    fn problem(&self) -> Option<String> {
+        self.core.raft.problem()
     }
 
     fn message_size(message: &Self::Message) -> usize {

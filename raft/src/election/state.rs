@@ -40,8 +40,6 @@ pub(crate) struct PreVote {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Transfer {
     pub(crate) to: NodeId,
-    /// The target's member index.
-    pub(crate) place: usize,
     /// The request that started the transfer.
     pub(crate) request: Option<RequestId>,
     /// The time at which the transfer is aborted.

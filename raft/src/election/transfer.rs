@@ -69,7 +69,7 @@ impl<S: StateMachine> Raft<S> {
             return Ok(());
         }
         let until = now.monotonic + self.config.quorum_timeout();
-        leadership.transfer = Some(Transfer { to, place, request, until, told: false });
+        leadership.transfer = Some(Transfer { to, request, until, told: false });
         Ok(())
     }
 
@@ -108,8 +108,9 @@ impl<S: StateMachine> Raft<S> {
         let retired = self.is_retired();
         let RoleState::Leader(leadership) = &mut self.role else { return };
         let Some(transfer) = &mut leadership.transfer else { return };
-        let whole = leadership.followers[transfer.place].matched == last
-            || planted.is(Mutant::TransfersToALaggard);
+        let Some(place) = self.members.index_of(transfer.to) else { return };
+        let whole =
+            leadership.followers[place].matched == last || planted.is(Mutant::TransfersToALaggard);
         let ready = whole && !(retired && self.replica.applied < last);
         if ready && !transfer.told {
             transfer.told = true;

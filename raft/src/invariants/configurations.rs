@@ -35,7 +35,7 @@ struct Placed {
 impl Configured {
     /// Returns the configurations of an empty log.
     pub(super) fn first<S: StateMachine>(node: &Raft<S>) -> Self {
-        let configuration = Arc::new(node.config.first_configuration(&node.members));
+        let configuration = Arc::clone(&node.identities.first);
         Self(vec![Placed { index: LogIndex::ZERO, configuration, founds: false }])
     }
 
@@ -52,7 +52,8 @@ impl Configured {
     pub(super) fn push<C>(&mut self, entry: &Entry<C>) -> Option<Arc<Configuration>> {
         let Payload::Configuration(configuration) = &entry.payload else { return None };
         let before = self.0.last().map(|before| Arc::clone(&before.configuration));
-        let founds = self.founds(configuration);
+        // A node that booted with a later member list learns the initial voters only from the first entry.
+        let founds = self.founds(configuration) || entry.index.prev() == LogIndex::ZERO;
         self.0.push(Placed {
             index: entry.index,
             configuration: Arc::clone(configuration),

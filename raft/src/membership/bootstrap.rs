@@ -46,8 +46,14 @@
 //! majority of that list. A node with a log entry therefore confirms only the voters in its log. For a voter that it
 //! has not met, it uses the disk id from its log. The new nodes are then never founded, and wait to be
 //! [added](crate::Change::AddVoter). This excludes no real initial voter, because the first entry names them all.
+//!
+//! A change of the member list does not change the initial voters of a running node. Otherwise a shorter list could
+//! drop the only node whose confirmation is missing. A founded node keeps its initial voters across restarts too,
+//! because its metadata names them.
 
-use cluster::NodeId;
+use std::sync::Arc;
+
+use cluster::{Members, NodeId};
 
 use crate::membership::configuration::Configuration;
 use crate::membership::identity::Bootstrap;
@@ -65,6 +71,13 @@ impl<S: StateMachine> Raft<S> {
         if !self.config.trusts_disks {
             self.identities.metadata.renewed(&mut self.rng);
             self.identities.unsaved = true;
+        }
+        let metadata = &self.identities.metadata;
+        if metadata.founded
+            && self.begun().is_none()
+            && let Ok(founders) = Members::new(metadata.founders.keys().copied().chain([self.id]))
+        {
+            self.identities.first = Arc::new(self.config.first_configuration(&founders));
         }
         self.identities.peers[self.place] = self.identities.metadata.own;
         self.identities.bootstrap.greeted = !self.is_unfounded();
@@ -87,7 +100,7 @@ impl<S: StateMachine> Raft<S> {
         !self.config.trusts_disks
             && !self.identities.metadata.founded
             && self.log.last_index() == LogIndex::ZERO
-            && self.config.first_configuration(&self.members).votes(self.id)
+            && self.identities.first.votes(self.id)
     }
 
     /// Returns `true` if this node may vote. Otherwise counts a withheld vote.
@@ -125,7 +138,7 @@ impl<S: StateMachine> Raft<S> {
             None if node == self.id => own,
             None => DiskId::UNNAMED,
         };
-        self.config.first_configuration(&self.members).named(disk)
+        Configuration::clone(&self.identities.first).named(disk)
     }
 }
 
@@ -148,9 +161,7 @@ impl<S: StateMachine> Raft<S> {
     }
 
     fn other_founders(&self) -> Vec<NodeId> {
-        let first = self.config.first_configuration(&self.members);
-        let others = first.voters().iter().copied().filter(|&node| node != self.id);
-        others.collect()
+        self.identities.first.voters().iter().copied().filter(|&node| node != self.id).collect()
     }
 
     fn confirmed(&self, node: NodeId) -> bool {
@@ -193,8 +204,12 @@ impl<S: StateMachine> Raft<S> {
         from: NodeId,
         (disk, known, asks): (DiskId, Option<DiskId>, bool),
     ) {
-        let founders = self.other_founders();
-        if self.config.trusts_disks || disk == DiskId::UNNAMED || !founders.contains(&from) {
+        // A node with a log also replies to nodes that were listed later, so that they stop bootstrapping.
+        let is_expected = match self.begun() {
+            Some(_) => self.config.first_configuration(&self.members).votes(from),
+            None => self.identities.first.votes(from),
+        };
+        if self.config.trusts_disks || disk == DiskId::UNNAMED || !is_expected {
             self.counts.dropped += 1;
             return;
         }

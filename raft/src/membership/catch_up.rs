@@ -12,7 +12,7 @@ use crate::replication::progress::Progress;
 /// The number of rounds that a node gets to catch up: "such as 10" (§4.2.1 of the thesis).
 const ROUNDS_MAX: u32 = 10;
 /// The number of futile snapshot transfers after which catch-up is abandoned. A single failure may be caused by the
-/// network. Two failures point to the node's speed, its software or its member list.
+/// network. Two failures point to the node's speed or its software.
 const SNAPSHOTS_IN_VAIN: u32 = 2;
 
 /// A membership change that this leader has accepted but not completed.

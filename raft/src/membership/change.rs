@@ -27,7 +27,7 @@ use cluster::{NodeId, Now, RequestId};
 
 use crate::membership::catch_up::{CatchUp, CatchUpState, Joining, Leaving, Ongoing};
 use crate::membership::configuration::Configuration;
-use crate::membership::history::{EffectiveConfiguration, stranger};
+use crate::membership::history::EffectiveConfiguration;
 use crate::mutants::Mutant;
 use crate::node::{Raft, RoleState};
 use crate::replication::leadership::Leadership;
@@ -95,7 +95,8 @@ impl<S: StateMachine> Raft<S> {
         // Reject a mistyped id, or the operator would shut down a node that was never removed.
         let unknown = |node: &NodeId| !self.members.contains(*node) && !current.contains(*node);
         let removes_nobody = matches!(change, Change::Remove(node) if unknown(node));
-        if removes_nobody || stranger(&next, &self.members).is_some() {
+        let cannot_catch_up = next.new_voters(current).iter().any(|&it| !self.members.contains(it));
+        if removes_nobody || cannot_catch_up || next.nodes().iter().any(unknown) {
             return Err(Error::NoSuchMember);
         }
         Ok(next)

@@ -160,6 +160,15 @@ impl ConfigurationHistory {
         }
     }
 
+    /// Resolves all configurations against a new member list.
+    pub(crate) fn set_members(&mut self, members: &Members) {
+        self.members = members.clone();
+        for it in self.earlier.iter_mut().chain([&mut self.latest]) {
+            let configuration = Arc::clone(&it.configuration);
+            *it = EffectiveConfiguration::new(it.index, configuration, members, self.planted);
+        }
+    }
+
     pub(crate) fn latest(&self) -> &EffectiveConfiguration {
         &self.latest
     }
@@ -220,9 +229,4 @@ impl ConfigurationHistory {
         self.earlier.clear();
         self.latest = self.slot(index, configuration);
     }
-}
-
-/// Returns a node of `configuration` that is not in `members`, and is therefore unreachable from this node.
-pub(crate) fn stranger(configuration: &Configuration, members: &Members) -> Option<NodeId> {
-    configuration.nodes().into_iter().find(|&node| !members.contains(node))
 }

@@ -33,9 +33,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use cluster::{NodeId, Rng};
 use serde::{Deserialize, Serialize};
+
+use crate::membership::configuration::Configuration;
 
 /// The id of a disk, which is chosen at random on the first boot and read on later boots. Prints as `d7f…`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
@@ -158,14 +161,20 @@ pub(crate) struct Identities {
     /// Whether `metadata` has changes that have not been handed to the disk.
     pub(crate) unsaved: bool,
     pub(crate) bootstrap: Bootstrap,
+    /// The initial configuration, without disk ids. Invariant: it does not change after the boot.
+    pub(crate) first: Arc<Configuration>,
     /// The last identity seen from each member, by index; this node included.
     pub(crate) peers: Vec<Identity>,
 }
 
 impl Identities {
     /// Creates the state for a cluster of `members` nodes whose identities are all unknown.
-    pub(crate) fn unknown(members: usize) -> Self {
-        Self { peers: vec![Identity::default(); members], ..Self::default() }
+    pub(crate) fn unknown(members: usize, first: Configuration) -> Self {
+        Self {
+            peers: vec![Identity::default(); members],
+            first: Arc::new(first),
+            ..Self::default()
+        }
     }
 }
 

@@ -34,13 +34,13 @@ impl<S: StateMachine> Raft<S> {
             return Err(CorruptRecords { node: id, position: 0, problem });
         };
         let first = config.first_configuration(&members);
-        let history = ConfigurationHistory::new(members.clone(), first, config.planted);
+        let history = ConfigurationHistory::new(members.clone(), first.clone(), config.planted);
         let mut rng = Rng::from_seed(seed);
         let incarnation = rng.next();
         let mut node = Self {
             id,
             place,
-            identities: Identities::unknown(members.count()),
+            identities: Identities::unknown(members.count(), first),
             members,
             config: config.clone(),
             rng,
@@ -128,9 +128,9 @@ impl<S: StateMachine> Raft<S> {
                 Record::Checkpoint(checkpoint) if checkpoint.papers.witness => Kind::Witness,
                 _ => Kind::Full,
             };
-            let configured = (self.config.machine.clone(), &self.members);
+            let machine = self.config.machine.clone();
             let restored =
-                Restored::read(&held, kind, configured).map_err(|it| (first, it.to_string()))?;
+                Restored::read(&held, kind, machine).map_err(|it| (first, it.to_string()))?;
             self.replica.machine = restored.machine;
             self.replica.sessions = restored.sessions;
             self.log.restart(held.id.position, restored.configured, false);

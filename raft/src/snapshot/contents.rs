@@ -1,11 +1,10 @@
 //! The contents of a snapshot, and its layout in disk records.
 
-use cluster::Members;
 use serde::{Deserialize, Serialize};
 
 use crate::log::Log;
 use crate::membership::configuration::Configuration;
-use crate::membership::history::{EffectiveConfiguration, stranger};
+use crate::membership::history::EffectiveConfiguration;
 use crate::replication::apply::Sessions;
 use crate::snapshot::{Arc, Held, Pieces, Snapshot, Unreadable, decode, encode};
 use crate::{Kind, LogIndex, Position, Record, StateMachine};
@@ -56,11 +55,7 @@ impl Held {
 
 impl<S: StateMachine> Restored<S> {
     /// Decodes `held` for a member of the given kind, starting from the initial state `machine`.
-    pub(crate) fn read(
-        held: &Held,
-        kind: Kind,
-        (mut machine, members): (S, &Members),
-    ) -> Result<Self, Unreadable> {
+    pub(crate) fn read(held: &Held, kind: Kind, mut machine: S) -> Result<Self, Unreadable> {
         let bytes = held.pieces.whole();
         let short = || Unreadable("it is too short".to_owned());
         let (length, rest) = bytes.split_first_chunk().ok_or_else(short)?;
@@ -68,13 +63,6 @@ impl<S: StateMachine> Restored<S> {
         let (header, rest) = rest.split_at_checked(length).ok_or_else(short)?;
         let header: Header<Configuration, Sessions<S::Output>> = decode(header)?;
         let Header { configured_at, configuration, sessions } = header;
-        if let Some(node) = stranger(&configuration, members) {
-            let nodes = members.as_slice();
-            return Err(Unreadable(format!(
-                "{node} is in the configuration, but not in the list of nodes that this node was started with, {nodes:?}: start \
-                 it with the whole list"
-            )));
-        }
         match kind {
             Kind::Full => S::Snapshot::restore(&mut machine, rest)?,
             Kind::Witness if rest.is_empty() => {}

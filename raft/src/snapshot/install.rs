@@ -124,7 +124,7 @@ impl<S: StateMachine> Raft<S> {
         let held = Held::new(id.position, pieces);
         let verified = held.id == id || self.config.planted.is(Mutant::UnverifiedSnapshot);
         let restored = match verified {
-            true => Restored::read(&held, kind, (self.config.machine.clone(), &self.members)),
+            true => Restored::read(&held, kind, self.config.machine.clone()),
             false => Err(Unreadable("its bytes do not match the announced snapshot id".to_owned())),
         };
         let Restored { machine, sessions, configured } = match restored {

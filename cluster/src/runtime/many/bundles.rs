@@ -51,6 +51,11 @@ impl<M> Outgoing<M> {
         Self { peers, limits, bundles_sent: 0, messages_sent: 0 }
     }
 
+    /// Sets the number of members. No message needs to move, because the queues are empty between flushes.
+    pub(super) fn resize(&mut self, members: usize) {
+        self.peers.resize_with(members, || ToPeer { open: Vec::new(), gated: Vec::new() });
+    }
+
     /// Queues `message` for the member at index `to`.
     pub(super) fn add(&mut self, to: usize, gate: Gate, message: Tagged<M>) {
         let peer = &mut self.peers[to];
