@@ -2,16 +2,15 @@
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::Shutdown;
 use std::time::Instant;
-
-use mio::net::TcpStream;
 
 use crate::buffer::Buffer;
 use crate::dispatcher::{Dispatcher, Response, Served};
 use crate::info;
 use crate::reply::{Answer, Protocol};
 use crate::request::{self, Understood};
+use crate::security::Login;
+use crate::stream::{Stream, retried};
 use crate::{BACKLOG_MAX, Command, Limits, Pipeline, REPLY_MAX, Reply, Store};
 
 /// The size of one socket read, in bytes. After a read, the thread may move on to the next client.
@@ -20,13 +19,14 @@ pub(crate) const PIECE: usize = 64 << 10;
 /// The maximum number of bytes that are read and discarded while a connection is closing.
 const LINGERING_MAX: usize = 256 << 20;
 
-/// Whether a short read proves that the socket is drained. This holds with `epoll`, which reports any data that arrives
-/// later. (`Shared::poll` handles an EOF that arrived before the read.)
-const DRAINED_BY_LESS: bool = cfg!(any(target_os = "linux", target_os = "android"));
+/// The maximum size of the unsent replies to a client that has never authenticated, in bytes.
+const UNAUTHENTICATED_REPLY_MAX: usize = 16 << 10;
 
 /// A client connection and its unanswered requests.
 pub(crate) struct Connection<S: Store> {
-    stream: TcpStream,
+    stream: Box<dyn Stream>,
+    /// The time at which the connection closes, until the client has logged in for the first time.
+    login_deadline: Option<Instant>,
     /// The received bytes that have not been parsed yet.
     bytes: Buffer,
     /// The parser's progress in the first request in `bytes`.
@@ -111,13 +111,14 @@ pub(crate) enum Progress {
 
 impl<S: Store> Connection<S> {
     /// Creates a connection. `id` is the connection's sequence number on this server.
-    pub(crate) fn new(stream: TcpStream, id: u64) -> Self {
+    pub(crate) fn new(stream: Box<dyn Stream>, id: u64, login: Login) -> Self {
         Self {
             stream,
+            login_deadline: None,
             bytes: Buffer::default(),
             understood: Understood::default(),
             is_held: false,
-            dispatcher: Dispatcher::new(id),
+            dispatcher: Dispatcher::new(id, login),
             pipeline: Pipeline::default(),
             answers: VecDeque::new(),
             protocol: Protocol::default(),
@@ -129,8 +130,25 @@ impl<S: Store> Connection<S> {
         }
     }
 
-    pub(crate) fn stream(&mut self) -> &mut TcpStream {
-        &mut self.stream
+    /// Returns `true` if the client has completed the TLS handshake and has authenticated, where these are required.
+    pub(crate) fn is_logged_in(&self) -> bool {
+        self.dispatcher.is_authenticated() && !self.stream.is_handshaking()
+    }
+
+    /// Sets the deadline for the client to log in. The server must serve the connection again at that time.
+    pub(crate) fn expect_login_by(&mut self, deadline: Instant) {
+        self.login_deadline = Some(deadline);
+    }
+
+    /// Returns `true` if a client that has never logged in has run out of time, or does not read its replies.
+    fn has_failed_login(&self) -> bool {
+        let is_over = |at| at <= Instant::now() || self.out.len() > UNAUTHENTICATED_REPLY_MAX;
+        self.login_deadline.is_some_and(is_over) && !self.is_logged_in()
+    }
+
+    /// Returns `true` if some replies have not been passed to the socket yet.
+    fn has_unsent(&self) -> bool {
+        !self.out.is_empty() || !self.stream.is_flushed()
     }
 
     /// Returns `true` if the send buffer has room for more replies. No command is executed while the buffer is full.
@@ -165,6 +183,7 @@ impl<S: Store> Connection<S> {
     /// `piece` and parses the complete requests.
     pub(crate) fn receive(&mut self, piece: &mut [u8], limits: &Limits) -> Progress {
         match self.write_out() {
+            _ if self.has_failed_login() => return Progress::Closed,
             Some(Progress::Idle) => return self.read_ahead(piece),
             Some(before) => return before,
             None => {}
@@ -179,13 +198,15 @@ impl<S: Store> Connection<S> {
                 return Progress::Ready;
             }
         }
+        // Check before reading, because a failed TLS read queues an alert, which must not keep the connection open.
+        let has_unsent = self.has_unsent();
         let mut all = 0;
         loop {
             let read = match retried(|| self.stream.read(piece)) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Progress::Idle,
                 // Answer the requests that arrived before the EOF or error first.
                 Ok(0) | Err(_) if all > 0 => return Progress::Ready,
-                Ok(0) if !self.out.is_empty() => return Progress::Idle,
+                Ok(0) if has_unsent => return Progress::Idle,
                 Ok(0) | Err(_) => return Progress::Closed,
                 Ok(read) => read,
             };
@@ -193,7 +214,7 @@ impl<S: Store> Connection<S> {
             self.understand(limits);
             all += read;
             // The poller reports new data once (edge-triggered), so read until the socket is empty.
-            if read < piece.len() && DRAINED_BY_LESS {
+            if read < piece.len() && self.stream.is_drained() {
                 return Progress::Idle;
             }
             if all >= S::TURN_BYTES || self.is_held || self.ends || !self.pipeline.is_asking() {
@@ -257,7 +278,7 @@ impl<S: Store> Connection<S> {
     /// Shuts down the write half. The client must read the replies and close its side by the deadline `until`.
     pub(crate) fn linger(&mut self, until: Instant) {
         // An error means that the socket has failed, which the next read reports.
-        let _ = self.stream.shutdown(Shutdown::Write);
+        let _ = self.stream.shut_down();
         (self.bytes, self.is_held) = (Buffer::default(), false);
         self.lingering = Some(until);
     }
@@ -268,7 +289,14 @@ impl<S: Store> Connection<S> {
         // A short request such as `COMMAND` can have a long reply, so count reply bytes too.
         let (mut taken, mut said) = (0, 0);
         while !self.ends && !self.is_held {
-            match request::first(&bytes.unread()[taken..], &mut self.understood, limits) {
+            let (unread, understood) = (&bytes.unread()[taken..], &mut self.understood);
+            let (request, said_max) = if self.dispatcher.is_authenticated() {
+                self.login_deadline = None;
+                (request::first(unread, understood, limits), REPLY_MAX)
+            } else {
+                (request::first_unauthenticated(unread, understood), UNAUTHENTICATED_REPLY_MAX)
+            };
+            match request {
                 Ok(Some(request)) => {
                     let read: Vec<&[u8]> = request.words.iter().map(|word| &**word).collect();
                     let resets = matches!(read[..], [name] if name.eq_ignore_ascii_case(b"RESET"));
@@ -288,7 +316,7 @@ impl<S: Store> Connection<S> {
                         }
                         self.respond(response);
                     }
-                    let is_enough = taken > S::TURN_BYTES.max(PIECE) || said >= REPLY_MAX;
+                    let is_enough = taken > S::TURN_BYTES.max(PIECE) || said >= said_max;
                     self.is_held |= is_enough && taken < bytes.len();
                 }
                 Ok(None) => break,
@@ -386,7 +414,7 @@ impl<S: Store> Connection<S> {
             Err(_) => Some(Progress::Closed),
             Ok(()) if !self.has_room() => Some(Progress::Idle),
             Ok(()) if !self.answers.is_empty() => Some(Progress::Ready),
-            Ok(()) if self.ends && !self.out.is_empty() => Some(Progress::Idle),
+            Ok(()) if self.ends && self.has_unsent() => Some(Progress::Idle),
             Ok(()) => (self.ends && self.lingering.is_none()).then_some(Progress::Linger),
         }
     }
@@ -410,16 +438,9 @@ impl<S: Store> Connection<S> {
             self.stall = Stall::No;
             self.out.consume(written);
         }
-        Ok(())
-    }
-}
-
-/// Calls `attempt`, and retries as long as it is interrupted by a signal.
-fn retried(mut attempt: impl FnMut() -> io::Result<usize>) -> io::Result<usize> {
-    loop {
-        match attempt() {
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            done => return done,
+        match self.stream.flush() {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
+            flushed => flushed,
         }
     }
 }

@@ -6,6 +6,7 @@ use std::mem::take;
 use crate::command::{check, read, shown, unknown, wrong};
 use crate::options::{integer, number};
 use crate::reply::{Answer, Protocol};
+use crate::security::{Login, unauthenticated};
 use crate::{Command, Reply, TRANSACTION_MAX, Transaction, VERSION, table};
 
 /// The dispatcher's decision on how to answer a request.
@@ -38,13 +39,14 @@ pub(crate) struct Served {
     pub(crate) transacts: bool,
 }
 
-/// The protocol state of a connection: the RESP version, the client name and the open transaction.
+/// The protocol state of a connection: the login, the RESP version, the client name and the open transaction.
 ///
 /// A client may pipeline requests without waiting for replies. When a request is rejected, the requests that depend on
 /// it are therefore rejected too.
 #[derive(Default)]
 pub(crate) struct Dispatcher {
     id: u64,
+    login: Login,
     name: Vec<u8>,
     protocol: Protocol,
     /// The commands queued since `MULTI`, or `None` outside a transaction.
@@ -71,8 +73,12 @@ const WRONG_DATABASE: &str =
     "DB index is out of range, expected 0: commands are rejected until SELECT 0";
 
 impl Dispatcher {
-    pub(crate) fn new(id: u64) -> Self {
-        Self { id, ..Self::default() }
+    pub(crate) fn new(id: u64, login: Login) -> Self {
+        Self { id, login, ..Self::default() }
+    }
+
+    pub(crate) fn is_authenticated(&self) -> bool {
+        !self.login.is_required()
     }
 
     /// Decides how to answer the request `words`, which must not be empty.
@@ -82,8 +88,11 @@ impl Dispatcher {
         let heard = match &upper[..] {
             b"QUIT" => return Response::Quit,
             b"RESET" if args.is_empty() => {
-                *self = Self::new(self.id);
+                *self = Self::new(self.id, self.login.logged_out());
                 return Response::Speaks(Protocol::Two, Reply::Word("RESET").into());
+            }
+            name if self.login.is_required() && !matches!(name, b"AUTH" | b"HELLO") => {
+                check(words, name, served.own).and(Err(unauthenticated(name)))
             }
             b"MULTI" | b"EXEC" | b"DISCARD" | b"WATCH" | b"UNWATCH" => {
                 self.transact(words, &upper, served)
@@ -141,7 +150,7 @@ impl Dispatcher {
                 self.select_failed = integer(index) != Some(0);
                 select(index).and_then(said)
             }
-            (b"AUTH", args @ [_, ..]) => authenticate(args).and_then(said),
+            (b"AUTH", args @ [_, ..]) => self.login.authenticate(args).and_then(said),
             (b"CLIENT", [sub, rest @ ..]) => self.client(sub, rest),
             (b"COMMAND", args) => match (table::command(args, served.own), args) {
                 (Some(reply), _) => said(reply),
@@ -189,7 +198,7 @@ impl Dispatcher {
             while let [option, more @ ..] = rest {
                 rest = match (&option.to_ascii_uppercase()[..], more) {
                     (b"AUTH", [user, password, rest @ ..]) => {
-                        authenticate(&[*user, *password])?;
+                        self.login.authenticate(&[*user, *password])?;
                         rest
                     }
                     (b"SETNAME", [wished, rest @ ..]) => {
@@ -202,6 +211,9 @@ impl Dispatcher {
                     }
                 };
             }
+        }
+        if self.login.is_required() {
+            return Err(unauthenticated(b"HELLO"));
         }
         self.protocol = protocol;
         self.name = name.unwrap_or_else(|| take(&mut self.name));
@@ -414,22 +426,6 @@ fn select(index: &[u8]) -> Result<Reply, Reply> {
     }
 }
 
-/// Handles `AUTH [user] password` like a Redis server that has no password configured.
-fn authenticate(args: &[&[u8]]) -> Result<Reply, Reply> {
-    match args {
-        [b"default", _] => Ok(Reply::Ok),
-        [_] => Err(Reply::err(
-            "AUTH <password> called without any password configured for the default user. \
-             Are you sure your configuration is correct?",
-        )),
-        [_, _, _, ..] => Err(Reply::syntax_error()),
-        _ => {
-            let what = "WRONGPASS invalid username-password pair or user is disabled.";
-            Err(Reply::Error(what.to_owned()))
-        }
-    }
-}
-
 fn named(name: &[u8]) -> Result<Vec<u8>, Reply> {
     match name.iter().all(|byte| (b'!'..=b'~').contains(byte)) {
         true => Ok(name.to_vec()),
@@ -459,7 +455,7 @@ mod tests {
 
     #[test]
     fn a_transaction_contains_the_queued_commands_and_watched_keys() {
-        let mut dispatcher = Dispatcher::new(1);
+        let mut dispatcher = Dispatcher::default();
         let watch = heard(&mut dispatcher, &["WATCH a"]).remove(0);
         let args = vec![b"a".to_vec()];
         assert_eq!(watch, Response::Watched(Command::Own { name: "WATCH", args: args.clone() }));
@@ -482,7 +478,7 @@ mod tests {
 
     #[test]
     fn a_transaction_is_refused_and_freed_when_it_exceeds_the_limit() {
-        let mut dispatcher = Dispatcher::new(1);
+        let mut dispatcher = Dispatcher::default();
         let set = format!("SET a {}", "x".repeat(TRANSACTION_MAX / 3));
         let answers = heard(&mut dispatcher, &["MULTI", &set, &set, &set, &set]);
         assert_eq!(answers[2], said(Reply::Word("QUEUED")));
@@ -495,7 +491,7 @@ mod tests {
 
     #[test]
     fn watched_keys_count_once_towards_the_limit() {
-        let mut dispatcher = Dispatcher::new(1);
+        let mut dispatcher = Dispatcher::default();
         let mut watch =
             |byte| dispatcher.watched(vec![vec![byte; TRANSACTION_MAX / 3]], Reply::Integer(1));
         assert_eq!([0, 0, 0, 1].map(&mut watch), [const { Reply::Ok }; 4]);
@@ -506,7 +502,7 @@ mod tests {
     /// Otherwise the transaction would run without the guard that the client relies on.
     #[test]
     fn a_transaction_is_aborted_after_a_failed_watch() {
-        let mut dispatcher = Dispatcher::new(1);
+        let mut dispatcher = Dispatcher::default();
         heard(&mut dispatcher, &["WATCH a"]);
         let down = Reply::Error("CLUSTERDOWN no leader".to_owned());
         assert_eq!(dispatcher.watched(vec![b"a".to_vec()], down.clone()), down);

@@ -82,9 +82,12 @@
 //!   further input is discarded.
 //! - While all [threads](Limits::threads) that may call the store are busy, only clients that need the store wait.
 //!
+//! # Access control
+//! By default, any client that can connect has full access, so listen only on loopback or on a private network.
+//! [`Server::start_with`] can require a password and, with the feature `tls`, encryption. See [`Security`].
+//!
 //! # Not supported
-//! There are no subscriptions, blocking commands, data types other than strings, passwords or TLS. Any client that can
-//! connect has full access, so listen only on loopback or on a private network.
+//! There are no subscriptions, blocking commands, data types other than strings, or users other than `default`.
 
 mod buffer;
 mod command;
@@ -101,7 +104,9 @@ mod queue;
 mod reply;
 mod request;
 mod scan;
+mod security;
 mod server;
+mod stream;
 mod table;
 mod transaction;
 mod typed;
@@ -119,6 +124,7 @@ pub use pipeline::Pipeline as Turn;
 pub use pipeline::{Pipeline, together};
 pub use reply::{Answer, Reply};
 pub use scan::{Scan, prefix};
+pub use security::Security;
 pub use server::{Limits, Server};
 pub use table::OPTIONAL_COMMANDS;
 pub use transaction::Transaction;

@@ -32,6 +32,8 @@ pub(crate) enum Malformed {
     /// The peer may be a cluster node or a native client that connected to the wrong port and is waiting for a reply.
     #[error("Protocol error: expected a command, got a zero byte: this port is for Redis clients")]
     Binary,
+    #[error("Protocol error: unauthenticated {0} length")]
+    Unauthenticated(&'static str),
 }
 
 /// The parser's progress in an incomplete request. The next attempt resumes from here. Otherwise a request that arrives
@@ -65,6 +67,19 @@ pub(crate) fn first<'a>(
     // An incomplete request that already exceeds the limit is rejected too.
     let end = found.as_ref().map_or(bytes.len(), |request| request.end);
     if end > limits.request_max { Err(Malformed::TooLong(limits.request_max)) } else { Ok(found) }
+}
+
+/// Like [`first`], but with the small limits for a client that has not authenticated.
+pub(crate) fn first_unauthenticated<'a>(
+    bytes: &'a [u8],
+    understood: &mut Understood,
+) -> Result<Option<Request<'a>>, Malformed> {
+    let limits = Limits { request_max: 16 << 10, words_max: 10, ..Limits::default() };
+    first(bytes, understood, &limits).map_err(|malformed| match malformed {
+        Malformed::Count(_) => Malformed::Unauthenticated("multibulk"),
+        Malformed::Length(_) | Malformed::TooLong(_) => Malformed::Unauthenticated("bulk"),
+        other => other,
+    })
 }
 
 /// Parses an array of bulk strings, the format that client libraries send.

@@ -18,7 +18,8 @@ use crate::connection::{Connection, PIECE, Progress};
 use crate::connections::Connections;
 use crate::queue::{Asking, Lane, Queue};
 use crate::reply::Protocol;
-use crate::{Heartbeat, Reply, Store};
+use crate::security::Login;
+use crate::{Heartbeat, Reply, Security, Store};
 
 /// The resource limits of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,6 +93,7 @@ trait Control: Send + Sync {
 struct Shared<S: Store> {
     store: S,
     limits: Limits,
+    security: Security,
     connections: Connections<Connection<S>>,
     /// The number of clients accepted so far.
     admitted: AtomicU64,
@@ -125,6 +127,19 @@ impl Server {
     /// Returns an error if a thread or a file descriptor cannot be created, or if the listener cannot be queried or
     /// configured. No threads are left running.
     pub fn start<S: Store>(store: S, listener: TcpListener, limits: Limits) -> io::Result<Self> {
+        Self::start_with(store, listener, limits, Security::default())
+    }
+
+    /// Like [`start`](Self::start), but requires the password and the encryption that `security` specifies.
+    ///
+    /// # Errors
+    /// The same as for [`start`](Self::start).
+    pub fn start_with<S: Store>(
+        store: S,
+        listener: TcpListener,
+        limits: Limits,
+        security: Security,
+    ) -> io::Result<Self> {
         let addr = listener.local_addr()?;
         listener.set_nonblocking(true)?;
         let mut listener = mio::net::TcpListener::from_std(listener);
@@ -141,6 +156,7 @@ impl Server {
         let shared = Arc::new(Shared {
             store,
             limits,
+            security,
             connections,
             admitted: AtomicU64::new(0),
             poller,
@@ -340,16 +356,22 @@ impl<S: Store> Shared<S> {
         let mut stream = Some(stream);
         let inserted = self.connections.insert(self.limits.connections_max, |token| {
             let id = self.admitted.fetch_add(1, Ordering::Relaxed) + 1;
-            let mut connection = Connection::new(stream.take().expect("called only once"), id);
+            let mut socket = stream.take().expect("called only once");
             let interest = Interest::READABLE | Interest::WRITABLE;
-            self.registry.register(connection.stream(), token, interest)?;
+            self.registry.register(&mut socket, token, interest)?;
+            let login = Login::new(self.security.password.clone());
+            let mut connection = Connection::new(self.security.stream(socket)?, id, login);
+            if !connection.is_logged_in() {
+                connection.expect_login_by(self.set_alarm(token, self.security.login_timeout));
+            }
             Ok(connection)
         });
         match (inserted, stream) {
-            (None, Some(mut stream)) => {
+            (None, Some(socket)) => {
                 let mut full = Vec::new();
                 Reply::err("max number of clients reached").write(Protocol::Two, &mut full);
-                stream.write_all(&full)
+                // A TLS client sees only that the connection closes, because there is no slot for its handshake.
+                self.security.stream(socket)?.write_all(&full)
             }
             (inserted, _) => inserted.unwrap_or(Ok(())),
         }
@@ -470,7 +492,7 @@ impl<S: Store> Shared<S> {
     ) {
         let answered = connection.answer(info);
         if connection.has_stalled() {
-            connection.stall_until(self.set_alarm(token));
+            connection.stall_until(self.set_alarm(token, GRACE));
         }
         let left = match (answered, received) {
             (Progress::Closed, _) => {
@@ -478,7 +500,7 @@ impl<S: Store> Shared<S> {
                 None
             }
             (Progress::Linger, _) | (_, Progress::Linger) => {
-                connection.linger(self.set_alarm(token));
+                connection.linger(self.set_alarm(token, GRACE));
                 Some(connection)
             }
             (Progress::Ready, _) | (_, Progress::Ready) => Some(connection),
@@ -489,13 +511,13 @@ impl<S: Store> Shared<S> {
         batch.extend(left.map(|connection| (token, connection)));
     }
 
-    /// Starts the grace period in which a client must read its replies. Returns the deadline, at which the connection
-    /// is served again.
-    fn set_alarm(&self, token: Token) -> Instant {
+    /// Schedules a connection to be served again after `delay`, and returns that time.
+    fn set_alarm(&self, token: Token, delay: Duration) -> Instant {
         let mut alarms = self.alarms();
-        let until = Instant::now() + GRACE;
-        alarms.push_back((until, token));
-        if alarms.len() == 1 {
+        let until = Instant::now() + delay;
+        let position = alarms.partition_point(|(other, _)| *other <= until);
+        alarms.insert(position, (until, token));
+        if position == 0 {
             // The current poll may outlast the deadline. If the wake-up fails, the client just gets more time.
             let _ = self.waker.wake();
         }

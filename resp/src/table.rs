@@ -55,7 +55,7 @@ const COMMON: &[Entry] = &[
     read("PING", -1, NONE, "Checks that the server responds"),
     read("ECHO", 2, NONE, "Returns the given string"),
     read("SELECT", 2, NONE, "Selects a database (only 0 exists)"),
-    read("AUTH", -2, NONE, "Accepts the default user without checking the password"),
+    read("AUTH", -2, NONE, "Authenticates the connection"),
     read("HELLO", -1, NONE, "Selects the protocol version"),
     read("CLIENT", -2, NONE, "Gets or sets properties of the connection"),
     read("COMMAND", -1, NONE, "Describes the supported commands"),

@@ -10,7 +10,7 @@
 //!
 //! [`arguments()`] parses the command line. All commands use [`Logging`], [`end`] and [`Exit`]. [`say!`](crate::say)
 //! and [`print()`] write results, often formatted by [`table()`]. [`Redis`] opens the listener of a program that has a
-//! Redis frontend.
+//! Redis frontend, and [`RedisSecurity`] adds TLS and a password.
 
 mod arguments;
 mod dev;
@@ -36,7 +36,7 @@ pub use manual::Manual;
 pub(crate) use output::detached_stderr;
 pub use peers::{ClusterArgs, Named, Peers};
 pub use recover::RecoverArgs;
-pub use redis::Redis;
+pub use redis::{Redis, RedisPort, RedisSecurity};
 pub use serving::{Running, Serving};
 pub use table::table;
 pub use values::{mebibytes, node, span, span_or_zero};

@@ -1,1 +1,130 @@
-//! TLS and passwords on the Redis port.
+//! Tests of TLS and passwords on the Redis port.
+
+use std::fs;
+use std::process::{Command, Stdio};
+
+use crate::authority::Authority;
+use crate::commands::exchange;
+use crate::processes::{Nodes, Process, answers, free_addresses, output, raft};
+use crate::program::has;
+use crate::wait::eventually;
+
+const VARIABLE: &str = "COORD_REDIS_PASSWORD";
+
+/// Starts a node that gets the password `sesame` from its environment.
+fn with_password() -> Nodes {
+    let mut nodes = Nodes::start_each(1, |_| Vec::new());
+    nodes.kill(0);
+    let mut command = nodes.command(0);
+    command.env(VARIABLE, "sesame");
+    nodes.running[0] = Some(Process::start(command));
+    answers(nodes.fronts[0], &["AUTH", "sesame"], "+OK");
+    nodes
+}
+
+/// Creates a certificate and a password file, and returns the options for the certificate, its key and the password.
+fn options(authority: &Authority) -> [String; 3] {
+    authority.sign("redis", "localhost", 4000);
+    fs::write(authority.path("password"), "\u{feff}sesame\r\n").expect("write");
+    [("tls-cert", "redis.pem"), ("tls-key", "redis.key"), ("password-file", "password")]
+        .map(|(option, file)| format!("--redis-{option}={}", authority.path(file).display()))
+}
+
+#[test]
+fn authentication_matches_a_real_redis_server() {
+    if !has("redis-server") {
+        return;
+    }
+    let (nodes, oracle) = (with_password(), free_addresses(1)[0]);
+    let mut command = Command::new("redis-server");
+    command.args(["--bind", "127.0.0.1", "--save", "", "--port", &oracle.port().to_string()]);
+    command.args(["--requirepass", "sesame"]);
+    command.current_dir(nodes.directory.path()).stdout(Stdio::null());
+    let _server = Process::start(command);
+    answers(oracle, &["AUTH", "sesame"], "+OK");
+    if !exchange(oracle, "auth sesame | info server").contains("redis_version:7.0.") {
+        return println!("skipped: the error texts are those of Redis 7.0, which is not installed");
+    }
+    for line in [
+        "ping | get a | get | frob | info | multi | exec | watch a | eval 'return 1' 0 | reset x",
+        "auth | auth '' | auth SESAME | auth ann sesame | auth default sesame x | ping",
+        "auth default sesame | auth wrong | ping | multi | reset | ping | auth sesame | ping",
+        "hello | hello 3 | hello 4 | hello 3 auth default wrong | hello 3 auth sesame | ping",
+        "hello 3 auth default sesame | client getname | reset | client getname",
+    ] {
+        // The reply to `HELLO` ends with the modules, and its earlier fields differ between servers.
+        let replies = |server| exchange(server, line).rsplit("modules").next().map(str::to_owned);
+        assert_eq!(replies(nodes.fronts[0]), replies(oracle), "{line}");
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn the_password_is_hidden_from_help_and_script_workers() {
+    let mut help = raft(["run", "--help"]);
+    help.env(VARIABLE, "sesame");
+    let (_, help) = output(help);
+    assert!(help.contains(VARIABLE) && !help.contains("sesame"), "{help}");
+    let mut nodes = with_password();
+    eventually("no script ran", || {
+        exchange(nodes.fronts[0], "auth sesame | eval 'return 7' 0").contains(":7").then_some(())
+    });
+    let mut children = Command::new("ps");
+    children.args(["-o", "pid=", "--ppid", &nodes.process(0).0.id().to_string()]);
+    let environment = fs::read(format!("/proc/{}/environ", output(children).1.trim()));
+    assert!(!String::from_utf8_lossy(&environment.expect("one worker")).contains("sesame"));
+}
+
+#[test]
+fn redis_cli_connects_with_tls_and_sees_a_renewed_certificate() {
+    if !has("redis-cli") {
+        return;
+    }
+    let authority = Authority::new();
+    let options = options(&authority);
+    let nodes = Nodes::start_each(1, move |_| options.to_vec());
+    let ping = |password: &str, expected: &str| {
+        eventually(expected, || {
+            let mut client = Command::new("redis-cli");
+            client.args(["-h", "127.0.0.1", "-p", &nodes.fronts[0].port().to_string(), "--tls"]);
+            client.arg("--cacert").arg(authority.path("ca.pem")).args(["-a", password, "ping"]);
+            output(client).1.contains(expected).then_some(())
+        });
+    };
+    // OpenSSL takes a certificate for self-signed if it has the same name as its issuer.
+    let renew = |year| {
+        let mut params = rcgen::CertificateParams::default();
+        params.distinguished_name.push(rcgen::DnType::CommonName, "localhost");
+        params.not_after = rcgen::date_time_ymd(year, 1, 1);
+        authority.issue("redis", params);
+    };
+    ping("sesame", "certificate verify failed");
+    renew(4000);
+    ping("sesame", "PONG");
+    ping("wrong", "NOAUTH");
+    fs::write(authority.path("redis.pem"), "truncated").expect("write");
+    ping("sesame", "PONG");
+    renew(2020);
+    ping("sesame", "certificate verify failed");
+}
+
+#[test]
+fn a_public_address_requires_tls_and_a_valid_password() {
+    let authority = Authority::new();
+    let options = options(&authority);
+    // The data directory is missing, so a node that accepts the address exits before it serves clients.
+    let check = |options: &[String], expected: &str| {
+        let mut run = raft("run --id 1 --cluster tests --nodes 1=127.0.0.1:1".split(' '));
+        run.args(["--redis", "0.0.0.0:0", "--data"]).arg(authority.path("absent")).args(options);
+        let (_, said) = output(run);
+        assert!(said.contains(expected) && !said.contains("sesame"), "{said}");
+    };
+    check(&options[..2], "--insecurely");
+    check(&options[2..], "--insecurely");
+    check(&options, "absent");
+    let long = "sesame".repeat(1000);
+    for (password, why) in [("\n", "is empty"), ("sesame\nx", "single line"), (&long, "longer")] {
+        fs::write(authority.path("password"), password).expect("write");
+        check(&options, why);
+    }
+}

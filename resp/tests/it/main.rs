@@ -3,6 +3,9 @@
 mod backlog;
 mod busy;
 mod full;
+mod password;
+#[cfg(feature = "tls")]
+mod tls;
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -10,7 +13,7 @@ use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use resp::{Command, Condition, Limits, Pipeline, Reply, Server, Store};
+use resp::{Command, Condition, Limits, Pipeline, Reply, Security, Server, Store};
 
 /// A timeout that is long enough for any operation in these tests.
 const LONG: Duration = Duration::from_secs(20);
@@ -80,6 +83,11 @@ fn serve(store: impl Store, limits: Limits) -> Server {
 
 fn start(limits: Limits) -> Server {
     serve(Map::default(), limits)
+}
+
+fn start_with(security: Security) -> Server {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+    Server::start_with(Map::default(), listener, Limits::default(), security).expect("it starts")
 }
 
 fn connect(server: &Server) -> TcpStream {

@@ -1,12 +1,17 @@
 //! The listener for Redis clients.
 
+mod password;
+
 use std::net::{SocketAddr, TcpListener};
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use socket2::SockRef;
 
 use super::values::listen_address;
 use super::{Failure, Serving};
-use crate::runtime::net::{BACKLOG, front_max};
+use crate::InvalidConfig;
+use crate::runtime::net::{BACKLOG, Tls, front_max};
 
 /// The optional listen address and the connection limit of the Redis frontend.
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -19,6 +24,37 @@ pub struct Redis {
     redis_clients_max: u32,
 }
 
+/// The TLS and password options of the Redis frontend. A command that has these options must also have [`Redis`].
+#[derive(Clone, Debug, clap::Args)]
+pub struct RedisSecurity {
+    /// Certificate of the Redis port (PEM), including intermediates. Redis clients must then use TLS
+    #[arg(long, value_name = "FILE", requires_all = ["redis", "redis_tls_key"])]
+    redis_tls_cert: Option<PathBuf>,
+    /// Private key of the Redis port's certificate (PEM)
+    #[arg(long, value_name = "FILE", requires = "redis_tls_cert")]
+    redis_tls_key: Option<PathBuf>,
+    /// File with the password that Redis clients must send. By default, the password is the value of the environment
+    /// variable `COORD_REDIS_PASSWORD`, if it is set
+    #[arg(long, value_name = "FILE", requires = "redis")]
+    redis_password_file: Option<PathBuf>,
+}
+
+impl RedisSecurity {
+    /// The environment variable that holds the password. Remove it from the environment of child processes.
+    pub const PASSWORD_VARIABLE: &str = "COORD_REDIS_PASSWORD";
+}
+
+/// The listener for Redis clients, with the access control that its server must enforce.
+#[non_exhaustive]
+pub struct RedisPort {
+    /// The bound listener.
+    pub listener: TcpListener,
+    /// The password that clients must send.
+    pub password: Option<String>,
+    /// Returns the TLS configuration for a new connection, and reloads the certificate if its files have changed.
+    pub tls: Option<Box<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>>,
+}
+
 impl Redis {
     /// Binds the listener if `--redis` is given. Does not accept connections yet.
     ///
@@ -28,13 +64,33 @@ impl Redis {
     pub fn open(&self, serving: &Serving) -> Result<Option<TcpListener>, Failure> {
         let listen = |address| {
             serving.check_front("redis", address)?;
-            let attempt = format!("listen on {address} (--redis)");
-            let door = TcpListener::bind(address).map_err(Failure::system(attempt))?;
-            // All clients reconnect at once after a restart, so enlarge the backlog. On failure, keep the default.
-            let _ = SockRef::from(&door).listen(BACKLOG);
-            Ok(door)
+            bind(address)
         };
         self.redis.map(listen).transpose()
+    }
+
+    /// Like [`open`](Self::open), but also loads the certificate and the password. If both are given, a non-loopback
+    /// address does not need `--insecurely`.
+    ///
+    /// # Errors
+    /// In addition to the errors of [`open`](Self::open), returns [`Failure::Tls`] for an unusable certificate, and
+    /// [`Failure::System`] for an unusable password.
+    pub fn open_with(
+        &self,
+        serving: &Serving,
+        security: &RedisSecurity,
+    ) -> Result<Option<RedisPort>, Failure> {
+        let Some(address) = self.redis else { return Ok(None) };
+        let password = password::load(security.redis_password_file.as_deref())?;
+        let files = security.redis_tls_cert.clone().zip(security.redis_tls_key.clone());
+        let tls = files.map(|(certificate, key)| Tls::server_only(certificate, key)).transpose()?;
+        if password.is_none() || tls.is_none() {
+            let expected = "a loopback address, or --insecurely, or both --redis-tls-cert and --redis-password-file";
+            let checked = serving.check_front("redis", address);
+            checked.map_err(|_| InvalidConfig::new("redis", address, expected))?;
+        }
+        let tls = tls.map(|config| Box::new(config) as _);
+        Ok(Some(RedisPort { listener: bind(address)?, password, tls }))
     }
 
     /// Returns the configured client limit, capped at an eighth of the current open file limit. Call this after
@@ -42,6 +98,14 @@ impl Redis {
     pub fn clients_max(&self) -> usize {
         front_max().min(self.redis_clients_max as usize)
     }
+}
+
+fn bind(address: SocketAddr) -> Result<TcpListener, Failure> {
+    let attempt = format!("listen on {address} (--redis)");
+    let listener = TcpListener::bind(address).map_err(Failure::system(attempt))?;
+    // All clients reconnect at once after a restart, so enlarge the backlog. On failure, keep the default.
+    let _ = SockRef::from(&listener).listen(BACKLOG);
+    Ok(listener)
 }
 
 #[cfg(test)]

@@ -62,6 +62,17 @@ impl Tls {
         Ok(Self(Arc::new(Credentials::open([authority.into(), certificate.into(), key.into()])?)))
     }
 
+    /// Loads the certificate of a server whose clients present no certificates. Returns a function that yields the
+    /// configuration for a new connection, and reloads the files if they have changed.
+    #[cfg(feature = "cli")]
+    pub(crate) fn server_only(
+        certificate: PathBuf,
+        key: PathBuf,
+    ) -> Result<impl Fn() -> Arc<rustls::ServerConfig> + Send + Sync, TlsError> {
+        let credentials = Credentials::open_server_only(certificate, key)?;
+        Ok(move || credentials.refresh().0.accepting)
+    }
+
     fn loaded(&self) -> Loaded {
         self.0.refresh().0
     }

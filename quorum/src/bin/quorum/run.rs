@@ -5,8 +5,9 @@ use std::time::Duration;
 use anyhow::Context;
 use cluster::Settings;
 use cluster::call::Caller;
-use cluster::cli::{Redis, Serving, mebibytes, node, span};
+use cluster::cli::{Redis, RedisPort, RedisSecurity, Serving, mebibytes, node, span};
 use quorum::{Config, Datacentre, Keyspace, Level, Replica, Store, tables_in};
+use resp::Security;
 
 use crate::frontend::Frontend;
 use crate::keyspace;
@@ -68,6 +69,8 @@ pub(crate) struct Run {
     value_max: u32,
     #[command(flatten)]
     redis: Redis,
+    #[command(flatten)]
+    redis_security: RedisSecurity,
     /// The keyspace that Redis clients use. Must be the same on all nodes. `cell` supports `INCR`, `SET … NX` and
     /// `EXPIRE`. In `latest` (last write wins), a write takes one round trip
     #[arg(long, value_name = "KEYSPACE", default_value_t, value_parser = keyspace::one_of(OF_ONE_VALUE))]
@@ -79,7 +82,7 @@ pub(crate) struct Run {
 
 impl Run {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let listener = self.redis.open(&self.serving)?;
+        let listener = self.redis.open_with(&self.serving, &self.redis_security)?;
         let config = self.config();
         let timeout = config.timeout();
         let keyspace = if self.redis_cells { Keyspace::Cell } else { self.redis_keyspace };
@@ -92,7 +95,11 @@ impl Run {
         let frontend = Frontend::new(self.serving.id(), store, config, keyspace);
         let connections_max = self.redis.clients_max();
         let limits = resp::Limits { connections_max, ..resp::Limits::default() };
-        let serve = |listener| resp::Server::start(frontend, listener, limits);
+        let serve = |RedisPort { listener, password, tls, .. }| {
+            let security = password.iter().fold(Security::default(), Security::with_password);
+            let security = tls.into_iter().fold(security, Security::with_tls);
+            resp::Server::start_with(frontend, listener, limits, security)
+        };
         let frontend = listener.map(serve).transpose().context("cannot serve Redis clients")?;
         if let Some(frontend) = &frontend {
             // The longest step is the computation of the window, which makes two calls in sequence.

@@ -5,8 +5,9 @@ use std::time::Duration;
 use anyhow::Context;
 use cluster::NodeId;
 use cluster::call::Caller;
-use cluster::cli::{Redis, Serving, node, span};
+use cluster::cli::{Redis, RedisPort, RedisSecurity, Serving, node, span};
 use raft::{Config, Handle, hand_over, observe};
+use resp::Security;
 
 use crate::frontend::clock::Clock;
 use crate::frontend::{ENTRY_MAX, Frontend, Masters};
@@ -27,6 +28,8 @@ pub(crate) struct Run {
     machine: Machine,
     #[command(flatten)]
     redis: Redis,
+    #[command(flatten)]
+    redis_security: RedisSecurity,
     /// The nodes that report the master role to Redis clients. All nodes accept writes
     #[arg(long, value_name = "WHICH", default_value = "all")]
     redis_masters: Masters,
@@ -76,7 +79,7 @@ impl Machine {
 
 impl Run {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let listener = self.redis.open(&self.serving)?;
+        let listener = self.redis.open_with(&self.serving, &self.redis_security)?;
         let running = self.serving.start(self.machine.config())?;
         observe(running.server())?;
         // The frontend's few threads hold no locks and batch client requests, so they may run the node inline.
@@ -84,11 +87,13 @@ impl Run {
         let (here, handle) = (self.serving.id(), Handle::over(port.clone()));
         let connections_max = self.redis.clients_max();
         let limits = resp::Limits { connections_max, ..resp::Limits::default() };
-        let serve = |listener| {
+        let serve = |RedisPort { listener, password, tls, .. }| {
             let clock = Clock::start(here, Caller::over(port), handle.clone())?;
             let frontend =
                 Frontend::new(here, handle, clock, self.redis_masters, self.value_max << 20);
-            resp::Server::start(frontend, listener, limits)
+            let security = password.iter().fold(Security::default(), Security::with_password);
+            let security = tls.into_iter().fold(security, Security::with_tls);
+            resp::Server::start_with(frontend, listener, limits, security)
         };
         let frontend = listener.map(serve).transpose().context("cannot serve Redis clients")?;
         if let Some(frontend) = &frontend {

@@ -26,9 +26,12 @@ const NOTICE: u64 = 14 * DAY;
 /// The authority, certificate and key files, and the credentials loaded from them.
 pub(super) struct Credentials {
     files: [File; 3],
+    /// Whether clients must present a certificate.
+    is_mutual: bool,
     current: Mutex<Current>,
 }
 
+#[derive(Clone)]
 struct File {
     path: PathBuf,
     /// The cached contents if the file is a pipe or a device, which can be read only once.
@@ -56,10 +59,22 @@ impl Credentials {
     /// Loads the files of the authority, the certificate and the key.
     pub(super) fn open(paths: [PathBuf; 3]) -> Result<Self, TlsError> {
         let [authority, certificate, key] = paths.map(File::open);
-        let files = [authority?, certificate?, key?];
+        Self::new([authority?, certificate?, key?], true)
+    }
+
+    /// Loads the files of a server whose clients present no certificates.
+    #[cfg(feature = "cli")]
+    pub(super) fn open_server_only(certificate: PathBuf, key: PathBuf) -> Result<Self, TlsError> {
+        // The chain stands in for the authority, which is then needed only to determine the expiry time.
+        let certificate = File::open(certificate)?;
+        Self::new([certificate.clone(), certificate, File::open(key)?], false)
+    }
+
+    fn new(files: [File; 3], is_mutual: bool) -> Result<Self, TlsError> {
         let contents = read_all(&files)?;
-        let loaded = load(&files, &contents)?;
-        Ok(Self { files, current: Mutex::new(Current { contents, loaded, failure: None }) })
+        let loaded = load(&files, &contents, is_mutual)?;
+        let current = Mutex::new(Current { contents, loaded, failure: None });
+        Ok(Self { files, is_mutual, current })
     }
 
     /// Returns the paths that [`open`](Self::open) was given.
@@ -76,7 +91,7 @@ impl Credentials {
         let mut current = lock(&self.current);
         let reloaded = contents.and_then(|contents| {
             if contents != current.contents {
-                current.loaded = load(&self.files, &contents)?;
+                current.loaded = load(&self.files, &contents, self.is_mutual)?;
                 current.contents = contents;
                 logging::reloaded(self.paths()[1]);
             }
@@ -129,7 +144,7 @@ fn read_all([authority, certificate, key]: &[File; 3]) -> Result<[Vec<u8>; 3], T
     Ok([authority.contents()?, certificate.contents()?, key.contents()?])
 }
 
-fn load(files: &[File; 3], contents: &[Vec<u8>; 3]) -> Result<Loaded, TlsError> {
+fn load(files: &[File; 3], contents: &[Vec<u8>; 3], is_mutual: bool) -> Result<Loaded, TlsError> {
     let [authority, own, key_file] = files.each_ref().map(|file| &*file.path);
     let mut roots = RootCertStore::empty();
     for certificate in pem::certificates(&contents[0]).map_err(|error| problem(authority, error))? {
@@ -144,6 +159,7 @@ fn load(files: &[File; 3], contents: &[Vec<u8>; 3]) -> Result<Loaded, TlsError> 
             .build()
             .map_err(|error| problem(authority, error))?;
     let expiry = expiry(&*verifier, &chain);
+    let verifier = if is_mutual { verifier } else { WebPkiClientVerifier::no_client_auth() };
     let of_own = |error| match error {
         Error::InconsistentKeys(_) => {
             let key_file = key_file.display();

@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use cluster::cli::RedisSecurity;
 use resp::Reply;
 
 use super::protocol::{Channel, Order, Report};
@@ -61,6 +62,7 @@ impl Worker {
         let process = Command::new(program)
             .arg0("raft")
             .arg(SUBCOMMAND)
+            .env_remove(RedisSecurity::PASSWORD_VARIABLE)
             .stdin(Stdio::piped())
             .stdout(OwnedFd::from(theirs))
             .stderr(Stdio::null())
