@@ -34,7 +34,7 @@ pub use failure::Failure;
 pub use logging::Logging;
 pub use manual::Manual;
 pub(crate) use output::detached_stderr;
-pub use peers::{ClusterArgs, Named, Peers};
+pub use peers::*;
 pub use recover::RecoverArgs;
 pub use redis::{Redis, RedisPort, RedisSecurity};
 pub use serving::{Running, Serving};

@@ -1,5 +1,6 @@
 //! Mutual TLS, implemented with `rustls`.
 
+mod any_name;
 mod credentials;
 mod pem;
 
@@ -14,6 +15,7 @@ use rustls::pki_types::ServerName;
 use rustls::server::ParsedCertificate;
 use rustls::{AlertDescription, ClientConnection, Connection, Error, ServerConnection};
 
+use self::any_name::AnyName;
 use self::credentials::{Credentials, Loaded};
 use super::id::ClusterId;
 use super::refusal::{ConnectionError, Reason, Refused};
@@ -110,6 +112,18 @@ impl Tls {
     pub(super) fn connect(&self, cluster: &ClusterId, node: NodeId) -> Result<Session, Refused> {
         let name = server_name(&cluster.host_of(node))?;
         let session = ClientConnection::new(self.loaded().connecting, name).map_err(refusal)?;
+        Ok(Session(Box::new(session.into())))
+    }
+
+    /// Creates a session to a node whose id is not known yet. The caller must check the certificate's name with
+    /// [`Session::is_for`] once the node has stated its id.
+    pub(super) fn connect_to_any(&self) -> Result<Session, Refused> {
+        let Loaded { connecting, roots, .. } = self.loaded();
+        let algorithms = connecting.crypto_provider().signature_verification_algorithms;
+        let mut config = Arc::unwrap_or_clone(connecting);
+        config.dangerous().set_certificate_verifier(Arc::new(AnyName { roots, algorithms }));
+        config.enable_sni = false;
+        let session = ClientConnection::new(config.into(), server_name("any")?).map_err(refusal)?;
         Ok(Session(Box::new(session.into())))
     }
 }

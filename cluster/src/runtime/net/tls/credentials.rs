@@ -51,6 +51,7 @@ struct Current {
 pub(super) struct Loaded {
     pub(super) accepting: Arc<ServerConfig>,
     pub(super) connecting: Arc<ClientConfig>,
+    pub(super) roots: Arc<RootCertStore>,
     /// The earliest expiry time of the certificate and its intermediates, in seconds since the Unix epoch.
     pub(super) expiry: Option<u64>,
 }
@@ -176,7 +177,7 @@ fn load(files: &[File; 3], contents: &[Vec<u8>; 3], is_mutual: bool) -> Result<L
     let mut connecting = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(of_own)?
-        .with_root_certificates(roots)
+        .with_root_certificates(Arc::clone(&roots))
         .with_client_auth_cert(chain, key)
         .map_err(of_own)?;
     // Disable session resumption, which would accept a certificate that has expired since the first handshake.
@@ -184,7 +185,7 @@ fn load(files: &[File; 3], contents: &[Vec<u8>; 3], is_mutual: bool) -> Result<L
     accepting.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
     connecting.resumption = Resumption::disabled();
     warn_of_expiry(own, expiry);
-    Ok(Loaded { accepting: Arc::new(accepting), connecting: Arc::new(connecting), expiry })
+    Ok(Loaded { accepting: Arc::new(accepting), connecting: Arc::new(connecting), roots, expiry })
 }
 
 /// Returns the earliest expiry time of the first certificate in `chain` and the intermediates on its path.
