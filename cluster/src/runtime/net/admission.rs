@@ -1,5 +1,5 @@
-//! Decides whether two nodes may communicate. Their settings must match, and neither may run on an old copy of its
-//! disk.
+//! Decides whether two nodes may communicate. Their settings and [lineages](super::lineage) must match, and neither may
+//! run on an old copy of its disk.
 //!
 //! Each side of a handshake sends a [`Declaration`] and checks the other side's. A node checks its own disk, because
 //! only that node has the disk's history. This check happens before the node sends a welcome or a message.
@@ -14,6 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::boot::{BootId, KnownBoots};
 use super::disk::Disk;
 use super::identity::Mark;
+use super::lineage::Ancestry;
 use super::mutants::{Bug, Planted};
 use super::refusal::{Reason, Refused};
 use crate::runtime::lock;
@@ -36,6 +37,15 @@ pub(super) struct Declaration {
     pub(super) own: Option<Mark>,
     /// The marks that the sender has stored for the receiver.
     yours: Vec<Mark>,
+    ancestry: Ancestry,
+}
+
+impl Declaration {
+    /// Returns `true` if a hello must not omit this declaration. An earlier release would mistake a restored node for a
+    /// later boot of its own peer.
+    pub(super) fn is_required(&self) -> bool {
+        matches!(self.ancestry, Ancestry::Restored(_))
+    }
 }
 
 /// A fact about a node's own disk that a peer has revealed.
@@ -49,7 +59,7 @@ pub(super) enum Finding {
 /// The checks that a server applies to its peers.
 pub(super) struct Admission {
     here: NodeId,
-    settings: Vec<(&'static str, String)>,
+    settings: Mutex<Vec<(&'static str, String)>>,
     disk: Option<Arc<Disk>>,
     /// The value of [`Node::TRACKS_DISKS`](crate::Node::TRACKS_DISKS).
     tracks_disks: bool,
@@ -104,7 +114,12 @@ impl Admission {
         report: impl Fn(Finding) + Send + Sync + 'static,
     ) -> Self {
         let (report, state) = (Box::new(report), Mutex::default());
-        Self { here, settings, disk, tracks_disks, report, state, planted }
+        Self { here, settings: Mutex::new(settings), disk, tracks_disks, report, state, planted }
+    }
+
+    /// Replaces the settings that later handshakes declare and compare.
+    pub(super) fn set_settings(&self, settings: Vec<(&'static str, String)>) {
+        *lock(&self.settings) = settings;
     }
 
     pub(super) fn disk(&self) -> Option<&Arc<Disk>> {
@@ -113,12 +128,12 @@ impl Admission {
 
     /// Returns this node's declaration to `peer`, or `None` if it has neither settings nor a directory.
     pub(super) fn declare(&self, peer: NodeId) -> Option<Declaration> {
-        let settings =
-            self.settings.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
-        (self.disk.is_some() || !self.settings.is_empty()).then(|| Declaration {
-            settings: settings.collect(),
+        let settings = lock(&self.settings);
+        (self.disk.is_some() || !settings.is_empty()).then(|| Declaration {
+            settings: settings.iter().map(|(name, it)| ((*name).to_owned(), it.clone())).collect(),
             own: self.disk.as_ref().map(|disk| disk.mark()),
             yours: self.disk.as_ref().map(|disk| disk.marks_of(peer)).unwrap_or_default(),
+            ancestry: self.disk.as_ref().map_or(Ancestry::Original, |disk| disk.ancestry()),
         })
     }
 
@@ -132,6 +147,8 @@ impl Admission {
         if let Some(theirs) = theirs {
             self.compare_settings(peer, theirs)?;
         }
+        // The marks of another lineage would make this node consider its own disk an old copy.
+        self.compare_lineages(peer, theirs.map_or(Ancestry::Original, |theirs| theirs.ancestry))?;
         match (&self.disk, theirs) {
             (Some(disk), Some(Declaration { own: Some(_), yours, .. }))
                 if !self.planted.is(Bug::ForgetsDisks) =>
@@ -153,20 +170,34 @@ impl Admission {
         if self.planted.is(Bug::IgnoresSettings) {
             return Ok(());
         }
-        for (name, own) in &self.settings {
+        for (name, own) in lock(&self.settings).iter() {
             let Some((_, value)) = theirs.settings.iter().find(|(other, _)| other == name) else {
                 continue;
             };
             if value != own {
-                let (here, value) = (self.here, value.replace(char::is_control, ""));
-                let mismatch = InvalidConfig::new(name, own, format!("{value}, as on {peer}"));
-                lock(&self.state).mismatches.insert(peer, (Instant::now(), mismatch));
-                let detail =
-                    format!("the setting `{name}` differs: {here} has {own}; {peer} has {value}");
-                return Err(Refused::new(Reason::Cluster, detail));
+                return Err(self.mismatch(peer, name, own, &value.replace(char::is_control, "")));
             }
         }
         Ok(())
+    }
+
+    fn compare_lineages(&self, peer: NodeId, theirs: Ancestry) -> Result<(), Refused> {
+        let own = self.disk.as_ref().map_or(Ok(Ancestry::Original), |disk| disk.meet(theirs));
+        let own = own.map_err(|error| Refused::new(Reason::Cluster, error.to_string()))?;
+        // Only a hello can be undecided. Its sender decides or disconnects when it receives the welcome.
+        if theirs == own || theirs == Ancestry::Undecided {
+            return Ok(());
+        }
+        Err(self.mismatch(peer, "lineage", &own.to_string(), &theirs.to_string()))
+    }
+
+    /// Records that the setting `name` differs on `peer`, and returns the refusal.
+    fn mismatch(&self, peer: NodeId, name: &'static str, own: &str, theirs: &str) -> Refused {
+        let mismatch = InvalidConfig::new(name, own, format!("{theirs}, as on {peer}"));
+        lock(&self.state).mismatches.insert(peer, (Instant::now(), mismatch));
+        let here = self.here;
+        let detail = format!("the setting `{name}` differs: {here} has {own}; {peer} has {theirs}");
+        Refused::new(Reason::Cluster, detail)
     }
 
     fn judge_own_disk(&self, disk: &Disk, peer: NodeId, marks: &[Mark]) -> Result<(), Refused> {

@@ -189,7 +189,7 @@ pub(super) fn replace(directory: &Path, name: &str, text: &str) -> Result<(), Da
     synced.map_err(failed("sync", directory))
 }
 
-fn failed(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
+pub(super) fn failed(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
     let path = path.to_owned();
     move |source| DataDirError::Failed { attempt, path, source }
 }

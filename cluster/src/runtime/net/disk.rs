@@ -1,14 +1,15 @@
-//! Stores a node's [identity](super::identity) in its directory.
+//! Stores a node's [identity](super::identity) and [lineage](super::lineage) in its directory.
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fs, io};
 
 use super::boot::BootId;
 use super::data_dir::{self, DataDirError};
 use super::identity::{Identity, Mark, Verdict};
 use super::jitter;
+use super::lineage::{Ancestry, Lineage};
 use crate::NodeId;
 use crate::runtime::lock;
 use crate::runtime::store::OpenError;
@@ -21,13 +22,13 @@ const REMEDY: &str = "empty it to replace the node as after a lost disk";
 
 /// The identity of a running node's disk.
 ///
-/// The connection thread reads and updates the identity in memory. Only [`save`](Self::save) waits for the disk.
+/// The connection thread reads and updates the identity in memory. It waits for the disk at most once, to store a lineage.
 #[derive(Debug)]
 pub(super) struct Disk {
     directory: PathBuf,
     state: Mutex<State>,
-    /// Whether the node has written a record since the last tick.
-    has_written: AtomicBool,
+    /// The number of records that the node has written since it started.
+    written: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -36,6 +37,9 @@ struct State {
     /// This node's latest durable mark. Later marks must not be sent to peers.
     durable: Mark,
     is_dirty: bool,
+    /// The number of written records at the last tick.
+    ticked_at: u64,
+    ancestry: Ancestry,
 }
 
 impl Disk {
@@ -53,10 +57,38 @@ impl Disk {
             let expected = format!("the node's latest data: {REMEDY}");
             return Err(DataDirError::Foreign { path: directory.to_owned(), found, expected });
         }
+        let ancestry = match Lineage::read(directory)? {
+            Some(lineage) => Ancestry::Restored(lineage),
+            None if is_empty => Ancestry::Undecided,
+            None => Ancestry::Original,
+        };
         let durable = identity.begin(boot);
         data_dir::replace(directory, FILE, &identity.to_string())?;
-        let state = Mutex::new(State { identity, durable, is_dirty: false });
-        Ok(Self { directory: directory.to_owned(), state, has_written: AtomicBool::new(false) })
+        let state =
+            Mutex::new(State { identity, durable, is_dirty: false, ticked_at: 0, ancestry });
+        Ok(Self { directory: directory.to_owned(), state, written: AtomicU64::new(0) })
+    }
+
+    pub(super) fn ancestry(&self) -> Ancestry {
+        match lock(&self.state).ancestry {
+            // A protocol may record its own start. A node that writes more without a peer is a cluster by itself.
+            Ancestry::Undecided if self.written.load(Ordering::Relaxed) > 1 => Ancestry::Original,
+            ancestry => ancestry,
+        }
+    }
+
+    /// Returns this node's ancestry after contact with a peer. An undecided node takes the peer's lineage durably.
+    pub(super) fn meet(&self, theirs: Ancestry) -> Result<Ancestry, DataDirError> {
+        let decided = match (self.ancestry(), theirs) {
+            (Ancestry::Undecided, Ancestry::Restored(lineage)) => {
+                lineage.write(&self.directory)?;
+                theirs
+            }
+            (Ancestry::Undecided, _) => Ancestry::Original,
+            (own, _) => own,
+        };
+        lock(&self.state).ancestry = decided;
+        Ok(decided)
     }
 
     /// Returns the latest mark that peers may store.
@@ -104,14 +136,15 @@ impl Disk {
 
     /// Notes that the node has written a record, so that the next save advances the tick.
     pub(super) fn note_write(&self) {
-        self.has_written.store(true, Ordering::Relaxed);
+        self.written.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Writes the file if anything has changed. Returns the new mark if the tick has advanced.
     pub(super) fn save(&self) -> Result<Option<Mark>, DataDirError> {
         let (text, mark) = {
             let mut state = lock(&self.state);
-            let has_written = self.has_written.swap(false, Ordering::Relaxed);
+            let written = self.written.load(Ordering::Relaxed);
+            let has_written = std::mem::replace(&mut state.ticked_at, written) != written;
             if !std::mem::take(&mut state.is_dirty) && !has_written {
                 return Ok(None);
             }
