@@ -44,6 +44,7 @@
 //! therefore deposed by the first message from a survivor, and is never elected again. The votes of the old nodes are
 //! not needed, because the new configuration does not include them.
 
+pub(crate) mod rewrite;
 mod skip;
 
 use std::path::{Path, PathBuf};
@@ -55,6 +56,7 @@ use cluster::{Boot, CorruptRecords, Members, NodeId, Now, Timestamp, WallTime};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use self::rewrite::{Rewrite, encode_state};
 use crate::log::entry::{Entry, Payload};
 use crate::record::Record;
 use crate::{Config, Configuration, DiskId, LogIndex, Position, Raft, StateMachine, Term};
@@ -222,6 +224,57 @@ impl<S: StateMachine, T: Store<Record<S::Command>>> Survivor<S, T> {
     /// [`RecoveryError::Witness`], [`RecoveryError::TooManyWitnesses`], [`RecoveryError::LastGeneration`] or
     /// [`RecoveryError::Store`].
     pub fn go_on_with(mut self, keep: &[NodeId]) -> Result<Configuration, RecoveryError> {
+        let (term, next) = self.plan(keep)?;
+        let payload = Payload::Configuration(Arc::new(next.clone()));
+        let entry = Entry { term, index: self.node.last_index().next(), payload };
+        self.store.append(Record::Ballot { term, vote: None })?;
+        self.store.append(Record::Entries(vec![entry].into()))?;
+        Box::new(self.store).close()?;
+        Ok(next)
+    }
+
+    /// Like [`go_on_with`](Survivor::go_on_with), but applies the whole log and then lets `adjust` change the state, for
+    /// example to skip the ids that lost entries may have issued.
+    ///
+    /// The result is stored as a snapshot, which the other survivors receive. The log continues at an index above 2^40.
+    ///
+    /// # Errors
+    /// Fails like `go_on_with`, or without effect with the error of `adjust`.
+    pub fn go_on_adjusted<E: From<RecoveryError>>(
+        mut self,
+        keep: &[NodeId],
+        adjust: impl FnOnce(&mut S) -> Result<(), E>,
+    ) -> Result<Configuration, E> {
+        let (term, next) = self.plan(keep)?;
+        self.node.commit = self.node.last_index();
+        self.node.apply();
+        adjust(&mut self.node.replica.machine)?;
+        self.store_snapshot(term, next.clone())?;
+        Ok(next)
+    }
+
+    fn store_snapshot(self, term: Term, configuration: Configuration) -> Result<(), RecoveryError> {
+        let Self { node, mut store } = self;
+        let state = encode_state(node.machine())
+            .map_err(|error| StoreError::Failed { because: error.to_string() })?;
+        // A node ignores a snapshot below its commit index. The term increases with the clock, so a later recovery on
+        // another survivor has a higher index, and replaces this snapshot.
+        let index = node.last_index().next().max(LogIndex::new(term.get()));
+        let rewrite = Rewrite {
+            position: Position { term, index },
+            configuration,
+            metadata: node.identities.metadata.clone(),
+            sessions: &node.replica.sessions,
+            state: &state,
+        };
+        for record in rewrite.records(&node.config, &node.members) {
+            store.append(record)?;
+        }
+        Ok(Box::new(store).close()?)
+    }
+
+    /// Returns the term and the configuration of a recovery that keeps the nodes in `keep`.
+    fn plan(&self, keep: &[NodeId]) -> Result<(Term, Configuration), RecoveryError> {
         let Survey { node, disk, term, last, configuration, .. } = self.survey();
         if last.index == LogIndex::ZERO {
             return Err(RecoveryError::Empty { node });
@@ -250,11 +303,6 @@ impl<S: StateMachine, T: Store<Record<S::Command>>> Survivor<S, T> {
         if let Some((witnesses, voters)) = next.too_many_witnesses() {
             return Err(RecoveryError::TooManyWitnesses { witnesses, voters });
         }
-        let payload = Payload::Configuration(Arc::new(next.clone()));
-        let entry = Entry { term, index: last.index.next(), payload };
-        self.store.append(Record::Ballot { term, vote: None })?;
-        self.store.append(Record::Entries(vec![entry].into()))?;
-        Box::new(self.store).close()?;
-        Ok(next)
+        Ok((term, next))
     }
 }
