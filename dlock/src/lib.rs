@@ -188,9 +188,12 @@ pub use message::{Action, Command, Event, Grant, LockInfo, Reply, Request, Respo
 #[cfg(feature = "mutants")]
 pub use mutants::{Bug, Mutant};
 pub use node::lock_node::LockNode;
+/// Backups of a [`ServiceNode`], re-exported so that users need no separate dependency on `raft`.
+pub use raft::backup;
 #[cfg(feature = "net")]
 pub use remote::hand_over;
 pub use service::node::ServiceNode;
+pub use service::restore::RecoverError;
 pub use table::state_machine::TableSnapshot;
 pub use table::{Change, LockTable, Outcome, Output, Query, WaitEnd};
 

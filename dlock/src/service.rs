@@ -5,6 +5,7 @@ mod limits;
 pub(crate) mod node;
 pub(crate) mod protocol;
 mod records;
+pub(crate) mod restore;
 mod sessions;
 mod state;
 mod subscribers;

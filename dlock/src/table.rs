@@ -7,6 +7,7 @@
 mod ended;
 mod lock;
 mod output;
+mod restore;
 pub(crate) mod state_machine;
 mod wait_queue;
 

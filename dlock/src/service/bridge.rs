@@ -28,6 +28,13 @@ impl Proxies {
         (self.0.get(name) != Some(&lock.token)).then_some(lock.owner)
     }
 
+    /// Updates the proxies after the table has assigned new tokens to its locks.
+    pub(super) fn reload_tokens(&mut self, table: &LockTable) {
+        for (name, token) in &mut self.0 {
+            *token = table.info(name, table.time()).map_or(*token, |lock| lock.token);
+        }
+    }
+
     /// Acquires `name` for a proxy, unless it is locked.
     pub(super) fn acquire(&mut self, table: &mut LockTable, name: &Resource, until: LogTime) {
         if table.is_locked(name) {

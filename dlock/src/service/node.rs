@@ -5,9 +5,10 @@ use std::path::Path;
 
 use cluster::store::Journal;
 use cluster::{
-    Boot, CorruptRecords, EffectsOf, Extended, InputOf, InvalidConfig, Members, Node, NodeId, Now,
-    Redirect, RequestId, Standing, Timestamp,
+    Access, Boot, CorruptRecords, EffectsOf, Extended, InputOf, InvalidConfig, Members, Node,
+    NodeId, Now, Redirect, RequestId, Standing, Timestamp,
 };
+use raft::backup::{self, Exports};
 use raft::recovery::{RecoveryError, Survivor};
 use raft::{Completed, Raft};
 
@@ -33,13 +34,15 @@ pub struct ServiceNode {
     lookups: BTreeMap<RequestId, Lookup>,
     /// Invariant: after a flush, set exactly if this node is the leader and has applied all entries of earlier terms.
     subscribers: Option<Subscribers>,
+    exports: Exports<ServiceState>,
 }
 
 /// The reply to a request, or `None` if the reply follows later.
 type Accepted = Result<Option<RecordReply>, Error>;
 
 impl ServiceNode {
-    /// Opens the write-ahead log of `node` for manual recovery, like [`LockNode::survivor`].
+    /// Opens the write-ahead log of `node` for manual recovery, like [`LockNode::survivor`]. Pass the result to
+    /// [`recover`](Self::recover).
     ///
     /// # Errors
     /// Fails in the same cases as [`Survivor::open`].
@@ -57,12 +60,15 @@ impl ServiceNode {
         let subscribers = self.subscribers.as_mut().filter(|_| self.core.is_current_leader());
         match (request, subscribers) {
             (RecordRequest::Probe, _) => Ok(Some(RecordReply::Done)),
+            (RecordRequest::Backup(request), _) => {
+                let reply = self.exports.request(now, id, request, &mut self.core.raft)?;
+                Ok(reply.map(RecordReply::Backup))
+            }
             (_, None) => Err(Error::NotLeader { leader: raft.leader() }),
             (RecordRequest::Enable { .. }, _) if is_enabled => Ok(Some(RecordReply::Done)),
             (RecordRequest::Enable { probed }, _) => {
-                // An entry that no majority can decode would block the log.
-                let voters = raft.configuration().voters();
-                if 2 * voters.iter().filter(|&id| probed.contains(id)).count() <= voters.len() {
+                // A member that cannot decode the entry could not follow the log.
+                if !raft.configuration().nodes().is_subset(&probed) {
                     return refuse(Refusal::NotEnabled);
                 }
                 self.update(now, id, Update::Enable)
@@ -121,13 +127,16 @@ impl ServiceNode {
         }
     }
 
-    /// Returns the reply to a completed update or lookup, and collects its topics. The core reports failures.
+    /// Returns the reply to a completed request, and collects its topics. The core reports failures.
     fn complete(
         &mut self,
         now: Now,
         completed: &mut Completed<ServiceState>,
         topics: &mut Vec<u64>,
     ) -> Option<(RequestId, RecordReply)> {
+        if let Some((id, reply)) = self.exports.complete(now, completed, &self.core.raft) {
+            return Some((id, RecordReply::Backup(reply)));
+        }
         match completed {
             Completed::Applied { request, output, .. } => {
                 topics.append(&mut output.topics);
@@ -167,13 +176,14 @@ fn refuse(refusal: Refusal) -> Accepted {
     Ok(Some(RecordReply::Refused(refusal)))
 }
 
-fn log_config(config: &Config) -> raft::Config<ServiceState> {
+pub(super) fn log_config(config: &Config) -> raft::Config<ServiceState> {
     config.raft_for(UPDATE_MAX)
 }
 
 impl Node for ServiceNode {
     const PATTERN: &'static str = LockNode::PATTERN;
     const TRACKS_DISKS: bool = LockNode::TRACKS_DISKS;
+    const CHANGES_MEMBERS: bool = LockNode::CHANGES_MEMBERS;
 
     type Config = Config;
     type Request = ServiceRequest;
@@ -200,7 +210,12 @@ impl Node for ServiceNode {
         _out: &mut EffectsOf<Self>,
     ) -> Result<Self, CorruptRecords> {
         let core = Core::new(Raft::boot_core(&log_config(config), boot)?, config);
-        Ok(Self { core, lookups: BTreeMap::new(), subscribers: None })
+        Ok(Self {
+            core,
+            lookups: BTreeMap::new(),
+            subscribers: None,
+            exports: Exports::new(Self::PATTERN),
+        })
     }
 
     fn handle(&mut self, now: Now, input: InputOf<Self>, out: &mut EffectsOf<Self>) {
@@ -216,6 +231,10 @@ impl Node for ServiceNode {
         }
     }
 
+    fn on_members_changed(&mut self, _: Now, members: &Members, _: &mut EffectsOf<Self>) {
+        self.core.raft.set_members(members);
+    }
+
     fn flush(&mut self, now: Now, out: &mut EffectsOf<Self>) {
         let mut topics = Vec::new();
         for mut completed in self.core.begin_flush(now, out) {
@@ -226,6 +245,7 @@ impl Node for ServiceNode {
         }
         self.core.end_flush(now, out);
         self.notify(now, topics, out);
+        self.exports.expire(now);
     }
 
     fn deadline(&self) -> Option<Timestamp> {
@@ -235,6 +255,10 @@ impl Node for ServiceNode {
 
     fn standing(&self, now: Now) -> Standing {
         self.core.raft.standing(now)
+    }
+
+    fn problem(&self) -> Option<String> {
+        self.core.raft.problem()
     }
 
     fn gauges(&self) -> Vec<(&'static str, u64)> {
@@ -252,8 +276,35 @@ impl Node for ServiceNode {
         Raft::<ServiceState>::message_size(message)
     }
 
+    fn access(request: &ServiceRequest) -> Access {
+        match request {
+            Extended::Released(request) => LockNode::access(request),
+            Extended::Extension(request) => request.access(),
+            _ => Access::Admin,
+        }
+    }
+
     fn redirect(response: &ServiceResponse) -> Option<Redirect> {
         let Extended::Released(response) = response else { return None };
         LockNode::redirect(response)
+    }
+}
+
+impl backup::Source for ServiceNode {
+    fn backup_request(request: backup::Request) -> ServiceRequest {
+        Extended::Extension(RecordRequest::Backup(request))
+    }
+
+    fn backup_reply(response: ServiceResponse) -> Result<backup::Reply, backup::Error> {
+        match response {
+            Extended::Extension(RecordReply::Backup(reply)) => Ok(reply),
+            Extended::Released(Err(error)) => Err(backup::Error::Refused(error.to_string())),
+            _ => Err(backup::Error::Refused("the reply does not match the request".to_owned())),
+        }
+    }
+
+    #[cfg(feature = "mutants")]
+    fn plant_backup_bug(&mut self, bug: backup::Bug) {
+        self.exports.plant_bug(bug);
     }
 }

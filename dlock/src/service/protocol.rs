@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster::{Extended, NodeId};
-use raft::{Chunk, Term};
+use cluster::{Access, Extended, NodeId};
+use raft::{Chunk, Term, backup};
 use serde::{Deserialize, Serialize};
 
 use crate::{Owner, Request, Resource, Response};
@@ -21,7 +21,7 @@ pub(crate) type ServiceResponse = Extended<Response, RecordReply>;
 pub enum RecordRequest {
     /// Tests whether a node supports records. Every node that can decode the request replies with `Done`.
     Probe,
-    /// Enables records, unless they are enabled. `probed` must contain a majority of the voters.
+    /// Enables records, unless they are enabled. `probed` must contain every node of the configuration.
     Enable {
         probed: BTreeSet<NodeId>,
     },
@@ -32,6 +32,20 @@ pub enum RecordRequest {
         client: u64,
         cursor: Option<Cursor>,
     },
+    /// A step of a backup, which does not require records to be enabled.
+    Backup(backup::Request),
+}
+
+impl RecordRequest {
+    pub(super) fn access(&self) -> Access {
+        match self {
+            // Every client sends this form when it connects. It only tests whether records are enabled.
+            Self::Enable { probed } if probed.is_empty() => Access::Read,
+            Self::Probe | Self::Lookup(_) | Self::Poll { .. } => Access::Read,
+            Self::Enable { .. } | Self::Update(_) => Access::Write,
+            Self::Backup(_) => Access::Admin,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -96,13 +110,14 @@ pub enum RecordReply {
         topics: Option<Vec<u64>>,
     },
     Refused(Refusal),
+    Backup(backup::Reply),
 }
 
 /// The reason why a request had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
-    #[error("the first dlock:// client of a cluster must reach a majority of its nodes")]
+    #[error("the first dlock:// client of a cluster must reach all of its nodes")]
     NotEnabled,
     #[error("{0}")]
     Invalid(String),

@@ -53,11 +53,23 @@ impl Sessions {
         self.by_expiry.insert((expires_at, id));
     }
 
-    /// Restarts the TTL of a session. Returns `false` if the session has ended.
+    /// Restarts the TTL of a session. Returns `false` if the session has ended or is a timer.
     pub(super) fn renew(&mut self, now: LogTime, id: u64) -> bool {
-        let Some(Session { ttl, client, .. }) = self.close(id) else { return false };
+        let Some(&Session { ttl, client: client @ Some(_), .. }) = self.get(id) else {
+            return false;
+        };
+        self.close(id);
         self.open(now, id, ttl, client);
         true
+    }
+
+    /// Turns the session of each client into a timer that runs for the session's TTL.
+    pub(super) fn revoke(&mut self, now: LogTime) {
+        let mut by_id = std::mem::take(&mut self.by_id);
+        for session in by_id.values_mut().filter(|session| session.client.is_some()) {
+            (session.client, session.expires_at) = (None, now.after(session.ttl));
+        }
+        *self = by_id.into();
     }
 
     pub(super) fn close(&mut self, id: u64) -> Option<Session> {

@@ -82,6 +82,14 @@ impl ServiceState {
         self.sessions.last_expiry(&self.records.get(name)?.holders)
     }
 
+    /// Makes all leases and sessions end after one more TTL. See [`LockTable::revoke_leases`].
+    pub(super) fn revoke_leases(&mut self) {
+        self.table.revoke_leases();
+        self.proxies.reload_tokens(&self.table);
+        self.sessions.revoke(self.table.time());
+        self.update_proxies(&self.proxies.names(), &mut Vec::new());
+    }
+
     fn apply_action(&mut self, at: LogTime, action: &Action, changes: &mut Vec<Change>) -> Outcome {
         if self.is_enabled && acts_as_proxy(action) {
             return Outcome::Answer(Err(Error::NotHolder));
@@ -112,8 +120,8 @@ impl ServiceState {
                 reply
             }
             Update::Open { ttl, client } => {
-                // A cluster that is restored from a backup repeats tokens. Adding the time keeps a surviving client from
-                // mistaking a new session for its own.
+                // A cluster that is rebuilt from empty directories repeats tokens. Adding the time keeps a surviving client
+                // from mistaking a new session for its own.
                 let id = self.table.issue_token().get().wrapping_add(now.as_nanos());
                 self.sessions.open(now, id, ttl, client);
                 RecordReply::Opened(id)

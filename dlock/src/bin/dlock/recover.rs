@@ -11,7 +11,7 @@ pub(crate) fn run(left: &RecoverArgs) -> anyhow::Result<()> {
     let survey = survivor.survey();
     // Reconfigure before printing, so that a closed standard output cannot abort the recovery.
     let keep = left.go_on_with();
-    let gone_on = (!keep.is_empty()).then(|| survivor.go_on_with(keep)).transpose()?;
+    let gone_on = (!keep.is_empty()).then(|| ServiceNode::recover(survivor, keep)).transpose()?;
     say!("the log of {id} ends at {:?}", survey.last)?;
     say!("its configuration is {}", survey.configuration)?;
     if let Some(configuration) = gone_on {

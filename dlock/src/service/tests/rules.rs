@@ -30,12 +30,12 @@ fn fail_over(world: &mut World) {
 }
 
 #[test]
-fn records_are_enabled_only_after_a_majority_was_probed() {
+fn records_are_enabled_only_after_every_member_was_probed() {
     let mut world = World::new(1);
-    for request in [enable(&[1, 9]), update(Update::Enable), open(SECOND)] {
+    for request in [enable(&[1, 3, 9]), update(Update::Enable), open(SECOND)] {
         assert_eq!(world.ask(request), RecordReply::Refused(Refusal::NotEnabled));
     }
-    assert_eq!(world.ask(enable(&[1, 3])), RecordReply::Done);
+    assert_eq!(world.ask(enable(&[1, 2, 3])), RecordReply::Done);
     fail_over(&mut world);
     assert_eq!(world.ask(enable(&[])), RecordReply::Done);
 }

@@ -39,7 +39,7 @@ impl World {
 
     pub(super) fn enabled(seed: u64) -> Self {
         let mut world = Self::new(seed);
-        assert_eq!(world.ask(enable(&[1, 2])), RecordReply::Done);
+        assert_eq!(world.ask(enable(&[1, 2, 3])), RecordReply::Done);
         world
     }
 
