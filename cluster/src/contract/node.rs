@@ -101,6 +101,12 @@ pub trait Node: Sized + Send + 'static {
     /// called like [`handle`](Node::handle), and only if [`CHANGES_MEMBERS`](Node::CHANGES_MEMBERS) is set.
     fn on_members_changed(&mut self, _now: Now, _members: &Members, _out: &mut EffectsOf<Self>) {}
 
+    /// Adapts the configuration for a node that joins a running cluster. With the result, a node whose disk is empty
+    /// must wait for the other nodes instead of founding a cluster. The default implementation returns `config`.
+    fn joining(config: Self::Config) -> Self::Config {
+        config
+    }
+
     /// Gives the node a waker that schedules a [`flush`](Node::flush) from any thread.
     ///
     /// Runtimes that run in real time call this method once, between the boot and the first flush. A node that receives
