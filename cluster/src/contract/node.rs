@@ -101,6 +101,15 @@ pub trait Node: Sized + Send + 'static {
     /// called like [`handle`](Node::handle), and only if [`CHANGES_MEMBERS`](Node::CHANGES_MEMBERS) is set.
     fn on_members_changed(&mut self, _now: Now, _members: &Members, _out: &mut EffectsOf<Self>) {}
 
+    /// Like [`validate`](Node::validate), but for a list that has changed since the cluster was configured. The
+    /// configuration may then name removed nodes, or lack added nodes.
+    ///
+    /// # Errors
+    /// Returns an error that names the setting with which the node cannot run.
+    fn validate_changed(config: &Self::Config, members: &Members) -> Result<(), InvalidConfig> {
+        Self::validate(config, members)
+    }
+
     /// Adapts the configuration for a node that joins a running cluster. With the result, a node whose disk is empty
     /// must wait for the other nodes instead of founding a cluster. The default implementation returns `config`.
     fn joining(config: Self::Config) -> Self::Config {
