@@ -193,6 +193,11 @@ mod compat;
 mod explore;
 mod mutants;
 
+pub mod durable;
+pub mod service;
+#[cfg(feature = "sqlite")]
+pub mod sqlite;
+
 mod client;
 mod group;
 mod observe;
@@ -204,6 +209,7 @@ pub use client::{Call, CallError, CallErrorKind, Handle};
 pub use cluster;
 pub use cluster::many::GroupId;
 pub use config::Config;
+pub use durable::{Durable, DurableMachine};
 pub use error::{Error, WitnessRefusal};
 pub use group::{Builder, Group, Groups, GroupsBuilder, StartError};
 pub use id::{LogIndex, Position, Round, Sequence, SessionId, Term};
@@ -222,6 +228,7 @@ pub use record::{Checkpoint, Record};
 #[cfg(feature = "net")]
 pub use remote::{hand_over, hand_over_groups, observe};
 pub use request::{Completed, Event, ReadLevel, Reply, Request, Response, Submission};
+pub use service::{Client, Service};
 pub use snapshot::{Chunk, Image, Part, Snapshot, SnapshotId, Unreadable};
 pub use status::{Follower, MemberStatus, Status};
 

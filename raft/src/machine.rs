@@ -7,6 +7,7 @@ use postcard::ser_flavors::Size;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::durable::Open;
 use crate::{LogIndex, Snapshot};
 
 /// A deterministic state machine that is replicated through the log.
@@ -15,6 +16,8 @@ use crate::{LogIndex, Snapshot};
 /// **[`apply`](StateMachine::apply) must therefore be a function of the state and the command.** It must not depend on
 /// a clock, on randomness, or on the iteration order of a `HashMap`. After a restart, a node restores its last
 /// snapshot, or the initial state, and replays the log from there.
+///
+/// For a state that is stored in a database, implement [`DurableMachine`](crate::DurableMachine) instead.
 pub trait StateMachine: Clone + Send + 'static {
     /// A command that changes the state.
     ///
@@ -64,6 +67,17 @@ pub trait StateMachine: Clone + Send + 'static {
     /// The default implementation serializes the command, and the leader calls it about three times per command.
     /// Override it if the size can be computed more cheaply, for example from a few lengths.
     fn size_of(command: &Self::Command) -> usize {
-        postcard::serialize_with_flavor(command, Size::default()).unwrap_or(usize::MAX)
+        encoded_size(command)
     }
+
+    /// Only [`Durable`](crate::Durable) implements this method.
+    #[doc(hidden)]
+    fn durable_opener(&self) -> Option<&Open<Self>> {
+        None
+    }
+}
+
+/// Returns the size of `value` in postcard format, or `usize::MAX` if it cannot be encoded.
+pub(crate) fn encoded_size(value: &impl Serialize) -> usize {
+    postcard::serialize_with_flavor(value, Size::default()).unwrap_or(usize::MAX)
 }

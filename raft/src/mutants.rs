@@ -299,6 +299,14 @@ impl Mutant {
 #[cfg_attr(not(feature = "mutants"), expect(unreachable_pub, reason = "public with the feature"))]
 #[non_exhaustive]
 pub enum Bug {
+    /// A durable machine commits the client sessions without the commands that they have applied.
+    CommitsWithoutOutputs,
+    /// The log is compacted before the durable machine has committed the entries.
+    CompactsBeforeCommit,
+    /// A watch returns commands that were skipped as duplicates.
+    WatchRepeatsRetries,
+    /// A watch that has fallen behind continues after the compacted entries, without an error.
+    WatchHidesCompaction,
     /// Without pre-vote, a candidate forgets that it has voted for itself.
     ForgetsOwnVoteWithoutPreVote,
     /// When a snapshot is due while another is being written, the older snapshot is given the newer position.
@@ -315,6 +323,10 @@ pub enum Bug {
 impl Bug {
     /// Every bug in this enum.
     pub const ALL: &[Self] = &[
+        Self::CommitsWithoutOutputs,
+        Self::CompactsBeforeCommit,
+        Self::WatchRepeatsRetries,
+        Self::WatchHidesCompaction,
         Self::ForgetsOwnVoteWithoutPreVote,
         Self::RelabelsPendingSnapshot,
         Self::CountsBeforeRenewal,

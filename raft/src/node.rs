@@ -12,8 +12,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
 
 use cluster::{
-    Boot, CorruptRecords, EffectsOf, Input, InputOf, InvalidConfig, Members, Node, NodeId, Now,
-    PersistCount, Redirect, RequestId, Rng, Standing, Timestamp,
+    Access, Boot, CorruptRecords, EffectsOf, Input, InputOf, InvalidConfig, Members, Node, NodeId,
+    Now, PersistCount, Redirect, RequestId, Rng, Standing, Timestamp,
 };
 
 use crate::election::state::Election;
@@ -115,19 +115,16 @@ impl<S: StateMachine> Node for Raft<S> {
         boot: Boot<Self::Record>,
         _out: &mut EffectsOf<Self>,
     ) -> Result<Self, CorruptRecords> {
+        if config.machine.durable_opener().is_some() {
+            let problem = "a durable machine needs a `raft::Service` node".to_owned();
+            return Err(CorruptRecords { node: boot.id, position: 0, problem });
+        }
         Self::boot_core(config, boot)
     }
 
     fn handle(&mut self, now: Now, input: InputOf<Self>, out: &mut EffectsOf<Self>) {
-        self.snapshots.only_synced &= matches!(input, Input::Durable(_));
         mem::swap(&mut self.out, out);
-        match input {
-            Input::Request { id, body } => self.on_request(now, id, body),
-            Input::Message { from, body } => self.on_message(now, from, body),
-            Input::Ended { node } => self.ended(now, node),
-            Input::Timer => self.on_timer(now),
-            Input::Durable(upto) => self.on_durable(now, upto),
-        }
+        self.on_input(now, input);
         mem::swap(&mut self.out, out);
     }
 
@@ -138,18 +135,15 @@ impl<S: StateMachine> Node for Raft<S> {
     fn flush(&mut self, now: Now, out: &mut EffectsOf<Self>) {
         mem::swap(&mut self.out, out);
         self.end_batch(now);
-        self.snapshots.only_synced = true;
-        self.answer();
-        for event in self.events.drain(..) {
-            self.out.emit(event);
-        }
+        self.report();
         mem::swap(&mut self.out, out);
     }
 
     fn deadline(&self) -> Option<Timestamp> {
         let hurries = self.snapshots.writing.as_ref().is_some_and(Writing::hurries);
         // An acknowledgement that was held back is due as soon as the backlog is applied.
-        if self.replica.backlog.is_some() || self.ack.is_some() || hurries {
+        let has_backlog = self.replica.backlog.is_some() || self.ack.is_some();
+        if has_backlog && !self.replica.is_external || hurries {
             return Some(Timestamp::ZERO);
         }
         match &self.role {
@@ -181,6 +175,20 @@ impl<S: StateMachine> Node for Raft<S> {
         config.message_max()
     }
 
+    fn access(request: &Request<S>) -> Access {
+        match request {
+            Request::Read(_)
+            | Request::ReadLocal(_)
+            | Request::ReadAt(..)
+            | Request::Committed { .. }
+            | Request::Status => Access::Read,
+            Request::Write(_) | Request::Open | Request::Submit(_) | Request::Close(_) => {
+                Access::Write
+            }
+            Request::Transfer { .. } | Request::Change(_) => Access::Admin,
+        }
+    }
+
     fn redirect(response: &Response<S>) -> Option<Redirect> {
         match response {
             Err(Error::NotLeader { leader }) => Some(Redirect { to: *leader }),
@@ -192,6 +200,27 @@ impl<S: StateMachine> Node for Raft<S> {
 
 // Requests and responses.
 impl<S: StateMachine> Raft<S> {
+    #[inline]
+    pub(crate) fn on_input(&mut self, now: Now, input: InputOf<Self>) {
+        self.snapshots.only_synced &= matches!(input, Input::Durable(_));
+        match input {
+            Input::Request { id, body } => self.on_request(now, id, body),
+            Input::Message { from, body } => self.on_message(now, from, body),
+            Input::Ended { node } => self.ended(now, node),
+            Input::Timer => self.on_timer(now),
+            Input::Durable(upto) => self.on_durable(now, upto),
+        }
+    }
+
+    /// Sends the responses and emits the events of a batch that has ended.
+    pub(crate) fn report(&mut self) {
+        self.snapshots.only_synced = true;
+        self.answer();
+        for event in self.events.drain(..) {
+            self.out.emit(event);
+        }
+    }
+
     fn on_request(&mut self, now: Now, id: RequestId, request: Request<S>) {
         // An accepted request is answered when it completes, unless its arm responds immediately.
         let accepted = match request {
@@ -203,7 +232,8 @@ impl<S: StateMachine> Raft<S> {
                 self.read_index(now, id).map(|()| self.reads.queries.push_back((id, query)))
             }
             Request::ReadLocal(query) | Request::ReadAt(ReadLevel::Local, query) => {
-                let answer = self.serves_queries().and_then(|()| self.look_up(&query));
+                let answer =
+                    self.serves_queries().and_then(|()| self.query(&query).map(Reply::Answer));
                 return self.out.respond_now(id, answer);
             }
             Request::ReadAt(level, query) => {
@@ -252,7 +282,7 @@ impl<S: StateMachine> Raft<S> {
                 }
                 Completed::Readable { request } => {
                     if let Some(query) = self.take_query(request) {
-                        self.out.respond_now(request, self.look_up(&query));
+                        self.out.respond_now(request, self.query(&query).map(Reply::Answer));
                     }
                 }
                 Completed::Transferred { request, to } => {
@@ -272,9 +302,9 @@ impl<S: StateMachine> Raft<S> {
     }
 
     /// Runs `query` on the state machine. A query changes no state, so the node can continue after a panic.
-    fn look_up(&self, query: &S::Query) -> Response<S> {
+    pub(crate) fn query(&self, query: &S::Query) -> Result<S::Answer, Error> {
         let answer = catch_unwind(AssertUnwindSafe(|| self.replica.machine.query(query)));
-        answer.map(Reply::Answer).map_err(|_| Error::QueryPanicked)
+        answer.map_err(|_| Error::QueryPanicked)
     }
 
     /// Removes and returns the query of `request`. The linear search is fast, because reads of the same level almost
@@ -427,7 +457,7 @@ impl<S: StateMachine> Raft<S> {
         }
     }
 
-    fn end_batch(&mut self, now: Now) {
+    pub(crate) fn end_batch(&mut self, now: Now) {
         self.save_hard_state();
         if !self.identities.bootstrap.greeted {
             self.greet();
@@ -475,6 +505,9 @@ impl<S: StateMachine> Raft<S> {
     /// Applies the committed entries, and starts a snapshot if one is due. If the time budget runs out, the remaining
     /// entries are left to the next flush, so that heartbeats and responses can be sent in between.
     pub(crate) fn apply(&mut self) {
+        if self.replica.is_external && !self.is_witness() {
+            return;
+        }
         // By invariant 1, `min` has no effect. If a bug breaks the invariant, the node should expose it and not hang.
         let upto = self.commit.min(self.log.last_index());
         let budget = self.out.patience().map(|budget| budget.min(self.config.heartbeat / 2));
@@ -483,7 +516,7 @@ impl<S: StateMachine> Raft<S> {
         let mut begun = None;
         while self.replica.applied < upto {
             let next = self.next_snapshot().min(self.replica.applied.plus(part));
-            self.apply_upto(upto.min(next));
+            self.apply_upto(upto.min(next), S::apply);
             self.begin_snapshot_if_due();
             if let Some(budget) = budget.filter(|_| self.replica.applied < upto) {
                 let now = Instant::now();
@@ -497,8 +530,12 @@ impl<S: StateMachine> Raft<S> {
         self.replica.backlog = None;
     }
 
-    /// Applies the committed entries up to `upto`.
-    fn apply_upto(&mut self, upto: LogIndex) {
+    /// Applies the committed entries up to `upto`. `run` returns the output of each new command.
+    pub(crate) fn apply_upto(
+        &mut self,
+        upto: LogIndex,
+        run: impl FnMut(&mut S, LogIndex, &S::Command) -> S::Output,
+    ) {
         let applied = self.replica.applied;
         let count = upto.since(applied);
         self.completed.reserve(count);
@@ -506,7 +543,7 @@ impl<S: StateMachine> Raft<S> {
         let batch = (self.log.slices(applied.next(), count), upto, own_from);
         let planted = (self.id, self.config.planted);
         let (bytes, repeats) =
-            self.replica.apply(batch, &mut self.proposals, &mut self.completed, planted);
+            self.replica.apply(batch, &mut self.proposals, &mut self.completed, planted, run);
         self.snapshots.grown += bytes;
         self.counts.repeats += repeats;
     }

@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::CallError;
-pub(crate) use events::Span;
+pub(crate) use events::{Span, on_machine_problem};
 pub(crate) use watch::Watch;
 #[cfg(feature = "net")]
 pub(crate) use watch::watch;

@@ -7,10 +7,12 @@ use cluster::call::{Caller, TimerThread};
 use cluster::many::{GroupId, Many, Tagged};
 use cluster::net::{Address, ClusterId, NetNode, Remote, Server, StartError, parse_nodes};
 use cluster::{NodeId, Port};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::client::ClientState;
 use crate::observe::{self, Meter};
-use crate::{Event, Handle, Raft, Request, StateMachine};
+use crate::{Client, Event, Handle, Raft, Request, Service, StateMachine};
 
 /// The timeout for the leadership transfer before a shutdown.
 const HAND_OVER: Duration = Duration::from_secs(2);
@@ -114,10 +116,51 @@ pub fn observe<S: StateMachine>(server: &Server<Raft<S>>) -> Result<(), StartErr
 where
     Raft<S>: NetNode<Event = Event>,
 {
-    let handle = unwatched(server.port()?, Arc::new(TimerThread::start()));
+    observe_through(server, server.port()?)
+}
+
+fn observe_through<S: StateMachine, N: NetNode<Event = Event>>(
+    server: &Server<N>,
+    port: Arc<dyn Port<Raft<S>>>,
+) -> Result<(), StartError> {
+    let handle = unwatched(port, Arc::new(TimerThread::start()));
     let group = Arc::from(server.cluster().to_string());
     let watch = observe::watch(&group, server.subscribe(), &[server.id()], &handle);
     let failed =
         |source| StartError::System { attempt: "cannot watch the node".to_owned(), source };
     watch.map(drop).map_err(failed)
+}
+
+impl<S: StateMachine> Service<S>
+where
+    S::Query: Serialize + DeserializeOwned,
+    S::Answer: Serialize + DeserializeOwned,
+{
+    /// Transfers leadership before a shutdown, like [`hand_over`].
+    pub fn hand_over(server: &Server<Self>) {
+        if server.state().leads() {
+            let _ = server.ask(Request::Transfer { to: None }.into(), HAND_OVER);
+        }
+    }
+
+    /// Reports the node's metrics and log events, like [`observe`](fn@observe).
+    ///
+    /// # Errors
+    /// Fails with [`StartError::System`] if the operating system has run out of threads or file descriptors.
+    pub fn observe(server: &Server<Self>) -> Result<(), StartError> {
+        observe_through(server, Self::core_port(server.port()?))
+    }
+}
+
+impl<S: StateMachine> Client<S>
+where
+    Service<S>: NetNode,
+{
+    /// Creates a client for a cluster in other processes, like [`Handle::connect_to`].
+    ///
+    /// # Errors
+    /// The same as for [`Handle::connect_to`].
+    pub fn connect_to(cluster: &str, nodes: &str) -> Result<Self, StartError> {
+        Ok(Self::over(Remote::builder(cluster.parse()?, parse_nodes(nodes)?).connect()?))
+    }
 }

@@ -7,3 +7,4 @@ pub(crate) mod leader;
 pub(crate) mod leadership;
 pub(crate) mod progress;
 pub(crate) mod proposals;
+pub(crate) mod skipped;

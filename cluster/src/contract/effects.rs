@@ -171,6 +171,22 @@ impl<M, R, P, E> Effects<M, R, P, E> {
         }));
     }
 
+    /// Like [`append`](Self::append), but converts and keeps all effects. Use this for a node that wraps another node.
+    pub fn forward<N: Into<M>, Q: Into<P>>(&mut self, part: &mut Effects<N, R, Q, E>) {
+        self.persisted = part.persisted;
+        self.list.extend(part.list.drain(..).map(|effect| match effect {
+            Effect::Persist(record) => Effect::Persist(record),
+            Effect::Send { to, message, gate } => {
+                Effect::Send { to, message: message.into(), gate }
+            }
+            Effect::Respond { request, response, gate } => {
+                Effect::Respond { request, response: response.into(), gate }
+            }
+            Effect::Emit(event) => Effect::Emit(event),
+            Effect::Forget { before } => Effect::Forget { before },
+        }));
+    }
+
     /// Returns the number of records persisted since boot.
     pub fn persisted(&self) -> PersistCount {
         self.persisted

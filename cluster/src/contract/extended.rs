@@ -66,6 +66,17 @@ impl<R, X> Extended<R, X> {
             Self::Extension(extension) => Err(extension),
         }
     }
+
+    /// Like [`into_released`](Self::into_released), but borrows the value.
+    ///
+    /// # Errors
+    /// Returns the extension if `R` has no variant for this value.
+    pub fn as_released(&self) -> Result<&R, &X> {
+        match self {
+            Self::Released(released) => Ok(released),
+            Self::Extension(extension) => Err(extension),
+        }
+    }
 }
 
 impl<R, X> From<R> for Extended<R, X> {

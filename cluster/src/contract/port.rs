@@ -86,6 +86,14 @@ impl<P> ReplyTo<P> {
         self.tell(outcome);
     }
 
+    /// Returns a handle for responses of another type, which `convert` turns into the outcome of this handle.
+    pub fn adapt<Q: 'static>(self, convert: fn(Q) -> Result<P, NoAnswer>) -> ReplyTo<Q>
+    where
+        P: 'static,
+    {
+        self.through(|sink| Arc::new(Adapter { sink, convert }))
+    }
+
     /// Converts this handle to another response type by wrapping the sink with `adapt`.
     pub(crate) fn through<Q>(
         mut self,
@@ -99,6 +107,17 @@ impl<P> ReplyTo<P> {
             // This usually runs on a node's thread, which must survive a panic in a client's waker.
             let _ = catch_unwind(AssertUnwindSafe(|| sink.complete(self.tag, outcome)));
         }
+    }
+}
+
+struct Adapter<Q, P> {
+    sink: Arc<dyn Sink<P>>,
+    convert: fn(Q) -> Result<P, NoAnswer>,
+}
+
+impl<Q, P> Sink<Q> for Adapter<Q, P> {
+    fn complete(self: Arc<Self>, tag: u64, outcome: Result<Q, NoAnswer>) {
+        Arc::clone(&self.sink).complete(tag, outcome.and_then(self.convert));
     }
 }
 

@@ -62,8 +62,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Boot, CorruptRecords, Effect, EffectsOf, Epoch, Gate, Input, InputOf, InvalidConfig, Members,
-    Node, Now, Redirect, Rng, Role, Standing, Timestamp,
+    Access, Boot, CorruptRecords, Effect, EffectsOf, Epoch, Gate, Input, InputOf, InvalidConfig,
+    Members, Node, Now, Redirect, Rng, Role, Standing, Timestamp,
 };
 
 pub use bundles::Bundle;
@@ -421,7 +421,7 @@ impl<N: Node> Node for Many<N> {
         messages.iter().map(|message| N::message_size(&message.body)).sum()
     }
 
-    fn access(request: &Self::Request) -> crate::Access {
+    fn access(request: &Self::Request) -> Access {
         N::access(&request.body)
     }
 

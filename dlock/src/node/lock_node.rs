@@ -4,8 +4,8 @@ use std::path::Path;
 
 use cluster::store::Journal;
 use cluster::{
-    Boot, CorruptRecords, EffectsOf, InputOf, InvalidConfig, Members, Node, NodeId, Now, Redirect,
-    Standing, Timestamp,
+    Access, Boot, CorruptRecords, EffectsOf, InputOf, InvalidConfig, Members, Node, NodeId, Now,
+    Redirect, Standing, Timestamp,
 };
 use raft::Raft;
 use raft::recovery::{RecoveryError, Survivor};
@@ -140,6 +140,18 @@ impl Node for LockNode {
 
     fn message_size(message: &Self::Message) -> usize {
         Raft::<LockTable>::message_size(message)
+    }
+
+    fn access(request: &Request) -> Access {
+        match request {
+            Request::IsLocked { .. } | Request::Info { .. } | Request::List => Access::Read,
+            Request::TryAcquire { .. }
+            | Request::Acquire { .. }
+            | Request::Release { .. }
+            | Request::Renew { .. }
+            | Request::Cancel { .. } => Access::Write,
+            Request::HandOver | Request::Readmit { .. } | Request::Remove { .. } => Access::Admin,
+        }
     }
 
     fn redirect(response: &Response) -> Option<Redirect> {

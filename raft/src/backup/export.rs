@@ -123,15 +123,11 @@ impl<S: StateMachine> Exports<S> {
         }
         let index = raft.applied_index();
         let position = Position { term: raft.log.term_at(index).unwrap_or(raft.term()), index };
-        let taken_at = Duration::from_nanos(now.wall.as_nanos()).as_secs();
         // The id must not match an export of another node or boot, or a client could combine two states.
         let export = Digest::of(&(raft.id(), raft.identity(), raft.term(), id));
         let (snapshot, used_at) = (Some(S::Snapshot::take(raft.machine())), now.monotonic);
         self.open.insert(export, Export { snapshot, part: Vec::new(), part_offset: 0, used_at });
-        Reply::Begun {
-            export,
-            manifest: Manifest { kind: self.kind.to_owned(), position, taken_at },
-        }
+        Reply::Begun { export, manifest: Manifest::new(self.kind, position, now) }
     }
 }
 

@@ -78,3 +78,10 @@ pub trait Source: Node {
     #[cfg(feature = "mutants")]
     fn plant_backup_bug(&mut self, _bug: super::mutants::Bug) {}
 }
+
+impl Manifest {
+    pub(crate) fn new(kind: &str, position: Position, now: cluster::Now) -> Self {
+        let taken_at = std::time::Duration::from_nanos(now.wall.as_nanos()).as_secs();
+        Self { kind: kind.to_owned(), position, taken_at }
+    }
+}

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use cluster::{Members, NodeId, Settings};
 
 use super::Config;
+use crate::StateMachine;
 
-impl<S> Config<S> {
+impl<S: StateMachine> Config<S> {
     /// Returns the settings on which safety depends.
     ///
     /// Limits that affect the replicated state are not included, because the leader writes them to the log.
@@ -19,6 +20,7 @@ impl<S> Config<S> {
         let all: BTreeSet<NodeId> = members.iter().collect();
         Settings::new()
             .with("lease", lease)
+            .with("durable-machine", self.machine.durable_opener().is_some())
             .with("trusting-disks", self.trusts_disks)
             // Nodes that disagree on the initial voters could elect separate leaders.
             .with_founding("voters", format_args!("{:?}", self.voters.as_ref().unwrap_or(&all)))

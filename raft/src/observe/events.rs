@@ -85,3 +85,7 @@ pub(super) fn ended(group: &str, kind: Kind, error: Option<&CallError>, elapsed:
         Some(error) => warn!(target: "raft", group, call = %kind, %error, "call refused"),
     }
 }
+
+pub(crate) fn on_machine_problem(node: NodeId, problem: &str) {
+    tracing::error!(target: "raft", %node, "{problem}");
+}

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::log::Slices;
 use crate::mutants::{Mutant, Planted};
 use crate::replication::proposals::Proposals;
+use crate::replication::skipped::Skipped;
 use crate::request::Completed;
 use crate::{
     DiskId, Entry, Error, LogIndex, Payload, Sequence, SessionId, StateMachine, Submission,
@@ -26,11 +27,21 @@ pub(crate) struct Replica<S: StateMachine> {
     pub(crate) machine: S,
     /// The client sessions, which are also as of `applied`.
     pub(crate) sessions: Sessions<S::Output>,
+    pub(crate) skipped: Skipped,
+    /// Whether `machine` stands for a durable machine. Its driver then decides when to apply and when to compact.
+    pub(crate) is_external: bool,
 }
 
 impl<S: StateMachine> Replica<S> {
     pub(crate) fn new(machine: S) -> Self {
-        Self { applied: LogIndex::ZERO, backlog: None, machine, sessions: Sessions::new() }
+        Self {
+            applied: LogIndex::ZERO,
+            backlog: None,
+            machine,
+            sessions: Sessions::new(),
+            skipped: Skipped::default(),
+            is_external: false,
+        }
     }
 
     /// Applies `batch`, the next entries up to `upto`, and appends the results to `completed`. Entries after `own_from`
@@ -43,6 +54,7 @@ impl<S: StateMachine> Replica<S> {
         proposals: &mut Proposals,
         completed: &mut Vec<Completed<S>>,
         (id, planted): (NodeId, Planted),
+        mut run: impl FnMut(&mut S, LogIndex, &S::Command) -> S::Output,
     ) -> (u64, u64) {
         self.applied = upto;
         let backwards = planted.is(Mutant::AppliesBackwards);
@@ -72,16 +84,12 @@ impl<S: StateMachine> Replica<S> {
                 Payload::Noop | Payload::Withheld => {}
                 Payload::Command(command) => {
                     measure(proposals, index, command);
-                    let output = self.machine.apply(index, command);
+                    let output = run(&mut self.machine, index, command);
                     completed.push(Completed::Applied { index, request, output });
                 }
                 Payload::Open { sessions_max } | Payload::OpenOn { sessions_max, .. } => {
-                    let disk = match &entry.payload {
-                        Payload::OpenOn { disk, .. } => *disk,
-                        _ => DiskId::UNNAMED,
-                    };
                     let own = u32::from(planted.is(Mutant::ExpiresByOwnLimit)) * id.get();
-                    let id = SessionId::of(entry.position(), disk);
+                    let id = opened_by(entry);
                     let session = self.sessions.open(id, index, sessions_max.saturating_add(own));
                     completed.push(Completed::Opened { session, request });
                 }
@@ -97,9 +105,12 @@ impl<S: StateMachine> Replica<S> {
                         Known::Applied(..) if planted.is(Mutant::AppliesRetries) => Known::New,
                         known => known,
                     };
+                    if !matches!(known, Known::New) {
+                        self.skipped.push(index);
+                    }
                     completed.extend(match known {
                         Known::New => {
-                            let output = self.machine.apply(index, &submission.command);
+                            let output = run(&mut self.machine, index, &submission.command);
                             if planted.is(Mutant::RemembersOneAnswer) {
                                 self.sessions.forget_outputs(submission.session);
                             }
@@ -129,6 +140,14 @@ impl<S: StateMachine> Replica<S> {
             batch.for_each(|entries| entries.iter().for_each(&mut apply));
         }
         (applied_bytes, repeats)
+    }
+}
+
+/// Returns the id of the session that `entry` opens.
+fn opened_by<C>(entry: &Entry<C>) -> SessionId {
+    match entry.payload {
+        Payload::OpenOn { disk, .. } => SessionId::of(entry.position(), disk),
+        _ => SessionId::of(entry.position(), DiskId::UNNAMED),
     }
 }
 
@@ -229,6 +248,20 @@ impl<O: Clone> Sessions<O> {
         }
     }
 
+    /// Discards all stored outputs. Only a planted bug uses this.
+    pub(crate) fn forget_all_outputs(&mut self) {
+        self.open.values_mut().for_each(|session| session.outputs.clear());
+    }
+
+    /// Returns a copy that recognizes the same duplicates.
+    pub(crate) fn without_outputs(&self) -> Sessions<()> {
+        let open = self.open.iter().map(|(&id, &Session { used, unanswered, ref outputs })| {
+            let outputs = outputs.iter().map(|(&sequence, &(index, _))| (sequence, (index, ())));
+            (id, Session { used, unanswered, outputs: outputs.collect() })
+        });
+        Sessions { open: open.collect() }
+    }
+
     /// Checks the invariant of this type.
     pub(crate) fn check(&self) -> Result<(), String> {
         for (id, session) in &self.open {
@@ -239,6 +272,25 @@ impl<O: Clone> Sessions<O> {
             }
         }
         Ok(())
+    }
+}
+
+impl Sessions<()> {
+    /// Advances past `entry`, as [`Replica::apply`] will. Returns `true` if the entry's command must not be applied.
+    pub(crate) fn skips<C>(&mut self, entry: &Entry<C>) -> bool {
+        match &entry.payload {
+            Payload::Open { sessions_max } | Payload::OpenOn { sessions_max, .. } => {
+                self.open(opened_by(entry), entry.index, *sessions_max);
+            }
+            Payload::Close(session) => self.close(*session),
+            Payload::Submit(submission) => match self.look(entry.index, submission) {
+                Known::New => self.remember(entry.index, submission, &()),
+                Known::Applied(..) | Known::Ended => return true,
+            },
+            Payload::Noop | Payload::Command(_) | Payload::Configuration(_) | Payload::Withheld => {
+            }
+        }
+        false
     }
 }
 

@@ -87,7 +87,7 @@ impl<S: StateMachine> Raft<S> {
         )
     }
 
-    fn begin_snapshot(&mut self) {
+    pub(crate) fn begin_snapshot(&mut self) {
         let index = self.replica.applied;
         let Some(term) = self.log.term_at(index) else { return };
         self.snapshots.stretches.push_back((index, std::mem::take(&mut self.snapshots.grown)));
@@ -98,9 +98,10 @@ impl<S: StateMachine> Raft<S> {
             self.events.push(Event::SnapshotUnreadable { upto: index });
             return;
         }
-        let forgets = self.config.planted.is(Mutant::ForgetsSessions);
+        // A durable machine stores the sessions itself.
+        let omits = self.replica.is_external || self.config.planted.is(Mutant::ForgetsSessions);
         let none = Sessions::new();
-        let sessions = if forgets { &none } else { &self.replica.sessions };
+        let sessions = if omits { &none } else { &self.replica.sessions };
         let buffer = prefix(self.log.history().at(index), sessions);
         let source = (!self.is_witness()).then(|| S::Snapshot::take(&self.replica.machine));
         self.counts.snapshots += 1;
@@ -269,6 +270,7 @@ impl<S: StateMachine> Raft<S> {
         let least = self.fits_in_memory(snapshot.id).min(snapshot.id.position.index);
         self.log.compact(LogIndex::new(upto).max(least).max(self.log.base().index));
         let base = self.log.base().index;
+        self.replica.skipped.compact(base);
         while self.snapshots.stretches.front().is_some_and(|&(end, _)| end <= base) {
             self.snapshots.stretches.pop_front();
         }

@@ -117,7 +117,7 @@ impl<S: StateMachine> Raft<S> {
 
     /// Replaces the state machine and the covered log with the received snapshot. Returns `false` and keeps the current
     /// state if the snapshot is invalid.
-    fn install(&mut self, kind: Kind) -> bool {
+    pub(crate) fn install(&mut self, kind: Kind) -> bool {
         let Some(Incoming { id, pieces, .. }) = self.snapshots.incoming.take() else {
             return false;
         };

@@ -156,13 +156,12 @@ fn deposed_leader_fails_each_pending_request() {
 fn snapshot_refused_event_includes_the_reason() {
     let parts = captured(&mut led(small(plain()), &[1, 2], 13));
     let mut node = Wrapper::new(2);
-    for part in &parts {
-        node.core.receive(node.now, n(2), Message::Install(part.clone()), &mut node.out);
+    for mut part in parts {
+        part.id.digest ^= 1;
+        node.core.receive(node.now, n(2), Message::Install(part), &mut node.out);
     }
     let events = format!("{:?}", node.core.take_events());
-    for expected in
-        ["SnapshotRefused { upto: i10", "n3 is in the configuration", "[n1, n2]", "whole list"]
-    {
+    for expected in ["SnapshotRefused { upto: i10", "do not match the announced snapshot id"] {
         assert!(events.contains(expected), "{events}");
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{GroupId, Many, NoSuchGroup, Tagged};
-use crate::contract::port::{Port, ReplyTo, Sink};
+use crate::contract::port::{Port, ReplyTo};
 use crate::{NoAnswer, Node, NodeId};
 
 /// A [`Port`] to the nodes of a single group, layered over a port to all groups.
@@ -32,7 +32,8 @@ impl<N: Node> Port<N> for GroupPort<N> {
 
     fn submit(&self, node: NodeId, request: N::Request, reply: ReplyTo<N::Response>) {
         let request = Tagged { group: self.group, body: request };
-        self.all.submit(node, request, reply.through(|sink| Arc::new(GroupSink(sink))));
+        let unwrap = |response: Result<_, NoSuchGroup>| response.map_err(|_| NoAnswer::Unreachable);
+        self.all.submit(node, request, reply.adapt(unwrap));
     }
 
     fn obstacle(&self, node: NodeId) -> Option<String> {
@@ -41,17 +42,5 @@ impl<N: Node> Port<N> for GroupPort<N> {
 
     fn is_refused(&self, node: NodeId) -> bool {
         self.all.is_refused(node)
-    }
-}
-
-/// Unwraps the outcomes of one group.
-struct GroupSink<P>(Arc<dyn Sink<P>>);
-
-impl<P> Sink<Result<P, NoSuchGroup>> for GroupSink<P> {
-    fn complete(self: Arc<Self>, tag: u64, outcome: Result<Result<P, NoSuchGroup>, NoAnswer>) {
-        let outcome = outcome.and_then(|response| {
-            response.map_err(|NoSuchGroup { group: _ }| NoAnswer::Unreachable)
-        });
-        Arc::clone(&self.0).complete(tag, outcome);
     }
 }

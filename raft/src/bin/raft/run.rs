@@ -6,7 +6,7 @@ use anyhow::Context;
 use cluster::NodeId;
 use cluster::call::Caller;
 use cluster::cli::{Redis, RedisPort, RedisSecurity, Serving, node, span};
-use raft::{Config, Handle, hand_over, observe};
+use raft::{Config, Handle, Service};
 use resp::Security;
 
 use crate::frontend::clock::Clock;
@@ -81,9 +81,9 @@ impl Run {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let listener = self.redis.open_with(&self.serving, &self.redis_security)?;
         let running = self.serving.start(self.machine.config())?;
-        observe(running.server())?;
+        Service::observe(running.server())?;
         // The frontend's few threads hold no locks and batch client requests, so they may run the node inline.
-        let port = running.server().helping_port()?;
+        let port = Service::core_port(running.server().helping_port()?);
         let (here, handle) = (self.serving.id(), Handle::over(port.clone()));
         let connections_max = self.redis.clients_max();
         let limits = resp::Limits { connections_max, ..resp::Limits::default() };
@@ -104,7 +104,7 @@ impl Run {
             if let Some(frontend) = frontend {
                 frontend.retire(PARTING);
             }
-            hand_over(server);
+            Service::hand_over(server);
         })?)
     }
 }

@@ -1,0 +1,428 @@
+//! Decides what a node's durable machine does next, and passes the results to the Raft core.
+
+use std::task::Waker;
+
+use cluster::{EffectsOf, NodeId, Now, RequestId, Rng, Timestamp};
+
+use super::bookmark::Bookmark;
+use super::digests::Digests;
+use super::download::Download;
+use super::exports::Exports;
+use super::message::{Body, MachineMessage};
+use super::runner::Runner;
+use super::worker::{Done, Job, Worker};
+use super::{Open, Opening};
+use crate::log::size::fitting;
+use crate::mutants::Bug;
+use crate::observe::on_machine_problem;
+use crate::replication::apply::Sessions;
+use crate::service::ServiceReply;
+use crate::{Entry, Error, Install, Kind, LogIndex, Raft, Service, StateMachine, backup};
+
+/// All nodes compute a digest at the multiples of this index. It also limits the size of a batch.
+const DIGEST_EVERY: u64 = 1024;
+/// The interval between two announcements of the current digest, in maximum election timeouts.
+const ANNOUNCE_EVERY: u32 = 4;
+
+type Out<S> = EffectsOf<Service<S>>;
+/// The result of a query, with the index of the state that it reflects.
+pub(crate) type Answered<S> = (RequestId, Result<(LogIndex, <S as StateMachine>::Answer), Error>);
+
+/// Methods that return a `String` as their error do so only if the node must stop.
+pub(crate) struct Driver<S: StateMachine> {
+    runner: Runner<S>,
+    /// Invariant: while this is `Idle`, the machine and the core have the same applied index.
+    step: Step<S>,
+    /// The sessions as of the last entry that was passed to the machine. They decide which commands it skips.
+    sessions: Sessions<()>,
+    /// The applied index of the machine's last commit.
+    committed: LogIndex,
+    /// The time of the next commit, if entries were applied since the last one.
+    commit_at: Option<Timestamp>,
+    exports: Exports,
+    /// Whether the snapshot that a leader last offered is that of a full replica.
+    is_offered_state: bool,
+    download: Option<Download>,
+    /// The bookmark of a complete download that is not installed yet.
+    downloaded: Option<Bookmark<S::Output>>,
+    digests: Digests,
+    announce_at: Timestamp,
+    rng: Rng,
+}
+
+/// The job in progress that changes the machine's state. There is at most one.
+enum Step<S: StateMachine> {
+    Idle,
+    /// Holds the size of the batch in memory.
+    Applying(usize),
+    Committing,
+    Installing(Bookmark<S::Output>),
+}
+
+// Startup.
+impl<S: StateMachine> Driver<S> {
+    /// Opens the machine, and advances `core` to the machine's last commit.
+    pub(crate) fn boot(
+        open: &Open<S>,
+        core: &mut Raft<S>,
+        now: Now,
+        is_new: bool,
+    ) -> Result<Self, String> {
+        const ADVICE: &str = "Put back the files that belong together, or delete both the log and the machine's storage \
+            and readmit the node as a lost machine";
+        let mut machine = open(Opening { node: core.id, is_new }).map_err(|it| it.to_string())?;
+        let applied =
+            machine.applied().map_err(|it| format!("cannot read the applied index: {it}"))?;
+        let committed = applied.as_ref().map_or(LogIndex::ZERO, |applied| applied.index);
+        let compacted = core.snapshot_index();
+        if committed < compacted && !core.is_witness() {
+            return Err(format!(
+                "the state machine is at {committed}, but the log is compacted up to {compacted}. {ADVICE}"
+            ));
+        }
+        core.replica.is_external = true;
+        if let Some(applied) = applied {
+            let bookmark = Bookmark::decode(&applied.metadata)?;
+            let index = bookmark.position.index;
+            if index != committed {
+                return Err(format!(
+                    "the state machine reports {committed}, but has committed {index}"
+                ));
+            }
+            if is_new || bookmark.disk != core.identity().disk {
+                return Err(format!(
+                    "the state machine has applied another log up to {index}. {ADVICE}"
+                ));
+            }
+            bookmark.resume(core)?;
+        }
+        let worker = Worker::new(machine, committed, core.config.chunk_bytes);
+        Ok(Self {
+            runner: Runner::simulated(worker, now.monotonic, core.rng.fork(0)),
+            step: Step::Idle,
+            sessions: core.replica.sessions.without_outputs(),
+            committed,
+            commit_at: None,
+            exports: Exports::default(),
+            is_offered_state: false,
+            download: None,
+            downloaded: None,
+            digests: Digests::default(),
+            announce_at: now.monotonic,
+            rng: core.rng.fork(1),
+        })
+    }
+
+    /// Moves the machine to its own thread.
+    pub(crate) fn spawn(self, node: NodeId, waker: Waker) -> Result<Self, String> {
+        let runner = self.runner.into_thread(node, waker);
+        let runner =
+            runner.map_err(|it| format!("cannot start the state machine's thread: {it}"))?;
+        Ok(Self { runner, ..self })
+    }
+}
+
+// Inputs.
+impl<S: StateMachine> Driver<S> {
+    /// Turns a leader's snapshot into a heartbeat, because the log must not install it before the machine has the state.
+    pub(crate) fn on_install(&mut self, install: &mut Install) {
+        self.is_offered_state = install.kind == Kind::Full;
+        if self.is_offered_state {
+            (install.offset, install.chunk) = (0, Vec::new().into());
+        }
+    }
+
+    pub(crate) fn on_message(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        MachineMessage(body): MachineMessage,
+        core: &Raft<S>,
+        out: &mut Out<S>,
+    ) {
+        match body {
+            Body::Fetch { id, offset } => {
+                self.exports.on_fetch(now, (from, id, offset), core, &mut self.runner, out);
+            }
+            // The snapshot was committed no later than the sender's term. If this node is elected in that term or later,
+            // its log therefore contains the snapshot's position, and the installation does not truncate the log.
+            Body::Part { id, term, part } => {
+                if term <= core.term && self.download(id).is_some_and(|it| it.accept(&part)) {
+                    self.runner.submit(Job::Receive(id, part));
+                }
+            }
+            Body::Gone { id } => self.restart_download(now, id, core),
+            Body::Digest { disk, index, digest } => {
+                if core.configuration().contains(from)
+                    && self.digests.record(from, disk, index, digest)
+                {
+                    self.report_divergence(core);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn query(&mut self, request: RequestId, query: S::Query) {
+        self.runner.submit(Job::Query(request, query));
+    }
+
+    /// Handles a backup request. `Begin` must have passed a read barrier.
+    pub(crate) fn on_backup(
+        &mut self,
+        now: Now,
+        id: RequestId,
+        request: backup::Request,
+        core: &Raft<S>,
+        out: &mut Out<S>,
+    ) {
+        match request {
+            backup::Request::Begin => {
+                let export = self.new_id(now);
+                self.exports.begin_backup(now, id, export, out);
+            }
+            backup::Request::Read { export, offset } => {
+                self.exports.on_read(now, (id, export, offset), core, &mut self.runner, out);
+            }
+            backup::Request::Close { export } => {
+                self.exports.close(export, &mut self.runner, out);
+                out.respond_now(id, ServiceReply::Backup(backup::Reply::Closed).wrap());
+            }
+        }
+    }
+
+    /// Returns an id for a snapshot. The wall clock distinguishes boots that have the same seed.
+    fn new_id(&mut self, now: Now) -> u64 {
+        cluster::Digest::of(&(self.rng.next(), now.wall))
+    }
+}
+
+// Results of the machine.
+impl<S: StateMachine> Driver<S> {
+    /// Handles the results that are ready, and returns the answers among them.
+    pub(crate) fn collect(
+        &mut self,
+        now: Now,
+        core: &mut Raft<S>,
+        out: &mut Out<S>,
+    ) -> Result<Vec<Answered<S>>, String> {
+        let mut answers = Vec::new();
+        while let Some(done) = self.runner.poll(now.monotonic) {
+            match done {
+                Done::Applied { upto, outputs } => {
+                    let mut outputs = outputs.into_iter();
+                    core.apply_upto(upto, |_, _, _| {
+                        outputs.next().expect("one output per command")
+                    });
+                    self.finish_step(now, core)?;
+                }
+                Done::Committed | Done::Installed => self.finish_step(now, core)?,
+                Done::Answered(request, answer) => {
+                    let answer = answer.map_err(|error| {
+                        on_machine_problem(core.id, &format!("a query failed: {error}"));
+                        Error::QueryPanicked
+                    });
+                    answers.push((request, answer));
+                }
+                Done::Digest(index, digest) => {
+                    if self.digests.record_own(index, digest) {
+                        self.report_divergence(core);
+                    }
+                    announce(index, digest, core, out);
+                }
+                Done::Read(id, part) => self.exports.on_part(id, part, core, out),
+                Done::Received(id) => self.download(id).into_iter().for_each(Download::stored),
+                Done::Downloaded(id, None) => self.restart_download(now, id, core),
+                Done::Downloaded(id, Some(bookmark)) => {
+                    if self.download(id).is_some() {
+                        self.downloaded = Some(Bookmark::decode(&bookmark)?);
+                    }
+                }
+                Done::Failed(why) => return Err(why),
+            }
+        }
+        Ok(answers)
+    }
+
+    fn finish_step(&mut self, now: Now, core: &mut Raft<S>) -> Result<(), String> {
+        match std::mem::replace(&mut self.step, Step::Idle) {
+            Step::Idle => {}
+            Step::Applying(bytes) => {
+                core.replica.backlog = core.replica.backlog.map(|it| it.saturating_sub(bytes));
+                self.commit_at.get_or_insert(now.monotonic + *core.config.election_timeout.end());
+                if core.config.planted.has(Bug::CompactsBeforeCommit) && is_compaction_due(core) {
+                    core.begin_snapshot();
+                }
+            }
+            Step::Committing => {
+                (self.committed, self.commit_at) = (core.replica.applied, None);
+                if is_compaction_due(core) {
+                    core.begin_snapshot();
+                }
+            }
+            Step::Installing(bookmark) => {
+                bookmark.resume(core)?;
+                (self.committed, self.commit_at) = (core.replica.applied, None);
+                self.sessions = core.replica.sessions.without_outputs();
+                self.digests = Digests::default();
+            }
+        }
+        Ok(())
+    }
+
+    fn report_divergence(&self, core: &Raft<S>) {
+        self.problem().inspect(|problem| on_machine_problem(core.id, problem));
+    }
+}
+
+// Jobs for the machine.
+impl<S: StateMachine> Driver<S> {
+    /// Submits the jobs that are due. The node flushes at least once per election timeout, so no timer is needed.
+    pub(crate) fn advance(
+        &mut self,
+        now: Now,
+        core: &mut Raft<S>,
+        out: &mut Out<S>,
+    ) -> Result<(), String> {
+        if core.is_witness() {
+            return Ok(());
+        }
+        let lags = core.replica.applied < core.commit;
+        core.replica.backlog = lags.then(|| core.replica.backlog.unwrap_or(0));
+        self.exports.expire(now, &mut self.runner, out);
+        self.continue_download(now, core, out);
+        if !matches!(self.step, Step::Idle) {
+            return Ok(());
+        }
+        self.announce_if_due(now, core, out);
+        let is_commit_due =
+            |at| at <= now.monotonic || self.exports.is_wanted() || is_compaction_due(core);
+        if let Some(bookmark) = self.downloaded.take() {
+            self.install(bookmark, core)?;
+        } else if self.commit_at.is_some_and(is_commit_due) {
+            self.runner.submit(Job::Commit(Bookmark::of(core).encode()?));
+            self.step = Step::Committing;
+        } else {
+            self.exports.open(now, core, &mut self.runner, out)?;
+            self.apply(core);
+        }
+        Ok(())
+    }
+
+    /// Submits the next batch. It contains only entries that are durable here, so the machine never overtakes the log.
+    fn apply(&mut self, core: &Raft<S>) {
+        let applied = core.replica.applied;
+        let digest_at = LogIndex::new((applied.get() + 1).next_multiple_of(DIGEST_EVERY));
+        let ready = core.commit.min(core.log.durable()).min(digest_at);
+        if ready <= applied {
+            return;
+        }
+        let all = core.log.share(applied.next(), ready.since(applied));
+        let (count, bytes, _) = fitting::<S>(&all, core.config.append_bytes_max);
+        let (entries, upto) = (core.log.share(applied.next(), count), applied.plus(count));
+        let skipped =
+            entries.iter().filter(|it| self.sessions.skips(it)).map(|it| it.index).collect();
+        self.runner.submit(Job::Apply { entries, upto, skipped });
+        if upto == digest_at {
+            self.runner.submit(Job::Digest);
+        }
+        self.step = Step::Applying(bytes + count * size_of::<Entry<S::Command>>());
+    }
+
+    /// Announces the digest at the current index. Idle replicas are at the same index, so they can compare it.
+    fn announce_if_due(&mut self, now: Now, core: &Raft<S>, out: &mut Out<S>) {
+        if now.monotonic < self.announce_at {
+            return;
+        }
+        self.announce_at = now.monotonic + *core.config.election_timeout.end() * ANNOUNCE_EVERY;
+        self.digests.retain(|peer| core.configuration().contains(peer));
+        match self.digests.latest() {
+            Some((index, digest)) if index == core.replica.applied => {
+                announce(index, digest, core, out)
+            }
+            _ => self.runner.submit(Job::Digest),
+        }
+    }
+}
+
+// Downloads.
+impl<S: StateMachine> Driver<S> {
+    fn download(&mut self, id: u64) -> Option<&mut Download> {
+        self.download.as_mut().filter(|download| download.id == id)
+    }
+
+    /// Starts, continues or cancels the download, depending on whether the core waits for a snapshot.
+    fn continue_download(&mut self, now: Now, core: &Raft<S>, out: &mut Out<S>) {
+        let is_needed = self.is_offered_state && core.snapshots.incoming.is_some();
+        if !is_needed || core.is_leader() || matches!(self.step, Step::Installing(_)) {
+            if self.download.take().is_some() {
+                self.downloaded = None;
+                self.runner.submit(Job::Discard);
+            }
+            return;
+        }
+        if let Some(leader) = core.leader
+            && self.download.as_ref().is_none_or(|it| it.source != leader && it.is_stalled())
+        {
+            self.download = Some(Download::new(leader, self.new_id(now), now.monotonic));
+        }
+        if let Some(download) = &mut self.download
+            && let Some(fetch) = download.fetch(now.monotonic, core.config.heartbeat)
+        {
+            // The gate makes this node's disk id durable before the machine can refer to it.
+            out.send(download.source, fetch.wrap());
+        }
+    }
+
+    /// Replaces the failed download `id` with a new one, which starts after a pause.
+    fn restart_download(&mut self, now: Now, id: u64, core: &Raft<S>) {
+        let Some(source) = self.download(id).map(|download| download.source) else { return };
+        let at = now.monotonic + core.config.election_timeout_min();
+        self.download = Some(Download::new(core.leader.unwrap_or(source), self.new_id(now), at));
+        self.downloaded = None;
+    }
+
+    fn install(&mut self, mut bookmark: Bookmark<S::Output>, core: &Raft<S>) -> Result<(), String> {
+        self.download = None;
+        if bookmark.position.index <= core.replica.applied {
+            self.runner.submit(Job::Discard);
+        } else {
+            bookmark.disk = core.identity().disk;
+            self.runner.submit(Job::Install(bookmark.encode()?));
+            self.step = Step::Installing(bookmark);
+        }
+        Ok(())
+    }
+}
+
+// Accessors.
+impl<S: StateMachine> Driver<S> {
+    pub(crate) fn deadline(&self) -> Option<Timestamp> {
+        self.runner.deadline()
+    }
+
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.digests.problem()
+    }
+
+    pub(crate) fn gauges(&self) -> [(&'static str, u64); 3] {
+        [
+            ("machine committed", self.committed.get()),
+            ("machine bytes downloaded", self.download.as_ref().map_or(0, |it| it.offset)),
+            ("diverged peers", self.digests.diverged().count() as u64),
+        ]
+    }
+}
+
+fn is_compaction_due<S: StateMachine>(core: &Raft<S>) -> bool {
+    let entries = core.replica.applied.since(core.snapshot_index()) as u64;
+    core.snapshots.writing.is_none()
+        && (entries >= core.config.snapshot_every
+            || core.snapshots.grown >= core.config.snapshot_bytes)
+}
+
+fn announce<S: StateMachine>(index: LogIndex, digest: u64, core: &Raft<S>, out: &mut Out<S>) {
+    let is_peer = |&node: &NodeId| node != core.id && core.configuration().contains(node);
+    for peer in core.members.iter().filter(is_peer) {
+        out.send_now(peer, Body::Digest { disk: core.identity().disk, index, digest }.wrap());
+    }
+}

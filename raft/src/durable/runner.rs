@@ -1,0 +1,108 @@
+//! Runs a worker on its own thread or, in a simulation, in virtual time.
+
+use std::collections::VecDeque;
+use std::io;
+use std::task::Waker;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use cluster::{NodeId, Rng, Timestamp};
+use crossbeam_channel::{Receiver, Sender, unbounded};
+
+use super::worker::{Done, Job, Worker};
+use crate::StateMachine;
+
+pub(super) enum Runner<S: StateMachine> {
+    Simulated(Box<Simulated<S>>),
+    Thread(Thread<S>),
+}
+
+/// Executes each job immediately, and delays its result. A crash can therefore come between a job and its result.
+pub(super) struct Simulated<S: StateMachine> {
+    worker: Worker<S>,
+    results: VecDeque<(Timestamp, Done<S>)>,
+    now: Timestamp,
+    rng: Rng,
+}
+
+/// Fields are dropped in order, so the thread sees closed channels before it is joined.
+pub(super) struct Thread<S: StateMachine> {
+    jobs: Sender<Job<S>>,
+    results: Receiver<Done<S>>,
+    _joined: Joined,
+}
+
+/// Joins a thread when dropped, so that a machine is closed before the next boot opens it.
+struct Joined(Option<JoinHandle<()>>);
+
+impl<S: StateMachine> Runner<S> {
+    pub(super) fn simulated(worker: Worker<S>, now: Timestamp, rng: Rng) -> Self {
+        Self::Simulated(Box::new(Simulated { worker, results: VecDeque::new(), now, rng }))
+    }
+
+    /// Moves the worker to a thread that wakes `waker` after each result. No job may have been submitted yet.
+    pub(super) fn into_thread(self, node: NodeId, waker: Waker) -> io::Result<Self> {
+        let Self::Simulated(simulated) = self else { return Ok(self) };
+        let ((jobs, queue), (sender, results)) = (unbounded(), unbounded());
+        let mut worker = simulated.worker;
+        let work = move || {
+            for done in queue.iter().filter_map(|job| worker.run(job)) {
+                let has_failed = matches!(done, Done::Failed(_));
+                let is_closed = sender.send(done).is_err();
+                waker.wake_by_ref();
+                if has_failed || is_closed {
+                    break;
+                }
+            }
+        };
+        let thread = std::thread::Builder::new().name(format!("machine {node}")).spawn(work)?;
+        Ok(Self::Thread(Thread { jobs, results, _joined: Joined(Some(thread)) }))
+    }
+
+    pub(super) fn submit(&mut self, job: Job<S>) {
+        match self {
+            Self::Simulated(simulated) => simulated.submit(job),
+            // If the thread has exited, its last result reports the failure.
+            Self::Thread(thread) => drop(thread.jobs.send(job)),
+        }
+    }
+
+    /// Returns the next result, if it is ready.
+    pub(super) fn poll(&mut self, now: Timestamp) -> Option<Done<S>> {
+        match self {
+            Self::Simulated(simulated) => {
+                simulated.now = now;
+                simulated.results.front().filter(|(due, _)| *due <= now)?;
+                simulated.results.pop_front().map(|(_, done)| done)
+            }
+            Self::Thread(thread) => thread.results.try_recv().ok(),
+        }
+    }
+
+    /// Returns the time at which the next simulated result is ready.
+    pub(super) fn deadline(&self) -> Option<Timestamp> {
+        match self {
+            Self::Simulated(simulated) => simulated.results.front().map(|(due, _)| *due),
+            Self::Thread(_) => None,
+        }
+    }
+}
+
+impl<S: StateMachine> Simulated<S> {
+    fn submit(&mut self, job: Job<S>) {
+        if matches!(self.results.back(), Some((_, Done::Failed(_)))) {
+            return;
+        }
+        let is_slow = matches!(job, Job::Install(_)) || self.rng.chance(10_000);
+        let longest = Duration::from_millis(if is_slow { 60 } else { 1 });
+        let due = self.now + self.rng.span(Duration::ZERO..=longest);
+        self.results.extend(self.worker.run(job).map(|done| (due, done)));
+    }
+}
+
+impl Drop for Joined {
+    fn drop(&mut self) {
+        // The worker reports the panics of jobs as results.
+        let _ = self.0.take().map(JoinHandle::join);
+    }
+}
