@@ -14,6 +14,16 @@ pub enum Access {
     Admin,
 }
 
+impl Access {
+    /// All roles. The index of a role is its code on the wire.
+    pub(crate) const ALL: [Self; 3] = [Self::Read, Self::Write, Self::Admin];
+
+    /// Returns the error message for a client that lacks this role.
+    pub(crate) fn denial(self) -> String {
+        format!("the client's certificate lacks the role `{self}`")
+    }
+}
+
 impl fmt::Display for Access {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Fault, NodeId, RequestId, Standing, Timestamp, Unsupported};
+use crate::{Access, Fault, NodeId, RequestId, Standing, Timestamp, Unsupported};
 
 /// A running cluster of any implementation, in any runtime.
 ///
@@ -63,8 +63,8 @@ pub enum NoAnswer {
     /// The node went down before responding. The request may have taken effect, or may still take effect.
     #[error("the node went down before it answered; the request may have had an effect")]
     Lost,
-    /// The request or the response exceeds the size limit, or the receiver could not decode it. A retry would fail in
-    /// the same way.
+    /// The request or the response exceeds the size limit, the receiver could not decode it, or the client lacks a
+    /// role. A retry would fail in the same way.
     #[error(transparent)]
     TooLong(#[from] TooLong),
 }
@@ -85,14 +85,35 @@ pub enum NoAnswerKind {
     UndecodableRequest,
     /// The client could not decode the response, probably because the node runs another build.
     UndecodableResponse,
+    /// The client lacks [a role](NoAnswer::missing_role) that the request needs.
+    Denied,
+}
+
+/// The size with which a [`TooLong::Request`] reports a missing role. Its limit is then the code of the role.
+const DENIED: usize = 0;
+
+fn missing_role(bytes: usize, limit: usize) -> Option<Access> {
+    Access::ALL.get(limit).copied().filter(|_| bytes == DENIED)
 }
 
 impl NoAnswer {
+    #[cfg(feature = "net")]
+    pub(crate) fn denied(role: Access) -> Self {
+        TooLong::Request { bytes: DENIED, limit: role as usize }.into()
+    }
+
+    /// Returns the role that the client lacks, if the node rejected the request for that reason.
+    pub fn missing_role(self) -> Option<Access> {
+        let Self::TooLong(TooLong::Request { bytes, limit }) = self else { return None };
+        missing_role(bytes, limit)
+    }
+
     /// Returns the cause of the error.
     pub fn kind(self) -> NoAnswerKind {
         match self {
             Self::Unreachable => NoAnswerKind::Unreachable,
             Self::Lost => NoAnswerKind::Lost,
+            Self::TooLong(_) if self.missing_role().is_some() => NoAnswerKind::Denied,
             Self::TooLong(TooLong::UNREADABLE_REQUEST) => NoAnswerKind::UndecodableRequest,
             Self::TooLong(TooLong::UNREADABLE_ANSWER) => NoAnswerKind::UndecodableResponse,
             Self::TooLong(TooLong::Request { .. }) => NoAnswerKind::RequestTooLarge,
@@ -136,6 +157,9 @@ impl TooLong {
 }
 
 fn untransmitted(what: &str, bytes: usize, limit: usize) -> String {
+    if let Some(role) = missing_role(bytes, limit) {
+        return role.denial();
+    }
     match bytes {
         usize::MAX => {
             format!("{what} that cannot be decoded (the other side may run another build)")

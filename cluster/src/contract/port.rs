@@ -9,7 +9,7 @@ use crate::{NoAnswer, Node, NodeId};
 
 /// A client transport to the nodes of a cluster. Any number of threads can use it concurrently.
 pub trait Port<N: Node>: Send + Sync {
-    /// Returns the addressable nodes in ascending order. The list is never empty.
+    /// Returns the addressable nodes in ascending order. The list is never empty, and may differ between calls.
     fn members(&self) -> &[NodeId];
 
     /// Returns the member to contact first when any member can serve the request.

@@ -83,7 +83,10 @@ impl CallError {
         match why {
             NoAnswer::Unreachable => Self::new(false, waited, obstacles),
             NoAnswer::Lost => Self::new(true, waited, obstacles),
-            NoAnswer::TooLong(what) => what.into(),
+            NoAnswer::TooLong(what) => match why.missing_role() {
+                Some(role) => Self::new(false, waited, ConnectionErrors::denied(role)),
+                None => what.into(),
+            },
         }
     }
 

@@ -37,6 +37,16 @@
 //! not a member, or has different [settings](Node::settings). Each refusal is counted by [`Reason`] and logged, as a
 //! warning at most once a minute. A client sees the refusal in the error of its call.
 //!
+//! # The roster
+//! The *roster* lists the nodes and their addresses. It starts as the list that a server is [built with](Builder::node).
+//! [`Remote::change_roster`] and [`Builder::join`] change it while the cluster runs. Servers store each change in a file
+//! named `roster`, and send it to their peers and clients. A server that was down receives the change from the first
+//! peer that connects, even if that peer is itself new. Of two concurrent changes of one node, the same change wins
+//! everywhere.
+//!
+//! The roster decides only which nodes can be reached. The protocol [learns the new list](Node::on_members_changed),
+//! and decides separately which nodes vote or hold data.
+//!
 //! # Disk identity
 //! A server with a [directory](Builder::directory) keeps a file named `identity` there. The file holds a random disk
 //! id, the history of the node's boots, and the latest *mark* of each peer. A mark consists of the peer's disk id, its
@@ -79,11 +89,16 @@
 //! | 8 gauges request | a client, after the welcome | tag (u64) |
 //! | 9 gauges | a node, to a client | tag (u64), then the name (string) and value (u64) of each of the node's [gauges](Node::gauges) |
 //! | 10 mark | a connecting node, after a welcome with a declaration | disk id, incarnation, nonce and counter (u64 each) |
+//! | 11 roster | a node, after an extended handshake and after each change | for each node: id (u32), version (u64), whether it is forgotten, and address (string). Peers receive only the changed entries |
+//! | 12 roster change | a client, after an extended handshake | [`RosterChange`] |
+//! | 13 roster reply | a node, to a client | 0 and the roster (done); 1 (pending), 2 (not yet) or 3 (rejected) and a reason (string); or 4 (denied) |
 //!
-//! A node appends a *declaration* to its hello, and the peer appends its own to the welcome. A declaration contains the
-//! sender's settings (pairs of strings), its own mark (optional), and the marks that it has stored for the other side.
-//! Earlier releases refuse such a hello as garbled. The node then reconnects without a declaration, and these checks
-//! are skipped.
+//! The connecting side appends an *extension* to its hello, and the node then appends its own to the welcome. An
+//! extension contains the id of the node in the sender's process (optional), the version of that node's roster entry
+//! (u64), whether any node may accept the hello, and a *declaration* (optional, only between nodes). A declaration
+//! contains the sender's settings, its own mark, the marks that it has stored for the other side, and its [`lineage`].
+//! Earlier releases refuse an extended hello as garbled. The connecting side then reconnects without the extension, and
+//! neither side sends frames of kind 10 or higher.
 //!
 //! A frame of another version is refused with an error that names both versions. Invalid data closes the connection on
 //! which it arrived and has no other effect.
@@ -105,7 +120,8 @@
 //! # Security
 //! With `Tls`, both sides present certificates from the same authority, and a node's certificate must be issued for its
 //! id and cluster. Without TLS, a server listens only on loopback unless [`insecurely`](Builder::insecurely) is set.
-//! Anyone who can connect to such a server can act as a client or as a node.
+//! Anyone who can connect to such a server can act as a client or as a node. With TLS, `Builder::grant` restricts
+//! clients to [roles](crate::Access).
 //!
 //! # Running as a process
 //! With the `process` feature, `process::Stop` waits for SIGTERM so that the server can [shut down
@@ -123,9 +139,12 @@ mod admission;
 mod awaitable;
 mod boot;
 mod budget;
+mod channel;
+mod channel_table;
 mod client;
 mod connection;
 mod connector;
+mod connectors;
 mod counters;
 mod data_dir;
 mod destination;
@@ -140,18 +159,26 @@ pub mod lineage;
 mod mutants;
 pub(crate) mod node_list;
 mod peer_link;
+mod peer_table;
 #[cfg(feature = "process")]
 pub mod process;
 mod reactor;
 mod reader;
 mod refusal;
 mod remote;
+mod roles;
+mod roster;
+mod roster_change;
+mod roster_client;
+mod roster_file;
+mod roster_keeper;
 mod server;
 mod server_builder;
 mod server_handler;
 mod server_state;
 mod ticker;
 mod unsent;
+mod versions;
 
 #[cfg(feature = "tls")]
 mod tls;
@@ -184,10 +211,11 @@ pub use mutants::Bug;
 pub use node_list::parse_nodes;
 pub use refusal::{Reason, Refused};
 pub use remote::{Remote, RemoteBuilder};
+pub use roster_change::{RosterChange, RosterError};
 pub use server::Server;
-#[cfg(feature = "cli")]
-pub(crate) use server_builder::BACKLOG;
 pub use server_builder::Builder;
+#[cfg(feature = "cli")]
+pub(crate) use server_builder::{BACKLOG, JOINING_FILE};
 #[cfg(feature = "tls")]
 pub use tls::{Tls, TlsError};
 
@@ -239,11 +267,11 @@ impl StartError {
     }
 }
 
-/// Returns the members and their addresses, sorted by id. Fails if two nodes have the same address.
-fn node_map(
-    nodes: Vec<(NodeId, Address)>,
-) -> Result<(Members, Vec<(NodeId, Address)>), InvalidConfig> {
-    let members = Members::new(nodes.iter().map(|(id, _)| *id))?;
+/// Returns the roster of the configured `nodes`, which may be empty. Fails if two nodes have the same id or address.
+fn configured_roster(nodes: Vec<(NodeId, Address)>) -> Result<roster::Roster, InvalidConfig> {
+    if !nodes.is_empty() {
+        Members::new(nodes.iter().map(|(id, _)| *id))?;
+    }
     let mut places = BTreeMap::new();
     for (id, address) in &nodes {
         if let Some(other) = places.insert(address, id) {
@@ -251,8 +279,7 @@ fn node_map(
             return Err(InvalidConfig::new("nodes", both, "a distinct address for each node"));
         }
     }
-    let nodes: BTreeMap<_, _> = nodes.into_iter().collect();
-    Ok((members, nodes.into_iter().collect()))
+    Ok(roster::Roster::configured(nodes))
 }
 
 /// Returns a randomly seeded generator for values that need not be reproducible, such as backoff jitter.

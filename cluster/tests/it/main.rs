@@ -46,6 +46,10 @@ mod net_process;
 #[cfg(feature = "tls")]
 mod net_refused;
 #[cfg(feature = "tls")]
+mod net_roles;
+#[cfg(feature = "tls")]
+mod net_roster;
+#[cfg(feature = "tls")]
 mod net_tls;
 #[cfg(feature = "tls")]
 mod net_unanswered;

@@ -51,6 +51,8 @@ fn only_the_node_that_differs_from_the_majority_reports_a_mismatch() {
     assert_eq!(servers[2].mismatch().map(|mismatch| mismatch.field), Some("long"));
     assert_eq!((servers[0].mismatch(), servers[2].peers().count()), (None, 0));
     assert!(servers[2].refused(Reason::Cluster) > 0);
+    let failure = crate::awaiting::wait(servers[2].failed());
+    assert!(matches!(failure.cause, cluster::FailureCause::Mismatch(_)));
 }
 
 #[test]
@@ -99,6 +101,7 @@ fn node_restored_from_an_outdated_disk_snapshot_is_refused_by_its_peer() {
 
     let second = hosts.start_in(2, two.path());
     eventually("n2 stops", || second.refusal().is_some());
+    assert!(crate::awaiting::wait(second.failed()).to_string().contains("old copy"));
     let refusal = second.refusal().expect("it stays down").to_string();
     assert!(
         refusal.contains("old copy") && refusal.contains("n1 has seen a later state"),

@@ -22,10 +22,10 @@ use crate::news;
 use crate::scribe::{Answer, Ask, Config, Scribe, eventually, n};
 
 #[path = "../support/authority.rs"]
-mod authority;
+pub(crate) mod authority;
 
 impl Authority {
-    fn tls(&self, name: &str) -> Tls {
+    pub(crate) fn tls(&self, name: &str) -> Tls {
         self.tls_by(&self.path("ca.pem"), name)
     }
 

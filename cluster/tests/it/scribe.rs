@@ -174,6 +174,7 @@ impl Scribe {
 
 impl Node for Scribe {
     const PATTERN: &'static str = "scribe";
+    const CHANGES_MEMBERS: bool = true;
 
     type Config = Config;
     type Request = Ask;
@@ -251,6 +252,18 @@ impl Node for Scribe {
 
     fn deadline(&self) -> Option<Timestamp> {
         self.due
+    }
+
+    fn on_members_changed(&mut self, _: Now, members: &Members, _: &mut EffectsOf<Self>) {
+        self.members = members.clone();
+    }
+
+    fn access(request: &Ask) -> cluster::Access {
+        match request {
+            Ask::Count => cluster::Access::Read,
+            Ask::Append(_) => cluster::Access::Write,
+            _ => cluster::Access::Admin,
+        }
     }
 
     fn standing(&self, _: Now) -> Standing {

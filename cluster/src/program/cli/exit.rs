@@ -4,7 +4,7 @@ use std::error::Error;
 
 use super::Failure;
 use crate::runtime::call::{CallError, ConnectionErrors};
-use crate::runtime::net::StartError;
+use crate::runtime::net::{RosterError, StartError};
 use crate::{InvalidConfig, TooLong};
 
 /// The exit code of a failed command.
@@ -22,7 +22,7 @@ pub enum Exit {
     Unavailable = 69,
     /// No response arrived. The request may have taken effect, or may still take effect.
     Unknown = 74,
-    /// The nodes refuse this client because of a wrong cluster name or certificate. The request had no effect.
+    /// The nodes refuse this client because of a wrong cluster name, certificate or role. The request had no effect.
     Refused = 77,
 }
 
@@ -34,7 +34,7 @@ Exit codes:
     2  an argument or a setting is invalid
    69  the cluster is unavailable; nothing was done
    74  no response; the request may have taken effect
-   77  the nodes refuse this client (wrong cluster name or certificate); nothing was done";
+   77  the nodes refuse this client (wrong cluster name, certificate or role); nothing was done";
 
 impl Exit {
     /// Returns the exit code for a call that no node accepted, based on the connection errors.
@@ -62,6 +62,14 @@ impl Exit {
         let exit = |error: &(dyn Error + 'static)| {
             if let Some(error) = error.downcast_ref() {
                 return Some(Self::of_call(error));
+            }
+            if let Some(error) = error.downcast_ref::<std::io::Error>() {
+                return error.get_ref()?.downcast_ref().map(|error| match error {
+                    RosterError::Rejected(_) => Self::No,
+                    RosterError::Refused(_) => Self::Refused,
+                    RosterError::Unavailable(_) => Self::Unavailable,
+                    RosterError::Unknown(_) => Self::Unknown,
+                });
             }
             match (error.downcast_ref(), error.downcast_ref()) {
                 (Some(Failure::Invalid(_) | Failure::Tls(_)), _)

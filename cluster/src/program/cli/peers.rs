@@ -1,14 +1,18 @@
 //! The options that identify a cluster and its nodes.
 
+mod members;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Failure, span};
 use crate::call::Caller;
-use crate::net::node_list::parse_entry;
-use crate::net::{Address, ClusterId, NetNode, Remote, Tls};
+use crate::net::node_list::{Contact, parse_entry};
+use crate::net::{Address, ClusterId, NetNode, Remote, RemoteBuilder, Tls};
 use crate::{InvalidConfig, NodeId};
+
+pub use members::{MemberCommand, MembersArgs, NewMember};
 
 /// The environment variables that identify a cluster.
 pub(super) const VARIABLES: [&str; 5] =
@@ -20,7 +24,8 @@ pub struct Peers {
     /// Cluster name. Nodes and clients with a different name are refused
     #[arg(long, env = "COORD_CLUSTER", value_name = "NAME")]
     pub cluster: ClusterId,
-    /// All nodes and their addresses. Host names are resolved again for every connection
+    /// The nodes and their addresses. A client needs only one node, and may omit its id. Host names are resolved again
+    /// for every connection
     #[arg(
         long,
         env = "COORD_NODES",
@@ -28,7 +33,7 @@ pub struct Peers {
         value_delimiter = ',',
         value_name = "ID=HOST:PORT,…"
     )]
-    nodes: Vec<Named>,
+    pub(super) nodes: Vec<Contact>,
     /// Certificate of this process (PEM), including intermediates. A node's certificate must be issued for nID.NAME
     #[arg(long, env = "COORD_TLS_CERT", value_name = "FILE", requires_all = ["tls_key", "tls_ca"])]
     tls_cert: Option<PathBuf>,
@@ -57,7 +62,15 @@ impl ClusterArgs {
     /// # Errors
     /// See [`Peers::connect`].
     pub fn caller<N: NetNode>(&self) -> Result<Caller<N>, Failure> {
-        Ok(Caller::over(self.peers.connect()?))
+        Ok(Caller::over(self.connect()?))
+    }
+
+    /// Creates a client transport to the nodes. The timeout limits the discovery from addresses without ids.
+    ///
+    /// # Errors
+    /// See [`Peers::connect`].
+    pub fn connect<N: NetNode>(&self) -> Result<Arc<Remote<N>>, Failure> {
+        Ok(self.peers.builder()?.discovery_timeout(self.timeout).connect()?)
     }
 }
 
@@ -71,20 +84,20 @@ pub struct Named {
 }
 
 impl Peers {
-    /// Returns the id and address of each node.
+    /// Returns the id and address of each node that was given with an id. [`Remote::nodes`] also returns the others.
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, Address)> + '_ {
-        self.nodes.iter().map(|named| (named.id, named.address.clone()))
+        self.nodes.iter().filter_map(Contact::node)
     }
 
-    /// Checks that `node` is a member of the cluster.
+    /// Checks that `node` is among the [given nodes](Self::nodes).
     ///
     /// # Errors
     /// Returns an error that lists the members if `node` is not a member.
     pub fn check_member(&self, node: NodeId) -> Result<(), InvalidConfig> {
-        if self.nodes.iter().any(|named| named.id == node) {
+        if self.nodes().any(|(id, _)| id == node) {
             return Ok(());
         }
-        let all: Vec<_> = self.nodes.iter().map(|named| named.id.to_string()).collect();
+        let all: Vec<_> = self.nodes().map(|(id, _)| id.to_string()).collect();
         Err(InvalidConfig::new("node", node, format!("one of {}", all.join(", "))))
     }
 
@@ -94,12 +107,12 @@ impl Peers {
     /// Returns [`Failure::Tls`] if the certificates are unusable, and [`Failure::Start`] if the transport cannot be
     /// started.
     pub fn connect<N: NetNode>(&self) -> Result<Arc<Remote<N>>, Failure> {
-        let remote = Remote::builder(self.cluster.clone(), self.nodes());
-        let remote = match self.tls()? {
-            Some(tls) => remote.tls(tls),
-            None => remote,
-        };
-        Ok(remote.connect()?)
+        Ok(self.builder()?.connect()?)
+    }
+
+    fn builder<N: NetNode>(&self) -> Result<RemoteBuilder<N>, Failure> {
+        let builder = Remote::builder_of(self.cluster.clone(), &self.nodes);
+        Ok(self.tls()?.into_iter().fold(builder, RemoteBuilder::tls))
     }
 
     pub(super) fn tls(&self) -> Result<Option<Tls>, Failure> {

@@ -1,10 +1,10 @@
 //! Runs a node as a server process.
 
-use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 use std::time::Duration;
+use std::{fmt, fs, io};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -18,10 +18,11 @@ use super::manager::{BOOT, Watchdog, notify};
 use super::output::{FlushOnDrop, Output, detached_stderr};
 use super::values::listen_address;
 use super::{Failure, Peers, mebibytes, node};
+use crate::runtime::net::node_list::{Contact, clean, list};
 use crate::runtime::net::process::{HealthServer, NodeDown, StallChecks, Stop, exposition};
-use crate::runtime::net::{Limits, NetNode, Server};
+use crate::runtime::net::{Address, Builder, JOINING_FILE, Limits, NetNode, Server};
 use crate::runtime::spawn_thread;
-use crate::{DISK_REPLACED, Epoch, InvalidConfig, NodeId, NodeState, Settings, Standing};
+use crate::{Access, DISK_REPLACED, Epoch, InvalidConfig, NodeId, NodeState, Settings, Standing};
 
 /// The log target. Operators name it in filters, so it does not follow the module path.
 const TARGET: &str = "cluster::cli::serving";
@@ -31,15 +32,35 @@ const GLANCE: Duration = Duration::from_millis(100);
 const UPKEEP: Duration = Duration::from_secs(5);
 /// The time that a stopping node waits for in-flight work.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// The delay between the attempts of a joining node to become a full member.
+const JOIN_RETRY: Duration = Duration::from_millis(250);
 
 /// The options for running a node until it receives a stop signal.
 #[derive(Clone, Debug, clap::Args)]
+#[command(mut_arg("nodes", |arg| arg.required(false).required_unless_present("join")))]
 pub struct Serving {
     /// Id of this node
     #[arg(long, value_parser = node)]
     id: NodeId,
     #[command(flatten)]
     peers: Peers,
+    /// Join the running cluster that has a node at one of these addresses, instead of listing all nodes. Later starts
+    /// use the list in the data directory
+    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
+    join: Vec<Contact>,
+    /// With --join, the address at which nodes and clients reach this node [default: its address in --nodes, --listen,
+    /// or the address that the cluster lists]
+    #[arg(long, value_name = "HOST:PORT", requires = "join")]
+    advertise: Option<Address>,
+    /// Certificate names that may read. Once any role is given, clients without a role are refused
+    #[arg(long, value_name = "NAME,…", requires = "tls_cert")]
+    readers: Vec<String>,
+    /// Certificate names that may read and write
+    #[arg(long, value_name = "NAME,…", requires = "tls_cert")]
+    writers: Vec<String>,
+    /// Certificate names that may also change the members and the leader. Node certificates always may
+    #[arg(long, value_name = "NAME,…", requires = "tls_cert")]
+    admins: Vec<String>,
     /// Data directory of the node, which must exist. On a mounted volume, use a directory below the mount point: if the
     /// volume is missing, the node then fails to start instead of starting empty
     #[arg(long, value_name = "DIR")]
@@ -80,6 +101,11 @@ impl Serving {
     /// Returns the node's id.
     pub fn id(&self) -> NodeId {
         self.id
+    }
+
+    /// Returns the ids in `--nodes`, or `None` if the node was started with `--join`.
+    pub fn founders(&self) -> Option<Vec<NodeId>> {
+        self.join.is_empty().then(|| self.peers.nodes().map(|(id, _)| id).collect())
     }
 
     /// Returns the node's data directory.
@@ -138,10 +164,21 @@ impl Serving {
             ..Limits::default()
         };
         let mut builder = Server::builder(self.peers.cluster.clone(), self.id, config)
-            .nodes(self.peers.nodes())
+            .nodes(self.nodes()?)
             .directory(&self.data)
             .settings(settings)
             .limits(limits);
+        builder = self.join.iter().map(|seed| seed.address.clone()).fold(builder, Builder::join);
+        for (role, lists) in [
+            (Access::Read, &self.readers),
+            (Access::Write, &self.writers),
+            (Access::Admin, &self.admins),
+        ] {
+            for names in lists {
+                builder =
+                    list(clean(names)).split(',').fold(builder, |it, name| it.grant(name, role));
+            }
+        }
         if let Some(address) = self.listen {
             builder = builder.listen(address);
         }
@@ -163,6 +200,54 @@ impl Serving {
         info!(target: TARGET, cluster = %self.peers.cluster, %node, %at, %life, "started");
         let log = detached_stderr().cloned().map(FlushOnDrop);
         Ok(Running { server, told, health, stalls, _upkeep: upkeep, _log: log })
+    }
+
+    /// Returns the nodes to configure. A joining node configures at most itself.
+    fn nodes(&self) -> Result<Vec<(NodeId, Address)>, InvalidConfig> {
+        if self.join.is_empty() {
+            let expected = "ID=HOST:PORT for every node, or --join";
+            let node = |it: &Contact| {
+                it.node().ok_or_else(|| InvalidConfig::new("nodes", &it.address, expected))
+            };
+            return self.peers.nodes.iter().map(node).collect();
+        }
+        let listed = self.peers.nodes().find(|(id, _)| *id == self.id).map(|(_, address)| address);
+        let listen = self.listen.map(Address::from).filter(Address::is_connectable);
+        let own = self.advertise.clone().or(listed).or(listen);
+        Ok(Vec::from_iter(own.map(|address| (self.id, address))))
+    }
+
+    /// Completes `--join` by repeating the protocol's step `add`, such as becoming a voter, on a thread until it succeeds.
+    ///
+    /// Call this after [`start`](Self::start). It does nothing once `add` has succeeded in this data directory, so a
+    /// restart does not bring back a node that was removed.
+    ///
+    /// # Errors
+    /// Fails if the thread cannot be started.
+    pub fn complete_join<T, E: fmt::Display>(
+        &self,
+        mut add: impl FnMut() -> Result<T, E> + Send + 'static,
+    ) -> Result<(), Failure> {
+        let (node, marker) = (self.id, self.data.join(JOINING_FILE));
+        if self.join.is_empty() || !marker.exists() {
+            return Ok(());
+        }
+        let run = move || {
+            for attempt in 1u64.. {
+                let Err(error) = add() else { break };
+                if attempt.is_power_of_two() {
+                    info!(target: TARGET, %node, %error, "not a full member yet");
+                }
+                std::thread::sleep(JOIN_RETRY);
+            }
+            match fs::remove_file(&marker) {
+                Ok(()) => info!(target: TARGET, %node, "joined"),
+                Err(error) => {
+                    warn!(target: TARGET, %node, %error, "cannot delete {}", marker.display());
+                }
+            }
+        };
+        spawn("join", run).map(drop)
     }
 
     /// Requires the data directory to exist. A node that started empty because its volume was not mounted would have

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::{Node, NodeId, Port};
+use crate::{Access, Node, NodeId, Port};
 
 /// The locally known reasons why nodes did not accept a request, for use in error messages.
 #[derive(Clone, PartialEq, Eq, Default)]
@@ -12,6 +12,7 @@ pub struct ConnectionErrors {
     why: Arc<[(Option<NodeId>, String)]>,
     are_refusals: bool,
     lack_leader: bool,
+    missing_role: Option<Access>,
 }
 
 impl ConnectionErrors {
@@ -23,7 +24,7 @@ impl ConnectionErrors {
             false => Some((Some(node), format!("no such node, expected one of {}", list(members)))),
         };
         let are_refusals = all_refuse(port, nodes);
-        Self { why: nodes.iter().filter_map(obstacle).collect(), are_refusals, lack_leader: false }
+        Self { why: nodes.iter().filter_map(obstacle).collect(), are_refusals, ..Self::default() }
     }
 
     /// Records that a reachable node did not serve the request because it knows no leader.
@@ -38,6 +39,15 @@ impl ConnectionErrors {
         Self { why: Arc::new([(None, why)]), ..Self::default() }
     }
 
+    pub(super) fn denied(role: Access) -> Self {
+        Self { are_refusals: true, missing_role: Some(role), ..Self::default() }
+    }
+
+    /// Returns the role that the client lacks, if a node rejected the request for that reason.
+    pub fn missing_role(&self) -> Option<Access> {
+        self.missing_role
+    }
+
     /// Returns the problem with the request itself, if any.
     pub fn request(&self) -> Option<&str> {
         self.why.iter().find(|(node, _)| node.is_none()).map(|(_, why)| &**why)
@@ -48,7 +58,8 @@ impl ConnectionErrors {
         self.why.iter().filter_map(|(node, why)| Some(((*node)?, &**why)))
     }
 
-    /// Returns `true` if all nodes [refuse](Port::is_refused) this client.
+    /// Returns `true` if all nodes [refuse](Port::is_refused) this client, or if the client [lacks a
+    /// role](Self::missing_role).
     pub fn are_refusals(&self) -> bool {
         self.are_refusals
     }
@@ -74,6 +85,9 @@ impl fmt::Display for ConnectionErrors {
         if let Some(why) = self.request() {
             return write!(f, "; {why}");
         }
+        if let Some(role) = self.missing_role {
+            return write!(f, "; {}", role.denial());
+        }
         if self.lack_leader {
             f.write_str("; the nodes that answer know no leader")?;
         }
@@ -88,6 +102,9 @@ impl fmt::Display for ConnectionErrors {
 
 impl fmt::Debug for ConnectionErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(role) = self.missing_role {
+            return f.debug_tuple("MissingRole").field(&role).finish();
+        }
         match self.request() {
             Some(why) => f.debug_tuple("Request").field(&why).finish(),
             None => f.debug_map().entries(self.iter()).finish(),

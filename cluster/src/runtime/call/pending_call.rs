@@ -200,7 +200,13 @@ impl<N: Node, O: Operation<N>> PendingCall<N, O> {
                 return self.fail(state);
             }
             Err(NoAnswer::Unreachable) => RetryDecision::Redirect(None),
-            Err(NoAnswer::TooLong(what)) => {
+            Err(why @ NoAnswer::TooLong(what)) => {
+                if let Some(role) = why.missing_role() {
+                    let errors = ConnectionErrors::denied(role);
+                    let error = CallError::new(state.doubtful, self.begun.elapsed(), errors);
+                    let output = operation.on_error(error, attempt);
+                    return self.finish(state, output);
+                }
                 let output = operation.on_error(what.into(), attempt);
                 match what {
                     TooLong::Request { .. } => RetryDecision::Refused(output),

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crossbeam_channel::Sender;
 use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Token};
@@ -14,20 +15,26 @@ use rustc_hash::FxHashMap;
 use super::NetNode;
 use super::admission::Admission;
 use super::boot::{BootId, Initiator};
-use super::client::{Client, ClientBudgets};
+use super::client::{Client, ClientBudgets, ClientProfile};
 use super::connection::{self, Connection};
 use super::connector::NetContext;
 use super::frame::{self, Frame, Kind};
-use super::handshake::{self, Hello, Welcome};
+use super::handshake::{self, Extension, Hello, Welcome};
 use super::intake::RequestIntake;
 use super::logging;
+use super::mutants::{Bug, Planted};
+use super::peer_table::{PeerTable, Peers};
 use super::reactor::{Drain, LoopContext};
 use super::reader::{Progress, Reader};
 use super::refusal::{ConnectionError, Reason, Refused};
+use super::roles::Roles;
+use super::roster::Roster;
+use super::roster_keeper::RosterTask;
 use super::unsent::Unsent;
 use crate::runtime::threads::mailbox::{Mail, OnDelivered};
 use crate::{Members, NodeId};
 
+const LISTENER: Token = Token(0);
 /// The delay before retrying after `accept` fails.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// The time per event loop iteration for accepting connections and processing handshakes. TLS handshakes are expensive
@@ -40,7 +47,10 @@ const CERTIFICATE_CHECK: Duration = Duration::from_secs(24 * 60 * 60);
 pub(super) struct AcceptorContext<N: NetNode> {
     pub(super) here: NodeId,
     pub(super) boot_id: BootId,
-    pub(super) members: Members,
+    pub(super) peers: Arc<PeerTable>,
+    pub(super) roster_tasks: Sender<RosterTask>,
+    pub(super) roles: Roles,
+    pub(super) planted: Planted,
     pub(super) admission: Arc<Admission>,
     pub(super) intake: RequestIntake<N>,
     pub(super) answers: Arc<Unsent>,
@@ -71,7 +81,6 @@ pub(super) struct Acceptor<N: NetNode> {
     context: AcceptorContext<N>,
     /// The listener, or `None` once the node is shutting down.
     listener: Option<TcpListener>,
-    listener_token: Token,
     /// The time of the next `accept`, if connections may be pending.
     accept_at: Option<Instant>,
     inbound: FxHashMap<Token, Inbound<N>>,
@@ -92,24 +101,21 @@ pub(super) struct Acceptor<N: NetNode> {
 }
 
 impl<N: NetNode> Acceptor<N> {
-    /// Registers `listener` with the event loop. The acceptor owns all tokens from `first` upwards.
+    /// Registers `listener` with the event loop. The acceptor owns all tokens below those of the connectors.
     pub(super) fn open(
         context: AcceptorContext<N>,
         mut listener: TcpListener,
         registry: &mio::Registry,
-        first: usize,
     ) -> io::Result<Self> {
-        let listener_token = Token(first);
-        registry.register(&mut listener, listener_token, Interest::READABLE)?;
+        registry.register(&mut listener, LISTENER, Interest::READABLE)?;
         let check_certificate =
             context.net.tls.as_ref().map(|_| Instant::now() + CERTIFICATE_CHECK);
         Ok(Self {
             context,
             listener: Some(listener),
-            listener_token,
             accept_at: None,
             inbound: FxHashMap::default(),
-            next_token: first + 1,
+            next_token: LISTENER.0 + 1,
             handshakes: VecDeque::new(),
             handshakes_count: 0,
             clients_count: 0,
@@ -123,7 +129,7 @@ impl<N: NetNode> Acceptor<N> {
 
     pub(super) fn on_ready(&mut self, cx: &mut LoopContext<'_>, event: &Event) {
         let token = event.token();
-        if token == self.listener_token {
+        if token == LISTENER {
             self.accept_at = Some(cx.now);
             return;
         }
@@ -174,6 +180,14 @@ impl<N: NetNode> Acceptor<N> {
     /// Returns the peers that have connected since the last call.
     pub(super) fn new_peers(&mut self) -> Vec<NodeId> {
         std::mem::take(&mut self.new_peers)
+    }
+
+    pub(super) fn send_to_clients(&self, roster: &Roster) {
+        for inbound in self.inbound.values() {
+            if let InboundState::Client(client) = &inbound.state {
+                client.send_roster(roster);
+            }
+        }
     }
 
     /// Stops accepting connections, and sends each client a farewell after its last response.
@@ -280,14 +294,16 @@ impl<N: NetNode> Acceptor<N> {
         let Some(inbound) = self.inbound.get_mut(&token) else { return };
         let Inbound { connection, reader, state, .. } = inbound;
         let was_handshaking = matches!(state, InboundState::Handshaking(_));
-        let (context, clients) = (&self.context, self.clients_count);
+        let (context, counts) = (&self.context, (self.clients_count, self.peers.len()));
         let read = reader.read(connection, cx.room, |frame| match state {
             InboundState::Handshaking(_) => {
-                *state = context.handshake(connection, &frame, clients)?;
+                *state = context.handshake(connection, &frame, counts)?;
                 Ok(())
             }
             InboundState::Peer(id) => context.receive(*id, &frame),
-            InboundState::Client(client) => client.ask(&context.intake, &frame),
+            InboundState::Client(client) => {
+                client.ask(&context.intake, &context.roster_tasks, &frame)
+            }
             // Ignore all frames on a closing connection.
             InboundState::Closing(_) => Ok(()),
         });
@@ -449,14 +465,27 @@ impl<N: NetNode> AcceptorContext<N> {
         &self,
         connection: &Arc<Connection>,
         frame: &Frame<'_>,
-        clients: usize,
+        (clients, peers): (usize, usize),
     ) -> Result<InboundState<N>, Refused> {
         if frame.kind != Kind::Hello {
             return Err(Refused::new(Reason::Garbled, "no hello that states who it is"));
         }
-        let (hello, theirs): (Hello, _) = handshake::read(frame.body)?;
+        let (mut hello, extension): (Hello, _) = handshake::read(frame.body)?;
+        let is_extended = extension.is_some();
+        let Extension { node, listed_at, is_for_any, declaration: theirs } =
+            extension.unwrap_or_default();
+        if is_for_any {
+            hello.to = self.here;
+        }
         let NetContext { cluster, pattern, limits, .. } = &*self.net;
-        hello.check((cluster, pattern), &self.members, self.here)?;
+        let Peers { roster, members, .. } = self.peers.latest();
+        // A peer may have been added while this node was down. Its first frames carry that change.
+        let was_added = |id| {
+            listed_at > roster.version(id)
+                && peers < Members::MAX
+                && !self.planted.is(Bug::RefusesAddedPeers)
+        };
+        hello.check((cluster, pattern), |id| members.contains(id) || was_added(id), self.here)?;
         connection.limit(hello.frame_max);
         let mut declaration = None;
         let state = match hello.initiator {
@@ -470,18 +499,41 @@ impl<N: NetNode> AcceptorContext<N> {
                 return Err(Refused::new(Reason::Full, format!("{clients} clients are connected")));
             }
             Initiator::Client => {
-                let (connection, budgets) = (Arc::clone(connection), &self.budgets);
-                InboundState::Client(Client::new(connection, budgets, &self.answers, &self.net))
+                let role =
+                    self.roles.of(connection, cluster, node.into_iter().chain(members.iter()));
+                let (connection, profile) =
+                    (Arc::clone(connection), ClientProfile { role, is_extended });
+                let Self { budgets, answers, net, .. } = self;
+                InboundState::Client(Client::new(connection, profile, budgets, answers, net))
             }
         };
         let (boot_id, frame_max) = (self.boot_id, limits.frame_max);
-        handshake::send(connection, Kind::Welcome, &Welcome { boot_id, frame_max }, declaration)?;
+        let extension = Extension { node: Some(self.here), declaration, ..Extension::default() };
+        let extension = is_extended.then_some(extension);
+        handshake::send(connection, Kind::Welcome, &Welcome { boot_id, frame_max }, extension)?;
+        if let InboundState::Client(client) = &state {
+            client.send_roster(roster);
+        }
         Ok(state)
     }
 
     /// Handles a frame from a peer, and delivers a message to the node.
     fn receive(&self, from: NodeId, frame: &Frame<'_>) -> Result<(), Refused> {
         match frame.kind {
+            Kind::Roster => {
+                let full = || Refused::new(Reason::Overloaded, "the buffers are full");
+                let share = self.net.budget.take(frame.len()).ok_or_else(full)?;
+                let _ = self.roster_tasks.send(RosterTask::Merge(
+                    from,
+                    frame::read(frame.body)?,
+                    share,
+                ));
+                return Ok(());
+            }
+            // The sender was forgotten, or the change that adds it is not durable yet.
+            Kind::Message | Kind::Mark if !self.peers.latest().members.contains(from) => {
+                return Ok(());
+            }
             Kind::Message => {}
             Kind::Mark => {
                 self.admission.observe(from, frame::read(frame.body)?);

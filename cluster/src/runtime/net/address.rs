@@ -6,7 +6,12 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
 use std::sync::Arc;
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
 use crate::InvalidConfig;
+
+/// The maximum length of a host name, a colon and a port.
+const NAME_MAX: usize = 260;
 
 /// The address of a node: an IP address or a host name, and a port.
 ///
@@ -40,6 +45,14 @@ pub(super) fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
 }
 
 impl Address {
+    /// Returns `false` for a wildcard address, for port 0, and for a name that is too long to resolve.
+    pub(crate) fn is_connectable(&self) -> bool {
+        match &self.0 {
+            Host::Ip(address) => !address.ip().is_unspecified() && address.port() != 0,
+            Host::Name(name) => name.len() <= NAME_MAX && !name.ends_with(":0"),
+        }
+    }
+
     /// Calls [`look_up`](Self::look_up) with the system's resolver.
     #[cfg(feature = "cli")]
     pub(crate) fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
@@ -89,6 +102,18 @@ impl FromStr for Address {
                 Err(InvalidConfig::new("address", format_args!("{text:?}"), expected))
             }
         }
+    }
+}
+
+impl Serialize for Address {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.to_string())
+    }
+}
+
+impl<'de> Deserialize<'de> for Address {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
     }
 }
 

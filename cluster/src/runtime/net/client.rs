@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use crossbeam_channel::Sender;
 use serde::{Deserialize, Serialize};
 
 use super::NetNode;
@@ -13,10 +14,13 @@ use super::frame::{self, Frame, Kind};
 use super::intake::{OpenRequest, RequestIntake};
 use super::logging;
 use super::refusal::{Reason, Refused};
+use super::roster::Roster;
+use super::roster_change::ChangeReply;
+use super::roster_keeper::RosterTask;
 use super::unsent::Unsent;
 use crate::runtime::lock;
 use crate::runtime::threads::mailbox::{Control, Mail};
-use crate::{NoAnswer, ReplyTo, Sink, TooLong};
+use crate::{Access, NoAnswer, ReplyTo, Sink, TooLong};
 
 /// A request, with the tag that identifies its response.
 #[derive(Serialize, Deserialize)]
@@ -76,8 +80,16 @@ impl ClientConnections {
     }
 }
 
+/// The facts about a client that its handshake has established.
+pub(super) struct ClientProfile {
+    pub(super) role: Option<Access>,
+    /// Whether the client supports rosters and roles.
+    pub(super) is_extended: bool,
+}
+
 pub(super) struct Client<N> {
     connection: Arc<Connection>,
+    profile: ClientProfile,
     clients: Arc<ClientConnections>,
     asked: Arc<Budget>,
     answers: Arc<Unsent>,
@@ -97,6 +109,7 @@ impl<N: NetNode> Client<N> {
     /// Creates a client for `connection`, whose send buffer must be empty.
     pub(super) fn new(
         connection: Arc<Connection>,
+        profile: ClientProfile,
         budgets: &ClientBudgets,
         answers: &Arc<Unsent>,
         net: &Arc<NetContext>,
@@ -107,13 +120,14 @@ impl<N: NetNode> Client<N> {
         let asked = Arc::clone(&budgets.asked);
         let (answers, net) = (Arc::clone(answers), Arc::clone(net));
         let (under_way, node) = (AtomicUsize::new(0), std::marker::PhantomData);
-        Arc::new(Self { connection, clients, asked, answers, net, under_way, node })
+        Arc::new(Self { connection, profile, clients, asked, answers, net, under_way, node })
     }
 
     /// Handles a frame from the client. A request that exceeds a limit is rejected without effect.
     pub(super) fn ask(
         self: &Arc<Self>,
         intake: &RequestIntake<N>,
+        roster_tasks: &Sender<RosterTask>,
         frame: &Frame<'_>,
     ) -> Result<(), Refused> {
         match frame.kind {
@@ -128,6 +142,11 @@ impl<N: NetNode> Client<N> {
                     }
                     Err((None, refused)) => return Err(refused),
                 };
+                let role = N::access(&request);
+                if !self.has(role) {
+                    intake.count_refused();
+                    return self.deny(tag, role);
+                }
                 match self.admit(intake, frame) {
                     Some(asked) => intake.submit(request, ReplyTo::new(Arc::new(asked), tag)),
                     None => {
@@ -135,6 +154,26 @@ impl<N: NetNode> Client<N> {
                         self.answer(tag, Err(NoAnswer::Unreachable));
                     }
                 }
+                Ok(())
+            }
+            Kind::RosterChange => {
+                let change = frame::read(frame.body)?;
+                if !self.has(Access::Admin) {
+                    self.count_denial(Access::Admin);
+                    self.reply_to_change(&ChangeReply::Denied);
+                } else if let Some(asked) = self.admit(intake, frame) {
+                    let reply = move |reply| asked.client.reply_to_change(&reply);
+                    let _ = roster_tasks.send(RosterTask::Change(change, Box::new(reply)));
+                } else {
+                    self.reply_to_change(&ChangeReply::NotYet(
+                        "a node is busy or stopping".to_owned(),
+                    ));
+                }
+                Ok(())
+            }
+            Kind::GaugesRequest if !self.has(Access::Read) => {
+                self.count_denial(Access::Read);
+                self.send_gauges(frame::read(frame.body)?, None);
                 Ok(())
             }
             Kind::GaugesRequest => {
@@ -148,6 +187,37 @@ impl<N: NetNode> Client<N> {
             }
             _ => Err(Refused::new(Reason::Garbled, "a client that sends no request")),
         }
+    }
+
+    fn has(&self, role: Access) -> bool {
+        self.profile.role >= Some(role)
+    }
+
+    /// Rejects the request `tag`, which needs `role`.
+    fn deny(&self, tag: u64, role: Access) -> Result<(), Refused> {
+        if !self.profile.is_extended {
+            // An earlier release can show a reason only for the refusal of a whole connection.
+            self.answer(tag, Err(NoAnswer::Unreachable));
+            return Err(Refused::new(Reason::Certificate, role.denial()));
+        }
+        self.count_denial(role);
+        self.answer(tag, Err(NoAnswer::denied(role)));
+        Ok(())
+    }
+
+    fn count_denial(&self, role: Access) {
+        let refused = Refused::new(Reason::Certificate, role.denial());
+        self.net.counters.count_refusal(self.connection.peer(), &refused);
+    }
+
+    pub(super) fn send_roster(&self, roster: &Roster) {
+        if self.profile.is_extended {
+            self.connection.send_or_fail(Kind::Roster, roster);
+        }
+    }
+
+    fn reply_to_change(&self, reply: &ChangeReply) {
+        self.connection.send_or_fail(Kind::RosterReply, reply);
     }
 
     /// Admits the request in `frame`. Returns `None` if a limit is exceeded or the intake is shut.

@@ -128,6 +128,16 @@ impl Connection {
         if before == 0 { PushOutcome::NeedsFlush } else { PushOutcome::Queued }
     }
 
+    /// Sends a frame that must not be dropped silently. If the budget is exhausted, the connection fails instead.
+    pub(super) fn send_or_fail(&self, kind: Kind, value: &impl Serialize) {
+        match self.push(kind, value) {
+            PushOutcome::NeedsFlush | PushOutcome::Queued => self.flush(),
+            PushOutcome::Full(_) => self.fail(),
+            PushOutcome::Unsendable(problem) => super::logging::unsendable(self.peer, &problem),
+            PushOutcome::Closed => {}
+        }
+    }
+
     /// Returns the size of the send buffer, in bytes.
     pub(super) fn waiting(&self) -> usize {
         lock(&self.inner).as_ref().map_or(0, |inner| inner.waiting.len())

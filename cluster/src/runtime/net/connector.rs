@@ -23,18 +23,17 @@ use mio::net::TcpStream;
 use mio::{Interest, Token};
 
 use super::address::{Address, Resolve};
-use super::admission::Declaration;
 use super::boot::Initiator;
 use super::budget::Budget;
 use super::connection::{self, Connection};
 use super::counters::NetCounters;
 use super::destination::Destination;
 use super::frame::{self, Frame, Kind};
-use super::handshake::{self, Hello, Welcome};
+use super::handshake::{self, Extension, Hello, Welcome};
 use super::id::ClusterId;
 use super::limits::Limits;
 use super::logging;
-use super::reactor::{Handler, LoopContext};
+use super::reactor::LoopContext;
 use super::reader::{Progress, Reader};
 use super::refusal::{ConnectionError, Reason, Refused};
 use super::tls::Tls;
@@ -48,13 +47,14 @@ const LASTED: Duration = Duration::from_secs(10);
 
 /// The callbacks through which a connector notifies its owner.
 pub(super) trait ConnectorEvents: Send + Sync + 'static {
-    /// Returns the declaration to send with the hello. Clients have none.
-    fn declare(&self) -> Option<Declaration> {
-        None
-    }
+    /// Whether the connection may lead to any node of the cluster.
+    const ACCEPTS_ANY_NODE: bool = false;
+
+    /// Returns the extension to send with the hello.
+    fn extension(&self) -> Extension;
 
     /// Checks the remote node's welcome. Clients accept every welcome.
-    fn on_welcome(&self, _: Welcome, _: Option<Declaration>) -> Result<(), Refused> {
+    fn on_welcome(&self, _: Welcome, _: Option<Extension>) -> Result<(), Refused> {
         Ok(())
     }
 
@@ -84,9 +84,24 @@ pub(super) struct NetContext {
     pub(super) resolve: Resolve,
 }
 
+impl NetContext {
+    pub(super) fn new(
+        (cluster, pattern): (ClusterId, &'static str),
+        initiator: Initiator,
+        limits: Limits,
+        tls: Option<Tls>,
+        resolve: Resolve,
+    ) -> Arc<Self> {
+        let (budget, counters) = (Budget::new(limits.memory_max), Arc::default());
+        Arc::new(Self { cluster, pattern, initiator, limits, budget, counters, tls, resolve })
+    }
+}
+
 pub(super) struct Connector<L> {
     pub(super) line: Arc<L>,
     to: NodeId,
+    /// The addresses to try in turn. `at` is the first.
+    addresses: Vec<Address>,
     at: Destination,
     token: Token,
     state: State,
@@ -101,8 +116,8 @@ pub(super) struct Connector<L> {
     opened_at: Option<Instant>,
     /// Whether the last name lookup failed.
     unknown: bool,
-    /// Whether the next hello omits the declaration, because the remote node could not decode the previous hello.
-    omits_declaration: bool,
+    /// Whether the next hello omits the extension, because the remote node could not decode the previous hello.
+    omits_extension: bool,
     rng: Rng,
     net: Arc<NetContext>,
 }
@@ -125,7 +140,7 @@ struct Open {
 impl<L: ConnectorEvents> Connector<L> {
     pub(super) fn new(
         line: Arc<L>,
-        (to, address): (NodeId, Address),
+        (to, addresses): (NodeId, Vec<Address>),
         token: Token,
         rng: Rng,
         net: Arc<NetContext>,
@@ -133,7 +148,8 @@ impl<L: ConnectorEvents> Connector<L> {
         Self {
             line,
             to,
-            at: Destination::new(address, net.resolve),
+            at: Destination::new(addresses[0].clone(), net.resolve),
+            addresses,
             token,
             state: State::Backoff { until: Instant::now() },
             rest: net.limits.rest_min,
@@ -141,7 +157,7 @@ impl<L: ConnectorEvents> Connector<L> {
             refused: None,
             opened_at: None,
             unknown: false,
-            omits_declaration: false,
+            omits_extension: false,
             rng,
             net,
         }
@@ -151,8 +167,23 @@ impl<L: ConnectorEvents> Connector<L> {
         self.token
     }
 
-    pub(super) fn leads_to(&self, node: NodeId) -> bool {
-        self.to == node
+    /// Sets the addresses for later attempts. An open connection stays open, because it leads to the right node.
+    pub(super) fn set_addresses(&mut self, addresses: Vec<Address>) {
+        if addresses == self.addresses {
+            return;
+        }
+        self.at = Destination::new(addresses[0].clone(), self.net.resolve);
+        self.addresses = addresses;
+        self.rest = self.net.limits.rest_min;
+        // A refused connection at the new address does not prove that the process at the old address has exited.
+        self.met = false;
+        if !matches!(self.state, State::Open(_)) {
+            self.state = State::Backoff { until: Instant::now() };
+        }
+    }
+
+    fn extension(&self) -> Extension {
+        Extension { is_for_any: L::ACCEPTS_ANY_NODE, ..self.line.extension() }
     }
 
     /// Handles an inbound connection from the remote node, which proves that the node is up.
@@ -287,7 +318,11 @@ impl<L: ConnectorEvents> Connector<L> {
     fn handshake(&self, stream: TcpStream, peer: SocketAddr) -> Result<Open, Refused> {
         let NetContext { cluster, pattern, initiator, limits, budget, tls, .. } = &*self.net;
         connection::tune(&stream, limits.patience);
-        let session = tls.as_ref().map(|tls| tls.connect(cluster, self.to)).transpose()?;
+        let session = tls.as_ref().map(|tls| match L::ACCEPTS_ANY_NODE {
+            true => tls.connect_to_any(),
+            false => tls.connect(cluster, self.to),
+        });
+        let session = session.transpose()?;
         let body_max = limits.frame_max;
         let connection = Connection::new(stream, peer, session, budget.share(), body_max);
         let (cluster, pattern) = (cluster.clone(), (*pattern).to_owned());
@@ -298,22 +333,29 @@ impl<L: ConnectorEvents> Connector<L> {
             initiator: *initiator,
             frame_max: limits.frame_max,
         };
-        let declaration = self.line.declare().filter(|_| !self.omits_declaration);
-        handshake::send(&connection, Kind::Hello, &hello, declaration)?;
+        let extension =
+            Some(self.extension()).filter(|it| !self.omits_extension || it.is_required());
+        handshake::send(&connection, Kind::Hello, &hello, extension)?;
         let reader = Reader::new(budget.share(), body_max);
         Ok(Open { connection: Arc::new(connection), reader, unread: false })
     }
 
     fn read(&mut self, cx: &mut LoopContext<'_>) {
-        let Self { line, state, to, .. } = self;
+        let Self { line, state, to, net, .. } = self;
+        let was_open = matches!(state, State::Open(_));
         let (State::Handshaking { open, .. } | State::Open(open)) = state else { return };
         let mut is_welcome = false;
         let connection = Arc::clone(&open.connection);
         let read = open.reader.read(&connection, cx.room, |frame| match frame.kind {
             Kind::Welcome if !is_welcome => {
-                let (welcome, declaration): (Welcome, _) = handshake::read(frame.body)?;
+                let (welcome, extension): (Welcome, _) = handshake::read(frame.body)?;
                 connection.limit(welcome.frame_max);
-                line.on_welcome(welcome, declaration)?;
+                if L::ACCEPTS_ANY_NODE {
+                    let anonymous = || Refused::new(Reason::Garbled, "a welcome without an id");
+                    *to = extension.as_ref().and_then(|it| it.node).ok_or_else(anonymous)?;
+                    connection.is_for(&net.cluster.host_of(*to))?;
+                }
+                line.on_welcome(welcome, extension)?;
                 line.on_open(&connection);
                 is_welcome = true;
                 Ok(())
@@ -322,7 +364,8 @@ impl<L: ConnectorEvents> Connector<L> {
             Kind::Hello | Kind::Welcome => {
                 Err(Refused::new(Reason::Garbled, "an unexpected handshake frame"))
             }
-            _ => line.on_frame(frame),
+            _ if was_open || is_welcome => line.on_frame(frame),
+            _ => Err(Refused::new(Reason::Garbled, "a frame before the welcome")),
         });
         open.unread = matches!(read, Ok(Progress::More));
         if is_welcome {
@@ -358,10 +401,15 @@ impl<L: ConnectorEvents> Connector<L> {
             open.connection.close();
         }
         let was_open = matches!(self.state, State::Open(_));
-        // An earlier release refuses a hello with a declaration as garbled.
-        self.omits_declaration = !was_open
-            && !self.omits_declaration
-            && matches!(broken, ConnectionError::Refused(Refused { reason: Reason::Garbled, .. }));
+        // An earlier release refuses an extended hello as garbled.
+        self.omits_extension = !was_open
+            && !self.omits_extension
+            && matches!(broken, ConnectionError::Refused(Refused { reason: Reason::Garbled, .. }))
+            && !self.extension().is_required();
+        if self.omits_extension {
+            self.state = State::Backoff { until: cx.now };
+            return;
+        }
         let lasted = |since| cx.now.saturating_duration_since(since) >= LASTED;
         // Keep increasing the backoff if the connection is refused soon after each welcome. The remote node may be
         // unable to decode a message that this node resends on every connection.
@@ -381,7 +429,9 @@ impl<L: ConnectorEvents> Connector<L> {
                 self.refused.replace(*reason) != Some(*reason)
             }
         };
-        logging::lost(self.net.initiator, self.to, &self.at, broken, is_new);
+        if !L::ACCEPTS_ANY_NODE {
+            logging::lost(self.net.initiator, self.to, &self.at, broken, is_new);
+        }
         if !was_open && let Some(address) = self.at.another() {
             // Close the failed socket first.
             self.state = State::Backoff { until: cx.now };
@@ -391,24 +441,12 @@ impl<L: ConnectorEvents> Connector<L> {
         self.rest = self.net.limits.rest_max.min(2 * self.rest);
         self.state = State::Backoff { until };
         self.line.closed(&self.at, broken);
+        if !was_open && self.addresses.len() > 1 {
+            self.addresses.rotate_left(1);
+            self.at = Destination::new(self.addresses[0].clone(), self.net.resolve);
+        }
         if deserted && std::mem::take(&mut self.met) {
             self.line.ended();
         }
-    }
-}
-
-impl<L: ConnectorEvents> Handler for Vec<Connector<L>> {
-    fn on_ready(&mut self, cx: &mut LoopContext<'_>, event: &Event) {
-        if let Some(connector) = self.iter_mut().find(|it| it.token == event.token()) {
-            connector.on_ready(cx, event);
-        }
-    }
-
-    fn on_tick(&mut self, cx: &mut LoopContext<'_>) -> Option<Instant> {
-        self.iter_mut().filter_map(|connector| connector.on_tick(cx)).min()
-    }
-
-    fn close(&mut self) {
-        self.iter_mut().for_each(Connector::close);
     }
 }

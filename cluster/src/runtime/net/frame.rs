@@ -39,10 +39,16 @@ pub(super) enum Kind {
     Gauges = 9,
     /// The latest mark of the sender's disk, sent between nodes.
     Mark = 10,
+    /// A node's roster, sent to a client, or its changed entries, sent to a peer.
+    Roster = 11,
+    /// A client's request to change the roster.
+    RosterChange = 12,
+    /// The reply to a roster change.
+    RosterReply = 13,
 }
 
 impl Kind {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 13] = [
         Self::Hello,
         Self::Welcome,
         Self::Refusal,
@@ -53,6 +59,9 @@ impl Kind {
         Self::GaugesRequest,
         Self::Gauges,
         Self::Mark,
+        Self::Roster,
+        Self::RosterChange,
+        Self::RosterReply,
     ];
 
     fn of(byte: u8) -> Option<Self> {

@@ -9,7 +9,7 @@ use super::connection::{Connection, PushOutcome};
 use super::frame::{self, GREETING_MAX, Kind};
 use super::id::ClusterId;
 use super::refusal::{Reason, Refused};
-use crate::{Members, NodeId};
+use crate::NodeId;
 
 /// The first frame from the connecting side.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,15 +32,35 @@ pub(super) struct Welcome {
     pub(super) frame_max: usize,
 }
 
-/// Sends a hello or a welcome, followed in the same frame by a `declaration` if there is one.
+/// The part of a hello or a welcome that earlier releases lack. Its presence shows that the sender supports rosters and
+/// roles.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Extension {
+    /// The node in the sender's process. The receiver checks the id against the sender's certificate.
+    pub(super) node: Option<NodeId>,
+    /// The version of the roster entry that lists a connecting node, or 0 if no change lists it.
+    pub(super) listed_at: u64,
+    /// Whether the receiver ignores [`Hello::to`].
+    pub(super) is_for_any: bool,
+    pub(super) declaration: Option<Declaration>,
+}
+
+impl Extension {
+    /// Returns `true` if the sender must not connect to an earlier release.
+    pub(super) fn is_required(&self) -> bool {
+        self.is_for_any || self.declaration.as_ref().is_some_and(Declaration::is_required)
+    }
+}
+
+/// Sends a hello or a welcome, followed in the same frame by an `extension` if there is one.
 pub(super) fn send(
     connection: &Connection,
     kind: Kind,
     greeting: &impl Serialize,
-    declaration: Option<Declaration>,
+    extension: Option<Extension>,
 ) -> Result<(), Refused> {
-    let pushed = match declaration {
-        Some(declaration) => connection.push(kind, &(greeting, declaration)),
+    let pushed = match extension {
+        Some(extension) => connection.push(kind, &(greeting, extension)),
         None => connection.push(kind, greeting),
     };
     if let PushOutcome::Full(_) | PushOutcome::Unsendable(_) = pushed {
@@ -51,9 +71,9 @@ pub(super) fn send(
 }
 
 /// Decodes the body of a frame that [`send`] has written.
-pub(super) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<(T, Option<Declaration>), Refused> {
+pub(super) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<(T, Option<Extension>), Refused> {
     match frame::read(body) {
-        Ok((greeting, declaration)) => Ok((greeting, Some(declaration))),
+        Ok((greeting, extension)) => Ok((greeting, Some(extension))),
         Err(_) => Ok((frame::read(body)?, None)),
     }
 }
@@ -64,7 +84,7 @@ impl Hello {
     pub(super) fn check(
         &self,
         (cluster, pattern): (&ClusterId, &str),
-        members: &Members,
+        is_peer: impl FnOnce(NodeId) -> bool,
         here: NodeId,
     ) -> Result<(), Refused> {
         if self.cluster != *cluster {
@@ -87,7 +107,7 @@ impl Hello {
             return Err(Refused::new(Reason::Garbled, detail));
         }
         match self.initiator {
-            Initiator::Node { id, .. } if id == here || !members.contains(id) => {
+            Initiator::Node { id, .. } if id == here || !is_peer(id) => {
                 let detail = format!("{id} is no peer of {here}");
                 Err(Refused::new(Reason::Stranger, detail))
             }

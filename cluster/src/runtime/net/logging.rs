@@ -10,6 +10,7 @@ use super::boot::Initiator;
 use super::destination::Destination;
 use super::frame::Unsendable;
 use super::refusal::{ConnectionError, Refused};
+use super::roster::Roster;
 use crate::NodeId;
 
 #[cfg(not(feature = "tracing"))]
@@ -73,6 +74,16 @@ pub(super) fn forgot(node: NodeId, directory: &Path) {
 /// Logs that the identity file cannot be written. The node retries every second.
 pub(super) fn identity_unsaved(node: NodeId, error: &super::DataDirError) {
     warn!(target: "cluster::net", %node, %error, "cannot save the identity file: an old copy of a directory may go unnoticed");
+}
+
+pub(super) fn roster_changed(node: NodeId, roster: &Roster) {
+    let nodes: Vec<_> = roster.nodes().map(|(id, at)| format!("{}={at}", id.get())).collect();
+    info!(target: "cluster::net", %node, nodes = nodes.join(","), "the roster changed");
+}
+
+/// Logs that a peer's changes cannot be stored. The node retries every second.
+pub(super) fn roster_unsaved(node: NodeId, error: &str) {
+    warn!(target: "cluster::net", %node, error, "cannot save the roster: still using the earlier addresses");
 }
 
 /// Logs that a node did not stop within the shutdown timeout.

@@ -11,12 +11,22 @@ pub enum Bug {
     ForgetsDisks,
     /// A node on an empty disk is not notified that the disk replaces an earlier disk.
     HidesReplacedDisk,
+    /// A node acknowledges a change of the roster without storing it.
+    KeepsRosterInMemory,
+    /// A node refuses a peer that was added while the node was down.
+    RefusesAddedPeers,
 }
 
 #[cfg(feature = "mutants")]
 impl Bug {
     /// Every bug in this enum.
-    pub const ALL: &[Self] = &[Self::IgnoresSettings, Self::ForgetsDisks, Self::HidesReplacedDisk];
+    pub const ALL: &[Self] = &[
+        Self::IgnoresSettings,
+        Self::ForgetsDisks,
+        Self::HidesReplacedDisk,
+        Self::KeepsRosterInMemory,
+        Self::RefusesAddedPeers,
+    ];
 }
 
 crate::planted!(pub(super) Bug);

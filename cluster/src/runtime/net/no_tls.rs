@@ -33,6 +33,10 @@ impl Tls {
         match *self {}
     }
 
+    pub(super) fn connect_to_any(&self) -> Result<Session, Refused> {
+        match *self {}
+    }
+
     pub(super) fn connect(&self, _: &ClusterId, _: NodeId) -> Result<Session, Refused> {
         match *self {}
     }

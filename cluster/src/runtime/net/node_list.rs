@@ -11,10 +11,46 @@ use crate::{InvalidConfig, NodeId};
 /// # Errors
 /// Returns [`InvalidConfig`] for the field `nodes`, with the first invalid entry as its value.
 pub fn parse_nodes(text: &str) -> Result<Vec<(NodeId, Address)>, InvalidConfig> {
+    parse_list(text, parse_entry)
+}
+
+/// Parses a list of nodes in which the ids are optional.
+pub(super) fn parse_contacts(text: &str) -> Result<Vec<Contact>, InvalidConfig> {
+    parse_list(text, str::parse)
+}
+
+fn parse_list<T>(
+    text: &str,
+    parse_entry: fn(&str) -> Result<T, String>,
+) -> Result<Vec<T>, InvalidConfig> {
     let expected = "ID=HOST:PORT, such as 1=10.0.0.1:7001";
     let invalid = |entry: &str| InvalidConfig::new("nodes", format_args!("{entry:?}"), expected);
     let parse = |entry: &str| parse_entry(entry).map_err(|_| invalid(entry));
     list(clean(text)).split(',').map(parse).collect()
+}
+
+/// An entry of a client's node list: `ID=HOST:PORT`, or only `HOST:PORT`.
+#[derive(Clone, Debug)]
+pub(crate) struct Contact {
+    pub(crate) id: Option<NodeId>,
+    pub(crate) address: Address,
+}
+
+impl Contact {
+    pub(crate) fn node(&self) -> Option<(NodeId, Address)> {
+        Some((self.id?, self.address.clone()))
+    }
+}
+
+impl std::str::FromStr for Contact {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.parse() {
+            Ok(address) => Ok(Self { id: None, address }),
+            Err(_) => parse_entry(text).map(|(id, address)| Self { id: Some(id), address }),
+        }
+    }
 }
 
 /// Parses a single `ID=HOST:PORT` entry.

@@ -5,29 +5,36 @@ use std::sync::{Arc, Mutex};
 
 use serde::Serialize;
 
-use super::admission::{Admission, Declaration};
+use super::admission::Admission;
 use super::connection::{Connection, PushOutcome};
 use super::connector::ConnectorEvents;
 use super::counters::NetCounters;
 use super::destination::Destination;
 use super::disk::Disk;
 use super::frame::{Frame, Kind};
-use super::handshake::Welcome;
+use super::handshake::{Extension, Welcome};
 use super::identity::Mark;
 use super::logging;
+use super::peer_table::PeerTable;
 use super::refusal::{ConnectionError, Reason, Refused};
+use super::roster::Roster;
 use super::unsent::Unsent;
 use crate::runtime::lock;
 use crate::runtime::threads::mailbox::{Mail, Mailbox, Transport};
-use crate::{Members, Node, NodeId};
+use crate::{Node, NodeId};
 
 /// The outbound link to a peer, which may currently be disconnected.
 pub(super) struct PeerLink {
+    here: NodeId,
     to: NodeId,
     connection: Mutex<Option<Arc<Connection>>>,
     admission: Arc<Admission>,
     /// Whether the peer of the current connection stores marks.
     takes_marks: AtomicBool,
+    /// Whether the peer ran a release without rosters when it was last connected.
+    is_outdated: AtomicBool,
+    /// This node's durable roster changes. Lock this before `connection`.
+    changes: Mutex<Roster>,
     counters: Arc<NetCounters>,
     /// The maximum size of the send buffer, in bytes.
     waiting_max: usize,
@@ -37,17 +44,20 @@ pub(super) struct PeerLink {
 
 impl PeerLink {
     pub(super) fn new(
-        to: NodeId,
+        (here, to): (NodeId, NodeId),
         admission: Arc<Admission>,
         counters: Arc<NetCounters>,
         waiting_max: usize,
         ended: impl Fn(NodeId) + Send + Sync + 'static,
     ) -> Self {
         Self {
+            here,
             to,
             connection: Mutex::default(),
             admission,
             takes_marks: AtomicBool::new(false),
+            is_outdated: AtomicBool::new(false),
+            changes: Mutex::default(),
             counters,
             waiting_max,
             ended: Box::new(ended),
@@ -56,6 +66,26 @@ impl PeerLink {
 
     pub(super) fn is_open(&self) -> bool {
         lock(&self.connection).is_some()
+    }
+
+    pub(super) fn is_outdated(&self) -> bool {
+        self.is_outdated.load(Ordering::Relaxed)
+    }
+
+    /// Sends the roster's `changes` now, and at the start of each later connection.
+    pub(super) fn share(&self, changes: Roster) {
+        *lock(&self.changes) = changes;
+        self.send_changes();
+    }
+
+    fn send_changes(&self) {
+        let changes = lock(&self.changes);
+        if let Some(connection) = &*lock(&self.connection)
+            && changes.has_changes()
+            && !self.is_outdated()
+        {
+            connection.send_or_fail(Kind::Roster, &*changes);
+        }
     }
 
     /// Queues a message, or drops it if the link is disconnected or the send buffer is full. The newest message is
@@ -99,11 +129,16 @@ impl PeerLink {
 }
 
 impl ConnectorEvents for PeerLink {
-    fn declare(&self) -> Option<Declaration> {
-        self.admission.declare(self.to)
+    fn extension(&self) -> Extension {
+        let declaration = self.admission.declare(self.to);
+        let changes = lock(&self.changes);
+        let listed_at = changes.address(self.here).map_or(0, |_| changes.version(self.here));
+        Extension { listed_at, declaration, ..Extension::default() }
     }
 
-    fn on_welcome(&self, welcome: Welcome, theirs: Option<Declaration>) -> Result<(), Refused> {
+    fn on_welcome(&self, welcome: Welcome, extension: Option<Extension>) -> Result<(), Refused> {
+        self.is_outdated.store(extension.is_none(), Ordering::Relaxed);
+        let theirs = extension.and_then(|it| it.declaration);
         self.admission.admit(self.to, welcome.boot_id, theirs.as_ref())?;
         // The peer has checked its own disk, or it would not have sent a welcome.
         let mark = theirs.and_then(|theirs| theirs.own);
@@ -114,6 +149,7 @@ impl ConnectorEvents for PeerLink {
 
     fn on_open(&self, connection: &Arc<Connection>) {
         *lock(&self.connection) = Some(Arc::clone(connection));
+        self.send_changes();
         self.admission.disk().into_iter().for_each(|disk| self.announce(disk.mark()));
     }
 
@@ -134,11 +170,9 @@ impl ConnectorEvents for PeerLink {
 /// clients.
 pub(super) struct PeerTransport<N: Node> {
     pub(super) here: NodeId,
-    pub(super) members: Members,
-    /// The links by member index. The entry for this node is `None`.
-    pub(super) links: Vec<Option<Arc<PeerLink>>>,
-    /// The indexes of the links that have queued messages since the last flush.
-    pub(super) dirty: Vec<usize>,
+    pub(super) peers: Arc<PeerTable>,
+    /// The peers whose links have queued messages since the last flush.
+    pub(super) dirty: Vec<NodeId>,
     pub(super) mailbox: Mailbox<N>,
     pub(super) answers: Arc<Unsent>,
     pub(super) disk: Option<Arc<Disk>>,
@@ -146,27 +180,20 @@ pub(super) struct PeerTransport<N: Node> {
 
 impl<N: Node<Message: Serialize>> Transport<N> for PeerTransport<N> {
     fn send(&mut self, to: NodeId, body: N::Message) {
-        let Some(place) = self.members.index_of(to) else { return };
-        match &self.links[place] {
-            Some(peer_link) => {
-                peer_link.push(&body);
-                if !self.dirty.contains(&place) {
-                    self.dirty.push(place);
-                }
-            }
-            None => {
-                let mail = Mail::Message { from: self.here, body, due: None, on_delivered: None };
-                let _ = self.mailbox.send(mail);
+        if to == self.here {
+            let mail = Mail::Message { from: self.here, body, due: None, on_delivered: None };
+            let _ = self.mailbox.send(mail);
+        } else if let Some(link) = self.peers.latest().link(to) {
+            link.push(&body);
+            if !self.dirty.contains(&to) {
+                self.dirty.push(to);
             }
         }
     }
 
     fn flush(&mut self) {
-        for place in self.dirty.drain(..) {
-            if let Some(peer_link) = &self.links[place] {
-                peer_link.flush();
-            }
-        }
+        let peers = self.peers.latest();
+        self.dirty.drain(..).filter_map(|id| peers.link(id)).for_each(|link| link.flush());
         self.answers.flush_few();
     }
 

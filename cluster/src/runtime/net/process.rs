@@ -182,8 +182,7 @@ impl fmt::Debug for StallChecks {
 /// multi-group server counts as leaderless, so its readiness does not imply that its groups have leaders.)
 ///
 /// A rolling restart that waits for readiness therefore never stops a node before the previous node has rejoined. A
-/// node that is waiting to be added is not ready either. To add nodes, roll out the extended node list first, then
-/// start the new nodes.
+/// node that is waiting to be added is not ready either.
 ///
 /// Requests are served concurrently, and a client has one second to send its request. There is no authentication, so
 /// expose the port only on a trusted network.
@@ -324,10 +323,7 @@ impl<N: NetNode, F: Fn() -> String> Watch<N, F> {
             let reached = self.server_state.peers().count() + 1;
             match gauges.iter().find(|&&(name, _)| name == AVAILABLE_PERCENT) {
                 Some(&(_, percent)) => percent >= 50,
-                None => {
-                    standing.role == Role::Replica
-                        && reached >= self.server_state.members.majority()
-                }
+                None => standing.role == Role::Replica && reached >= self.server_state.majority(),
             }
         };
         // A follower needs its leader, because it forwards requests or redirects clients there.

@@ -2,39 +2,39 @@
 
 use std::fmt;
 use std::io;
+use std::marker::PhantomData;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
-
-use crossbeam_channel::{Receiver, Sender};
-use mio::Token;
-use rustc_hash::FxHashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use super::address::{self, Address, Resolve};
 use super::boot::Initiator;
-use super::budget::Budget;
-use super::client::{GaugesFrame, RequestFrame, ResponseFrame};
-use super::connection::{Connection, PushOutcome};
-use super::connector::{Connector, ConnectorEvents, NetContext, UNGREETED};
-use super::destination::Destination;
-use super::frame::{self, Frame, Kind};
+use super::channel_table::{ChannelTable, ClientHandler};
+use super::connector::NetContext;
 use super::id::ClusterId;
 use super::intake::{PLACE, RequestIntake};
 use super::limits::Limits;
-use super::logging;
+use super::node_list::{Contact, parse_contacts};
+use super::peer_table::PeerTable;
 use super::reactor::{PreparedLoop, Reactor};
-use super::refusal::{ConnectionError, Reason, Refused};
+use super::refusal::Reason;
+use super::roster::Roster;
+use super::roster_change::{RosterChange, RosterError};
+use super::roster_client::RosterClient;
 use super::tls::Tls;
-use super::{NetNode, StartError, jitter, node_map};
-use crate::runtime::lock;
+use super::{NetNode, StartError, configured_roster, jitter};
 use crate::runtime::threads::workers::WorkerPool;
-use crate::{Members, NoAnswer, Node, NodeId, Port, ReplyTo, TooLong};
+use crate::{InvalidConfig, NoAnswer, Node, NodeId, Port, ReplyTo};
+
+/// The default of [`RemoteBuilder::discovery_timeout`].
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A client's connections to the nodes of a cluster.
 ///
 /// There is a connection per node, which is re-established whenever it is lost, and a single thread serves all
 /// connections. Any number of threads can submit any number of concurrent requests.
 ///
+/// - The client learns the [roster](super#the-roster) from the nodes, and follows its changes.
 /// - During the first connection attempt to a node, requests are queued. Afterwards, a request fails immediately with
 ///   [`NoAnswer::Unreachable`] if there is no connection.
 /// - If the connection is lost after a request may have been sent, the request fails with [`NoAnswer::Lost`], unless
@@ -44,9 +44,7 @@ use crate::{Members, NoAnswer, Node, NodeId, Port, ReplyTo, TooLong};
 /// - There is no timeout at this level. A request waits indefinitely if the connection stays open and the node never
 ///   responds.
 pub struct Remote<N: NetNode> {
-    members: Members,
-    /// The channels, by member index.
-    channels: Vec<Arc<Channel<N>>>,
+    table: Arc<ChannelTable<N>>,
     /// The node in this process, if there is one.
     local: Option<Local<N>>,
     nearest: NodeId,
@@ -62,7 +60,9 @@ pub struct RemoteBuilder<N: NetNode> {
     limits: Limits,
     tls: Option<Tls>,
     resolve: Resolve,
-    local: Option<Local<N>>,
+    seeds: Vec<Address>,
+    discovery_timeout: Duration,
+    node: PhantomData<fn(N)>,
 }
 
 impl<N: NetNode> Remote<N> {
@@ -74,14 +74,100 @@ impl<N: NetNode> Remote<N> {
     ) -> RemoteBuilder<N> {
         let nodes = nodes.into_iter().map(|(id, address)| (id, address.into())).collect();
         let (limits, resolve) = (Limits::default(), address::resolve);
-        RemoteBuilder { cluster, nodes, limits, tls: None, resolve, local: None }
+        let (seeds, discovery_timeout, node) = (Vec::new(), DISCOVERY_TIMEOUT, PhantomData);
+        RemoteBuilder { cluster, nodes, limits, tls: None, resolve, seeds, discovery_timeout, node }
+    }
+
+    /// Like [`builder`](Remote::builder), but takes text. `nodes` is a [node list](super::parse_nodes) in which an entry
+    /// may also be a [seed](RemoteBuilder::seed) without an id, such as `db-1:7001`.
+    ///
+    /// # Errors
+    /// Returns an error that names the invalid cluster name or entry.
+    pub fn builder_for(cluster: &str, nodes: &str) -> Result<RemoteBuilder<N>, InvalidConfig> {
+        Ok(Self::builder_of(cluster.parse()?, &parse_contacts(nodes)?))
+    }
+
+    pub(crate) fn builder_of(cluster: ClusterId, contacts: &[Contact]) -> RemoteBuilder<N> {
+        let builder = Self::builder(cluster, contacts.iter().filter_map(Contact::node));
+        let seeds = contacts.iter().filter(|contact| contact.id.is_none());
+        seeds.fold(builder, |builder, seed| builder.seed(seed.address.clone()))
+    }
+
+    /// Creates the port of a server, which reaches the `local` node without a connection.
+    pub(super) fn of_server(
+        local: Local<N>,
+        peers: &PeerTable,
+        server: &NetContext,
+    ) -> Result<Arc<Self>, StartError> {
+        let (names, limits) = ((server.cluster.clone(), N::PATTERN), server.limits.clone());
+        let net =
+            NetContext::new(names, Initiator::Client, limits, server.tls.clone(), server.resolve);
+        let remote = Self::start(peers.latest().roster.clone(), Some(local), net)?;
+        let table = Arc::downgrade(&remote.table);
+        peers.subscribe(move |roster| table.upgrade().inspect(|it| it.learn(roster)).is_some());
+        Ok(remote)
+    }
+
+    fn start(
+        roster: Roster,
+        local: Option<Local<N>>,
+        net: Arc<NetContext>,
+    ) -> Result<Arc<Self>, StartError> {
+        let here = local.as_ref().map(|local| local.id);
+        let members = roster.members(here)?;
+        let random = || members.as_slice()[jitter().below(members.count() as u64) as usize];
+        let nearest = here.unwrap_or_else(random);
+        let prepared =
+            PreparedLoop::new().map_err(StartError::system("cannot wait for sockets"))?;
+        let table = ChannelTable::new((roster, members), here, &net, prepared.waker());
+        let reactor = prepared.start("net client", ClientHandler::new(Arc::clone(&table)));
+        let _reactor = reactor.map_err(StartError::system("cannot start a thread"))?;
+        Ok(Arc::new(Self { table, local, nearest, net, _reactor }))
+    }
+
+    /// Returns the known nodes with their addresses, in ascending order. A new client blocks for at most `patience` until
+    /// a node has sent its roster.
+    pub fn nodes(&self, patience: Duration) -> Vec<(NodeId, Address)> {
+        let begun = Instant::now();
+        while self.table.awaits_roster() && begun.elapsed() < patience {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        self.table.latest().roster.nodes().collect()
+    }
+
+    /// Returns `true` if the roster, as [`nodes`](Self::nodes) obtains it, shows that `node` was forgotten.
+    #[cfg(feature = "cli")]
+    pub(crate) fn has_forgotten(&self, node: NodeId, patience: Duration) -> bool {
+        self.nodes(patience);
+        self.table.latest().roster.get(node).is_some_and(|entry| entry.is_forgotten)
+    }
+
+    /// Changes the cluster's [roster](super#the-roster), and blocks until a majority of the nodes has stored the change.
+    /// The changed node is not counted, and need not be running.
+    ///
+    /// # Errors
+    /// Fails if the change is invalid, if the client lacks the admin role, if a node runs a release without rosters, or
+    /// after `timeout`.
+    pub fn change_roster(
+        &self,
+        change: &RosterChange,
+        timeout: Duration,
+    ) -> Result<(), RosterError> {
+        let begun = Instant::now();
+        let nodes = self.nodes(timeout / 2);
+        let addresses: Vec<_> =
+            nodes.iter().flat_map(|(id, _)| self.table.addresses(*id)).collect();
+        let (here, left) =
+            (self.local.as_ref().map(|it| it.id), timeout.saturating_sub(begun.elapsed()));
+        let roster = RosterClient::connect(&self.net, here, &addresses, left)?.change(change)?;
+        self.table.learn(&roster.changes());
+        Ok(())
     }
 
     /// Returns the [gauges](Node::gauges) of `node` by name. Returns `None` if the node is unreachable, runs in this
     /// process, or does not respond within `patience`.
     pub fn gauges(&self, node: NodeId, patience: Duration) -> Option<Vec<(String, u64)>> {
-        let channel = &self.channels[self.members.index_of(node)?];
-        channel.ask_gauges()?.recv_timeout(patience).ok()
+        self.table.latest().get(node)?.ask_gauges()?.recv_timeout(patience).ok()
     }
 
     /// Returns the number of connections that either side has refused for `reason`.
@@ -111,74 +197,58 @@ impl<N: NetNode> RemoteBuilder<N> {
         self
     }
 
-    pub(super) fn secured(mut self, tls: Option<Tls>) -> Self {
-        self.tls = tls;
+    /// Adds the address of a node whose id is unknown, such as a name that resolves to any node of the cluster.
+    pub fn seed(mut self, address: impl Into<Address>) -> Self {
+        self.seeds.push(address.into());
         self
     }
 
-    /// Sends requests for the node in this process directly, without a connection.
-    pub(super) fn local(mut self, local: Local<N>) -> Self {
-        self.local = Some(local);
+    /// Sets how long [`connect`](Self::connect) waits for a [seed](Self::seed). The default is 5 s.
+    pub fn discovery_timeout(mut self, timeout: Duration) -> Self {
+        self.discovery_timeout = timeout;
         self
     }
 
-    /// Starts connecting in the background and returns immediately.
+    /// Starts connecting in the background. Returns immediately, unless there are [seeds](Self::seed): the method then
+    /// blocks until a node has sent its roster.
     ///
     /// # Errors
     /// Returns [`StartError::Invalid`] if the node list is empty or has duplicates, a limit is invalid, or the cluster
     /// name cannot be used with TLS. Returns [`StartError::System`] if the OS is out of threads or file descriptors.
+    /// It also returns that variant, with a [`RosterError`] inside, if there are seeds and no node sends its roster.
     pub fn connect(self) -> Result<Arc<Remote<N>>, StartError> {
-        let Self { cluster, nodes, limits, tls, resolve, local } = self;
-        let (members, nodes) = node_map(nodes)?;
+        let Self { cluster, nodes, limits, tls, resolve, mut seeds, discovery_timeout, .. } = self;
+        let mut roster = configured_roster(nodes)?;
         limits.validate()?;
         if let Some(tls) = &tls {
             tls.check(&cluster)?;
         }
-        let net = Arc::new(NetContext {
-            cluster,
-            pattern: N::PATTERN,
-            initiator: Initiator::Client,
-            budget: Budget::new(limits.memory_max),
-            counters: Arc::default(),
-            tls,
-            resolve,
-            limits,
-        });
-        let mut rng = jitter();
-        let channels = nodes.iter().map(|(_, address)| Channel::new(address.clone(), &net));
-        let channels: Vec<_> = channels.collect();
-        let connectors =
-            nodes.into_iter().zip(&channels).enumerate().map(|(place, (node, channel))| {
-                let (channel, net) = (Arc::clone(channel), Arc::clone(&net));
-                Connector::new(channel, node, Token(place), rng.fork(place as u64), net)
-            });
-        // Do not connect to the node in this process.
-        let here = local.as_ref().and_then(|local| members.index_of(local.id));
-        let connectors: Vec<_> =
-            connectors.filter(|connector| Some(connector.token().0) != here).collect();
-        let by_chance = || rng.below(members.count() as u64) as usize;
-        let nearest = members.as_slice()[here.unwrap_or_else(by_chance)];
-        let prepared =
-            PreparedLoop::new().map_err(StartError::system("cannot wait for sockets"))?;
-        let reactor = prepared.start("net client", connectors);
-        let reactor = reactor.map_err(StartError::system("cannot start a thread"))?;
-        Ok(Arc::new(Remote { members, channels, local, nearest, net, _reactor: reactor }))
+        let net = NetContext::new((cluster, N::PATTERN), Initiator::Client, limits, tls, resolve);
+        if !seeds.is_empty() {
+            seeds.extend(roster.nodes().map(|(_, address)| address));
+            let fetched = RosterClient::connect(&net, None, &seeds, discovery_timeout)
+                .and_then(|mut client| client.fetch())
+                .map_err(|error| error.at_start("cannot discover the nodes"))?;
+            roster = roster.merged(&fetched);
+        }
+        Remote::start(roster, None, net)
     }
 }
 
 impl<N: NetNode> Port<N> for Remote<N> {
     fn members(&self) -> &[NodeId] {
-        self.members.as_slice()
+        self.table.latest().members.as_slice()
     }
 
     fn nearest(&self) -> NodeId {
-        self.nearest
+        let members = self.members();
+        if members.contains(&self.nearest) { self.nearest } else { members[0] }
     }
 
     fn submit(&self, node: NodeId, request: N::Request, reply: ReplyTo<N::Response>) {
-        match (&self.local, self.members.index_of(node)) {
+        match (&self.local, self.table.latest().get(node)) {
             (Some(local), _) if local.id == node => local.submit(request, reply),
-            (_, Some(place)) => self.channels[place].submit(request, reply),
+            (_, Some(channel)) => channel.submit(request, reply),
             (_, None) => reply.complete(Err(NoAnswer::Unreachable)),
         }
     }
@@ -196,24 +266,18 @@ impl<N: NetNode> Port<N> for Remote<N> {
         if self.local.as_ref().is_some_and(|local| local.id == node) {
             return None;
         }
-        let channel = &self.channels[self.members.index_of(node)?];
-        match &*lock(&channel.state) {
-            // The first attempt has not failed yet, but a node would normally have replied by this time.
-            State::First(_) => Some(format!("at {}: {UNGREETED}", channel.address)),
-            State::Shut { because, .. } => Some(because.clone()),
-            State::Open { .. } => None,
-        }
+        let channels = self.table.latest();
+        channels.get(node)?.obstacle(channels.roster.address(node)?)
     }
 
     fn is_refused(&self, node: NodeId) -> bool {
-        let Some(place) = self.members.index_of(node) else { return false };
-        matches!(&*lock(&self.channels[place].state), State::Shut { is_refusal: true, .. })
+        self.table.latest().get(node).is_some_and(|channel| channel.is_refused())
     }
 }
 
 impl<N: NetNode> fmt::Debug for Remote<N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Remote").field("members", &self.members).finish_non_exhaustive()
+        f.debug_struct("Remote").field("members", &self.members()).finish_non_exhaustive()
     }
 }
 
@@ -238,191 +302,6 @@ impl<N: Node> Local<N> {
     fn help(&self) {
         if let Some(workers) = &self.helped {
             workers.serve_now(PLACE);
-        }
-    }
-}
-
-/// The connection to a node, and its pending requests.
-struct Channel<N: NetNode> {
-    address: Address,
-    state: Mutex<State<N>>,
-    net: Arc<NetContext>,
-}
-
-enum State<N: NetNode> {
-    /// The first connection attempt is in progress. Requests are queued until it ends.
-    First(Vec<(N::Request, ReplyTo<N::Response>)>),
-    /// Disconnected for the given reason. `is_refusal` is `true` for a [permanent](Reason::is_lasting) refusal.
-    Shut { because: String, is_refusal: bool },
-    Open {
-        connection: Arc<Connection>,
-        under_way: FxHashMap<u64, ReplyTo<N::Response>>,
-        /// The reply channels of pending gauge requests, by tag.
-        gauges: FxHashMap<u64, Sender<Vec<(String, u64)>>>,
-        asked: u64,
-    },
-}
-
-// Replies are completed after the lock is released, because a completion may submit the next request.
-impl<N: NetNode> Channel<N> {
-    fn new(address: Address, net: &Arc<NetContext>) -> Arc<Self> {
-        let state = Mutex::new(State::First(Vec::new()));
-        Arc::new(Self { address, state, net: Arc::clone(net) })
-    }
-
-    fn submit(&self, request: N::Request, reply: ReplyTo<N::Response>) {
-        let requests_max = self.net.limits.requests_max;
-        let refused = match &mut *lock(&self.state) {
-            State::First(queue) if queue.len() < requests_max => {
-                queue.push((request, reply));
-                None
-            }
-            State::First(_) | State::Shut { .. } => Some((reply, NoAnswer::Unreachable)),
-            State::Open { under_way, .. } if under_way.len() >= requests_max => {
-                Some((reply, NoAnswer::Unreachable))
-            }
-            State::Open { connection, under_way, asked, .. } => {
-                send(connection, under_way, asked, request, reply)
-            }
-        };
-        if let Some((reply, because)) = refused {
-            reply.complete(Err(because));
-        }
-    }
-
-    /// Requests the node's gauges. Returns `None` if there is no connection.
-    fn ask_gauges(&self) -> Option<Receiver<Vec<(String, u64)>>> {
-        let mut state = lock(&self.state);
-        let State::Open { connection, gauges, asked, .. } = &mut *state else { return None };
-        let (sender, told) = crossbeam_channel::bounded(1);
-        *asked += 1;
-        gauges.insert(*asked, sender);
-        if let PushOutcome::NeedsFlush = connection.push(Kind::GaugesRequest, asked) {
-            connection.flush();
-        }
-        Some(told)
-    }
-
-    /// Handles a farewell. The node will never process the pending requests, so they fail as unreachable.
-    fn node_retired(&self) {
-        let unanswered = {
-            let mut state = lock(&self.state);
-            let State::Open { under_way, .. } = &mut *state else { return };
-            let unanswered = std::mem::take(under_way);
-            let because = "the node has shut down".to_owned();
-            *state = State::Shut { because, is_refusal: false };
-            unanswered
-        };
-        for reply in unanswered.into_values() {
-            reply.complete(Err(NoAnswer::Unreachable));
-        }
-    }
-}
-
-/// Sends a request. On failure, returns the reply handle and the error.
-fn send<Q: serde::Serialize, P>(
-    connection: &Connection,
-    under_way: &mut FxHashMap<u64, ReplyTo<P>>,
-    asked: &mut u64,
-    request: Q,
-    reply: ReplyTo<P>,
-) -> Option<(ReplyTo<P>, NoAnswer)> {
-    *asked += 1;
-    match connection.push(Kind::Request, &RequestFrame { tag: *asked, request }) {
-        PushOutcome::NeedsFlush => connection.flush(),
-        // The thread that queued the first frame also flushes this frame.
-        PushOutcome::Queued => {}
-        PushOutcome::Full(_) | PushOutcome::Closed => return Some((reply, NoAnswer::Unreachable)),
-        PushOutcome::Unsendable(problem) => {
-            logging::unsendable(connection.peer(), &problem);
-            return Some((reply, problem.of_request()));
-        }
-    }
-    under_way.insert(*asked, reply);
-    None
-}
-
-impl<N: NetNode> ConnectorEvents for Channel<N> {
-    fn on_open(&self, connection: &Arc<Connection>) {
-        let mut refused = Vec::new();
-        {
-            let mut state = lock(&self.state);
-            let queue = match &mut *state {
-                State::First(queue) => std::mem::take(queue),
-                State::Shut { .. } => Vec::new(),
-                State::Open { .. } => return,
-            };
-            let (mut under_way, mut asked) = (FxHashMap::default(), 0);
-            refused.extend(queue.into_iter().filter_map(|(request, reply)| {
-                send(connection, &mut under_way, &mut asked, request, reply)
-            }));
-            let (connection, gauges) = (Arc::clone(connection), FxHashMap::default());
-            *state = State::Open { connection, under_way, gauges, asked };
-        }
-        for (reply, because) in refused {
-            reply.complete(Err(because));
-        }
-    }
-
-    fn on_frame(&self, frame: Frame<'_>) -> Result<(), Refused> {
-        match frame.kind {
-            Kind::Response => {}
-            Kind::Farewell => {
-                self.node_retired();
-                return Ok(());
-            }
-            Kind::Gauges => {
-                let GaugesFrame { tag, gauges: told } = frame::read(frame.body)?;
-                if let State::Open { gauges, .. } = &mut *lock(&self.state)
-                    && let Some(sender) = gauges.remove(&tag)
-                {
-                    // The caller may have stopped waiting.
-                    let _ = sender.send(told);
-                }
-                return Ok(());
-            }
-            _ => return Err(Refused::new(Reason::Garbled, "expected a response frame")),
-        }
-        let ResponseFrame { tag, outcome } = match frame::read_tagged(frame.body) {
-            Ok(response) => response,
-            Err((Some(tag), refused)) => {
-                if let State::Open { connection, .. } = &*lock(&self.state) {
-                    self.net.counters.count_refusal(connection.peer(), &refused);
-                }
-                ResponseFrame { tag, outcome: Err(TooLong::UNREADABLE_ANSWER.into()) }
-            }
-            Err((None, refused)) => return Err(refused),
-        };
-        let reply = match &mut *lock(&self.state) {
-            State::Open { under_way, .. } => under_way.remove(&tag),
-            State::First(_) | State::Shut { .. } => None,
-        };
-        // Ignore a response whose tag is not pending, such as a duplicate.
-        if let Some(reply) = reply {
-            reply.complete(outcome);
-        }
-        Ok(())
-    }
-
-    fn closed(&self, at: &Destination, broken: &ConnectionError) {
-        let is_refusal = match broken {
-            ConnectionError::Refused(refused) => refused.reason.is_lasting(),
-            ConnectionError::Io(_) => false,
-        };
-        let shut = State::Shut { because: format!("at {at}: {broken}"), is_refusal };
-        let before = std::mem::replace(&mut *lock(&self.state), shut);
-        match before {
-            State::First(queue) => {
-                for (_, reply) in queue {
-                    reply.complete(Err(NoAnswer::Unreachable));
-                }
-            }
-            State::Shut { .. } => {}
-            State::Open { under_way, .. } => {
-                for reply in under_way.into_values() {
-                    reply.complete(Err(NoAnswer::Lost));
-                }
-            }
         }
     }
 }

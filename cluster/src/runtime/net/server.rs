@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, unbounded};
 
+use super::address::Address;
 use super::data_dir::DataDir;
 use super::id::{ClusterId, Incarnation};
 use super::intake::RequestIntake;
@@ -16,6 +17,7 @@ use super::logging;
 use super::reactor::{LINGER, Reactor};
 use super::refusal::Reason;
 use super::remote::{Local, Remote};
+use super::roster_keeper::RosterTask;
 use super::server_state::ServerState;
 use super::ticker::Ticker;
 use super::{NetNode, StartError};
@@ -42,6 +44,7 @@ pub struct Server<N: NetNode> {
     pub(super) workers: Arc<WorkerPool<N>>,
     pub(super) host: Option<JoinHandle<()>>,
     pub(super) reactor: Reactor,
+    pub(super) roster_keeper: Option<JoinHandle<()>>,
     pub(super) ticker: Option<Ticker>,
     /// The data directory, if any. Declared last, so that it stays locked until the other fields have been dropped.
     pub(super) data_dir: Option<DataDir>,
@@ -61,6 +64,11 @@ impl<N: NetNode> Server<N> {
     /// Returns the listen address.
     pub fn addr(&self) -> SocketAddr {
         self.addr
+    }
+
+    /// Returns the nodes in this server's [roster](super#the-roster) with their addresses, in ascending order.
+    pub fn nodes(&self) -> Vec<(NodeId, Address)> {
+        self.server_state.peers.latest().roster.nodes().collect()
     }
 
     /// Returns the node's current incarnation.
@@ -96,13 +104,8 @@ impl<N: NetNode> Server<N> {
         intake: RequestIntake<N>,
         helped: Option<Arc<WorkerPool<N>>>,
     ) -> Result<Arc<Remote<N>>, StartError> {
-        let ServerState { here, nodes, net, .. } = &*self.server_state;
-        Remote::builder(net.cluster.clone(), nodes.iter().cloned())
-            .limits(net.limits.clone())
-            .resolver(net.resolve)
-            .secured(net.tls.clone())
-            .local(Local { id: *here, intake, helped })
-            .connect()
+        let ServerState { here, peers, net, .. } = &*self.server_state;
+        Remote::of_server(Local { id: *here, intake, helped }, peers, net)
     }
 
     /// Sends `request` to this server's node and blocks for at most `patience` for the response.
@@ -138,7 +141,7 @@ impl<N: NetNode> Server<N> {
     /// Returns a setting in which this node differs from a majority of the members, if no peer has matched its settings
     /// since it started. Such a node cannot take part, and its process should exit.
     pub fn mismatch(&self) -> Option<InvalidConfig> {
-        self.server_state.admission.outvoted(self.server_state.members.majority())
+        self.server_state.admission.outvoted(self.server_state.majority())
     }
 
     /// Returns `true` if the node's thread has exited. Unless the server is stopped, this happens only after a panic.
@@ -239,11 +242,13 @@ impl<N: NetNode> Server<N> {
         let until = patience.map(|patience| Instant::now() + patience);
         let host = self.host.take().map_or(Ok(()), |host| self.join(host, until));
         let ticker = self.ticker.take().map_or(Ok(()), |ticker| self.join(ticker.stop(), until));
+        let _ = self.server_state.roster_tasks.send(RosterTask::Stop);
+        let keeper = self.roster_keeper.take().map_or(Ok(()), |keeper| self.join(keeper, until));
         let panic = self.workers.take_panics().into_iter().next();
         let drain = send_until.map_or(Duration::ZERO, |until| {
             until.saturating_duration_since(Instant::now()) + LINGER
         });
-        host.and(ticker).and(panic.map_or(Ok(()), Err)).and(self.reactor.stop(drain))
+        host.and(ticker).and(keeper).and(panic.map_or(Ok(()), Err)).and(self.reactor.stop(drain))
     }
 
     /// Waits for a thread that writes to the directory. If it is still running at `until`, the directory stays locked.

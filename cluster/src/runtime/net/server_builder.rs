@@ -1,14 +1,14 @@
 //! The configuration and startup of a server.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::unbounded;
-use mio::Token;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use socket2::SockRef;
@@ -18,10 +18,10 @@ use super::acceptor::{Acceptor, AcceptorContext};
 use super::address::{self, Address, Resolve};
 use super::admission::{self, Admission, Finding};
 use super::boot::{BootId, Initiator};
-use super::budget::Budget;
 use super::client::ClientBudgets;
-use super::connector::{Connector, NetContext};
-use super::data_dir::DataDir;
+use super::connector::NetContext;
+use super::connectors::Connectors;
+use super::data_dir::{self, DataDir};
 use super::disk::Disk;
 use super::id::{ClusterId, Incarnation};
 use super::intake::{PLACE, RequestIntake};
@@ -29,14 +29,21 @@ use super::limits::Limits;
 use super::logging;
 use super::mutants::Planted;
 use super::peer_link::{PeerLink, PeerTransport};
+use super::peer_table::PeerTable;
 use super::reactor::PreparedLoop;
+use super::roles::Roles;
+use super::roster::Roster;
+use super::roster_change::{RosterChange, RosterError};
+use super::roster_client::RosterClient;
+use super::roster_file::RosterFile;
+use super::roster_keeper::RosterKeeper;
 use super::server::Server;
 use super::server_handler::ServerHandler;
 use super::server_state::ServerState;
 use super::ticker::Ticker;
 use super::tls::Tls;
 use super::unsent::Unsent;
-use super::{NetNode, StartError, jitter, node_map};
+use super::{NetNode, StartError, configured_roster, jitter};
 use crate::runtime::spawn_thread;
 use crate::runtime::store::{Journal, Opened, Store};
 use crate::runtime::threads::host::{self, Host};
@@ -49,18 +56,25 @@ use crate::{InvalidConfig, Members, NodeId, Rng, Settings};
 
 /// The length of a listener's queue of pending connections.
 pub(crate) const BACKLOG: i32 = 4096;
+/// An empty file that marks a directory in which a node began by joining. The programs delete the file once the
+/// protocol has added the node.
+pub(crate) const JOINING_FILE: &str = "joining";
+/// The time that a joining node waits for the cluster to list it.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Configures and starts a [`Server`].
 ///
 /// | setting | default |
 /// |---|---|
 /// | [`node`](Builder::node), required for each member, including this node | none |
+/// | [`join`](Builder::join), in place of the other members | none |
 /// | [`listen`](Builder::listen) or [`listener`](Builder::listener) | this node's address in the member list |
 /// | [`directory`](Builder::directory) | none: records are kept in memory |
 /// | [`limits`](Builder::limits) | [`Limits::default`] |
 /// | [`options`](Builder::options) | [`Options::default`], except that `spins` is 0 |
 /// | [`settings`](Builder::settings) | those of the [protocol](crate::Node::settings) |
 /// | `tls` | none: the server listens on loopback only |
+/// | `grant` | none: every client has all roles |
 /// | [`insecurely`](Builder::insecurely) | off |
 #[must_use = "a server runs once it is started"]
 pub struct Builder<N: NetNode> {
@@ -68,6 +82,8 @@ pub struct Builder<N: NetNode> {
     cluster: ClusterId,
     here: NodeId,
     nodes: Vec<(NodeId, Address)>,
+    seeds: Vec<Address>,
+    roles: Roles,
     listen: Option<Listen>,
     directory: Option<(PathBuf, Opener<N::Record>)>,
     /// The path of the WAL, if the node uses the built-in WAL rather than a custom store.
@@ -103,6 +119,8 @@ impl<N: NetNode> Server<N> {
             cluster,
             here,
             nodes: Vec::new(),
+            seeds: Vec::new(),
+            roles: Roles::default(),
             listen: None,
             directory: None,
             journal: None,
@@ -122,6 +140,9 @@ impl<N: NetNode> Server<N> {
 impl<N: NetNode> Builder<N> {
     /// Adds the member `id`, with the address at which peers and clients reach it. The address is a [`SocketAddr`], or
     /// an [`Address`], which may contain a host name. Call this for every member, including this node.
+    ///
+    /// A stored [change of the roster](super#the-roster) overrides the address, unless the address differs from that of
+    /// the previous start.
     pub fn node(mut self, id: NodeId, address: impl Into<Address>) -> Self {
         self.nodes.push((id, address.into()));
         self
@@ -130,6 +151,18 @@ impl<N: NetNode> Builder<N> {
     /// Adds several members, like [`node`](Builder::node).
     pub fn nodes(mut self, nodes: impl IntoIterator<Item = (NodeId, impl Into<Address>)>) -> Self {
         self.nodes.extend(nodes.into_iter().map(|(id, address)| (id, address.into())));
+        self
+    }
+
+    /// Joins the running cluster that has a node at `address`. Call this repeatedly to give alternatives.
+    ///
+    /// Pass this node's own address to [`node`](Builder::node), unless the cluster already lists it. The first
+    /// [`start`](Builder::start) blocks for at most 30 seconds, until a majority has added this node to the
+    /// [roster](super#the-roster). Later starts in the same directory use the stored roster, and do not need `address`.
+    ///
+    /// The node [never founds a cluster](crate::Node::joining). It has no vote until the protocol adds it.
+    pub fn join(mut self, address: impl Into<Address>) -> Self {
+        self.seeds.push(address.into());
         self
     }
 
@@ -209,6 +242,17 @@ impl<N: NetNode> Builder<N> {
         self
     }
 
+    /// Grants `role` to the clients whose certificates are valid for the DNS name `name`. Requires [`tls`](Builder::tls).
+    ///
+    /// Once any role is granted, the server rejects each request for which its client lacks the
+    /// [required role](crate::Node::access). The certificates of nodes have all roles. Each server checks only its own
+    /// clients, so grant the same roles on all servers.
+    #[cfg(feature = "tls")]
+    pub fn grant(mut self, name: impl Into<String>, role: crate::Access) -> Self {
+        self.roles.0.push((name.into(), role));
+        self
+    }
+
     /// Sets the name resolver, for tests.
     #[doc(hidden)]
     pub fn resolver(mut self, resolve: fn(&str) -> io::Result<Vec<SocketAddr>>) -> Self {
@@ -229,39 +273,87 @@ impl<N: NetNode> Builder<N> {
     /// # Errors
     /// Returns a [`StartError`] that names the invalid setting or the failed operation. Nothing is left running.
     pub fn start(mut self) -> Result<Server<N>, StartError> {
-        let (members, nodes) = node_map(std::mem::take(&mut self.nodes))?;
-        self.validate(&members)?;
-        let own = members.index_of(self.here).map(|place| &nodes[place].1).expect("validated");
+        let given = configured_roster(std::mem::take(&mut self.nodes))?;
+        if !self.seeds.is_empty() {
+            self.config = N::joining(self.config);
+        }
+        self.validate()?;
+        let (mut file, joining) = self.load_roster(&given)?;
+        let (listed, mut members) = self.validate_roster(&file.roster())?;
+        // The cluster must check the given address, or a mistyped id would take over another node's entry.
+        let own = given.address(self.here).filter(|_| joining.is_some()).cloned().unwrap_or(listed);
         let listen = self.listen.take().unwrap_or_else(|| Listen::At(own.clone()));
         let listener = listen.bind(self.resolve, self.tls.is_some() || self.insecurely)?;
         // Claim the directory before announcing a new incarnation. Otherwise peers would refuse a server that is
         // already running there.
         let directory = self.directory.as_ref().map(|(path, _)| path.as_path());
-        let claim =
-            Claim::new(directory, self.journal.as_deref(), &self.cluster, self.here, N::PATTERN)?;
+        let claim = Claim::new(
+            directory,
+            self.journal.as_deref(),
+            &self.cluster,
+            self.here,
+            N::PATTERN,
+            joining.is_some(),
+        )?;
+        if let Some(mut cluster) = joining {
+            let roster = cluster.change(&RosterChange::Add(self.here, own)).map_err(join_error)?;
+            file = RosterFile::joined(given, &roster);
+            (_, members) = self.validate_roster(&file.roster())?;
+        }
+        directory.map(|directory| file.write(directory)).transpose()?;
         let settings = N::settings(&self.config, &members).and(self.settings.clone());
-        let settings = admission::declared(&settings, claim.is_empty)?;
-        let initiator = Initiator::Node { id: self.here, boot_id: claim.boot_id };
-        let net = Arc::new(NetContext {
-            cluster: self.cluster.clone(),
-            pattern: N::PATTERN,
-            initiator,
-            budget: Budget::new(self.limits.memory_max),
-            counters: Arc::default(),
-            tls: self.tls.clone(),
-            resolve: self.resolve,
-            limits: self.limits.clone().within_files(),
-        });
-        let launched = self.launch(members, nodes, listener, claim, net, settings);
+        // Only a founded cluster changes its roster.
+        let may_found = claim.is_empty && !file.changes.has_changes();
+        let settings =
+            [admission::declared(&settings, may_found)?, admission::declared(&settings, false)?];
+        let launched = self.launch(members, file, listener, claim, settings);
         launched.map_err(StartError::system("cannot start the server"))
     }
 
-    fn validate(&self, members: &Members) -> Result<(), InvalidConfig> {
-        if !members.contains(self.here) {
-            let named: Vec<_> = members.iter().map(|node| node.to_string()).collect();
-            let expected = format!("{} too, which is this node", self.here);
-            return Err(InvalidConfig::new("nodes", named.join(", "), expected));
+    fn net(&self, initiator: Initiator) -> Arc<NetContext> {
+        let (names, limits) =
+            ((self.cluster.clone(), N::PATTERN), self.limits.clone().within_files());
+        NetContext::new(names, initiator, limits, self.tls.clone(), self.resolve)
+    }
+
+    /// Combines the nodes `given` with the stored roster. A node that has yet to join fetches the roster instead, and
+    /// also returns its client of the cluster.
+    fn load_roster(
+        &self,
+        given: &Roster,
+    ) -> Result<(RosterFile, Option<RosterClient>), StartError> {
+        let stored =
+            self.directory.as_ref().map_or(Ok(None), |(path, _)| RosterFile::read(path))?;
+        let joins = !self.seeds.is_empty();
+        if stored.is_some() || !joins {
+            return Ok((stored.unwrap_or_default().restarted(given.clone(), joins), None));
         }
+        let net = self.net(Initiator::Client);
+        let mut cluster = RosterClient::connect(&net, Some(self.here), &self.seeds, JOIN_TIMEOUT)
+            .map_err(join_error)?;
+        let roster = cluster.fetch().map_err(join_error)?;
+        Ok((RosterFile::joined(given.clone(), &roster), Some(cluster)))
+    }
+
+    /// Returns this node's address and the members.
+    fn validate_roster(&self, roster: &Roster) -> Result<(Address, Members), InvalidConfig> {
+        let Some(own) = roster.get(self.here) else {
+            let named: Vec<_> = roster.members(None)?.iter().map(|node| node.to_string()).collect();
+            let expected = match self.seeds.is_empty() {
+                true => format!("{} too, which is this node", self.here),
+                false => format!("an address to advertise for {}, which is this node", self.here),
+            };
+            return Err(InvalidConfig::new("nodes", named.join(", "), expected));
+        };
+        let members = roster.members(Some(self.here))?;
+        match roster.has_changes() || !self.seeds.is_empty() {
+            true => N::validate_changed(&self.config, &members)?,
+            false => N::validate(&self.config, &members)?,
+        }
+        Ok((own.address.clone(), members))
+    }
+
+    fn validate(&self) -> Result<(), InvalidConfig> {
         if self.options.batch_max == 0 {
             return Err(InvalidConfig::new("batch_max", 0, "at least 1"));
         }
@@ -269,7 +361,8 @@ impl<N: NetNode> Builder<N> {
         if let Some(tls) = &self.tls {
             tls.check(&self.cluster)?;
         }
-        N::validate(&self.config, members)?;
+        #[cfg(feature = "tls")]
+        self.roles.validate(self.tls.is_some())?;
         let (frame_max, message_max) = (self.limits.frame_max, N::message_max(&self.config));
         if frame_max < message_max {
             let expected = format!("at least {message_max}, the largest message of this node");
@@ -281,13 +374,13 @@ impl<N: NetNode> Builder<N> {
     fn launch(
         self,
         members: Members,
-        nodes: Vec<(NodeId, Address)>,
+        file: RosterFile,
         (listener, addr): (mio::net::TcpListener, SocketAddr),
         Claim { boot_id, directory, .. }: Claim,
-        net: Arc<NetContext>,
-        settings: Vec<(&'static str, String)>,
+        [settings, founded_settings]: [Vec<(&'static str, String)>; 2],
     ) -> io::Result<Server<N>> {
-        let (data_dir, disk) = directory.unzip();
+        let (here, (data_dir, disk)) = (self.here, directory.unzip());
+        let net = self.net(Initiator::Node { id: here, boot_id });
         let prepared = PreparedLoop::new()?;
         let (sender, inbox) = unbounded();
         let start = Instant::now();
@@ -303,53 +396,61 @@ impl<N: NetNode> Builder<N> {
         };
         let disks = (disk.clone(), N::TRACKS_DISKS);
         let admission = Arc::new(Admission::new(self.here, settings, disks, self.planted, report));
-        let peer_link = |id| {
-            let (admission, counters) = (Arc::clone(&admission), Arc::clone(&net.counters));
-            let mailbox = intake.mailbox.quiet();
+        let (checks, shared, mailbox) =
+            (Arc::clone(&admission), Arc::clone(&net), intake.mailbox.quiet());
+        let peers = Arc::new(PeerTable::new(here, file.roster(), members.clone(), move |id| {
+            let (counters, mailbox) = (Arc::clone(&shared.counters), mailbox.clone());
             let ended = move |node| drop(mailbox.send(Mail::Ended { node }));
-            Arc::new(PeerLink::new(id, admission, counters, self.limits.link_max, ended))
-        };
-        let links: Vec<_> =
-            members.iter().map(|id| (id != self.here).then(|| peer_link(id))).collect();
-        let mut rng = Rng::from_seed(self.options.seed);
-        let mut jitter = jitter();
-        let mut connectors = Vec::new();
-        for (place, (node, peer_link)) in nodes.iter().zip(&links).enumerate() {
-            let Some(peer_link) = peer_link else { continue };
-            let rng = jitter.fork(place as u64);
-            let net = Arc::clone(&net);
-            connectors.push(Connector::new(
-                Arc::clone(peer_link),
-                node.clone(),
-                Token(place),
-                rng,
-                net,
-            ));
-        }
+            PeerLink::new((here, id), Arc::clone(&checks), counters, shared.limits.link_max, ended)
+        }));
+        let (roster_tasks, tasks) = unbounded();
         let context = AcceptorContext {
             here: self.here,
             boot_id,
-            members: members.clone(),
+            peers: Arc::clone(&peers),
+            roster_tasks: roster_tasks.clone(),
+            roles: self.roles,
+            planted: self.planted,
             admission: Arc::clone(&admission),
             intake: intake.quiet(),
             answers: Arc::clone(&answers),
             net: Arc::clone(&net),
             budgets: ClientBudgets::of(&net.budget),
         };
-        let acceptor = Acceptor::open(context, listener, prepared.registry(), members.count())?;
+        let acceptor = Acceptor::open(context, listener, prepared.registry())?;
         let transport = PeerTransport {
             here: self.here,
-            members: members.clone(),
-            links: links.clone(),
+            peers: Arc::clone(&peers),
             dirty: Vec::new(),
             mailbox: intake.mailbox.quiet(),
             answers,
             disk: disk.clone(),
         };
+        let has_answered = AtomicBool::new(false);
+        let server_state = Arc::new(ServerState {
+            here,
+            peers,
+            roster_tasks,
+            net,
+            intake,
+            admission,
+            has_answered,
+        });
+        let ServerState { peers, net, intake, .. } = &*server_state;
+        let keeper = RosterKeeper {
+            server: Arc::clone(&server_state),
+            config: self.config.clone(),
+            file,
+            directory: self.directory.as_ref().map(|(path, _)| path.clone()),
+            founded_settings,
+            received: BTreeMap::new(),
+            waker: prepared.waker(),
+            planted: self.planted,
+        };
         let host = host::Start {
             id: self.here,
             config: self.config,
-            members: members.clone(),
+            members,
             start,
             batch_max: self.options.batch_max,
             storage: self.directory.map_or_else(Storage::memory, |(_, open)| Storage::store(open)),
@@ -359,34 +460,42 @@ impl<N: NetNode> Builder<N> {
             notice: host::FailureNotice::default(),
             // Completions are not polled here, because each request has its own reply handle.
             polled: unbounded().0,
-            rng: rng.fork(u64::from(self.here.get())),
+            rng: Rng::from_seed(self.options.seed).fork(u64::from(self.here.get())),
         };
         let workers =
             Arc::new(WorkerPool::new(scheduler, vec![Host::new(host)], self.options.spins));
-        let mailbox = intake.mailbox.quiet();
-        let server_handler =
-            ServerHandler { acceptor, connectors, mailbox, workers: Arc::clone(&workers) };
-        let peers = links.iter().flatten().cloned().collect();
-        let ticker = disk.map(|disk| Ticker::start(self.here, disk, peers)).transpose()?;
+        let server_handler = ServerHandler {
+            acceptor,
+            connectors: Connectors::new(net),
+            server: Arc::clone(&server_state),
+            version: 0,
+            has_met_peer: false,
+            mailbox: intake.mailbox.quiet(),
+            workers: Arc::clone(&workers),
+        };
+        let ticker = disk.map(|disk| Ticker::start(here, disk, Arc::clone(peers))).transpose()?;
         let reactor = prepared.start(&format!("net {}", self.here), server_handler)?;
         let own = Arc::clone(&workers);
         let host = spawn_thread(&format!("node {}", self.here), Box::new(move || own.work(PLACE)))?;
-        let has_answered = AtomicBool::new(false);
-        let here = self.here;
-        let server_state =
-            ServerState { here, members, nodes, net, intake, links, admission, has_answered };
-        let (server_state, incarnation) = (Arc::new(server_state), boot_id.incarnation);
-        Ok(Server {
+        let mut server = Server {
             server_state,
             addr,
-            incarnation,
+            incarnation: boot_id.incarnation,
             workers,
             host: Some(host),
             reactor,
+            roster_keeper: None,
             ticker,
             data_dir,
-        })
+        };
+        // If this fails, dropping the server stops the other threads.
+        server.roster_keeper = Some(keeper.start(tasks)?);
+        Ok(server)
     }
+}
+
+fn join_error(error: RosterError) -> StartError {
+    error.at_start("cannot join the cluster")
 }
 
 impl Claim {
@@ -397,6 +506,7 @@ impl Claim {
         cluster: &ClusterId,
         here: NodeId,
         pattern: &str,
+        is_joining: bool,
     ) -> Result<Self, StartError> {
         let Some(path) = directory else {
             // A node without a directory has no durable state, so there is no copy to detect.
@@ -408,6 +518,9 @@ impl Claim {
         let is_empty = journal.map_or(!has_lived, |journal| !Wal::is_begun(journal));
         if has_lived && is_empty {
             logging::forgot(here, path);
+        }
+        if is_joining && is_empty {
+            data_dir::replace(path, JOINING_FILE, "")?;
         }
         let boot_id = BootId { incarnation, nonce: jitter().next() };
         let disk = Arc::new(Disk::boot(path, boot_id, is_empty)?);

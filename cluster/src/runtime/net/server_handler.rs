@@ -7,37 +7,67 @@ use mio::event::Event;
 
 use super::NetNode;
 use super::acceptor::Acceptor;
-use super::connector::Connector;
+use super::connectors::{Connectors, FIRST_TOKEN, Target};
 use super::intake::PLACE;
 use super::peer_link::PeerLink;
 use super::reactor::{Drain, Handler, LoopContext};
+use super::server_state::ServerState;
 use crate::runtime::threads::mailbox::Mailbox;
 use crate::runtime::threads::workers::WorkerPool;
 
 /// The event handler that runs on a server's network thread.
 pub(super) struct ServerHandler<N: NetNode> {
     pub(super) acceptor: Acceptor<N>,
-    /// The outbound connections to the peers. Each connector's token is the peer's member index.
-    pub(super) connectors: Vec<Connector<PeerLink>>,
+    pub(super) connectors: Connectors<PeerLink>,
+    pub(super) server: Arc<ServerState<N>>,
+    /// The version of the peer table that the connectors and clients follow.
+    pub(super) version: usize,
+    /// Whether a peer has connected. The node's settings cannot be outvoted afterwards.
+    pub(super) has_met_peer: bool,
     /// The mailbox through which this thread delivers incoming input to the node.
     pub(super) mailbox: Mailbox<N>,
     pub(super) workers: Arc<WorkerPool<N>>,
 }
 
+impl<N: NetNode> ServerHandler<N> {
+    fn follow_roster(&mut self) {
+        let version = self.server.peers.versions.number();
+        if std::mem::replace(&mut self.version, version) != version {
+            let peers = self.server.peers.latest();
+            self.connectors.retarget(peers.roster.nodes().filter_map(|(id, address)| {
+                Some((id, Target { line: Arc::clone(peers.link(id)?), addresses: vec![address] }))
+            }));
+            self.acceptor.send_to_clients(&peers.roster);
+        }
+    }
+}
+
+impl<N: NetNode> Drop for ServerHandler<N> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.workers.notice(PLACE).set_panic("the connection thread panicked");
+        }
+    }
+}
+
 impl<N: NetNode> Handler for ServerHandler<N> {
     fn on_ready(&mut self, cx: &mut LoopContext<'_>, event: &Event) {
-        match self.connectors.iter_mut().find(|connector| connector.token() == event.token()) {
-            Some(connector) => connector.on_ready(cx, event),
-            None => self.acceptor.on_ready(cx, event),
+        match event.token() >= FIRST_TOKEN {
+            true => self.connectors.on_ready(cx, event),
+            false => self.acceptor.on_ready(cx, event),
         }
     }
 
     fn on_tick(&mut self, cx: &mut LoopContext<'_>) -> Option<Instant> {
+        self.follow_roster();
         let acceptor = self.acceptor.on_tick(cx);
+        if !self.has_met_peer {
+            let mismatch = self.server.admission.outvoted(self.server.majority());
+            self.workers.notice(PLACE).set_mismatch(mismatch);
+        }
         for initiator in self.acceptor.new_peers() {
-            if let Some(connector) =
-                self.connectors.iter_mut().find(|connector| connector.leads_to(initiator))
-            {
+            self.has_met_peer = true;
+            if let Some(connector) = self.connectors.get_mut(initiator) {
                 connector.called(cx.now);
             }
         }

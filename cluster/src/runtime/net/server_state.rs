@@ -7,13 +7,13 @@ use std::time::Duration;
 use crossbeam_channel::{RecvTimeoutError, Sender};
 
 use super::NetNode;
-use super::address::Address;
 use super::admission::Admission;
 use super::connector::NetContext;
 use super::intake::RequestIntake;
-use super::peer_link::PeerLink;
+use super::peer_table::PeerTable;
+use super::roster_keeper::RosterTask;
+use crate::NodeId;
 use crate::runtime::threads::mailbox::{Control, Mail};
-use crate::{Members, NodeId};
 
 /// The timeout for status queries. A node may be slow to reply if the disk hangs or the machine is busy.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
@@ -21,13 +21,10 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 /// All parts of a server except the threads.
 pub(super) struct ServerState<N: NetNode> {
     pub(super) here: NodeId,
-    pub(super) members: Members,
-    /// The address of each member, in member order.
-    pub(super) nodes: Vec<(NodeId, Address)>,
+    pub(super) peers: Arc<PeerTable>,
+    pub(super) roster_tasks: Sender<RosterTask>,
     pub(super) net: Arc<NetContext>,
     pub(super) intake: RequestIntake<N>,
-    /// The link to each member, in member order. The entry for the local node is `None`.
-    pub(super) links: Vec<Option<Arc<PeerLink>>>,
     pub(super) admission: Arc<Admission>,
     /// Whether the node or its host has ever replied to a query. The first reply can be delayed by replaying a long
     /// log.
@@ -47,11 +44,11 @@ impl<N: NetNode> ServerState<N> {
     }
 
     pub(super) fn peers(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let linked = self.members.iter().zip(&self.links);
-        let open = linked.filter(|(_, peer_link)| {
-            peer_link.as_ref().is_some_and(|peer_link| peer_link.is_open())
-        });
-        open.map(|(id, _)| id)
+        self.peers.latest().links().filter(|(_, link)| link.is_open()).map(|(id, _)| id)
+    }
+
+    pub(super) fn majority(&self) -> usize {
+        self.peers.latest().members.majority()
     }
 
     /// Sends a query to the node or its host. Returns `None` if the query times out or the host has stopped.

@@ -9,7 +9,7 @@ use crossbeam_channel::{RecvTimeoutError, Sender};
 
 use super::disk::Disk;
 use super::logging;
-use super::peer_link::PeerLink;
+use super::peer_table::PeerTable;
 use crate::NodeId;
 use crate::runtime::spawn_thread;
 
@@ -23,11 +23,7 @@ pub(super) struct Ticker {
 }
 
 impl Ticker {
-    pub(super) fn start(
-        node: NodeId,
-        disk: Arc<Disk>,
-        links: Vec<Arc<PeerLink>>,
-    ) -> io::Result<Self> {
+    pub(super) fn start(node: NodeId, disk: Arc<Disk>, peers: Arc<PeerTable>) -> io::Result<Self> {
         let (stop, stopped) = crossbeam_channel::bounded(0);
         let run = move || {
             let mut has_failed = false;
@@ -35,7 +31,9 @@ impl Ticker {
                 let is_last = stopped.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout);
                 let saved = disk.save();
                 match &saved {
-                    Ok(Some(mark)) => links.iter().for_each(|link| link.announce(*mark)),
+                    Ok(Some(mark)) => {
+                        peers.latest().links().for_each(|(_, link)| link.announce(*mark));
+                    }
                     Err(error) if !has_failed => logging::identity_unsaved(node, error),
                     Ok(None) | Err(_) => {}
                 }

@@ -1,0 +1,157 @@
+//! The `members` command, which changes the nodes of a running cluster.
+
+use std::str::FromStr;
+use std::time::{Duration, Instant};
+
+use super::{ClusterArgs, Named};
+use crate::NodeId;
+use crate::cli::{Failure, node};
+use crate::net::node_list::parse_entry;
+use crate::net::{Address, NetNode, RosterChange};
+
+/// The delay between the attempts of [`ClusterArgs::retry`].
+const RETRY: Duration = Duration::from_millis(100);
+
+/// The arguments of the `members` command.
+#[derive(Clone, Debug, clap::Args)]
+#[non_exhaustive]
+pub struct MembersArgs {
+    /// The target cluster.
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
+    /// The change to make.
+    #[command(subcommand)]
+    pub command: MemberCommand,
+}
+
+/// A subcommand of `members`.
+#[derive(Clone, Debug, clap::Subcommand)]
+#[non_exhaustive]
+pub enum MemberCommand {
+    /// Add a node, without restarting the other nodes or the clients
+    Add {
+        /// The node's id, with its address unless the cluster already lists it
+        #[arg(value_name = "ID[=HOST:PORT]")]
+        node: NewMember,
+    },
+    /// Change the address of a node
+    Move {
+        /// The node's id and its new address
+        #[arg(value_name = "ID=HOST:PORT")]
+        node: Named,
+    },
+    /// Remove a node and its address, so that nodes and clients stop connecting to it
+    Forget {
+        /// The node's id
+        #[arg(value_name = "ID", value_parser = node)]
+        node: NodeId,
+    },
+}
+
+impl MembersArgs {
+    /// Runs the command. The protocol's step `add` runs after a node is listed, and `remove` runs before a node is
+    /// unlisted.
+    ///
+    /// # Errors
+    /// Returns the first error of either part. Running the command again completes it.
+    pub fn run<N: NetNode, E: From<Failure>>(
+        &self,
+        add: impl FnOnce(NodeId) -> Result<(), E>,
+        remove: impl FnOnce(NodeId) -> Result<(), E>,
+    ) -> Result<(), E> {
+        match &self.command {
+            MemberCommand::Add { node } => add(node.list::<N>(&self.cluster)?),
+            MemberCommand::Move { node: Named { id, address } } => {
+                Ok(self.cluster.change_roster::<N>(&RosterChange::Move(*id, address.clone()))?)
+            }
+            MemberCommand::Forget { node } => self.cluster.forget::<N, E>(*node, remove),
+        }
+    }
+}
+
+/// A node to add, written as `4=db-4:7001`, or as `4` if the cluster already lists it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NewMember {
+    /// The node's id.
+    pub id: NodeId,
+    /// The node's address, if it was given.
+    pub address: Option<Address>,
+}
+
+impl NewMember {
+    /// Adds the node to the roster if its address was given, and returns its id.
+    ///
+    /// # Errors
+    /// See [`ClusterArgs::change_roster`].
+    pub fn list<N: NetNode>(&self, cluster: &ClusterArgs) -> Result<NodeId, Failure> {
+        if let Some(address) = &self.address {
+            cluster.change_roster::<N>(&RosterChange::Add(self.id, address.clone()))?;
+        }
+        Ok(self.id)
+    }
+}
+
+impl FromStr for NewMember {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.contains(['=', ':']) {
+            true => parse_entry(text).map(|(id, address)| Self { id, address: Some(address) }),
+            false => node(text).map(|id| Self { id, address: None }),
+        }
+    }
+}
+
+impl ClusterArgs {
+    /// Changes the cluster's roster, and reports the result on standard error.
+    ///
+    /// # Errors
+    /// Fails as [`connect`](Self::connect) and [`Remote::change_roster`](crate::net::Remote::change_roster) do.
+    pub fn change_roster<N: NetNode>(&self, change: &RosterChange) -> Result<(), Failure> {
+        let changed = self.connect::<N>()?.change_roster(change, self.timeout);
+        changed.map_err(std::io::Error::other).map_err(Failure::system("change the nodes"))?;
+        match change {
+            RosterChange::Add(id, at) | RosterChange::Move(id, at) => {
+                crate::complain!("{id} is listed at {at}");
+            }
+            RosterChange::Forget(id) => crate::complain!("{id} is no longer listed"),
+        }
+        Ok(())
+    }
+
+    /// Removes `node` from the protocol with `remove`, unless it is already unlisted, and then from the roster.
+    ///
+    /// # Errors
+    /// Returns the error of `remove` or of [`change_roster`](Self::change_roster).
+    pub fn forget<N: NetNode, E: From<Failure>>(
+        &self,
+        node: NodeId,
+        remove: impl FnOnce(NodeId) -> Result<(), E>,
+    ) -> Result<(), E> {
+        if !self.connect::<N>()?.has_forgotten(node, self.timeout) {
+            remove(node)?;
+        }
+        Ok(self.change_roster::<N>(&RosterChange::Forget(node))?)
+    }
+
+    /// Repeats `attempt` while its error `is_transient` and the timeout has not passed.
+    ///
+    /// # Errors
+    /// Returns the error of the last attempt.
+    pub fn retry<T, E>(
+        &self,
+        mut attempt: impl FnMut() -> Result<T, E>,
+        is_transient: impl Fn(&E) -> bool,
+    ) -> Result<T, E> {
+        let begun = Instant::now();
+        loop {
+            match attempt() {
+                Err(error) if is_transient(&error) && begun.elapsed() < self.timeout => {
+                    std::thread::sleep(RETRY);
+                }
+                result => return result,
+            }
+        }
+    }
+}
