@@ -4,6 +4,7 @@ pub(crate) mod clock;
 mod scan;
 pub(crate) mod script;
 mod step;
+mod upgrade;
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -69,6 +70,8 @@ struct Access<'a> {
     value_max: u32,
     since: Instant,
     now: Millis,
+    /// Whether all members are known to decode every [`Write`].
+    is_upgraded: bool,
 }
 
 /// The way in which a command is executed.
@@ -105,11 +108,16 @@ impl Access<'_> {
     /// Executes the writes at the front of `pipeline`, as a single log entry if they fit.
     fn write(&self, pipeline: &mut Pipeline<()>) {
         let (mut writes, mut shapes, mut old) = (Vec::new(), Vec::new(), 0);
+        // Earlier releases lack `StopIfFull`, so the first write that returns a value must end the entry.
+        let old_max = if self.is_upgraded { OLD_MAX } else { 1 };
         while let Some(command) =
-            pipeline.take_if(|next| kind(next) == Kind::Write && old < OLD_MAX)
+            pipeline.take_if(|next| kind(next) == Kind::Write && old < old_max)
         {
             shapes.push(Step::of(command, self.value_max).map(|step| {
-                let (write, shape) = step.into_write();
+                let (mut write, shape) = step.into_write();
+                if !self.is_upgraded {
+                    write.downgrade();
+                }
                 let told = write.values_told();
                 if told > 0 && old > 0 {
                     writes.push(Write::StopIfFull);
@@ -252,7 +260,8 @@ impl Store for Frontend {
                 return;
             }
         };
-        let access = Access { map, scripts, value_max: self.value_max, since, now };
+        let is_upgraded = self.clock.is_upgraded();
+        let access = Access { map, scripts, value_max: self.value_max, since, now, is_upgraded };
         while let Some(next) = pipeline.first() {
             match kind(next) {
                 Kind::Read => access.read(pipeline),

@@ -4,6 +4,7 @@
 //! node therefore does not trust its own wall clock. Once a second it reads the voters' clocks and adopts the time that
 //! a majority agrees on. Between comparisons, it advances that time with its monotonic clock.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -11,12 +12,15 @@ use cluster::NodeId;
 use cluster::call::{Call, Caller};
 use raft::{CallError, Handle, Raft, ReadLevel, Reply, Request};
 
-use crate::map::{Answer, Batch, Clocks, Look, Map, Millis, Wanted, Write};
+use super::upgrade;
+use crate::map::{Answer, Batch, Clocks, Look, Map, Millis, Write};
 
 /// The interval between clock comparisons.
 const PERIOD: Duration = Duration::from_secs(1);
 /// The timeout for a node's reply.
 const TIMEOUT: Duration = Duration::from_millis(500);
+/// The time that the first command waits for the other members to report their release.
+const FIRST_CHECK_TIMEOUT: Duration = Duration::from_millis(50);
 /// Clocks agree if they differ by at most this many milliseconds.
 const TOLERANCE: u64 = 1_000;
 
@@ -28,6 +32,7 @@ pub(crate) struct Clock {
     estimate: Mutex<Option<Estimate>>,
     /// Held during the first comparison, so that concurrent requests share it.
     starting: Mutex<()>,
+    is_upgraded: AtomicBool,
 }
 
 #[derive(Clone, Copy)]
@@ -74,12 +79,13 @@ impl Clock {
         nodes: Caller<Raft<Map>>,
         map: Handle<Map>,
     ) -> std::io::Result<Arc<Self>> {
-        let (estimate, starting) = Default::default();
-        let clock = Arc::new(Self { here, nodes, estimate, starting });
+        let (estimate, starting, is_upgraded) = Default::default();
+        let clock = Arc::new(Self { here, nodes, estimate, starting, is_upgraded });
         let weak = Arc::downgrade(&clock);
         std::thread::Builder::new().name("clock".into()).spawn(move || {
             while let Some(clock) = weak.upgrade() {
                 if clock.estimate().is_some() {
+                    clock.check_upgrade(TIMEOUT);
                     // A failed rewind is retried in the next round.
                     let _ = clock.refresh(&map.with_timeout(PERIOD));
                 }
@@ -96,16 +102,17 @@ impl Clock {
             return Ok(estimate.now());
         }
         // A linearizable read waits until a majority is up and has replayed its log.
-        let latest = clocks(map().read(look()).wait()?);
+        let latest = clocks(map().read(Look::CLOCKS).wait()?);
         let _starting = self.starting.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(estimate) = *self.estimate() {
             return Ok(estimate.now());
         }
+        self.check_upgrade(FIRST_CHECK_TIMEOUT);
         let readings = self.read_clocks(latest);
         let map_time = readings.latest.map_or(0, |clocks| clocks.map);
         let offset = median(&readings.offsets, difference(map_time, readings.own.now()));
         let estimate = Estimate { offset, ..readings.own };
-        if is_majority(&readings.offsets, offset, readings.voters) {
+        if self.is_upgraded() && is_majority(&readings.offsets, offset, readings.voters) {
             // Commands are served even if this fails, and the next round tries again.
             let _ = rewind(&map(), &readings, estimate);
         }
@@ -122,7 +129,22 @@ impl Clock {
         }
         let estimate = Estimate { offset, ..readings.own };
         self.adopt(estimate);
-        rewind(map, &readings, estimate)
+        if self.is_upgraded() { rewind(map, &readings, estimate) } else { Ok(()) }
+    }
+
+    /// Returns `true` if all members are known to decode every [`Write`].
+    pub(super) fn is_upgraded(&self) -> bool {
+        self.is_upgraded.load(Ordering::Relaxed)
+    }
+
+    fn check_upgrade(&self, timeout: Duration) {
+        let status = self.nodes.call(self.here, Request::Status, TIMEOUT).wait();
+        if let Ok(Ok(Reply::Status(status))) = status
+            && let Some(is_complete) =
+                upgrade::is_complete(self.here, &status.configuration, &self.nodes, timeout)
+        {
+            self.is_upgraded.store(is_complete, Ordering::Relaxed);
+        }
     }
 
     fn adopt(&self, estimate: Estimate) {
@@ -158,7 +180,8 @@ impl Clock {
         let (voters, own) = (self.voters(), Estimate::own());
         let (sender, answers) = mpsc::channel();
         let ask = |&node: &NodeId| {
-            let call = self.nodes.call(node, Request::ReadAt(ReadLevel::Local, look()), TIMEOUT);
+            let call =
+                self.nodes.call(node, Request::ReadAt(ReadLevel::Local, Look::CLOCKS), TIMEOUT);
             let sender = sender.clone();
             Call::run(async move {
                 let clocks = match call.await {
@@ -205,10 +228,6 @@ fn rewind(map: &Handle<Map>, readings: &Readings, agreed: Estimate) -> Result<()
         map.write(Batch { now: to, writes: vec![Write::Rewind { from, to }] }).wait()?;
     }
     Ok(())
-}
-
-fn look() -> Look {
-    Look { now: 0, keys: vec![Wanted::Clocks] }
 }
 
 fn clocks(answer: Answer) -> Option<Clocks> {

@@ -11,7 +11,7 @@ use super::{ExpireIf, Lifetime, Map, Millis, Outcome, ReplySize, When, Write};
 /// The number of significant decimal digits that survive a round trip through an `f64`.
 const DIGITS: usize = 15;
 /// The maximum value size for [`Write::Overwrite`]. Replaying old logs depends on this limit.
-const OVERWRITE_MAX: usize = 8 << 20;
+pub(super) const OVERWRITE_MAX: usize = 8 << 20;
 
 impl Map {
     /// Executes `write` at the log index to which [`Touched`](super::touched::Touched) was last advanced. The outcome
@@ -50,7 +50,11 @@ impl Map {
                 self.add(key, *by, |value| std::str::from_utf8(value).ok()?.parse().ok())
             }
             Write::Increase { key, by } => self.add(key, *by, integer),
-            Write::IncreaseFloat { key, by } => self.add_float(key, by),
+            // Earlier releases send this write and `Overwrite`, and must be able to decode the outcomes.
+            Write::IncreaseFloat { key, by } => match self.add_float(key, by) {
+                Outcome::NotFinite => Outcome::NoFloat,
+                outcome => outcome,
+            },
             Write::AddDecimal { key, by } => self.add_decimal(key, by),
             Write::Store { pair, when, lifetime, returns_old } => {
                 let until = self.until(pair.key(), *lifetime);
@@ -59,7 +63,10 @@ impl Map {
                 outcome
             }
             Write::Overwrite { key, from, value } => {
-                self.overwrite(key, *from, value, OVERWRITE_MAX)
+                match self.overwrite(key, *from, value, OVERWRITE_MAX) {
+                    Outcome::ValueTooLong => Outcome::TooLong,
+                    outcome => outcome,
+                }
             }
             Write::Splice { key, from: None, value, .. }
                 if value.is_empty() && self.get(key).is_none() =>

@@ -23,8 +23,7 @@ use raft::{LogIndex, StateMachine};
 use resp::REPLY_MAX;
 use serde::{Deserialize, Serialize};
 
-use edit::Cleared;
-
+use edit::{Cleared, OVERWRITE_MAX};
 use frozen::Frozen;
 use keys::{Held, Keys, PARTS};
 use pair::Pair;
@@ -70,7 +69,7 @@ pub(crate) enum Write {
         key: Bytes,
         by: i64,
     },
-    /// Only in old logs. Like `AddDecimal`, but rounds the sum to 15 digits.
+    /// Like `AddDecimal`, but rounds the sum to 15 digits.
     IncreaseFloat {
         key: Bytes,
         by: Bytes,
@@ -82,7 +81,7 @@ pub(crate) enum Write {
         returns_old: bool,
     },
     SetAllIfAbsent(Vec<Pair>),
-    /// Only in old logs. Like `Splice` with a limit of 8 MiB, but does not create a key for an empty value.
+    /// Like `Splice` with a limit of 8 MiB, but does not create a key for an empty value.
     Overwrite {
         key: Bytes,
         from: Option<u64>,
@@ -98,7 +97,7 @@ pub(crate) enum Write {
         to: Bytes,
         when: When,
     },
-    /// Only in old logs. Like `Flush`, but also marks keys that do not exist as modified.
+    /// Like `Flush`, but also marks keys that do not exist as modified.
     Clear,
     /// A read within a batch of writes. Does not change the map.
     Look(Vec<Wanted>),
@@ -107,6 +106,7 @@ pub(crate) enum Write {
         watched: Vec<(Bytes, u64)>,
         writes: Vec<Write>,
     },
+    // Earlier releases cannot decode the following variants. See `downgrade`.
     /// Overwrites the value at offset `from`, or appends if `from` is `None`. Fails if the value would exceed `max`
     /// bytes.
     Splice {
@@ -194,6 +194,11 @@ pub(crate) struct Look {
     pub(crate) keys: Vec<Wanted>,
 }
 
+impl Look {
+    /// The query for [`Answer::Clocks`]. Earlier releases answer it with an empty list of values.
+    pub(crate) const CLOCKS: Self = Self { now: 0, keys: Vec::new() };
+}
+
 /// An item that a query requests. Numbers are returned as text.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) enum Wanted {
@@ -220,8 +225,6 @@ pub(crate) enum Wanted {
         part: u64,
         count: u64,
     },
-    /// The node's clocks, returned as [`Answer::Clocks`]. Must be the only item of its query.
-    Clocks,
 }
 
 /// The clocks of the node that answers the query.
@@ -295,7 +298,7 @@ impl Map {
                 parts.into_iter().find_map(lasting)
             }
             Wanted::Moment => Some(self.touched.latest().to_string().into()),
-            Wanted::Page { .. } | Wanted::Clocks => None,
+            Wanted::Page { .. } => None,
         }
     }
 
@@ -330,7 +333,6 @@ impl Map {
                 after.next().is_some_and(|(until, _)| *until <= now)
             }
             Wanted::Moment => self.touched.latest() == 0,
-            Wanted::Clocks => false,
         }
     }
 }
@@ -380,7 +382,7 @@ impl StateMachine for Map {
             let is_late = self.is_late(&look.keys[0], look.now);
             return if is_late { Answer::Late } else { Answer::Values(self.page(part, count)) };
         }
-        if let [Wanted::Clocks] = look.keys[..] {
+        if *look == Look::CLOCKS {
             let wall = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as Millis;
             return Answer::Clocks(Clocks { wall, map: self.now, applied: self.touched.latest() });
         }
@@ -405,6 +407,23 @@ impl StateMachine for Map {
 }
 
 impl Write {
+    /// Replaces a client's write by the closest write that earlier releases can decode. A write with a custom value
+    /// limit is left unchanged, because those releases cannot enforce the limit.
+    pub(crate) fn downgrade(&mut self) {
+        match self {
+            Self::Splice { key, from, value, max } if *max as usize == OVERWRITE_MAX => {
+                let from = from.map(u64::from);
+                *self = Self::Overwrite { key: key.clone(), from, value: value.clone() };
+            }
+            Self::AddDecimal { key, by } => {
+                *self = Self::IncreaseFloat { key: key.clone(), by: by.clone() };
+            }
+            Self::Flush => *self = Self::Clear,
+            Self::Atomic { writes, .. } => writes.iter_mut().for_each(Self::downgrade),
+            _ => {}
+        }
+    }
+
     /// Returns an upper estimate of this write's size in the log, in bytes.
     pub(crate) fn size(&self) -> usize {
         // Each byte string is encoded with its length, and each write with its variant and options.
@@ -495,7 +514,7 @@ impl Wanted {
             | Self::Length(key)
             | Self::Remaining(key)
             | Self::Until(key) => Some(key),
-            Self::Count | Self::Any(_) | Self::Moment | Self::Page { .. } | Self::Clocks => None,
+            Self::Count | Self::Any(_) | Self::Moment | Self::Page { .. } => None,
         }
     }
 }
