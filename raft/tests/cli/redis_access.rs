@@ -1,4 +1,4 @@
-//! Tests of TLS and passwords on the Redis port.
+//! Tests of the options of the Redis port: TLS, passwords and lease reads.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -127,4 +127,20 @@ fn a_public_address_requires_tls_and_a_valid_password() {
         fs::write(authority.path("password"), password).expect("write");
         check(&options, why);
     }
+}
+
+#[test]
+fn lease_reads_need_no_followers_until_the_lease_ends() {
+    let mut nodes = Nodes::start_with(&["--lease-reads", "--election-timeout", "500ms"]).seeded();
+    let mut client = eventually("no read was served from a lease", || {
+        (0..3).for_each(|place| nodes.process(place).signal("CONT"));
+        let leader = nodes.leader();
+        let mut client = nodes.connect(leader);
+        client.ask(&["GET", "sky"])?;
+        (1..3).for_each(|offset| nodes.process((leader + offset) % 3).signal("STOP"));
+        (client.ask(&["GET", "sky"])? == "blue").then_some(client)
+    });
+    eventually("the lease does not end", || {
+        client.ask(&["GET", "sky"]).filter(|it| it.starts_with('-'))
+    });
 }

@@ -1,9 +1,15 @@
 //! Tests of Lua scripts, which Redis clients use to implement locks.
 
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use crate::commands::{alone, check_ttl, said};
-use crate::processes::{Nodes, Redis, answers};
+use crate::commands::{alone, check_ttl, is_timeout, said};
+use crate::limits::ask_in_time;
+use crate::processes::{Nodes, Process, Redis, answers};
+use crate::wait::{LONG, eventually};
 
 /// The scripts with which the Python client releases and extends a lock.
 const RELEASE: &str = "local token = redis.call('get', KEYS[1]) \
@@ -101,4 +107,147 @@ fn concurrent_scripts_on_one_key_lose_no_update() {
         }
     });
     answers(nodes.fronts[0], &["GET", "count"], &(3 * EACH).to_string());
+}
+
+/// Adds one to a counter with a separate read and write, and returns the sum.
+const ADD: &str =
+    "local n = (redis.call('get', KEYS[1]) or 0) + 1 redis.call('set', KEYS[1], n) return n";
+
+/// Sends `scripts` as one pipeline on a new key, and returns the replies. Repeats this after a timeout.
+fn run_together(client: &mut Redis, scripts: &[&str]) -> Vec<String> {
+    eventually("the scripts time out", || {
+        let key = format!("{:?}", Instant::now());
+        let commands: Vec<_> = scripts.iter().map(|script| ["EVAL", script, "1", &key]).collect();
+        let commands: Vec<_> = commands.iter().map(|words| &words[..]).collect();
+        client.ask_all(&commands).filter(|replies| !is_timeout(&replies.concat()))
+    })
+}
+
+#[test]
+fn scripts_that_arrive_together_share_log_entries() {
+    let nodes = alone();
+    let commit = || {
+        let info = nodes.connect(0).ask(&["INFO"])?;
+        info.lines().find_map(|line| line.strip_prefix("commit:")?.parse::<u64>().ok())
+    };
+    let sums: Vec<_> = (1..=100).map(|sum| format!(":{sum}")).collect();
+    eventually("each script has its own entry", || {
+        let before = commit()?;
+        assert_eq!(run_together(&mut nodes.connect(0), &[ADD; 100]), sums);
+        (commit()? - before < 25).then_some(())
+    });
+}
+
+#[test]
+fn a_failing_script_does_not_affect_the_rest_of_its_batch() {
+    let nodes = alone();
+    for failure in ["error('x')", "return +", "string.rep('a', 2^20):match(string.rep('a?', 2^20))"]
+    {
+        let failing = format!("redis.call('set', KEYS[1], 70) {failure}");
+        let replies = run_together(&mut nodes.connect(0), &[ADD, &failing, ADD]);
+        assert_eq!([&replies[0], &replies[1][..4], &replies[2]], [":1", "-ERR", ":2"], "{failure}");
+    }
+}
+
+#[test]
+fn a_script_cannot_change_the_environment_of_later_scripts() {
+    let nodes = alone();
+    for (change, check) in [
+        ("string.x = 1", "string.x == nil"),
+        ("math.floor = nil", "math.floor ~= nil"),
+        ("table.concat = type", "table.concat ~= type"),
+        ("setmetatable(coroutine, {__index = math})", "coroutine.pi == nil"),
+        ("getmetatable('').__index = {}", "('a'):len() == 1"),
+        ("rawset(_G, 'KEYS', {})", "#KEYS == 1"),
+        ("rawset(cjson, 'x', 1)", "cjson.x == nil"),
+        ("rawset(getmetatable(_G), 'x', 1)", "getmetatable(_G).x == nil"),
+        ("table.insert(redis, 1)", "redis[1] == nil"),
+        ("collectgarbage('setpause', 999)", "collectgarbage('setpause', 200) ~= 999"),
+        ("redis.setresp(3)", "redis.call('get', 'none') == false"),
+    ] {
+        let replies = run_together(&mut nodes.connect(0), &[change, &format!("return {check}")]);
+        assert_eq!(replies, ["nil", ":1"], "{change}");
+    }
+}
+
+/// The script runs for much longer than a plain write, so it can commit only if the other nodes wait for it.
+#[test]
+fn plain_writes_on_other_nodes_do_not_starve_a_script() {
+    let nodes = Nodes::start_with(&["--election-timeout", "500ms"]).seeded();
+    let slow = format!("for i = 1, 3e6 do end {ADD}");
+    let (is_done, begun) = (AtomicBool::new(false), Instant::now());
+    let increment = |mut client: Redis| {
+        let mut replies = Vec::new();
+        while !is_done.load(Ordering::Relaxed) && begun.elapsed() < 2 * LONG {
+            replies.push(client.ask(&["INCR", "n"]).expect("an answer"));
+        }
+        replies
+    };
+    let mut replies = Vec::new();
+    std::thread::scope(|scope| {
+        let writers =
+            [1, 2].map(|place| nodes.connect(place)).map(|it| scope.spawn(|| increment(it)));
+        let mut client = nodes.connect(0);
+        eventually("the script starves", || {
+            let succeeds = |_| {
+                replies.push(client.ask(&["EVAL", &slow, "1", "n"]).expect("an answer"));
+                replies.last().is_some_and(|reply| reply.starts_with(':'))
+            };
+            (0..5).all(succeeds).then_some(())
+        });
+        is_done.store(true, Ordering::Relaxed);
+        replies.extend(writers.into_iter().flat_map(|writer| writer.join().expect("no panic")));
+    });
+    replies.retain(|reply| !is_timeout(reply));
+    replies.sort();
+    assert_eq!(replies.windows(2).find(|pair| pair[0] == pair[1]), None, "an update was lost");
+}
+
+/// With several clients per node, a thread also executes the batches of other threads.
+#[test]
+fn contending_clients_each_get_the_reply_to_their_own_script() {
+    let nodes = Nodes::start_with(&["--election-timeout", "500ms"]).seeded();
+    let script = format!("{ADD} .. ' ' .. ARGV[1]");
+    let add = |client: &mut Redis, tag: String| {
+        let reply = ask_in_time(client, &["EVAL", &script, "1", "n", &tag]);
+        reply.strip_suffix(&format!(" {tag}")).expect(&reply).to_owned()
+    };
+    let sums: BTreeSet<_> = std::thread::scope(|scope| {
+        let start = |id: usize| {
+            let mut client = nodes.connect(id % 3);
+            scope.spawn(move || {
+                Vec::from_iter((0..10).map(|n| add(&mut client, format!("{id}-{n}"))))
+            })
+        };
+        let clients: Vec<_> = (0..18).map(start).collect();
+        clients.into_iter().flat_map(|client| client.join().expect("no panic")).collect()
+    });
+    assert_eq!(sums.len(), 180, "an update was lost");
+}
+
+#[test]
+fn the_previous_release_applies_the_writes_of_an_upgraded_node() {
+    let Some(directory) = std::env::var_os("PREVIOUS_RELEASE_BIN") else {
+        return println!("skipped: PREVIOUS_RELEASE_BIN is not set");
+    };
+    // With two nodes, no entry commits unless both can decode it.
+    let mut nodes = Nodes::start_each(2, |_| vec!["--election-timeout=500ms".into()]);
+    (0..2).for_each(|place| nodes.kill(place));
+    for (place, program) in [env!("CARGO_BIN_EXE_raft").into(), Path::new(&directory).join("raft")]
+        .into_iter()
+        .enumerate()
+    {
+        std::fs::remove_dir_all(nodes.data(place)).expect("remove");
+        let mut command = Command::new(program);
+        command.args(nodes.command(place).get_args()).stderr(Stdio::null());
+        nodes.running[place] = Some(Process::start(command));
+    }
+    let nodes = nodes.seeded();
+    let lines = "flushall | append k 1 | incrbyfloat k 0.5 | getset k 2 | getset k 3 \
+        | eval \"return redis.call('append', 'k', 4)\" 0";
+    let replies = eventually("the writes time out", || {
+        Some(said(nodes.fronts[0], lines)).filter(|it| !is_timeout(it))
+    });
+    assert_eq!(replies, "+OK :1 1.5 1.5 2 :2");
+    answers(nodes.fronts[1], &["GET", "k"], "34");
 }

@@ -12,9 +12,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cluster::{NodeId, Role};
-use raft::{CallError, Follower, Handle, Status};
+use raft::{CallError, Follower, Handle, ReadLevel, Status};
 use resp::{Command, Heartbeat, Pipeline, Reply, Store, TURN_MAX, TypedCommand, integer, together};
 
+use crate::map::reservations::Reservations;
 use crate::map::{Answer, Batch, Look, Map, Millis, Outcome, Wanted, Write};
 use clock::Clock;
 use script::Scripts;
@@ -30,6 +31,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_millis(1250);
 /// The minimum timeout, for a command that has used up its time waiting behind other clients.
 const TIMEOUT_MIN: Duration = Duration::from_millis(150);
+/// The time since its arrival after which a plain write no longer waits for reserved keys.
+const WAIT_MAX: Duration = Duration::from_millis(750);
 
 /// The maximum size of the commands batched into one log entry, in bytes. A single command may be larger.
 const ENTRY: usize = 512 << 10;
@@ -45,9 +48,17 @@ pub(crate) struct Frontend {
     here: NodeId,
     map: Handle<Map>,
     clock: Arc<Clock>,
-    masters: Masters,
-    value_max: u32,
+    reservations: Arc<Reservations>,
+    options: Options,
     scripts: Scripts,
+}
+
+/// The settings of a frontend.
+pub(crate) struct Options {
+    pub(crate) masters: Masters,
+    /// The maximum size of a value, in bytes.
+    pub(crate) value_max: u32,
+    pub(crate) read_level: ReadLevel,
 }
 
 impl Frontend {
@@ -56,10 +67,10 @@ impl Frontend {
         here: NodeId,
         map: Handle<Map>,
         clock: Arc<Clock>,
-        masters: Masters,
-        value_max: u32,
+        reservations: Arc<Reservations>,
+        options: Options,
     ) -> Self {
-        Self { here, map, clock, masters, value_max, scripts: Scripts::default() }
+        Self { here, map, clock, reservations, options, scripts: Scripts::default() }
     }
 }
 
@@ -67,9 +78,13 @@ impl Frontend {
 struct Access<'a> {
     map: &'a Handle<Map>,
     scripts: &'a Scripts,
+    reservations: &'a Reservations,
+    read_level: ReadLevel,
     value_max: u32,
     since: Instant,
+    /// The cluster's time at the instant `begun`.
     now: Millis,
+    begun: Instant,
     /// Whether all members are known to decode every [`Write`].
     is_upgraded: bool,
 }
@@ -81,11 +96,14 @@ enum Kind {
     Read,
     /// Batched with other writes into one log entry.
     Write,
+    /// Batched with other scripts into one transaction.
+    Script,
     Alone,
 }
 
 fn kind(command: &Command) -> Kind {
     match command {
+        Command::Own { name: "EVAL" | "EVALSHA", .. } => Kind::Script,
         Command::Own { name, .. } if UNBATCHED.contains(name) => Kind::Alone,
         command if command.reads() => Kind::Read,
         _ => Kind::Write,
@@ -103,6 +121,12 @@ impl Access<'_> {
     /// Returns a handle to the map with the clients' remaining timeout.
     fn map(&self) -> Handle<Map> {
         with_remaining_timeout(self.map, self.since)
+    }
+
+    /// Returns this access with the current time, for a command that has waited.
+    fn refreshed(&self) -> Self {
+        let begun = Instant::now();
+        Self { now: self.now + (begun - self.begun).as_millis() as Millis, begun, ..*self }
     }
 
     /// Executes the writes at the front of `pipeline`, as a single log entry if they fit.
@@ -127,6 +151,7 @@ impl Access<'_> {
                 shape
             }));
         }
+        self.reservations.wait(None, writes.iter().flat_map(Write::keys), self.since + WAIT_MAX);
         let (outcomes, error) = self.propose(writes);
         let mut outcomes = outcomes.into_iter();
         for shape in shapes {
@@ -203,7 +228,8 @@ impl Access<'_> {
     /// Returns the values of `keys`, or of as many leading keys as fit into one answer.
     fn look(&self, keys: Vec<Wanted>) -> Result<Vec<Option<Bytes>>, CallError> {
         loop {
-            match self.map().read(Look { now: self.now, keys: keys.clone() }).wait()? {
+            let look = Look { now: self.now, keys: keys.clone() };
+            match self.map().read_at(self.read_level, look).wait()? {
                 Answer::Values(values) => return Ok(values),
                 Answer::Clocks(_) => return Ok(Vec::new()),
                 Answer::Late => {
@@ -214,11 +240,10 @@ impl Access<'_> {
     }
 
     /// Executes a command that cannot be batched.
-    fn alone(&self, command: TypedCommand) -> Result<resp::Answer, Reply> {
-        let reply = match command {
+    fn alone(&self, command: TypedCommand) -> Result<Reply, Reply> {
+        match command {
             TypedCommand::Keys(pattern) => scan::keys(self, &pattern),
             TypedCommand::Scan(scan) => scan::scan(self, &scan),
-            TypedCommand::Eval(eval) => return self.scripts.eval(self, eval),
             TypedCommand::Watch(keys) => {
                 // Reading the keys removes those that have expired, which would otherwise count as a change later.
                 let keys = keys.into_iter().map(|key| Wanted::Presence(key.into()));
@@ -230,8 +255,7 @@ impl Access<'_> {
                     .ok_or_else(|| Reply::err("the map did not return its log index"))
             }
             command => self.scripts.manage(self, command),
-        };
-        reply.map(Into::into)
+        }
     }
 }
 
@@ -260,17 +284,26 @@ impl Store for Frontend {
                 return;
             }
         };
-        let is_upgraded = self.clock.is_upgraded();
-        let access = Access { map, scripts, value_max: self.value_max, since, now, is_upgraded };
+        let access = Access {
+            map,
+            scripts,
+            reservations: &self.reservations,
+            read_level: self.options.read_level,
+            value_max: self.options.value_max,
+            since,
+            now,
+            begun: Instant::now(),
+            is_upgraded: self.clock.is_upgraded(),
+        };
         while let Some(next) = pipeline.first() {
             match kind(next) {
                 Kind::Read => access.read(pipeline),
                 Kind::Write => access.write(pipeline),
+                Kind::Script => scripts.eval(&access, pipeline),
                 Kind::Alone => {
                     if let Some(Command::Own { name, args }) = pipeline.take() {
-                        let answer =
-                            TypedCommand::parse(name, args).and_then(|it| access.alone(it));
-                        pipeline.answer(answer.unwrap_or_else(Into::into));
+                        let reply = TypedCommand::parse(name, args).and_then(|it| access.alone(it));
+                        pipeline.reply(reply.unwrap_or_else(|error| error));
                     }
                 }
             }
@@ -282,6 +315,8 @@ impl Store for Frontend {
 
     /// The map keeps no per-client state, so the pipelines of different clients can be merged.
     fn carry_out_all(&self, pipelines: &mut [&mut Pipeline<()>]) {
+        // Only consecutive scripts form a batch.
+        pipelines.sort_by_key(|pipeline| pipeline.first().map(kind) == Some(Kind::Script));
         together(pipelines, ENTRY, |run| self.carry_out(run));
     }
 
@@ -289,7 +324,7 @@ impl Store for Frontend {
     fn info(&self) -> String {
         let status = self.map.with_timeout(STATUS_TIMEOUT).status(self.here).wait();
         let leads = status.as_ref().is_ok_and(|status| status.role == Role::Leader);
-        let role = if self.masters == Masters::All || leads { "master" } else { "slave" };
+        let role = if self.options.masters == Masters::All || leads { "master" } else { "slave" };
         let known = status.as_ref().map_or_else(|error| format!("why:{error}\r\n"), standing);
         let nodes = status.as_ref().map_or_else(|_| String::new(), nodes);
         let server = resp::about_server();

@@ -1,16 +1,17 @@
 //! The `raft run` subcommand, which runs a single node.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
 use cluster::NodeId;
 use cluster::call::Caller;
 use cluster::cli::{Redis, RedisPort, RedisSecurity, Serving, node, span};
-use raft::{Config, Handle, Service};
+use raft::{Change, Config, Handle, ReadLevel, Service};
 use resp::Security;
 
 use crate::frontend::clock::Clock;
-use crate::frontend::{ENTRY_MAX, Frontend, Masters};
+use crate::frontend::{ENTRY_MAX, Frontend, Masters, Options};
 use crate::map::Map;
 
 /// The time that a stopping node waits for in-flight Redis commands. Every command that can succeed completes within
@@ -19,6 +20,8 @@ const PARTING: Duration = Duration::from_secs(2);
 /// The time without progress after which a frontend thread fails the health checks. This is several times the timeout
 /// of a call to the map, so a node that waits for a leader stays live.
 const STALL_LIMIT: Duration = Duration::from_secs(5);
+/// The clock drift that lease reads tolerate, in parts per million. `chronyd` slews a clock by up to 8.3 %.
+const LEASE_DRIFT_PPM: u32 = 200_000;
 
 #[derive(clap::Args)]
 pub(crate) struct Run {
@@ -33,6 +36,10 @@ pub(crate) struct Run {
     /// The nodes that report the master role to Redis clients. All nodes accept writes
     #[arg(long, value_name = "WHICH", default_value = "all")]
     redis_masters: Masters,
+    /// Let the leader answer reads without contacting a majority. Reads can then be stale if one node's clock runs more
+    /// than 20% faster than another's, or if the leader's machine is suspended. Must be the same on all nodes
+    #[arg(long)]
+    lease_reads: bool,
     /// The largest value that Redis clients may store through this node, in MiB; at most 14, so that a value and its key
     /// fit into one entry of the log
     #[arg(long, value_name = "MIB", default_value_t = 8, value_parser = cluster::cli::mebibytes(1..=14))]
@@ -61,9 +68,9 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    pub(crate) fn config(&self) -> Config<Map> {
+    fn config(&self, map: Map) -> Config<Map> {
         let timeout = self.election_timeout;
-        let config = Config::new(Map::default())
+        let config = Config::new(map)
             .with_election_timeout(timeout..=timeout.saturating_mul(2))
             .with_heartbeat(timeout / 5)
             .with_witnesses(self.witnesses.iter().copied())
@@ -80,17 +87,30 @@ impl Machine {
 impl Run {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let listener = self.redis.open_with(&self.serving, &self.redis_security)?;
-        let running = self.serving.start(self.machine.config())?;
+        let map = Map::default();
+        let reservations = Arc::clone(&map.reservations);
+        let config = self.machine.config(map);
+        let (config, read_level) = match self.lease_reads {
+            true => (config.with_lease(LEASE_DRIFT_PPM), ReadLevel::Lease),
+            false => (config, ReadLevel::Index),
+        };
+        let running = self.serving.start(config)?;
         Service::observe(running.server())?;
         // The frontend's few threads hold no locks and batch client requests, so they may run the node inline.
         let port = Service::core_port(running.server().helping_port()?);
         let (here, handle) = (self.serving.id(), Handle::over(port.clone()));
+        let joiner = handle.clone();
+        self.serving.complete_join(move || joiner.change(Change::AddVoter(here)).wait())?;
         let connections_max = self.redis.clients_max();
         let limits = resp::Limits { connections_max, ..resp::Limits::default() };
         let serve = |RedisPort { listener, password, tls, .. }| {
             let clock = Clock::start(here, Caller::over(port), handle.clone())?;
-            let frontend =
-                Frontend::new(here, handle, clock, self.redis_masters, self.value_max << 20);
+            let options = Options {
+                masters: self.redis_masters,
+                value_max: self.value_max << 20,
+                read_level,
+            };
+            let frontend = Frontend::new(here, handle, clock, reservations, options);
             let security = password.iter().fold(Security::default(), Security::with_password);
             let security = tls.into_iter().fold(security, Security::with_tls);
             resp::Server::start_with(frontend, listener, limits, security)

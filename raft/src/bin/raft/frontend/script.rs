@@ -5,6 +5,9 @@
 //! watched key was modified in the meantime, the script runs again. The log therefore never contains a script, and
 //! other nodes never wait for a script.
 //!
+//! Scripts that arrive together form one transaction, and run one after another against the same private map. A
+//! transaction that conflicts [reserves](crate::map::reservations) its keys, so that other writers let it commit.
+//!
 //! Lua runs in child processes. Its library functions cannot be interrupted, and some recurse without a bound, so
 //! killing the process is the only way to enforce the time and stack limits.
 
@@ -14,21 +17,24 @@ mod convert;
 mod interpreter;
 mod json;
 mod protocol;
+mod queue;
 mod sandbox;
+mod transaction;
 mod view;
 mod workers;
 
-use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use resp::{Answer, Eval, Reply, TypedCommand};
+use resp::{Answer, Command, Pipeline, Reply, TypedCommand};
 
-use super::{Access, TIMEOUT, TIMEOUT_MIN, failed};
-use crate::map::{Batch, Outcome, Wanted, Write};
+use super::{Access, ENTRY, Kind, TIMEOUT, TIMEOUT_MIN, kind};
 use cache::Cache;
 pub(crate) use interpreter::serve;
-use protocol::{Job, Loaded, Order, Report};
+use protocol::{Job, Order, Report};
+use queue::Queue;
+use transaction::Transaction;
 pub(crate) use workers::SUBCOMMAND;
 use workers::Workers;
 
@@ -38,12 +44,17 @@ const DATA_MAX: usize = 32 << 20;
 /// A script is not started if its client has already waited this long. Otherwise every queued script would get the
 /// minimum timeout, and the commands behind them could wait indefinitely.
 const QUEUED_MAX: Duration = Duration::from_millis(1500);
+/// The maximum number of scripts that a thread takes from its clients at once.
+const BATCH_MAX: usize = 512;
 
 /// Serves `EVAL`, `EVALSHA` and `SCRIPT`.
 #[derive(Default)]
 pub(super) struct Scripts {
     cache: Cache,
     workers: Workers,
+    queue: Queue,
+    /// Whether the last batch had writes, which predicts whether the next batch can conflict.
+    expects_writes: AtomicBool,
 }
 
 impl Scripts {
@@ -59,10 +70,12 @@ impl Scripts {
                 let mut worker = self.workers.take()?;
                 let report = worker.ask(&Order::Compile(source.clone()), deadline)?;
                 self.workers.put_back(worker);
-                match report {
-                    Report::Invalid(error) => Err(Reply::Error(error)),
-                    _ => Ok(Reply::Bytes(self.cache.add(source).into_bytes())),
+                if let Report::Done(results, _) = report
+                    && let [Err(error)] = &results[..]
+                {
+                    return Err(Reply::Error(error.clone()));
                 }
+                Ok(Reply::Bytes(self.cache.add(source).into_bytes()))
             }
             TypedCommand::ScriptExists(digests) => {
                 let known =
@@ -81,29 +94,76 @@ impl Scripts {
         }
     }
 
-    pub(super) fn eval(&self, access: &Access<'_>, eval: Eval) -> Result<Answer, Reply> {
+    /// Executes one or more of the `EVAL` and `EVALSHA` commands at the front of `pipeline`.
+    pub(super) fn eval(&self, access: &Access<'_>, pipeline: &mut Pipeline<()>) {
+        let (mut jobs, mut bytes) = (Vec::new(), 0);
+        let scripts = pipeline.waiting().take_while(|next| kind(next) == Kind::Script);
+        let mut refusal = None;
+        for command in scripts.take(BATCH_MAX) {
+            match self.job(command) {
+                Ok(job) => {
+                    bytes += job.source.len();
+                    jobs.push(job);
+                }
+                Err(refused) => refusal = Some(refused),
+            }
+            if refusal.is_some() || bytes >= ENTRY {
+                break;
+            }
+        }
+        // A later command is examined again after the batch, which may add its script to the cache.
+        if let Some(refused) = refusal.filter(|_| jobs.is_empty()) {
+            return answer(pipeline, vec![refused.into()]);
+        }
+        execute(access, &jobs, pipeline);
+    }
+
+    fn job(&self, command: &Command) -> Result<Job, Reply> {
+        let Command::Own { name, args } = command else { return Err(Reply::syntax_error()) };
+        let TypedCommand::Eval(eval) = TypedCommand::parse(name, args.clone())? else {
+            return Err(Reply::syntax_error());
+        };
         let source = match eval.by_digest {
             true => self.cache.get(&eval.script).ok_or_else(Reply::no_script)?,
             false => eval.script.into(),
         };
         let keys = eval.keys.into_iter().map(Bytes::from).collect();
         let args = eval.args.into_iter().map(Bytes::from).collect();
-        let job = Job { source, keys, args, now: access.now, value_max: access.value_max };
-        loop {
-            let mut run = Run { access, watched: BTreeMap::new(), bytes: 0, looks: 0 };
-            let (answer, writes) = run.play(&self.workers, &job)?;
-            if !eval.by_digest {
-                self.cache.add(job.source.clone());
-            }
-            if run.commit(writes)? {
-                return Ok(answer);
-            }
-            if access.since.elapsed() >= TIMEOUT {
-                let what = "TRYAGAIN the script's keys were modified during every attempt; nothing was done";
-                return Err(Reply::Error(what.to_owned()));
+        Ok(Job { source, is_cached: eval.by_digest, keys, args })
+    }
+}
+
+/// Executes and answers a non-empty prefix of `jobs`, which are the commands at the front of `pipeline`.
+fn execute(access: &Access<'_>, jobs: &[Job], pipeline: &mut Pipeline<()>) {
+    let mut turn = access.scripts.queue.join(jobs, access.since);
+    if let Some(answers) = turn.wait() {
+        return answer(pipeline, answers);
+    }
+    match Transaction::new(access).run(jobs.to_vec(), || turn.adopt()) {
+        Ok(answers) => answer(pipeline, turn.finish(answers)),
+        Err(error) if jobs.len() == 1 && !turn.has_adopted() => {
+            answer(pipeline, vec![error.into()])
+        }
+        // Run the scripts separately, so that an exceeded limit fails only the script that exceeds it.
+        Err(_) => {
+            turn.finish(Vec::new());
+            for job in jobs {
+                if pipeline.is_full() {
+                    break;
+                }
+                let answers = Transaction::new(access).run(vec![job.clone()], Vec::new);
+                answer(pipeline, answers.unwrap_or_else(|error| vec![error.into()]));
             }
         }
     }
+}
+
+fn answer(pipeline: &mut Pipeline<()>, answers: Vec<Answer>) {
+    // Take all commands first, because none can be taken once the reply buffer is full.
+    for _ in &answers {
+        pipeline.take();
+    }
+    answers.into_iter().for_each(|answer| pipeline.answer(answer));
 }
 
 /// Returns the deadline for a script that is about to start.
@@ -117,73 +177,4 @@ fn deadline(access: &Access<'_>) -> Result<Instant, Reply> {
 
 fn too_much_data() -> Reply {
     Reply::err(format_args!("script uses too much data, expected at most {DATA_MAX} bytes"))
-}
-
-struct Run<'a> {
-    access: &'a Access<'a>,
-    /// The keys that were read, each with the log index at which it was read.
-    watched: BTreeMap<Bytes, u64>,
-    /// The total size of the watched keys and their values, in bytes.
-    bytes: usize,
-    /// The number of queries made to read keys.
-    looks: usize,
-}
-
-impl Run<'_> {
-    /// Runs the script in a worker. Returns its answer and its writes.
-    fn play(&mut self, workers: &Workers, job: &Job) -> Result<(Answer, Vec<Write>), Reply> {
-        let deadline = deadline(self.access)?;
-        let mut order = Order::Run(job.clone(), self.load(job.keys.clone())?);
-        let mut worker = workers.take()?;
-        let result = loop {
-            match worker.ask(&order, deadline)? {
-                Report::Load(keys) => order = Order::Resume(self.load(keys)?),
-                Report::Invalid(error) => break Err(Reply::Error(error)),
-                Report::Done(returned, writes) => break Ok((returned.into(), writes)),
-            }
-        };
-        workers.put_back(worker);
-        result
-    }
-
-    /// Reads `keys`, which have not been read before, and watches them.
-    fn load(&mut self, mut keys: Vec<Bytes>) -> Result<Vec<Loaded>, Reply> {
-        keys.sort_unstable();
-        keys.dedup();
-        let mut loaded = Vec::with_capacity(keys.len());
-        // An answer may contain only a prefix of the requested values.
-        while loaded.len() < keys.len() {
-            let rest = &keys[loaded.len()..];
-            let of_key = |key: &Bytes| [Wanted::Until(key.clone()), Wanted::Value(key.clone())];
-            let wanted = std::iter::once(Wanted::Moment).chain(rest.iter().flat_map(of_key));
-            let values = self.access.look(wanted.collect()).map_err(|error| failed(&error))?;
-            let number =
-                |text: &Option<Bytes>| std::str::from_utf8(text.as_ref()?).ok()?.parse().ok();
-            let moment = number(&values[0]).unwrap_or(0);
-            for (key, found) in rest.iter().zip(values[1..].chunks_exact(2)) {
-                let (until, value) = (number(&found[0]), found[1].clone());
-                self.bytes +=
-                    size_of::<Loaded>() + key.len() + value.as_ref().map_or(0, Bytes::len);
-                self.watched.insert(key.clone(), moment);
-                loaded.push(Loaded { key: key.clone(), value, until });
-            }
-            if self.bytes > DATA_MAX {
-                return Err(too_much_data());
-            }
-            self.looks += 1;
-        }
-        Ok(loaded)
-    }
-
-    /// Commits `writes` if no watched key has changed since it was read. Returns `false` on a conflict.
-    fn commit(self, writes: Vec<Write>) -> Result<bool, Reply> {
-        // A read-only script that needed at most one query has already seen a consistent state.
-        if writes.is_empty() && self.looks <= 1 {
-            return Ok(true);
-        }
-        let writes = vec![Write::Atomic { watched: self.watched.into_iter().collect(), writes }];
-        let outcomes = self.access.map().write(Batch { now: self.access.now, writes }).wait();
-        let outcomes = outcomes.map_err(|error| failed(&error))?;
-        Ok(!matches!(outcomes[..], [Outcome::Touched]))
-    }
 }

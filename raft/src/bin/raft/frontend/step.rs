@@ -6,7 +6,7 @@ use resp::{Command, Condition, Expiry, Reply, Transaction, TypedCommand, integer
 use crate::map::pair::Pair;
 use crate::map::{ExpireIf, Lifetime, Outcome, Wanted, When, Write};
 
-/// The commands that have no [`Step`], and are executed one at a time.
+/// The commands that have no [`Step`], and so cannot be batched with plain reads and writes.
 pub(super) const UNBATCHED: &[&str] =
     &["KEYS", "SCAN", "EVAL", "EVALSHA", "SCRIPT", Transaction::WATCH];
 

@@ -5,6 +5,7 @@ use resp::{float, integer};
 
 use super::keys::{Held, Keys};
 use super::pair::Pair;
+use super::reservations::Ticket;
 use super::touched::STRIPES;
 use super::{ExpireIf, Lifetime, Map, Millis, Outcome, ReplySize, When, Write};
 
@@ -104,7 +105,15 @@ impl Map {
                         self.held.get(key).is_some_and(|held| !held.lasts_after(self.now));
                     is_over || self.touched.is_after(*place, key)
                 };
-                if watched.iter().any(is_touched) {
+                let conflicts = watched.iter().any(is_touched);
+                match Ticket::of(writes) {
+                    Some(ticket) if conflicts => {
+                        self.reservations.reserve(ticket, watched.iter().map(|(key, _)| key));
+                    }
+                    Some(ticket) => self.reservations.release(ticket),
+                    None => {}
+                }
+                if conflicts {
                     return Outcome::Touched;
                 }
                 Outcome::Each(writes.iter().map(|write| self.write(write, size)).collect())

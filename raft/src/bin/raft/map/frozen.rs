@@ -118,7 +118,9 @@ impl Snapshot<Map> for Frozen {
             keys.insert(Pair::lasting(&key, &value, until));
         }
         let deadlines = deadlines.into_iter().collect();
-        *map = Map { now, rewound, held: keys, deadlines, touched, cleared: Vec::new() };
+        let reservations = std::mem::take(&mut map.reservations);
+        *map =
+            Map { now, rewound, held: keys, deadlines, touched, cleared: Vec::new(), reservations };
         Ok(())
     }
 }

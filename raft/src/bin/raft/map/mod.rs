@@ -12,10 +12,12 @@ mod edit;
 mod frozen;
 mod keys;
 pub(crate) mod pair;
+pub(crate) mod reservations;
 mod time;
 mod touched;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
@@ -27,6 +29,7 @@ use edit::{Cleared, OVERWRITE_MAX};
 use frozen::Frozen;
 use keys::{Held, Keys, PARTS};
 use pair::Pair;
+use reservations::Reservations;
 use touched::Touched;
 
 /// Milliseconds since 1970.
@@ -257,6 +260,8 @@ pub(crate) struct Map {
     touched: Touched,
     /// Flushed data that has not been freed yet. Invariant: commands and queries never observe it.
     cleared: Vec<Cleared>,
+    /// Shared with this node's frontend. Invariant: commands and queries never observe them.
+    pub(crate) reservations: Arc<Reservations>,
 }
 
 /// The number of expired keys that a batch removes, in addition to one key per write in the batch. Other expired keys

@@ -79,6 +79,6 @@ impl Touched {
 }
 
 /// Returns the stripe of `key`, using a hash that is stable across builds.
-fn stripe(key: &[u8]) -> usize {
+pub(super) fn stripe(key: &[u8]) -> usize {
     xxh3_64(key) as usize % STRIPES
 }

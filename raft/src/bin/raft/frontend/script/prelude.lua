@@ -9,7 +9,7 @@ local caught, fail = host.caught, host.fail
 -- Read-only tables are empty proxies.
 local READ_ONLY = "Attempt to modify a readonly table"
 local function refuse() error(READ_ONLY, 2) end
-local locked = setmetatable({}, { __newindex = refuse })
+local locked = setmetatable({}, { __newindex = refuse, __metatable = false })
 local proxies = {}
 local function read_only(contents)
     local proxy = setmetatable({}, { __index = contents, __newindex = refuse, __metatable = locked })
@@ -103,4 +103,41 @@ setmetatable(globals, {
         return globals[name]
     end,
 })
-return environment, plain_xpcall
+
+local function run(script, handler, keys, args)
+    globals.KEYS, globals.ARGV = keys, args
+    return plain_xpcall(script, handler)
+end
+
+-- Scripts share this state as long as none of them changes it. They can change the collector's settings, the standard
+-- libraries and a few metatables, and they can write to a proxy with `rawset` or `table.insert`.
+local getmetatable, next, plain_collectgarbage = getmetatable, next, collectgarbage
+local used_collector = false
+function globals.collectgarbage(...)
+    used_collector = true
+    return plain_collectgarbage(...)
+end
+
+local originals = {}
+for _, shared in ipairs({ coroutine, math, string, table, getmetatable(""), locked }) do
+    local fields, count = {}, 0
+    for name, value in next, shared do fields[name], count = value, count + 1 end
+    originals[shared] = { fields = fields, count = count, metatable = getmetatable(shared) }
+end
+
+local function is_pristine()
+    for proxy in next, proxies do
+        if next(proxy) ~= nil then return false end
+    end
+    for shared, original in next, originals do
+        local fields, count = original.fields, 0
+        for name, value in next, shared do
+            if fields[name] ~= value then return false end
+            count = count + 1
+        end
+        if count ~= original.count or getmetatable(shared) ~= original.metatable then return false end
+    end
+    return not used_collector
+end
+
+return environment, run, is_pristine

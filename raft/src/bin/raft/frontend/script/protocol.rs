@@ -15,8 +15,8 @@ use crate::map::{Millis, Write};
 pub(super) enum Order {
     /// Checks the syntax of a script.
     Compile(Bytes),
-    /// Runs a script. Carries the values of the keys that the script declares.
-    Run(Job, Vec<Loaded>),
+    /// Runs scripts in order. Carries the values of the keys that they declare.
+    Run(Settings, Vec<Job>, Vec<Loaded>),
     /// Answers [`Report::Load`].
     Resume(Vec<Loaded>),
 }
@@ -26,20 +26,27 @@ pub(super) enum Order {
 pub(super) enum Report {
     /// The script needs these keys.
     Load(Vec<Bytes>),
-    /// The script does not compile.
-    Invalid(String),
-    /// The script has ended with this reply and these writes.
-    Done(Returned, Vec<Write>),
+    /// A non-empty prefix of the scripts has ended. Carries the reply or the compilation error of each, and all writes.
+    Done(Vec<Result<Returned, String>>, Vec<Write>),
 }
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Job {
     pub(super) source: Bytes,
+    /// Whether the source was taken from the node's cache.
+    pub(super) is_cached: bool,
     pub(super) keys: Vec<Bytes>,
     pub(super) args: Vec<Bytes>,
-    /// The current time, which is frozen while the script runs.
+}
+
+/// The settings that all scripts of a batch share.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Settings {
+    /// The current time, which is frozen while the scripts run.
     pub(super) now: Millis,
     pub(super) value_max: u32,
+    /// Whether all members are known to decode every [`Write`].
+    pub(super) is_upgraded: bool,
 }
 
 /// A key with the value and expiry time that the node has read.

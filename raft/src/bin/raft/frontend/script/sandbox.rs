@@ -1,4 +1,4 @@
-//! The Lua state that one script runs in.
+//! The Lua state that scripts run in.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -18,6 +18,8 @@ use crate::frontend::{ENTRY_MAX, chance};
 
 /// The maximum number of bytes that Lua may allocate for a script.
 pub(super) const MEMORY: usize = 64 << 20;
+/// The maximum memory use of a Lua state that is reused, in bytes. This also bounds the compiled scripts.
+const RETAINED_MAX: usize = 2 << 20;
 /// The name of a script in error messages.
 const SOURCE: &str = "@user_script";
 /// The longest error message of a script, in bytes.
@@ -46,8 +48,21 @@ pub(super) struct Sandbox {
     lua: Lua,
     /// The read-only globals that a script sees.
     environment: Table,
-    xpcall: Function,
+    /// Calls a script with an error handler, its keys and its arguments.
+    run: Function,
+    /// Returns whether everything that scripts can reach is in its initial state.
+    is_pristine: Function,
+    /// The compiled scripts, by their source.
+    compiled: Table,
+    /// The error handler, which stores the error's text and line in `error`.
+    handler: Function,
+    error: Rc<Cell<Option<Failure>>>,
     version: Rc<Cell<Version>>,
+}
+
+struct Failure {
+    text: String,
+    line: Option<usize>,
 }
 
 /// An error reply that is raised as a Lua error.
@@ -65,16 +80,26 @@ impl Sandbox {
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
         let version = Rc::new(Cell::new(Version::Two));
         let chunk = lua.load(&prelude.0).set_mode(ChunkMode::Binary);
-        let (environment, xpcall) = chunk.call(host(&lua, view, &version)?)?;
+        let (environment, run, is_pristine) = chunk.call(host(&lua, view, &version)?)?;
+        let (compiled, error) = (lua.create_table()?, Rc::new(Cell::new(None)));
+        let noted = Rc::clone(&error);
+        let handler = lua.create_function(move |lua, error: Value| {
+            noted.set(Some(Failure { line: line(lua), text: error_text(lua, &error) }));
+            Ok(())
+        })?;
         lua.set_memory_limit(MEMORY)?;
-        Ok(Self { lua, environment, xpcall, version })
+        Ok(Self { lua, environment, run, is_pristine, compiled, handler, error, version })
+    }
+
+    /// Returns `true` if the scripts so far have left no changes and little garbage.
+    pub(super) fn is_reusable(&self) -> bool {
+        self.lua.used_memory() <= RETAINED_MAX && self.is_pristine.call(()).unwrap_or(false)
     }
 
     /// Compiles `source`, or returns the error reply.
     pub(super) fn compile(&self, source: &[u8]) -> Result<Script, String> {
         let (is_read_only, body) = shebang(source).map_err(|why| format!("ERR {why}"))?;
-        let chunk = self.lua.load(body).set_name(SOURCE).set_mode(ChunkMode::Text);
-        match chunk.set_environment(self.environment.clone()).into_function() {
+        match self.function(body) {
             Ok(function) => Ok(Script { function, is_read_only }),
             Err(mlua::Error::SyntaxError { message, .. }) => {
                 Err(format!("ERR Error compiling script (new function): {message}"))
@@ -83,35 +108,49 @@ impl Sandbox {
         }
     }
 
+    fn function(&self, body: &[u8]) -> mlua::Result<Function> {
+        let source = self.lua.create_string(body)?;
+        if let Some(function) = self.compiled.raw_get(&source)? {
+            return Ok(function);
+        }
+        let chunk = self.lua.load(body).set_name(SOURCE).set_mode(ChunkMode::Text);
+        let function = chunk.set_environment(self.environment.clone()).into_function()?;
+        self.compiled.raw_set(source, &function)?;
+        Ok(function)
+    }
+
     /// Runs `script` and returns its reply, or the error reply if it fails.
-    pub(super) fn run(&self, script: &Script, job: &Job) -> Result<Returned, String> {
-        let (lua, source) = (&self.lua, job.source.clone());
+    pub(super) fn run(
+        &self,
+        script: &Script,
+        job: &Job,
+        value_max: u32,
+    ) -> Result<Returned, String> {
+        let lua = &self.lua;
         let strings = |words: &[Bytes]| {
             let table = lua.create_table_with_capacity(words.len(), 0)?;
             words.iter().try_for_each(|word| table.raw_push(lua.create_string(word)?))?;
             Ok::<_, mlua::Error>(table)
         };
-        let message = Rc::new(Cell::new(None));
-        let noted = Rc::clone(&message);
+        self.version.set(Version::Two);
+        self.error.set(None);
         let call = || {
-            lua.globals().raw_set("KEYS", strings(&job.keys)?)?;
-            lua.globals().raw_set("ARGV", strings(&job.args)?)?;
-            let handler = lua.create_function(move |lua, error: Value| {
-                let place = line(lua).map_or_else(String::new, |line| {
-                    format!(" script: {}, on {SOURCE}:{line}.", digest(&source))
-                });
-                noted.set(Some(error_text(lua, &error) + &place));
-                Ok(())
-            })?;
-            self.xpcall.call::<(bool, Value)>((&script.function, handler))
+            let (keys, args) = (strings(&job.keys)?, strings(&job.args)?);
+            self.run.call::<(bool, Value)>((&script.function, &self.handler, keys, args))
         };
         match call().map_err(|error| described(&error))? {
             (true, value) => {
-                let room = REPLY_MAX.max(job.value_max as usize);
+                let room = REPLY_MAX.max(value_max as usize);
                 convert::from_lua(&value, self.version.get(), room)
             }
-            // Lua calls no handler when it runs out of memory.
-            (false, _) => Err(message.take().unwrap_or_else(out_of_memory)),
+            (false, _) => Err(match self.error.take() {
+                Some(Failure { text, line: Some(line) }) => {
+                    format!("{text} script: {}, on {SOURCE}:{line}.", digest(&job.source))
+                }
+                Some(Failure { text, line: None }) => text,
+                // Lua calls no handler when it runs out of memory.
+                None => out_of_memory(),
+            }),
         }
     }
 }

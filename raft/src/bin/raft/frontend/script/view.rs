@@ -1,4 +1,4 @@
-//! The map as a running script sees it: the keys that it has read, with its own writes applied.
+//! The map as a running script sees it: the keys that its batch has read, with the writes so far applied.
 
 use std::collections::HashSet;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raft::{LogIndex, StateMachine};
 use resp::{Command, Reply, integer};
 
-use super::protocol::{Channel, Job, Loaded, Order, Report};
+use super::protocol::{Channel, Loaded, Order, Report, Settings};
 use super::{DATA_MAX, too_much_data};
 use crate::frontend::ENTRY_MAX;
 use crate::frontend::step::Step;
@@ -22,42 +22,48 @@ const NOT_ALLOWED: &[&str] = &[
 pub(super) struct View {
     /// The connection to the node, which reads the keys.
     pub(super) channel: Channel,
-    /// Empty between scripts. The map is reused because creating it takes longer than running a short script.
+    /// Empty between batches. The map is reused because creating it takes longer than running a short script.
     map: Map,
     /// The keys that were read, whether they exist or not.
     known: HashSet<Bytes>,
+    /// The writes of the running script.
     writes: Vec<Write>,
     /// The size of `writes` in the log, in bytes.
     written: usize,
     /// The number of zero bytes that `SETRANGE` has added as padding.
     grown: usize,
-    now: Millis,
-    value_max: u32,
+    settings: Settings,
     is_read_only: bool,
 }
 
 impl View {
     pub(super) fn new(channel: Channel) -> Self {
         let (map, known, writes) = Default::default();
-        let (written, grown, now, value_max, is_read_only) = Default::default();
-        Self { channel, map, known, writes, written, grown, now, value_max, is_read_only }
+        let (written, grown, settings, is_read_only) = Default::default();
+        Self { channel, map, known, writes, written, grown, settings, is_read_only }
     }
 
-    /// Prepares for a script.
-    pub(super) fn begin(&mut self, job: &Job, is_read_only: bool, loaded: Vec<Loaded>) {
-        if job.now < self.now {
+    pub(super) fn begin_batch(&mut self, settings: Settings, loaded: Vec<Loaded>) {
+        if settings.now < self.settings.now {
             self.map = Map::default();
         }
-        (self.now, self.value_max, self.is_read_only) = (job.now, job.value_max, is_read_only);
+        self.settings = settings;
         self.insert(loaded);
     }
 
-    /// Removes all keys from the view, and returns the script's writes.
-    pub(super) fn end(&mut self) -> Vec<Write> {
+    /// Removes all keys from the view.
+    pub(super) fn end_batch(&mut self) {
         let keys = std::mem::take(&mut self.known).into_iter().collect();
         self.apply(Write::Remove(keys));
-        (self.written, self.grown) = (0, 0);
-        std::mem::take(&mut self.writes)
+    }
+
+    pub(super) fn begin_script(&mut self, is_read_only: bool) {
+        (self.written, self.grown, self.is_read_only) = (0, 0, is_read_only);
+    }
+
+    /// Returns the script's writes, which stay applied to the view, and their size in bytes including padding.
+    pub(super) fn end_script(&mut self) -> (Vec<Write>, usize) {
+        (std::mem::take(&mut self.writes), self.written + self.grown)
     }
 
     /// Executes a command on behalf of the script.
@@ -67,12 +73,13 @@ impl View {
         let Some((name, args)) = words.split_first() else {
             return Err(Reply::err("Please specify at least one argument for this redis lib call"));
         };
+        let Settings { now, value_max, is_upgraded } = self.settings;
         let text = |number: Millis| Reply::Bytes(number.to_string().into_bytes());
         match (&*String::from_utf8_lossy(name).to_ascii_uppercase(), args) {
             ("PING", []) => return Ok(Reply::Word("PONG")),
             ("PING" | "ECHO", [text]) => return Ok(Reply::Bytes(text.clone())),
             ("TIME", []) => {
-                return Ok(Reply::Array(vec![text(self.now / 1000), text(self.now % 1000 * 1000)]));
+                return Ok(Reply::Array(vec![text(now / 1000), text(now % 1000 * 1000)]));
             }
             ("SELECT", [index]) if integer(index) == Some(0) => return Ok(Reply::Ok),
             ("SELECT", [_]) => return Err(Reply::err("DB index is out of range")),
@@ -91,20 +98,24 @@ impl View {
         if self.is_read_only && !command.reads() {
             return Err(Reply::err("Write commands are not allowed from read-only scripts."));
         }
-        let (write, shape) = Step::of(command, self.value_max)?.into_write();
+        let (mut write, shape) = Step::of(command, value_max)?.into_write();
         let keys = write.keys();
         if keys.is_empty() {
             return Err(not_allowed());
         }
         self.load(keys)?;
         if !matches!(write, Write::Look(_)) {
-            self.record(&write)?;
+            self.count(&write)?;
+            if !is_upgraded {
+                write.downgrade();
+            }
+            self.writes.push(write.clone());
         }
         Ok(shape.told(self.apply(write)))
     }
 
-    /// Appends `write` to the script's writes. Fails if that would exceed a size limit.
-    fn record(&mut self, write: &Write) -> Result<(), Reply> {
+    /// Counts `write` towards the script's size limits. Fails if it would exceed a limit.
+    fn count(&mut self, write: &Write) -> Result<(), Reply> {
         let written = self.written + write.size();
         if written > ENTRY_MAX {
             return Err(Reply::err(format_args!(
@@ -121,7 +132,6 @@ impl View {
             self.grown += gap;
         }
         self.written = written;
-        self.writes.push(write.clone());
         Ok(())
     }
 
@@ -151,6 +161,8 @@ impl View {
     }
 
     fn apply(&mut self, write: Write) -> Outcome {
-        self.map.apply(LogIndex::new(1), &Batch { now: self.now, writes: vec![write] }).remove(0)
+        self.map
+            .apply(LogIndex::new(1), &Batch { now: self.settings.now, writes: vec![write] })
+            .remove(0)
     }
 }
