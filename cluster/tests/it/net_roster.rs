@@ -8,7 +8,7 @@ use cluster::net::RosterChange::{Add, Forget, Move};
 use cluster::net::{Address, Builder, Reason, Remote, RosterError, Server};
 use cluster::{NodeId, Port, Role, Settings};
 
-use crate::net::{LONG, ask, doors, orders, remote, servers, servers_of};
+use crate::net::{LONG, ask, doors, orders, remote, servers};
 use crate::scribe::{Answer, Ask, Config, Scribe, eventually, n};
 
 /// Six listening sockets, and a directory for each node.
@@ -169,7 +169,12 @@ fn invalid_changes_are_rejected_without_effect() {
 fn node_is_not_added_by_a_minority_or_without_a_leader() {
     let hosts = Hosts::new();
     let follower = Config { role: Some(Role::Follower), ..Config::default() };
-    for server in [hosts.start(1, 3), servers_of([follower].into_iter()).0.remove(0)] {
+    let (mut listeners, nodes) = doors(1);
+    let unfounded = Server::builder(orders(), n(1), follower)
+        .nodes(nodes)
+        .listener(listeners.remove(0))
+        .settings(Settings::new().with_founding("count", 1));
+    for server in [hosts.start(1, 3), unfounded.start().unwrap()] {
         let (before, change) = (server.nodes(), Add(n(4), hosts.address(4)));
         server.port().unwrap().change_roster(&change, Duration::from_millis(400)).unwrap_err();
         assert_eq!(server.nodes(), before);

@@ -17,6 +17,7 @@ mod jobs;
 mod local;
 mod lost;
 mod members;
+mod online;
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};

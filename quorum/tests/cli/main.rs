@@ -6,6 +6,7 @@ mod consistency;
 #[path = "../../../cluster/tests/support/dev.rs"]
 mod dev;
 mod nodes;
+mod online;
 mod operations;
 mod pipeline;
 #[path = "../../../cluster/tests/support/program.rs"]

@@ -120,6 +120,8 @@ pub enum CallErrorKind {
     QueryPanicked,
     /// The call may have taken effect, or may still do so.
     Unknown,
+    /// The client [lacks a role](ConnectionErrors::missing_role). Retrying does not help.
+    Denied,
 }
 
 impl CallError {
@@ -128,6 +130,9 @@ impl CallError {
         match self {
             Self::Unavailable { obstacles, .. } if obstacles.request().is_some() => {
                 CallErrorKind::Undecodable
+            }
+            Self::Unavailable { obstacles, .. } if obstacles.missing_role().is_some() => {
+                CallErrorKind::Denied
             }
             Self::TooLarge { bytes: usize::MAX, .. } => CallErrorKind::Undecodable,
             Self::AnswerTooLarge { bytes: usize::MAX, .. } => CallErrorKind::UndecodableAnswer,
@@ -176,6 +181,9 @@ fn unsent_answer(bytes: usize, limit: usize) -> String {
 fn unserved(waited: Duration, obstacles: &ConnectionErrors) -> String {
     match obstacles.request() {
         Some(why) => format!("the call was refused: {why}; nothing was done"),
+        None if obstacles.missing_role().is_some() => {
+            format!("the call was refused{obstacles}; nothing was done")
+        }
         None => {
             format!("no node could serve the call within {waited:?}; nothing was done{obstacles}")
         }

@@ -17,6 +17,7 @@ mod limits;
 mod listen;
 mod membership;
 mod nodes;
+mod online;
 mod oracle;
 mod processes;
 #[path = "../../../cluster/tests/support/program.rs"]

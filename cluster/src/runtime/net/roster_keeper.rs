@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
+use super::admission::declared;
 use super::budget::Share;
 use super::mutants::{Bug, Planted};
 use super::reactor::LoopWaker;
@@ -27,7 +28,7 @@ use super::server_state::ServerState;
 use super::{NetNode, logging};
 use crate::runtime::spawn_thread;
 use crate::runtime::threads::mailbox::{Control, Mail};
-use crate::{NodeId, NodeState, Role};
+use crate::{NodeId, NodeState, Role, Settings};
 
 /// The delay before a failed write of the roster is retried.
 const RETRY: Duration = Duration::from_secs(1);
@@ -45,8 +46,7 @@ pub(super) struct RosterKeeper<N: NetNode> {
     pub(super) config: N::Config,
     pub(super) file: RosterFile,
     pub(super) directory: Option<PathBuf>,
-    /// The settings to declare once the roster has changed.
-    pub(super) founded_settings: Vec<(&'static str, String)>,
+    pub(super) settings: Settings,
     /// The changes that each peer has sent last.
     pub(super) received: BTreeMap<NodeId, Roster>,
     pub(super) waker: LoopWaker,
@@ -142,12 +142,13 @@ impl<N: NetNode> RosterKeeper<N> {
             return Err(ChangeReply::Rejected(why.to_owned()));
         }
         N::validate_changed(&self.config, &members).map_err(invalid)?;
-        // Until a cluster is founded, its list of nodes determines the initial voters.
+        // Until such a cluster is founded, its list of nodes may determine the initial voters.
+        let needs_founding = self.settings.compared(true).ne(self.settings.compared(false));
         let is_founded = || {
             let standing = self.server.question(Control::State).and_then(NodeState::standing);
             standing.is_some_and(|it| it.leader.is_some() || it.role == Role::Replica)
         };
-        match matches!(change, RosterChange::Move(..)) || is_founded() {
+        match matches!(change, RosterChange::Move(..)) || !needs_founding || is_founded() {
             true => Ok(()),
             false => Err(ChangeReply::NotYet(format!("{} knows no leader", self.server.here))),
         }
@@ -160,6 +161,8 @@ impl<N: NetNode> RosterKeeper<N> {
             return Ok(());
         }
         let members = roster.members(Some(*here)).map_err(|error| error.to_string())?;
+        // Settings for founding may depend on the list, and no longer matter.
+        let settings = declared(&self.settings, false).map_err(|error| error.to_string())?;
         let file = RosterFile { changes: roster.changes(), ..self.file.clone() };
         if let Some(directory) = &self.directory
             && !self.planted.is(Bug::KeepsRosterInMemory)
@@ -167,7 +170,7 @@ impl<N: NetNode> RosterKeeper<N> {
             file.write(directory).map_err(|error| error.to_string())?;
         }
         self.file = file;
-        admission.set_settings(self.founded_settings.clone());
+        admission.set_settings(settings);
         // The node must know a new peer before the acceptor delivers that peer's messages.
         if N::CHANGES_MEMBERS && members != peers.latest().members {
             let _ = intake.mailbox.send(Mail::Members(members.clone()));

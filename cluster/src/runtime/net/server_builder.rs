@@ -301,11 +301,10 @@ impl<N: NetNode> Builder<N> {
             (_, members) = self.validate_roster(&file.roster())?;
         }
         directory.map(|directory| file.write(directory)).transpose()?;
-        let settings = N::settings(&self.config, &members).and(self.settings.clone());
+        self.settings = N::settings(&self.config, &members).and(self.settings);
         // Only a founded cluster changes its roster.
         let may_found = claim.is_empty && !file.changes.has_changes();
-        let settings =
-            [admission::declared(&settings, may_found)?, admission::declared(&settings, false)?];
+        let settings = admission::declared(&self.settings, may_found)?;
         let launched = self.launch(members, file, listener, claim, settings);
         launched.map_err(StartError::system("cannot start the server"))
     }
@@ -377,7 +376,7 @@ impl<N: NetNode> Builder<N> {
         file: RosterFile,
         (listener, addr): (mio::net::TcpListener, SocketAddr),
         Claim { boot_id, directory, .. }: Claim,
-        [settings, founded_settings]: [Vec<(&'static str, String)>; 2],
+        settings: Vec<(&'static str, String)>,
     ) -> io::Result<Server<N>> {
         let (here, (data_dir, disk)) = (self.here, directory.unzip());
         let net = self.net(Initiator::Node { id: here, boot_id });
@@ -442,7 +441,7 @@ impl<N: NetNode> Builder<N> {
             config: self.config.clone(),
             file,
             directory: self.directory.as_ref().map(|(path, _)| path.clone()),
-            founded_settings,
+            settings: self.settings,
             received: BTreeMap::new(),
             waker: prepared.waker(),
             planted: self.planted,

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use anyhow::Context;
 use cluster::call::Caller;
-use cluster::cli::{ClusterArgs, Exit, Unhealthy, node, print, say, table};
+use cluster::cli::{ClusterArgs, Exit, MembersArgs, Unhealthy, node, print, say, table};
 use cluster::{NodeId, Port};
 use dlock::{Error, LockNode, Request};
 
@@ -19,12 +19,12 @@ pub(crate) struct Status {
 
 impl Status {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let remote = self.cluster.peers.connect::<LockNode>()?;
+        let remote = self.cluster.connect::<LockNode>()?;
         let caller = Caller::over(Arc::clone(&remote) as Arc<dyn Port<LockNode>>);
         // Query all nodes concurrently, so that an unresponsive node does not delay the others.
         let anything = Request::IsLocked { resource: "status".into() };
         let ask = |(id, at)| (id, at, caller.call(id, anything.clone(), self.cluster.timeout));
-        let asked: Vec<_> = self.cluster.peers.nodes().map(ask).collect();
+        let asked: Vec<_> = remote.nodes(self.cluster.timeout).into_iter().map(ask).collect();
         let (mut health, mut rows) = (Vec::new(), Vec::new());
         for (id, at, call) in asked {
             let answer = call.wait();
@@ -74,4 +74,16 @@ impl Member {
         say!("{} {done}", self.node)?;
         Ok(())
     }
+}
+
+/// Runs the `members` command.
+pub(crate) fn members(args: &MembersArgs) -> anyhow::Result<()> {
+    let member = |node| Member { cluster: args.cluster.clone(), node };
+    // The leader may not have received the address yet, or may still be connecting to the node.
+    let is_transient =
+        |error: &anyhow::Error| matches!(error.downcast_ref(), Some(Error::NotReadmitted));
+    args.run::<LockNode, _>(
+        |node| args.cluster.retry(|| member(node).readmit(), is_transient),
+        |node| member(node).remove(),
+    )
 }

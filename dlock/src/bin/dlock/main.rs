@@ -20,14 +20,18 @@ use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
 use cluster::TooLong;
+use cluster::call::Caller;
 use cluster::cli::{
-    Dev, EXIT_CODES, Exit, Logging, Manual, RecoverArgs, Serving, Trial, fail, print, span,
+    Dev, EXIT_CODES, Exit, Logging, Manual, MembersArgs, RecoverArgs, Serving, Trial, fail, print,
+    span,
 };
 use dlock::client::ErrorKind;
-use dlock::{Config, Error, LockError, ServiceNode};
+use dlock::{Config, Error, LockError, Request, ServiceNode};
 
 /// The generic failure code, `EX_TEMPFAIL` from `sysexits.h`. It replaces 1, which the user's command may also return.
 const FAILED: u8 = 75;
+/// The timeout for one attempt of a joining node to become a voter.
+const READMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Locks and leader election with fencing tokens.
 #[derive(Parser)]
@@ -53,6 +57,8 @@ enum Command {
     Inspect(inspect::OneLock),
     /// Take a lock away from its holders, which may still be running
     ForceRelease(inspect::OneLock),
+    /// Add, move or remove machines while the cluster runs
+    Members(MembersArgs),
     /// Make a node a voter, if it is new or its disk was replaced or wiped
     Readmit(client_commands::Member),
     /// Remove a node from the voters, so that it can be shut down permanently
@@ -98,10 +104,16 @@ impl Run {
         let settings = cluster::Settings::new()
             .with("election-timeout", format_args!("{timeout:?}"))
             .with("ttl-default", format_args!("{:?}", self.ttl_default));
-        Ok(self
-            .serving
-            .start_with::<ServiceNode>(config, settings)?
-            .until_told(ServiceNode::hand_over)?)
+        let running = self.serving.start_with::<ServiceNode>(config, settings)?;
+        if self.serving.founders().is_none() {
+            let (caller, node) = (Caller::over(running.server().port()?), self.serving.id());
+            self.serving.complete_join(move || {
+                let response =
+                    caller.ask(Request::Readmit { node }.into(), READMIT_TIMEOUT).wait()?;
+                anyhow::Ok(response.into_released().map_err(|_| LockError::Mismatch)??)
+            })?;
+        }
+        Ok(running.until_told(ServiceNode::hand_over)?)
     }
 }
 
@@ -159,6 +171,7 @@ impl Command {
             Self::Locks(target) => inspect::list(&target)?,
             Self::Inspect(lock) => lock.inspect()?,
             Self::ForceRelease(lock) => lock.force_release()?,
+            Self::Members(args) => client_commands::members(&args)?,
             Self::Readmit(readmit) => readmit.readmit()?,
             Self::Remove(remove) => remove.remove()?,
             Self::Backup(command) => command.run()?,

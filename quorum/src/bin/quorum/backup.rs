@@ -12,7 +12,7 @@ use cluster::cli::{ClusterArgs, say};
 use quorum::{Call, Key, Keyspace, Read, Store, StoreError};
 
 use self::format::Writer;
-use crate::client_commands::{store, values};
+use crate::client_commands::{store_of_all_nodes, values};
 use crate::in_flight::InFlight;
 use crate::keyspace::KeyspaceArg;
 use crate::window;
@@ -39,7 +39,7 @@ pub(crate) struct Backup {
 
 impl Backup {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let (store, path) = (store(&self.cluster)?, &self.file);
+        let (store, path) = (store_of_all_nodes(&self.cluster)?, &self.file);
         ensure!(path.symlink_metadata().is_err(), "{} exists, expected a new file", path.display());
         let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
         let directory = directory.unwrap_or(Path::new("."));

@@ -36,6 +36,13 @@ pub(crate) fn store(cluster: &ClusterArgs) -> anyhow::Result<Store> {
     Ok(Store::new(cluster.caller()?, cluster.timeout))
 }
 
+/// Like [`store`], but waits until the client has discovered the nodes that `--nodes` omits.
+pub(crate) fn store_of_all_nodes(cluster: &ClusterArgs) -> anyhow::Result<Store> {
+    let remote = cluster.connect()?;
+    remote.nodes(cluster.timeout);
+    Ok(Store::new(Caller::over(remote), cluster.timeout))
+}
+
 /// The arguments that identify a key: a keyspace and a name.
 #[derive(clap::Args)]
 struct Named {
@@ -78,11 +85,11 @@ pub(crate) struct Status {
 
 impl Status {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let remote = self.cluster.peers.connect::<Replica>()?;
+        let remote = self.cluster.connect::<Replica>()?;
         let store = Store::new(Caller::over(remote.clone()), self.cluster.timeout);
         // Query all nodes concurrently, so that an unresponsive node does not delay the other replies.
         let ask = |(id, at)| (id, at, store.status(id));
-        let asked: Vec<_> = self.cluster.peers.nodes().map(ask).collect();
+        let asked: Vec<_> = remote.nodes(self.cluster.timeout).into_iter().map(ask).collect();
         let (mut health, mut rows, mut best) = (Vec::new(), Vec::new(), 0);
         for (id, at, call) in asked {
             let status = call.wait().map_err(anyhow::Error::from);

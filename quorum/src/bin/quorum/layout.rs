@@ -18,7 +18,7 @@ type Holders = [(NodeId, Option<u32>)];
 
 /// Show which nodes hold the data, or move the data to other nodes while the store is running.
 ///
-/// Every node must have been started with all other nodes in its `--nodes`. New nodes must start with empty data
+/// Add new machines with `run --join` or `members add` first. New nodes must start with empty data
 /// directories. The command exits when the data has moved. Interrupting the command does not stop the change. To abort
 /// a change, use `--abort`, or list the nodes that held the data before the change.
 #[derive(clap::Args)]

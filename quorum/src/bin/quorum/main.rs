@@ -8,6 +8,7 @@ mod frontend;
 mod in_flight;
 mod keyspace;
 mod layout;
+mod members;
 mod names;
 mod run;
 mod usage;
@@ -16,7 +17,7 @@ mod window;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
-use cluster::cli::{Dev, EXIT_CODES, Logging, Manual, Trial, fail, print};
+use cluster::cli::{Dev, EXIT_CODES, Logging, Manual, MembersArgs, Trial, fail, print};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -49,6 +50,8 @@ enum Command {
     Keys(client_commands::Keys),
     /// Show the number and total size of the keys in each keyspace
     Usage(usage::Usage),
+    /// Add, move or remove machines while the store is running
+    Members(MembersArgs),
     /// Show which nodes hold the data, or move the data to other nodes while the store is running
     Layout(layout::Layout),
     /// Back up all keys to a file while the store is running
@@ -81,6 +84,7 @@ impl Command {
             Self::Del(del) => del.run(),
             Self::Keys(keys) => keys.run(),
             Self::Usage(usage) => usage.run(),
+            Self::Members(args) => members::run(&args),
             Self::Layout(layout) => layout.run(),
             Self::Backup(backup) => backup.run(),
             Self::Restore(restore) => restore.run(),

@@ -17,7 +17,7 @@ pub(crate) struct Usage {
 
 impl Usage {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let store = client_commands::store(&self.cluster)?;
+        let store = client_commands::store_of_all_nodes(&self.cluster)?;
         let calls: Vec<_> = store.members().iter().map(|&node| (node, store.usage(node))).collect();
         let (mut nodes, mut failure) = (Vec::new(), None);
         for (node, call) in calls {

@@ -1,10 +1,10 @@
 //! The subcommands that send requests to a running cluster.
 
 use anyhow::Context;
-use cluster::cli::{ClusterArgs, Exit, Unhealthy, node, print, say, table};
-use cluster::net::Address;
+use cluster::cli::{ClusterArgs, Exit, Named, NewMember, Unhealthy, node, print, say, table};
+use cluster::net::{Address, RosterChange};
 use cluster::{NodeId, Role};
-use raft::{Call, CallError, Change, Handle, Kind};
+use raft::{Call, CallError, Change, Handle, Kind, Raft};
 
 use crate::map::Map;
 
@@ -20,7 +20,7 @@ pub(crate) fn exit(error: &anyhow::Error) -> Exit {
 }
 
 fn handle(whom: &ClusterArgs) -> anyhow::Result<Handle<Map>> {
-    Ok(Handle::over(whom.peers.connect()?).with_timeout(whom.timeout))
+    Ok(Handle::over(whom.connect()?).with_timeout(whom.timeout))
 }
 
 #[derive(clap::Args)]
@@ -31,9 +31,11 @@ pub(crate) struct Status {
 
 impl Status {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let handle = handle(&self.whom)?;
+        let remote = self.whom.connect()?;
+        let nodes = remote.nodes(self.whom.timeout);
+        let handle = Handle::<Map>::over(remote).with_timeout(self.whom.timeout);
         // Query all nodes concurrently, so that an unresponsive node does not delay the others.
-        let asked = self.whom.peers.nodes().map(|(id, at)| (id, at, handle.status(id)));
+        let asked = nodes.into_iter().map(|(id, at)| (id, at, handle.status(id)));
         let asked: Vec<_> = asked.collect();
         let mut health = Vec::new();
         let row = |(id, at, call): (NodeId, Address, Call<raft::Status>)| {
@@ -91,20 +93,20 @@ pub(crate) struct Members {
 
 #[derive(clap::Subcommand)]
 enum Wish {
-    /// Make a node a voter, whatever its current role, after it has caught up
+    /// Make a node a voter, whatever its current role, after it has caught up. Give the address of a new machine
     Add {
-        #[arg(value_parser = node)]
-        node: NodeId,
+        #[arg(value_name = "ID[=HOST:PORT]")]
+        node: NewMember,
     },
     /// Add a node as a witness, which votes but stores no data, after it has caught up
     AddWitness {
-        #[arg(value_parser = node)]
-        node: NodeId,
+        #[arg(value_name = "ID[=HOST:PORT]")]
+        node: NewMember,
     },
     /// Add a node as a learner, which receives the log but does not vote
     AddLearner {
-        #[arg(value_parser = node)]
-        node: NodeId,
+        #[arg(value_name = "ID[=HOST:PORT]")]
+        node: NewMember,
     },
     /// Promote a learner to a voter
     Promote {
@@ -116,17 +118,27 @@ enum Wish {
         #[arg(value_parser = node)]
         node: NodeId,
     },
-    /// Remove a node from the configuration
+    /// Remove a node from the configuration, but keep it listed as a spare
     Remove {
         #[arg(value_parser = node)]
         node: NodeId,
+    },
+    /// Remove a node and its address, so that nodes and clients stop connecting to it
+    Forget {
+        #[arg(value_parser = node)]
+        node: NodeId,
+    },
+    /// Change the address of a node
+    Move {
+        #[arg(value_name = "ID=HOST:PORT")]
+        node: Named,
     },
     /// Replace a voter with another node
     Replace {
         #[arg(value_parser = node)]
         old: NodeId,
-        #[arg(value_parser = node)]
-        new: NodeId,
+        #[arg(value_name = "NEW[=HOST:PORT]")]
+        new: NewMember,
     },
     /// Let a voter that has lost its disk vote again with its new disk
     Renew {
@@ -140,25 +152,43 @@ enum Wish {
     },
 }
 
-impl Wish {
-    fn change(&self) -> Change {
-        match self {
-            Self::Add { node } => Change::AddVoter(*node),
-            Self::AddWitness { node } => Change::AddWitness(*node),
-            Self::AddLearner { node } => Change::AddLearner(*node),
-            Self::Promote { node } => Change::Promote(*node),
-            Self::Demote { node } => Change::Demote(*node),
-            Self::Remove { node } => Change::Remove(*node),
-            Self::Replace { old, new } => Change::Replace { old: *old, new: *new },
-            Self::Renew { node } => Change::Renew(*node),
-            Self::Voters { nodes } => Change::Voters(nodes.iter().copied().collect()),
-        }
-    }
-}
-
 impl Members {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let configuration = handle(&self.whom)?.change(self.wish.change()).wait()?;
+        match &self.wish {
+            Wish::Add { node } => self.add(node, Change::AddVoter),
+            Wish::AddWitness { node } => self.add(node, Change::AddWitness),
+            Wish::AddLearner { node } => self.add(node, Change::AddLearner),
+            Wish::Replace { old, new } => self.add(new, |new| Change::Replace { old: *old, new }),
+            Wish::Promote { node } => self.change(Change::Promote(*node)),
+            Wish::Demote { node } => self.change(Change::Demote(*node)),
+            Wish::Remove { node } => self.change(Change::Remove(*node)),
+            Wish::Renew { node } => self.change(Change::Renew(*node)),
+            Wish::Voters { nodes } => self.change(Change::Voters(nodes.iter().copied().collect())),
+            Wish::Forget { node } => {
+                self.whom.forget::<Raft<Map>, _>(*node, |node| self.change(Change::Remove(node)))
+            }
+            Wish::Move { node } => {
+                let change = RosterChange::Move(node.id, node.address.clone());
+                Ok(self.whom.change_roster::<Raft<Map>>(&change)?)
+            }
+        }
+    }
+
+    fn add(&self, node: &NewMember, change: impl Fn(NodeId) -> Change) -> anyhow::Result<()> {
+        let id = node.list::<Raft<Map>>(&self.whom)?;
+        // The leader may not have received the address yet, or may still be connecting to the node.
+        let is_transient = |error: &anyhow::Error| {
+            node.address.is_some()
+                && matches!(
+                    error.downcast_ref(),
+                    Some(CallError::NoSuchMember | CallError::NotCaughtUp)
+                )
+        };
+        self.whom.retry(|| self.change(change(id)), is_transient)
+    }
+
+    fn change(&self, change: Change) -> anyhow::Result<()> {
+        let configuration = handle(&self.whom)?.change(change).wait()?;
         say!("{configuration}")?;
         Ok(())
     }

@@ -33,7 +33,7 @@ enum Command {
     Status(client_commands::Status),
     /// Transfer leadership to another node
     Transfer(client_commands::Transfer),
-    /// Add, remove or change members, among the nodes that the cluster was started with
+    /// Add, remove, move or change members while the cluster runs
     Members(client_commands::Members),
     /// Continue with the surviving nodes after a majority is permanently lost; stop all nodes first
     Recover(recover::Recover),

@@ -1,0 +1,60 @@
+//! Tests of rolling upgrades, and of changes to the machines of a running cluster.
+
+#[path = "../../../cluster/tests/support/fleet.rs"]
+mod fleet;
+
+use std::path::Path;
+
+use self::fleet::{Fleet, previous_release};
+use crate::DLOCK;
+use crate::dev::Process;
+use crate::dev::wait::{are_free, eventually};
+
+/// Acquires a lock, and asserts that its fencing token exceeds `last`.
+#[track_caller]
+fn assert_grants(fleet: &Fleet, client: &Path, last: &mut u64) {
+    let said = fleet.run(client, "lock --ttl 5s sky -- printenv DLOCK_TOKEN");
+    let token = said.lines().next().and_then(|line| line.parse().ok()).expect(&said);
+    assert!(token > std::mem::replace(last, token));
+}
+
+fn await_voters(fleet: &Fleet, count: usize) {
+    fleet.until(Path::new(DLOCK), "status", 0, |said| said.matches(" yes").count() == count);
+}
+
+#[test]
+fn tokens_increase_through_an_upgrade_and_a_rollback() {
+    let (Some(old), new) = (previous_release("dlock"), Path::new(DLOCK)) else { return };
+    let (mut fleet, mut token) = (Fleet::new(6_400), 0);
+    (1..=3).for_each(|id| fleet.start(&old, id, ""));
+    await_voters(&fleet, 3);
+    for program in [new, &old] {
+        for id in 1..=3 {
+            fleet.start(program, id, "");
+            await_voters(&fleet, 3);
+            for client in [new, &old] {
+                assert_grants(&fleet, client, &mut token);
+            }
+        }
+    }
+}
+
+#[test]
+fn machines_join_move_and_leave_while_the_others_run() {
+    let (mut fleet, new, mut token) = (Fleet::new(6_500), Path::new(DLOCK), 0);
+    (1..=3).for_each(|id| fleet.start(new, id, ""));
+    assert_grants(&fleet, new, &mut token);
+    fleet.start(new, 4, &format!("--nodes {}", fleet.nodes(4)));
+    fleet.run(new, &format!("members add 4={}", fleet.address(4)));
+    fleet.start(new, 5, &fleet.join(5));
+    await_voters(&fleet, 5);
+    for id in [1, 1, 2] {
+        fleet.run(new, &format!("members forget {id}"));
+        fleet.stop(id);
+    }
+    fleet.stop(5);
+    fleet.run(new, &format!("members move 5={}", fleet.address(6)));
+    fleet.start(new, 5, &fleet.join(6));
+    fleet.stop(4);
+    assert_grants(&fleet, new, &mut token);
+}

@@ -1,0 +1,55 @@
+//! Tests of rolling upgrades, and of changes to the machines of a running cluster.
+
+#[path = "../../../cluster/tests/support/fleet.rs"]
+mod fleet;
+
+use std::path::Path;
+
+use self::fleet::{Fleet, previous_release};
+use crate::QUORUM;
+use crate::dev::Process;
+use crate::dev::wait::{are_free, eventually};
+
+#[test]
+fn both_releases_read_each_others_writes_during_an_upgrade() {
+    let (Some(old), new) = (previous_release("quorum"), Path::new(QUORUM)) else { return };
+    let mut fleet = Fleet::new(6_600);
+    (1..=3).for_each(|id| fleet.start(&old, id, ""));
+    let mut value = "first".to_owned();
+    fleet.run(new, "put --quorum 3 sky first");
+    for id in 1..=3 {
+        fleet.start(new, id, "");
+        for (through, client) in (1..=3).flat_map(|node| [(node, &*old), (node, new)]) {
+            let options = format!("--nodes {through}={} --quorum 3", fleet.address(through));
+            assert_eq!(
+                fleet.run(client, &format!("get {options} sky")).lines().next(),
+                Some(&*value)
+            );
+            value.push('+');
+            fleet.run(client, &format!("put {options} sky {value}"));
+        }
+    }
+    // The previous release cannot open an upgraded directory, so a node is rolled back as a lost machine.
+    fleet.stop(1);
+    std::fs::remove_dir_all(fleet.data(1)).expect("it exists");
+    fleet.start(&old, 1, "");
+    assert_eq!(fleet.run(&old, "get --quorum 3 sky").lines().next(), Some(&*value));
+}
+
+#[test]
+fn data_moves_to_new_machines_while_the_others_run() {
+    let (mut fleet, new) = (Fleet::new(6_700), Path::new(QUORUM));
+    (1..=3).for_each(|id| fleet.start(new, id, ""));
+    fleet.run(new, "put --quorum 3 sky blue");
+    fleet.start(new, 4, &format!("--nodes {}", fleet.nodes(4)));
+    fleet.run(new, &format!("members add 4={}", fleet.address(4)));
+    fleet.start(new, 5, &fleet.join(5));
+    fleet.until(new, "members forget 1", 1, |said| said.contains("n1 holds data"));
+    fleet.run(new, "layout 3,4,5");
+    for id in [1, 2] {
+        fleet.run(new, &format!("members forget {id}"));
+        fleet.stop(id);
+    }
+    fleet.stop(3);
+    assert!(fleet.run(new, &format!("get --nodes {} sky", fleet.address(5))).starts_with("blue"));
+}

@@ -1,0 +1,166 @@
+//! Tests of rolling upgrades, and of changes to the machines of a running cluster.
+
+#[path = "../../../cluster/tests/support/fleet.rs"]
+mod fleet;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
+
+use linearizability::{Limits, Operation, Register, RegisterOp, Verdict, check};
+
+use self::fleet::{Fleet, previous_release};
+use crate::authority::Authority;
+use crate::processes::{Process, Redis};
+use crate::wait::{are_free, eventually};
+
+const RAFT: &str = env!("CARGO_BIN_EXE_raft");
+/// The distance between a node's port and its Redis port.
+const REDIS_OFFSET: u16 = 20_000;
+
+/// The state that the clients share.
+#[derive(Default)]
+struct Load {
+    clock: AtomicU64,
+    /// The number of acknowledged writes through each node.
+    writes: [AtomicU64; 5],
+}
+
+impl Load {
+    /// Waits until each of `nodes` has served several more writes.
+    #[track_caller]
+    fn served_by(&self, nodes: impl IntoIterator<Item = u16>) {
+        for id in nodes {
+            let writes = || self.writes[usize::from(id) - 1].load(SeqCst);
+            let goal = writes() + 5;
+            eventually(&format!("n{id} serves no writes"), || (writes() >= goal).then_some(()));
+        }
+    }
+}
+
+/// Reads and writes one key through the nodes in turn until `stop` disconnects, and returns the history.
+fn client(
+    process: u64,
+    port: u16,
+    load: &Load,
+    stop: &Receiver<()>,
+) -> Vec<Operation<RegisterOp<u64>>> {
+    let mut history = Vec::new();
+    for id in (1..=5u16).cycle().take_while(|_| stop.try_recv() == Err(TryRecvError::Empty)) {
+        let Some(mut redis) = Redis::connect(([127, 0, 0, 1], port + id + REDIS_OFFSET).into())
+        else {
+            continue;
+        };
+        let tick = || load.clock.fetch_add(1, SeqCst);
+        for _ in 0..5 {
+            let call = tick();
+            let reply = redis.ask(&["SET", "key", &call.to_string()]);
+            let ret = (reply.as_deref() == Some("+OK")).then(tick);
+            history.push(Operation { process, op: RegisterOp::Write(call), call, ret });
+            if ret.is_none() {
+                break;
+            }
+            load.writes[usize::from(id) - 1].fetch_add(1, SeqCst);
+            let call = tick();
+            let Some(value) = redis.ask(&["GET", "key"]).filter(|it| !it.starts_with('-')) else {
+                break;
+            };
+            history.push(Operation {
+                process,
+                op: RegisterOp::Read(value.parse().ok()),
+                call,
+                ret: Some(tick()),
+            });
+        }
+    }
+    history
+}
+
+fn start(fleet: &mut Fleet, program: &Path, id: u16, options: &str) {
+    let redis = fleet.address(id + REDIS_OFFSET);
+    fleet.start(program, id, &format!("--redis {redis} --snapshot-every 50 {options}"));
+}
+
+/// Starts three nodes of `program`, runs `procedure` under load, and checks the history.
+fn under_load(ports_from: u16, program: &Path, procedure: impl FnOnce(&mut Fleet, &Load)) {
+    let (mut fleet, load) = (Fleet::new(ports_from), Arc::<Load>::default());
+    (1..=3).for_each(|id| start(&mut fleet, program, id, ""));
+    let (stops, clients): (Vec<_>, Vec<_>) = (1..=3)
+        .map(|process| {
+            let (port, load, (sender, stop)) = (fleet.port, Arc::clone(&load), channel());
+            (sender, std::thread::spawn(move || client(process, port, &load, &stop)))
+        })
+        .unzip();
+    load.served_by(1..=3);
+    procedure(&mut fleet, &load);
+    drop(stops);
+    let history = Vec::from_iter(clients.into_iter().flat_map(|it| it.join().unwrap()));
+    assert!(history.iter().any(|it| matches!(it.op, RegisterOp::Read(Some(_)))));
+    assert_eq!(check(&Register::default(), &history, Limits::default()), Verdict::Holds);
+}
+
+/// Without the previous release, the test skips only the upgrade.
+#[test]
+fn cluster_is_upgraded_grows_and_shrinks_under_load() {
+    let (old, new) = (previous_release("raft"), Path::new(RAFT));
+    under_load(6_100, old.as_deref().unwrap_or(new), |fleet, load| {
+        let add = format!("members add 4={}", fleet.address(4));
+        for id in (1..=3).filter(|_| old.is_some()) {
+            fleet.until(new, &add, 1, |said| said.contains("runs an earlier release"));
+            start(fleet, new, id, "");
+            load.served_by(1..=3);
+        }
+        start(fleet, new, 4, &format!("--nodes {}", fleet.nodes(4)));
+        fleet.run(new, &add);
+        start(fleet, new, 5, &fleet.join(5));
+        let status = format!("status --nodes {}", fleet.address(5));
+        fleet.until(new, &status, 0, |said| said.matches("voter").count() == 5);
+        fleet.run(new, "transfer --to 5");
+        load.served_by(1..=5);
+        for id in [1, 2] {
+            fleet.run(new, &format!("members forget {id}"));
+            fleet.stop(id);
+            load.served_by(3..=5);
+        }
+        fleet.until(new, "status", 0, |said| said.lines().count() == 4);
+        // The new nodes form a majority only if both vote and the removed nodes do not.
+        fleet.stop(3);
+        load.served_by(4..=5);
+    });
+}
+
+#[test]
+fn upgrade_is_rolled_back_under_load_with_leaders_and_clients_of_both_releases() {
+    let (Some(old), new) = (previous_release("raft"), Path::new(RAFT)) else { return };
+    under_load(6_200, &old, |fleet, load| {
+        for (program, other) in [(new, &*old), (&*old, new)] {
+            for id in 1..=3 {
+                start(fleet, program, id, "");
+                fleet.run(other, &format!("transfer --to {id}"));
+                load.served_by(1..=3);
+            }
+        }
+    });
+}
+
+#[test]
+fn command_without_its_role_exits_with_77_and_names_the_role() {
+    let (mut fleet, new, authority) = (Fleet::new(6_300), Path::new(RAFT), Authority::new());
+    let [node, ann, ops, eve] = ["n1.tests", "ann", "ops", "eve"].map(|name| {
+        authority.sign(name, name, 4000);
+        let (own, ca) = (authority.path(name), authority.path("ca.pem"));
+        let (own, ca, nodes) = (own.display(), ca.display(), fleet.nodes(1));
+        format!("--nodes {nodes} --tls-cert {own}.pem --tls-key {own}.key --tls-ca {ca}")
+    });
+    fleet.start(new, 1, &format!("{node} --readers bob,ann --admins ops"));
+    let lacks = |role| move |said: &str| said.contains(&format!("lacks the role `{role}`"));
+    for program in previous_release("raft").as_deref().into_iter().chain([new]) {
+        fleet.run(program, &format!("status {ann}"));
+        fleet.run(program, &format!("members {ops} voters 1"));
+        fleet.until(program, &format!("members {ann} voters 1"), 77, lacks("admin"));
+    }
+    fleet.until(new, &format!("status {eve}"), 77, lacks("read"));
+    fleet.until(new, &format!("members {ann} add 2={}", fleet.address(2)), 77, lacks("admin"));
+    assert_eq!(fleet.run(new, &format!("status {ann}")).lines().count(), 2);
+}
