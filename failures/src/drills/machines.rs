@@ -37,6 +37,8 @@ pub(super) struct Machines<'a, N: Operated> {
     pub(super) servers: [Option<Server<N>>; 4],
     /// The number of machines in the member list that newly started nodes receive.
     pub(super) listed: usize,
+    /// The machines that start by joining through the first machine, instead of with the member list.
+    pub(super) joiners: Vec<usize>,
     listeners: Vec<(TcpListener, SocketAddr)>,
     root: TempDir,
     #[cfg_attr(
@@ -65,8 +67,14 @@ impl<'a, N: Operated> Machines<'a, N> {
         };
         let listeners = (0..4).map(listen).collect::<io::Result<_>>().map_err(text)?;
         let root = tempfile::tempdir().map_err(text)?;
-        let mut machines =
-            Self { servers: [None, None, None, None], listed: 3, listeners, root, setup };
+        let mut machines = Self {
+            servers: [None, None, None, None],
+            listed: 3,
+            joiners: Vec::new(),
+            listeners,
+            root,
+            setup,
+        };
         (0..3).try_for_each(|node| machines.start(node))?;
         machines.wait_until_connected()?;
         let takes_part = |server: &Server<N>| {
@@ -104,9 +112,12 @@ impl<'a, N: Operated> Machines<'a, N> {
         let listener = cloned
             .map_err(|source| StartError::System { attempt: "cannot listen".into(), source })?;
         let builder = Server::builder(ClusterId::new(CLUSTER)?, id(node), config)
-            .nodes(self.nodes())
             .listener(listener)
             .directory(self.directory(node));
+        let builder = match self.joiners.contains(&node) {
+            true => builder.node(id(node), self.listeners[node].1).join(self.listeners[0].1),
+            false => builder.nodes(self.nodes()),
+        };
         #[cfg(feature = "mutants")]
         let builder = self.setup.server_bug.into_iter().fold(builder, |it, bug| it.plant_bug(bug));
         #[cfg(feature = "processes")]
@@ -125,6 +136,13 @@ impl<'a, N: Operated> Machines<'a, N> {
 
     pub(super) fn stop(&mut self, node: usize) {
         self.servers[node].take().into_iter().for_each(Server::shutdown);
+    }
+
+    /// Stops `node` and gives it a new socket, whose address is returned. The member list keeps the old address.
+    pub(super) fn relocate(&mut self, node: usize) -> Outcome<SocketAddr> {
+        self.stop(node);
+        self.listeners[node].0 = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(text)?;
+        self.listeners[node].0.local_addr().map_err(text)
     }
 
     pub(super) fn restart(&mut self, node: usize) -> Outcome {

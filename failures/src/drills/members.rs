@@ -20,7 +20,7 @@ use crate::implementations::raft::{Command, Query, Registers, Told};
 /// The timeout for a single client attempt.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 /// The index of the spare machine.
-const SPARE: usize = 3;
+pub(super) const SPARE: usize = 3;
 
 pub(super) fn drills() -> impl Iterator<Item = Drill> {
     let others = [
