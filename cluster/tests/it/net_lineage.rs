@@ -1,1 +1,150 @@
-//! Restored clusters refuse the nodes of the old cluster.
+//! Tests that servers of different lineages refuse each other, and that an empty server can join any lineage.
+
+use std::fs;
+use std::net::{SocketAddr, TcpListener};
+use std::path::PathBuf;
+
+use cluster::NodeId;
+use cluster::net::lineage::Lineage;
+use cluster::net::{Builder, Reason, Server};
+use tempfile::TempDir;
+
+use crate::net::{LONG, doors, orders};
+use crate::scribe::{Ask, Config, Scribe, eventually, n};
+
+struct Site {
+    listeners: Vec<TcpListener>,
+    nodes: Vec<(NodeId, SocketAddr)>,
+    root: TempDir,
+}
+
+impl Site {
+    fn new() -> Self {
+        let (listeners, nodes) = doors(3);
+        Self { listeners, nodes, root: TempDir::new().unwrap() }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.root.path().join(name)
+    }
+
+    fn builder(&self, id: u32) -> Builder<Scribe> {
+        let listener = self.listeners[id as usize - 1].try_clone().unwrap();
+        Server::builder(orders(), n(id), Config::default())
+            .nodes(self.nodes.clone())
+            .listener(listener)
+    }
+
+    fn start(&self, id: u32, name: &str) -> Server<Scribe> {
+        self.builder(id).directory(self.path(name)).start().unwrap()
+    }
+
+    fn restore(&self, id: u32, name: &str, lineage: Lineage) -> Server<Scribe> {
+        lineage.create_directory(self.path(name), [7_u64]).unwrap();
+        self.start(id, name)
+    }
+
+    /// Starts n2 and n3 as a restored cluster.
+    fn restored_majority(&self) -> [Server<Scribe>; 2] {
+        let lineage = Lineage::random();
+        let servers = [self.restore(2, "new2", lineage), self.restore(3, "new3", lineage)];
+        eventually("they connect", || servers[0].peers().any(|peer| peer == n(3)));
+        servers
+    }
+}
+
+#[track_caller]
+fn check_outvoted(server: &Server<Scribe>) {
+    eventually("no verdict", || server.mismatch().is_some() || server.peers().count() > 0);
+    assert_eq!(server.mismatch().map(|mismatch| mismatch.field), Some("lineage"));
+    assert!(server.refusal().is_none(), "the directory was marked as an old copy");
+}
+
+#[test]
+fn restored_cluster_refuses_an_old_node_with_the_same_name_id_and_address() {
+    let site = Site::new();
+    let old = [site.start(1, "old1"), site.start(2, "old2")];
+    eventually("they connect", || old.iter().all(|it| it.peers().count() == 1));
+    old[0].ask(Ask::Append(1), LONG).unwrap();
+    old.into_iter().for_each(Server::shutdown);
+    // The listener outlives its server, so it may still hold a hello of the old n2.
+    while site.listeners[0].accept().is_ok() {}
+    let new = site.restored_majority();
+    check_outvoted(&site.start(1, "old1"));
+    assert!(new.iter().all(|it| it.refusal().is_none()));
+}
+
+#[test]
+fn separate_restores_refuse_each_other() {
+    let site = Site::new();
+    let _new = site.restored_majority();
+    check_outvoted(&site.restore(1, "other", Lineage::random()));
+}
+
+/// A node without a directory and settings sends no declaration, like a node of an earlier release.
+#[test]
+fn restored_cluster_refuses_a_node_that_declares_nothing() {
+    let site = Site::new();
+    let _old = [2, 3].map(|id| site.builder(id).start().unwrap());
+    check_outvoted(&site.restore(1, "new", Lineage::random()));
+}
+
+#[test]
+fn node_that_has_written_data_alone_does_not_take_a_lineage() {
+    let site = Site::new();
+    let alone = site.start(1, "alone");
+    (0..2).for_each(|value| drop(alone.ask(Ask::Append(value), LONG).unwrap()));
+    let _new = site.restored_majority();
+    check_outvoted(&alone);
+}
+
+#[test]
+fn empty_node_takes_the_lineage_and_keeps_it_after_a_restart() {
+    let site = Site::new();
+    let _new = site.restored_majority();
+    for value in 0..2 {
+        let joined = site.start(1, "empty");
+        eventually("it connects", || joined.peers().count() == 2);
+        joined.ask(Ask::Append(value), LONG).unwrap();
+        joined.shutdown();
+    }
+}
+
+#[test]
+fn joining_nodes_that_meet_each_other_first_wait_for_a_member() {
+    let site = Site::new();
+    let joining = [(2, "2"), (3, "3")].map(|(id, name)| {
+        // `Builder::join` creates this file, but needs a running member.
+        fs::create_dir(site.path(name)).unwrap();
+        fs::write(site.path(name).join("joining"), "").unwrap();
+        site.start(id, name)
+    });
+    eventually("they meet", || joining[0].refused(Reason::Stranger) > 0);
+    let _member = site.restore(1, "1", Lineage::random());
+    eventually("all connect", || joining.iter().all(|it| it.peers().count() == 2));
+}
+
+#[test]
+fn second_restore_of_a_member_is_refused_as_an_old_copy() {
+    let (site, lineage) = (Site::new(), Lineage::random());
+    let (first, second) = (site.restore(1, "1", lineage), site.restore(2, "2", lineage));
+    eventually("they connect", || first.peers().count() == 1);
+    second.shutdown();
+    let again = site.restore(2, "again", lineage);
+    eventually("n2 stops", || again.refusal().is_some());
+}
+
+#[test]
+fn restore_requires_an_empty_directory() {
+    let site = Site::new();
+    fs::create_dir_all(site.path("disk/lost+found")).unwrap();
+    let create = |lineage: Lineage| lineage.create_directory(site.path("disk"), [7_u64]);
+    create(" 00000000000000AB\r\n".parse().unwrap()).unwrap();
+    let error = create(Lineage::random()).unwrap_err().to_string();
+    assert!(error.contains("expected an empty directory"), "{error}");
+    assert_eq!(fs::read_to_string(site.path("disk/lineage")).unwrap(), "00000000000000ab\n");
+
+    fs::write(site.path("disk/lineage"), "ab").unwrap();
+    let error = site.builder(1).directory(site.path("disk")).start().unwrap_err().to_string();
+    assert!(error.contains("16 hexadecimal digits"), "{error}");
+}

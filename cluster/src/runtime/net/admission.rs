@@ -184,11 +184,16 @@ impl Admission {
     fn compare_lineages(&self, peer: NodeId, theirs: Ancestry) -> Result<(), Refused> {
         let own = self.disk.as_ref().map_or(Ok(Ancestry::Original), |disk| disk.meet(theirs));
         let own = own.map_err(|error| Refused::new(Reason::Cluster, error.to_string()))?;
-        // Only a hello can be undecided. Its sender decides or disconnects when it receives the welcome.
-        if theirs == own || theirs == Ancestry::Undecided {
-            return Ok(());
+        match (own, theirs) {
+            (Ancestry::Undecided { .. }, _) => {
+                let detail = format!("neither {} nor {peer} has reached a member yet", self.here);
+                Err(Refused::new(Reason::Stranger, detail))
+            }
+            // Only a hello can be undecided. Its sender decides or disconnects when it receives the welcome.
+            (_, Ancestry::Undecided { .. }) => Ok(()),
+            _ if own == theirs => Ok(()),
+            _ => Err(self.mismatch(peer, "lineage", &own.to_string(), &theirs.to_string())),
         }
-        Err(self.mismatch(peer, "lineage", &own.to_string(), &theirs.to_string()))
     }
 
     /// Records that the setting `name` differs on `peer`, and returns the refusal.

@@ -10,6 +10,7 @@ use super::data_dir::{self, DataDirError};
 use super::identity::{Identity, Mark, Verdict};
 use super::jitter;
 use super::lineage::{Ancestry, Lineage};
+use super::server_builder::JOINING_FILE;
 use crate::NodeId;
 use crate::runtime::lock;
 use crate::runtime::store::OpenError;
@@ -59,7 +60,9 @@ impl Disk {
         }
         let ancestry = match Lineage::read(directory)? {
             Some(lineage) => Ancestry::Restored(lineage),
-            None if is_empty => Ancestry::Undecided,
+            None if is_empty => {
+                Ancestry::Undecided { is_joining: directory.join(JOINING_FILE).exists() }
+            }
             None => Ancestry::Original,
         };
         let durable = identity.begin(boot);
@@ -72,7 +75,9 @@ impl Disk {
     pub(super) fn ancestry(&self) -> Ancestry {
         match lock(&self.state).ancestry {
             // A protocol may record its own start. A node that writes more without a peer is a cluster by itself.
-            Ancestry::Undecided if self.written.load(Ordering::Relaxed) > 1 => Ancestry::Original,
+            Ancestry::Undecided { .. } if self.written.load(Ordering::Relaxed) > 1 => {
+                Ancestry::Original
+            }
             ancestry => ancestry,
         }
     }
@@ -80,11 +85,12 @@ impl Disk {
     /// Returns this node's ancestry after contact with a peer. An undecided node takes the peer's lineage durably.
     pub(super) fn meet(&self, theirs: Ancestry) -> Result<Ancestry, DataDirError> {
         let decided = match (self.ancestry(), theirs) {
-            (Ancestry::Undecided, Ancestry::Restored(lineage)) => {
+            (Ancestry::Undecided { .. }, Ancestry::Restored(lineage)) => {
                 lineage.write(&self.directory)?;
                 theirs
             }
-            (Ancestry::Undecided, _) => Ancestry::Original,
+            (own @ Ancestry::Undecided { is_joining: true }, _) if own == theirs => own,
+            (Ancestry::Undecided { .. }, _) => Ancestry::Original,
             (own, _) => own,
         };
         lock(&self.state).ancestry = decided;

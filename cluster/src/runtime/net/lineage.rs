@@ -4,8 +4,8 @@
 //! has none. Nodes compare lineages when they connect, and refuse each other if the lineages differ.
 //!
 //! A node that starts in an empty directory takes the lineage of the first peer that it meets. If that peer is empty too,
-//! the two nodes are founding a cluster, which has no lineage. A node that restarts or writes data before it has met a
-//! peer also has no lineage.
+//! the two nodes are founding a cluster, which has no lineage. Two [joining](super::Builder::join) nodes wait for a member
+//! instead. A node that restarts or writes data before it has met a peer has no lineage.
 
 use std::path::Path;
 use std::str::FromStr;
@@ -126,7 +126,9 @@ impl FromStr for Lineage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Ancestry {
     /// The node has no data, and has met no peer.
-    Undecided,
+    Undecided {
+        is_joining: bool,
+    },
     /// The cluster was never restored. This includes all nodes of earlier releases.
     Original,
     Restored(Lineage),
@@ -135,7 +137,9 @@ pub(super) enum Ancestry {
 impl fmt::Display for Ancestry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Undecided | Self::Original => f.write_str("none (not restored from a backup)"),
+            Self::Undecided { .. } | Self::Original => {
+                f.write_str("none (not restored from a backup)")
+            }
             Self::Restored(lineage) => write!(f, "{lineage} (restored from a backup)"),
         }
     }
