@@ -1,1 +1,74 @@
-//! The `backup`, `verify` and `restore` commands.
+//! Tests of `backup`, `verify` and `restore`.
+
+use std::fs;
+
+use crate::processes::{Nodes, answers, output, raft};
+use crate::wait::eventually;
+
+/// Runs `raft` in the directory of `nodes`, checks its exit code, and returns its output.
+#[track_caller]
+fn check(nodes: &Nodes, words: &str, code: i32) -> String {
+    let mut command = raft(words.split(' '));
+    command.current_dir(&nodes.directory);
+    let (ended, said) = output(command);
+    assert_eq!(ended.status.code(), Some(code), "{words}: {said}");
+    said
+}
+
+fn back_up(nodes: &Nodes) -> String {
+    let file = nodes.directory.path().join("file");
+    eventually("no backup", || {
+        let (is_done, said) = nodes.ask(&["backup", file.to_str().unwrap()]);
+        is_done.then_some(said)
+    })
+}
+
+#[test]
+fn restored_cluster_refuses_an_old_node_and_accepts_an_empty_one() {
+    let mut nodes = Nodes::start().seeded();
+    let long = "x".repeat(1_200_000);
+    answers(nodes.fronts[0], &["SET", "long", &long], "+OK");
+    assert_eq!(back_up(&nodes), check(&nodes, "verify file", 0));
+    answers(nodes.fronts[0], &["SET", "sky", "grey"], "+OK");
+    (0..3).for_each(|place| nodes.kill(place));
+
+    (0..2).for_each(|place| fs::remove_dir_all(nodes.data(place)).unwrap());
+    let said = check(&nodes, "restore --data 1 --id 1 --voters 1,2,3 --witnesses 2 file", 0);
+    let next = said.lines().find_map(|line| line.strip_prefix("on n2, run: raft ")).unwrap();
+    check(&nodes, &next.replace("DIR", "2"), 0);
+    (0..3).for_each(|place| nodes.boot(place));
+    answers(nodes.fronts[0], &["GET", "sky"], "blue");
+    assert_eq!(nodes.process(2).ended().code(), Some(2));
+
+    fs::remove_dir_all(nodes.data(2)).unwrap();
+    nodes.boot(2);
+    eventually("n3 is not renewed", || nodes.ask(&["members", "renew", "3"]).0.then_some(()));
+    eventually("n3 does not lead", || nodes.ask(&["transfer", "--to", "3"]).0.then_some(()));
+    answers(nodes.fronts[2], &["GET", "long"], &long);
+}
+
+#[test]
+fn mistakes_are_reported_and_create_nothing() {
+    let mut nodes = Nodes::start_each(1, |_| Vec::new()).seeded();
+    back_up(&nodes);
+    nodes.kill(0);
+    let path = |name| nodes.directory.path().join(name);
+    let file = fs::read(path("file")).unwrap();
+    fs::write(path("short"), &file[..file.len() - 1]).unwrap();
+    let backup = format!("backup --cluster tests --nodes {} --timeout 100ms", nodes.named());
+    for (words, code, expected) in [
+        (&*format!("{backup} file"), 1, "expected a new file"),
+        (&format!("{backup} new"), 69, "new was not written"),
+        ("verify short", 1, "short: the backup is truncated"),
+        ("verify 1/identity", 1, "not a backup"),
+        ("restore --data new --id 1 --voters 1 short", 1, "truncated"),
+        ("restore --data 1 --id 1 --voters 1 file", 1, "expected an empty directory"),
+        ("restore --data new --id 4 --voters 1,2,3 file", 2, "n4, expected a voter"),
+        ("restore --data new --id 1 file", 2, "--voters"),
+        ("restore --data new --id 2 --lineage 12ab", 2, "16 hexadecimal digits"),
+        ("restore --data new --id 2 --lineage 0123456789abcdef file", 2, "cannot be used with"),
+    ] {
+        let said = check(&nodes, words, code);
+        assert!(said.contains(expected) && !path("new").exists(), "{words}: {said}");
+    }
+}
