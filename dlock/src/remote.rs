@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster::call::Caller;
-use cluster::net::{NetNode, Remote, Server, StartError, parse_nodes};
+use cluster::net::{NetNode, Remote, Server, StartError};
 
 use crate::{LockNode, Locks, Request, ServiceNode};
 
@@ -34,14 +34,16 @@ fn transfer_leadership<N: NetNode<Request: From<Request>>>(server: &Server<N>) {
 
 impl Locks {
     /// Creates a client for the cluster named `cluster`, whose nodes are listed as in `1=host:7001,2=host:7002`.
+    /// The address of any one node, as in `host:7001`, also works. This call then blocks until that node lists the members.
     ///
     /// The client is a new owner whose name starts with `name`, as with [`Locks::new`].
     ///
     /// The connections are established in the background. To use TLS or other limits, build a [`Remote`] instead.
     ///
     /// # Errors
-    /// Returns [`StartError::Invalid`] if the name or the [node list](parse_nodes) is invalid, and
-    /// [`StartError::System`] if the operating system has run out of threads or file descriptors.
+    /// Returns [`StartError::Invalid`] if the name or the [node list](Remote::builder_for) is invalid, and
+    /// [`StartError::System`] if the operating system has run out of threads or file descriptors, or if the members
+    /// cannot be discovered.
     ///
     /// # Panics
     /// Panics if the operating system cannot start the timer thread.
@@ -52,7 +54,7 @@ impl Locks {
     /// # Ok::<(), dlock::cluster::net::StartError>(())
     /// ```
     pub fn connect_to(cluster: &str, nodes: &str, name: &str) -> Result<Self, StartError> {
-        let remote = Remote::builder(cluster.parse()?, parse_nodes(nodes)?).connect()?;
+        let remote = Remote::builder_for(cluster, nodes)?.connect()?;
         Ok(Self::new(Caller::over(remote), name))
     }
 }

@@ -196,6 +196,14 @@ impl Node for ServiceNode {
         LockNode::validate(config, members)
     }
 
+    fn validate_changed(config: &Config, members: &Members) -> Result<(), InvalidConfig> {
+        LockNode::validate_changed(config, members)
+    }
+
+    fn joining(config: Config) -> Config {
+        LockNode::joining(config)
+    }
+
     fn settings(config: &Config, members: &Members) -> cluster::Settings {
         LockNode::settings(config, members)
     }
@@ -277,11 +285,7 @@ impl Node for ServiceNode {
     }
 
     fn access(request: &ServiceRequest) -> Access {
-        match request {
-            Extended::Released(request) => LockNode::access(request),
-            Extended::Extension(request) => request.access(),
-            _ => Access::Admin,
-        }
+        request.as_released().map_or_else(RecordRequest::access, LockNode::access)
     }
 
     fn redirect(response: &ServiceResponse) -> Option<Redirect> {

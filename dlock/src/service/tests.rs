@@ -1,5 +1,6 @@
 //! Tests of the service in the simulator.
 
+mod backups;
 mod faults;
 mod formats;
 mod rules;
