@@ -145,7 +145,7 @@ impl<S: StateMachine> Export<S> {
         if offset == end {
             match self.snapshot.as_mut().map_or(Part::End, |snapshot| snapshot.read(max)) {
                 Part::Bytes(part) if !part.is_empty() => {
-                    (self.part, self.part_offset) = (part, end)
+                    (self.part, self.part_offset) = (part, end);
                 }
                 Part::Bytes(_) | Part::Later => return Reply::Later,
                 Part::End => {
