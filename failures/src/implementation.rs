@@ -12,6 +12,7 @@ use crate::checkers::guarantee::Guarantee;
 use crate::implementations::quorum::{
     DATACENTRES, FARTHEST, WITH_SIBLINGS, nodes_of_datacentres, replicas_each,
 };
+use crate::implementations::raft::durable::DURABLE;
 use crate::operations::ReadPath;
 #[cfg(feature = "processes")]
 use crate::processes::{self, OwnNode};
@@ -149,7 +150,7 @@ impl Implementation {
     pub fn seeds(&self) -> u64 {
         match self.name {
             DATACENTRES => 20,
-            "quorum-latest" | WITH_SIBLINGS => 40,
+            "quorum-latest" | DURABLE | WITH_SIBLINGS => 40,
             _ => 200,
         }
     }
@@ -174,9 +175,9 @@ impl Implementation {
     }
 
     /// Returns `true` if the native client runs in every scenario, because the generic clients cannot express
-    /// consistency levels or siblings.
+    /// consistency levels, watches or siblings.
     pub(crate) fn needs_native_client(&self) -> bool {
-        [DATACENTRES, WITH_SIBLINGS].contains(&self.name)
+        [DATACENTRES, DURABLE, WITH_SIBLINGS].contains(&self.name)
     }
 
     /// Returns `true` if a node with a wiped disk rejoins without an operator once it has reached all other nodes.

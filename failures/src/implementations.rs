@@ -15,6 +15,7 @@ pub fn all() -> Vec<Implementation> {
         bully::textbook(),
         raft::raft(),
         raft::witnessed(),
+        raft::durable(),
         dlock::dlock(),
         quorum::tagged(),
         quorum::latest(),

@@ -65,13 +65,22 @@ fn bugs() -> impl Iterator<Item = Planted> {
         planted("bully", bug, elections::with(bully::Config::default().plant_bug(bug)))
     });
     let rafts = raft::Bug::ALL.iter().map(|&bug| {
-        planted("raft", bug, logs::with(logs::config().with_lease(logs::DRIFT_PPM).plant_bug(bug)))
+        use raft::Bug::{
+            CommitsWithoutOutputs, CompactsBeforeCommit, WatchHidesCompaction, WatchRepeatsRetries,
+        };
+        let implementation = match bug {
+            CommitsWithoutOutputs
+            | CompactsBeforeCommit
+            | WatchHidesCompaction
+            | WatchRepeatsRetries => logs::durable::with(move |config| config.plant_bug(bug)),
+            _ => logs::with(logs::config().with_lease(logs::DRIFT_PPM).plant_bug(bug)),
+        };
+        planted("raft", bug, implementation)
     });
     let dlocks = dlock::Bug::ALL
         .iter()
         .map(|&bug| planted("dlock", bug, locks::with(locks::config().plant_bug(bug))));
-    let needs_drill = |bug| crate::drills::bugs::OF_QUORUM.iter().any(|&(it, _)| it == bug);
-    let quorums = quorum::Bug::ALL.iter().filter(move |&&bug| !needs_drill(bug)).map(|&bug| {
+    let quorums = quorum::Bug::ALL.iter().map(|&bug| {
         use quorum::Bug::{
             ForwardsFirstOfBatch, MergesSiblingsOnlyToRepair, SiblingReadsClaimLinearizable,
         };
@@ -85,7 +94,8 @@ fn bugs() -> impl Iterator<Item = Planted> {
         };
         planted("quorum", bug, implementation)
     });
-    bullies.chain(rafts).chain(dlocks).chain(quorums)
+    let all = bullies.chain(rafts).chain(dlocks).chain(quorums);
+    all.filter(|it| !crate::drills::bugs::needs_drill(it.place, &it.name))
 }
 
 /// Returns the harmless changes, which violate no guarantee.

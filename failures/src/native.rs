@@ -10,6 +10,7 @@ pub(crate) mod dlock;
 pub(crate) mod handover;
 pub(crate) mod quorum;
 pub(crate) mod raft;
+pub(crate) mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

@@ -6,12 +6,14 @@ use super::{Drill, Failure, SEEDS, Setup, all};
 use crate::checkers::guarantee::Guarantee;
 
 /// The bugs of `quorum` that only a drill can reach, each with that drill.
-pub(crate) const OF_QUORUM: [(quorum::Bug, &str); 4] = [
+const OF_QUORUM: [(quorum::Bug, &str); 4] = [
     (quorum::Bug::CountsUnlistedReplicas, "replace-machine"),
     (quorum::Bug::FoundsDifferentLayouts, "found-with-short-list"),
     (quorum::Bug::TrustsTable, "table-goes-back"),
     (quorum::Bug::RebuildWaitsForever, "rebuild-waits"),
 ];
+/// Scenarios catch this bug too. It shows that the drill notices an incomplete backup.
+const IN_BACKUPS: (quorum::Bug, &str) = (quorum::Bug::ListingSkipsOverflow, "restore-backup");
 /// The bugs of servers, each with the drill that reaches it and the implementation to run it on.
 const OF_SERVERS: [(Bug, &str, &str); 3] = [
     (Bug::IgnoresSettings, "other-settings", "quorum"),
@@ -53,9 +55,7 @@ pub fn planted() -> Vec<Planted> {
         let matches = |drill: &Drill| drill.name == name && drill.implementation == implementation;
         all().into_iter().find(matches).expect("the drill exists")
     };
-    // Scenarios catch this bug too. It shows that the drill notices an incomplete backup.
-    let in_backups = (quorum::Bug::ListingSkipsOverflow, "restore-backup");
-    let of_quorum = OF_QUORUM.into_iter().chain([in_backups]).map(|(bug, name)| Planted {
+    let of_quorum = OF_QUORUM.into_iter().chain([IN_BACKUPS]).map(|(bug, name)| Planted {
         place: "quorum",
         name: format!("{bug:?}"),
         drill: drill(name, "quorum"),
@@ -71,4 +71,10 @@ pub fn planted() -> Vec<Planted> {
     });
     let others = [super::growth::planted(), super::joining::planted(), super::restores::planted()];
     of_quorum.chain(of_servers).chain(others.into_iter().flatten()).collect()
+}
+
+/// Returns `true` if only a drill can reach the bug `name` of the crate `place`.
+pub(crate) fn needs_drill(place: &str, name: &str) -> bool {
+    name != format!("{:?}", IN_BACKUPS.0)
+        && planted().iter().any(|it| it.place == place && it.name == name)
 }

@@ -1,5 +1,7 @@
 //! `raft`, with a state machine of registers.
 
+pub(crate) mod durable;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +23,8 @@ use crate::sometimes::{CoverageMonitor, Marks, raft as sometimes};
 use crate::system::{Kept, Pattern, Seen};
 use crate::view::NodeView;
 
+pub use durable::durable;
+
 /// Returns `raft` with frequent snapshots and read leases.
 pub fn raft() -> Implementation {
     let config = config().with_lease(DRIFT_PPM);
@@ -30,11 +34,11 @@ pub fn raft() -> Implementation {
 /// Returns the default configuration, tuned to exercise snapshots. A run of a few seconds takes many snapshots, a
 /// transfer has several chunks, and so few entries are retained that a lagging node needs a snapshot.
 pub fn config() -> Config<Registers> {
-    Config::new(Registers::default())
-        .with_snapshot_every(40)
-        .with_keep_behind(8)
-        .with_lag_max(120)
-        .with_chunk_bytes(256)
+    with_frequent_snapshots(Config::new(Registers::default()))
+}
+
+fn with_frequent_snapshots<S: StateMachine>(config: Config<S>) -> Config<S> {
+    config.with_snapshot_every(40).with_keep_behind(8).with_lag_max(120).with_chunk_bytes(256)
 }
 
 /// The maximum difference between two clock rates, in parts per million. No scenario skews a clock by more than 4 %.
@@ -165,6 +169,54 @@ fn shown(node: &Raft<Registers>, entry: &Entry<Command>) -> Kept {
     Kept { firm, ..Kept::new(term.to_string(), note) }
 }
 
+fn request<S: StateMachine<Command = Command, Query = Query>>(op: Op) -> Request<S> {
+    match op {
+        Op::Read { key, path } => {
+            let level = match path {
+                ReadPath::Usual => ReadLevel::Index,
+                ReadPath::Lease => ReadLevel::Lease,
+                ReadPath::Follower => ReadLevel::Follower,
+            };
+            Request::ReadAt(level, Query::Value(key))
+        }
+        Op::Write { key, value, ticket: None } => Request::Write(Command { key, value }),
+        Op::Write { key, value, ticket: Some(Ticket { session, sequence }) } => {
+            let sequence = Sequence::new(sequence);
+            Request::Submit(Submission {
+                session: SessionId::new(session),
+                sequence,
+                unanswered: sequence,
+                command: Command { key, value },
+            })
+        }
+        Op::Open => Request::Open,
+        Op::Change(Membership::Voters(voters)) => {
+            Request::Change(Change::Voters(voters.into_iter().collect()))
+        }
+        Op::Change(Membership::Renewed(node)) => Request::Change(Change::Renew(node)),
+        // Query the applied commands, because the log itself may have been compacted into a snapshot.
+        Op::Committed => Request::ReadLocal(Query::Log),
+        _ => unreachable!("a register workload asks for registers"),
+    }
+}
+
+fn answer<S: StateMachine<Answer = Told>>(response: Response<S>) -> Answer {
+    match response {
+        Ok(Reply::Written { .. }) => Ok(Outcome::Written),
+        Ok(Reply::Answer(Told::Value(value))) => Ok(Outcome::Value(value)),
+        Ok(Reply::Answer(Told::Log(log))) => Ok(Outcome::Log(log)),
+        Ok(Reply::Changed { .. }) => Ok(Outcome::Changed),
+        Ok(Reply::Opened(session)) => Ok(Outcome::Opened { session: session.get() }),
+        Ok(_) => unreachable!("the suite never sends such a request"),
+        Err(Error::NotLeader { leader }) => Err(Refusal::NotLeader(leader)),
+        Err(Error::Transferring { to }) => Err(Refusal::NotLeader(Some(to))),
+        Err(Error::Deposed | Error::NotTransferred | Error::SessionExpired) => {
+            Err(Refusal::Unknown)
+        }
+        Err(_) => Err(Refusal::Unavailable),
+    }
+}
+
 /// Adapts the requests, replies and invariants of [`raft()`] to the suite.
 struct Registry;
 
@@ -175,34 +227,7 @@ impl Pattern for Registry {
     const SOMETIMES: &'static [&'static str] = sometimes::CATALOGUE;
 
     fn request(op: Op) -> Request<Registers> {
-        match op {
-            Op::Read { key, path } => {
-                let level = match path {
-                    ReadPath::Usual => ReadLevel::Index,
-                    ReadPath::Lease => ReadLevel::Lease,
-                    ReadPath::Follower => ReadLevel::Follower,
-                };
-                Request::ReadAt(level, Query::Value(key))
-            }
-            Op::Write { key, value, ticket: None } => Request::Write(Command { key, value }),
-            Op::Write { key, value, ticket: Some(Ticket { session, sequence }) } => {
-                let sequence = Sequence::new(sequence);
-                Request::Submit(Submission {
-                    session: SessionId::new(session),
-                    sequence,
-                    unanswered: sequence,
-                    command: Command { key, value },
-                })
-            }
-            Op::Open => Request::Open,
-            Op::Change(Membership::Voters(voters)) => {
-                Request::Change(Change::Voters(voters.into_iter().collect()))
-            }
-            Op::Change(Membership::Renewed(node)) => Request::Change(Change::Renew(node)),
-            // Query the applied commands, because the log itself may have been compacted into a snapshot.
-            Op::Committed => Request::ReadLocal(Query::Log),
-            _ => unreachable!("a register workload asks for registers"),
-        }
+        request(op)
     }
 
     fn farewell() -> Option<Request<Registers>> {
@@ -210,20 +235,7 @@ impl Pattern for Registry {
     }
 
     fn answer(response: Response<Registers>) -> Answer {
-        match response {
-            Ok(Reply::Written { .. }) => Ok(Outcome::Written),
-            Ok(Reply::Answer(Told::Value(value))) => Ok(Outcome::Value(value)),
-            Ok(Reply::Answer(Told::Log(log))) => Ok(Outcome::Log(log)),
-            Ok(Reply::Changed { .. }) => Ok(Outcome::Changed),
-            Ok(Reply::Opened(session)) => Ok(Outcome::Opened { session: session.get() }),
-            Ok(_) => unreachable!("the suite never sends such a request"),
-            Err(Error::NotLeader { leader }) => Err(Refusal::NotLeader(leader)),
-            Err(Error::Transferring { to }) => Err(Refusal::NotLeader(Some(to))),
-            Err(Error::Deposed | Error::NotTransferred | Error::SessionExpired) => {
-                Err(Refusal::Unknown)
-            }
-            Err(_) => Err(Refusal::Unavailable),
-        }
+        answer(response)
     }
 
     fn kept((_, node, now): Seen<'_, Self::Node>) -> Vec<Kept> {
@@ -272,22 +284,30 @@ impl Pattern for Registry {
         stepped: Seen<'_, Self::Node>,
         all: &mut dyn Iterator<Item = Seen<'_, Self::Node>>,
     ) -> Result<(), Violation> {
-        let (id, node, now) = stepped;
+        let (id, node, _) = stepped;
         let (last, marks) = coverage.of(id);
         sometimes::notice(last, stepped, marks);
         coverage.monitor.observe_node(id, node).map_err(|broken| {
             super::violation(broken.guarantee, broken.what, Guarantee::StateMachineSafety)
         })?;
-        if !node.holds_lease(now) {
-            return Ok(());
+        check_leases(stepped, all)
+    }
+}
+
+/// Checks that no other node holds a read lease if the given node does.
+fn check_leases<'a, S: StateMachine>(
+    (id, node, now): Seen<'_, Raft<S>>,
+    all: impl Iterator<Item = Seen<'a, Raft<S>>>,
+) -> Result<(), Violation> {
+    if !node.holds_lease(now) {
+        return Ok(());
+    }
+    let mut others = all.filter(|&(other, node, now)| other != id && node.holds_lease(now));
+    match others.next() {
+        Some((other, ..)) => {
+            let what = format!("{id} and {other} both hold a read lease");
+            Err(Violation::new(Guarantee::LeaseExclusion, what))
         }
-        let mut others = all.filter(|&(other, node, now)| other != id && node.holds_lease(now));
-        match others.next() {
-            Some((other, ..)) => {
-                let what = format!("{id} and {other} both hold a read lease");
-                Err(Violation::new(Guarantee::LeaseExclusion, what))
-            }
-            None => Ok(()),
-        }
+        None => Ok(()),
     }
 }

@@ -323,6 +323,7 @@ pub const ALL: &[Scenario] = &[
     .survived_by(&[
         "bully",
         "raft",
+        "raft-durable",
         "dlock",
         "quorum",
         "quorum-latest",

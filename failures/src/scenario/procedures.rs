@@ -16,7 +16,7 @@ pub(super) const RENEW_LOST_MACHINE: Scenario = nodes(
 .renewing_disks()
 .simulated_for(&["raft", "dlock"])
 .beyond("with witnesses, the lost disk may have held the only copy of an entry")
-.survived_by(&["raft", "dlock"]);
+.survived_by(&["raft", "raft-durable", "dlock"]);
 
 fn replace_machines(plan: &mut Plan<'_>) {
     let mut ids: Vec<NodeId> = (1..).take(plan.nodes).map(NodeId::new).collect();

@@ -50,6 +50,7 @@ mod replication;
 mod retention;
 mod safety;
 mod scripts;
+mod service;
 mod sessions;
 mod sim_cluster;
 mod sizes;

@@ -1,0 +1,10 @@
+//! Services with a durable machine on SQLite, on real servers and files.
+
+mod machine;
+mod nodes;
+mod servers;
+mod sqlite;
+#[path = "../../../cluster/tests/support/wait.rs"]
+#[allow(dead_code)]
+mod wait;
+mod watches;

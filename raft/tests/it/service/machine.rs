@@ -1,0 +1,45 @@
+//! A machine whose commands and queries are SQL text.
+
+use std::sync::{Arc, RwLock};
+
+use raft::LogIndex;
+use raft::sqlite::SqliteMachine;
+use raft::sqlite::rusqlite::{Connection, Error, Result, ffi};
+
+pub(super) const INSERT: &str = "INSERT INTO t (v) VALUES (zeroblob(3000))";
+pub(super) const COUNT: &str = "SELECT count(*) FROM t";
+/// A command that fails like a full disk, but only on a machine with `is_full`.
+pub(super) const NEEDS_SPACE: &str = "INSERT INTO t (v) VALUES ('large')";
+
+#[derive(Clone, Default)]
+pub(super) struct Sql {
+    /// Commands wait while this is locked for writing.
+    pub(super) gate: Arc<RwLock<()>>,
+    pub(super) is_full: bool,
+}
+
+impl SqliteMachine for Sql {
+    type Command = String;
+    /// The number of rows after the command.
+    type Output = i64;
+    type Query = String;
+    type Answer = i64;
+
+    fn setup(&self, db: &Connection) -> Result<()> {
+        db.execute_batch("CREATE TABLE IF NOT EXISTS t (id INTEGER PRIMARY KEY, v NOT NULL)")
+    }
+
+    fn apply(&self, db: &Connection, _: LogIndex, command: &String) -> Result<i64> {
+        let _open = self.gate.read();
+        db.execute_batch(command)?;
+        if self.is_full && command == NEEDS_SPACE {
+            return Err(Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_FULL), None));
+        }
+        self.query(db, &COUNT.into())
+    }
+
+    fn query(&self, db: &Connection, query: &String) -> Result<i64> {
+        assert!(query != "panic", "deliberate panic");
+        db.query_row(query, [], |row| row.get(0))
+    }
+}
