@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster::call::{Caller, TimerThread};
 use cluster::many::{GroupId, Many, Tagged};
-use cluster::net::{Address, ClusterId, NetNode, Remote, Server, StartError, parse_nodes};
+use cluster::net::{Address, ClusterId, NetNode, Remote, Server, StartError};
 use cluster::{NodeId, Port};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,12 +21,13 @@ impl<S: StateMachine> Handle<S>
 where
     Raft<S>: NetNode,
 {
-    /// Creates a client for the cluster named `cluster`, whose nodes are listed as in `1=host:7001,2=host:7002`.
+    /// Creates a client for the cluster named `cluster`, whose nodes are listed as in `1=host:7001,2=host:7002`. The
+    /// address of any one node, such as `host:7001`, is enough too.
     ///
     /// The connections are established in the background. To use TLS or other limits, build a [`Remote`] instead.
     ///
     /// # Errors
-    /// Returns [`StartError::Invalid`] if the name or the [node list](parse_nodes) is invalid, and
+    /// Returns [`StartError::Invalid`] if the name or the [node list](cluster::net::parse_nodes) is invalid, and
     /// [`StartError::System`] if the operating system has run out of threads or file descriptors.
     ///
     /// # Panics
@@ -40,7 +41,8 @@ where
     /// # Ok(()) }
     /// ```
     pub fn connect_to(cluster: &str, nodes: &str) -> Result<Self, StartError> {
-        Self::connect(cluster.parse()?, parse_nodes(nodes)?)
+        let group = cluster.parse::<ClusterId>()?.to_string();
+        Ok(Self::over_group(Remote::builder_for(cluster, nodes)?.connect()?, &group))
     }
 
     /// Creates a handle to the nodes of `cluster` at the given addresses, with the same settings as
@@ -161,6 +163,6 @@ where
     /// # Errors
     /// The same as for [`Handle::connect_to`].
     pub fn connect_to(cluster: &str, nodes: &str) -> Result<Self, StartError> {
-        Ok(Self::over(Remote::builder(cluster.parse()?, parse_nodes(nodes)?).connect()?))
+        Ok(Self::over(Remote::builder_for(cluster, nodes)?.connect()?))
     }
 }

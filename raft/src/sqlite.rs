@@ -31,7 +31,8 @@ use crate::durable::{AppliedState, DurableMachine, MachineError};
 /// The schema, commands and queries of a replicated SQLite database.
 ///
 /// **Commands must be deterministic.** Do not use `random()`, the current time, or temporary tables that outlive a
-/// command. Put such values into the command instead.
+/// command. Put such values into the command instead. Prefer `RETURNING` to `last_insert_rowid()`, which differs between
+/// nodes unless the same command has inserted a row.
 ///
 /// Many commands share one transaction, so a command must not end it. This rules out `COMMIT`, `ROLLBACK`, the conflict
 /// resolution `ROLLBACK`, and deferred foreign keys. Savepoints are allowed.
@@ -47,7 +48,8 @@ pub trait SqliteMachine: Send + 'static {
 
     /// Prepares a new connection: creates missing tables, sets pragmas and registers functions.
     ///
-    /// Each node calls this method at different points in the log, so change existing tables with a command instead.
+    /// Each node calls this method at different points in the log. It must therefore not insert rows, alter tables, or
+    /// create a table that a command drops. Use commands for that.
     ///
     /// # Errors
     /// An error stops the node.
@@ -119,10 +121,9 @@ const SETUP: &str = "
         metadata BLOB NOT NULL
     );";
 
-/// Finds a table or trigger that could fail the shared transaction.
-const UNSUPPORTED: &str = "
-    SELECT name FROM sqlite_schema
-    WHERE sql LIKE '%INITIALLY DEFERRED%' OR sql LIKE '%ON CONFLICT ROLLBACK%' OR sql LIKE '%RAISE(ROLLBACK%'";
+/// The clauses, without white space, with which a table or trigger could fail the shared transaction.
+const UNSUPPORTED: [&str; 4] =
+    ["INITIALLYDEFERRED", "ONCONFLICTROLLBACK", "RAISE(ROLLBACK", "ORROLLBACKINTO"];
 
 impl<M: SqliteMachine> Sqlite<M> {
     /// Opens or creates the database at `path`. Put it into the node's data directory, because the log and the database
@@ -166,14 +167,30 @@ fn connect(
     machine.setup(&db)?;
     // This comes second, so that `setup` cannot weaken the durability settings.
     db.execute_batch(SETUP)?;
-    if let Some(name) = db.query_row(UNSUPPORTED, [], |row| row.get::<_, String>(0)).optional()? {
-        return Err(format!("`{name}` uses ROLLBACK or a deferred foreign key").into());
-    }
+    check_schema(&db)??;
     let may_commit = Arc::clone(may_commit);
     // Later versions of `rusqlite` return a result, which is an error only for borrowed connections.
     #[allow(unused_must_use)]
     db.commit_hook(Some(move || !may_commit.load(Ordering::Relaxed)));
     Ok((db, Arc::new(file)))
+}
+
+fn check_schema(db: &Connection) -> rusqlite::Result<Result<(), Rejected>> {
+    let mut schema =
+        db.prepare_cached("SELECT name, upper(sql) FROM sqlite_schema WHERE sql NOT NULL")?;
+    for item in schema.query_map([], |row| <(String, String)>::try_from(row))? {
+        let (name, mut sql) = item?;
+        sql.retain(|letter| !letter.is_whitespace());
+        if UNSUPPORTED.iter().any(|clause| sql.contains(clause)) {
+            let message = format!("`{name}` uses ROLLBACK or a deferred foreign key");
+            return Ok(Err(Rejected { code: None, message }));
+        }
+    }
+    Ok(Ok(()))
+}
+
+fn schema_version(db: &Connection) -> rusqlite::Result<i64> {
+    db.prepare_cached("PRAGMA schema_version")?.query_row([], |row| row.get(0))
 }
 
 fn store(db: &Connection, applied: &AppliedState) -> rusqlite::Result<()> {
@@ -215,8 +232,12 @@ impl<M: SqliteMachine> DurableMachine for Sqlite<M> {
         self.begin()?;
         let apply = |&(index, command)| {
             self.execute("SAVEPOINT _raft")?;
-            let output = classify(self.machine.apply(&self.db, index, command))?;
+            let schema = schema_version(&self.db)?;
+            let mut output = classify(self.machine.apply(&self.db, index, command))?;
             self.check_transaction()?;
+            if schema_version(&self.db)? != schema {
+                output = check_schema(&self.db)?.and(output);
+            }
             if output.is_err() {
                 self.execute("ROLLBACK TO _raft")?;
             }

@@ -22,9 +22,9 @@ struct Peer {
     diverged_at: Option<LogIndex>,
 }
 
-type Recent = BTreeMap<LogIndex, u64>;
+type Recent = BTreeMap<LogIndex, Option<u64>>;
 
-fn insert(recent: &mut Recent, index: LogIndex, digest: u64) {
+fn insert(recent: &mut Recent, index: LogIndex, digest: Option<u64>) {
     recent.insert(index, digest);
     if recent.len() > KEPT {
         recent.pop_first();
@@ -33,12 +33,12 @@ fn insert(recent: &mut Recent, index: LogIndex, digest: u64) {
 
 impl Digests {
     /// Returns this node's latest digest.
-    pub(super) fn latest(&self) -> Option<(LogIndex, u64)> {
+    pub(super) fn latest(&self) -> Option<(LogIndex, Option<u64>)> {
         self.own.last_key_value().map(|(&index, &digest)| (index, digest))
     }
 
     /// Records a digest of this node. Returns `true` if it reveals a new divergence.
-    pub(super) fn record_own(&mut self, index: LogIndex, digest: u64) -> bool {
+    pub(super) fn record_own(&mut self, index: LogIndex, digest: Option<u64>) -> bool {
         insert(&mut self.own, index, digest);
         self.compare(index)
     }
@@ -49,7 +49,7 @@ impl Digests {
         from: NodeId,
         disk: DiskId,
         index: LogIndex,
-        digest: u64,
+        digest: Option<u64>,
     ) -> bool {
         let new = || Peer { disk, recent: Recent::new(), diverged_at: None };
         let peer = self.peers.entry(from).or_insert_with(new);
@@ -66,10 +66,10 @@ impl Digests {
     }
 
     fn compare(&mut self, index: LogIndex) -> bool {
-        let Some(own) = self.own.get(&index) else { return false };
+        let Some(Some(own)) = self.own.get(&index) else { return false };
         let mut is_new = false;
         for peer in self.peers.values_mut().filter(|peer| peer.diverged_at.is_none()) {
-            if peer.recent.get(&index).is_some_and(|theirs| theirs != own) {
+            if matches!(peer.recent.get(&index), Some(Some(theirs)) if theirs != own) {
                 (peer.diverged_at, is_new) = (Some(index), true);
             }
         }

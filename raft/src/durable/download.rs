@@ -12,8 +12,10 @@ use super::message::{Body, Part};
 
 /// The maximum number of parts that wait for the machine.
 const UNSTORED_MAX: u32 = 2;
-/// The number of times that the retransmission timeout doubles.
-const DOUBLINGS_MAX: u32 = 4;
+/// The upper limit of the retransmission timeout, as a multiple of the lower limit.
+const BACKOFF_MAX: u32 = 32;
+/// The number of unanswered requests after which the source counts as lost.
+const ATTEMPTS_MAX: u32 = 4;
 
 pub(super) struct Download {
     pub(super) source: NodeId,
@@ -25,30 +27,49 @@ pub(super) struct Download {
     /// The number of requests for the current part.
     attempts: u32,
     fetch_at: Timestamp,
+    /// The time of the first request for the current part.
+    fetched_at: Timestamp,
+    /// The retransmission timeout: twice the time that the previous part took, doubled after each retransmission.
+    timeout: Duration,
 }
 
 impl Download {
     pub(super) fn new(source: NodeId, id: u64, fetch_at: Timestamp) -> Self {
-        Self { source, id, offset: 0, is_complete: false, unstored: 0, attempts: 0, fetch_at }
+        Self {
+            source,
+            id,
+            offset: 0,
+            is_complete: false,
+            unstored: 0,
+            attempts: 0,
+            fetch_at,
+            fetched_at: fetch_at,
+            timeout: Duration::ZERO,
+        }
     }
 
     /// Returns the request for the next part, if it is due.
-    pub(super) fn fetch(&mut self, now: Timestamp, timeout: Duration) -> Option<Body> {
+    pub(super) fn fetch(&mut self, now: Timestamp, timeout_min: Duration) -> Option<Body> {
         if self.is_complete || self.unstored >= UNSTORED_MAX || now < self.fetch_at {
             return None;
         }
-        self.fetch_at = now + timeout * (1 << self.attempts.min(DOUBLINGS_MAX));
+        if self.attempts == 0 {
+            self.fetched_at = now;
+        }
+        self.timeout = (self.timeout * 2).clamp(timeout_min, timeout_min * BACKOFF_MAX);
+        self.fetch_at = now + self.timeout;
         self.attempts = self.attempts.saturating_add(1);
         Some(Body::Fetch { id: self.id, offset: self.offset })
     }
 
     /// Returns `true` if `part` is the next part. The machine must then store it.
-    pub(super) fn accept(&mut self, part: &Part) -> bool {
+    pub(super) fn accept(&mut self, now: Timestamp, part: &Part) -> bool {
         if self.is_complete || part.offset != self.offset {
             return false;
         }
         (self.offset, self.is_complete) = (part.end(), part.checksum.is_some());
         (self.attempts, self.fetch_at) = (0, Timestamp::ZERO);
+        self.timeout = now.since(self.fetched_at);
         self.unstored += 1;
         true
     }
@@ -60,6 +81,6 @@ impl Download {
 
     /// Returns `true` if the source has left several requests unanswered.
     pub(super) fn is_stalled(&self) -> bool {
-        self.attempts > DOUBLINGS_MAX
+        self.attempts > ATTEMPTS_MAX
     }
 }

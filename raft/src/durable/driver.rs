@@ -23,6 +23,8 @@ use crate::{Entry, Error, Install, Kind, LogIndex, Raft, Service, StateMachine, 
 const DIGEST_EVERY: u64 = 1024;
 /// The interval between two announcements of the current digest, in maximum election timeouts.
 const ANNOUNCE_EVERY: u32 = 4;
+/// The time after which a job counts as stalled, as a multiple of the timeout for the log's disk.
+const STALL_FACTOR: u32 = 4;
 
 type Out<S> = EffectsOf<Service<S>>;
 /// The result of a query, with the index of the state that it reflects.
@@ -45,6 +47,10 @@ pub(crate) struct Driver<S: StateMachine> {
     download: Option<Download>,
     /// The bookmark of a complete download that is not installed yet.
     downloaded: Option<Bookmark<S::Output>>,
+    /// The number of snapshots that were installed since the machine last applied an entry.
+    installs: u32,
+    /// Whether one job has been running for too long.
+    is_stalled: bool,
     digests: Digests,
     announce_at: Timestamp,
     rng: Rng,
@@ -107,6 +113,8 @@ impl<S: StateMachine> Driver<S> {
             is_offered_state: false,
             download: None,
             downloaded: None,
+            installs: 0,
+            is_stalled: false,
             digests: Digests::default(),
             announce_at: now.monotonic,
             rng: core.rng.fork(1),
@@ -137,7 +145,7 @@ impl<S: StateMachine> Driver<S> {
         now: Now,
         from: NodeId,
         MachineMessage(body): MachineMessage,
-        core: &Raft<S>,
+        core: &mut Raft<S>,
         out: &mut Out<S>,
     ) {
         match body {
@@ -147,16 +155,23 @@ impl<S: StateMachine> Driver<S> {
             // The snapshot was committed no later than the sender's term. If this node is elected in that term or later,
             // its log therefore contains the snapshot's position, and the installation does not truncate the log.
             Body::Part { id, term, part } => {
-                if term <= core.term && self.download(id).is_some_and(|it| it.accept(&part)) {
+                if term <= core.term
+                    && self.download(id).is_some_and(|it| it.accept(now.monotonic, &part))
+                {
                     self.runner.submit(Job::Receive(id, part));
                 }
             }
             Body::Gone { id } => self.restart_download(now, id, core),
             Body::Digest { disk, index, digest } => {
+                // A command that is slow on every node causes no transfer, because busy machines send no digests.
+                if self.is_stalled && core.is_leader() && index >= core.replica.applied {
+                    // If the peer cannot become the leader, another peer's digest follows.
+                    let _ = core.transfer(now, None, Some(from));
+                }
                 if core.configuration().contains(from)
                     && self.digests.record(from, disk, index, digest)
                 {
-                    self.report_divergence(core);
+                    self.report_problem(core);
                 }
             }
         }
@@ -205,7 +220,7 @@ impl<S: StateMachine> Driver<S> {
         core: &mut Raft<S>,
         out: &mut Out<S>,
     ) -> Result<Vec<Answered<S>>, String> {
-        let mut answers = Vec::new();
+        let (mut answers, was_stalled) = (Vec::new(), std::mem::take(&mut self.is_stalled));
         while let Some(done) = self.runner.poll(now.monotonic) {
             match done {
                 Done::Applied { upto, outputs } => {
@@ -225,7 +240,7 @@ impl<S: StateMachine> Driver<S> {
                 }
                 Done::Digest(index, digest) => {
                     if self.digests.record_own(index, digest) {
-                        self.report_divergence(core);
+                        self.report_problem(core);
                     }
                     announce(index, digest, core, out);
                 }
@@ -237,8 +252,15 @@ impl<S: StateMachine> Driver<S> {
                         self.downloaded = Some(Bookmark::decode(&bookmark)?);
                     }
                 }
+                Done::Freed => {}
                 Done::Failed(why) => return Err(why),
             }
+        }
+        let busy_for = self.runner.busy_for(now.monotonic);
+        self.is_stalled =
+            core.config.disk_patience().is_some_and(|it| busy_for > it * STALL_FACTOR);
+        if self.is_stalled && !was_stalled {
+            self.report_problem(core);
         }
         Ok(answers)
     }
@@ -247,6 +269,7 @@ impl<S: StateMachine> Driver<S> {
         match std::mem::replace(&mut self.step, Step::Idle) {
             Step::Idle => {}
             Step::Applying(bytes) => {
+                self.installs = 0;
                 core.replica.backlog = core.replica.backlog.map(|it| it.saturating_sub(bytes));
                 self.commit_at.get_or_insert(now.monotonic + *core.config.election_timeout.end());
                 if core.config.planted.has(Bug::CompactsBeforeCommit) && is_compaction_due(core) {
@@ -264,12 +287,14 @@ impl<S: StateMachine> Driver<S> {
                 (self.committed, self.commit_at) = (core.replica.applied, None);
                 self.sessions = core.replica.sessions.without_outputs();
                 self.digests = Digests::default();
+                self.installs += 1;
+                self.report_problem(core);
             }
         }
         Ok(())
     }
 
-    fn report_divergence(&self, core: &Raft<S>) {
+    fn report_problem(&self, core: &Raft<S>) {
         self.problem().inspect(|problem| on_machine_problem(core.id, problem));
     }
 }
@@ -330,7 +355,7 @@ impl<S: StateMachine> Driver<S> {
 
     /// Announces the digest at the current index. Idle replicas are at the same index, so they can compare it.
     fn announce_if_due(&mut self, now: Now, core: &Raft<S>, out: &mut Out<S>) {
-        if now.monotonic < self.announce_at {
+        if now.monotonic < self.announce_at || self.is_stalled {
             return;
         }
         self.announce_at = now.monotonic + *core.config.election_timeout.end() * ANNOUNCE_EVERY;
@@ -401,7 +426,11 @@ impl<S: StateMachine> Driver<S> {
     }
 
     pub(crate) fn problem(&self) -> Option<String> {
-        self.digests.problem()
+        let stalled = "the state machine has been busy with one call for several seconds";
+        let overtaken = "the leader compacts its log faster than this node downloads snapshots; raise `kept_bytes_max` \
+            and `lag_max`, or reduce the write load";
+        let other = self.is_stalled.then_some(stalled).or((self.installs > 2).then_some(overtaken));
+        self.digests.problem().or(other.map(str::to_owned))
     }
 
     pub(crate) fn gauges(&self) -> [(&'static str, u64); 3] {
@@ -420,7 +449,12 @@ fn is_compaction_due<S: StateMachine>(core: &Raft<S>) -> bool {
             || core.snapshots.grown >= core.config.snapshot_bytes)
 }
 
-fn announce<S: StateMachine>(index: LogIndex, digest: u64, core: &Raft<S>, out: &mut Out<S>) {
+fn announce<S: StateMachine>(
+    index: LogIndex,
+    digest: Option<u64>,
+    core: &Raft<S>,
+    out: &mut Out<S>,
+) {
     let is_peer = |&node: &NodeId| node != core.id && core.configuration().contains(node);
     for peer in core.members.iter().filter(is_peer) {
         out.send_now(peer, Body::Digest { disk: core.identity().disk, index, digest }.wrap());

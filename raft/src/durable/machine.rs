@@ -27,7 +27,8 @@ pub type MachineError = Box<dyn std::error::Error + Send + Sync>;
 pub trait DurableMachine: Send + 'static {
     /// A command that changes the state. See [`StateMachine::Command`](crate::StateMachine::Command).
     type Command: Clone + Debug + Hash + Eq + Send + Sync + Serialize + DeserializeOwned + 'static;
-    /// The result of a command.
+    /// The result of a command. Outputs are stored in postcard format, and a node stops at an output that it could not
+    /// decode again. See [`Image`](crate::Image) for the types that the format cannot represent.
     type Output: Clone + Debug + Send + Serialize + DeserializeOwned + 'static;
     /// A read-only request.
     type Query: Clone + Debug + Hash + Send + 'static;

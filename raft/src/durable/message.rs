@@ -17,8 +17,8 @@ pub(super) enum Body {
     Part { id: u64, term: Term, part: Part },
     /// The snapshot has expired, or the machine could not read it.
     Gone { id: u64 },
-    /// The digest of the sender's machine at `index`. There is no response.
-    Digest { disk: DiskId, index: LogIndex, digest: u64 },
+    /// The digest of the sender's machine at `index`, which also shows that the machine is responsive. There is no response.
+    Digest { disk: DiskId, index: LogIndex, digest: Option<u64> },
 }
 
 /// A part of a snapshot stream. Between nodes, the stream consists of the length of a bookmark (eight bytes,

@@ -30,6 +30,10 @@ pub(super) struct Thread<S: StateMachine> {
     jobs: Sender<Job<S>>,
     results: Receiver<Done<S>>,
     _joined: Joined,
+    /// The number of jobs without a result.
+    pending: usize,
+    /// The last time at which the worker was idle or returned a result.
+    progress_at: Timestamp,
 }
 
 /// Joins a thread when dropped, so that a machine is closed before the next boot opens it.
@@ -46,7 +50,7 @@ impl<S: StateMachine> Runner<S> {
         let ((jobs, queue), (sender, results)) = (unbounded(), unbounded());
         let mut worker = simulated.worker;
         let work = move || {
-            for done in queue.iter().filter_map(|job| worker.run(job)) {
+            for done in queue.iter().map(|job| worker.run(job)) {
                 let has_failed = matches!(done, Done::Failed(_));
                 let is_closed = sender.send(done).is_err();
                 waker.wake_by_ref();
@@ -56,14 +60,23 @@ impl<S: StateMachine> Runner<S> {
             }
         };
         let thread = std::thread::Builder::new().name(format!("machine {node}")).spawn(work)?;
-        Ok(Self::Thread(Thread { jobs, results, _joined: Joined(Some(thread)) }))
+        Ok(Self::Thread(Thread {
+            jobs,
+            results,
+            _joined: Joined(Some(thread)),
+            pending: 0,
+            progress_at: simulated.now,
+        }))
     }
 
     pub(super) fn submit(&mut self, job: Job<S>) {
         match self {
             Self::Simulated(simulated) => simulated.submit(job),
-            // If the thread has exited, its last result reports the failure.
-            Self::Thread(thread) => drop(thread.jobs.send(job)),
+            Self::Thread(thread) => {
+                thread.pending += 1;
+                // If the thread has exited, its last result reports the failure.
+                let _ = thread.jobs.send(job);
+            }
         }
     }
 
@@ -75,7 +88,22 @@ impl<S: StateMachine> Runner<S> {
                 simulated.results.front().filter(|(due, _)| *due <= now)?;
                 simulated.results.pop_front().map(|(_, done)| done)
             }
-            Self::Thread(thread) => thread.results.try_recv().ok(),
+            Self::Thread(thread) => {
+                let done = thread.results.try_recv().ok();
+                thread.pending -= usize::from(done.is_some());
+                if done.is_some() || thread.pending == 0 {
+                    thread.progress_at = now;
+                }
+                done
+            }
+        }
+    }
+
+    /// Returns the time for which the worker has been busy with its current job.
+    pub(super) fn busy_for(&self, now: Timestamp) -> Duration {
+        match self {
+            Self::Simulated(_) => Duration::ZERO,
+            Self::Thread(thread) => now.since(thread.progress_at),
         }
     }
 
@@ -96,7 +124,7 @@ impl<S: StateMachine> Simulated<S> {
         let is_slow = matches!(job, Job::Install(_)) || self.rng.chance(10_000);
         let longest = Duration::from_millis(if is_slow { 60 } else { 1 });
         let due = self.now + self.rng.span(Duration::ZERO..=longest);
-        self.results.extend(self.worker.run(job).map(|done| (due, done)));
+        self.results.push_back((due, self.worker.run(job)));
     }
 }
 

@@ -47,13 +47,15 @@ pub(super) enum Done<S: StateMachine> {
     Committed,
     /// The answer to a query, with the index of the state that it reflects.
     Answered(RequestId, Result<(LogIndex, S::Answer), MachineError>),
-    Digest(LogIndex, u64),
+    Digest(LogIndex, Option<u64>),
     Read(u64, Result<Part, MachineError>),
     /// A part other than the last one is stored.
     Received(u64),
     /// The last part is stored. Holds the stream's bookmark, or `None` if the checksum is wrong.
     Downloaded(u64, Option<Vec<u8>>),
     Installed,
+    /// An export was closed, or a download was discarded.
+    Freed,
     /// The machine has failed, and must not be used again.
     Failed(String),
 }
@@ -96,47 +98,45 @@ impl<S: StateMachine> Worker<S> {
         Self { exports: BTreeMap::new(), machine, applied, import: Import::default(), chunk_bytes }
     }
 
-    /// Executes `job`, and returns its result if it has one.
-    pub(super) fn run(&mut self, job: Job<S>) -> Option<Done<S>> {
+    /// Executes `job`, and returns its result.
+    pub(super) fn run(&mut self, job: Job<S>) -> Done<S> {
         guarded(|| self.try_run(job)).unwrap_or_else(|error| {
-            Some(Done::Failed(format!("the state machine failed after {}: {error}", self.applied)))
+            Done::Failed(format!("the state machine failed after {}: {error}", self.applied))
         })
     }
 
-    fn try_run(&mut self, job: Job<S>) -> Result<Option<Done<S>>, MachineError> {
+    fn try_run(&mut self, job: Job<S>) -> Result<Done<S>, MachineError> {
         Ok(match job {
             Job::Apply { entries, upto, skipped } => {
                 let outputs = self.apply(&entries, &skipped)?;
                 self.applied = upto;
-                Some(Done::Applied { upto, outputs })
+                Done::Applied { upto, outputs }
             }
             Job::Commit(applied) => {
                 self.machine.commit(&applied)?;
-                Some(Done::Committed)
+                Done::Committed
             }
             Job::Query(request, query) => {
                 let answer = guarded(|| self.machine.query(&query));
-                Some(Done::Answered(request, answer.map(|answer| (self.applied, answer))))
+                Done::Answered(request, answer.map(|answer| (self.applied, answer)))
             }
-            Job::Digest => {
-                self.machine.digest(self.applied)?.map(|digest| Done::Digest(self.applied, digest))
-            }
-            Job::Export { id, header } => Some(Done::Read(id, guarded(|| self.export(id, header)))),
-            Job::Read(id) => Some(Done::Read(id, guarded(|| self.read(id)))),
+            Job::Digest => Done::Digest(self.applied, self.machine.digest(self.applied)?),
+            Job::Export { id, header } => Done::Read(id, guarded(|| self.export(id, header))),
+            Job::Read(id) => Done::Read(id, guarded(|| self.read(id))),
             Job::Close(id) => {
                 self.exports.remove(&id);
-                None
+                Done::Freed
             }
-            Job::Receive(id, part) => Some(self.receive(id, &part)?),
+            Job::Receive(id, part) => self.receive(id, &part)?,
             Job::Discard => {
                 self.machine.receive(0, &[])?;
-                None
+                Done::Freed
             }
             Job::Install(applied) => {
                 self.exports.clear();
                 self.machine.install(&applied)?;
                 self.applied = applied.index;
-                Some(Done::Installed)
+                Done::Installed
             }
         })
     }

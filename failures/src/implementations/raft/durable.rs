@@ -164,7 +164,7 @@ impl Pattern for Stored {
         monitor
             .observe_node(id, node.raft())
             .map_err(|it| violation(it.guarantee, it.what, safety))?;
-        if let Some(problem) = node.problem() {
+        if let Some(problem) = node.problem().filter(|it| it.contains("diverged")) {
             return Err(Violation::new(safety, format!("{id} reports that {problem}")));
         }
         super::check_leases(

@@ -74,6 +74,19 @@ fn log_is_replicated_while_every_machine_is_blocked() {
 }
 
 #[test]
+fn leader_with_a_stalled_machine_hands_over() {
+    let mut nodes = Nodes::with_rows(1);
+    nodes.stop(2);
+    nodes.machine.gate = Default::default();
+    nodes.start(2);
+    nodes.await_rows(2, 1);
+    eventually("n3 leads", || nodes.client.transfer(Some(id(2))).wait().ok());
+    let _gate = nodes.machine.gate.write().unwrap();
+    assert_eq!(nodes.client.write(INSERT.into()).wait(), Ok(Ok(2)));
+    assert!(eventually("n3 reports it", || nodes.server(2).problem()).contains("busy"));
+}
+
+#[test]
 fn storage_failure_stops_one_node_and_loses_nothing() {
     let mut nodes = Nodes::with_rows(1);
     nodes.stop(2);

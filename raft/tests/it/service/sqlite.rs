@@ -43,6 +43,9 @@ fn rejected_commands_and_queries_change_nothing() {
     }
     let rejected = apply(&mut machine, "DELETE FROM t; INSERT INTO t (v) VALUES (NULL)");
     assert!(rejected.unwrap().unwrap_err().message.contains("NOT NULL"));
+    let rejected =
+        apply(&mut machine, "DELETE FROM t; CREATE TABLE u (v UNIQUE ON CONFLICT\n rollback)");
+    assert!(rejected.unwrap().unwrap_err().message.contains("`u`"));
     assert_eq!(number(&mut machine, COUNT), 3);
 }
 
