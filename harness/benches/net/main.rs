@@ -21,8 +21,11 @@
 //! "Failover" is the time from the `kill -9` of the leader to the first acknowledgement of a write that was sent after
 //! it. A new write is sent to every survivor every few milliseconds, regardless of the outcome of earlier writes.
 //!
-//! Pass `--test` for one quick round. Other arguments select workloads (`puts`, `gets`, `mixed`, `failover`) or systems
-//! (`ours`, `openraft`, `etcd`, `redis`). Without the `rivals` feature, only `raft` is measured.
+//! The summary shows the throughput of `SET` and `GET` as ratios to Redis. If `PREVIOUS_RELEASE_BIN` names a directory
+//! with a `raft` program, that program is measured too. It must be built with optimizations.
+//!
+//! Pass `--test` for one quick round. Other arguments select workloads (`puts`, `gets`, `mixed`, `scripts`, `failover`)
+//! or systems (`ours`, `previous`, `openraft`, `etcd`, `redis`). Without the `rivals` feature, only `raft` is measured.
 
 #![allow(clippy::print_stdout)]
 
@@ -32,9 +35,12 @@ mod common;
 mod open_raft;
 #[cfg(feature = "rivals")]
 mod redis;
+mod scripts;
 #[path = "../servers/mod.rs"]
 mod servers;
+mod summary;
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -44,20 +50,42 @@ use servers::directory::{self, with_logs};
 use servers::nodes::{Nodes, Resp, start_ours};
 use servers::process::{self, Process};
 use servers::rounds::{self, OUR_SYNC, QUICK, Row, Scale};
+use servers::workload::Workload;
 
 const FULL: Scale = Scale { rounds: 5, span: Duration::from_secs(2), counts: &[1, 64, 256, 1024] };
 
 /// The workload names that are accepted as filters.
-const KINDS: [&str; 4] = ["puts", "gets", "mixed", "failover"];
+const KINDS: [&str; 5] = ["puts", "gets", "mixed", "scripts", "failover"];
 
-fn our_rows() -> anyhow::Result<Vec<Row>> {
-    let program = process::binary("raft", "RAFT_PROGRAM")?;
-    Ok(Row::per_timeout("ours", OUR_SYNC, move |directory, millis| {
-        let options = ["--election-timeout", &format!("{millis}ms")];
+/// Returns a function that starts a cluster of `program` in a directory, with an election timeout in milliseconds.
+fn starter(
+    program: PathBuf,
+    options: &'static [&str],
+) -> impl Fn(&Path, u64) -> anyhow::Result<Nodes<Resp>> + Clone {
+    move |directory, millis| {
+        let timeout = format!("{millis}ms");
+        let options = [&["--election-timeout", &timeout], options].concat();
         let (processes, addrs) =
             start_ours(directory, &options, |_, args, log| Process::start(&program, args, log))?;
         Nodes::settled(processes, addrs, Resp)
-    }))
+    }
+}
+
+fn our_rows() -> anyhow::Result<Vec<Row>> {
+    let program = process::binary("raft", "RAFT_PROGRAM")?;
+    let mut rows = Row::per_timeout("ours", OUR_SYNC, starter(program.clone(), &[]));
+    let start = starter(program, &["--lease-reads"]);
+    let leased = Row::new("ours, lease reads, 1 s", OUR_SYNC, move |path| start(path, 1_000));
+    rows.push(Row { only: Some(Workload::Gets), ..leased });
+    match std::env::var_os("PREVIOUS_RELEASE_BIN").map(|it| Path::new(&it).join("raft")) {
+        Some(program) if program.is_file() => {
+            let start = starter(program, &[]);
+            rows.push(Row::new("previous release, 1 s", OUR_SYNC, move |path| start(path, 1_000)));
+        }
+        Some(program) => println!("previous release: skipped: {} is missing", program.display()),
+        None => {}
+    }
+    Ok(rows)
 }
 
 /// Returns the rows of the installed reference implementations.
@@ -107,7 +135,12 @@ fn main() -> anyhow::Result<()> {
     #[cfg(feature = "rivals")]
     rows.extend(rival_rows()?);
     rows.retain(|row| is_selected(&row.name, &names));
-    rounds::measure_all(&kinds, &rows, &scale)?;
+    summary::print(&rounds::measure_all(&kinds, &rows, &scale)?, scale.counts);
+    if is_selected("scripts", &kinds)
+        && let Some(ours) = rows.iter().find(|row| row.name.starts_with("ours"))
+    {
+        scripts::measure(ours, &scale).context("scripts")?;
+    }
     if is_selected("failover", &kinds) {
         measure_failover(&rows, crashes).context("failover")?;
     }

@@ -35,6 +35,28 @@ pub(crate) enum Response {
 /// The Redis protocol.
 pub(crate) struct RespWire;
 
+/// A Redis command with an integer reply, which is sent in place of every request.
+pub(crate) struct Repeated {
+    /// The command in inline form, with its line ending.
+    pub(crate) line: &'static str,
+    /// Whether the clients are spread over all nodes instead of connecting to the leader.
+    pub(crate) on_all_nodes: bool,
+}
+
+impl Wire for Repeated {
+    fn write(&mut self, _: Op, to: &mut Vec<u8>) {
+        to.extend_from_slice(self.line.as_bytes());
+    }
+
+    fn read(&self, _: Op, reply: &[u8]) -> Response {
+        match reply {
+            [b':', .., b'\n'] => Response::Complete,
+            [.., b'\n'] => Response::Unexpected,
+            _ => Response::Partial,
+        }
+    }
+}
+
 struct Client {
     stream: TcpStream,
     /// The outstanding request and its send time, if any.

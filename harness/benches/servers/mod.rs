@@ -8,7 +8,7 @@ pub(crate) mod directory;
 pub(crate) mod etcd;
 #[cfg(feature = "rivals")]
 mod grpc;
-mod measured;
+pub(crate) mod measured;
 pub(crate) mod nodes;
 pub(crate) mod process;
 pub(crate) mod rounds;

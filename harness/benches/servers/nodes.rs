@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::clients::{self, RespWire, Wire};
+use super::clients::{self, Repeated, RespWire, Wire};
 use super::measured::Measured;
 use super::process::{Process, addresses, wait_for};
 use super::workload::Load;
@@ -17,6 +17,11 @@ pub(crate) const NODES: usize = 3;
 /// A running service. Its processes are killed on drop.
 pub(crate) trait Service {
     fn drive(&mut self, load: Load) -> Result<Measured>;
+
+    /// Like [`drive`](Self::drive), but every request is the Redis command `command`.
+    fn repeat(&mut self, _command: Repeated, _load: Load) -> Result<Measured> {
+        anyhow::bail!("this service has no leader")
+    }
 
     /// Kills the leader with SIGKILL, and returns the time until another node acknowledged a write. On return, all
     /// nodes are running again and agree on a leader.
@@ -103,6 +108,14 @@ impl<S: Protocol> Service for Nodes<S> {
     fn drive(&mut self, load: Load) -> Result<Measured> {
         let servers = self.processes.iter().map(Process::id).collect();
         self.protocol.drive(self.addrs[self.leader()?], servers, load)
+    }
+
+    fn repeat(&mut self, mut command: Repeated, load: Load) -> Result<Measured> {
+        let servers = self.processes.iter().map(Process::id).collect();
+        let leader = self.leader()?;
+        let addrs =
+            if command.on_all_nodes { &self.addrs[..] } else { &self.addrs[leader..=leader] };
+        clients::drive(&mut command, addrs, servers, load)
     }
 
     fn fail_over(&mut self) -> Result<Duration> {

@@ -23,6 +23,8 @@ pub(crate) struct Row {
     pub(crate) sync: &'static str,
     /// Whether throughput is measured.
     pub(crate) measures_throughput: bool,
+    /// The only workload to measure, or `None` for all workloads.
+    pub(crate) only: Option<Workload>,
     /// Whether failover is measured, which requires a leader and followers.
     pub(crate) fails_over: bool,
     pub(crate) start: Box<Start>,
@@ -39,7 +41,14 @@ impl Row {
         start: impl Fn(&Path) -> Result<S> + 'static,
     ) -> Self {
         let start: Box<Start> = Box::new(move |directory| Ok(Box::new(start(directory)?)));
-        Self { name: name.to_owned(), sync, measures_throughput: true, fails_over: false, start }
+        Self {
+            name: name.to_owned(),
+            sync,
+            measures_throughput: true,
+            only: None,
+            fails_over: false,
+            start,
+        }
     }
 
     /// Creates a row for each election timeout, which `start` receives in milliseconds. The timeouts are the default
@@ -68,30 +77,44 @@ pub(crate) struct Scale {
 pub(crate) const QUICK: Scale =
     Scale { rounds: 1, span: Duration::from_millis(200), counts: &[1, 64] };
 
+/// The results of one service under one workload.
+pub(crate) struct Series {
+    pub(crate) name: String,
+    pub(crate) work: Workload,
+    /// For each number of clients, the result of each round.
+    pub(crate) runs: Vec<Vec<Measured>>,
+}
+
 /// Describes the setup, and measures the workloads that `kinds` selects.
-pub(crate) fn measure_all(kinds: &[String], rows: &[Row], scale: &Scale) -> Result<()> {
+pub(crate) fn measure_all(kinds: &[String], rows: &[Row], scale: &Scale) -> Result<Vec<Series>> {
     process::raise_limits()?;
     directory::check_disk().context("cannot create a directory on disk")?;
     println!("load average {}", process::load());
     for row in rows {
         println!("{}: {}", row.name, row.sync);
     }
+    let mut all = Vec::new();
     for (kind, work) in
         [("puts", Workload::Puts), ("gets", Workload::Gets), ("mixed", Workload::Mixed)]
     {
         if is_selected(kind, kinds) {
-            measure(kind, work, rows, scale).context(kind)?;
+            all.extend(measure(kind, work, rows, scale).context(kind)?);
         }
     }
-    Ok(())
+    Ok(all)
 }
 
 /// Measures one workload with each number of clients in `scale`, and prints the tables.
-fn measure(kind: &str, work: Workload, rows: &[Row], scale: &Scale) -> Result<()> {
+fn measure(kind: &str, work: Workload, rows: &[Row], scale: &Scale) -> Result<Vec<Series>> {
     let Scale { rounds, span, counts } = *scale;
-    let rows: Vec<&Row> = rows.iter().filter(|row| row.measures_throughput).collect();
+    let rows: Vec<&Row> = rows
+        .iter()
+        .filter(|row| row.measures_throughput && row.only.is_none_or(|only| only == work))
+        .collect();
     println!("{kind}: {rounds} rounds of {span:?} each");
-    let mut runs: Vec<Vec<Vec<Measured>>> = vec![vec![Vec::new(); rows.len()]; counts.len()];
+    let series =
+        |row: &&Row| Series { name: row.name.clone(), work, runs: vec![Vec::new(); counts.len()] };
+    let mut all: Vec<_> = rows.iter().map(series).collect();
     for round in 0..rounds {
         for (row, Row { name, start, .. }) in rows.iter().enumerate() {
             let directory = directory::create(&format!("{kind}-{round}-{row}"))?;
@@ -105,12 +128,12 @@ fn measure(kind: &str, work: Workload, rows: &[Row], scale: &Scale) -> Result<()
                 counts.iter().map(drive).collect::<Result<Vec<_>>>()
             };
             let measured = with_logs(directory.path(), measure).context(name.clone())?;
-            runs.iter_mut().zip(measured).for_each(|(runs, it)| runs[row].push(it));
+            all[row].runs.iter_mut().zip(measured).for_each(|(runs, it)| runs.push(it));
         }
     }
-    for (count, runs) in counts.iter().zip(runs) {
+    for (index, count) in counts.iter().enumerate() {
         let title = format!("{kind}, {count} clients");
-        measured::print(&title, rows.iter().map(|row| row.name.as_str()).zip(runs));
+        measured::print(&title, all.iter().map(|it| (it.name.as_str(), it.runs[index].clone())));
     }
-    Ok(())
+    Ok(all)
 }
