@@ -116,6 +116,8 @@ const ADD: &str =
 /// Sends `scripts` as one pipeline on a new key, and returns the replies. Repeats this after a timeout.
 fn run_together(client: &mut Redis, scripts: &[&str]) -> Vec<String> {
     eventually("the scripts time out", || {
+        // Start a worker first. A slow start would make the node run the scripts separately.
+        client.ask(&["EVAL", "return", "0"])?;
         let key = format!("{:?}", Instant::now());
         let commands: Vec<_> = scripts.iter().map(|script| ["EVAL", script, "1", &key]).collect();
         let commands: Vec<_> = commands.iter().map(|words| &words[..]).collect();
