@@ -85,6 +85,8 @@ pub struct Config<S> {
     pub(crate) chunk_bytes: usize,
     pub(crate) sessions_max: u32,
     pub(crate) trusts_disks: bool,
+    /// Whether the node joins an existing cluster, and so must not bootstrap one.
+    pub(crate) joins: bool,
     pub(crate) planted: Planted,
 }
 
@@ -124,6 +126,7 @@ impl<S: StateMachine> Config<S> {
             chunk_bytes: 256 << 10,
             sessions_max: 4096,
             trusts_disks: false,
+            joins: false,
             planted: Planted::default(),
         }
     }
@@ -418,6 +421,12 @@ impl<S: StateMachine> Config<S> {
     /// # Errors
     /// Returns an error that names the invalid setting, its value and the expected values.
     pub fn validate(&self, members: &Members) -> Result<(), InvalidConfig> {
+        self.check_values()?;
+        self.check_voters(members)
+    }
+
+    /// Checks the settings that do not depend on the member list.
+    pub(crate) fn check_values(&self) -> Result<(), InvalidConfig> {
         if self.heartbeat.is_zero() {
             return Err(InvalidConfig::new("heartbeat", "0", "a nonzero duration"));
         }
@@ -466,6 +475,10 @@ impl<S: StateMachine> Config<S> {
             let expected = "a state machine that can be restored from its snapshot";
             return Err(InvalidConfig::new("machine", unreadable, expected));
         }
+        Ok(())
+    }
+
+    fn check_voters(&self, members: &Members) -> Result<(), InvalidConfig> {
         let first = self.first_configuration(members);
         if first.voters().is_empty() || first.voters().iter().any(|&node| !members.contains(node)) {
             let expected = format!("a non-empty subset of {members:?}");
@@ -580,6 +593,7 @@ impl<S> fmt::Debug for Config<S> {
             .field("chunk_bytes", &self.chunk_bytes)
             .field("sessions_max", &self.sessions_max)
             .field("trusts_disks", &self.trusts_disks)
+            .field("joins", &self.joins)
             .field("planted", &self.planted)
             .finish_non_exhaustive()
     }

@@ -17,7 +17,7 @@ use crate::mutants::Mutant;
 use crate::node::{Raft, RoleState};
 use crate::quorum::Tally;
 use crate::request::{Completed, Event};
-use crate::{Error, Position, StateMachine, Term};
+use crate::{Error, LogIndex, Position, StateMachine, Term};
 
 impl<S: StateMachine> Raft<S> {
     /// Restarts the election timer with a new random timeout.
@@ -42,7 +42,9 @@ impl<S: StateMachine> Raft<S> {
     /// [recovered](crate::recovery), possibly without this node. A [witness](crate::membership::witness) never starts
     /// an election.
     pub(crate) fn may_stand(&self) -> bool {
-        let mut open = self.log.history().open(self.commit);
+        // A joining node is not an initial voter, whatever its member list implies.
+        let open = self.log.history().open(self.commit);
+        let mut open = open.filter(|it| !self.config.joins || it.index > LogIndex::ZERO);
         if self.log.last().term.generation() != self.term.generation() {
             return false;
         }

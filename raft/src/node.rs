@@ -106,6 +106,20 @@ impl<S: StateMachine> Node for Raft<S> {
         config.validate(members)
     }
 
+    /// The initial voters and witnesses are not checked, because they may have left.
+    fn validate_changed(config: &Config<S>, _members: &Members) -> Result<(), InvalidConfig> {
+        if config.trusts_disks && config.voters.is_none() && !config.joins {
+            let expected =
+                "an explicit list, because the log of trusted disks does not record them";
+            return Err(InvalidConfig::new("voters", "all members", expected));
+        }
+        config.check_values()
+    }
+
+    fn joining(config: Config<S>) -> Config<S> {
+        Config { joins: true, ..config }
+    }
+
     fn settings(config: &Config<S>, members: &Members) -> cluster::Settings {
         config.settings(members)
     }

@@ -264,14 +264,16 @@ impl<N: Node> Node for Many<N> {
     type Event = Tagged<N::Event>;
 
     fn validate(config: &Self::Config, members: &Members) -> Result<(), InvalidConfig> {
-        config.validate()?;
-        for (group, its) in &config.groups {
-            N::validate(its, members).map_err(|error| InvalidConfig {
-                value: format!("{} in {group}", error.value),
-                ..error
-            })?;
-        }
-        Ok(())
+        validate_groups(config, |its| N::validate(its, members))
+    }
+
+    fn validate_changed(config: &Self::Config, members: &Members) -> Result<(), InvalidConfig> {
+        validate_groups(config, |its| N::validate_changed(its, members))
+    }
+
+    fn joining(mut config: Self::Config) -> Self::Config {
+        config.groups.values_mut().for_each(|its| *its = N::joining(its.clone()));
+        config
     }
 
     /// Returns the groups' settings if they are equal for all groups, and empty settings otherwise.
@@ -428,6 +430,20 @@ impl<N: Node> Node for Many<N> {
     fn redirect(response: &Self::Response) -> Option<Redirect> {
         response.as_ref().ok().and_then(N::redirect)
     }
+}
+
+/// Checks the shared settings, and calls `validate` on the configuration of each group.
+fn validate_groups<C>(
+    config: &Config<C>,
+    validate: impl Fn(&C) -> Result<(), InvalidConfig>,
+) -> Result<(), InvalidConfig> {
+    config.validate()?;
+    config.groups.iter().try_for_each(|(group, its)| {
+        validate(its).map_err(|error| InvalidConfig {
+            value: format!("{} in {group}", error.value),
+            ..error
+        })
+    })
 }
 
 /// Rounds `at` up to a multiple of `tick`. Returns `at` unchanged if `tick` is zero.

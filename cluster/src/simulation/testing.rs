@@ -132,13 +132,6 @@ impl<N: Node> Machine<N> {
         }
     }
 
-    /// Passes a new member list to the node. Does nothing if the node is down.
-    pub fn change_members(&mut self, now: Now, members: &Members) {
-        if let Some(node) = &mut self.node {
-            node.on_members_changed(now, members, &mut self.effects);
-        }
-    }
-
     /// Ends a batch, and appends the released messages, responses and events to `out`.
     pub fn flush(&mut self, now: Now, out: &mut Vec<EffectOf<N>>) {
         let Some(node) = &mut self.node else { return };

@@ -87,6 +87,11 @@ impl Node for LockNode {
         config.raft().validate(members)
     }
 
+    fn validate_changed(config: &Config, members: &Members) -> Result<(), InvalidConfig> {
+        config.check()?;
+        Raft::validate_changed(&config.raft(), members)
+    }
+
     fn settings(config: &Config, members: &Members) -> cluster::Settings {
         Raft::settings(&config.raft(), members)
     }

@@ -80,7 +80,8 @@ impl<S: StateMachine> Raft<S> {
             self.identities.first = Arc::new(self.config.first_configuration(&founders));
         }
         self.identities.peers[self.place] = self.identities.metadata.own;
-        self.identities.bootstrap.greeted = !self.is_unfounded();
+        self.identities.bootstrap.late = self.config.joins;
+        self.identities.bootstrap.greeted = self.config.joins || !self.is_unfounded();
         self.identities.bootstrap.confirmed = vec![false; self.members.count()];
         self.found_if_confirmed();
         self.know_founders();

@@ -1,8 +1,14 @@
-//! Tests that restart an existing cluster with a longer node list. The new nodes have empty disks, and may be a
+//! Tests that give an existing cluster a longer node list. The new nodes have empty disks, and may be a
 //! majority of the list.
 
-use raft::{Change, MemberStatus};
+use std::time::Duration;
 
+use cluster::many::{self, GroupId, Many, Tagged};
+use cluster::sim::{Options, Sim};
+use cluster::{Cluster, Fault, Members, Node};
+use raft::{Change, Error, MemberStatus, Raft, Request};
+
+use crate::journal::Journal;
 use crate::manual_cluster::{ManualCluster, n};
 use crate::sim_cluster::plain;
 
@@ -123,7 +129,7 @@ fn initial_voter_that_starts_late_learns_its_voter_status_from_a_peer_with_the_l
     cluster.settle(&[1, 2, 3, 4]);
     cluster.round(5, &[1, 2, 3, 5]);
     cluster.elect(1, &[2, 3]);
-    cluster.beat(1, &[2, 3, 4], std::time::Duration::from_millis(100));
+    cluster.beat(1, &[2, 3, 4], Duration::from_millis(100));
     assert_eq!(cluster.recognition(5), MemberStatus::Awaited);
     assert!(cluster.node(4).last_index().get() > 0);
     cluster.crash_all(&[1, 2]);
@@ -132,4 +138,83 @@ fn initial_voter_that_starts_late_learns_its_voter_status_from_a_peer_with_the_l
     cluster.rounds(3, &[3, 4, 5], 2);
     assert!(cluster.is_leader(3));
     cluster.assert_safe();
+}
+
+fn list(ids: &[u32]) -> Members {
+    Members::new(ids.iter().copied().map(n)).unwrap()
+}
+
+/// Runs the simulation for two seconds, and returns the last response.
+fn run<N: Node>(sim: &mut Sim<N>) -> Option<N::Response> {
+    let until = sim.now() + Duration::from_secs(2);
+    std::iter::from_fn(|| sim.poll(until)).last()?.outcome.ok()
+}
+
+/// Returns three machines, of which only n3 runs. It has founded a cluster of its own.
+fn founded_by_third<N: Node>(config: N::Config) -> Sim<N> {
+    let mut sim = Sim::new(config, list(&[1, 2, 3]), Options::seeded(1)).unwrap();
+    for id in 1..=3 {
+        sim.inject(&Fault::Wipe { node: n(id) }).unwrap();
+    }
+    start(&mut sim, 3, &[3]);
+    sim
+}
+
+fn start<N: Node>(sim: &mut Sim<N>, id: u32, listed: &[u32]) {
+    sim.set_members(n(id), list(listed));
+    sim.inject(&Fault::Restart { node: n(id) }).unwrap();
+    run(sim);
+}
+
+#[test]
+fn running_leader_of_a_group_adds_a_lower_id_and_keeps_its_term() {
+    let group = GroupId::new(1);
+    let mut sim = founded_by_third::<Many<Raft<Journal>>>(many::Config::new([(group, plain())]));
+    let add = Tagged { group, body: Request::Change(Change::AddVoter(n(1))) };
+    start(&mut sim, 1, &[1, 3]);
+    sim.submit(n(3), add.clone());
+    assert!(matches!(run(&mut sim), Some(Ok(Err(Error::NoSuchMember)))));
+    sim.change_members(n(3), &list(&[1, 3]));
+    sim.submit(n(3), add);
+    assert!(matches!(run(&mut sim), Some(Ok(Ok(_)))));
+    let added = sim.node(n(1)).unwrap().group(group).unwrap();
+    assert_eq!((added.leader(), added.term().get()), (Some(n(3)), 1));
+}
+
+#[test]
+fn snapshot_that_names_an_unlisted_node_is_installed_and_booted_from() {
+    let config = plain().with_snapshot_every(4).with_keep_behind(0).with_lag_max(4);
+    let mut sim = founded_by_third::<Raft<Journal>>(config);
+    sim.change_members(n(3), &list(&[1, 2, 3]));
+    let learners = [1, 2].map(|id| Request::Change(Change::AddLearner(n(id))));
+    for request in learners.into_iter().chain((0..12).map(Request::Write)) {
+        sim.submit(n(3), request);
+        run(&mut sim).unwrap().unwrap();
+    }
+    for _ in 0..2 {
+        sim.inject(&Fault::Crash { node: n(1) }).unwrap();
+        start(&mut sim, 1, &[1, 3]);
+        let node = sim.node(n(1)).unwrap();
+        assert_eq!(node.machine().values.len(), 12);
+        assert!(node.problem().unwrap().starts_with("n2 is in the configuration"));
+    }
+    sim.change_members(n(1), &list(&[1, 2, 3]));
+    assert_eq!(sim.node(n(1)).unwrap().problem(), None);
+}
+
+#[test]
+fn empty_nodes_do_not_found_a_cluster_when_their_list_shrinks_to_themselves() {
+    let mut sim = founded_by_third::<Raft<Journal>>(plain());
+    (1..=2).for_each(|id| start(&mut sim, id, &[1, 2, 3]));
+    (1..=2).for_each(|id| sim.change_members(n(id), &list(&[1, 2])));
+    run(&mut sim);
+    assert!((1..=2).all(|id| sim.node(n(id)).unwrap().term().get() == 0));
+}
+
+#[test]
+fn joining_nodes_never_found_a_cluster() {
+    for config in [plain(), plain().trusting_disks(), plain().with_voters([n(3)])] {
+        let sim = founded_by_third::<Raft<Journal>>(Raft::joining(config));
+        assert_eq!(sim.node(n(3)).unwrap().term().get(), 0);
+    }
 }
