@@ -98,6 +98,8 @@ pub struct Config {
     tables: Option<AnyTables>,
     memory_max: usize,
     pub(crate) trusts_disks: bool,
+    /// Whether the node joins an existing store, and so must not bootstrap one.
+    pub(crate) joins: bool,
     pub(crate) planted: Planted,
 }
 
@@ -128,6 +130,7 @@ impl Default for Config {
             tables: None,
             memory_max: 256 << 20,
             trusts_disks: false,
+            joins: false,
             planted: Planted::default(),
         }
     }

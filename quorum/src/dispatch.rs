@@ -4,7 +4,7 @@ use std::hash::Hash;
 use std::time::Duration;
 
 use cluster::explore::{Fingerprint, Frame};
-use cluster::{Input, NodeId, RequestId, Timestamp, WallTime};
+use cluster::{Input, Members, NodeId, RequestId, Timestamp, WallTime};
 
 use crate::config::Guarantee;
 use crate::coordinator::Coordinator;
@@ -120,6 +120,23 @@ impl Router {
         self.replica.storage().spilled().into_iter().for_each(Spilled::check);
         self.coordinator.begin_batches(env);
         self.receive_own(env);
+    }
+
+    /// Switches all parts to a new member list.
+    pub(crate) fn set_members(&mut self, env: &mut Env, members: &Members) {
+        env.members = members.clone();
+        self.update_peers(env);
+        // A collection must wait for every coordinator, including the new ones.
+        self.repair.stop();
+        self.rebuilder.on_members_changed(env);
+        self.layout.on_members_changed(env);
+    }
+
+    /// Recomputes the peers and their datacentres.
+    fn update_peers(&mut self, env: &mut Common) {
+        env.config = env.config.clone().with_datacentres(env.topology.datacentres(&env.layouts));
+        env.peers.update(&env.members, &env.config);
+        self.coordinator.hints_mut().update_datacentres(&env.config);
     }
 
     fn request(&mut self, env: &mut Env, id: RequestId, body: Request) {
@@ -392,6 +409,10 @@ impl Router {
                     false => layout.on_gained_page(env, replica, from, op, page),
                 }
             }
+            Message::Layouts { layouts, asks, .. } if layouts.is_tentative() => {
+                env.on_location(from, layouts.current, asks);
+                self.update_peers(env);
+            }
             Message::Layouts { layouts, asks, .. } if layout.rejects(env, from, &layouts, asks) => {
             }
             Message::Layouts { incarnation, layouts, is_filled, asks } => {
@@ -407,6 +428,7 @@ impl Router {
         if env.now.monotonic >= self.next_probe {
             self.next_probe = env.now.monotonic + env.config.probe_interval();
             env.probe();
+            env.request_locations();
             self.coordinator.tick(env);
             self.rebuilder.tick(env, &self.replica);
             if env.is_recorded {
@@ -455,6 +477,7 @@ impl Router {
         self.proposer().cancel(&Key::of_outcome(env.layouts.newest()));
         let over = env.layouts.current.number() + 1..=layouts.current.number();
         let persisted = env.use_layouts(layouts, placement);
+        self.update_peers(env);
         for key in over.flat_map(|number| [Key::of_layout(number), Key::of_outcome(number)]) {
             self.replica.storage_mut().remove(&key, persisted);
         }

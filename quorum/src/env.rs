@@ -13,6 +13,7 @@ use crate::keyspace::latest;
 use crate::keyspace::latest::HybridClock;
 use crate::layout::placement::Placement;
 use crate::layout::ring::Place;
+use crate::layout::topology::{Topology, is_unlocated};
 use crate::layout::write_levels::WriteLevels;
 use crate::layout::{Layout, Layouts};
 use crate::level::{Level, Needed, Tally};
@@ -38,7 +39,9 @@ pub(crate) type Out = Effects<Message, Record, Response, Event>;
 pub(crate) struct Common {
     pub(crate) id: NodeId,
     pub(crate) members: Members,
+    /// The configuration, with the datacentres that `topology` last returned.
     pub(crate) config: Config,
+    pub(crate) topology: Topology,
     pub(crate) quorums: Quorums,
     pub(crate) layouts: Layouts,
     pub(crate) placement: Placement,
@@ -144,6 +147,11 @@ impl Common {
         let is_recorded = recorded.is_some();
         let mut layouts = recorded.unwrap_or_else(|| Layouts::first(members, &config));
         layouts.check(members, &config)?;
+        let topology = Topology::new(config.datacentres());
+        let config = config.with_datacentres(topology.datacentres(&layouts));
+        if is_unlocated(config.datacentres(), id) {
+            return Err(format!("{id} is in none of the configured datacentres: add it to one"));
+        }
         let mut write_levels = std::mem::take(&mut layouts.current.write_levels);
         write_levels.check(&config)?;
         if !is_recorded {
@@ -156,6 +164,7 @@ impl Common {
             placement: Placement::new(&layouts).map_err(|invalid| invalid.to_string())?,
             peers: Peers::new(id, members, &config),
             config,
+            topology,
             layouts,
             clock: HybridClock::default(),
             counts: Counts::default(),

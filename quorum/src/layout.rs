@@ -12,6 +12,7 @@ pub(crate) mod operator;
 mod outcome;
 pub(crate) mod placement;
 pub(crate) mod ring;
+pub(crate) mod topology;
 mod unlisted;
 pub(crate) mod write_levels;
 
@@ -105,7 +106,7 @@ impl Layout {
 
     /// Returns `true` if both layouts have the same nodes, in the same datacentres and zones, with the same weights.
     fn is_like(&self, other: &Self) -> bool {
-        self.datacentres == other.datacentres && self.weights == other.weights
+        self.places_like(&Self { virtual_nodes: self.virtual_nodes, ..other.clone() })
     }
 
     /// Returns whether both layouts put every key on the same nodes, whatever order their nodes were listed in.
@@ -203,10 +204,10 @@ impl Layouts {
         Self { current: Layout::new(1, members, config), next: None }
     }
 
-    /// Returns the layout with which an empty node would bootstrap a store. The layout has number 0, so no node adopts
-    /// it.
-    pub(crate) fn tentative(members: &Members, config: &Config) -> Self {
-        Self { current: Layout::new(0, members, config), next: None }
+    /// Returns the current layout under the number 0, which no node adopts. A node sends such a layout to show how it
+    /// is configured.
+    pub(crate) fn tentative(&self) -> Self {
+        Self { current: Layout { number: 0, ..self.current.clone() }, next: None }
     }
 
     pub(crate) fn is_tentative(&self) -> bool {

@@ -191,6 +191,8 @@ pub enum Bug {
     RebuildNeverFinishes,
     /// A rebuilding node stops contacting a peer that is down, so it keeps waiting after that peer has restarted.
     RebuildWaitsForever,
+    /// A replica that enters the member list during a layout change counts as having sent all its data.
+    SkipsRelistedReplicas,
 }
 
 #[cfg(feature = "mutants")]
@@ -209,6 +211,7 @@ impl Bug {
         Self::CountsRepliesToEarlierLives,
         Self::RebuildNeverFinishes,
         Self::RebuildWaitsForever,
+        Self::SkipsRelistedReplicas,
     ];
 }
 

@@ -1,8 +1,8 @@
 //! The node, which is a replica of its own keys and a coordinator of client requests.
 
 use cluster::{
-    AVAILABLE_PERCENT, Boot, CorruptRecords, DISK_REPLACED, Epoch, InputOf, InvalidConfig, Members,
-    Node, NodeId, Now, Role, Settings, Standing, Timestamp,
+    AVAILABLE_PERCENT, Access, Boot, CorruptRecords, DISK_REPLACED, Epoch, InputOf, InvalidConfig,
+    Members, Node, NodeId, Now, Role, Settings, Standing, Timestamp,
 };
 
 use crate::config::Config;
@@ -109,6 +109,7 @@ impl Replica {
 
 impl Node for Replica {
     const PATTERN: &'static str = "quorum";
+    const CHANGES_MEMBERS: bool = true;
 
     type Config = Config;
     type Request = Request;
@@ -119,6 +120,32 @@ impl Node for Replica {
 
     fn validate(config: &Config, members: &Members) -> Result<(), InvalidConfig> {
         config.check(members)
+    }
+
+    fn validate_changed(config: &Config, members: &Members) -> Result<(), InvalidConfig> {
+        config.check_changed(members)
+    }
+
+    fn joining(mut config: Config) -> Config {
+        (config.joins, config.trusts_disks) = (true, false);
+        config
+    }
+
+    fn access(request: &Request) -> Access {
+        match request {
+            Request::Get { .. }
+            | Request::Read { .. }
+            | Request::List { .. }
+            | Request::Status
+            | Request::Usage
+            | Request::Layout { change: None, .. }
+            | Request::Layout { is_preview: true, .. } => Access::Read,
+            Request::Put { .. }
+            | Request::Delete { .. }
+            | Request::Write { .. }
+            | Request::Replace { .. } => Access::Write,
+            Request::Layout { .. } => Access::Admin,
+        }
     }
 
     fn message_max(config: &Config) -> usize {
@@ -136,6 +163,10 @@ impl Node for Replica {
 
     fn handle(&mut self, now: Now, input: InputOf<Self>, out: &mut Out) {
         self.parts.handle(&mut Env { common: &mut self.common, now, out }, input);
+    }
+
+    fn on_members_changed(&mut self, now: Now, members: &Members, out: &mut Out) {
+        self.parts.set_members(&mut Env { common: &mut self.common, now, out }, members);
     }
 
     fn flush(&mut self, now: Now, out: &mut Out) {

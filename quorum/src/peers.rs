@@ -93,6 +93,17 @@ impl Peers {
         Self { own, own_datacentre: config.datacentre_of(own), peers }
     }
 
+    /// Adapts to new `members` and datacentres, and keeps the observations of the remaining peers.
+    pub(crate) fn update(&mut self, members: &Members, config: &Config) {
+        let old = std::mem::replace(self, Self::new(self.own, members, config));
+        for peer in &mut self.peers {
+            if let Some(index) = old.index_of(peer.id) {
+                let Peer { datacentre, misses_max, .. } = *peer;
+                *peer = Peer { datacentre, misses_max, ..old.peers[index] };
+            }
+        }
+    }
+
     #[inline]
     fn index_of(&self, node: NodeId) -> Option<usize> {
         // Fast path: nodes are usually numbered consecutively from 1.

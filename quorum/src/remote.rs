@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster::call::Caller;
-use cluster::net::{Remote, StartError, parse_nodes};
+use cluster::net::{Remote, StartError};
 
 use crate::store::Store;
 
@@ -15,7 +15,7 @@ impl Store {
     /// The connections are established in the background. To use TLS or other limits, build a [`Remote`] instead.
     ///
     /// # Errors
-    /// Returns [`StartError::Invalid`] if the name or the [node list](parse_nodes) is invalid, and
+    /// Returns [`StartError::Invalid`] if the name or the [node list](cluster::net::parse_nodes) is invalid, and
     /// [`StartError::System`] if the operating system has run out of threads or file descriptors.
     ///
     /// # Panics
@@ -27,7 +27,7 @@ impl Store {
     /// # Ok::<(), quorum::cluster::net::StartError>(())
     /// ```
     pub fn connect_to(cluster: &str, nodes: &str) -> Result<Self, StartError> {
-        let remote = Remote::builder(cluster.parse()?, parse_nodes(nodes)?).connect()?;
+        let remote = Remote::builder_for(cluster, nodes)?.connect()?;
         Ok(Self::new(Caller::over(remote), Duration::from_secs(10)))
     }
 }

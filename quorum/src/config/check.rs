@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster::{InvalidConfig, Members, Settings};
 
 use super::Config;
-use crate::layout::datacentre;
+use crate::layout::datacentre::{self, Datacentre};
 use crate::level::Needed;
 
 impl Config {
@@ -37,6 +37,14 @@ impl Config {
             return Err(InvalidConfig::new("suspect_after", value, expected));
         }
         Ok(())
+    }
+
+    /// Like `check`, but allows the datacentres to name nodes that have left, and to omit nodes that have joined.
+    pub(crate) fn check_changed(&self, members: &Members) -> Result<(), InvalidConfig> {
+        if self.datacentres.is_empty() {
+            return self.check(members);
+        }
+        self.check(&Members::new(self.datacentres.iter().flat_map(Datacentre::nodes))?)
     }
 
     /// Returns the settings that must be equal on all nodes for their quorums to intersect.

@@ -63,6 +63,14 @@ impl Hints {
         }
     }
 
+    /// Takes the datacentres from `config`. A node that has hints stays in the datacentre to which they were charged.
+    pub(crate) fn update_datacentres(&mut self, config: &Config) {
+        let nodes = config.datacentres().iter().flat_map(Datacentre::nodes);
+        for node in nodes.filter(|node| !self.by_node.contains_key(node)) {
+            self.datacentres.insert(node, config.datacentre_of(node));
+        }
+    }
+
     fn datacentre_of(&self, node: NodeId) -> usize {
         self.datacentres.get(&node).copied().unwrap_or(0)
     }

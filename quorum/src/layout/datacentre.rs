@@ -74,6 +74,15 @@ impl Datacentre {
         Self { name: self.name.clone(), zones, replication: self.replication }
     }
 
+    /// Adds `node` if `source` contains it. The node joins the zone of a node that shares its zone in `source`.
+    pub(crate) fn copy_node(&mut self, node: NodeId, source: &Self) {
+        let Some(zone) = source.zone_of(node) else { return };
+        match source.zones[zone].iter().find_map(|&neighbour| self.zone_of(neighbour)) {
+            Some(zone) => self.zones[zone].push(node),
+            None => self.zones.push(vec![node]),
+        }
+    }
+
     /// Formats the zones in ascending order, as `n1+n2, n3`.
     pub(crate) fn describe_zones(&self) -> String {
         let mut zones = self.zones.clone();

@@ -50,6 +50,20 @@ impl LayoutManager {
         }
     }
 
+    /// Adapts to a new member list. A replica that is listed again becomes a source, because it would otherwise count
+    /// as having sent its keys.
+    pub(crate) fn on_members_changed(&mut self, env: &mut Env) {
+        self.conflicts.retain(|&node, _| env.members.contains(node));
+        let Some(sources) = self.sources() else { return };
+        sources.retain(|&node, _| env.members.contains(node));
+        if !env.config.planted.has(Bug::SkipsRelistedReplicas) {
+            for node in env.members.others(env.id).filter(|&it| env.layouts.current.contains(it)) {
+                sources.entry(node).or_insert_with(Source::new);
+            }
+        }
+        self.end_filling(env);
+    }
+
     /// Handles the reply to the page request `op`.
     pub(crate) fn on_gained_page(
         &mut self,

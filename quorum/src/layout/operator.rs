@@ -8,6 +8,7 @@ use crate::env::{Common, Env};
 use crate::error::Error;
 use crate::keyspace::cell::Change;
 use crate::layout::change::LayoutManager;
+use crate::layout::topology::is_unlocated;
 use crate::layout::{Layout, LayoutStatus, list};
 use crate::request::Reply;
 use crate::version::{Key, Value};
@@ -88,6 +89,9 @@ impl LayoutManager {
         }
         if let Some(stranger) = nodes.iter().find(|&node| !env.members.contains(node)) {
             return Err(format!("{stranger} is not in the node list of {}", env.id));
+        }
+        if let Some(node) = nodes.iter().find(|&it| is_unlocated(env.config.datacentres(), it)) {
+            return Err(format!("{node} has not reported its datacentre to {} yet", env.id));
         }
         let next = current.next(&nodes, weights, &env.config)?;
         next.ring().map_err(|invalid| invalid.to_string())?;

@@ -27,6 +27,7 @@
 //!
 //! Each empty node derives the first layout from its own member list, and sends it with `Noted`. A node ignores the
 //! reply of an empty node with a different layout, so nodes with different lists do not bootstrap a store together.
+//! A later change of the list does not change that layout. A node that is configured to join never bootstraps a store.
 //!
 //! # A lost table
 //! A node that has lost only its on-disk table waits while W replicas of a key lack data. The lost table may then hold
@@ -111,8 +112,7 @@ enum Next {
 
 impl Rebuild {
     pub(crate) fn new(own: NodeId, members: &Members) -> Self {
-        let source = || Source { next: Next::Note, ..Source::new() };
-        let sources = members.others(own).map(|node| (node, source())).collect();
+        let sources = members.others(own).map(|node| (node, Source::unnoted())).collect();
         Self { sources, may_be_new: true, replaces_table: false, last: None, dissenter: None }
     }
 
@@ -183,6 +183,16 @@ impl Rebuilder {
         self.replay(env, Record::Emptied);
     }
 
+    /// Makes the peers of a new member list the sources of an unfinished rebuild.
+    pub(crate) fn on_members_changed(&mut self, env: &Common) {
+        let Some(rebuild) = self.rebuild.as_mut().filter(|it| it.last.is_none()) else { return };
+        rebuild.dissenter.take_if(|(node, _)| !env.members.contains(*node));
+        rebuild.sources.retain(|&node, _| env.members.contains(node));
+        for node in env.members.others(env.id) {
+            rebuild.sources.entry(node).or_insert_with(Source::unnoted);
+        }
+    }
+
     /// Returns the log records from which a rebuild in progress can resume.
     pub(crate) fn records(&self) -> Option<Vec<Record>> {
         self.rebuild.as_ref().map(Rebuild::records)
@@ -230,7 +240,8 @@ impl Rebuilder {
                 spread.everywhere(env.config.write_level()).all(|write| spread.is_met(tally, write))
             };
             let ring = env.placement.current();
-            rebuild.may_be_new = rebuild.is_of_new_store(ring, env.id, has_write);
+            rebuild.may_be_new =
+                !env.config.joins && rebuild.is_of_new_store(ring, env.id, has_write);
             if rebuild.may_be_new {
                 self.write_last(env);
             }
@@ -241,7 +252,7 @@ impl Rebuilder {
     /// Returns the reason why the rebuild cannot finish without an operator, if there is such a reason.
     pub(crate) fn rebuild_obstacle(&self, env: &Common) -> Option<String> {
         let dissenter = self.rebuild.as_ref()?.dissenter.as_ref();
-        match dissenter.filter(|_| !env.is_recorded) {
+        match dissenter.filter(|_| !env.is_recorded && !env.config.joins) {
             Some((node, theirs)) => Some(env.describe_conflict(*node, theirs)),
             None => env.check_unlisted(Some(env.id)).err(),
         }
@@ -289,8 +300,9 @@ impl Rebuilder {
             return false;
         };
         rebuild.dissenter.take_if(|(node, _)| *node == from);
-        let dissents =
-            |it: &&Layouts| it.is_tentative() && !it.current.places_like(&env.layouts.current);
+        let dissents = |it: &&Layouts| {
+            it.is_tentative() && (env.config.joins || !it.current.places_like(&env.layouts.current))
+        };
         let theirs = layouts.filter(|_| !env.config.planted.has(Bug::FoundsDifferentLayouts));
         let Some(theirs) = theirs.filter(dissents) else { return false };
         rebuild.dissenter = Some((from, theirs.current.clone()));
@@ -400,7 +412,7 @@ impl Rebuilder {
         let (is_whole, heard) = (env.is_whole(), replica.heard(from));
         let layouts = Some(Box::new(match env.is_recorded {
             true => env.layouts.clone(),
-            false => Layouts::tentative(&env.members, &env.config),
+            false => env.layouts.tentative(),
         }));
         env.out.send_now(from, Message::Noted { incarnation, is_whole, heard, layouts });
         // The peer has just booted and may have missed this node's own `Emptied`, so resend it. Two nodes that wait for
@@ -419,6 +431,11 @@ impl Source {
     /// Creates a source that starts at the first page.
     pub(crate) fn new() -> Self {
         Self { next: Next::Page { after: None, asked: None }, due_in: 0, patience: 1 }
+    }
+
+    /// Creates a source that must acknowledge `Emptied` first.
+    fn unnoted() -> Self {
+        Self { next: Next::Note, ..Self::new() }
     }
 
     /// Advances the resend timer by one probe interval.

@@ -38,7 +38,9 @@ impl LocalReplica {
         tombstones: Vec<(Key, Version)>,
         fences: BTreeMap<NodeId, OpId>,
     ) {
-        if env.layouts.next.is_some() {
+        // A collector with a shorter member list has not waited for the operations of every coordinator.
+        if env.layouts.next.is_some() || !env.members.iter().all(|node| fences.contains_key(&node))
+        {
             return;
         }
         let is_held = |(key, version): &(Key, Version)| {
