@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster::{InvalidConfig, Members, NodeId};
+use cluster::{InvalidConfig, Members, NodeId, Settings};
 
 use crate::mutants::Planted;
 
@@ -257,6 +257,14 @@ impl Config {
 
     pub(crate) fn planted(&self) -> &Planted {
         &self.planted
+    }
+
+    /// Returns the settings on which leases depend.
+    pub(crate) fn settings(&self) -> Settings {
+        Settings::new()
+            .with("mode", format_args!("{:?}", self.mode))
+            .with("timeout", format_args!("{:?}", self.timeout))
+            .with("drift-ppm-max", self.drift_ppm_max)
     }
 
     pub(crate) fn validate(&self, members: &Members) -> Result<(), InvalidConfig> {

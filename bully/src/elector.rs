@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::{
-    Boot, CorruptRecords, Effect, Effects, EffectsOf, Epoch, Extended, Gate, Input, InputOf,
-    InvalidConfig, Members, Node, Now, Redirect, RequestId, Role, Settings, Standing, Timestamp,
+    Access, Boot, CorruptRecords, Effect, Effects, EffectsOf, Epoch, Extended, Gate, Input,
+    InputOf, InvalidConfig, Members, Node, Now, Redirect, RequestId, Role, Settings, Standing,
+    Timestamp,
 };
 
 use crate::config::Config;
@@ -26,7 +27,7 @@ use protocol::{CANDIDATES_MAX, CandidateReply, CandidateRequest, VALUE_MAX};
 /// cluster of such nodes, and serve [`Election`](crate::Election) clients over the network.
 #[derive(Clone, Debug)]
 pub struct Elector {
-    node: Bully,
+    pub(crate) node: Bully,
     /// The candidates that are waiting for a term, by ticket.
     waiters: BTreeMap<u64, Waiter>,
     term: Option<Term>,
@@ -123,6 +124,14 @@ impl Node for Elector {
 
     fn problem(&self) -> Option<String> {
         self.node.problem()
+    }
+
+    fn access(request: &Self::Request) -> Access {
+        match request {
+            Extended::Released(request) => Bully::access(request),
+            Extended::Extension(CandidateRequest::Observe) => Access::Read,
+            _ => Access::Write,
+        }
     }
 
     fn redirect(response: &Self::Response) -> Option<Redirect> {

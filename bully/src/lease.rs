@@ -30,7 +30,7 @@ pub(crate) struct Lease {
     rounds: VecDeque<(Round, Timestamp)>,
     /// For each member, the send time of the latest round that it acknowledged.
     supports: Vec<Option<Timestamp>>,
-    /// The expiry time derived from `supports`. It is cached because it is read far more often than it changes.
+    /// The expiry time, derived from `supports` or inherited from the previous voters.
     until: Option<Timestamp>,
     planted: Planted,
 }
@@ -48,6 +48,17 @@ impl Lease {
             until: (others_needed == 0).then_some(Timestamp::MAX),
             planted,
         }
+    }
+
+    /// Returns a lease that only `voters` can renew. It inherits the remaining time of this lease, up to one `span`.
+    pub(crate) fn continued(&self, own: NodeId, voters: &Members, now: Timestamp) -> Self {
+        let next = Self::new(own, voters, self.span, self.planted);
+        Self { until: next.until.max(Some(now + self.grantable(now))), ..next }
+    }
+
+    /// Returns `true` if a majority has acknowledged a round of this lease.
+    pub(crate) fn has_majority(&self) -> bool {
+        self.majority_word().is_some()
     }
 
     /// Returns the rounds sent within the last `span`, with their send times.
@@ -88,7 +99,7 @@ impl Lease {
         let support = &mut self.supports[voter];
         if *support < Some(sent_at) {
             *support = Some(sent_at);
-            self.until = self.majority_word();
+            self.until = self.until.max(self.majority_word());
         }
         true
     }

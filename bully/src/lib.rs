@@ -104,7 +104,7 @@
 //! resource.
 //!
 //! Nothing is guaranteed if a disk loses part of its synced data, if a node is Byzantine, or if the membership changes
-//! other than as described under *Replacing a machine* below.
+//! other than through a [`Reconfigurable`] node or as described under *Replacing a machine* below.
 //!
 //! # Why the guard holds
 //! *One leader per epoch.* A leader of epoch e has grants for e from a majority. If there were two such leaders, some
@@ -183,6 +183,7 @@ mod elector;
 mod error;
 mod message;
 mod node;
+mod reconfigurable;
 #[cfg(feature = "net")]
 mod remote;
 
@@ -210,6 +211,8 @@ pub(crate) use mutants::Mutant;
 #[cfg(feature = "mutants")]
 pub use mutants::{Bug, Mutant};
 pub use node::{Bully, REST_TIMEOUTS};
+pub use reconfigurable::protocol::{VoterMessage, VoterRecord, VoterReply, VoterRequest};
+pub use reconfigurable::{Reconfigurable, ReconfigurableConfig};
 #[cfg(feature = "net")]
 pub use remote::hand_over;
 

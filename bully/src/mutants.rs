@@ -84,12 +84,17 @@ impl Mutant {
 pub enum Bug {
     /// Guarded mode: the backoff between failed challenges doubles without limit.
     BacksOffWithoutLimit,
+    /// A restarted node uses the initial voters instead of the voters on its disk.
+    ForgetsVoters,
+    /// A leader treats a set of voters as confirmed before a majority has stored it.
+    SkipsConfirmation,
 }
 
 #[cfg(feature = "mutants")]
 impl Bug {
     /// Every bug in this enum.
-    pub const ALL: &[Self] = &[Self::BacksOffWithoutLimit];
+    pub const ALL: &[Self] =
+        &[Self::BacksOffWithoutLimit, Self::ForgetsVoters, Self::SkipsConfirmation];
 }
 
 cluster::planted!(pub(crate) Mutant, Bug);

@@ -11,12 +11,14 @@ mod leader;
 mod recovery;
 mod term;
 mod voter;
+mod voters;
 
 use std::time::Duration;
 
 use cluster::{
-    Boot, CorruptRecords, DISK_REPLACED, EffectsOf, Epoch, Input, InputOf, InvalidConfig, Members,
-    Node, NodeId, Now, PersistCount, Redirect, RequestId, Rng, Role, Settings, Standing, Timestamp,
+    Access, Boot, CorruptRecords, DISK_REPLACED, EffectsOf, Epoch, Input, InputOf, InvalidConfig,
+    Members, Node, NodeId, Now, PersistCount, Redirect, RequestId, Rng, Role, Settings, Standing,
+    Timestamp,
 };
 
 use crate::campaign::{Campaign, Purpose, Stage};
@@ -48,7 +50,12 @@ const EPOCH_MAX: Epoch = Epoch::new(1 << 62);
 #[derive(Clone, Debug)]
 pub struct Bully {
     id: NodeId,
+    /// The nodes whose majority elects a leader.
     members: Members,
+    /// The nodes that this node can address. They differ from `members` only inside a `Reconfigurable` node.
+    listed: Members,
+    /// Whether the node knows that it is a voter, and so may campaign.
+    is_voter: bool,
     config: Config,
     rng: Rng,
     /// A value that distinguishes this boot of the node from other boots.
@@ -67,6 +74,8 @@ pub struct Bully {
     rest_until: Timestamp,
     /// Whether the node only votes, because its `Elector` has no candidate.
     abstains: bool,
+    /// The time until which the node does not abstain, because a change of the voters needs a leader.
+    volunteers_until: Timestamp,
     /// The number of failed challenges against the current leader.
     challenges_failed: u32,
     /// The highest candidate seen recently. Lower candidates are denied pre-votes for a short time.
@@ -179,7 +188,7 @@ impl Bully {
 
     /// Returns the time from which this node may campaign.
     fn eligible_at(&self) -> Timestamp {
-        if self.abstains { Timestamp::MAX } else { self.rest_until }
+        if self.abstains || !self.is_voter { Timestamp::MAX } else { self.rest_until }
     }
 
     /// Returns `true` if `node` is higher than this node.
@@ -207,12 +216,8 @@ impl Node for Bully {
     }
 
     fn settings(config: &Config, members: &Members) -> Settings {
-        Settings::new()
-            .with("mode", format_args!("{:?}", config.mode()))
-            .with("timeout", format_args!("{:?}", config.timeout()))
-            .with("drift-ppm-max", config.drift_ppm_max())
-            // Majorities of different lists need not intersect.
-            .with("nodes", format_args!("{:?}", members.as_slice()))
+        // Majorities of different lists need not intersect.
+        config.settings().with("nodes", format_args!("{:?}", members.as_slice()))
     }
 
     fn boot(
@@ -237,6 +242,8 @@ impl Node for Bully {
         Ok(Self {
             id,
             seen: voter.promised(),
+            listed: members.clone(),
+            is_voter: true,
             members,
             config: config.clone(),
             rng,
@@ -249,6 +256,7 @@ impl Node for Bully {
             stand_at,
             rest_until: Timestamp::ZERO,
             abstains: false,
+            volunteers_until: Timestamp::ZERO,
             challenges_failed: 0,
             preferred: None,
             released: None,
@@ -353,6 +361,14 @@ impl Node for Bully {
         Some(format!("its disk was replaced, and it does not vote until {awaited:?} have answered"))
     }
 
+    fn access(request: &Request) -> Access {
+        match request {
+            Request::Leader => Access::Read,
+            Request::Lead => Access::Write,
+            Request::Resign => Access::Admin,
+        }
+    }
+
     fn redirect(response: &Response) -> Option<Redirect> {
         match response {
             Err(Error::NotLeader { leader }) => Some(Redirect { to: *leader }),
@@ -409,7 +425,8 @@ impl Bully {
     }
 
     fn hear(&mut self, from: NodeId, message: Message, now: Timestamp, out: &mut EffectsOf<Self>) {
-        let known = from != self.id && self.members.contains(from);
+        let votes = self.members.contains(from);
+        let known = from != self.id && (votes || self.listed.contains(from));
         if !known || message.epoch() > EPOCH_MAX {
             self.counters.dropped += 1;
             return;
@@ -417,6 +434,9 @@ impl Bully {
         self.seen = self.seen.max(message.epoch());
         if self.awaited().is_some() {
             return self.hear_recovering(from, message, out);
+        }
+        if !votes {
+            return self.hear_non_voter(from, message, now, out);
         }
         match message {
             Message::Election { round, .. } => self.on_election(from, round, now, out),
@@ -463,7 +483,7 @@ impl Bully {
 
     /// Sends `message` to every other node once all earlier promises are durable.
     fn tell_all(&self, message: Message, out: &mut EffectsOf<Self>) {
-        for other in self.members.others(self.id) {
+        for other in self.listed.others(self.id) {
             out.send(other, message);
         }
     }

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use cluster::NodeId;
 use cluster::call::Caller;
-use cluster::net::{NetNode, Remote, Server, StartError, parse_nodes};
+use cluster::net::{NetNode, Remote, Server, StartError};
 
-use crate::{Bully, Candidate, Election, Elector, Request};
+use crate::reconfigurable::inner::Inner;
+use crate::{Bully, Candidate, Election, Elector, Reconfigurable, Request};
 
 /// The time to wait for a leader to resign.
 ///
@@ -29,6 +30,16 @@ impl Elector {
     }
 }
 
+impl<N: Inner> Reconfigurable<N>
+where
+    Self: NetNode<Request: From<Request>>,
+{
+    /// Like [`hand_over`], for a reconfigurable node.
+    pub fn hand_over(server: &Server<Self>) {
+        resign(server);
+    }
+}
+
 fn resign<N: NetNode<Request: From<Request>>>(server: &Server<N>) {
     if server.state().leads() {
         // The shutdown proceeds whether or not the resignation succeeds.
@@ -44,7 +55,7 @@ impl Election {
     /// The connections are established in the background. To use TLS or other limits, build a [`Remote`] instead.
     ///
     /// # Errors
-    /// Returns [`StartError::Invalid`] if the name or the [node list](parse_nodes) is invalid, and
+    /// Returns [`StartError::Invalid`] if the name or the [node list](cluster::net::parse_nodes) is invalid, and
     /// [`StartError::System`] if the operating system has run out of threads or file descriptors.
     ///
     /// # Panics
@@ -75,5 +86,5 @@ impl Candidate {
 }
 
 fn connect<N: NetNode>(cluster: &str, nodes: &str) -> Result<Caller<N>, StartError> {
-    Ok(Caller::over(Remote::<N>::builder(cluster.parse()?, parse_nodes(nodes)?).connect()?))
+    Ok(Caller::over(Remote::<N>::builder_for(cluster, nodes)?.connect()?))
 }

@@ -4,6 +4,7 @@
 //! - The configuration and the member list, which never change.
 //! - `counters` and `incarnation`, which only metrics and monitors read.
 //! - `abstains` and `term_until`, which only an `Elector` changes.
+//! - `listed`, `is_voter` and `volunteers_until`, which only a `Reconfigurable` node changes.
 //! - The random number generator, which is reseeded before every input.
 //! - The age of a deadline that has passed. Once `at <= now`, the comparison stays true, and the maximum of `at` and a
 //!   future time is always the future time. A lease's timestamps are kept exactly, because its span is added to them.

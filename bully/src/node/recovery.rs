@@ -38,7 +38,19 @@ impl Bully {
         self.end_leadership(now, out);
         self.drop_campaign(out);
         self.leader = None;
-        let (awaited, round) = (self.members.others(self.id).collect(), self.next_round());
+        self.await_all(now);
+    }
+
+    /// Starts a recovery in progress again, because the other nodes have changed.
+    pub(super) fn restart_recovery(&mut self, now: Timestamp) {
+        if self.awaited().is_some() {
+            self.await_all(now);
+        }
+    }
+
+    fn await_all(&mut self, now: Timestamp) {
+        let awaited = self.members.others(self.id).chain(self.listed.others(self.id)).collect();
+        let round = self.next_round();
         self.memory = Memory::Recovering { awaited, round, ask_at: now };
     }
 

@@ -21,8 +21,9 @@ impl Bully {
         now: Timestamp,
         out: &mut EffectsOf<Self>,
     ) {
-        self.abstains = abstains;
-        if abstains {
+        let volunteers = now < self.volunteers_until && self.leader.is_none();
+        self.abstains = abstains && !volunteers;
+        if self.abstains {
             self.drop_campaign(out);
             self.give_way(None, None, now, out);
         }

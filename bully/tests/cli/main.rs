@@ -9,6 +9,7 @@ mod monitoring;
 mod options;
 #[path = "../../../cluster/tests/support/unheard.rs"]
 mod unheard;
+mod voters;
 
 use std::net::TcpListener;
 use std::process::{Command, Output, Stdio};

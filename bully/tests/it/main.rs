@@ -18,4 +18,5 @@ mod solo;
 mod support;
 mod textbook;
 mod threads;
+mod voters;
 mod words;

@@ -153,6 +153,11 @@ impl<M, R, P, E> Effects<M, R, P, E> {
         self.list.push(Effect::Forget { before });
     }
 
+    /// Creates an empty list that continues from `persisted`, for an inner node with other message or record types.
+    pub fn starting_at(persisted: PersistCount) -> Self {
+        Self { persisted, ..Self::new() }
+    }
+
     /// Copies the persist count and the time budget from `other`. Use this for a component of a node that collects its
     /// own effects, which are then [appended](Self::append) to `other`.
     pub fn resume<Q, F>(&mut self, other: &Effects<M, R, Q, F>) {

@@ -1,19 +1,30 @@
 //! The `bully` program: leader election with one process per node. `bully dev` starts a local cluster for experiments,
 //! `bully run` starts a single node for deployment, and the other commands are clients of a running cluster.
 
+mod voters;
+
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use bully::{Belief, Bully, Config, Election, ElectionError, Elector, Leader, hand_over};
-use clap::{CommandFactory, Parser};
-use cluster::NodeId;
-use cluster::call::CallError;
-use cluster::cli::{
-    ClusterArgs, Dev, EXIT_CODES, Exit, Logging, Manual, Serving, Trial, Unhealthy, fail, node,
-    print, say, span, table,
+use bully::{
+    Belief, Bully, Config, Election, ElectionError, Elector, Leader, Reconfigurable,
+    ReconfigurableConfig, VoterRequest,
 };
+use clap::{CommandFactory, Parser};
+use cluster::call::{CallError, Caller};
+use cluster::cli::{
+    ClusterArgs, Dev, EXIT_CODES, Exit, Logging, Manual, MembersArgs, Running, Serving, Trial,
+    Unhealthy, fail, node, print, say, span, table,
+};
+use cluster::net::{NetNode, Server};
+use cluster::{InvalidConfig, Members, NodeId};
+
+use voters::Voters;
+
+/// The timeout for one attempt of a joining node to become a voter.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Leader election: the live node with the highest id that can reach a majority becomes the leader.
 #[derive(Parser)]
@@ -41,6 +52,10 @@ enum Command {
     Watch(Watch),
     /// Make the leader step down and stay out of elections for a while
     Resign(Resign),
+    /// Add, move or remove a node while the cluster runs
+    Members(MembersArgs),
+    /// Show each node's view of the voters
+    Voters(ClusterArgs),
     #[command(flatten)]
     Manual(Manual),
 }
@@ -103,6 +118,7 @@ fn exit(error: &anyhow::Error) -> Exit {
         }
         Some(ElectionError::NoAnswer(error)) => Exit::of_call(error),
         Some(ElectionError::Mismatch) => Exit::Unknown,
+        None if error.is::<voters::Incomplete>() => Exit::Unknown,
         None => Exit::of(error.as_ref()),
     }
 }
@@ -116,6 +132,8 @@ impl Command {
             Self::Leader(cluster) => leader(&cluster),
             Self::Watch(watch) => watch.run(),
             Self::Resign(resign) => resign.run(),
+            Self::Members(arguments) => voters::members(&arguments),
+            Self::Voters(cluster) => voters::show(&cluster),
             Self::Manual(manual) => Ok(print(manual.text(Arguments::command())?)?),
         }
     }
@@ -132,11 +150,29 @@ impl Run {
             .with_priorities(self.priorities.clone().unwrap_or_default())
             .with_preemption(!self.no_preemption)
             .with_fast_handover(true);
+        let config = match self.serving.founders() {
+            Some(founders) => ReconfigurableConfig::new(config, Members::new(founders)?),
+            None => ReconfigurableConfig::joining(config),
+        };
         if self.candidates {
-            Ok(self.serving.start::<Elector>(config)?.until_told(Elector::hand_over)?)
+            self.serve(self.serving.start(config)?, Reconfigurable::<Elector>::hand_over)
         } else {
-            Ok(self.serving.start::<Bully>(config)?.until_told(hand_over)?)
+            self.serve(self.serving.start(config)?, Reconfigurable::<Bully>::hand_over)
         }
+    }
+
+    fn serve<N, Q, P>(&self, running: Running<N>, hand_over: fn(&Server<N>)) -> anyhow::Result<()>
+    where
+        N: NetNode<Request = voters::Request<Q>, Response = voters::Response<P>>,
+        Q: Send + 'static,
+        P: Send + 'static,
+    {
+        if self.serving.founders().is_none() {
+            let voters = Voters { remote: running.server().port()?, timeout: JOIN_TIMEOUT };
+            let id = self.serving.id();
+            self.serving.complete_join(move || voters.change(VoterRequest::Add, id))?;
+        }
+        Ok(running.until_told(hand_over)?)
     }
 }
 
@@ -160,10 +196,11 @@ fn election(cluster: &ClusterArgs) -> anyhow::Result<Election> {
 }
 
 fn status(cluster: &ClusterArgs) -> anyhow::Result<()> {
-    let election = election(cluster)?;
+    let remote = cluster.connect::<Bully>()?;
+    let nodes = remote.nodes(cluster.timeout);
+    let election = Election::new(Caller::over(remote), cluster.timeout);
     // Query all nodes concurrently, so that an unresponsive node does not delay the others.
-    let asked: Vec<_> =
-        cluster.peers.nodes().map(|(id, at)| (id, at, election.belief(id))).collect();
+    let asked: Vec<_> = nodes.into_iter().map(|(id, at)| (id, at, election.belief(id))).collect();
     let (mut health, mut rows) = (Vec::new(), Vec::new());
     for (id, at, call) in asked {
         let belief = call.wait().map_err(anyhow::Error::from);
@@ -202,8 +239,13 @@ impl Watch {
 
 impl Resign {
     fn run(&self) -> anyhow::Result<()> {
-        self.cluster.peers.check_member(self.node)?;
-        election(&self.cluster)?.resign(self.node).wait()?;
+        let (remote, timeout) = (self.cluster.connect::<Bully>()?, self.cluster.timeout);
+        let nodes = Vec::from_iter(remote.nodes(timeout).into_iter().map(|(id, _)| id));
+        if !nodes.contains(&self.node) {
+            let expected = format!("one of {}", voters::list(&nodes));
+            return Err(InvalidConfig::new("node", self.node, expected).into());
+        }
+        Election::new(Caller::over(remote), timeout).resign(self.node).wait()?;
         say!("{} leads no more", self.node)?;
         Ok(())
     }
