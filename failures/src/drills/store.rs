@@ -62,6 +62,12 @@ impl Store {
         }
     }
 
+    /// Gives `nodes` the member list `list` without restarting them.
+    pub(super) fn relist(&mut self, nodes: &[NodeId], list: &[NodeId]) {
+        let list = Members::new(list.iter().copied()).expect("distinct ids");
+        nodes.iter().for_each(|&node| self.sim.change_members(node, &list));
+    }
+
     /// Starts a new store on `nodes`, and waits until all of them are in sync.
     pub(super) fn found(&mut self, nodes: &[NodeId]) -> Outcome {
         self.start(nodes, nodes);
