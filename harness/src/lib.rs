@@ -36,4 +36,5 @@ pub mod rivals {
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
 #[doc = include_str!("../../docs/clients.md")]
+#[doc = include_str!("../../docs/own-cluster.md")]
 struct Manual;

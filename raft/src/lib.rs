@@ -1,6 +1,7 @@
 //! A replicated log and state machine, based on the Raft consensus algorithm.
 //!
-//! Implement `StateMachine`, start a `Group` of nodes, and send commands and queries through a [`Handle`].
+//! Implement `StateMachine`, start a `Group` of nodes, and send commands and queries through a [`Handle`]. For
+//! watches, online backups or [a state on disk](durable), run a [`Service`] instead.
 //!
 //! # Example: a replicated map
 //! ```
@@ -153,8 +154,6 @@
 //!   received snapshot.
 //! - A copy or an old backup of a node's disk is detected only by nodes that, since their own boot, have seen a later
 //!   boot of that disk or the other copy ([`BootId`]).
-//! - Only nodes in the runtime's member list can join the configuration. The configuration can change at run time, but
-//!   adding other nodes requires restarting the nodes with a longer list.
 //!
 //! # References
 //! "The paper" is D. Ongaro and J. Ousterhout, *In Search of an Understandable Consensus Algorithm* (extended version,
@@ -244,4 +243,6 @@ struct Readme;
 /// Runs the manual's examples as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/raft.md")]
+#[doc = include_str!("../../docs/durable.md")]
+#[doc = include_str!("../../docs/async.md")]
 struct Manual;

@@ -10,11 +10,11 @@ use crate::shell::{cargo, step};
 ///
 /// They compare the implementations on the same workload, and measure Raft's replication throughput, the raft and
 /// quorum key-value servers over the network, failover time after a leader crash, behaviour in long runs, the speed of
-/// the history checker and the simulator, and the lock backends.
+/// the history checker and the simulator, the lock backends, and a large durable state machine.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Run only benchmarks whose name contains this: compare, replicate, net, quorum, failover, endurance, judge,
-    /// simulate, locks
+    /// simulate, locks, durable
     ///
     /// Most benchmarks also accept a filter when run directly: `cargo bench --package harness --bench net -- puts`
     #[arg(default_value = "", hide_default_value = true)]
@@ -24,7 +24,7 @@ pub(crate) struct Args {
     rivals: bool,
 }
 
-const BENCHES: [&str; 9] = [
+const BENCHES: [&str; 10] = [
     "compare",
     "replicate",
     "net",
@@ -34,6 +34,7 @@ const BENCHES: [&str; 9] = [
     "judge",
     "simulate",
     "locks",
+    "durable",
 ];
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
@@ -43,9 +44,15 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         bail!("no bench has {:?} in its name; there are {names}", args.name);
     }
     for bench in chosen {
-        let package = if bench == "locks" { "lockbench" } else { "harness" };
+        let package = match bench {
+            "locks" => "lockbench",
+            "durable" => "raft",
+            _ => "harness",
+        };
         let mut command = vec!["bench", "--package", package, "--bench", bench];
-        if args.rivals {
+        if bench == "durable" {
+            command.extend(["--features", "net,sqlite"]);
+        } else if args.rivals {
             command.extend(["--features", "rivals"]);
         }
         step(&format!("benchmark {bench}"), &mut cargo(&command))?;

@@ -35,7 +35,8 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
     // Real-time runs mostly wait while the other steps are CPU-bound, so both run concurrently. The CPU-bound steps
     // have a lower priority, so that the real-time runs meet their deadlines.
     at_once([&|| lint(&kept).and_then(|()| build(&TARGETS)), &|| in_real_time(&kept)])?;
-    at_once([&|| build(&BENCHES).and_then(|()| playground(&kept)), &|| adapters(&kept)])?;
+    let builds = || build(&BENCHES).and_then(|()| releases::build_previous(&kept));
+    at_once([&|| builds().and_then(|()| playground(&kept)), &|| adapters(&kept)])?;
     at_once([&|| test(&kept).and_then(|()| use_it(&kept)), &|| simulated(&kept)])?;
     Ok(ExitCode::SUCCESS)
 }
@@ -71,8 +72,13 @@ fn lint(kept: &Kept) -> anyhow::Result<()> {
         let check = ["check", "--quiet", "--package", package, "--examples"];
         step(&format!("{package} alone"), &mut cargo(&check))?;
     }
-    let mut docs =
-        cargo(&["doc", "--workspace", "--no-deps", "--features", "harness/rivals,cluster/cli"]);
+    let mut docs = cargo(&[
+        "doc",
+        "--workspace",
+        "--no-deps",
+        "--features",
+        "harness/rivals,cluster/cli,raft/sqlite",
+    ]);
     step("docs", docs.env("RUSTDOCFLAGS", "--deny warnings"))?;
     step("the public API", &mut kept.xtask(&["api"]))
 }
@@ -103,6 +109,7 @@ fn playground(kept: &Kept) -> anyhow::Result<()> {
 /// Runs the tests and smoke-tests the benchmarks.
 fn test(kept: &Kept) -> anyhow::Result<()> {
     let mut tests = kept.xtask(&["test", "--all"]);
+    tests.env("PREVIOUS_RELEASE_BIN", releases::previous_programs(kept));
     if kept.beside(PLAYGROUND).exists() {
         tests.env("PLAYGROUND_DIR", kept.beside(PLAYGROUND));
     }

@@ -16,8 +16,8 @@ pub(crate) struct Args {
 }
 
 /// The crates to package: the patterns, their dependencies in this workspace, and the history checker.
-const CRATES: [&str; 8] =
-    ["cluster", "bully", "raft", "dlock", "quorum", "resp", "wal", "linearizability"];
+const CRATES: [&str; 9] =
+    ["cluster", "bully", "raft", "dlock", "quorum", "resp", "wal", "linearizability", "raft-test"];
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let raft = write(&args.folder)?;

@@ -2,15 +2,15 @@
 //! release.
 
 use std::net::{Ipv4Addr, TcpListener};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use cluster::command::say;
 
-use crate::package;
-use crate::shell::{Kept, as_from_a_shell, cargo, root, step};
+use crate::shell::{Kept, as_from_a_shell, cargo, root, step, yielding};
+use crate::{demos, package};
 
 /// The directory with data stored by earlier releases, and programs written against those releases.
 const DATA: &str = "../shared/data";
@@ -18,6 +18,30 @@ const DATA: &str = "../shared/data";
 /// The first port for the nodes that open the old data. It is outside the ephemeral range, where a connection that a
 /// benchmark has just closed could block a port for a minute.
 const PORTS: &str = "12000";
+
+/// The commit of the previous release.
+const PREVIOUS: &str = "410f52b";
+
+/// Builds the programs of the previous release from git, for the tests of rolling upgrades.
+pub(crate) fn build_previous(kept: &Kept) -> anyhow::Result<()> {
+    let (source, archive) = (kept.beside(PREVIOUS), kept.beside("previous.tar"));
+    std::fs::create_dir_all(&source).with_context(|| source.display().to_string())?;
+    let mut export = Command::new("git");
+    export.args(["archive", PREVIOUS, "--output"]).arg(&archive).current_dir(root());
+    step("the previous release is in the history", &mut export)?;
+    step("it unpacks", Command::new("tar").arg("-xf").arg(&archive).current_dir(&source))?;
+    let mut build = cargo(&["build", "--quiet", "--locked", "--target-dir", "target"]);
+    for name in demos::PATTERNS {
+        build.args(["--package", name, "--features", &format!("{name}/cli")]);
+    }
+    build.env("CARGO_PROFILE_DEV_OPT_LEVEL", "0").env("CARGO_PROFILE_DEV_DEBUG", "false");
+    step("it builds", &mut yielding(build.current_dir(source)))
+}
+
+/// Returns the directory in which [`build_previous`] puts the programs.
+pub(crate) fn previous_programs(kept: &Kept) -> PathBuf {
+    kept.beside(PREVIOUS).join("target/debug")
+}
 
 /// Opens the directories that earlier releases have written, and builds the programs written against them.
 pub(crate) fn earlier(kept: &Kept) -> anyhow::Result<()> {

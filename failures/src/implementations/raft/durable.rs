@@ -155,6 +155,18 @@ impl Pattern for Stored {
         NodeView::of_raft(node.raft(), now)
     }
 
+    fn recovers(node: &Self::Node, recovered: Self::Node) -> Result<(), Violation> {
+        let [live, booted] = [node, &recovered].map(|node| node.raft().status());
+        let differs =
+            |name: &&str| live.applied == booted.applied && live.gauge(name) != booted.gauge(name);
+        ["sessions", "session outputs"].into_iter().find(differs).map_or(Ok(()), |name| {
+            Err(Violation::new(
+                Guarantee::ExactlyOnce,
+                format!("{} would lose {name} in a crash", live.node),
+            ))
+        })
+    }
+
     fn observe(
         monitor: &mut Self::Monitor,
         (id, node, now): Seen<'_, Self::Node>,
