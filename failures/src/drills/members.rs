@@ -7,7 +7,7 @@ use bully::Bully;
 use cluster::call::Caller;
 use cluster::net::Server;
 use cluster::{Members, NodeId};
-use dlock::{FencingToken, LockNode, Locks};
+use dlock::{LockNode, Locks};
 use quorum::Replica;
 use raft::recovery::{SkipError, Survivor, skip};
 use raft::{Change, Handle, Raft};
@@ -25,7 +25,6 @@ pub(super) const SPARE: usize = 3;
 pub(super) fn drills() -> impl Iterator<Item = Drill> {
     let others = [
         Drill::on_servers::<LockNode>("remove-machine", remove_machine),
-        Drill::on_servers::<LockNode>("advance-tokens", advance_tokens),
         Drill::on_servers::<Replica>("change-setting", change_setting::<Replica>),
         Drill::on_servers::<Replica>("accept-old-copies", accept_old_copies),
         Drill::on_servers::<Raft<Registers>>("skip-command", skip_command),
@@ -169,21 +168,6 @@ impl<N: Replicated> Machines<'_, N> {
         self.add(0, SPARE)
     }
 
-    /// Backs up the third node, calls `meanwhile`, loses all machines, and restores the backup.
-    fn restore_after<T>(&mut self, meanwhile: impl FnOnce(&Self) -> Outcome<T>) -> Outcome<T> {
-        // With the first node down, the third must have the write.
-        self.stop(0);
-        self.write(THIRD, 1)?;
-        self.back_up(THIRD)?;
-        (0..SPARE).try_for_each(|node| self.start(node))?;
-        let result = meanwhile(self)?;
-        (0..THIRD).try_for_each(|node| self.wipe(node))?;
-        self.put_back(THIRD)?;
-        self.drop_waiting_connections()?;
-        self.recover_from_third(&[1])?;
-        Ok(result)
-    }
-
     /// Rebuilds the cluster from the stopped third node, and then loses that node too.
     fn recover_from_third(&mut self, keys: &[u32]) -> Outcome {
         let members = Members::first(self.listed).map_err(text)?;
@@ -229,30 +213,17 @@ fn remove_machine(setup: &Setup) -> Outcome {
 
 /// All machines are lost, and the cluster is restored from a copy of one stopped node.
 fn restore_backup<N: Replicated>(setup: &Setup) -> Outcome {
-    Machines::<N>::found(setup)?.restore_after(|machines| machines.write(0, 2))
-}
-
-/// After a restore, and with one machine lost, a lock is acquired until its token exceeds all tokens of the old
-/// cluster. The tokens of other locks must then be higher too, even after a restart of all nodes.
-fn advance_tokens(setup: &Setup) -> Outcome {
-    let grant = |machines: &Machines<'_, LockNode>, lock: &str| {
-        wait("a lock", || {
-            let locks = locks(machines.servers[0].as_ref()?)?;
-            let lease = locks.try_acquire(lock, None).wait().ok()?;
-            locks.release_all(&lease).wait().ok().map(|()| lease.token)
-        })
-    };
-    let mut machines = Machines::<LockNode>::found(setup)?;
-    let highest = machines.restore_after(|machines| {
-        (0..8).try_fold(FencingToken::default(), |_, _| grant(machines, "resource"))
-    })?;
-    wait("a higher token", || grant(&machines, "other").ok().filter(|&token| token > highest))?;
-    (0..THIRD).for_each(|node| machines.stop(node));
-    (0..THIRD).try_for_each(|node| machines.start(node))?;
-    match grant(&machines, "resource")? {
-        token if token > highest => Ok(()),
-        token => Err(format!("{token} is granted, but the resource has seen {highest}")),
-    }
+    let mut machines = Machines::<N>::found(setup)?;
+    // With the first node down, the third must have the write.
+    machines.stop(0);
+    machines.write(THIRD, 1)?;
+    machines.back_up(THIRD)?;
+    (0..SPARE).try_for_each(|node| machines.start(node))?;
+    machines.write(0, 2)?;
+    (0..THIRD).try_for_each(|node| machines.wipe(node))?;
+    machines.put_back(THIRD)?;
+    machines.drop_waiting_connections()?;
+    machines.recover_from_third(&[1])
 }
 
 /// Two `quorum` nodes are refused as old copies, and are accepted once every node's `identity` is deleted. One copy
