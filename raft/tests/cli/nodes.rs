@@ -75,7 +75,7 @@ fn node_warns_about_a_missing_journal() {
 
 /// The entries that the node needs exist only in snapshots, which include a member that is missing from its `--nodes`.
 #[test]
-fn node_with_an_outdated_node_list_logs_why_it_cannot_catch_up() {
+fn node_with_an_outdated_node_list_logs_the_missing_member() {
     // The unlisted node must not become leader, because its connections would be rejected and it would send no
     // snapshot.
     let mut nodes = Nodes::start_each(4, |place| {
@@ -95,8 +95,9 @@ fn node_with_an_outdated_node_list_logs_why_it_cannot_catch_up() {
     let named = nodes.named();
     let (short, _) = named.rsplit_once(',').expect("several");
     let command = with_option(nodes.command(2), "--nodes", short);
-    let reason = "n4 is in the configuration, but not in the list of nodes";
+    let reason = "n4 is in the configuration, but not in this node's list";
     boot_until_logged(&mut nodes, command, reason);
+    answers(nodes.fronts[2], &["GET", "number"], "19");
 }
 
 /// Starts the third node with `command`, and waits until the node logs `text`.

@@ -145,6 +145,19 @@ fn upgrade_is_rolled_back_under_load_with_leaders_and_clients_of_both_releases()
 }
 
 #[test]
+fn lost_machine_is_replaced_at_another_address_by_joining() {
+    let (mut fleet, new) = (Fleet::new(6_800), Path::new(RAFT));
+    (1..=3).for_each(|id| fleet.start(new, id, ""));
+    fleet.until(new, "status", 0, |said| said.matches("voter").count() == 3);
+    fleet.stop(2);
+    std::fs::remove_dir_all(fleet.data(2)).expect("it exists");
+    fleet.run(new, &format!("members move 2={}", fleet.address(4)));
+    fleet.start(new, 2, &fleet.join(4));
+    fleet.until(new, "status", 0, |said| said.matches("voter").count() == 3);
+    eventually("the join does not end", || (!fleet.data(2).join("joining").exists()).then_some(()));
+}
+
+#[test]
 fn command_without_its_role_exits_with_77_and_names_the_role() {
     let (mut fleet, new, authority) = (Fleet::new(6_300), Path::new(RAFT), Authority::new());
     let [node, ann, ops, eve] = ["n1.tests", "ann", "ops", "eve"].map(|name| {

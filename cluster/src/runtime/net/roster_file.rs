@@ -42,7 +42,7 @@ impl RosterFile {
         for (id, address) in given.nodes() {
             let is_edited =
                 self.configured.address(id).map_or(!self.has_joined, |it| *it != address);
-            if is_edited && self.changes.get(id).is_some() {
+            if is_edited && address.is_connectable() && self.changes.get(id).is_some() {
                 self.changes.change(id, address, false);
             }
         }

@@ -7,9 +7,10 @@ use anyhow::Context;
 use cluster::NodeId;
 use cluster::call::Caller;
 use cluster::cli::{Redis, RedisPort, RedisSecurity, Serving, node, span};
-use raft::{Change, Config, Handle, ReadLevel, Service};
+use raft::{Config, Handle, ReadLevel, Service};
 use resp::Security;
 
+use crate::client_commands::join;
 use crate::frontend::clock::Clock;
 use crate::frontend::{ENTRY_MAX, Frontend, Masters, Options};
 use crate::map::Map;
@@ -100,7 +101,7 @@ impl Run {
         let port = Service::core_port(running.server().helping_port()?);
         let (here, handle) = (self.serving.id(), Handle::over(port.clone()));
         let joiner = handle.clone();
-        self.serving.complete_join(move || joiner.change(Change::AddVoter(here)).wait())?;
+        self.serving.complete_join(move || join(&joiner, here))?;
         let connections_max = self.redis.clients_max();
         let limits = resp::Limits { connections_max, ..resp::Limits::default() };
         let serve = |RedisPort { listener, password, tls, .. }| {
