@@ -1,51 +1,69 @@
-//! Tests of adding and removing machines while the cluster runs.
+//! Tests of rolling upgrades, and of adding and removing machines while the cluster runs.
 
-use crate::dev::Dev;
-use crate::dev::wait::{eventually, first_port};
-use crate::{BULLY, run, start, tempdir};
+#[path = "../../../cluster/tests/support/fleet.rs"]
+mod fleet;
+
+use std::path::Path;
+
+use self::fleet::{Fleet, previous_release};
+use crate::BULLY;
+use crate::dev::Process;
+use crate::dev::wait::{are_free, eventually};
+
+/// Waits until node `id` leads, and returns its epoch.
+#[track_caller]
+fn epoch(fleet: &Fleet, client: &Path, id: u16) -> u64 {
+    let said = fleet.run(client, &format!("leader --nodes {id}={}", fleet.address(id)));
+    said.trim().rsplit(' ').next().and_then(|it| it.parse().ok()).expect("an epoch")
+}
+
+/// Starts n4, and waits until all nodes count it as a voter.
+fn join_fourth(fleet: &mut Fleet, options: &str) {
+    let new = Path::new(BULLY);
+    fleet.start(new, 4, &format!("{} {options}", fleet.join(4)));
+    fleet.until(new, "voters", 0, |said| said.matches("n1, n2, n3, n4").count() == 4);
+}
 
 #[test]
 fn joined_node_leads_alone_after_all_initial_nodes_are_forgotten() {
-    let (dev, directory) = (Dev::start(BULLY, 12_700), tempdir());
-    let [contact, own] =
-        [dev.port + 10_000, first_port(12_900)].map(|it| format!("127.0.0.1:{it}"));
-    let data = directory.path().to_str().expect("text");
-    let join = || {
-        start(&[
-            "run",
-            "--cluster",
-            "dev",
-            "--id",
-            "4",
-            "--data",
-            data,
-            "--join",
-            &contact,
-            "--listen",
-            &own,
-        ])
-    };
-    let ask = |name: &str, words: &[&str]| {
-        run(&[&[name, "--cluster", "dev", "--nodes", &own], words].concat())
-    };
-    let epoch = || {
-        eventually("n4 does not lead", || {
-            ask("leader", &[]).1.trim().strip_prefix("n4 leads, epoch ")?.parse::<u64>().ok()
-        })
-    };
-    let node = join();
-    let first = epoch();
-    eventually("some node lacks the new voter", || {
-        (ask("voters", &[]).1.matches("n1, n2, n3, n4").count() == 4).then_some(())
-    });
-    for id in ["1", "2", "3"] {
-        eventually("the node is not forgotten", || {
-            (ask("members", &["forget", id]).0 == Some(0)).then_some(())
-        });
+    let (mut fleet, new) = (Fleet::new(7_400), Path::new(BULLY));
+    (1..=3).for_each(|id| fleet.start(new, id, "--priorities 1=5"));
+    join_fourth(&mut fleet, "--priorities 1=5");
+    let first = epoch(&fleet, new, 1);
+    let members = format!("members --nodes {}", fleet.address(4));
+    for id in 1..=3 {
+        fleet.run(new, &format!("{members} forget {id}"));
+        fleet.stop(id);
     }
-    drop((dev, node));
-    let _node = join();
-    assert!(epoch() > first);
-    let (code, _, said) = ask("members", &["forget", "4"]);
-    assert!(code == Some(1) && said.contains("between 1 and 1024 voters"), "{said}");
+    fleet.start(new, 4, &format!("{} --priorities 1=5", fleet.join(4)));
+    assert!(epoch(&fleet, new, 4) > first);
+    fleet.until(new, &format!("{members} forget 4"), 1, |said| said.contains("1 and 1024 voters"));
+}
+
+#[test]
+fn node_joins_electors_that_have_no_candidates() {
+    let mut fleet = Fleet::new(6_900);
+    (1..=3).for_each(|id| fleet.start(Path::new(BULLY), id, "--candidates"));
+    join_fourth(&mut fleet, "--candidates");
+}
+
+#[test]
+fn both_releases_vote_for_each_other_and_voters_change_only_after_the_upgrade() {
+    let (Some(old), new) = (previous_release("bully"), Path::new(BULLY)) else { return };
+    let mut fleet = Fleet::new(7_000);
+    (1..=3).for_each(|id| fleet.start(&old, id, ""));
+    let first = epoch(&fleet, &old, 3);
+    fleet.start(new, 2, "");
+    fleet.stop(3);
+    let second = epoch(&fleet, &old, 2);
+    fleet.stop(1);
+    fleet.start(&old, 3, "");
+    let third = epoch(&fleet, &old, 3);
+    assert!(first < second && second < third, "{first}, {second}, {third}");
+    fleet.until(new, "members forget 1", 1, |said| said.contains("n3 must be up and upgraded"));
+    for id in [1, 3] {
+        fleet.start(new, id, "");
+    }
+    join_fourth(&mut fleet, "");
+    assert!(epoch(&fleet, &old, 4) > third);
 }

@@ -15,6 +15,7 @@ mod layout;
 mod listing;
 mod liveness;
 mod log;
+mod members;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod oceans;

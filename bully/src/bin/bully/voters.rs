@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::{anyhow, bail};
 use bully::{Reconfigurable, VoterReply, VoterRequest};
 use cluster::call::{Call, CallError, Caller};
 use cluster::cli::{ClusterArgs, Exit, MembersArgs, Unhealthy, print, say, table};
@@ -60,9 +60,8 @@ where
                 Ok(Some(VoterReply::Voters { is_initial: false, .. })) => return Ok(()),
                 Ok(_) => {}
                 Err(error) => {
-                    verdict = Err(error).context(format!(
-                        "{node} must be up and upgraded for the first change of the voters"
-                    ));
+                    let rule = "must be up and upgraded for the first change of the voters";
+                    verdict = Err(anyhow!("nothing was changed: {node} {rule} ({error})"));
                 }
             }
         }
