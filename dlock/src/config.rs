@@ -23,6 +23,8 @@ pub struct Config {
     election_timeout: RangeInclusive<Duration>,
     textbook_elections: bool,
     trusting_disks: bool,
+    /// Whether the node joins an existing cluster, and so must not bootstrap one.
+    pub(crate) joins: bool,
     pub(crate) heartbeat: Duration,
     ttl_default: Duration,
     ttl_min: Duration,
@@ -47,6 +49,7 @@ impl Default for Config {
             election_timeout: Duration::from_millis(150)..=Duration::from_millis(300),
             textbook_elections: false,
             trusting_disks: false,
+            joins: false,
             heartbeat: Duration::from_millis(50),
             ttl_default: Duration::from_secs(30),
             ttl_min: Duration::from_millis(10),
@@ -208,6 +211,8 @@ impl Config {
             .with_keep_behind(self.keep_behind)
             .with_entry_bytes_max(command_max);
         let config = if self.trusting_disks { config.trusting_disks() } else { config };
+        let config =
+            if self.joins { <raft::Raft<M> as cluster::Node>::joining(config) } else { config };
         if self.textbook_elections { config.with_textbook_elections() } else { config }
     }
 

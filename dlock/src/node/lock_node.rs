@@ -92,6 +92,11 @@ impl Node for LockNode {
         Raft::validate_changed(&config.raft(), members)
     }
 
+    fn joining(mut config: Config) -> Config {
+        config.joins = true;
+        config
+    }
+
     fn settings(config: &Config, members: &Members) -> cluster::Settings {
         Raft::settings(&config.raft(), members)
     }
@@ -164,5 +169,25 @@ impl Node for LockNode {
             Err(Error::NotLeader { leader }) => Some(Redirect { to: *leader }),
             _ => None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::Cluster;
+    use cluster::sim::{Options, Sim};
+
+    use super::*;
+
+    #[test]
+    fn joining_node_does_not_found_a_cluster() {
+        let leads = |config| {
+            let members = Members::first(1).unwrap();
+            let mut sim = Sim::<LockNode>::new(config, members, Options::seeded(1)).unwrap();
+            sim.poll(Timestamp::from_millis(2_000));
+            sim.peek(NodeId::new(1)).leads()
+        };
+        assert!(leads(Config::default()));
+        assert!(!leads(LockNode::joining(Config::default())));
     }
 }
