@@ -114,6 +114,8 @@ fn stored_change_overrides_the_configuration_until_the_address_is_edited() {
     for (given, used) in [(2, 3), (4, 4), (4, 4), (2, 2)] {
         assert_eq!(start(given).unwrap().nodes()[1].1, hosts.address(used));
     }
+    start(2).unwrap().port().unwrap().change_roster(&Forget(n(2)), LONG).unwrap();
+    assert_eq!(start(5).unwrap().nodes().len(), 1);
     for (text, problem) in [("", "truncated"), ("joined\r\nnode 2", "line 2 is malformed")] {
         fs::write(hosts.root.path().join("1/roster"), text).unwrap();
         let error = start(2).unwrap_err().to_string();

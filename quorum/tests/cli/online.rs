@@ -52,4 +52,7 @@ fn data_moves_to_new_machines_while_the_others_run() {
     }
     fleet.stop(3);
     assert!(fleet.run(new, &format!("get --nodes {} sky", fleet.address(5))).starts_with("blue"));
+    fleet.stop(4);
+    let forget = format!("members --nodes {} forget 3", fleet.address(5));
+    fleet.until(new, &forget, 69, |said| said.contains("no majority"));
 }

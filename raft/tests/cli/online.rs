@@ -157,6 +157,19 @@ fn lost_machine_is_replaced_at_another_address_by_joining() {
     eventually("the join does not end", || (!fleet.data(2).join("joining").exists()).then_some(()));
 }
 
+/// Only one of the three other listed nodes runs, so the roster cannot change.
+#[test]
+fn forget_reports_a_node_that_was_removed_but_is_still_listed() {
+    let (mut fleet, new) = (Fleet::new(6_000), Path::new(RAFT));
+    let options = format!("--nodes {} --voters 1,2", fleet.nodes(4));
+    (1..=2).for_each(|id| fleet.start(new, id, &options));
+    fleet.until(new, "members --timeout 1s forget 2", 74, |said| {
+        said.contains("n2 was removed but is still listed") && !said.contains("nothing was done")
+    });
+    fleet.start(new, 3, &options);
+    fleet.run(new, "members forget 2");
+}
+
 #[test]
 fn command_without_its_role_exits_with_77_and_names_the_role() {
     let (mut fleet, new, authority) = (Fleet::new(6_300), Path::new(RAFT), Authority::new());

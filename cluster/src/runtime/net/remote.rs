@@ -135,10 +135,9 @@ impl<N: NetNode> Remote<N> {
         self.table.latest().roster.nodes().collect()
     }
 
-    /// Returns `true` if the roster, as [`nodes`](Self::nodes) obtains it, shows that `node` was forgotten.
+    /// Returns `true` if the known roster shows that `node` was forgotten.
     #[cfg(feature = "cli")]
-    pub(crate) fn has_forgotten(&self, node: NodeId, patience: Duration) -> bool {
-        self.nodes(patience);
+    pub(crate) fn has_forgotten(&self, node: NodeId) -> bool {
         self.table.latest().roster.get(node).is_some_and(|entry| entry.is_forgotten)
     }
 

@@ -37,12 +37,13 @@ impl RosterFile {
     /// Returns the state for a start with the nodes `given`.
     ///
     /// A stored change overrides an address that is the same as in the last start. An address that the operator has
-    /// edited since then overrides the change, and becomes a change itself so that peers do not revert it.
+    /// edited since then overrides the change, and becomes a change itself so that peers do not revert it. A
+    /// forgotten node stays forgotten.
     pub(super) fn restarted(mut self, given: Roster, joins: bool) -> Self {
         for (id, address) in given.nodes() {
             let is_edited =
                 self.configured.address(id).map_or(!self.has_joined, |it| *it != address);
-            if is_edited && address.is_connectable() && self.changes.get(id).is_some() {
+            if is_edited && address.is_connectable() && self.changes.address(id).is_some() {
                 self.changes.change(id, address, false);
             }
         }

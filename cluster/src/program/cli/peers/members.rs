@@ -7,7 +7,7 @@ use super::{ClusterArgs, Named};
 use crate::NodeId;
 use crate::cli::{Failure, node};
 use crate::net::node_list::parse_entry;
-use crate::net::{Address, NetNode, RosterChange};
+use crate::net::{Address, NetNode, RosterChange, RosterError};
 
 /// The delay between the attempts of [`ClusterArgs::retry`].
 const RETRY: Duration = Duration::from_millis(100);
@@ -109,15 +109,7 @@ impl ClusterArgs {
     /// # Errors
     /// Fails as [`connect`](Self::connect) and [`Remote::change_roster`](crate::net::Remote::change_roster) do.
     pub fn change_roster<N: NetNode>(&self, change: &RosterChange) -> Result<(), Failure> {
-        let changed = self.connect::<N>()?.change_roster(change, self.timeout);
-        changed.map_err(std::io::Error::other).map_err(Failure::system("change the nodes"))?;
-        match change {
-            RosterChange::Add(id, at) | RosterChange::Move(id, at) => {
-                crate::complain!("{id} is listed at {at}");
-            }
-            RosterChange::Forget(id) => crate::complain!("{id} is no longer listed"),
-        }
-        Ok(())
+        report(change, self.connect::<N>()?.change_roster(change, self.timeout))
     }
 
     /// Removes `node` from the protocol with `remove`, unless it is already unlisted, and then from the roster.
@@ -129,10 +121,20 @@ impl ClusterArgs {
         node: NodeId,
         remove: impl FnOnce(NodeId) -> Result<(), E>,
     ) -> Result<(), E> {
-        if !self.connect::<N>()?.has_forgotten(node, self.timeout) {
+        let (remote, change) = (self.connect::<N>()?, RosterChange::Forget(node));
+        let is_listed = remote.nodes(self.timeout).iter().any(|(id, _)| *id == node);
+        if !remote.has_forgotten(node) {
             remove(node)?;
         }
-        Ok(self.change_roster::<N>(&RosterChange::Forget(node))?)
+        // The first step has taken effect, so the error must not say that nothing was done.
+        let changed = remote.change_roster(&change, self.timeout).map_err(|error| match error {
+            RosterError::Rejected(why) | RosterError::Unavailable(why) if is_listed => {
+                let state = format!("{node} was removed but is still listed");
+                RosterError::Unknown(format!("{state} ({why}): run the command again"))
+            }
+            error => error,
+        });
+        Ok(report(&change, changed)?)
     }
 
     /// Repeats `attempt` while its error `is_transient` and the timeout has not passed.
@@ -154,4 +156,15 @@ impl ClusterArgs {
             }
         }
     }
+}
+
+fn report(change: &RosterChange, changed: Result<(), RosterError>) -> Result<(), Failure> {
+    changed.map_err(std::io::Error::other).map_err(Failure::system("change the nodes"))?;
+    match change {
+        RosterChange::Add(id, at) | RosterChange::Move(id, at) => {
+            crate::complain!("{id} is listed at {at}");
+        }
+        RosterChange::Forget(id) => crate::complain!("{id} is no longer listed"),
+    }
+    Ok(())
 }
