@@ -84,7 +84,7 @@ impl ServiceState {
 
     /// Makes all leases and sessions end after one more TTL. See [`LockTable::revoke_leases`].
     pub(super) fn revoke_leases(&mut self) {
-        self.table.revoke_leases();
+        self.table.revoke_leases(super::bridge::PROXY);
         self.proxies.reload_tokens(&self.table);
         self.sessions.revoke(self.table.time());
         self.update_proxies(&self.proxies.names(), &mut Vec::new());

@@ -38,13 +38,17 @@ impl LockTable {
     /// Removes all waiters, and makes every lease end after one more TTL.
     ///
     /// A lost command may have renewed a lease, so the lock stays held. A lost command may also have granted the lock to
-    /// another owner, so the lock gets a new token, which makes its holder's next renewal fail.
-    pub(crate) fn revoke_leases(&mut self) {
+    /// another owner, so the lock gets a new token, which makes its holder's next renewal fail. The lock also gets a new
+    /// owner, so that its holder cannot acquire it reentrantly. Locks of the owner `except` keep that owner.
+    pub(crate) fn revoke_leases(&mut self, except: &str) {
         self.wait_ends.clear();
         self.lease_ends.clear();
         for (resource, lock) in &mut self.locks {
             self.last_token = self.last_token.next();
             lock.token = self.last_token;
+            if lock.owner.as_str() != except {
+                lock.owner = format!("revoked holder {}", lock.token.get()).as_str().into();
+            }
             lock.waiters = WaitQueue::default();
             lock.expires_at = lock.expires_at.max(self.time.after(lock.ttl));
             self.lease_ends.insert((lock.expires_at, resource.clone()));

@@ -12,7 +12,7 @@ use super::protocol::{Manifest, Reply, Request, Source};
 
 /// The pause before a read is repeated because the node had no bytes ready.
 const POLL: Duration = Duration::from_millis(5);
-/// The number of attempts among which the timeout of a request is divided.
+/// The number of attempts among which the timeout of the first request is divided.
 const ATTEMPTS: u32 = 3;
 
 /// Writes a backup of the cluster behind `caller` to `to`. Blocks until the backup is complete.
@@ -31,7 +31,8 @@ pub fn download_from<N: Source>(
         let request = RoutedRequest {
             request: N::backup_request(request),
             timeout,
-            silence_max: Some(timeout / ATTEMPTS),
+            // A chunk gets the whole timeout, because a resent request discards the reply that is in transit.
+            silence_max: Some(if exporter.is_some() { timeout } else { timeout / ATTEMPTS }),
             heard: RetryDecision::by_redirection::<N>,
         };
         let reply = caller.start(exporter, timeout, request).wait();

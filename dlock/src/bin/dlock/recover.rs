@@ -16,6 +16,7 @@ pub(crate) fn run(left: &RecoverArgs) -> anyhow::Result<()> {
     say!("its configuration is {}", survey.configuration)?;
     if let Some(configuration) = gone_on {
         say!("from now on with {configuration}")?;
+        say!("start the nodes only after the old cluster has been down for the longest TTL")?;
         say!("restart the lost nodes later in empty directories, and `dlock readmit` each")?;
     } else if !survey.votes_here() {
         say!("its disk has no vote there: keep it only if its log is the most up to date")?;

@@ -65,6 +65,11 @@ fn restored_lease_lasts_one_ttl_and_cannot_be_renewed() {
     let mut table = restored(&mut world).table;
     let lock = table.info(&"a".into(), table.time()).unwrap();
     assert_eq!((lock.remaining, lock.waiters), (lock.ttl, 0));
+    assert_ne!(
+        lock.owner.as_str(),
+        "holder",
+        "the holder could extend the lease by acquiring it again"
+    );
     let renew = Action::Renew { resource: lock.resource, owner: lock.owner, token, ttl: SECOND };
     let outcome = table.apply_action(table.time(), &renew).outcome;
     assert!(matches!(outcome, Outcome::Answer(Err(Error::StaleToken { .. }))), "{outcome:?}");

@@ -63,6 +63,10 @@ const METRICS: &[(&str, Kind, &str)] = &[
     ("transfers_resumed", Counter, "Snapshot transfers resumed with another leader"),
     ("impostors_ignored", Counter, "Replies ignored because they came from a copied or outdated disk"),
     ("taken_for_the_other_kind", Counter, "Messages that mistook a witness for a data node, or the reverse"),
+    // raft with a durable machine
+    ("machine_committed", Gauge, "The index of a durable machine's last commit"),
+    ("machine_bytes_downloaded", Gauge, "Bytes received of the snapshot that a durable machine is downloading"),
+    ("diverged_peers", Gauge, "Peers whose durable machine had a different digest than this node's"),
     // dlock
     ("locks", Gauge, "Locks that are held"),
     ("waiters", Gauge, "Clients that wait for a lock"),

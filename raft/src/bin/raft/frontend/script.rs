@@ -139,6 +139,7 @@ fn execute(access: &Access<'_>, jobs: &[Job], pipeline: &mut Pipeline<()>) {
     if let Some(answers) = turn.wait() {
         return answer(pipeline, answers);
     }
+    let begun = Instant::now();
     match Transaction::new(access).run(jobs.to_vec(), || turn.adopt()) {
         Ok(answers) => answer(pipeline, turn.finish(answers)),
         Err(error) if jobs.len() == 1 && !turn.has_adopted() => {
@@ -147,8 +148,12 @@ fn execute(access: &Access<'_>, jobs: &[Job], pipeline: &mut Pipeline<()>) {
         // Run the scripts separately, so that an exceeded limit fails only the script that exceeds it.
         Err(_) => {
             turn.finish(Vec::new());
-            for job in jobs {
-                if pipeline.is_full() {
+            // The aborted batch does not count towards a script's time limit.
+            let since = access.since + begun.elapsed().min(transaction::BATCH_TIMEOUT);
+            let (access, begun) = (&Access { since, ..access.refreshed() }, Instant::now());
+            for (number, job) in jobs.iter().enumerate() {
+                // The remaining scripts get a new time limit in the next turn.
+                if pipeline.is_full() || number > 0 && begun.elapsed() >= resp::TURN_MAX {
                     break;
                 }
                 let answers = Transaction::new(access).run(vec![job.clone()], Vec::new);

@@ -15,7 +15,7 @@ use crate::map::reservations::Ticket;
 use crate::map::{Batch, Look, Millis, Outcome, Wanted, Write};
 
 /// The time limit of a batch of several scripts. A runaway script delays the scripts before it by this much.
-const BATCH_TIMEOUT: Duration = Duration::from_millis(250);
+pub(super) const BATCH_TIMEOUT: Duration = Duration::from_millis(250);
 /// The maximum size of the keys and values that a batch of several scripts may read, in bytes.
 const BATCH_DATA_MAX: usize = 4 << 20;
 
