@@ -196,11 +196,10 @@ impl Members {
 
 /// Makes the joining node `here` a voter, or renews it if it replaces a lost voter.
 pub(crate) fn join(handle: &Handle<Map>, here: NodeId) -> Result<(), CallError> {
+    let disk = handle.status(here).wait()?.disk;
     // Adding a voter again succeeds without effect while the leader has not seen its new disk.
-    match handle.change(Change::Renew(here)).wait() {
-        Err(CallError::NoSuchMember | CallError::UnfitMember) => {
-            handle.change(Change::AddVoter(here)).wait().map(drop)
-        }
-        renewed => renewed.map(drop),
+    if !handle.change(Change::AddVoter(here)).wait()?.votes_on(here, disk) {
+        handle.change(Change::Renew(here)).wait()?;
     }
+    Ok(())
 }
