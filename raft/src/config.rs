@@ -30,6 +30,7 @@ const ENTRY_HEAD: usize = 64;
 /// | [`witnesses`](Config::with_witnesses) | none |
 /// | [`election_timeout`](Config::with_election_timeout) | 150 to 300 ms |
 /// | [`heartbeat`](Config::with_heartbeat) | 50 ms |
+/// | [`spare_interval`](Config::with_spare_interval) | zero |
 /// | [`entries_max`](Config::with_entries_max) | 1024 |
 /// | [`inflight_max`](Config::with_inflight_max) | 256 |
 /// | [`pending_max`](Config::with_pending_max) | 65 536 |
@@ -59,6 +60,7 @@ pub struct Config<S> {
     pub(crate) witnesses: BTreeSet<NodeId>,
     pub(crate) election_timeout: RangeInclusive<Duration>,
     pub(crate) heartbeat: Duration,
+    pub(crate) spare_interval: Duration,
     pub(crate) entries_max: usize,
     pub(crate) inflight_max: usize,
     pub(crate) pending_max: usize,
@@ -102,6 +104,7 @@ impl<S: StateMachine> Config<S> {
             witnesses: BTreeSet::new(),
             election_timeout: Duration::from_millis(150)..=Duration::from_millis(300),
             heartbeat: Duration::from_millis(50),
+            spare_interval: Duration::ZERO,
             entries_max: 1024,
             inflight_max: 256,
             pending_max: 65_536,
@@ -170,6 +173,17 @@ impl<S: StateMachine> Config<S> {
     #[must_use]
     pub fn with_heartbeat(mut self, interval: Duration) -> Self {
         self.heartbeat = interval;
+        self
+    }
+
+    /// Sets the minimum time between two messages to a follower that the leader does not need for a majority. It must
+    /// not exceed half of the heartbeat interval.
+    ///
+    /// A few milliseconds save many messages and syncs. In return, such a follower lags by up to this time, and a request
+    /// takes up to this time longer if another node is suddenly slow. Acknowledged writes are as durable as with zero.
+    #[must_use]
+    pub fn with_spare_interval(mut self, interval: Duration) -> Self {
+        self.spare_interval = interval;
         self
     }
 
@@ -477,6 +491,7 @@ impl<S> fmt::Debug for Config<S> {
             .field("witnesses", &self.witnesses)
             .field("election_timeout", &self.election_timeout)
             .field("heartbeat", &self.heartbeat)
+            .field("spare_interval", &self.spare_interval)
             .field("entries_max", &self.entries_max)
             .field("inflight_max", &self.inflight_max)
             .field("pending_max", &self.pending_max)

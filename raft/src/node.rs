@@ -161,7 +161,9 @@ impl<S: StateMachine> Node for Raft<S> {
             return Some(Timestamp::ZERO);
         }
         match &self.role {
-            RoleState::Leader(leadership) => Some(leadership.heartbeat_at),
+            RoleState::Leader(leadership) => {
+                Some(leadership.heartbeat_at.min(leadership.spares.deadline()))
+            }
             RoleState::Follower | RoleState::PreCandidate(_) | RoleState::Candidate(_) => {
                 let ask_again = self.reads.asks().then_some(self.reads.ask_again_at);
                 Some(ask_again.map_or(self.election.due_at, |at| at.min(self.election.due_at)))

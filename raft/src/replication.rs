@@ -8,3 +8,4 @@ pub(crate) mod leadership;
 pub(crate) mod progress;
 pub(crate) mod proposals;
 pub(crate) mod skipped;
+pub(crate) mod spares;

@@ -38,4 +38,5 @@ pub(crate) fn vary<S: StateMachine>(draws: Draws<Config<S>>) -> Draws<Config<S>>
         .limit("keep_behind", &[0, 1, 4], Config::with_keep_behind)
         .limit("lag_max", &[8, 30], Config::with_lag_max)
         .limit("kept_bytes_max", &[0, 128], Config::with_kept_bytes_max)
+        .set("spare_interval", &millis([2, 10]), Config::with_spare_interval)
 }

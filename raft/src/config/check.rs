@@ -47,6 +47,14 @@ impl<S: StateMachine> Config<S> {
                 return Err(InvalidConfig::new(field, value, "at least 1"));
             }
         }
+        if self.spare_interval > self.heartbeat / 2 {
+            let value = format!("{:?}", self.spare_interval);
+            return Err(InvalidConfig::new(
+                "spare_interval",
+                value,
+                "at most half of the heartbeat interval",
+            ));
+        }
         if self.lease_drift_ppm.is_some() && !(self.stickiness && self.check_quorum) {
             let expected = "stickiness and check_quorum to be on as well";
             return Err(InvalidConfig::new("lease", "on", expected));

@@ -251,6 +251,7 @@ impl<S: StateMachine> Raft<S> {
     /// Entries may be sent before they are durable on the leader, because the leader counts itself only once they are
     /// (§10.2.1 of the thesis). The leader's term has been durable since the election.
     pub(crate) fn replicate(&mut self, now: Now) {
+        let defers_spares = self.defers_spares(now);
         let RoleState::Leader(leadership) = &mut self.role else { return };
         let (term, commit, round) = (self.term, self.commit, leadership.reads.round);
         let (log, config) = (&self.log, &self.config);
@@ -263,7 +264,7 @@ impl<S: StateMachine> Raft<S> {
         };
         // Reuse the batch for followers that need the same entries.
         let mut batch = None;
-        let Leadership { followers, targets, .. } = &mut **leadership;
+        let Leadership { followers, targets, spares, .. } = &mut **leadership;
         for &place in targets.iter().filter(|&&place| place != self.place) {
             let follower = &mut followers[place];
             if config.planted.is(Mutant::BacksOffForEver) && follower.silent.count_ones() > 1 {
@@ -279,6 +280,10 @@ impl<S: StateMachine> Raft<S> {
                 continue;
             }
             let window = (config.inflight_max, config.inflight_bytes_max);
+            if defers_spares && follower.is_spare {
+                spares.is_deferred |= due || follower.next <= last && follower.may_send(window);
+                continue;
+            }
             while follower.next <= last && follower.may_send(window) {
                 let first = follower.next;
                 let end = (first, last, kind);

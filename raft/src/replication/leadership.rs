@@ -34,6 +34,7 @@ pub(crate) struct Leadership {
     /// [`witness`](crate::membership::witness)).
     pub(crate) goals: Vec<Goal>,
     pub(crate) reads: Reads,
+    pub(crate) spares: Spares,
     /// Whether leases are disabled for the rest of this term.
     pub(crate) lease_void: bool,
     pub(crate) transfer: Option<Transfer>,
@@ -43,6 +44,21 @@ pub(crate) struct Leadership {
     /// Scratch buffers, kept to avoid allocations.
     indexes: Vec<LogIndex>,
     rounds: Vec<Round>,
+}
+
+/// The leader's schedule for its [spares](super::spares).
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Spares {
+    /// The earliest time of the next message.
+    pub(crate) next_at: Timestamp,
+    /// Whether a message waits for that time.
+    pub(crate) is_deferred: bool,
+}
+
+impl Spares {
+    pub(crate) fn deadline(&self) -> Timestamp {
+        if self.is_deferred { self.next_at } else { Timestamp::MAX }
+    }
 }
 
 impl Leadership {
@@ -61,6 +77,7 @@ impl Leadership {
             began,
             goals: vec![Goal { index: first, since: began }; count],
             reads: Reads::default(),
+            spares: Spares::default(),
             lease_void: false,
             transfer: None,
             beyond: None,

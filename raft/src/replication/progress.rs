@@ -40,6 +40,8 @@ pub(crate) struct Progress {
     pub(crate) told: bool,
     /// The kind that the leader expects the follower to be.
     pub(crate) kind: Kind,
+    /// Whether the follower is a [spare](super::spares).
+    pub(crate) is_spare: bool,
 }
 
 #[derive(Debug, Clone, Hash)]
@@ -73,6 +75,7 @@ impl Progress {
             in_vain: 0,
             told: false,
             kind,
+            is_spare: false,
         }
     }
 

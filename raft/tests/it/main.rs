@@ -56,6 +56,7 @@ mod sim_cluster;
 mod sizes;
 mod skip;
 mod snapshots;
+mod spares;
 mod storm;
 mod threads;
 mod transfer;

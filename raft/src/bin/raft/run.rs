@@ -23,6 +23,8 @@ const PARTING: Duration = Duration::from_secs(2);
 const STALL_LIMIT: Duration = Duration::from_secs(5);
 /// The clock drift that lease reads tolerate, in parts per million. `chronyd` slews a clock by up to 8.3 %.
 const LEASE_DRIFT_PPM: u32 = 200_000;
+/// The interval at which followers beyond the majority receive entries. It spans several syncs of a local disk.
+const SPARE_INTERVAL: Duration = Duration::from_millis(2);
 
 #[derive(clap::Args)]
 pub(crate) struct Run {
@@ -74,6 +76,7 @@ impl Machine {
         let config = Config::new(map)
             .with_election_timeout(timeout..=timeout.saturating_mul(2))
             .with_heartbeat(timeout / 5)
+            .with_spare_interval(SPARE_INTERVAL.min(timeout / 10))
             .with_witnesses(self.witnesses.iter().copied())
             .with_entry_bytes_max(ENTRY_MAX)
             .with_snapshot_every(self.snapshot_every)
