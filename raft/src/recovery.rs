@@ -239,13 +239,17 @@ impl<S: StateMachine, T: Store<Record<S::Command>>> Survivor<S, T> {
     /// The result is stored as a snapshot, which the other survivors receive. The log continues at an index above 2^40.
     ///
     /// # Errors
-    /// Fails like `go_on_with`, or without effect with the error of `adjust`.
+    /// Fails like `go_on_with`, or without effect with the error of `adjust` or for a durable machine.
     pub fn go_on_adjusted<E: From<RecoveryError>>(
         mut self,
         keep: &[NodeId],
         adjust: impl FnOnce(&mut S) -> Result<(), E>,
     ) -> Result<Configuration, E> {
         let (term, next) = self.plan(keep)?;
+        if self.node.machine().durable_opener().is_some() {
+            let because = "a durable machine cannot be adjusted; use `go_on_with`".to_owned();
+            return Err(RecoveryError::from(StoreError::Failed { because }).into());
+        }
         self.node.commit = self.node.last_index();
         self.node.apply();
         adjust(&mut self.node.replica.machine)?;

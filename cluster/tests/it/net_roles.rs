@@ -49,7 +49,7 @@ fn request_without_its_role_fails_without_effect_and_names_the_role() {
         }
         match port.change_roster(&RosterChange::Move(n(1), nodes[0].1.into()), LONG) {
             Err(RosterError::Refused(why)) if role < Some(Access::Admin) => {
-                assert!(why.contains("`admin`"))
+                assert!(why.contains("`admin`"));
             }
             result => assert_eq!((result, role), (Ok(()), Some(Access::Admin))),
         }

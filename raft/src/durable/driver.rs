@@ -362,7 +362,7 @@ impl<S: StateMachine> Driver<S> {
         self.digests.retain(|peer| core.configuration().contains(peer));
         match self.digests.latest() {
             Some((index, digest)) if index == core.replica.applied => {
-                announce(index, digest, core, out)
+                announce(index, digest, core, out);
             }
             _ => self.runner.submit(Job::Digest),
         }

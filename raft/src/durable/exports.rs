@@ -246,7 +246,7 @@ fn deliver<S: StateMachine>(
     match to {
         Receiver::Peer(peer) => match fetched {
             Fetched::Part(part) => {
-                out.send_now(peer, Body::Part { id, term: core.term, part }.wrap())
+                out.send_now(peer, Body::Part { id, term: core.term, part }.wrap());
             }
             Fetched::Failed(_) | Fetched::Gone => out.send_now(peer, Body::Gone { id }.wrap()),
             Fetched::Started | Fetched::Pending | Fetched::End => {}

@@ -115,7 +115,7 @@ impl<S: StateMachine> Service<S> {
                 self.core.on_input(now, Input::Message { from, body });
             }
             (Err(message), Some(driver)) => {
-                driver.on_message(now, from, message, &mut self.core, out)
+                driver.on_message(now, from, message, &mut self.core, out);
             }
             (Err(_), None) => self.core.counts.dropped += 1,
         }

@@ -87,7 +87,7 @@ impl<S: StateMachine> Watch<S> {
             self.pending = None;
             match reply? {
                 ServiceReply::Applied(batch, upto) => {
-                    (self.batch, self.received) = (batch.into(), upto)
+                    (self.batch, self.received) = (batch.into(), upto);
                 }
                 ServiceReply::Compacted(oldest) => {
                     return Poll::Ready(Err(WatchError::Lagged { position, oldest }));

@@ -28,7 +28,7 @@ fn spare_receives_batches_and_replaces_a_failed_follower() {
         .with_heartbeat(10 * INTERVAL)
         .with_spare_interval(INTERVAL);
     let mut sim =
-        Sim::<Raft<Counter>>::new(config, Members::first(3).unwrap(), Options::default()).unwrap();
+        Sim::<Raft<Counter>>::new(config, Members::first(3).unwrap(), Options::seeded(1)).unwrap();
     sim.poll(sim.now() + 300 * INTERVAL);
     let leader = *sim.members().iter().find(|&&id| sim.node(id).unwrap().is_leader()).unwrap();
     let followers = |sim: &Sim<Raft<Counter>>| {

@@ -39,7 +39,7 @@ struct Arguments {
 #[derive(clap::Subcommand)]
 enum Command {
     /// Run one node of a cluster until SIGTERM or Ctrl-C; a leader resigns before it exits
-    Run(Run),
+    Run(Box<Run>),
     /// Run a local cluster for experiments in this terminal, with one process per node
     Dev(Dev),
     /// Show each node's view of the leader; fails if there is no leader

@@ -35,7 +35,7 @@ struct Arguments {
 #[derive(clap::Subcommand)]
 enum Command {
     /// Run one node of a cluster, until SIGTERM or Ctrl-C
-    Run(run::Run),
+    Run(Box<run::Run>),
     /// Run a local cluster for experiments in this terminal, with one process per node
     Dev(Dev),
     /// Show the status of each node; fails unless some node has a quorum for all keys

@@ -26,7 +26,7 @@ struct Arguments {
 #[derive(clap::Subcommand)]
 enum Command {
     /// Run one node of a cluster until SIGTERM or Ctrl-C; a leader transfers leadership before it exits
-    Run(run::Run),
+    Run(Box<run::Run>),
     /// Run a local test cluster in this terminal, with one process per node
     Dev(Dev),
     /// Show the status of each node; fails if there is no leader

@@ -143,7 +143,7 @@ fn execute(access: &Access<'_>, jobs: &[Job], pipeline: &mut Pipeline<()>) {
     match Transaction::new(access).run(jobs.to_vec(), || turn.adopt()) {
         Ok(answers) => answer(pipeline, turn.finish(answers)),
         Err(error) if jobs.len() == 1 && !turn.has_adopted() => {
-            answer(pipeline, vec![error.into()])
+            answer(pipeline, vec![error.into()]);
         }
         // Run the scripts separately, so that an exceeded limit fails only the script that exceeds it.
         Err(_) => {
