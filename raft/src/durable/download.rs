@@ -12,8 +12,10 @@ use super::message::{Body, Part};
 
 /// The maximum number of parts that wait for the machine.
 const UNSTORED_MAX: u32 = 2;
-/// The upper limit of the retransmission timeout, as a multiple of the lower limit.
-const BACKOFF_MAX: u32 = 32;
+/// The number of times that the retransmission timeout doubles. A longer backoff would prolong an outage.
+const DOUBLINGS_MAX: u32 = 2;
+/// The upper limit for the expected duration of a part, as a multiple of the minimum timeout.
+const TRANSIT_MAX: u32 = 16;
 /// The number of unanswered requests after which the source counts as lost.
 const ATTEMPTS_MAX: u32 = 4;
 
@@ -29,8 +31,8 @@ pub(super) struct Download {
     fetch_at: Timestamp,
     /// The time of the first request for the current part.
     fetched_at: Timestamp,
-    /// The retransmission timeout: twice the time that the previous part took, doubled after each retransmission.
-    timeout: Duration,
+    /// The shortest time that a part has taken. On a slow link, it keeps parts in transit from being requested again.
+    fastest: Option<Duration>,
 }
 
 impl Download {
@@ -44,7 +46,7 @@ impl Download {
             attempts: 0,
             fetch_at,
             fetched_at: fetch_at,
-            timeout: Duration::ZERO,
+            fastest: None,
         }
     }
 
@@ -56,8 +58,9 @@ impl Download {
         if self.attempts == 0 {
             self.fetched_at = now;
         }
-        self.timeout = (self.timeout * 2).clamp(timeout_min, timeout_min * BACKOFF_MAX);
-        self.fetch_at = now + self.timeout;
+        let transit = self.fastest.unwrap_or_default().min(timeout_min * TRANSIT_MAX);
+        let backoff = timeout_min * (1 << self.attempts.min(DOUBLINGS_MAX));
+        self.fetch_at = now + backoff.max(2 * transit);
         self.attempts = self.attempts.saturating_add(1);
         Some(Body::Fetch { id: self.id, offset: self.offset })
     }
@@ -69,7 +72,11 @@ impl Download {
         }
         (self.offset, self.is_complete) = (part.end(), part.checksum.is_some());
         (self.attempts, self.fetch_at) = (0, Timestamp::ZERO);
-        self.timeout = now.since(self.fetched_at);
+        // The first part says little about the link, because it waits for the source to become reachable and to commit.
+        if part.offset > 0 {
+            let took = now.since(self.fetched_at);
+            self.fastest = Some(self.fastest.map_or(took, |fastest| fastest.min(took)));
+        }
         self.unstored += 1;
         true
     }
@@ -82,5 +89,29 @@ impl Download {
     /// Returns `true` if the source has left several requests unanswered.
     pub(super) fn is_stalled(&self) -> bool {
         self.attempts > ATTEMPTS_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retries_stay_frequent_in_an_outage_and_adapt_to_a_slow_link() {
+        let at = |millis| Timestamp::ZERO + Duration::from_millis(millis);
+        let fetches = |download: &mut Download, times: std::ops::Range<u64>| {
+            Vec::from_iter(
+                times.filter(|&it| download.fetch(at(it), Duration::from_millis(10)).is_some()),
+            )
+        };
+        let mut download = Download::new(NodeId::new(1), 1, at(0));
+        assert_eq!(fetches(&mut download, 0..160), [0, 10, 30, 70, 110, 150]);
+        for (offset, time, expected) in [(0, 200, 4), (1, 300, 1)] {
+            assert!(
+                download.accept(at(time), &Part { offset, chunk: vec![0].into(), checksum: None })
+            );
+            download.stored();
+            assert_eq!(fetches(&mut download, time..time + 100).len(), expected);
+        }
     }
 }
