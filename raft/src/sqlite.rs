@@ -162,7 +162,8 @@ fn connect(
     may_commit: &Arc<AtomicBool>,
 ) -> Result<(Connection, Arc<File>), MachineError> {
     let file = files.open()?;
-    let db = Connection::open(files.path())?;
+    #[allow(unused_mut, reason = "later versions of `rusqlite` need it for the hook")]
+    let mut db = Connection::open(files.path())?;
     db.set_prepared_statement_cache_capacity(256);
     machine.setup(&db)?;
     // This comes second, so that `setup` cannot weaken the durability settings.
@@ -205,7 +206,11 @@ fn classify<T>(result: rusqlite::Result<T>) -> rusqlite::Result<Result<T, Reject
         // `Unknown` is SQLITE_ERROR, for example for malformed JSON or an integer overflow.
         None
         | Some(ConstraintViolation | ParameterOutOfRange | TooBig | TypeMismatch | Unknown) => {
-            let code = error.sqlite_error().map(|error| error.extended_code);
+            #[allow(
+                clippy::useless_conversion,
+                reason = "`NonZero` in later versions of `rusqlite`"
+            )]
+            let code = error.sqlite_error().map(|error| error.extended_code.into());
             Ok(Err(Rejected { code, message: error.to_string() }))
         }
         Some(_) => Err(error),

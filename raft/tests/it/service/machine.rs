@@ -4,7 +4,7 @@ use std::sync::{Arc, RwLock};
 
 use raft::LogIndex;
 use raft::sqlite::SqliteMachine;
-use raft::sqlite::rusqlite::{Connection, Error, Result, ffi};
+use raft::sqlite::rusqlite::{Connection, Result};
 
 pub(super) const INSERT: &str = "INSERT INTO t (v) VALUES (zeroblob(3000))";
 pub(super) const COUNT: &str = "SELECT count(*) FROM t";
@@ -33,7 +33,9 @@ impl SqliteMachine for Sql {
         let _open = self.gate.read();
         db.execute_batch(command)?;
         if self.is_full && command == NEEDS_SPACE {
-            return Err(Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_FULL), None));
+            db.execute_batch(
+                "PRAGMA max_page_count = 1; INSERT INTO t (v) VALUES (zeroblob(1000000))",
+            )?;
         }
         self.query(db, &COUNT.into())
     }
