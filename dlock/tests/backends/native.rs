@@ -128,12 +128,13 @@ fn rolling_upgrade_keeps_locks_and_tokens() {
 }
 
 #[test]
-fn node_that_missed_the_upgrade_is_skipped_until_it_is_upgraded() {
+fn replacement_with_an_earlier_release_is_skipped_until_it_is_upgraded() {
     let site = Site::new(3);
     let mut servers = site.start_all();
-    site.locks().list().wait().unwrap();
-    servers.pop();
+    // The first client needs all members, so only a replacement can still run an earlier release.
     let _guard = ok(connect(&site.url).lock("a"));
+    servers.pop();
+    std::fs::remove_dir_all(site.hosts[2].1.path()).unwrap();
     let released =
         eventually("the node does not start", || site.builder::<LockNode>(3).start().ok());
     // Each client starts at a random node.
