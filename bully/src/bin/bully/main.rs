@@ -67,7 +67,7 @@ struct Run {
     /// Time without a heartbeat after which the leader is considered failed. Must be the same on all nodes
     #[arg(long, value_name = "SPAN", default_value = "300ms", value_parser = span)]
     timeout: Duration,
-    /// Interval between the leader's heartbeats. Must be the same on all nodes
+    /// Interval between the leader's heartbeats. Should be the same on all nodes
     #[arg(long, value_name = "SPAN", default_value = "50ms", value_parser = span)]
     heartbeat: Duration,
     /// The nodes' priorities, such as 1=10,2=5. The highest priority leads, ids break ties, and the default is 0. Should
