@@ -71,7 +71,7 @@ fn online_backup<N: Subject>(setup: &Setup) -> Outcome {
     old.ask(N::write(0))?;
     old.inject(Fault::Resume { node: deposed })?;
     old.contact = deposed;
-    let file = back_up(&mut old, &mut rng)?;
+    let file = back_up(&mut old, &mut rng, KEYS)?;
     let members = Members::new((4..=8).map(NodeId::new)).map_err(text)?;
     restore::<N>(setup, &mut rng, &file, members, RESTORED_AT).map(drop)
 }
@@ -84,7 +84,8 @@ fn restore_again<N: Subject>(setup: &Setup) -> Outcome {
     (0..KEYS).try_for_each(|key| site.ask(N::write(key)).map(drop))?;
     let (mut files, mut issued) = (Vec::new(), Vec::new());
     for (round, source) in (0..).zip([0, 1, 0]) {
-        files.push(back_up(&mut site, &mut rng)?);
+        // A restored lock cannot be acquired until it expires, so each round writes other keys.
+        files.push(back_up(&mut site, &mut rng, 1000 * (round + 1))?);
         issue(&mut site, &mut issued)?;
         let (members, time) = (Members::first(3).map_err(text)?, RESTORED_AT + round * MINUTE);
         site = restore(setup, &mut rng, &files[source], members, time)?;
@@ -104,7 +105,7 @@ fn issue<N: Subject>(site: &mut Site<N>, issued: &mut Vec<u64>) -> Outcome {
 }
 
 /// Takes a backup while clients write, replies are lost, and the exporting node may crash.
-fn back_up<N: Subject>(site: &mut Site<N>, rng: &mut Rng) -> Outcome<Vec<u8>> {
+fn back_up<N: Subject>(site: &mut Site<N>, rng: &mut Rng, first_key: u32) -> Outcome<Vec<u8>> {
     let mut may_crash = true;
     loop {
         let (mut file, mut exporter, mut has_crashed) = (Vec::new(), None, false);
@@ -122,7 +123,7 @@ fn back_up<N: Subject>(site: &mut Site<N>, rng: &mut Rng) -> Outcome<Vec<u8>> {
                     site.inject(Fault::Restart { node })?;
                 }
                 1 | 2 => drop(site.send(node, request.clone())),
-                _ => drop(site.ask(N::write(KEYS + rng.below(KEYS.into()) as u32))?),
+                _ => drop(site.ask(N::write(first_key + rng.below(KEYS.into()) as u32))?),
             }
             N::backup_reply(site.send(node, request).ok_or("no reply")?).map_err(text)
         };
