@@ -102,7 +102,7 @@ fn document(metadata: &Value, libraries: &[&Value]) -> anyhow::Result<Vec<Value>
     step("the API as JSON", &mut doc)?;
     let output = Path::new(text(&metadata["target_directory"])).join("doc");
     let parse = |library: &&Value| {
-        let path = output.join(format!("{}.json", text(&library["name"])));
+        let path = output.join(format!("{}.json", text(&library["name"]).replace('-', "_")));
         serde_json::from_str(&read(&path)?).with_context(|| path.display().to_string())
     };
     libraries.iter().map(parse).collect()
