@@ -47,7 +47,7 @@ pub struct Check<S: StateMachine> {
     steps: usize,
 }
 
-/// What the simulated clusters of a successful check exercised.
+/// The coverage that the simulated clusters of a successful check reached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Summary {
