@@ -6,9 +6,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::{
-    Access, Boot, CorruptRecords, Effect, Effects, EffectsOf, Epoch, Extended, Gate, Input,
-    InputOf, InvalidConfig, Members, Node, Now, Redirect, RequestId, Role, Settings, Standing,
-    Timestamp,
+    Access, Boot, CorruptRecords, Effects, EffectsOf, Epoch, Extended, Input, InputOf,
+    InvalidConfig, Members, Node, Now, Redirect, RequestId, Role, Settings, Standing, Timestamp,
 };
 
 use crate::config::Config;
@@ -254,20 +253,6 @@ fn forward<T>(out: &mut EffectsOf<Elector>, step: impl FnOnce(&mut EffectsOf<Bul
     let mut inner = Effects::new();
     inner.resume(out);
     let output = step(&mut inner);
-    for effect in inner.drain() {
-        match effect {
-            Effect::Persist(record) => _ = out.persist(record),
-            Effect::Send { to, message, gate: Gate::Durable } => out.send(to, message),
-            Effect::Send { to, message, gate: Gate::Open } => out.send_now(to, message),
-            Effect::Respond { request, response, gate: Gate::Durable } => {
-                out.respond(request, response.into());
-            }
-            Effect::Respond { request, response, gate: Gate::Open } => {
-                out.respond_now(request, response.into());
-            }
-            Effect::Emit(event) => out.emit(event),
-            Effect::Forget { before } => out.forget(before),
-        }
-    }
+    out.forward(&mut inner);
     output
 }
