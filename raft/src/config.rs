@@ -177,7 +177,7 @@ impl<S: StateMachine> Config<S> {
     }
 
     /// Sets the minimum time between two messages to a follower that the leader does not need for a majority. It must
-    /// not exceed half of the heartbeat interval.
+    /// not exceed half of the heartbeat interval, and has no effect in a cluster with witnesses.
     ///
     /// A few milliseconds save many messages and syncs. In return, such a follower lags by up to this time, and a request
     /// takes up to this time longer if another node is suddenly slow. Acknowledged writes are as durable as with zero.
