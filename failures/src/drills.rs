@@ -19,6 +19,8 @@ mod machines;
 mod members;
 mod rebuild;
 mod restores;
+#[cfg(feature = "processes")]
+mod roles;
 mod servers;
 mod store;
 mod stores;
@@ -33,8 +35,11 @@ pub use bugs::{Planted, planted};
 
 /// The default number of seeds for a simulated drill.
 pub const SEEDS: u64 = 40;
-/// The name of the drill that needs TLS. The drill exists only with the `processes` feature.
+/// The name of the drill that renews TLS certificates. The drill exists only with the `processes` feature.
 pub const RENEW_CERTIFICATES: &str = "renew-certificates";
+/// The names of the drills that need TLS. These drills exist only with the `processes` feature.
+pub const NEED_TLS: &[&str] = &[RENEW_CERTIFICATES, ENFORCE_ROLES];
+const ENFORCE_ROLES: &str = "enforce-roles";
 
 /// An operating procedure for a specific implementation.
 #[derive(Clone, Copy, Debug)]
@@ -94,6 +99,9 @@ struct Setup {
     /// The directory with the TLS files of the servers, if they use TLS.
     #[cfg(feature = "processes")]
     certificates: Option<std::path::PathBuf>,
+    /// The roles that the servers grant, by certificate name.
+    #[cfg(feature = "processes")]
+    roles: &'static [(&'static str, cluster::Access)],
     #[cfg(feature = "mutants")]
     server_bug: Option<cluster::net::Bug>,
     #[cfg(feature = "mutants")]
@@ -106,7 +114,7 @@ pub fn all() -> Vec<Drill> {
     let drills = simulated.chain(servers::drills()).chain(members::drills());
     let drills = drills.chain(growth::drills()).chain(joining::drills()).chain(restores::drills());
     #[cfg(feature = "processes")]
-    let drills = drills.chain(certificates::drills());
+    let drills = drills.chain(certificates::drills()).chain(roles::drills());
     drills.collect()
 }
 

@@ -3,6 +3,7 @@
 //! The old and the new certificates have different issuers. A client that trusts only one issuer can therefore tell
 //! which certificate a node presents.
 
+use std::fmt::Display;
 use std::fs;
 use std::path::Path;
 
@@ -30,25 +31,30 @@ fn of<N: Stored>() -> Drill {
     Drill { world: World::Net, ..Drill::on_servers::<N>(RENEW_CERTIFICATES, renew::<N>) }
 }
 
-/// Loads the credentials of the node at index `node` from `directory`.
-pub(super) fn load(directory: &Path, node: usize) -> Result<Tls, TlsError> {
-    let file = |extension| directory.join(format!("{}.{extension}", id(node)));
+/// Loads the credentials of `owner`, which is a node or a client, from `directory`.
+pub(super) fn load(directory: &Path, owner: impl Display) -> Result<Tls, TlsError> {
+    let file = |extension| directory.join(format!("{owner}.{extension}"));
     Tls::from_pem_files(directory.join(AUTHORITY), file("pem"), file("key"))
 }
 
-/// Creates `directory` with a new issuer and the credentials of three nodes. Returns the issuer's certificate.
-fn issue(directory: &Path) -> Result<String, Box<dyn std::error::Error>> {
+/// Creates `directory` with a new issuer and the credentials of three nodes and of `clients`. Returns the issuer's
+/// certificate.
+pub(super) fn issue(
+    directory: &Path,
+    clients: &[&str],
+) -> Result<String, Box<dyn std::error::Error>> {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.distinguished_name.push(DnType::CommonName, directory.to_string_lossy());
     let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
     fs::create_dir(directory)?;
     fs::write(directory.join(AUTHORITY), issuer.pem())?;
-    for node in (0..3).map(id) {
+    let nodes = (0..3).map(id).map(|node| (node.to_string(), format!("{node}.{CLUSTER}")));
+    for (owner, name) in nodes.chain(clients.iter().map(|&it| (it.to_owned(), it.to_owned()))) {
         let key = KeyPair::generate()?;
-        let params = CertificateParams::new([format!("{node}.{CLUSTER}")])?;
-        fs::write(directory.join(format!("{node}.pem")), params.signed_by(&key, &issuer)?.pem())?;
-        fs::write(directory.join(format!("{node}.key")), key.serialize_pem())?;
+        let params = CertificateParams::new([name])?;
+        fs::write(directory.join(format!("{owner}.pem")), params.signed_by(&key, &issuer)?.pem())?;
+        fs::write(directory.join(format!("{owner}.key")), key.serialize_pem())?;
     }
     Ok(issuer.pem())
 }
@@ -57,14 +63,14 @@ fn issue(directory: &Path) -> Result<String, Box<dyn std::error::Error>> {
 fn renew<N: Stored>(setup: &Setup) -> Outcome {
     let root = tempfile::tempdir().map_err(text)?;
     let root = root.path();
-    let old_issuer = issue(&root.join("old")).map_err(text)?;
-    let new_issuer = issue(&root.join("new")).map_err(text)?;
+    let old_issuer = issue(&root.join("old"), &[]).map_err(text)?;
+    let new_issuer = issue(&root.join("new"), &[]).map_err(text)?;
     let install = |version: &str, files: &[&str]| {
         let copy = |file| fs::copy(root.join(version).join(file), root.join(file)).map(drop);
         files.iter().try_for_each(copy).map_err(text)
     };
     let check_certificate = |machines: &Machines<'_, N>, node, version: &str| {
-        let tls = load(&root.join(version), node).map_err(text)?;
+        let tls = load(&root.join(version), id(node)).map_err(text)?;
         let cluster = ClusterId::new(CLUSTER).map_err(text)?;
         let client = Remote::<N>::builder(cluster, machines.nodes()).tls(tls);
         let client = client.connect().map_err(text)?;

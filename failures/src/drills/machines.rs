@@ -123,13 +123,16 @@ impl<'a, N: Operated> Machines<'a, N> {
         #[cfg(feature = "processes")]
         let builder = match &self.setup.certificates {
             Some(directory) => {
-                builder.tls(super::certificates::load(directory, node).map_err(|error| {
+                builder.tls(super::certificates::load(directory, id(node)).map_err(|error| {
                     let source = io::Error::other(error);
                     StartError::System { attempt: "cannot load the certificate".into(), source }
                 })?)
             }
             None => builder,
         };
+        #[cfg(feature = "processes")]
+        let builder =
+            self.setup.roles.iter().fold(builder, |it, &(name, role)| it.grant(name, role));
         self.servers[node] = Some(builder.start()?);
         Ok(())
     }

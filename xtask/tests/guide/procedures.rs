@@ -39,6 +39,7 @@ const HEADINGS: &[(&str, Coverage)] = &[
     ("Settings that must match", Suite("change-setting", ALL)),
     ("Change N, R or W of `quorum`", Suite("change-quorums", QUORUM)),
     ("TLS and access control", Suite("renew-certificates", STORES)),
+    ("Roles", Suite("enforce-roles", STORES)),
     ("Roles", Test("command_without_its_role_exits_with_77", "raft/tests/cli/online.rs")),
     ("Clocks", Suite("wrong-clock", QUORUM)),
     ("Monitoring", NoProcedure),
