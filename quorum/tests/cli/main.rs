@@ -11,6 +11,7 @@ mod operations;
 mod pipeline;
 #[path = "../../../cluster/tests/support/program.rs"]
 mod program;
+mod redis_access;
 mod scan;
 #[cfg(unix)]
 mod storage;

@@ -1,11 +1,12 @@
 //! Tests of the options of the Redis port: TLS, passwords and lease reads.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 
 use crate::authority::Authority;
 use crate::commands::exchange;
-use crate::processes::{Nodes, Process, answers, free_addresses, output, raft};
+use crate::processes::{Nodes, Process, Redis, answers, free_addresses, output, raft};
 use crate::program::has;
 use crate::wait::eventually;
 
@@ -28,6 +29,23 @@ fn options(authority: &Authority) -> [String; 3] {
     fs::write(authority.path("password"), "\u{feff}sesame\r\n").expect("write");
     [("tls-cert", "redis.pem"), ("tls-key", "redis.key"), ("password-file", "password")]
         .map(|(option, file)| format!("--redis-{option}={}", authority.path(file).display()))
+}
+
+/// Replaces the certificate with one that OpenSSL accepts until `year`.
+fn renew(authority: &Authority, year: i32) {
+    // OpenSSL takes a certificate for self-signed if it has the same name as its issuer.
+    let mut params = rcgen::CertificateParams::default();
+    params.distinguished_name.push(rcgen::DnType::CommonName, "localhost");
+    params.not_after = rcgen::date_time_ymd(year, 1, 1);
+    authority.issue("redis", params);
+}
+
+/// Runs `redis-cli` over TLS with the arguments in `line`, and returns its output.
+fn redis_cli(authority: &Authority, front: SocketAddr, line: &str) -> String {
+    let mut client = Command::new("redis-cli");
+    client.args(["-h", "127.0.0.1", "-p", &front.port().to_string(), "--tls", "--no-auth-warning"]);
+    client.arg("--cacert").arg(authority.path("ca.pem")).args(line.split(' '));
+    output(client).1
 }
 
 #[test]
@@ -85,27 +103,57 @@ fn redis_cli_connects_with_tls_and_sees_a_renewed_certificate() {
     let nodes = Nodes::start_each(1, move |_| options.to_vec());
     let ping = |password: &str, expected: &str| {
         eventually(expected, || {
-            let mut client = Command::new("redis-cli");
-            client.args(["-h", "127.0.0.1", "-p", &nodes.fronts[0].port().to_string(), "--tls"]);
-            client.arg("--cacert").arg(authority.path("ca.pem")).args(["-a", password, "ping"]);
-            output(client).1.contains(expected).then_some(())
+            let line = format!("-a {password} ping");
+            redis_cli(&authority, nodes.fronts[0], &line).contains(expected).then_some(())
         });
     };
-    // OpenSSL takes a certificate for self-signed if it has the same name as its issuer.
-    let renew = |year| {
-        let mut params = rcgen::CertificateParams::default();
-        params.distinguished_name.push(rcgen::DnType::CommonName, "localhost");
-        params.not_after = rcgen::date_time_ymd(year, 1, 1);
-        authority.issue("redis", params);
-    };
     ping("sesame", "certificate verify failed");
-    renew(4000);
+    renew(&authority, 4000);
     ping("sesame", "PONG");
     ping("wrong", "NOAUTH");
     fs::write(authority.path("redis.pem"), "truncated").expect("write");
     ping("sesame", "PONG");
-    renew(2020);
+    renew(&authority, 2020);
     ping("sesame", "certificate verify failed");
+}
+
+#[test]
+fn tls_and_the_password_are_required_across_a_leader_kill_and_restart() {
+    if !has("redis-cli") {
+        return;
+    }
+    let authority = Authority::new();
+    let options = options(&authority);
+    renew(&authority, 4000);
+    let mut nodes = Nodes::start_each(3, move |_| options.to_vec());
+    let fronts = nodes.fronts.clone();
+    let ask = |place: usize, line: &str| redis_cli(&authority, fronts[place], line);
+    let await_reply = |place, line: &str, expected: &str| {
+        eventually(&format!("{line} is not {expected}"), || {
+            (ask(place, &format!("-a sesame {line}")).trim() == expected).then_some(())
+        });
+    };
+    let check = |place, key: &str| {
+        await_reply(place, &format!("set {key} blue"), "OK");
+        for line in ["set refused 1", "-a wrong set refused 1"] {
+            let said = ask(place, line);
+            assert!(said.contains("NOAUTH"), "{line}: {said}");
+        }
+        let mut plain = Redis::connect(fronts[place]).expect("connect");
+        let replies = plain.ask_all(&[&["AUTH", "sesame"], &["SET", "refused", "1"]]);
+        assert_eq!(replies, None, "the node serves a client without TLS");
+        await_reply(place, "exists refused", "0");
+    };
+    (0..3).for_each(|place| check(place, "before"));
+    let leads = |&place: &usize| {
+        ask(place, "-a sesame info").contains(&format!("n{}:role=Leader", place + 1))
+    };
+    let leader = eventually("no leader", || (0..3).find(leads));
+    nodes.kill(leader);
+    (1..3).for_each(|offset| check((leader + offset) % 3, "during"));
+    nodes.boot(leader);
+    (0..3).for_each(|place| check(place, "after"));
+    await_reply(leader, "exists before during after", "3");
 }
 
 #[test]
