@@ -14,6 +14,7 @@ mod guarded;
 mod mutants;
 mod options;
 mod orders;
+mod roles;
 mod solo;
 mod support;
 mod textbook;

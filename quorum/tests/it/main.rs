@@ -26,6 +26,7 @@ mod replies;
 mod restart;
 mod rig;
 mod ring;
+mod roles;
 mod schedules;
 mod siblings;
 mod simulation;
