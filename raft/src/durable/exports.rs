@@ -1,6 +1,6 @@
 //! The snapshots that a node is sending to followers and to backup clients.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use cluster::{EffectsOf, NodeId, Now, RequestId, Timestamp};
@@ -18,9 +18,15 @@ use crate::{Raft, Service, StateMachine};
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of concurrent backups.
 const BACKUPS_MAX: usize = 4;
+/// The number of closed snapshots whose ids are remembered.
+const CLOSED_MAX: usize = 64;
 
 #[derive(Default)]
-pub(super) struct Exports(BTreeMap<u64, Export>);
+pub(super) struct Exports {
+    open: BTreeMap<u64, Export>,
+    /// The ids of the latest closed snapshots. A delayed request with such an id must not replace a newer snapshot.
+    closed: VecDeque<u64>,
+}
 
 struct Export {
     receiver: Receiver,
@@ -70,9 +76,10 @@ impl Exports {
         out: &mut Out<S>,
     ) {
         let receiver = Receiver::Peer(from);
-        if offset == 0 && !self.0.contains_key(&id) && !core.is_witness() {
+        let is_new = !self.open.contains_key(&id) && !self.closed.contains(&id);
+        if offset == 0 && is_new && !core.is_witness() {
             self.close_if(runner, out, |_, export| export.receiver == receiver);
-            self.0.insert(id, Export { receiver, stage: Stage::Wanted, used_at: now.monotonic });
+            self.open.insert(id, Export { receiver, stage: Stage::Wanted, used_at: now.monotonic });
         }
         let fetched = self.fetch(now, id, offset, runner);
         deliver(receiver, id, fetched, core, out);
@@ -86,13 +93,13 @@ impl Exports {
         id: u64,
         out: &mut Out<S>,
     ) {
-        let backups = self.0.values().filter(|it| matches!(it.receiver, Receiver::Client(_)));
+        let backups = self.open.values().filter(|it| matches!(it.receiver, Receiver::Client(_)));
         if backups.count() >= BACKUPS_MAX {
             let why = format!("{BACKUPS_MAX} other backups are in progress");
             return respond(request, Reply::Refused(why), out);
         }
         let receiver = Receiver::Client(Some(request));
-        self.0.insert(id, Export { receiver, stage: Stage::Wanted, used_at: now.monotonic });
+        self.open.insert(id, Export { receiver, stage: Stage::Wanted, used_at: now.monotonic });
     }
 
     /// Handles a backup client's request for a part. If the part is not ready, the first such request waits for it.
@@ -104,7 +111,7 @@ impl Exports {
         runner: &mut Runner<S>,
         out: &mut Out<S>,
     ) {
-        match (self.fetch(now, id, offset, runner), self.0.get_mut(&id)) {
+        match (self.fetch(now, id, offset, runner), self.open.get_mut(&id)) {
             (Fetched::Started, Some(Export { receiver: Receiver::Client(waiting), .. })) => {
                 *waiting = Some(request);
             }
@@ -119,7 +126,7 @@ impl Exports {
         offset: u64,
         runner: &mut Runner<S>,
     ) -> Fetched {
-        let Some(export) = self.0.get_mut(&id) else { return Fetched::Gone };
+        let Some(export) = self.open.get_mut(&id) else { return Fetched::Gone };
         export.used_at = now.monotonic;
         match &export.stage {
             Stage::Wanted | Stage::Reading => Fetched::Pending,
@@ -141,7 +148,7 @@ impl Exports {
 // The life cycle of a snapshot.
 impl Exports {
     pub(super) fn is_wanted(&self) -> bool {
-        self.0.values().any(|export| matches!(export.stage, Stage::Wanted))
+        self.open.values().any(|export| matches!(export.stage, Stage::Wanted))
     }
 
     /// Opens the snapshots that are wanted. The machine must have committed the applied index of `core`.
@@ -152,7 +159,9 @@ impl Exports {
         runner: &mut Runner<S>,
         out: &mut Out<S>,
     ) -> Result<(), String> {
-        for (&id, export) in self.0.iter_mut().filter(|(_, it)| matches!(it.stage, Stage::Wanted)) {
+        for (&id, export) in
+            self.open.iter_mut().filter(|(_, it)| matches!(it.stage, Stage::Wanted))
+        {
             let bookmark = Bookmark::of(core);
             let header = match export.take_receiver() {
                 Receiver::Client(Some(request)) => {
@@ -176,7 +185,7 @@ impl Exports {
         core: &Raft<S>,
         out: &mut Out<S>,
     ) {
-        let Some(export) = self.0.get_mut(&id) else { return };
+        let Some(export) = self.open.get_mut(&id) else { return };
         let fetched;
         (export.stage, fetched) = match part {
             Ok(part) => (Stage::Ready(part.clone()), Fetched::Part(part)),
@@ -213,7 +222,7 @@ impl Exports {
         out: &mut Out<S>,
         closes: impl Fn(u64, &Export) -> bool,
     ) {
-        self.0.retain(|&id, export| {
+        self.open.retain(|&id, export| {
             if !closes(id, export) {
                 return true;
             }
@@ -221,6 +230,8 @@ impl Exports {
                 respond(request, Reply::Gone, out);
             }
             runner.submit(Job::Close(id));
+            self.closed.push_front(id);
+            self.closed.truncate(CLOSED_MAX);
             false
         });
     }

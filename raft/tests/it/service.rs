@@ -1,5 +1,6 @@
 //! Services with a durable machine on SQLite, on real servers and files.
 
+mod exports;
 mod machine;
 mod nodes;
 mod servers;
