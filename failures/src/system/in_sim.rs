@@ -1,0 +1,328 @@
+//! Runs a pattern in the simulator, and checks its invariants after each step.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use cluster::sim::{self, HeldMessage, Sim, Stepped, TraceEvent};
+use cluster::{
+    Cluster, Completion, Fault, InvalidConfig, Members, Node, NodeId, NodeState, RequestId,
+    Timestamp, Unsupported,
+};
+
+use super::{Kept, Pattern, Seen, SystemUnderTest, Variant};
+use crate::checkers::guarantee::{Guarantee, Violation};
+use crate::implementation::Setting;
+use crate::native::Native;
+use crate::native::handover::HandoverClient;
+use crate::operations::{Answer, Op, node_list};
+use crate::scenario::manual::Delivery;
+use crate::settings::{Draws, Settings};
+use crate::sometimes::Marks;
+use crate::view::NodeView;
+
+/// A [`Pattern`] that runs in the simulator.
+pub struct InSim<P: Pattern> {
+    pub(crate) variant: Variant<P::Node>,
+    sim: Sim<P::Node>,
+    watch: Watch<P>,
+    native: Option<Native<P::Node>>,
+    /// The arguments that `sim` was built from.
+    origin: (<P::Node as Node>::Config, Members, sim::Options),
+    latencies: Vec<(NodeId, NodeId, RangeInclusive<Duration>)>,
+}
+
+/// The observer that checks invariants after each step of a simulation.
+struct Watch<P: Pattern> {
+    /// The number of records that each member had discarded at its last recovery check.
+    forgotten: Vec<usize>,
+    monitor: P::Monitor,
+    marks: Marks,
+    violations: Vec<Violation>,
+}
+
+impl<P: Pattern> InSim<P> {
+    /// Starts a simulated cluster with the given `setting`.
+    ///
+    /// # Errors
+    /// Returns an error if the node rejects the configuration.
+    pub fn start(
+        config: <P::Node as Node>::Config,
+        setting: &Setting,
+    ) -> Result<Self, InvalidConfig> {
+        let members = Members::first(setting.nodes)?;
+        let watch = Watch {
+            forgotten: vec![0; members.count()],
+            monitor: P::Monitor::default(),
+            marks: Marks::default(),
+            violations: Vec::new(),
+        };
+        let origin = (config.clone(), members.clone(), setting.sim.clone());
+        let sim = Sim::new(config, members, setting.sim.clone())?;
+        let variant = Variant::of::<P>();
+        Ok(Self { variant, sim, watch, native: None, origin, latencies: Vec::new() })
+    }
+
+    pub(crate) fn with(self, variant: Variant<P::Node>) -> Self {
+        Self { variant, ..self }
+    }
+
+    /// Sets the latency between two nodes that are far apart.
+    pub(crate) fn set_latency(
+        &mut self,
+        one: NodeId,
+        other: NodeId,
+        latency: RangeInclusive<Duration>,
+    ) {
+        self.sim.set_latency(one, other, latency.clone());
+        self.latencies.push((one, other, latency));
+    }
+}
+
+impl<P: Pattern> Watch<P> {
+    fn check_step(&mut self, sim: &Sim<P::Node>, step: Stepped) {
+        let Stepped::Node(id) = step else { return };
+        let leaders = sim.members().iter().filter(|&&id| sim.peek(id).leads());
+        // Only the node that took a step can have become a leader.
+        if sim.peek(id).leads() && leaders.clone().count() > 1 {
+            let leaders = node_list(&Vec::from_iter(leaders.copied()));
+            let what = format!("{leaders} act as leader at once, at {:?}", sim.now());
+            self.report(Violation::new(Guarantee::NoSplitBrain, what));
+            self.marks.set(0);
+        }
+        self.check_compaction(sim, id);
+        let Some(stepped) = seen(sim, id) else { return };
+        let result = P::observe(&mut self.monitor, stepped, &mut running(sim));
+        self.note(sim, result);
+    }
+
+    /// Runs the recovery check for node `id` if the node has compacted its log since the last check.
+    fn check_compaction(&mut self, sim: &Sim<P::Node>, id: NodeId) {
+        let Some(place) = sim.members().iter().position(|&it| it == id) else { return };
+        let forgotten = sim.forgotten(id);
+        if std::mem::replace(&mut self.forgotten[place], forgotten) < forgotten {
+            self.check_recovery(sim, id);
+        }
+    }
+
+    /// Boots a copy of the node from its writes, and compares the copy with the running node.
+    fn check_recovery(&mut self, sim: &Sim<P::Node>, id: NodeId) {
+        let (Some(node), Some(recovered)) = (sim.node(id), sim.recovered(id)) else { return };
+        let result = match recovered {
+            Ok(recovered) => P::recovers(node, recovered),
+            Err(refusal) => {
+                let what = format!("{id} would refuse to start: {refusal}");
+                Err(Violation::new(Guarantee::Availability, what))
+            }
+        };
+        self.note(sim, result);
+    }
+
+    /// Records the violation in `result`, if any, with the current time.
+    fn note(&mut self, sim: &Sim<P::Node>, result: Result<(), Violation>) {
+        if let Err(Violation { guarantee, what }) = result {
+            let what = format!("{what}, at {:?}", sim.now());
+            self.report(Violation { guarantee, what });
+        }
+    }
+
+    /// Marks the rare state that sending `request` reaches.
+    fn note_asked(&mut self, request: &<P::Node as Node>::Request) {
+        if let Some(state) = P::asked(request) {
+            self.marks.set(state);
+        }
+    }
+
+    /// Marks the rare states that the gauges of the running nodes indicate.
+    fn mark_gauges(sim: &Sim<P::Node>, marks: &mut Marks) {
+        for node in sim.members().iter().filter_map(|&id| sim.node(id)) {
+            P::notice_gauges(&node.gauges(), marks);
+        }
+    }
+
+    fn report(&mut self, violation: Violation) {
+        if self.violations.iter().all(|known| known.guarantee != violation.guarantee) {
+            self.violations.push(violation);
+        }
+    }
+}
+
+fn running<N: Node>(sim: &Sim<N>) -> impl Iterator<Item = Seen<'_, N>> {
+    sim.members().iter().filter_map(|&id| seen(sim, id))
+}
+
+fn seen<N: Node>(sim: &Sim<N>, id: NodeId) -> Option<Seen<'_, N>> {
+    Some((id, sim.node(id)?, sim.clock(id)))
+}
+
+impl<P: Pattern> Cluster for InSim<P> {
+    type Request = Op;
+    type Response = Answer;
+
+    fn members(&self) -> &[NodeId] {
+        self.sim.members()
+    }
+
+    fn now(&self) -> Timestamp {
+        self.sim.now()
+    }
+
+    fn submit(&mut self, node: NodeId, request: Op) -> RequestId {
+        let request = (self.variant.request)(request);
+        self.watch.note_asked(&request);
+        self.sim.submit(node, request)
+    }
+
+    fn poll(&mut self, until: Timestamp) -> Option<Completion<Answer>> {
+        loop {
+            let wake = self.native.as_ref().map(Native::wake).filter(|wake| *wake <= until);
+            let watch = &mut self.watch;
+            let next = wake.unwrap_or(until);
+            let completion = self.sim.poll_observed(next, |sim, step| watch.check_step(sim, step));
+            match (completion, &mut self.native) {
+                (Some(completion), Some(native)) if native.awaits(completion.request) => {
+                    let result = native.answered(&self.sim, completion);
+                    self.watch.note(&self.sim, result);
+                }
+                (Some(completion), _) => return Some(self.variant.translate(completion)),
+                (None, Some(native)) if wake.is_some() => {
+                    native.act(&mut self.sim, |request| self.watch.note_asked(request));
+                }
+                (None, _) => return None,
+            }
+        }
+    }
+
+    fn state(&mut self, node: NodeId) -> NodeState {
+        self.sim.state(node)
+    }
+
+    fn inject(&mut self, fault: &Fault) -> Result<(), Unsupported> {
+        // Read the gauges first, because a crash resets them.
+        Watch::<P>::mark_gauges(&self.sim, &mut self.watch.marks);
+        match fault {
+            Fault::Crash { node } => self.watch.check_recovery(&self.sim, *node),
+            Fault::PowerLoss => {
+                for &id in self.sim.members() {
+                    self.watch.check_recovery(&self.sim, id);
+                }
+            }
+            _ => {}
+        }
+        if let (Fault::Wipe { .. } | Fault::Rot { .. }, Some(native)) = (fault, &mut self.native) {
+            native.note_lost_disk();
+        }
+        self.sim.inject(fault)?;
+        // A restarted or resumed node may have taken a step.
+        for &id in self.sim.members() {
+            self.watch.check_step(&self.sim, Stepped::Node(id));
+        }
+        Ok(())
+    }
+}
+
+impl<P: Pattern> SystemUnderTest for InSim<P> {
+    fn violations(&self) -> &[Violation] {
+        &self.watch.violations
+    }
+
+    fn settled(&self) -> Option<bool> {
+        Some(P::settled(&mut running(&self.sim)))
+    }
+
+    fn converged(&self) -> Option<Result<(), String>> {
+        Some(P::converged(&mut running(&self.sim)))
+    }
+
+    fn durable(&self, node: NodeId) -> Option<usize> {
+        Some(self.sim.durable(node).len())
+    }
+
+    fn refusal(&self, node: NodeId) -> Option<String> {
+        self.sim.refusal(node).map(ToString::to_string)
+    }
+
+    fn kept(&self, node: NodeId) -> Vec<Kept> {
+        seen(&self.sim, node).map(P::kept).unwrap_or_default()
+    }
+
+    fn view(&self, node: NodeId) -> Option<NodeView> {
+        seen(&self.sim, node).map(P::view)
+    }
+
+    fn control_messages(&mut self, delivery: Delivery) -> Result<(), Unsupported> {
+        let check = |was_held: bool, number: u64| {
+            let fault = format!("the step for message {number}");
+            was_held.then_some(()).ok_or(Unsupported { fault, reason: "the message is not held" })
+        };
+        match delivery {
+            Delivery::Hold => self.sim.hold_messages(),
+            Delivery::Release => self.sim.release_messages(),
+            Delivery::Deliver(number) => check(self.sim.deliver_held(number), number.0)?,
+            Delivery::Drop(number) => check(self.sim.drop_held(number), number.0)?,
+        }
+        Ok(())
+    }
+
+    fn held_messages(&self) -> Option<Vec<HeldMessage>> {
+        self.sim.held_messages()
+    }
+
+    fn next_io(&self) -> Option<Timestamp> {
+        self.sim.next_io()
+    }
+
+    fn sometimes(&self) -> (&'static [&'static str], Marks) {
+        let mut marks = self.watch.marks.and(P::marks(&self.watch.monitor));
+        Watch::<P>::mark_gauges(&self.sim, &mut marks);
+        (P::SOMETIMES, marks)
+    }
+
+    fn digest(&self) -> Option<u64> {
+        Some(self.sim.digest())
+    }
+
+    fn events(&self) -> u64 {
+        self.sim.events()
+    }
+
+    fn start_native(&mut self, seed: u64) {
+        self.native = (self.variant.native)().map(|client| Native::new(client, seed));
+    }
+
+    fn start_handovers(&mut self, seed: u64) {
+        let client = P::farewell().map(|request| Box::new(HandoverClient::new(request)));
+        self.native = client.map(|client| Native::new(client, seed));
+    }
+
+    fn draw_settings(&mut self, seed: u64) -> Result<Settings, InvalidConfig> {
+        let (config, members, options) = self.origin.clone();
+        let (config, settings) =
+            (self.variant.vary)(Draws::new(config, members.count(), seed)).finish();
+        if !settings.drawn.is_empty() {
+            self.sim = Sim::new(config, members, options)?;
+            for (one, other, latency) in self.latencies.clone() {
+                self.sim.set_latency(one, other, latency);
+            }
+        }
+        Ok(settings)
+    }
+
+    fn finish_native(&mut self) {
+        if let Some(native) = &mut self.native {
+            let result = native.finish(&self.sim);
+            self.watch.note(&self.sim, result);
+        }
+    }
+
+    fn is_native_finished(&self) -> bool {
+        self.native.as_ref().is_none_or(Native::finished)
+    }
+
+    fn start_trace(&mut self) {
+        self.sim.start_trace();
+    }
+
+    fn take_trace(&mut self) -> Vec<TraceEvent> {
+        self.sim.take_trace()
+    }
+}
