@@ -2,13 +2,16 @@
 
 use std::fs;
 use std::io::{Read, Write};
-use std::time::SystemTime;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
 
+use cluster::call::{CallError, Caller};
 use cluster::store::{Journal, Store};
-use cluster::{Members, NodeId};
-use raft::backup::{Error, Reader, Reply, Request, Restore, download, save};
+use cluster::{Extended, Members, Node, NodeId, Port, ReplyTo};
+use raft::backup::{Error, Reader, Reply, Request, Restore, download, download_from, save};
 use raft::recovery::{RecoveryError, Survivor};
-use raft::{Config, Group};
+use raft::service::{ServiceReply, ServiceRequest};
+use raft::{Config, Group, Service};
 
 use crate::counter::{Command, Counter, Query};
 use crate::manual_cluster::n;
@@ -23,8 +26,7 @@ const VERSION_1: &[u8] = b"RAFTBKUP\x01\0\0\0\
 
 /// Downloads from a node that answers the reads with `replies`.
 fn backup_of(replies: impl IntoIterator<Item = Reply>) -> Result<Vec<u8>, Error> {
-    let manifest = postcard::from_bytes(b"\x04raft\x02\x05\x09").unwrap();
-    let mut replies = [Reply::Begun { export: 1, manifest }].into_iter().chain(replies);
+    let mut replies = [begun()].into_iter().chain(replies);
     let (mut file, mut last) = (Vec::new(), Request::Begin);
     let send = |request| {
         last = request;
@@ -34,6 +36,10 @@ fn backup_of(replies: impl IntoIterator<Item = Reply>) -> Result<Vec<u8>, Error>
     assert_eq!(last, Request::Close { export: 1 });
     assert_eq!(summary?, Reader::new(&file[..], "raft")?.verify()?);
     Ok(file)
+}
+
+fn begun() -> Reply {
+    Reply::Begun { export: 1, manifest: postcard::from_bytes(b"\x04raft\x02\x05\x09").unwrap() }
 }
 
 fn data(bytes: &[u8]) -> Reply {
@@ -56,6 +62,47 @@ fn format_is_stable() {
 fn chunk_larger_than_a_block_is_split() {
     let state = vec![7; (1 << 20) + 1];
     assert!(read(&backup_of([data(&state)]).unwrap()).unwrap() == state);
+}
+
+type PendingReply = ReplyTo<<Service<Counter> as Node>::Response>;
+
+/// A node that begins a backup immediately, and leaves all other requests pending.
+struct SlowNode {
+    members: [NodeId; 1],
+    pending: Mutex<Vec<(Request, PendingReply)>>,
+}
+
+impl Port<Service<Counter>> for SlowNode {
+    fn members(&self) -> &[NodeId] {
+        &self.members
+    }
+
+    fn submit(&self, _: NodeId, request: <Service<Counter> as Node>::Request, reply: PendingReply) {
+        match request.into_released() {
+            Err(ServiceRequest::Backup(Request::Begin)) => {
+                reply.complete(Ok(Extended::Extension(ServiceReply::Backup(begun()))));
+            }
+            Err(ServiceRequest::Backup(request)) => {
+                self.pending.lock().unwrap().push((request, reply))
+            }
+            other => panic!("expected a backup request, got {other:?}"),
+        }
+    }
+}
+
+/// A second request would discard the reply to the first, so a slow chunk would never arrive.
+#[test]
+fn slow_chunk_is_requested_once_and_gets_the_whole_timeout() {
+    let node = Arc::new(SlowNode { members: [n(1)], pending: Mutex::default() });
+    let timeout = Duration::from_millis(300);
+    let error = download_from(&Caller::over(node.clone()), timeout, Vec::new()).unwrap_err();
+    assert!(
+        matches!(error, Error::Call(CallError::Unknown { waited, .. }) if waited >= timeout),
+        "{error}"
+    );
+    let pending = std::mem::take(&mut *node.pending.lock().unwrap());
+    let requests = Vec::from_iter(pending.into_iter().map(|(request, _)| request));
+    assert_eq!(requests, [Request::Read { export: 1, offset: 0 }]);
 }
 
 #[test]
