@@ -141,10 +141,10 @@ impl Args {
         Ok(true)
     }
 
-    /// Returns `true` if the arguments name the `net` runtime or its drill.
+    /// Returns `true` if the arguments name the `net` runtime or one of its drills.
     pub(super) fn selects_net(&self) -> bool {
         self.world.iter().any(|it| it == World::Net.name())
-            || self.drill.iter().any(|it| it == drills::RENEW_CERTIFICATES)
+            || self.drill.iter().any(|it| drills::NEED_TLS.contains(&it.as_str()))
     }
 }
 
@@ -175,10 +175,10 @@ fn implementation_names() -> Vec<&'static str> {
     ours.chain(RIVALS).chain(BACKENDS).collect()
 }
 
-/// Returns the names of all drills, each once, including the drill that needs the `processes` feature.
+/// Returns the names of all drills, each once, including those that need the `processes` feature.
 fn drill_names() -> Vec<&'static str> {
     let mut names: Vec<_> = drills::all().iter().map(|drill| drill.name).collect();
-    names.push(drills::RENEW_CERTIFICATES);
+    names.extend(drills::NEED_TLS);
     names.sort_unstable();
     names.dedup();
     names
