@@ -89,6 +89,10 @@ fn normalize(
                 }
             }
         } else if let Some(subcommand) = command.find_subcommand(text.trim_end_matches('\r')) {
+            // Only global options may follow the subcommand.
+            let is_missing = |arg: &&Arg| !arg.is_global_set() && !given.contains(&arg.get_id());
+            let missing = command.get_arguments().filter(is_missing);
+            normal.extend(missing.filter_map(|arg| variable_as_option(arg, variable)));
             (command, position) = (subcommand, 0);
             normal.push(subcommand.get_name().into());
         } else if let Some(arg) =
@@ -101,17 +105,21 @@ fn normalize(
             normal.push(word);
         }
     }
-    // clap reads variables itself, so a variable that needs rewriting is passed as its option.
-    for arg in command.get_arguments().filter(|arg| !given.contains(&arg.get_id())) {
-        if let Some((long, typed)) = arg.get_long().zip(arg.get_env().and_then(variable)) {
-            let rewritten = value(arg, typed.clone());
-            if rewritten != typed && !rewritten.is_empty() {
-                normal.push(assignment(&format!("--{long}"), &rewritten));
-            }
-        }
-    }
+    let missing = command.get_arguments().filter(|arg| !given.contains(&arg.get_id()));
+    normal.extend(missing.filter_map(|arg| variable_as_option(arg, variable)));
     normal.extend(words);
     normal
+}
+
+/// Returns the variable of `arg` as an option if its value needs rewriting, because clap reads variables itself.
+fn variable_as_option(
+    arg: &Arg,
+    variable: &impl Fn(&OsStr) -> Option<OsString>,
+) -> Option<OsString> {
+    let (long, typed) = (arg.get_long()?, variable(arg.get_env()?)?);
+    let rewritten = value(arg, typed.clone());
+    (rewritten != typed && !rewritten.is_empty())
+        .then(|| assignment(&format!("--{long}"), &rewritten))
 }
 
 /// Returns the option of `command` with this name, which includes its dashes.
@@ -194,6 +202,17 @@ mod tests {
             #[arg(last = true)]
             command: Vec<OsString>,
         },
+        Members {
+            #[arg(long, env = "TEST_VOTERS", value_delimiter = ',', value_parser = node)]
+            voters: Vec<NodeId>,
+            #[command(subcommand)]
+            action: Action,
+        },
+    }
+
+    #[derive(PartialEq, Debug, clap::Subcommand)]
+    enum Action {
+        List,
     }
 
     fn parsed(words: &[&str], variables: &[(&str, &str)]) -> Result<Program, String> {
@@ -229,6 +248,7 @@ mod tests {
         let variables = [("TEST_VOTERS", "\"1, 2,\"\r"), ("TEST_FILE", "\r")];
         assert_eq!(parsed(&["run"], &variables), strict("run --voters 1,2"));
         assert_eq!(parsed(&["run", "--voters", "3"], &variables), strict("run --voters 3"));
+        assert_eq!(parsed(&["members", "list"], &variables), strict("members --voters 1,2 list"));
     }
 
     #[test]
