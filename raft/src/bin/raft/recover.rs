@@ -13,8 +13,13 @@ pub(crate) struct Recover {
     left: RecoverArgs,
     /// Delete the write at this index from the log, even if it was acknowledged to a client. This is a last resort for
     /// a command that no build can read: first try the build that wrote it. Repeat this on every node
-    #[arg(long, value_name = "INDEX")]
+    #[arg(long, value_name = "INDEX", value_parser = index)]
     skip: Option<u64>,
+}
+
+/// Parses a log index as a number, or as error messages print it: `i103`.
+fn index(text: &str) -> Result<u64, std::num::ParseIntError> {
+    text.strip_prefix(['i', 'I']).unwrap_or(text).parse()
 }
 
 pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<()> {
