@@ -81,8 +81,12 @@ impl LayoutManager {
             if names_current && !names_next {
                 return Ok(Plan::Abort);
             }
+            let first = match names_current {
+                true => "restart the nodes with their previous zones, and then ",
+                false => "",
+            };
             return Err(format!(
-                "a change is in progress and is waiting for {:?}: to abort it, ask for the current layout ({})",
+                "a change is in progress and is waiting for {:?}: to abort it, {first}ask for the current layout ({})",
                 self.unfilled(env, next),
                 list(&current.nodes()),
             ));
