@@ -51,7 +51,8 @@
 //! first thread reads the requests, calls the store and writes the replies ("Leader/Followers", Schmidt et al., 2000).
 //! A single request is therefore never handed to another thread. The last free thread does not call the store. It
 //! accepts clients, answers requests that do not need the store, and queues the rest for the first thread that becomes
-//! free.
+//! free. For a fast store that [gathers](Store::GATHERS) requests, the next thread takes over only if the first thread
+//! has not returned within a millisecond.
 //!
 //! # Protocol support
 //! The server supports RESP versions 2 and 3
@@ -95,8 +96,10 @@ mod concurrent;
 mod connection;
 mod connections;
 mod dispatcher;
+mod handover;
 mod heartbeat;
 mod info;
+mod limits;
 mod options;
 mod pattern;
 mod pipeline;
@@ -117,6 +120,7 @@ pub use command::Command;
 pub use concurrent::side_by_side;
 pub use heartbeat::Heartbeat;
 pub use info::about_server;
+pub use limits::Limits;
 pub use options::{Condition, ExpireIf, Expiry, float, integer};
 pub use pattern::matches;
 #[doc(hidden)]
@@ -125,7 +129,7 @@ pub use pipeline::{Pipeline, together};
 pub use reply::{Answer, Reply};
 pub use scan::{Scan, prefix};
 pub use security::Security;
-pub use server::{Limits, Server};
+pub use server::Server;
 pub use table::OPTIONAL_COMMANDS;
 pub use transaction::Transaction;
 pub use typed::{Eval, TypedCommand};
@@ -172,6 +176,9 @@ pub trait Store: Send + Sync + 'static {
     ///
     /// While the store is busy, new requests wait until as many clients are waiting as are being served, until the
     /// store finishes, or until a [timeout](Limits::gathering_max) expires.
+    ///
+    /// If the last call to the store took less than a millisecond, the server reads no new requests during the first
+    /// millisecond of a batch, which saves thread wake-ups. A timeout below a millisecond also shortens this time.
     const GATHERS: bool = false;
 
     /// The approximate number of request bytes per client in one turn. A larger value suits [`side_by_side`], which

@@ -5,6 +5,9 @@ use std::time::Instant;
 
 use crate::{Answer, Command, REPLY_MAX, Reply, TURN_MAX};
 
+/// The capacity that an empty pipeline retains, so that a single command needs no allocation.
+const COMMANDS_KEPT: usize = 4;
+
 /// The unanswered commands of one client, in request order. A store [takes](Self::take) the commands one at a time and
 /// [replies](Self::reply) to each.
 ///
@@ -137,7 +140,7 @@ impl<S> Pipeline<S> {
         (self.taken, self.held) = (0, 0);
         self.restart_wait();
         // Release the memory left over from a long pipeline.
-        self.commands.shrink_to_fit();
+        self.commands.shrink_to(COMMANDS_KEPT);
         answers
     }
 }

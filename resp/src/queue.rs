@@ -8,7 +8,7 @@ use crate::connection::{Connection, Progress};
 use crate::{Limits, Store};
 
 /// A connection that needs the store, with the action that it requires afterwards.
-pub(crate) type Asking<S> = (Token, Connection<S>, Progress);
+pub(crate) type Asking<S> = (Token, Box<Connection<S>>, Progress);
 
 /// A class of requests that is served by a dedicated thread.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -16,48 +16,11 @@ use socket2::{SockRef, TcpKeepalive};
 
 use crate::connection::{Connection, PIECE, Progress};
 use crate::connections::Connections;
+use crate::handover::Handover;
 use crate::queue::{Asking, Lane, Queue};
 use crate::reply::Protocol;
 use crate::security::Login;
-use crate::{Heartbeat, Reply, Security, Store};
-
-/// The resource limits of a server.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Limits {
-    /// The maximum number of connections. Further clients receive an error and are disconnected. The default is 1024.
-    pub connections_max: usize,
-    /// The maximum length of a request, in bytes. The default is 16 MiB.
-    pub request_max: usize,
-    /// The maximum number of words (command name and arguments) in a request. The default is 65 536.
-    pub words_max: usize,
-    /// The number of threads that serve connections. Values below 2 are treated as 2. The default is 4.
-    ///
-    /// One thread is always free to accept clients and to answer requests that do not need the store. The other threads
-    /// may call the store concurrently, each with a batch of all clients waiting at that time. There is an additional
-    /// thread for `INFO`, and another for [slow](Store::SLOW) commands.
-    pub threads: usize,
-    /// The maximum time that requests wait for a batch to fill, if the store [gathers](Store::GATHERS) requests. The
-    /// time is measured from the start of the previous batch. The default is 10 ms.
-    pub gathering_max: Duration,
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self {
-            connections_max: 1024,
-            request_max: 16 << 20,
-            words_max: 1 << 16,
-            threads: 4,
-            gathering_max: Duration::from_millis(10),
-        }
-    }
-}
-
-impl Limits {
-    pub(crate) fn thread_count(&self) -> usize {
-        self.threads.max(THREADS_MIN)
-    }
-}
+use crate::{Heartbeat, Limits, Reply, Security, Store};
 
 /// The idle time after which TCP keepalive probes a client.
 const QUIET_MAX: Duration = Duration::from_secs(60);
@@ -67,10 +30,13 @@ const GRACE: Duration = Duration::from_secs(2);
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 /// The maximum number of events per poll.
 const EVENTS: usize = 1024;
-/// The minimum number of threads: one to accept clients, and one to call the store.
-const THREADS_MIN: usize = 2;
+/// The maximum time for which no thread polls, if the store gathers requests.
+const HANDOVER_DELAY: Duration = Duration::from_millis(1);
 const LISTENER: Token = Token(usize::MAX);
 const WAKER: Token = Token(usize::MAX - 1);
+
+/// The connections that a thread has checked out. They are boxed because each request moves them several times.
+type Batch<S> = Vec<(Token, Box<Connection<S>>)>;
 
 /// A server that serves a [`Store`] to Redis clients on a small pool of threads.
 ///
@@ -94,11 +60,12 @@ struct Shared<S: Store> {
     store: S,
     limits: Limits,
     security: Security,
-    connections: Connections<Connection<S>>,
+    connections: Connections<Box<Connection<S>>>,
     /// The number of clients accepted so far.
     admitted: AtomicU64,
     /// The poller, locked by the thread that is polling the sockets.
     poller: Mutex<Poller>,
+    handover: Handover,
     queue: Mutex<Queue<S>>,
     /// Wakes the lane threads.
     lane_asked: Condvar,
@@ -149,6 +116,8 @@ impl Server {
         let waker = Waker::new(&registry, WAKER)?;
         let (listener, events) = (Some(listener), Events::with_capacity(EVENTS));
         let poller = Mutex::new(Poller { poll, events, listener, accept_failed: false });
+        let gathering = if S::GATHERS { limits.gathering_max } else { Duration::ZERO };
+        let handover = Handover::new(gathering.min(HANDOVER_DELAY));
         let threads = limits.thread_count();
         let (connections, closed) = (Connections::new(), AtomicBool::new(false));
         let queue = Mutex::new(Queue::new());
@@ -160,6 +129,7 @@ impl Server {
             connections,
             admitted: AtomicU64::new(0),
             poller,
+            handover,
             queue,
             lane_asked: Condvar::new(),
             alarms,
@@ -281,7 +251,8 @@ impl<S: Store> Shared<S> {
 
     /// Waits until a connection is ready or the queue is due to be served, and adds the ready connections to `batch`.
     /// Returns `false` once the server is closed.
-    fn wait(&self, batch: &mut Vec<(Token, Connection<S>)>) -> bool {
+    fn wait(&self, batch: &mut Batch<S>) -> bool {
+        let _role = self.handover.acquire();
         let mut poller = self.poller();
         if self.closed.load(Ordering::SeqCst) {
             return false;
@@ -299,12 +270,7 @@ impl<S: Store> Shared<S> {
     }
 
     /// Polls with the timeout `rest`, accepts new clients, and adds the ready connections to `batch`.
-    fn poll(
-        &self,
-        poller: &mut Poller,
-        rest: Option<Duration>,
-        batch: &mut Vec<(Token, Connection<S>)>,
-    ) {
+    fn poll(&self, poller: &mut Poller, rest: Option<Duration>, batch: &mut Batch<S>) {
         let Poller { poll, events, .. } = poller;
         let polled = poll.poll(events, rest);
         Heartbeat::current().set_busy();
@@ -364,7 +330,7 @@ impl<S: Store> Shared<S> {
             if !connection.is_logged_in() {
                 connection.expect_login_by(self.set_alarm(token, self.security.login_timeout));
             }
-            Ok(connection)
+            Ok(Box::new(connection))
         });
         match (inserted, stream) {
             (None, Some(socket)) => {
@@ -379,7 +345,7 @@ impl<S: Store> Shared<S> {
 
     /// Reads requests from the connections in `batch`, and answers those that do not need the store. Returns the
     /// connections that need the store. The connections left in `batch` have more to read.
-    fn receive(&self, batch: &mut Vec<(Token, Connection<S>)>, piece: &mut [u8]) -> Vec<Asking<S>> {
+    fn receive(&self, batch: &mut Batch<S>, piece: &mut [u8]) -> Vec<Asking<S>> {
         let mut asking = Vec::with_capacity(batch.len());
         for (token, mut connection) in std::mem::take(batch) {
             let received = match self.closed.load(Ordering::SeqCst) {
@@ -409,11 +375,13 @@ impl<S: Store> Shared<S> {
 
     /// Executes the commands of `asking` on the store and writes the replies. Connections with more to read are added
     /// to `batch`.
-    fn carry_out(&self, asking: Vec<Asking<S>>, batch: &mut Vec<(Token, Connection<S>)>) {
+    fn carry_out(&self, asking: Vec<Asking<S>>, batch: &mut Batch<S>) {
         let served = asking.len();
         let (asking_info, mut asking): (Vec<_>, Vec<_>) =
             asking.into_iter().partition(|(_, connection, _)| connection.asks_info());
+        let begun = Instant::now();
         self.ask_store(&mut asking);
+        self.handover.record_store_call(begun.elapsed());
         // Decrement before replying. These clients may send again immediately, and must not count as being served then.
         self.queue().served -= served;
         asking.into_iter().for_each(|asking| self.answer(asking, None, batch));
@@ -473,7 +441,7 @@ impl<S: Store> Shared<S> {
     }
 
     /// Fetches the store's `INFO` text once, and replies to all connections in `asking_info`.
-    fn answer_info(&self, asking_info: Vec<Asking<S>>, batch: &mut Vec<(Token, Connection<S>)>) {
+    fn answer_info(&self, asking_info: Vec<Asking<S>>, batch: &mut Batch<S>) {
         let info = caught(|| self.store.info());
         for asking in asking_info {
             match &info {
@@ -488,7 +456,7 @@ impl<S: Store> Shared<S> {
         &self,
         (token, mut connection, received): Asking<S>,
         info: Option<&str>,
-        batch: &mut Vec<(Token, Connection<S>)>,
+        batch: &mut Batch<S>,
     ) {
         let answered = connection.answer(info);
         if connection.has_stalled() {
