@@ -24,6 +24,7 @@ mod several;
 mod task;
 mod timer_thread;
 
+use std::cell::RefCell;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -49,6 +50,7 @@ pub use timer_thread::{Alarm, TimerThread};
 pub use crate::compat::call::{
     Alarmed, Courier, Favourite, Found, Heard, Obstacles, Question, Search,
 };
+use crate::runtime::spinner::Spinner;
 use crate::{NoAnswer, TooLong};
 
 /// The error returned when a call receives no response.
@@ -160,7 +162,8 @@ impl<R> Call<R> {
         Self { stage: Stage::Task(Box::pin(async move { taken(task.await) })) }
     }
 
-    /// Blocks the current thread until the call completes. The thread spins briefly before parking.
+    /// Blocks the current thread until the call completes. If its last wait was short, the thread spins briefly
+    /// before parking.
     ///
     /// # Panics
     /// Panics if the call has already returned its result.
@@ -257,13 +260,23 @@ impl ThreadWaker {
 
     /// Blocks until a wakeup or until `end`. Returns `true` if there has been a wakeup since the previous return.
     fn sleep(&self, end: Option<Instant>) -> bool {
-        for _ in 0..LOOKS {
-            if self.is_woken.swap(false, Ordering::Acquire) {
-                return true;
-            }
-            std::thread::yield_now();
+        thread_local! {
+            static SPINNER: RefCell<Spinner> = const { RefCell::new(Spinner::new(LOOKS)) };
         }
-        while !self.is_woken.swap(false, Ordering::Acquire) {
+        SPINNER.with_borrow_mut(|spinner| {
+            self.take_wakeup()
+                || spinner.spin(|| self.take_wakeup().then_some(())).is_some()
+                || spinner.sleep(|| self.park(end))
+        })
+    }
+
+    fn take_wakeup(&self) -> bool {
+        self.is_woken.swap(false, Ordering::Acquire)
+    }
+
+    /// Like [`sleep`](Self::sleep), but never spins.
+    fn park(&self, end: Option<Instant>) -> bool {
+        while !self.take_wakeup() {
             match end.map(|end| end.saturating_duration_since(Instant::now())) {
                 None => std::thread::park(),
                 Some(Duration::ZERO) => return false,

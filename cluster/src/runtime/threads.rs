@@ -39,7 +39,6 @@ pub(crate) mod scheduler;
 #[cfg(test)]
 mod schedules;
 pub(crate) mod shutdown;
-mod spinner;
 pub(crate) mod storage;
 pub(crate) mod streams;
 mod sync;
@@ -62,6 +61,7 @@ use crate::{
     NodeState, Port, RequestId, Rng, Timestamp, Unsupported,
 };
 
+use crate::runtime::spinner::Spinner;
 use answers::Answers;
 use failure::{Failed, FailureNotice};
 use host::Host;
@@ -69,7 +69,6 @@ use links::Links;
 use mailbox::{ClusterPort, Control, Mail, Mailbox, PeerMailboxes, RequestIds};
 use scheduler::Scheduler;
 use shutdown::Shutdown;
-use spinner::Spinner;
 use storage::{Opener, Storage};
 use streams::{Events, LeadershipChanges};
 use workers::{Panic, WorkerPool};

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::Receiver;
 
-use super::spinner::Spinner;
+use crate::runtime::spinner::Spinner;
 use crate::{Completion, NoAnswer, RequestId, Timestamp};
 
 /// The responses from a single batch of a node.

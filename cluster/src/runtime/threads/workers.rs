@@ -20,12 +20,12 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
 use crate::Node;
+use crate::runtime::spinner::Spinner;
 use crate::runtime::{lock, spawn_thread};
 
 use super::failure::FailureNotice;
 use super::host::Host;
 use super::scheduler::{Scheduler, Until};
-use super::spinner::Spinner;
 
 pub(crate) type Panic = Box<dyn Any + Send>;
 

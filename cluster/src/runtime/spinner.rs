@@ -12,13 +12,13 @@ const LONG_SLEEP: Duration = Duration::from_micros(200);
 
 #[derive(Debug)]
 pub(super) struct Spinner {
-    /// The value of [`Options::spins`](super::Options::spins).
+    /// The spin limit after a short sleep.
     max: u32,
     spins: u32,
 }
 
 impl Spinner {
-    pub(super) fn new(max: u32) -> Self {
+    pub(super) const fn new(max: u32) -> Self {
         Self { max, spins: max }
     }
 
