@@ -108,8 +108,7 @@ fn make<F: Files>(files: &mut F, name: &str, len: u64, stop: &AtomicBool) -> io:
         if stop.load(Ordering::Relaxed) {
             return Err(io::ErrorKind::Interrupted.into());
         }
-        files.write_at(&file, at, &zeroes[..zeroes.len().min((len - at) as usize)])?;
-        files.sync(&file)
+        files.append(&file, at, &zeroes[..zeroes.len().min((len - at) as usize)])
     });
     if made.is_err() {
         files.remove(name)?;

@@ -103,7 +103,7 @@ impl DirectFile {
         Some(Self { file, len: 0, last: None })
     }
 
-    /// See [`Direct::append`]. Returns `false` if the file would grow, because that also changes metadata.
+    /// See [`Direct::append`]. Returns `false` if the padding would make the file longer.
     fn append(
         &mut self,
         file: &File,
@@ -119,13 +119,15 @@ impl DirectFile {
         if start + len as u64 > self.len {
             self.len = file.metadata()?.len();
         }
-        if start + len as u64 > self.len {
+        if len > end && start + len as u64 > self.len {
             return Ok(false);
         }
         let Some(buffer) = buffer.of(len) else { return Ok(false) };
         let last = self.last.take();
         match &last {
             Some((at, page)) if *at == start => buffer[..before].copy_from_slice(&page[..before]),
+            // The write leaves a gap after the end of the file.
+            _ if offset > self.len => return Ok(false),
             _ => file.read_exact_at(&mut buffer[..before], start)?,
         }
         buffer[before..end].copy_from_slice(bytes);
@@ -196,10 +198,12 @@ mod tests {
             direct.append(file, offset, &[7; 5000], &mut buffer).expect("no I/O error")
         };
         assert_eq!(append(&mut direct, 0), has);
-        assert!(!append(&mut direct, 2 * PAGE), "the file would grow");
+        assert!(!append(&mut direct, 2 * PAGE), "the padding would grow the file");
         direct.written();
         assert!(!append(&mut direct, 5000), "the earlier write would not be durable");
         direct.synced();
         assert_eq!(append(&mut direct, 5000), has);
+        assert_eq!(append(&mut direct, 4 * PAGE - 5000), has, "the write needs no padding");
+        assert_eq!(file.metadata().expect("a file").len(), if has { 4 * PAGE } else { 3 * PAGE });
     }
 }
