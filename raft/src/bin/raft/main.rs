@@ -13,6 +13,9 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser};
 use cluster::cli::{Dev, EXIT_CODES, Logging, Manual, Trial, fail, print};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// A replicated map that serves Redis clients.
 #[derive(Parser)]
 #[command(version, propagate_version = true, after_long_help = EXIT_CODES)]
