@@ -26,6 +26,7 @@ pub struct Config {
     /// Whether the node joins an existing cluster, and so must not bootstrap one.
     pub(crate) joins: bool,
     pub(crate) heartbeat: Duration,
+    spare_interval: Duration,
     ttl_default: Duration,
     ttl_min: Duration,
     ttl_max: Duration,
@@ -51,6 +52,7 @@ impl Default for Config {
             trusting_disks: false,
             joins: false,
             heartbeat: Duration::from_millis(50),
+            spare_interval: Duration::ZERO,
             ttl_default: Duration::from_secs(30),
             ttl_min: Duration::from_millis(10),
             ttl_max: Duration::from_secs(3600),
@@ -79,6 +81,14 @@ impl Config {
     #[must_use]
     pub fn with_heartbeat(mut self, period: Duration) -> Self {
         self.heartbeat = period;
+        self
+    }
+
+    /// Sets the minimum time between two messages to a follower that the leader does not need for a majority. The
+    /// default is zero. See [`raft::Config::with_spare_interval`].
+    #[must_use]
+    pub fn with_spare_interval(mut self, interval: Duration) -> Self {
+        self.spare_interval = interval;
         self
     }
 
@@ -207,6 +217,7 @@ impl Config {
         let config = raft::Config::new(M::from(LockTable::new(Limits::FIRST, self.planted)))
             .with_election_timeout(self.election_timeout.clone())
             .with_heartbeat(self.heartbeat)
+            .with_spare_interval(self.spare_interval)
             .with_snapshot_every(self.snapshot_every)
             .with_keep_behind(self.keep_behind)
             .with_entry_bytes_max(command_max);

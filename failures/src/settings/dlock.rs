@@ -21,4 +21,5 @@ pub(crate) fn vary(draws: Draws<Config>) -> Draws<Config> {
         .limit("textbook_elections", &[true], |config, _| config.with_textbook_elections())
         .limit("snapshot_every", &[2, 5, 12], Config::with_snapshot_every)
         .limit("keep_behind", &[0, 1, 4], Config::with_keep_behind)
+        .set("spare_interval", &millis([2, 10]), Config::with_spare_interval)
 }

@@ -32,6 +32,8 @@ use dlock::{Config, Error, LockError, Request, ServiceNode};
 const FAILED: u8 = 75;
 /// The timeout for one attempt of a joining node to become a voter.
 const READMIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval at which followers beyond the majority receive entries. It spans several syncs of a local disk.
+const SPARE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Locks and leader election with fencing tokens.
 #[derive(Parser)]
@@ -100,6 +102,7 @@ impl Run {
         let config = Config::default()
             .with_election_timeout(timeout..=timeout.saturating_mul(2))
             .with_heartbeat(timeout / 5)
+            .with_spare_interval(SPARE_INTERVAL.min(timeout / 10))
             .with_ttl_default(self.ttl_default);
         let settings = cluster::Settings::new()
             .with("election-timeout", format_args!("{timeout:?}"))

@@ -24,7 +24,7 @@ const STALL_LIMIT: Duration = Duration::from_secs(5);
 /// The clock drift that lease reads tolerate, in parts per million. `chronyd` slews a clock by up to 8.3 %.
 const LEASE_DRIFT_PPM: u32 = 200_000;
 /// The interval at which followers beyond the majority receive entries. It spans several syncs of a local disk.
-const SPARE_INTERVAL: Duration = Duration::from_millis(2);
+const SPARE_INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(clap::Args)]
 pub(crate) struct Run {
