@@ -118,6 +118,7 @@ fn test(kept: &Kept) -> anyhow::Result<()> {
     let mut benches = cargo_as_tested("test", true);
     benches.args(BENCHES).args(["--", "--test"]);
     benches.env("RAFT_PROGRAM", kept.beside("debug/raft"));
+    benches.env("DLOCK_PROGRAM", kept.beside("debug/dlock"));
     benches.env("QUORUM_PROGRAM", kept.beside("debug/quorum"));
     step("benches run", &mut benches)
 }

@@ -22,15 +22,18 @@
 //! it. A new write is sent to every survivor every few milliseconds, regardless of the outcome of earlier writes.
 //!
 //! The summary shows the throughput of `SET` and `GET` as ratios to Redis. If `PREVIOUS_RELEASE_BIN` names a directory
-//! with a `raft` program, that program is measured too. It must be built with optimizations.
+//! with the programs `raft` and `dlock`, those are measured too. They must be built with optimizations.
 //!
-//! Pass `--test` for one quick round. Other arguments select workloads (`puts`, `gets`, `mixed`, `scripts`, `failover`)
-//! or systems (`ours`, `previous`, `openraft`, `etcd`, `redis`). Without the `rivals` feature, only `raft` is measured.
+//! Pass `--test` for one quick round. Other arguments select workloads (`puts`, `gets`, `mixed`, `scripts`, `locks`,
+//! `failover`) or systems (`ours`, `previous`, `floor`, `openraft`, `etcd`, `redis`). The last three systems need the
+//! `rivals` feature.
 
 #![allow(clippy::print_stdout)]
 
 #[path = "../common/mod.rs"]
 mod common;
+mod floor;
+mod locks;
 #[cfg(feature = "rivals")]
 mod open_raft;
 #[cfg(feature = "rivals")]
@@ -55,7 +58,7 @@ use servers::workload::Workload;
 const FULL: Scale = Scale { rounds: 5, span: Duration::from_secs(2), counts: &[1, 64, 256, 1024] };
 
 /// The workload names that are accepted as filters.
-const KINDS: [&str; 5] = ["puts", "gets", "mixed", "scripts", "failover"];
+const KINDS: [&str; 6] = ["puts", "gets", "mixed", "scripts", "locks", "failover"];
 
 /// Returns a function that starts a cluster of `program` in a directory, with an election timeout in milliseconds.
 fn starter(
@@ -77,14 +80,11 @@ fn our_rows() -> anyhow::Result<Vec<Row>> {
     let start = starter(program, &["--lease-reads"]);
     let leased = Row::new("ours, lease reads, 1 s", OUR_SYNC, move |path| start(path, 1_000));
     rows.push(Row { only: Some(Workload::Gets), ..leased });
-    match std::env::var_os("PREVIOUS_RELEASE_BIN").map(|it| Path::new(&it).join("raft")) {
-        Some(program) if program.is_file() => {
-            let start = starter(program, &[]);
-            rows.push(Row::new("previous release, 1 s", OUR_SYNC, move |path| start(path, 1_000)));
-        }
-        Some(program) => println!("previous release: skipped: {} is missing", program.display()),
-        None => {}
+    if let Some(program) = process::previous("raft") {
+        let start = starter(program, &[]);
+        rows.push(Row::new("previous release, 1 s", OUR_SYNC, move |path| start(path, 1_000)));
     }
+    rows.push(floor::row());
     Ok(rows)
 }
 
@@ -125,8 +125,12 @@ fn measure_failover(rows: &[Row], crashes: usize) -> anyhow::Result<()> {
 }
 
 fn main() -> anyhow::Result<()> {
+    let args = Vec::from_iter(std::env::args().skip(1));
+    if let Some(result) = floor::run_child(&args) {
+        return result;
+    }
     #[cfg(feature = "rivals")]
-    if open_raft::run_child(&Vec::from_iter(std::env::args().skip(1)))? {
+    if open_raft::run_child(&args)? {
         return Ok(());
     }
     let (scale, crashes) = if has_flag("--test") { (QUICK, 1) } else { (FULL, 20) };
@@ -140,6 +144,9 @@ fn main() -> anyhow::Result<()> {
         && let Some(ours) = rows.iter().find(|row| row.name.starts_with("ours"))
     {
         scripts::measure(ours, &scale).context("scripts")?;
+    }
+    if is_selected("locks", &kinds) {
+        locks::measure(&scale).context("locks")?;
     }
     if is_selected("failover", &kinds) {
         measure_failover(&rows, crashes).context("failover")?;

@@ -25,7 +25,8 @@
 //! set to the directory of a cgroup, each node runs in a child cgroup with a limit of 512 MB, including the page cache.
 //!
 //! Pass `--test` for one quick round. Other arguments select workloads (`puts`, `gets`, `mixed`, `memory`, `space`) or
-//! systems (`ours`, `garage`, `etcd`). Without the `rivals` feature, only `quorum` is measured.
+//! systems (`ours`, `previous`, `garage`, `etcd`). Without the `rivals` feature, only `quorum` is measured. The previous
+//! release is measured if `PREVIOUS_RELEASE_BIN` names the directory of its optimized program.
 
 #![allow(clippy::print_stdout)]
 
@@ -71,6 +72,11 @@ fn main() -> anyhow::Result<()> {
     let scale = if is_quick { QUICK } else { FULL };
     let (kinds, names): (Vec<_>, Vec<_>) = filters().partition(|it| KINDS.contains(&it.as_str()));
     let mut rows = vec![Row::new("ours", OUR_SYNC, |directory| ours::start(directory, &[], &[]))];
+    rows.extend(process::previous("quorum").map(|program| {
+        Row::new("previous release", OUR_SYNC, move |path| {
+            ours::start_program(&program, path, &[], &[])
+        })
+    }));
     #[cfg(feature = "rivals")]
     add_rivals(&mut rows);
     rows.retain(|row| is_selected(&row.name, &names));

@@ -24,6 +24,16 @@ pub(crate) fn start(
     cgroups: &[Cgroup],
 ) -> anyhow::Result<Leaderless<RespWire>> {
     let program = PROGRAM.as_ref().map_err(|error| anyhow::anyhow!("{error:#}"))?;
+    start_program(program, directory, more, cgroups)
+}
+
+/// Like [`start`], but runs another build of `quorum`.
+pub(crate) fn start_program(
+    program: &Path,
+    directory: &Path,
+    more: &[&str],
+    cgroups: &[Cgroup],
+) -> anyhow::Result<Leaderless<RespWire>> {
     let (processes, addrs) =
         start_ours(directory, more, |index, args, log| match cgroups.get(index) {
             Some(cgroup) => cgroup.start(program, args, log),

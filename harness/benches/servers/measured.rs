@@ -19,6 +19,8 @@ pub(crate) struct Measured {
     pub(crate) cpu_servers: Duration,
     /// The CPU time of the clients per request.
     pub(crate) cpu_clients: Duration,
+    /// The thread wake-ups of all servers per request, including the warm-up.
+    pub(crate) wakeups: f64,
     /// The total resident memory of the servers at the end of the run, in bytes.
     pub(crate) resident: u64,
 }
@@ -28,7 +30,10 @@ pub(crate) struct Recorder {
     servers: Vec<u32>,
     load: Load,
     begun: Instant,
+    /// The servers' wake-ups at the start. Counting them during the run would delay requests.
+    wakeups: u64,
     sent: u64,
+    received: u64,
     is_over: bool,
     /// The end of the warm-up, and the CPU time that the servers and the clients had used by then.
     warm: Option<(Instant, Duration, Duration)>,
@@ -38,8 +43,18 @@ pub(crate) struct Recorder {
 impl Recorder {
     /// Starts timing a run against the processes in `servers`.
     pub(crate) fn start(servers: Vec<u32>, load: Load) -> Self {
-        let begun = Instant::now();
-        Self { servers, load, begun, sent: 0, is_over: false, warm: None, latencies: Vec::new() }
+        let (wakeups, begun) = (process::wakeups_of(&servers), Instant::now());
+        Self {
+            servers,
+            load,
+            begun,
+            wakeups,
+            sent: 0,
+            received: 0,
+            is_over: false,
+            warm: None,
+            latencies: Vec::new(),
+        }
     }
 
     /// Returns the next request, or `None` if the workload is complete or the time is up.
@@ -52,6 +67,7 @@ impl Recorder {
     /// Records the response to a request that was sent at `sent_at`.
     pub(crate) fn answered(&mut self, sent_at: Instant) {
         let now = Instant::now();
+        self.received += 1;
         self.is_over = self.load.work != Workload::Fill && now - self.begun >= self.load.span;
         if self.warm.is_none() && now - self.begun >= self.load.span / 5 {
             self.warm = Some((now, process::cpu_of(&self.servers), cpu_time()));
@@ -75,6 +91,8 @@ impl Recorder {
             p999: quantile(&self.latencies, 999),
             cpu_servers: each(process::cpu_of(&self.servers).saturating_sub(servers)),
             cpu_clients: each(cpu_time().saturating_sub(clients)),
+            wakeups: process::wakeups_of(&self.servers).saturating_sub(self.wakeups) as f64
+                / self.received.max(1) as f64,
             resident: self.servers.iter().filter_map(|&id| memory(id, "VmRSS")).sum(),
         }
     }
@@ -94,6 +112,7 @@ pub(crate) fn print<'a>(title: &str, rows: impl Iterator<Item = (&'a str, Vec<Me
         "p99.9 ms",
         "CPU µs, servers",
         "clients",
+        "wake-ups",
         "MiB",
     ]);
     let mut ours = None;
@@ -119,6 +138,7 @@ pub(crate) fn print<'a>(title: &str, rows: impl Iterator<Item = (&'a str, Vec<Me
             format!("{:.3}", millis(|run| run.p999)),
             format!("{:.1}", millis(|run| run.cpu_servers) * 1e3),
             format!("{:.1}", millis(|run| run.cpu_clients) * 1e3),
+            format!("{:.2}", median(runs.iter().map(|run| run.wakeups))),
             format!("{:.0}", resident / f64::from(1 << 20)),
         ]);
     }

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -13,6 +13,7 @@ use super::process::{Process, addresses, wait_for};
 use super::workload::Load;
 
 pub(crate) const NODES: usize = 3;
+pub(crate) const CLUSTER: &str = "bench";
 
 /// A running service. Its processes are killed on drop.
 pub(crate) trait Service {
@@ -38,17 +39,32 @@ pub(crate) fn start_ours(
     spawn: impl Fn(usize, &[OsString], &Path) -> Result<Process>,
 ) -> Result<(Vec<Process>, [SocketAddr; NODES])> {
     let [peers, addrs] = addresses::<NODES, 2>()?;
-    let list = (1..).zip(peers).map(|(id, at)| format!("{id}={at}")).collect::<Vec<_>>().join(",");
     let start = |index: usize| {
-        let (id, addr) = ((index + 1).to_string(), addrs[index].to_string());
-        let data = directory.join(&id);
-        std::fs::create_dir_all(&data)?;
-        let args = ["run", "--id", &id, "--cluster", "bench", "--nodes", &list, "--redis", &addr];
-        let args = [&args, options, &["--redis-clients-max", "4096", "--data"]].concat();
-        let args: Vec<OsString> = args.iter().map(Into::into).chain([data.into()]).collect();
-        spawn(index, &args, &directory.join(format!("{id}.log")))
+        let redis = ["--redis", &addrs[index].to_string(), "--redis-clients-max", "4096"];
+        let (args, log) = run_args(directory, &peers, index, &[&redis, options].concat())?;
+        spawn(index, &args, &log)
     };
     Ok(((0..NODES).map(start).collect::<Result<_>>()?, addrs))
+}
+
+/// Creates the data directory of the node at `index`. Returns the node's arguments and its log file.
+pub(crate) fn run_args(
+    directory: &Path,
+    peers: &[SocketAddr],
+    index: usize,
+    options: &[&str],
+) -> Result<(Vec<OsString>, PathBuf)> {
+    let id = (index + 1).to_string();
+    let (data, log) = (directory.join(&id), directory.join(format!("{id}.log")));
+    std::fs::create_dir_all(&data)?;
+    let args = ["run", "--id", &id, "--cluster", CLUSTER, "--nodes", &node_list(peers)];
+    let args = [&args, options, &["--data"]].concat();
+    Ok((args.iter().map(Into::into).chain([data.into()]).collect(), log))
+}
+
+/// Returns the value of `--nodes`.
+pub(crate) fn node_list(peers: &[SocketAddr]) -> String {
+    (1..).zip(peers).map(|(id, at)| format!("{id}={at}")).collect::<Vec<_>>().join(",")
 }
 
 /// A cluster whose clients are spread over all nodes.

@@ -75,6 +75,16 @@ pub(crate) fn binary(package: &str, variable: &str) -> Result<PathBuf> {
     built.next_back().context("cargo names no executable")
 }
 
+/// Returns the previous release's build of `program`, if the directory `PREVIOUS_RELEASE_BIN` has one.
+pub(crate) fn previous(program: &str) -> Option<PathBuf> {
+    let path = Path::new(&std::env::var_os("PREVIOUS_RELEASE_BIN")?).join(program);
+    if !path.is_file() {
+        println!("previous release: skipped: {} is missing", path.display());
+        return None;
+    }
+    Some(path)
+}
+
 /// Polls `ready` until it returns a value or the timeout expires.
 pub(crate) fn wait_for<T>(what: &str, mut ready: impl FnMut() -> Option<T>) -> Result<T> {
     let deadline = Instant::now() + TIMEOUT;
@@ -108,6 +118,19 @@ pub(crate) fn cpu_of(processes: &[u32]) -> Duration {
         Some(fields.get(11)?.parse::<u32>().ok()? + fields.get(12)?.parse::<u32>().ok()?)
     };
     processes.iter().filter_map(ticks).map(|ticks| TICK * ticks).sum()
+}
+
+/// Returns the number of times that the living threads of `processes` have slept and were woken.
+pub(crate) fn wakeups_of(processes: &[u32]) -> u64 {
+    let threads =
+        |id| std::fs::read_dir(format!("/proc/{id}/task")).into_iter().flatten().flatten();
+    let wakeups = |thread: std::fs::DirEntry| -> Option<u64> {
+        let status = std::fs::read_to_string(thread.path().join("status")).ok()?;
+        let count =
+            status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
+        count.trim().parse().ok()
+    };
+    processes.iter().flat_map(threads).filter_map(wakeups).sum()
 }
 
 /// Raises the open file limit of this process and its children to the hard limit.

@@ -105,7 +105,12 @@ pub(crate) fn measure_all(kinds: &[String], rows: &[Row], scale: &Scale) -> Resu
 }
 
 /// Measures one workload with each number of clients in `scale`, and prints the tables.
-fn measure(kind: &str, work: Workload, rows: &[Row], scale: &Scale) -> Result<Vec<Series>> {
+pub(crate) fn measure(
+    kind: &str,
+    work: Workload,
+    rows: &[Row],
+    scale: &Scale,
+) -> Result<Vec<Series>> {
     let Scale { rounds, span, counts } = *scale;
     let rows: Vec<&Row> = rows
         .iter()
