@@ -177,8 +177,8 @@ pub trait Store: Send + Sync + 'static {
     /// While the store is busy, new requests wait until as many clients are waiting as are being served, until the
     /// store finishes, or until a [timeout](Limits::gathering_max) expires.
     ///
-    /// If the last call to the store took less than a millisecond, the server reads no new requests during the first
-    /// millisecond of a batch, which saves thread wake-ups. A timeout below a millisecond also shortens this time.
+    /// If the last call to the store took less than a millisecond, the server may delay reading new requests by up to a
+    /// millisecond while the store is busy, which saves thread wake-ups. A shorter timeout also limits this delay.
     const GATHERS: bool = false;
 
     /// The approximate number of request bytes per client in one turn. A larger value suits [`side_by_side`], which
