@@ -118,7 +118,9 @@ fn follow(mut log: Wal, link: SocketAddr) -> Result<()> {
 fn sync(log: &mut Wal, writes: &[u8]) -> Result<()> {
     if !writes.is_empty() {
         log.append(writes)?;
-        log.sync()?;
+        let last = log.sync()?;
+        // Reusing a segment is cheaper than filling a new one with zeroes.
+        log.compact(last)?;
     }
     Ok(())
 }

@@ -11,18 +11,20 @@ use cluster::call::Caller;
 use cluster::net::Remote;
 use dlock::{Call, Lease, LockNode, Locks};
 
+use crate::common::is_selected;
 use crate::servers::measured::{Measured, Recorder};
 use crate::servers::nodes::{CLUSTER, NODES, Service, node_list, run_args};
 use crate::servers::process::{self, Process, TIMEOUT, addresses};
 use crate::servers::rounds::{self, OUR_SYNC, Row, Scale};
 use crate::servers::workload::{Load, Workload};
 
-pub(crate) fn measure(scale: &Scale) -> Result<()> {
+pub(crate) fn measure(names: &[String], scale: &Scale) -> Result<()> {
     let row = |name, program: PathBuf| {
         Row::new(name, OUR_SYNC, move |directory| LockService::start(&program, directory))
     };
     let mut rows = vec![row("ours", process::binary("dlock", "DLOCK_PROGRAM")?)];
     rows.extend(process::previous("dlock").map(|program| row("previous release", program)));
+    rows.retain(|row| is_selected(&row.name, names));
     rounds::measure("locks", Workload::Puts, &rows, scale).map(drop)
 }
 

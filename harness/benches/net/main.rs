@@ -55,6 +55,10 @@ use servers::process::{self, Process};
 use servers::rounds::{self, OUR_SYNC, QUICK, Row, Scale};
 use servers::workload::Workload;
 
+/// The allocator of the `raft` program, so that the openraft nodes have it too.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const FULL: Scale = Scale { rounds: 5, span: Duration::from_secs(2), counts: &[1, 64, 256, 1024] };
 
 /// The workload names that are accepted as filters.
@@ -145,8 +149,8 @@ fn main() -> anyhow::Result<()> {
     {
         scripts::measure(ours, &scale).context("scripts")?;
     }
-    if is_selected("locks", &kinds) {
-        locks::measure(&scale).context("locks")?;
+    if is_selected("locks", &kinds) && is_selected("ours", &names) {
+        locks::measure(&names, &scale).context("locks")?;
     }
     if is_selected("failover", &kinds) {
         measure_failover(&rows, crashes).context("failover")?;
