@@ -7,10 +7,10 @@
 //! Each client keeps one request outstanding and sends it to the leader. All systems except etcd use RESP clients,
 //! which have one connection each and share a single-threaded event loop (`clients.rs`). The etcd clients also run on
 //! one thread. They speak gRPC over a bare HTTP/2 library, and share connections like etcd's `benchmark` tool
-//! (`grpc.rs`). The first fifth of each run is an unmeasured warm-up.
+//! (`grpc.rs`). The first fifth of each slice is an unmeasured warm-up.
 //!
 //! The systems take turns, so that background load affects all of them equally. The tables show the median and the
-//! range over the rounds. Fresh servers are started for each workload and round, and only one system runs at a time.
+//! range over the rounds. Fresh servers are started for each workload and round, and one system is under load at a time.
 //! Redis is a baseline rather than a competitor: it is a single process that syncs each batch of writes and does not
 //! replicate.
 //!

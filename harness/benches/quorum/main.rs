@@ -15,7 +15,7 @@
 //! Garage.
 //!
 //! The systems take turns, so that background load affects all of them equally. The tables show the median and the
-//! range over the rounds. Fresh servers are started for each workload and round, and only one system runs at a time.
+//! range over the rounds. Fresh servers are started for each workload and round, and one system is under load at a time.
 //!
 //! `memory` runs the library on threads of this process, with in-memory disks. It is compared with a lower bound on the
 //! cost of three copies: three sharded maps that threads access directly.

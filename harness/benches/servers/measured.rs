@@ -23,6 +23,28 @@ pub(crate) struct Measured {
     pub(crate) wakeups: f64,
     /// The total resident memory of the servers at the end of the run, in bytes.
     pub(crate) resident: u64,
+    /// The latency of each request. Empty after a [merge](Self::merge).
+    latencies: Vec<Duration>,
+}
+
+impl Measured {
+    /// Merges runs of equal duration. The percentiles cover the requests of all runs.
+    pub(crate) fn merge(runs: &[Self]) -> Self {
+        let mut latencies: Vec<_> = runs.iter().flat_map(|run| &run.latencies).copied().collect();
+        latencies.sort_unstable();
+        let share = |run: &Self| run.latencies.len() as f64 / latencies.len().max(1) as f64;
+        Self {
+            rate: runs.iter().map(|run| run.rate).sum::<f64>() / runs.len() as f64,
+            p50: quantile(&latencies, 500),
+            p99: quantile(&latencies, 990),
+            p999: quantile(&latencies, 999),
+            cpu_servers: runs.iter().map(|run| run.cpu_servers.mul_f64(share(run))).sum(),
+            cpu_clients: runs.iter().map(|run| run.cpu_clients.mul_f64(share(run))).sum(),
+            wakeups: runs.iter().map(|run| run.wakeups * share(run)).sum(),
+            resident: runs.last().map_or(0, |run| run.resident),
+            latencies: Vec::new(),
+        }
+    }
 }
 
 /// Generates the requests of a run, and collects the measurements.
@@ -94,6 +116,7 @@ impl Recorder {
             wakeups: process::wakeups_of(&self.servers).saturating_sub(self.wakeups) as f64
                 / self.received.max(1) as f64,
             resident: self.servers.iter().filter_map(|&id| memory(id, "VmRSS")).sum(),
+            latencies: self.latencies,
         }
     }
 }

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use tempfile::TempDir;
 
 use super::directory::{self, with_logs};
 use super::measured::{self, Measured};
@@ -15,6 +16,10 @@ use crate::common::is_selected;
 /// The durability of an acknowledged write in `raft` and `quorum`.
 pub(crate) const OUR_SYNC: &str =
     "a synced write to a journal once per batch, on two of three nodes before it is acknowledged";
+
+/// The maximum time for which one service is under load before the next. The speed of a shared machine drifts within
+/// seconds.
+const SLICE: Duration = Duration::from_millis(500);
 
 /// A service under test, which is one row in each table.
 pub(crate) struct Row {
@@ -121,19 +126,11 @@ pub(crate) fn measure(
         |row: &&Row| Series { name: row.name.clone(), work, runs: vec![Vec::new(); counts.len()] };
     let mut all: Vec<_> = rows.iter().map(series).collect();
     for round in 0..rounds {
-        for (row, Row { name, start, .. }) in rows.iter().enumerate() {
-            let directory = directory::create(&format!("{kind}-{round}-{row}"))?;
-            let measure = || {
-                let mut service = start(directory.path())?;
-                service.drive(Load { work: Workload::Fill, clients: 64, span: Duration::ZERO })?;
-                let drive = |&count| {
-                    let measured = service.drive(Load { work, clients: count, span });
-                    measured.with_context(|| format!("{count} clients"))
-                };
-                counts.iter().map(drive).collect::<Result<Vec<_>>>()
-            };
-            let measured = with_logs(directory.path(), measure).context(name.clone())?;
-            all[row].runs.iter_mut().zip(measured).for_each(|(runs, it)| runs.push(it));
+        let start = |row: &&Row| Running::start(row, kind);
+        let mut services = rows.iter().map(start).collect::<Result<Vec<_>>>()?;
+        for (index, &clients) in counts.iter().enumerate() {
+            let measured = alternate(&mut services, Load { work, clients, span }, round)?;
+            all.iter_mut().zip(measured).for_each(|(series, it)| series.runs[index].push(it));
         }
     }
     for (index, count) in counts.iter().enumerate() {
@@ -141,4 +138,44 @@ pub(crate) fn measure(
         measured::print(&title, all.iter().map(|it| (it.name.as_str(), it.runs[index].clone())));
     }
     Ok(all)
+}
+
+/// Runs `load` against each service, in alternating slices. Odd rounds reverse the order of the services.
+fn alternate(services: &mut [Running], load: Load, round: usize) -> Result<Vec<Measured>> {
+    let count = load.span.div_duration_f64(SLICE).ceil() as u32;
+    let mut slices = vec![Vec::new(); services.len()];
+    let mut order: Vec<_> = services.iter_mut().zip(&mut slices).collect();
+    if round % 2 == 1 {
+        order.reverse();
+    }
+    for _ in 0..count {
+        for (service, slices) in &mut order {
+            slices.push(service.drive(Load { span: load.span / count, ..load })?);
+        }
+    }
+    Ok(slices.iter().map(|slices| Measured::merge(slices)).collect())
+}
+
+/// A service with its data directory, which is removed after the service has stopped.
+struct Running {
+    name: String,
+    service: Box<dyn Service>,
+    directory: TempDir,
+}
+
+impl Running {
+    /// Starts the service of `row`, and writes every key once.
+    fn start(row: &Row, kind: &str) -> Result<Self> {
+        let (name, directory) = (row.name.clone(), directory::create(kind)?);
+        let service =
+            with_logs(directory.path(), || (row.start)(directory.path())).context(name.clone())?;
+        let mut running = Self { name, service, directory };
+        running.drive(Load { work: Workload::Fill, clients: 64, span: Duration::ZERO })?;
+        Ok(running)
+    }
+
+    fn drive(&mut self, load: Load) -> Result<Measured> {
+        with_logs(self.directory.path(), || self.service.drive(load))
+            .with_context(|| format!("{}: {} clients", self.name, load.clients))
+    }
 }
