@@ -52,7 +52,7 @@
 //! A single request is therefore never handed to another thread. The last free thread does not call the store. It
 //! accepts clients, answers requests that do not need the store, and queues the rest for the first thread that becomes
 //! free. For a fast store that [gathers](Store::GATHERS) requests, the next thread takes over only if the first thread
-//! has not returned within a millisecond.
+//! has not returned after a short delay.
 //!
 //! # Protocol support
 //! The server supports RESP versions 2 and 3
@@ -177,8 +177,9 @@ pub trait Store: Send + Sync + 'static {
     /// While the store is busy, new requests wait until as many clients are waiting as are being served, until the
     /// store finishes, or until a [timeout](Limits::gathering_max) expires.
     ///
-    /// If the last call to the store took less than a millisecond, the server may delay reading new requests by up to a
-    /// millisecond while the store is busy, which saves thread wake-ups. A shorter timeout also limits this delay.
+    /// While the store is busy, the server may also delay reading new requests, which saves thread wake-ups. The delay
+    /// is a millisecond plus 5 µs for each client of the last batch, and never exceeds the timeout. If the last call to
+    /// the store took longer than the delay, the server delays reading only while requests are already waiting.
     const GATHERS: bool = false;
 
     /// The approximate number of request bytes per client in one turn. A larger value suits [`side_by_side`], which

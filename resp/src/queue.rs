@@ -63,6 +63,11 @@ impl<S: Store> Queue<S> {
         lane
     }
 
+    /// Returns the number of waiting connections outside the lanes.
+    pub(crate) fn len(&self) -> usize {
+        self.asking.len()
+    }
+
     /// Takes all waiting connections outside the lanes, for the calling thread to serve. Returns `None` if no
     /// connection is waiting, if the maximum number of threads are calling the store, or if a batch is still being
     /// gathered.

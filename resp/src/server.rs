@@ -30,8 +30,6 @@ const GRACE: Duration = Duration::from_secs(2);
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 /// The maximum number of events per poll.
 const EVENTS: usize = 1024;
-/// The maximum time for which no thread polls, if the store gathers requests.
-const HANDOVER_DELAY: Duration = Duration::from_millis(1);
 const LISTENER: Token = Token(usize::MAX);
 const WAKER: Token = Token(usize::MAX - 1);
 
@@ -117,7 +115,7 @@ impl Server {
         let (listener, events) = (Some(listener), Events::with_capacity(EVENTS));
         let poller = Mutex::new(Poller { poll, events, listener, accept_failed: false });
         let gathering = if S::GATHERS { limits.gathering_max } else { Duration::ZERO };
-        let handover = Handover::new(gathering.min(HANDOVER_DELAY));
+        let handover = Handover::new(gathering);
         let threads = limits.thread_count();
         let (connections, closed) = (Connections::new(), AtomicBool::new(false));
         let queue = Mutex::new(Queue::new());
@@ -226,20 +224,26 @@ impl<S: Store> Shared<S> {
         let mut piece = vec![0; PIECE];
         let mut batch = Vec::new();
         let heartbeat = Heartbeat::current();
-        while self.wait(&mut batch) {
+        let mut has_queued = false;
+        while self.wait(&mut batch, has_queued) {
             // Serve connections with more input first. No other thread knows about them, and their requests may not
             // need the store, so they must not wait for the store's queue.
             loop {
                 let asking = self.receive(&mut batch, &mut piece);
                 heartbeat.beat();
-                let taken = self.enqueue(asking).take(&self.limits);
+                let has_read = !asking.is_empty();
+                let mut queue = self.enqueue(asking);
+                let taken = queue.take(&self.limits);
+                has_queued = has_read && queue.len() > 0;
+                drop(queue);
                 match taken {
                     Some(all) => self.carry_out(all, &mut batch),
                     None if batch.is_empty() => break,
                     None => {}
                 }
-                // Poll in between, so that a client that never stops sending cannot starve new clients.
-                if !batch.is_empty()
+                // Poll in between, so that a client that never stops sending cannot starve new clients, and so that the
+                // next batch includes the requests that have arrived since the last poll.
+                if (!batch.is_empty() || self.queue().len() > 0)
                     && let Ok(mut poller) = self.poller.try_lock()
                 {
                     self.poll(&mut poller, Some(Duration::ZERO), &mut batch);
@@ -250,9 +254,11 @@ impl<S: Store> Shared<S> {
     }
 
     /// Waits until a connection is ready or the queue is due to be served, and adds the ready connections to `batch`.
-    /// Returns `false` once the server is closed.
-    fn wait(&self, batch: &mut Batch<S>) -> bool {
-        let _role = self.handover.acquire();
+    /// `has_queued` tells whether this thread has just left requests in the queue. Returns `false` once the server is
+    /// closed.
+    fn wait(&self, batch: &mut Batch<S>, has_queued: bool) -> bool {
+        let handover = &self.handover;
+        let _role = if has_queued { handover.acquire_after_delay() } else { handover.acquire() };
         let mut poller = self.poller();
         if self.closed.load(Ordering::SeqCst) {
             return false;
@@ -379,9 +385,10 @@ impl<S: Store> Shared<S> {
         let served = asking.len();
         let (asking_info, mut asking): (Vec<_>, Vec<_>) =
             asking.into_iter().partition(|(_, connection, _)| connection.asks_info());
+        self.handover.begin_store_call();
         let begun = Instant::now();
         self.ask_store(&mut asking);
-        self.handover.record_store_call(begun.elapsed());
+        self.handover.record_store_call(served, begun.elapsed());
         // Decrement before replying. These clients may send again immediately, and must not count as being served then.
         self.queue().served -= served;
         asking.into_iter().for_each(|asking| self.answer(asking, None, batch));
