@@ -25,6 +25,10 @@ pub const RECORD_MAX: usize = 256 << 20;
 /// than it saves.
 #[cfg(feature = "net")]
 const SERVERS_SEGMENT: u64 = 8 << 20;
+/// The number of obsolete segments that a server keeps for reuse. They cover the 64 MiB between two snapshots of a small
+/// state, and the records' overhead, so that a busy node stops zero-filling after its first snapshot.
+#[cfg(feature = "net")]
+const SERVERS_SPARES: usize = 10;
 
 /// A store that keeps a write-ahead log in its own directory, based on the `wal` crate.
 ///
@@ -85,7 +89,8 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
     #[cfg(feature = "net")]
     pub(crate) fn open_for_server(path: &Path) -> Opened<Self, R> {
         let node_files = [super::NODE_FILE, super::NODE_LOCK].map(|name| path.with_file_name(name));
-        Self::open_at(path, Self::options().segment_bytes(SERVERS_SEGMENT), &node_files, none)
+        let options = Self::options().segment_bytes(SERVERS_SEGMENT).spares_max(SERVERS_SPARES);
+        Self::open_at(path, options, &node_files, none)
     }
 
     /// Like [`Journal::open`], but requires that the journal already exists.
