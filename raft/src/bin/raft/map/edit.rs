@@ -140,17 +140,17 @@ impl Map {
         held.lasts_after(self.now).then_some(held.value)
     }
 
-    /// Stores `pair` and returns the previous value.
-    pub(super) fn put(&mut self, pair: Pair) -> Option<Bytes> {
+    /// Stores `pair` and returns the previous pair of its key, unless that has expired.
+    pub(super) fn put(&mut self, pair: Pair) -> Option<Pair> {
         self.touched.touch(pair.key());
-        let deadline = |until| (until, Bytes::copy_from_slice(pair.key()));
-        let new = pair.until().map(deadline);
-        let old = self.held.insert(pair.clone());
-        if let Some(Held { until: Some(until), .. }) = old {
-            self.deadlines.remove(&deadline(until));
+        let deadline = |pair: &Pair| Some((pair.until()?, Bytes::copy_from_slice(pair.key())));
+        let new = deadline(&pair);
+        let old = self.held.insert(pair);
+        if let Some(old) = old.as_ref().and_then(deadline) {
+            self.deadlines.remove(&old);
         }
         self.deadlines.extend(new);
-        old.filter(|held| held.lasts_after(self.now)).map(|held| held.value)
+        old.filter(|old| old.until().is_none_or(|until| until > self.now))
     }
 
     /// Frees some of the flushed keys. Freeing them all at once would take too long.
@@ -177,7 +177,7 @@ impl Map {
             When::IfPresent => self.get(pair.key()).is_some(),
         };
         let old = if sets {
-            self.put(pair.until_then(until))
+            self.put(pair.until_then(until)).filter(|_| returns_old).map(|old| old.value())
         } else {
             self.get(pair.key()).map(|held| held.value)
         };

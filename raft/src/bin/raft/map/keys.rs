@@ -88,12 +88,12 @@ impl Keys {
         self.parts[place(key)].get(key).map(Item::held)
     }
 
-    /// Inserts `pair` and returns the previous value and expiry time of its key.
-    pub(super) fn insert(&mut self, pair: Pair) -> Option<Held> {
+    /// Inserts `pair` and returns the previous pair of its key.
+    pub(super) fn insert(&mut self, pair: Pair) -> Option<Pair> {
         let part = Arc::make_mut(&mut self.parts[place(pair.key())]);
         let old = part.replace(Item(pair));
         self.len += usize::from(old.is_none());
-        old.map(|item| item.held())
+        old.map(|item| item.0)
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<Held> {

@@ -3,12 +3,16 @@
 //! Otherwise, a map with many small values would spend most of its memory on pointers and on a second copy in the log.
 
 use std::fmt;
+use std::iter::repeat_n;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Millis;
+
+/// The maximum length of the encoded expiry time and key length: a tag and two variable-length integers.
+const HEAD_MAX: usize = 1 + 2 * 10;
 
 /// A key and its value, preceded in memory by the expiry time and the key length in postcard encoding.
 ///
@@ -23,12 +27,15 @@ impl Pair {
 
     /// Creates a pair that expires at `until`.
     pub(super) fn lasting(key: &[u8], value: &[u8], until: Option<Millis>) -> Self {
-        let head = (until, key.len());
-        let all = Vec::with_capacity(size_of_val(&head) + key.len() + value.len());
-        let mut all = postcard::to_extend(&head, all).expect("numbers are serializable");
-        all.extend_from_slice(key);
-        all.extend_from_slice(value);
-        Self(all.into())
+        let mut head = [0; HEAD_MAX];
+        let head = postcard::to_slice(&(until, key.len()), &mut head).expect("the head fits");
+        // Converting a `Vec` would allocate and copy a second time.
+        let mut all: Arc<[u8]> = repeat_n(0, head.len() + key.len() + value.len()).collect();
+        let mut rest = Arc::get_mut(&mut all).expect("the allocation is not shared yet");
+        for part in [&*head, key, value] {
+            rest.split_off_mut(..part.len()).expect("the parts fit").copy_from_slice(part);
+        }
+        Self(all)
     }
 
     /// Returns this pair with the expiry time `until`. Copies the data only if the expiry time changes.
