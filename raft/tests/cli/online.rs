@@ -157,6 +157,23 @@ fn lost_machine_is_replaced_at_another_address_by_joining() {
     eventually("the join does not end", || (!fleet.data(2).join("joining").exists()).then_some(()));
 }
 
+#[test]
+fn node_that_joined_at_its_listed_address_moves_by_advertising_another() {
+    let (mut fleet, new) = (Fleet::new(7_700), Path::new(RAFT));
+    let await_voters =
+        |fleet: &Fleet| fleet.until(new, "status", 0, |said| said.matches("voter").count() == 3);
+    (1..=3).for_each(|id| fleet.start(new, id, ""));
+    await_voters(&fleet);
+    fleet.stop(2);
+    std::fs::remove_dir_all(fleet.data(2)).expect("it exists");
+    fleet.start(new, 2, &format!("--join {} --nodes {}", fleet.address(1), fleet.nodes(1)));
+    await_voters(&fleet);
+    fleet.stop(2);
+    fleet.run(new, &format!("members move 2={}", fleet.address(4)));
+    fleet.start(new, 2, &fleet.join(4));
+    await_voters(&fleet);
+}
+
 /// Only one of the three other listed nodes runs, so the roster cannot change.
 #[test]
 fn forget_reports_a_node_that_was_removed_but_is_still_listed() {

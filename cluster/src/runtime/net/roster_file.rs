@@ -34,15 +34,17 @@ impl RosterFile {
         self.configured.clone().merged(&self.changes)
     }
 
-    /// Returns the state for a start with the nodes `given`.
+    /// Returns the state for a start with the nodes `given`. `joiner` is this node if it is started with seeds.
     ///
     /// A stored change overrides an address that is the same as in the last start. An address that the operator has
     /// edited since then overrides the change, and becomes a change itself so that peers do not revert it. A
     /// forgotten node stays forgotten.
-    pub(super) fn restarted(mut self, given: Roster, joins: bool) -> Self {
+    pub(super) fn restarted(mut self, given: Roster, joiner: Option<NodeId>) -> Self {
+        let joins = joiner.is_some();
         for (id, address) in given.nodes() {
-            let is_edited =
-                self.configured.address(id).map_or(!self.has_joined, |it| *it != address);
+            // After a join, a first list of nodes may be outdated. A first address to advertise is deliberate.
+            let counts_if_new = !self.has_joined || joiner == Some(id);
+            let is_edited = self.configured.address(id).map_or(counts_if_new, |it| *it != address);
             if is_edited && address.is_connectable() && self.changes.address(id).is_some() {
                 self.changes.change(id, address, false);
             }

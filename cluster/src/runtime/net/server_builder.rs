@@ -325,7 +325,8 @@ impl<N: NetNode> Builder<N> {
             self.directory.as_ref().map_or(Ok(None), |(path, _)| RosterFile::read(path))?;
         let joins = !self.seeds.is_empty();
         if stored.is_some() || !joins {
-            return Ok((stored.unwrap_or_default().restarted(given.clone(), joins), None));
+            let joiner = joins.then_some(self.here);
+            return Ok((stored.unwrap_or_default().restarted(given.clone(), joiner), None));
         }
         let net = self.net(Initiator::Client);
         let mut cluster = RosterClient::connect(&net, Some(self.here), &self.seeds, JOIN_TIMEOUT)
