@@ -32,7 +32,7 @@ fn lock_failures_have_distinct_exit_codes_and_messages() {
     check(here, &["--ttl", "1000h"], 2, "ttl is ");
     check(here, &["--ttl", "soon"], 2, "--ttl");
     check(("other", &nodes), &[], 77, "a call for cluster other, this is dev");
-    check(("dev", &others), &[], 77, "these bytes are no frame");
+    check(("dev", &others), &[], 77, "the data is not in this protocol");
     check(("dev", "1=127.0.0.1:1"), &["--wait", "100ms"], 69, "Connection refused");
 }
 

@@ -52,7 +52,7 @@ fn invalid_certificates_are_rejected_with_a_reason() {
         assert!(told.len() >= 3 && told.iter().all(|line| line.contains(why)), "{why:?}: {said}");
     };
     // A plaintext client receives TLS bytes, which it cannot parse.
-    refused(Vec::new(), "reason=foreign detail=\"these bytes are no frame\"");
+    refused(Vec::new(), "reason=foreign detail=\"the data is not in this protocol\"");
     // The nodes reject a certificate from a different CA with the same name, and then an expired certificate.
     refused(
         shown(&other, "eve", ca()),

@@ -15,7 +15,7 @@ pub struct RecoverArgs {
     /// Id of the surviving node
     #[arg(long, value_parser = node)]
     id: NodeId,
-    /// All nodes that the cluster was started with
+    /// All nodes of the cluster, including those that joined later
     #[arg(long, required = true, value_delimiter = ',', value_name = "ID,…", value_parser = node)]
     nodes: Vec<NodeId>,
     /// Nodes that continue with the surviving node's log. Writes that only other nodes hold are lost. Without this

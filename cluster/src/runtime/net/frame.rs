@@ -179,9 +179,9 @@ fn foreign(bytes: &[u8]) -> String {
     let line = &line[..line.len().min(100)];
     match std::str::from_utf8(line) {
         Ok(line) if line.len() > 3 && !line.contains(char::is_control) => {
-            format!("these bytes are no frame: {line:?}")
+            format!("the data is not in this protocol: {line:?}")
         }
-        Ok(_) | Err(_) => "these bytes are no frame".to_owned(),
+        Ok(_) | Err(_) => "the data is not in this protocol".to_owned(),
     }
 }
 
