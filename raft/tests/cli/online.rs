@@ -160,18 +160,19 @@ fn lost_machine_is_replaced_at_another_address_by_joining() {
 #[test]
 fn node_that_joined_at_its_listed_address_moves_by_advertising_another() {
     let (mut fleet, new) = (Fleet::new(7_700), Path::new(RAFT));
-    let await_voters =
-        |fleet: &Fleet| fleet.until(new, "status", 0, |said| said.matches("voter").count() == 3);
+    // Only a voter that the others can reach becomes the leader.
+    let lead = |fleet: &Fleet, id| fleet.until(new, &format!("transfer --to {id}"), 0, |_| true);
     (1..=3).for_each(|id| fleet.start(new, id, ""));
-    await_voters(&fleet);
+    lead(&fleet, 1);
     fleet.stop(2);
     std::fs::remove_dir_all(fleet.data(2)).expect("it exists");
     fleet.start(new, 2, &format!("--join {} --nodes {}", fleet.address(1), fleet.nodes(1)));
-    await_voters(&fleet);
+    lead(&fleet, 2);
+    lead(&fleet, 1);
     fleet.stop(2);
     fleet.run(new, &format!("members move 2={}", fleet.address(4)));
     fleet.start(new, 2, &fleet.join(4));
-    await_voters(&fleet);
+    lead(&fleet, 2);
 }
 
 /// Only one of the three other listed nodes runs, so the roster cannot change.
