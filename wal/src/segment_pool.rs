@@ -10,9 +10,12 @@ use crate::mutants::Mutant;
 use crate::options::Options;
 use crate::segment::spare_name;
 
-/// The number of zero bytes that are written and synced at a time. This bounds the delay for a concurrent sync of the
-/// log.
-const PIECE: u64 = 1 << 20;
+/// The number of synced writes that fill a spare. A concurrent sync of the log waits for at most one of them. More
+/// writes would shorten that wait, but the spare could then be late.
+const PIECES: u64 = 64;
+/// The minimum and maximum length of these writes, in bytes.
+const PIECE_MIN: u64 = 128 << 10;
+const PIECE_MAX: u64 = 1 << 20;
 
 /// A pool of spare files for future segments, so that a sync neither changes file metadata nor writes zeroes. A spare
 /// is a dropped segment or, if there is none, a zero-filled file created in the background.
@@ -102,7 +105,8 @@ impl SegmentPool {
 /// Creates and syncs the file `name` with `len` zero bytes. Removes the file if writing fails or the job is cancelled.
 fn make<F: Files>(files: &mut F, name: &str, len: u64, stop: &AtomicBool) -> io::Result<()> {
     let file = files.create(name)?;
-    let zeroes = vec![0; PIECE.min(len) as usize];
+    let piece = (len / PIECES).next_power_of_two().clamp(PIECE_MIN, PIECE_MAX);
+    let zeroes = vec![0; piece.min(len) as usize];
     let mut pieces = (0..len).step_by(zeroes.len());
     let made = pieces.try_for_each(|at| {
         if stop.load(Ordering::Relaxed) {
