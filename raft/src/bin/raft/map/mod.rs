@@ -326,19 +326,25 @@ impl Map {
 
     /// Returns `true` if the reader must advance the map with a write first. That is the case if a relevant key has
     /// expired by the reader's clock but not by the map's, or if the map's log index is requested but unknown.
-    fn is_late(&self, wanted: &Wanted, now: Millis) -> bool {
+    /// `is_any_due` is the result of [`Self::is_any_due`], which usually saves looking the key up.
+    fn is_late(&self, wanted: &Wanted, now: Millis, is_any_due: bool) -> bool {
         match wanted {
             Wanted::Value(key)
             | Wanted::Presence(key)
             | Wanted::Length(key)
             | Wanted::Remaining(key)
-            | Wanted::Until(key) => self.get(key).is_some_and(|held| !held.lasts_after(now)),
-            Wanted::Count | Wanted::Any(_) | Wanted::Page { .. } => {
-                let mut after = self.deadlines.range((self.now.saturating_add(1), Bytes::new())..);
-                after.next().is_some_and(|(until, _)| *until <= now)
+            | Wanted::Until(key) => {
+                is_any_due && self.get(key).is_some_and(|held| !held.lasts_after(now))
             }
+            Wanted::Count | Wanted::Any(_) | Wanted::Page { .. } => is_any_due,
             Wanted::Moment => self.touched.latest() == 0,
         }
+    }
+
+    /// Returns `true` if any key has expired at `now`, but not by the map's clock.
+    fn is_any_due(&self, now: Millis) -> bool {
+        let mut after = self.deadlines.range((self.now.saturating_add(1), Bytes::new())..);
+        after.next().is_some_and(|(until, _)| *until <= now)
     }
 }
 
@@ -383,8 +389,9 @@ impl StateMachine for Map {
     }
 
     fn query(&self, look: &Look) -> Answer {
+        let is_any_due = self.is_any_due(look.now);
         if let [Wanted::Page { part, count }] = look.keys[..] {
-            let is_late = self.is_late(&look.keys[0], look.now);
+            let is_late = self.is_late(&look.keys[0], look.now, is_any_due);
             return if is_late { Answer::Late } else { Answer::Values(self.page(part, count)) };
         }
         if *look == Look::CLOCKS {
@@ -393,7 +400,7 @@ impl StateMachine for Map {
         }
         let (mut found, mut size) = (Vec::with_capacity(look.keys.len()), ReplySize::default());
         for wanted in &look.keys {
-            if self.is_late(wanted, look.now) {
+            if self.is_late(wanted, look.now, is_any_due) {
                 return Answer::Late;
             }
             let value = self.found(wanted, look.now);
