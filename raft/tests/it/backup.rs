@@ -83,7 +83,7 @@ impl Port<Service<Counter>> for SlowNode {
                 reply.complete(Ok(Extended::Extension(ServiceReply::Backup(begun()))));
             }
             Err(ServiceRequest::Backup(request)) => {
-                self.pending.lock().unwrap().push((request, reply))
+                self.pending.lock().unwrap().push((request, reply));
             }
             other => panic!("expected a backup request, got {other:?}"),
         }
