@@ -152,7 +152,7 @@ fn peer_exit_is_reported_even_if_its_only_connection_was_inbound() {
 fn invalid_handshakes_are_refused_with_a_reason() {
     let (server, nodes) = start(Limits::default());
     let check = |bytes: &[u8], reason, said| check(&server, bytes, reason, said);
-    check(b"GET / HTTP/1.1\r\nHost: orders\r\n\r\n", Reason::Foreign, "no frame");
+    check(b"GET / HTTP/1.1\r\nHost: orders\r\n\r\n", Reason::Foreign, "not in this protocol");
     check(&frame(9, HELLO, &[]), Reason::Version, "protocol 9, expected 4");
     check(&frame(PROTOCOL, 77, &[]), Reason::Garbled, "kind 77");
     check(&hello("others", 1, CLIENT), Reason::Cluster, "for cluster others, this is orders");
@@ -185,7 +185,7 @@ fn unexpected_malformed_or_oversized_frames_are_refused_with_a_reason() {
     check(&client, &client, Reason::Garbled, "sends no request");
     check(&client, &frame(PROTOCOL, MESSAGE, &[0]), Reason::Garbled, "sends no request");
     check(&client, &frame(PROTOCOL, REQUEST, &[200]), Reason::Garbled, "");
-    check(&client, b"junk", Reason::Foreign, "no frame");
+    check(&client, b"junk", Reason::Foreign, "not in this protocol");
     check(&node, &frame(PROTOCOL, REQUEST, &[1, 1]), Reason::Garbled, "sends no message");
     check(&node, &frame(PROTOCOL, MESSAGE, &[99]), Reason::Garbled, "");
     // The frame is refused based on the length in its header, before any of the body arrives.
