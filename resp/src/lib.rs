@@ -90,6 +90,7 @@
 //! # Not supported
 //! There are no subscriptions, blocking commands, data types other than strings, or users other than `default`.
 
+mod batches;
 mod buffer;
 mod command;
 mod concurrent;
@@ -175,7 +176,8 @@ pub trait Store: Send + Sync + 'static {
     /// other machines, where a batch costs about as much as a single command.
     ///
     /// While the store is busy, new requests wait until as many clients are waiting as are being served, until the
-    /// store finishes, or until a [timeout](Limits::gathering_max) expires.
+    /// store finishes, or until a [timeout](Limits::gathering_max) expires. Batches of 128 or more clients overlap only
+    /// if the machine has a core for each of them and one more, or after that timeout.
     ///
     /// While the store is busy, the server may also delay reading new requests, which saves thread wake-ups. The delay
     /// is a millisecond plus 5 µs for each client of the last batch, and never exceeds the timeout. If the last call to

@@ -4,8 +4,9 @@ use std::time::Instant;
 
 use mio::Token;
 
+use crate::Store;
+use crate::batches::Batches;
 use crate::connection::{Connection, Progress};
-use crate::{Limits, Store};
 
 /// A connection that needs the store, with the action that it requires afterwards.
 pub(crate) type Asking<S> = (Token, Box<Connection<S>>, Progress);
@@ -37,21 +38,16 @@ impl Lane {
 /// The connections that wait because all threads that may call the store are busy, or because a batch is being
 /// gathered.
 pub(crate) struct Queue<S: Store> {
-    /// The number of threads that are calling the store or writing its replies, excluding lane threads.
-    pub(crate) at_work: usize,
-    /// The number of connections that those threads are serving.
-    pub(crate) served: usize,
-    /// The time at which the most recent batch was taken.
-    since: Instant,
+    pub(crate) batches: Batches,
     asking: Vec<Asking<S>>,
     /// The waiting connections, indexed by [`Lane`]. An entry is `None` once the lane's thread has exited.
     lanes: [Option<Vec<Asking<S>>>; 2],
 }
 
 impl<S: Store> Queue<S> {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(batches: Batches) -> Self {
         let lanes = [Some(Vec::new()), Some(Vec::new())];
-        Self { at_work: 0, served: 0, since: Instant::now(), asking: Vec::new(), lanes }
+        Self { batches, asking: Vec::new(), lanes }
     }
 
     /// Adds a connection. Returns the lane that the connection belongs to, if any.
@@ -69,22 +65,10 @@ impl<S: Store> Queue<S> {
     }
 
     /// Takes all waiting connections outside the lanes, for the calling thread to serve. Returns `None` if no
-    /// connection is waiting, if the maximum number of threads are calling the store, or if a batch is still being
-    /// gathered.
-    pub(crate) fn take(&mut self, limits: &Limits) -> Option<Vec<Asking<S>>> {
-        // Gathering splits the clients into two halves that alternate. Otherwise the first client to send another
-        // request would be served alone, and the others would wait for it.
-        let gathers = S::GATHERS
-            && self.asking.len() < self.served
-            && self.since.elapsed() < limits.gathering_max;
-        // One thread always stays free to accept clients.
-        if self.asking.is_empty() || self.at_work == limits.thread_count() - 1 || gathers {
-            return None;
-        }
-        self.at_work += 1;
-        self.served += self.asking.len();
-        self.since = Instant::now();
-        Some(std::mem::take(&mut self.asking))
+    /// batch may start yet.
+    pub(crate) fn take(&mut self) -> Option<Vec<Asking<S>>> {
+        let starts = self.batches.try_start(self.asking.len(), Instant::now());
+        starts.then(|| std::mem::take(&mut self.asking))
     }
 
     /// Takes the next connections for `lane`: either all that wait for `INFO`, which share one call to the store, or a

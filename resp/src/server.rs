@@ -14,6 +14,7 @@ use mio::event::Event;
 use mio::{Events, Interest, Poll, Registry, Token, Waker};
 use socket2::{SockRef, TcpKeepalive};
 
+use crate::batches::Batches;
 use crate::connection::{Connection, PIECE, Progress};
 use crate::connections::Connections;
 use crate::handover::Handover;
@@ -118,7 +119,8 @@ impl Server {
         let handover = Handover::new(gathering);
         let threads = limits.thread_count();
         let (connections, closed) = (Connections::new(), AtomicBool::new(false));
-        let queue = Mutex::new(Queue::new());
+        let cores = std::thread::available_parallelism().map_or(threads, usize::from);
+        let queue = Mutex::new(Queue::new(Batches::new(threads, cores, gathering)));
         let alarms = Mutex::default();
         let shared = Arc::new(Shared {
             store,
@@ -233,7 +235,7 @@ impl<S: Store> Shared<S> {
                 heartbeat.beat();
                 let has_read = !asking.is_empty();
                 let mut queue = self.enqueue(asking);
-                let taken = queue.take(&self.limits);
+                let taken = queue.take();
                 has_queued = has_read && queue.len() > 0;
                 drop(queue);
                 match taken {
@@ -389,14 +391,14 @@ impl<S: Store> Shared<S> {
         let begun = Instant::now();
         self.ask_store(&mut asking);
         self.handover.record_store_call(served, begun.elapsed());
-        // Decrement before replying. These clients may send again immediately, and must not count as being served then.
-        self.queue().served -= served;
+        // Record this before replying. These clients may send again immediately, and must not count as being served then.
+        self.queue().batches.record_executed(served);
         asking.into_iter().for_each(|asking| self.answer(asking, None, batch));
         if !asking_info.is_empty() {
             self.answer_info(asking_info, batch);
         }
         // This thread goes on to serve the connections that were queued in the meantime.
-        self.queue().at_work -= 1;
+        self.queue().batches.record_answered(served);
     }
 
     /// Passes the commands of `asking` to the store. If the store panics, these connections are closed.
