@@ -11,7 +11,7 @@ pub(crate) struct Batches {
     max: usize,
     /// The maximum number of concurrent batches if they are [`LARGE`] and the store makes progress.
     large_max: usize,
-    /// The maximum time that a batch is held back, or zero if the store does not gather requests.
+    /// The maximum time that a busy store holds back a batch, or zero if the store does not gather requests.
     gathering_max: Duration,
     running: usize,
     /// The number of clients in the running batches.
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn large_batches_overlap_only_on_spare_cores() {
+    fn large_batches_overlap_only_on_free_cores() {
         let overlaps = |cores, gathering_max| {
             let (mut batches, now) = serving(LARGE, cores, gathering_max);
             batches.try_start(LARGE, now)

@@ -176,8 +176,10 @@ pub trait Store: Send + Sync + 'static {
     /// other machines, where a batch costs about as much as a single command.
     ///
     /// While the store is busy, new requests wait until as many clients are waiting as are being served, until the
-    /// store finishes, or until a [timeout](Limits::gathering_max) expires. Batches of 128 or more clients overlap only
-    /// if the machine has a core for each of them and one more, or after that timeout.
+    /// store finishes, or until a [timeout](Limits::gathering_max) expires.
+    ///
+    /// Batches of 128 or more clients overlap only if the machine has a core for each batch and one more. The timeout
+    /// lifts this limit while the store is busy, but not while the server is only writing replies.
     ///
     /// While the store is busy, the server may also delay reading new requests, which saves thread wake-ups. The delay
     /// is a millisecond plus 5 µs for each client of the last batch, and never exceeds the timeout. If the last call to
