@@ -1,8 +1,8 @@
 //! A session: the single lease that keeps all locks and queue entries of a client alive.
 //!
 //! Each renewal also reads the held locks, so that a holder learns of a forced release even if the notification is
-//! lost. The renewal removes *orphans* as well: entries of this session whose request has ended. An orphan appears if a
-//! release fails, if an abandoned write arrives late, or if a failover loses a release.
+//! lost. The renewal removes *orphans* as well: entries of this session that no request uses. An orphan appears if a
+//! release fails, if an abandoned write arrives late, or if a failover loses a release or a grant.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use cluster::call::spawn;
 
-use super::record::{EndReason, Record};
+use super::record::{EndReason, Entry, Record, Stage};
 use super::store::{PAGE, Store};
 use crate::backend::task::{locked, retry, timeout_at};
 use crate::backend::{Error, ErrorKind, Notifier};
@@ -54,6 +54,16 @@ impl State {
             }
             (None, lease) => lease.map(Ok),
         }
+    }
+
+    /// Returns `true` if a request uses `entry`, which belongs to this session.
+    ///
+    /// If the backend loses a grant, the entry returns to the queue, but its request no longer waits. The entry would
+    /// block all later waiters until the application drops the guard.
+    fn uses(&self, entry: &Entry) -> bool {
+        self.requests.get(&entry.ticket).is_some_and(|request| {
+            entry.stage != Stage::Waiting || !matches!(request.hold, Some(Err(_)))
+        })
     }
 }
 
@@ -200,13 +210,13 @@ impl Session {
         BTreeSet::from_iter(names).into_iter().cloned().collect()
     }
 
-    /// Returns the locks to verify, each with the tickets that should hold it.
+    /// Returns the locks to verify, each with the tickets to which it was granted.
     fn expected_holders(&self, has_reconnected: bool) -> BTreeMap<String, Vec<u64>> {
         let recent = if has_reconnected { self.store.recently_written() } else { Vec::new() };
         let state = locked(&self.state);
         let suspects = state.suspects.iter().cloned().chain(recent);
         let mut expected: BTreeMap<_, _> = suspects.map(|name| (name, Vec::new())).collect();
-        for (&ticket, request) in state.requests.iter().filter(|(_, it)| it.hold == Some(Ok(()))) {
+        for (&ticket, request) in state.requests.iter().filter(|(_, it)| it.hold.is_some()) {
             for name in request.names.iter() {
                 expected.entry(name.clone()).or_default().push(ticket);
             }
@@ -218,7 +228,7 @@ impl Session {
     fn remove_orphans(&self, id: u64, name: &str, record: Record) {
         let mut orphans = record.entries;
         let state = locked(&self.state);
-        orphans.retain(|entry| entry.session == id && !state.requests.contains_key(&entry.ticket));
+        orphans.retain(|entry| entry.session == id && !state.uses(entry));
         drop(state);
         if !orphans.is_empty() {
             let (store, name, deadline) =

@@ -18,8 +18,9 @@ pub(super) const CHECK_LIFETIME: Duration = Duration::from_millis(250);
 
 pub(super) struct Store {
     pub(super) backend: Arc<dyn Backend>,
-    /// The records that this client wrote most recently. They save a read before the next write.
-    cache: Mutex<Recent<String, Record>>,
+    /// The records that this client wrote most recently, each with the number of reconnections before the write. They
+    /// save a read before the next write.
+    cache: Mutex<Recent<String, (Record, u64)>>,
     /// The sessions of the latest check that found no dead entry, and the time at which to check them again.
     alive: Mutex<Option<(BTreeSet<u64>, Instant)>>,
     turns: Turns,
@@ -89,19 +90,25 @@ impl Store {
             });
             topics.extend(new.topics(name, old));
         }
+        let reconnections = self.backend.notifier().reconnections();
         let Some(version) = self.backend.write(writes, topics).await? else {
             return Ok(false);
         };
         let mut cache = locked(&self.cache);
         for (name, record) in names.iter().zip(edited) {
             record.set_written(version);
-            cache.insert(name.clone(), record.clone());
+            cache.insert(name.clone(), (record.clone(), reconnections));
         }
         Ok(true)
     }
 
+    /// Ignores a record from before a reconnection, because an engine that lost writes may have reused its version.
     fn cached(&self, name: &str) -> Record {
-        locked(&self.cache).get(name).cloned().unwrap_or_default()
+        let reconnections = self.backend.notifier().reconnections();
+        match locked(&self.cache).get(name) {
+            Some((record, seen)) if *seen == reconnections => record.clone(),
+            _ => Record::default(),
+        }
     }
 
     pub(super) fn recently_written(&self) -> Vec<String> {

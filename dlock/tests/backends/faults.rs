@@ -24,6 +24,8 @@ pub(crate) struct Faulty {
     /// Makes the next write hang, and stores it in `delayed`.
     delays_write: AtomicBool,
     delayed: Mutex<Option<Vec<Write>>>,
+    /// An earlier version of a record, which writes may give in place of the later version.
+    reused_version: Mutex<Option<(u64, u64)>>,
     renewals: AtomicU64,
     writes: AtomicU64,
     last_session: Arc<AtomicU64>,
@@ -37,6 +39,7 @@ impl Faulty {
             loses_reply: false.into(),
             delays_write: false.into(),
             delayed: Mutex::default(),
+            reused_version: Mutex::default(),
             renewals: 0.into(),
             writes: 0.into(),
             last_session: Arc::default(),
@@ -59,6 +62,17 @@ impl Faulty {
     /// Makes the client renew its latest session now.
     fn renew_now(&self) {
         self.notifier().notify(self.last_session.load(SeqCst));
+    }
+
+    fn record(&self, name: &str) -> Stored {
+        ok(self.inner.read(vec![name.to_owned()])).remove(0)
+    }
+
+    /// Puts an earlier record back, as a failover to a lagging replica does.
+    fn roll_back(&self, name: &str, earlier: Stored) {
+        let write = Write::new(name.to_owned(), self.record(name).version, earlier.bytes);
+        assert!(ok(self.inner.write(vec![write], Vec::new())).is_some());
+        self.notifier().reconnected();
     }
 }
 
@@ -83,8 +97,14 @@ impl Backend for Faulty {
         self.send(|it| it.read(names))
     }
 
-    fn write(&self, writes: Vec<Write>, topics: Vec<u64>) -> Call<Option<u64>> {
+    fn write(&self, mut writes: Vec<Write>, topics: Vec<u64>) -> Call<Option<u64>> {
         self.writes.fetch_add(1, SeqCst);
+        if let Some((earlier, later)) = *self.reused_version.lock().unwrap() {
+            writes
+                .iter_mut()
+                .filter(|it| it.expected == earlier)
+                .for_each(|it| it.expected = later);
+        }
         if self.delays_write.swap(false, SeqCst) {
             *self.delayed.lock().unwrap() = Some(writes);
             return Call::run(pending());
@@ -215,6 +235,44 @@ fn failed_release_completes_after_the_outage() {
     faulty.renew_now();
     ok(ok(other.lock("a")).release());
     ok(unrelated.release());
+}
+
+#[test]
+fn guard_whose_grant_was_rolled_back_leaves_the_queue() {
+    let (_directory, faulty, client, other) = setup();
+    let (holder, waiter) = (ok(client.lock("a")), client.lock("a"));
+    await_waiters(&other, "a", 1);
+    let queued = faulty.record("a");
+    ok(holder.release());
+    let guard = ok(waiter);
+    faulty.roll_back("a", queued);
+    assert_eq!(guard.lost().wait_for(LONG).map(|error| error.kind()), Some(ErrorKind::Lost));
+    ok(ok(other.lock("a")).release());
+    fails(guard.release(), ErrorKind::Lost, "the backend lost it");
+}
+
+#[test]
+fn guard_that_lost_one_lock_keeps_its_other_locks() {
+    let (_directory, faulty, client, other) = setup();
+    let guard = ok(client.acquire(LockRequest::all(["a", "b"])));
+    faulty.roll_back("a", Stored::default());
+    assert_eq!(guard.lost().wait_for(LONG).map(|error| error.kind()), Some(ErrorKind::Lost));
+    ok(ok(other.lock("a")).release());
+    assert!(ok(other.try_lock("b")).is_none());
+    drop(guard);
+    ok(ok(other.lock("b")).release());
+}
+
+#[test]
+fn record_from_before_a_failover_does_not_replace_one_with_the_same_version() {
+    let (_directory, faulty, client, other) = setup();
+    ok(ok(client.lock("a")).release());
+    let earlier = faulty.record("a").version;
+    let holder = ok(other.lock("a"));
+    *faulty.reused_version.lock().unwrap() = Some((earlier, faulty.record("a").version));
+    faulty.notifier().reconnected();
+    assert!(ok(client.try_lock("a")).is_none());
+    ok(holder.release());
 }
 
 #[test]
