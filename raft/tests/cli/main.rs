@@ -22,6 +22,7 @@ mod oracle;
 mod processes;
 #[path = "../../../cluster/tests/support/program.rs"]
 mod program;
+mod recovery;
 mod redis_access;
 mod scripts;
 mod tls;

@@ -1,11 +1,11 @@
-//! Tests of the membership commands, and of recovery after the loss of a majority.
+//! Tests of the membership commands.
 
-use crate::processes::{Nodes, answers, output, raft};
+use crate::processes::{Nodes, answers};
 use crate::wait::eventually;
 
 /// Asserts that the `members` subcommand `wish` succeeds and prints the configuration `members`.
 #[track_caller]
-fn granted(nodes: &Nodes, wish: &[&str], members: &str) {
+pub(crate) fn granted(nodes: &Nodes, wish: &[&str], members: &str) {
     // The leader rejects a change, without effect, while a proposed voter is still starting.
     let (granted, said) = eventually("the voters do not catch up", || {
         let result = nodes.ask(&[&["members"], wish].concat());
@@ -15,7 +15,7 @@ fn granted(nodes: &Nodes, wish: &[&str], members: &str) {
 }
 
 /// Removes the disk ids, as in `1:d5a6`, which differ on every run.
-fn without_disks(said: &str) -> String {
+pub(crate) fn without_disks(said: &str) -> String {
     let mut parts = said.split(":d");
     let first = parts.next().unwrap_or_default().to_owned();
     let rest = parts.map(|part| part.trim_start_matches(|it: char| it.is_ascii_hexdigit()));
@@ -52,46 +52,6 @@ fn every_membership_change_succeeds_while_the_cluster_serves() {
     // The renewed node counts: with another node down, all three remaining voters are needed.
     nodes.kill(2);
     answers(nodes.fronts[1], &["SET", "sky", "red"], "+OK");
-}
-
-/// Two of three nodes are permanently lost. `recover` refuses to modify the survivor while it runs. Once the survivor
-/// is stopped, `recover` reports its state and, on request, makes it the only voter. Other nodes can then join.
-#[test]
-fn survivor_recovers_after_permanent_loss_of_the_majority() {
-    let mut nodes = Nodes::start().seeded();
-    let (led, said) = nodes.ask(&["transfer", "--to", "1"]);
-    assert!(led || nodes.leader() == 0, "{said}");
-    for place in [1, 2] {
-        nodes.kill(place);
-        std::fs::remove_dir_all(nodes.data(place)).expect("remove");
-    }
-    let data = nodes.data(0);
-    let recover_as = |id: &str, words: &[&str]| {
-        let mut command = raft(["recover", "--id", id, "--nodes", "1,2,3", "--data"]);
-        command.arg(&data).args(words);
-        let (output, said) = output(command);
-        (output.status.success(), without_disks(&said))
-    };
-    let recover = |words: &[&str]| recover_as("1", words);
-    let (done, said) = recover(&["--survivors", "1"]);
-    assert!(!done && said.contains("locked, expected nobody else"), "{said}");
-    nodes.kill(0);
-    let (done, said) = recover_as("2", &["--go-on-with", "2"]);
-    assert!(!done && said.contains("is that of n1, expected that of n2"), "{said}");
-    let (done, said) = recover(&[]);
-    assert!(done && said.contains("n1 knows term"), "{said}");
-    assert!(said.contains("its configuration is voters=(1 2 3)"), "{said}");
-    assert!(!said.contains("from now on"), "expected a dry run: {said}");
-    let (done, said) = recover(&["--go-on-with", "2"]);
-    assert!(!done && said.contains("n1 is not among the nodes to keep"), "{said}");
-    let (done, said) = recover(&["--survivors", "1"]);
-    assert!(done && said.contains("from now on with voters=(1)\n"), "{said}");
-    nodes.boot(0);
-    answers(nodes.fronts[0], &["GET", "sky"], "blue");
-    answers(nodes.fronts[0], &["SET", "sky", "grey"], "+OK");
-    nodes.boot(1);
-    granted(&nodes, &["add", "2"], "voters=(1 2)");
-    answers(nodes.fronts[1], &["GET", "sky"], "grey");
 }
 
 /// Each command starts at a random node. With twelve commands, at least one starts at the hung node in 99 % of runs.

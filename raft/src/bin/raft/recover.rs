@@ -1,8 +1,8 @@
 //! Manual recovery for a cluster that has permanently lost its majority or cannot start. See `raft::recovery`.
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use cluster::cli::{RecoverArgs, say};
-use raft::recovery::{Survivor, skip};
+use raft::recovery::{SkipError, Skipped, Survivor, skip};
 use raft::{Config, LogIndex};
 
 use crate::map::Map;
@@ -22,30 +22,30 @@ fn index(text: &str) -> Result<u64, std::num::ParseIntError> {
     text.strip_prefix(['i', 'I']).unwrap_or(text).parse()
 }
 
+/// The finding after `--skip` that the operator must compare between the nodes.
+const IN_SNAPSHOT: &str = "this node's snapshot includes the entry's effect: before you start any node, see \"A command \
+    that no node can read\" in the manual";
+const LAGS: &str = "this node only lags: start it unchanged, and never recover the cluster from it";
+
 pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<()> {
     let (data, id, members) = left.node()?;
+    let open = || {
+        Survivor::open(data, id, members.clone(), &Config::new(Map::default())).with_context(|| {
+            let data = data.display();
+            format!("{data}: expected data from `raft run`; to recover your own program's data, call `raft::recovery` from it")
+        })
+    };
     if let Some(index) = skipped.map(LogIndex::new) {
-        let skipped = skip::<Map>(data, index).with_context(|| data.display().to_string())?;
-        say!(
-            "deleted the entry at {index}: if it was an acknowledged write, that write is lost, and later commands \
-             apply without it"
-        )?;
-        say!(
-            "the original journal is in {}: to undo this, restore it before any node starts",
-            skipped.backup.display()
-        )?;
-        if skipped.is_in_snapshot {
-            say!(
-                "this node's snapshot includes the entry's effect: before you start any node, see \"A command that no \
-                 node can read\" in the manual"
-            )?;
+        match skip::<Map>(data, index) {
+            Err(error @ SkipError::NoEntry { .. }) => {
+                let last = open()?.survey().last;
+                let reason = if last.index < index { LAGS } else { IN_SNAPSHOT };
+                bail!("{}: {error}, which ends at {last:?}; {reason}", data.display());
+            }
+            skipped => report(index, &skipped.with_context(|| data.display().to_string())?)?,
         }
     }
-    let survivor = Survivor::open(data, id, members, &Config::new(Map::default()));
-    let survivor = survivor.with_context(|| {
-        let data = data.display();
-        format!("{data}: expected data from `raft run`; to recover your own program's data, call `raft::recovery` from it")
-    })?;
+    let survivor = open()?;
     let survey = survivor.survey();
     // Recover before printing anything, so that a failure to print cannot keep the cluster down.
     let keep = left.go_on_with();
@@ -61,6 +61,21 @@ pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<(
         say!(
             "its disk has no vote in that configuration: omit it from --survivors unless its log is the most up to date"
         )?;
+    }
+    Ok(())
+}
+
+fn report(index: LogIndex, skipped: &Skipped) -> anyhow::Result<()> {
+    say!(
+        "deleted the entry at {index}: if it was an acknowledged write, that write is lost, and later commands apply \
+         without it"
+    )?;
+    say!(
+        "the original journal is in {}: to undo this, restore it before any node starts",
+        skipped.backup.display()
+    )?;
+    if skipped.is_in_snapshot {
+        say!("{IN_SNAPSHOT}")?;
     }
     Ok(())
 }
