@@ -97,8 +97,8 @@ pub use contract::extended::Extended;
 pub use contract::fault::{ClockFault, Cuts, Damage, DiskFault, Fault, LinkFault, Unsupported};
 pub use contract::id::{InvalidConfig, Members, NodeId, RequestId};
 pub use contract::node::{
-    AVAILABLE_PERCENT, Boot, CorruptRecords, DISK_REPLACED, EffectOf, EffectsOf, Input, InputOf,
-    Node, Redirect, Standing,
+    AVAILABLE_PERCENT, Boot, CATCHING_UP, CorruptRecords, DISK_REPLACED, EffectOf, EffectsOf,
+    Input, InputOf, Node, Redirect, Standing,
 };
 pub use contract::port::{Port, ReplyTo, Sink};
 pub use contract::rng::Rng;

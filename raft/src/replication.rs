@@ -1,6 +1,7 @@
 //! Log replication (§5.3): the leader's side, the follower's side, and applying entries to the state machine.
 
 pub(crate) mod apply;
+pub(crate) mod catch_up;
 pub(crate) mod disk_watch;
 pub(crate) mod follower;
 pub(crate) mod leader;

@@ -16,6 +16,11 @@ use crate::{
 /// While the gauge is non-zero, the node does not count towards a majority and is not ready.
 pub const DISK_REPLACED: &str = "disk replaced";
 
+/// The name of the gauge that is non-zero while a node follows a leader, but has not caught up since it started.
+///
+/// While the gauge is non-zero, the node is not ready.
+pub const CATCHING_UP: &str = "catching up";
+
 /// The name of the gauge for the percentage of requests (0 to 100) that a node of a leaderless protocol can serve.
 ///
 /// The node is ready while the value is at least 50.
@@ -140,7 +145,7 @@ pub trait Node: Sized + Send + 'static {
 
     /// Returns the protocol's metrics by name, such as the number of entries, keys or hints.
     ///
-    /// [`DISK_REPLACED`] also determines whether the node is ready.
+    /// [`DISK_REPLACED`] and [`CATCHING_UP`] also determine whether the node is ready.
     fn gauges(&self) -> Vec<(&'static str, u64)> {
         Vec::new()
     }

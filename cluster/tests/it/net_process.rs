@@ -69,17 +69,19 @@ fn health_endpoints_report_the_node_state() {
 
 /// A rolling upgrade waits for each node to be ready. In this test, all nodes are up and connected.
 #[test]
-fn node_without_a_leader_or_with_a_replaced_disk_is_not_ready() {
+fn node_that_lacks_a_leader_or_its_data_is_not_ready() {
+    let [replaced, lagging] = [cluster::DISK_REPLACED, cluster::CATCHING_UP].map(Some);
     let (equal, follower) = (Config::default(), Some(Role::Follower));
     let cases = [
         (Config { role: follower, leader: Some(n(1)), ..equal.clone() }, true),
         (Config { role: follower, ..equal.clone() }, false),
-        (Config { role: follower, leader: Some(n(1)), replaced: true, ..equal.clone() }, false),
-        (Config { replaced: true, ..equal.clone() }, false),
+        (Config { role: follower, leader: Some(n(1)), flag: replaced, ..equal.clone() }, false),
+        (Config { role: follower, leader: Some(n(1)), flag: lagging, ..equal.clone() }, false),
+        (Config { flag: replaced, ..equal.clone() }, false),
         (equal, true),
     ];
     let (servers, _) = servers_of(cases.iter().map(|(config, _)| config.clone()));
-    let is_up = |it: &Server<_>| matches!(it.state(), NodeState::Up(_)) && it.peers().count() == 4;
+    let is_up = |it: &Server<_>| matches!(it.state(), NodeState::Up(_)) && it.peers().count() == 5;
     eventually("all are connected", || servers.iter().all(is_up));
     for (server, (config, expected)) in servers.iter().zip(cases) {
         let answer = get(&lookout_of(server), "/ready");

@@ -42,8 +42,8 @@ pub(crate) struct Config {
     pub(crate) confused: bool,
     /// The role that the node reports. `None` means `Role::Replica`.
     pub(crate) role: Option<Role>,
-    /// Whether the node reports that its disk was replaced.
-    pub(crate) replaced: bool,
+    /// The name of a gauge that the node reports as 1.
+    pub(crate) flag: Option<&'static str>,
     /// A reference count for detecting leaks. Each live node and host holds a clone.
     pub(crate) witness: Arc<()>,
     /// A record value that makes the boot fail.
@@ -280,7 +280,7 @@ impl Node for Scribe {
             ("flushes", self.flushes),
             ("inputs", self.inputs),
         ];
-        gauges.extend(self.config.replaced.then_some((cluster::DISK_REPLACED, 1)));
+        gauges.extend(self.config.flag.map(|name| (name, 1)));
         gauges
     }
 

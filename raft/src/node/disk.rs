@@ -58,6 +58,7 @@ impl<S: StateMachine> Raft<S> {
             snapshots: Snapshots::new(),
             disk: DiskWatch::default(),
             ack: None,
+            catch_up: None,
             out: Effects::default(),
             completed: Vec::new(),
             events: Vec::new(),

@@ -43,6 +43,7 @@ mod paper;
 mod partial;
 mod prevote;
 mod quorum;
+mod readiness;
 mod reads;
 mod recovery;
 mod renewal;

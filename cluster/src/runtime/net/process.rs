@@ -39,7 +39,7 @@ use super::{NetNode, Server};
 use crate::runtime::lock;
 use crate::runtime::threads::Refusal;
 use crate::runtime::threads::mailbox::{Control, Mail};
-use crate::{AVAILABLE_PERCENT, DISK_REPLACED, NodeId, NodeState, Role, Standing};
+use crate::{AVAILABLE_PERCENT, CATCHING_UP, DISK_REPLACED, NodeId, NodeState, Role, Standing};
 
 /// The interval at which the node's state is polled.
 const GLANCE: Duration = Duration::from_millis(100);
@@ -178,8 +178,8 @@ impl fmt::Debug for StallChecks {
 ///
 /// A node participates while it is the leader or is connected to the leader. In a leaderless protocol, a node
 /// participates while its gauge [`AVAILABLE_PERCENT`] is at least 50. Without that gauge, the node must reach a
-/// majority of the nodes, including itself. In all cases, the gauge [`DISK_REPLACED`] must be 0 or absent. (A
-/// multi-group server counts as leaderless, so its readiness does not imply that its groups have leaders.)
+/// majority of the nodes, including itself. In all cases, the gauges [`DISK_REPLACED`] and [`CATCHING_UP`] must be 0
+/// or absent. (A multi-group server counts as leaderless, so its readiness does not imply that its groups have leaders.)
 ///
 /// A rolling restart that waits for readiness therefore never stops a node before the previous node has rejoined. A
 /// node that is waiting to be added is not ready either.
@@ -334,7 +334,9 @@ impl<N: NetNode, F: Fn() -> String> Watch<N, F> {
         if !reaches_leader || is_stopping || self.server_state.intake.is_shut() {
             return false;
         }
-        takes_part && gauges.iter().all(|&(name, count)| name != DISK_REPLACED || count == 0)
+        let is_obstacle =
+            |&(name, count): &_| matches!(name, DISK_REPLACED | CATCHING_UP) && count > 0;
+        takes_part && !gauges.iter().any(is_obstacle)
     }
 
     fn metrics(&self) -> String {

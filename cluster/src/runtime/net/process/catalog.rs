@@ -42,6 +42,7 @@ const METRICS: &[(&str, Kind, &str)] = &[
     ("entries_held", Gauge, "Log entries in memory"),
     ("committed", Gauge, "The commit index"),
     ("applied", Gauge, "The index of the last applied entry"),
+    ("catching_up", Gauge, "1 while the node follows a leader, but has not caught up since it started"),
     ("voters", Gauge, "Voters in the configuration"),
     ("learners", Gauge, "Learners in the configuration"),
     ("witnesses", Gauge, "Witnesses in the configuration"),

@@ -1,0 +1,38 @@
+//! Tracks whether a node has caught up with a leader since it started, which decides its readiness.
+//!
+//! A node that lags may not know the latest configuration, and thus that its own disk does not count. An operator who
+//! took it for ready and stopped the next node could lose the majority.
+
+use crate::message::Append;
+use crate::node::Raft;
+use crate::{LogIndex, StateMachine, Term};
+
+/// The index that a node must commit, and the term of the leader that named it. The index is fixed, so that a node
+/// under load is not ready and unready by turns.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CatchUpTarget {
+    term: Term,
+    index: LogIndex,
+}
+
+impl CatchUpTarget {
+    /// The target of a node that has been the leader.
+    pub(crate) const REACHED: Self = Self { term: Term::ZERO, index: LogIndex::ZERO };
+}
+
+impl<S: StateMachine> Raft<S> {
+    /// Takes the target from a leader's first append.
+    pub(crate) fn note_catch_up_target(&mut self, append: &Append<S::Command>) {
+        // A later leader may lack the entries up to the target of an earlier one.
+        let is_outdated = |it: CatchUpTarget| it.term != append.term && self.commit < it.index;
+        if self.catch_up.is_none_or(is_outdated) {
+            // A new leader's commit index may lag, but it will commit its entire log.
+            let index = append.commit.max(append.prev.index);
+            self.catch_up = Some(CatchUpTarget { term: append.term, index });
+        }
+    }
+
+    pub(crate) fn is_catching_up(&self) -> bool {
+        self.leader.is_some() && self.catch_up.is_none_or(|target| self.commit < target.index)
+    }
+}
