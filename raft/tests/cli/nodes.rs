@@ -152,3 +152,22 @@ fn status_lists_each_node_and_transfer_changes_the_leader() {
     assert!(lines[to + 1].contains(" leader "), "{said}");
     assert!(lines[leader + 1].contains("no node could serve"), "{said}");
 }
+
+/// The node checks its data directory after it has parsed all options, and before it opens any port.
+#[test]
+fn options_of_the_kubernetes_manifest_are_valid() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/kubernetes.yaml");
+    let manifest = std::fs::read_to_string(path).expect(path).replace("$(ID)", "1");
+    let lines = || manifest.lines().map(|line| line.trim_start_matches([' ', '#']));
+    let options =
+        lines().filter_map(|line| line.strip_prefix("- ")).filter(|it| it.starts_with("--"));
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut command = raft(["run"]);
+    command.current_dir(&directory).args(options.map(|it| it.replace("=/data", "=missing")));
+    for name in ["COORD_CLUSTER", "COORD_NODES"] {
+        let value = lines().skip_while(|line| !line.ends_with(name)).nth(1);
+        command.env(name, value.and_then(|it| it.strip_prefix("value: ")).expect(name));
+    }
+    let (_, said) = output(command);
+    assert!(said.contains("data is missing, expected a directory"), "{said}");
+}

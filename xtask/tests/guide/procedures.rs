@@ -33,8 +33,7 @@ const HEADINGS: &[(&str, Coverage)] = &[
             "bully/tests/cli/machine.rs",
         ),
     ),
-    // These steps configure Kubernetes, not the nodes.
-    ("Kubernetes", NoProcedure),
+    ("Kubernetes", Test("options_of_the_kubernetes_manifest_are_valid", "raft/tests/cli/nodes.rs")),
     ("Settings that must match", Suite("other-settings", ALL)),
     ("Settings that must match", Suite("change-setting", ALL)),
     ("Change N, R or W of `quorum`", Suite("change-quorums", QUORUM)),
