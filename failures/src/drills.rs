@@ -17,6 +17,7 @@ mod growth;
 mod joining;
 mod machines;
 mod members;
+mod readiness;
 mod rebuild;
 mod restores;
 #[cfg(feature = "processes")]
@@ -111,7 +112,8 @@ struct Setup {
 /// Returns every drill.
 pub fn all() -> Vec<Drill> {
     let simulated = stores::DRILLS.into_iter().chain([rebuild::DRILL]).chain(disks::drills());
-    let drills = simulated.chain(servers::drills()).chain(members::drills());
+    let drills =
+        simulated.chain(servers::drills()).chain(members::drills()).chain(readiness::drills());
     let drills = drills.chain(growth::drills()).chain(joining::drills()).chain(restores::drills());
     #[cfg(feature = "processes")]
     let drills = drills.chain(certificates::drills()).chain(roles::drills());

@@ -26,9 +26,9 @@ use crate::node::counts::Counts;
 use crate::reads::waiting::FollowerReads;
 use crate::record::Outbox;
 use crate::replication::apply::Replica;
-use crate::replication::catch_up::CatchUpTarget;
 use crate::replication::disk_watch::DiskWatch;
 use crate::replication::proposals::{Ack, Proposals};
+use crate::replication::readiness::ReadinessTarget;
 use crate::request::{Completed, Event};
 use crate::snapshot::writing::{Snapshots, Writing};
 use crate::{
@@ -84,7 +84,7 @@ pub struct Raft<S: StateMachine> {
     /// The acknowledgement that the next flush sends.
     pub(crate) ack: Option<Ack>,
     /// Affects only the gauges. `None` until this node has led or received an append.
-    pub(crate) catch_up: Option<CatchUpTarget>,
+    pub(crate) readiness_target: Option<ReadinessTarget>,
 
     /// The effects of the input being handled. Empty between inputs.
     pub(crate) out: Out<S, Response<S>, Event>,

@@ -210,7 +210,7 @@ impl Session {
         BTreeSet::from_iter(names).into_iter().cloned().collect()
     }
 
-    /// Returns the locks to verify, each with the tickets to which it was granted.
+    /// Returns the locks to verify, each with the tickets that hold it or whose hold has ended.
     fn expected_holders(&self, has_reconnected: bool) -> BTreeMap<String, Vec<u64>> {
         let recent = if has_reconnected { self.store.recently_written() } else { Vec::new() };
         let state = locked(&self.state);

@@ -58,7 +58,7 @@ impl<S: StateMachine> Raft<S> {
             snapshots: Snapshots::new(),
             disk: DiskWatch::default(),
             ack: None,
-            catch_up: None,
+            readiness_target: None,
             out: Effects::default(),
             completed: Vec::new(),
             events: Vec::new(),

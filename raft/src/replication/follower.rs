@@ -26,7 +26,7 @@ impl<S: StateMachine> Raft<S> {
         if !self.accept_leader(now, from) || !self.holds_kind((from, append.round), append.kind) {
             return;
         }
-        self.note_catch_up_target(&append);
+        self.note_readiness_target(&append);
         if append.kind == Kind::Full && append.entries.lacks_payload() {
             self.counts.dropped += 1;
             return;

@@ -10,9 +10,9 @@ use crate::log::size::{fitting, payload_size};
 use crate::message::{Append, Appended, Message};
 use crate::mutants::Mutant;
 use crate::node::{Raft, RoleState};
-use crate::replication::catch_up::CatchUpTarget;
 use crate::replication::leadership::Leadership;
 use crate::replication::progress::{Progress, ProgressState};
+use crate::replication::readiness::ReadinessTarget;
 use crate::request::Event;
 use crate::{
     Config, Entry, Error, Kind, LogIndex, Payload, Position, Round, SessionId, StateMachine,
@@ -148,7 +148,7 @@ impl<S: StateMachine> Raft<S> {
         leadership.retarget(&self.log.effective().everyone);
         self.role = RoleState::Leader(leadership);
         self.leader = Some(self.id);
-        self.catch_up = Some(CatchUpTarget::REACHED);
+        self.readiness_target = Some(ReadinessTarget::REACHED);
         self.counts.leaderships += 1;
         let (term, index) = (self.term, last.next());
         let payload = self.first_payload();

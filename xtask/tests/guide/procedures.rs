@@ -74,6 +74,7 @@ const HEADINGS: &[(&str, Coverage)] = &[
     ("A lost majority", Suite("lost-majority", LOGS)),
     ("A command that no node can read", Suite("skip-command", &["raft"])),
     ("Upgrades", Suite("upgrade", ALL)),
+    ("Upgrades", Suite("rolling-restart", LOGS)),
     ("Upgrades", Test("cluster_is_upgraded_grows_and_shrinks", "raft/tests/cli/online.rs")),
     ("Mixed releases and rollbacks", Test("upgrade_is_rolled_back", "raft/tests/cli/online.rs")),
 ];

@@ -7,32 +7,33 @@ use crate::message::Append;
 use crate::node::Raft;
 use crate::{LogIndex, StateMachine, Term};
 
-/// The index that a node must commit, and the term of the leader that named it. The index is fixed, so that a node
-/// under load is not ready and unready by turns.
+/// The index that a node must commit, and the term of the leader that named it. The index is fixed, so that the
+/// readiness of a node under load does not flap.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct CatchUpTarget {
+pub(crate) struct ReadinessTarget {
     term: Term,
     index: LogIndex,
 }
 
-impl CatchUpTarget {
+impl ReadinessTarget {
     /// The target of a node that has been the leader.
     pub(crate) const REACHED: Self = Self { term: Term::ZERO, index: LogIndex::ZERO };
 }
 
 impl<S: StateMachine> Raft<S> {
     /// Takes the target from a leader's first append.
-    pub(crate) fn note_catch_up_target(&mut self, append: &Append<S::Command>) {
+    pub(crate) fn note_readiness_target(&mut self, append: &Append<S::Command>) {
         // A later leader may lack the entries up to the target of an earlier one.
-        let is_outdated = |it: CatchUpTarget| it.term != append.term && self.commit < it.index;
-        if self.catch_up.is_none_or(is_outdated) {
+        let is_outdated = |it: ReadinessTarget| it.term != append.term && self.commit < it.index;
+        if self.readiness_target.is_none_or(is_outdated) {
             // A new leader's commit index may lag, but it will commit its entire log.
             let index = append.commit.max(append.prev.index);
-            self.catch_up = Some(CatchUpTarget { term: append.term, index });
+            self.readiness_target = Some(ReadinessTarget { term: append.term, index });
         }
     }
 
     pub(crate) fn is_catching_up(&self) -> bool {
-        self.leader.is_some() && self.catch_up.is_none_or(|target| self.commit < target.index)
+        self.leader.is_some()
+            && self.readiness_target.is_none_or(|target| self.commit < target.index)
     }
 }
