@@ -64,7 +64,10 @@ fn swarm_scenario_randomizes_every_config_setting() {
         covered.extend(exceptions.map(|(_, name, _)| name));
         let settings = settings_in(source);
         let missing: Vec<_> = settings.difference(&covered).collect();
-        assert!(missing.is_empty(), "draw {missing:?} in failures/src/settings/{pattern}.rs");
+        assert!(
+            missing.is_empty(),
+            "draw {missing:?} in harness/failures/src/settings/{pattern}.rs"
+        );
         let unknown: Vec<_> = covered.difference(&settings).collect();
         assert!(unknown.is_empty(), "{pattern} has no settings {unknown:?}");
     }

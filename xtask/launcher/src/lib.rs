@@ -24,7 +24,10 @@ pub fn as_from_a_shell(command: &mut Command) -> &mut Command {
 
 /// Returns the workspace root.
 pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this package is in the workspace")
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .nth(2)
+        .expect("this package is in the workspace")
 }
 
 /// The features for test builds: the patterns' binaries, which the tests run, and planted bugs. A planted bug is only

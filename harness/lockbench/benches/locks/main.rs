@@ -6,7 +6,7 @@
 #![allow(clippy::print_stdout)]
 
 mod bare;
-#[path = "../../../harness/benches/common/mod.rs"]
+#[path = "../../../benches/common/mod.rs"]
 mod common;
 mod engine;
 mod held;

@@ -9,7 +9,7 @@ use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 use failures::report::page::{page_that, theme_button};
 
 /// The directory of the manual in the checkout that this crate was built from.
-const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
+const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs");
 const STYLE: &str = include_str!("page/book.css");
 pub(super) const HTML: &str = "text/html; charset=utf-8";
 
