@@ -1,13 +1,13 @@
 //! End-to-end tests of the `bully` binary, with real processes.
 
-#[path = "../../../cluster/tests/support/dev.rs"]
+#[path = "../../../harness/testkit/src/dev.rs"]
 mod dev;
 mod machine;
-#[path = "../../../cluster/tests/support/metrics.rs"]
+#[path = "../../../harness/testkit/src/metrics.rs"]
 mod metrics;
 mod monitoring;
 mod options;
-#[path = "../../../cluster/tests/support/unheard.rs"]
+#[path = "../../../harness/testkit/src/unheard.rs"]
 mod unheard;
 mod voters;
 

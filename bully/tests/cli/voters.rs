@@ -1,6 +1,6 @@
 //! Tests of rolling upgrades, and of adding and removing machines while the cluster runs.
 
-#[path = "../../../cluster/tests/support/fleet.rs"]
+#[path = "../../../harness/testkit/src/fleet.rs"]
 mod fleet;
 
 use std::path::Path;

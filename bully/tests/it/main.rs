@@ -6,7 +6,6 @@ mod candidates;
 mod chaos;
 mod clients;
 mod config;
-#[path = "../../../cluster/tests/support/election.rs"]
 mod election;
 mod electors;
 mod guarded;

@@ -55,7 +55,7 @@ mod net_tls;
 mod net_unanswered;
 mod network;
 #[cfg(feature = "tracing")]
-#[path = "../support/news.rs"]
+#[path = "../../../harness/testkit/src/news.rs"]
 mod news;
 mod scribe;
 mod stores;

@@ -21,7 +21,7 @@ use crate::net_process::{get, lookout_of};
 use crate::news;
 use crate::scribe::{Answer, Ask, Config, Scribe, eventually, n};
 
-#[path = "../support/authority.rs"]
+#[path = "../../../harness/testkit/src/authority.rs"]
 pub(crate) mod authority;
 
 impl Authority {

@@ -22,5 +22,5 @@ mod scheduler;
 mod server;
 mod support;
 #[allow(dead_code)]
-#[path = "../../../cluster/tests/support/wait.rs"]
+#[path = "../../../harness/testkit/src/wait.rs"]
 mod wait;

@@ -1,6 +1,6 @@
 //! Tests of the `dlock://` backend, with servers in this process.
 
-#[path = "../../../cluster/tests/support/authority.rs"]
+#[path = "../../../harness/testkit/src/authority.rs"]
 mod authority;
 
 use std::net::{Ipv4Addr, TcpListener};

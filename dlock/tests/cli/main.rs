@@ -1,11 +1,11 @@
 //! End-to-end tests of the `dlock` binary, with real processes.
 
-#[path = "../../../cluster/tests/support/dev.rs"]
+#[path = "../../../harness/testkit/src/dev.rs"]
 mod dev;
 #[cfg(target_os = "linux")]
-#[path = "../../../cluster/tests/support/program.rs"]
+#[path = "../../../harness/testkit/src/program.rs"]
 mod program;
-#[path = "../../../cluster/tests/support/unheard.rs"]
+#[path = "../../../harness/testkit/src/unheard.rs"]
 mod unheard;
 
 mod backup;

@@ -1,7 +1,7 @@
 //! Tests of `Guard`, on threads and in real time.
 
 #[allow(dead_code, reason = "the ports are for processes")]
-#[path = "../../../cluster/tests/support/wait.rs"]
+#[path = "../../../harness/testkit/src/wait.rs"]
 mod wait;
 
 use std::time::{Duration, Instant};

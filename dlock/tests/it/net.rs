@@ -1,6 +1,6 @@
 //! Tests of the service over TCP with TLS.
 
-#[path = "../../../cluster/tests/support/authority.rs"]
+#[path = "../../../harness/testkit/src/authority.rs"]
 mod authority;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};

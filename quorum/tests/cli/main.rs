@@ -3,19 +3,19 @@
 mod backups;
 mod cells;
 mod consistency;
-#[path = "../../../cluster/tests/support/dev.rs"]
+#[path = "../../../harness/testkit/src/dev.rs"]
 mod dev;
 mod nodes;
 mod online;
 mod operations;
 mod pipeline;
-#[path = "../../../cluster/tests/support/program.rs"]
+#[path = "../../../harness/testkit/src/program.rs"]
 mod program;
 mod redis_access;
 mod scan;
 #[cfg(unix)]
 mod storage;
-#[path = "../../../cluster/tests/support/unheard.rs"]
+#[path = "../../../harness/testkit/src/unheard.rs"]
 mod unheard;
 
 use std::io::{BufRead, BufReader, Write};

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
-#[path = "../../../cluster/tests/support/metrics.rs"]
+#[path = "../../../harness/testkit/src/metrics.rs"]
 mod metrics;
 
 use crate::listen::listen;

@@ -2,7 +2,7 @@
 
 #![allow(clippy::print_stdout)]
 
-#[path = "../../../cluster/tests/support/authority.rs"]
+#[path = "../../../harness/testkit/src/authority.rs"]
 mod authority;
 mod backup;
 mod clients;
@@ -13,21 +13,21 @@ mod dev;
 mod expiry;
 mod kills;
 mod limits;
-#[path = "../../../cluster/tests/support/listen.rs"]
+#[path = "../../../harness/testkit/src/listen.rs"]
 mod listen;
 mod membership;
 mod nodes;
 mod online;
 mod oracle;
 mod processes;
-#[path = "../../../cluster/tests/support/program.rs"]
+#[path = "../../../harness/testkit/src/program.rs"]
 mod program;
 mod recovery;
 mod redis_access;
 mod scripts;
 mod tls;
-#[path = "../../../cluster/tests/support/unheard.rs"]
+#[path = "../../../harness/testkit/src/unheard.rs"]
 mod unheard;
-#[path = "../../../cluster/tests/support/wait.rs"]
+#[path = "../../../harness/testkit/src/wait.rs"]
 mod wait;
 mod words;

@@ -1,6 +1,6 @@
 //! Tests of rolling upgrades, and of changes to the machines of a running cluster.
 
-#[path = "../../../cluster/tests/support/fleet.rs"]
+#[path = "../../../harness/testkit/src/fleet.rs"]
 mod fleet;
 
 use std::path::Path;

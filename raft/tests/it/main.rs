@@ -35,7 +35,7 @@ mod mock_cluster;
 #[cfg(feature = "mutants")]
 mod mutants;
 #[cfg(all(feature = "metrics", feature = "tracing"))]
-#[path = "../../../cluster/tests/support/news.rs"]
+#[path = "../../../harness/testkit/src/news.rs"]
 mod news;
 #[cfg(all(feature = "metrics", feature = "tracing"))]
 mod observe;

@@ -5,7 +5,7 @@ mod machine;
 mod nodes;
 mod servers;
 mod sqlite;
-#[path = "../../../cluster/tests/support/wait.rs"]
+#[path = "../../../harness/testkit/src/wait.rs"]
 #[allow(dead_code)]
 mod wait;
 mod watches;

@@ -2,9 +2,9 @@
 //! that a script expects is also the reply of a real Redis server.
 
 #[allow(dead_code)] // only the `cli` tests use the whole module
-#[path = "../cli/processes.rs"]
+#[path = "../processes.rs"]
 mod processes;
-#[path = "../../../cluster/tests/support/wait.rs"]
+#[path = "../../../../harness/testkit/src/wait.rs"]
 #[allow(dead_code)]
 mod wait;
 
@@ -67,7 +67,7 @@ fn run(program: &str, script: &str) {
     }
     let place = (nodes.leader() + 1) % nodes.fronts.len();
     let mut command = command(program);
-    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients").join(script));
+    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cli/clients").join(script));
     command.arg(nodes.fronts[place].to_string()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut process = Process::start(command);
     let mut steps = Vec::new();
