@@ -5,8 +5,7 @@
 #![allow(clippy::print_stdout)]
 
 use std::future::pending;
-use std::net::TcpListener;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -15,52 +14,46 @@ use bully::{Candidate, Election};
 use cluster::NodeId;
 use cluster::call::Call;
 use tempfile::TempDir;
+use testkit::{Ports, Process, ProcessExt, Signal};
 
 const SAMPLES: usize = 15;
 const DEADLINE: Duration = Duration::from_secs(30);
-const SIGNALS: [&str; 2] = ["TERM", "KILL"];
+const SIGNALS: [(&str, Signal); 2] = [("SIGTERM", Signal::TERM), ("SIGKILL", Signal::KILL)];
 
 struct Nodes {
     list: String,
-    processes: Vec<Child>,
+    processes: Vec<Process>,
+    _ports: Ports,
     directory: TempDir,
 }
 
 impl Nodes {
     fn start(flags: &[&str]) -> Result<Self> {
-        let mut list = Vec::new();
-        for (id, listener) in (1..).zip(["127.0.0.1:0"; 3].map(TcpListener::bind)) {
-            list.push(format!("{id}={}", listener?.local_addr()?));
-        }
-        let mut nodes =
-            Self { list: list.join(","), processes: Vec::new(), directory: TempDir::new()? };
+        let ports = Ports::reserve(3)?;
+        let mut nodes = Self {
+            list: ports.nodes(),
+            processes: Vec::new(),
+            _ports: ports,
+            directory: TempDir::new()?,
+        };
         for id in ["1", "2", "3"] {
             let data = nodes.directory.path().join(id);
             std::fs::create_dir(&data)?;
             let mut command = Command::new(env!("CARGO_BIN_EXE_bully"));
             command.args(["run", "--id", id, "--cluster", "bench", "--nodes", &nodes.list]);
             command.args(flags).arg("--data").arg(data).stdout(Stdio::null()).stderr(Stdio::null());
-            nodes.processes.push(command.spawn()?);
+            nodes.processes.push(Process::try_start(&mut command)?);
         }
         Ok(nodes)
     }
 
     /// Sends `signal` to `n3`, and returns the time just before.
-    fn signal_leader(&self, signal: &str) -> Result<Instant> {
+    fn signal_leader(&self, signal: Signal) -> Result<Instant> {
         // Let all nodes connect to each other.
         sleep(Duration::from_millis(500));
-        let (sent, id) = (Instant::now(), self.processes[2].id().to_string());
-        ensure!(Command::new("kill").args(["-s", signal, &id]).status()?.success(), "kill failed");
+        let sent = Instant::now();
+        self.processes[2].try_signal(signal)?;
         Ok(sent)
-    }
-}
-
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        for process in &mut self.processes {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
     }
 }
 
@@ -74,7 +67,7 @@ fn wait_for_leader(election: &Election, accepts: impl Fn(u32) -> bool) -> Result
 }
 
 /// Returns the time until a client finds another leader.
-fn without_candidates(signal: &str) -> Result<Duration> {
+fn without_candidates(signal: Signal) -> Result<Duration> {
     let nodes = Nodes::start(&[])?;
     let election = Election::connect_to("bench", &nodes.list)?;
     wait_for_leader(&election, |id| id == 3)?;
@@ -84,7 +77,7 @@ fn without_candidates(signal: &str) -> Result<Duration> {
 }
 
 /// Returns the time until the next candidate holds a guard.
-fn with_candidates(signal: &str) -> Result<Duration> {
+fn with_candidates(signal: Signal) -> Result<Duration> {
     let nodes = Nodes::start(&["--candidates"])?;
     let candidate = |id| Candidate::connect_to("bench", &nodes.list, NodeId::new(id));
     let _worker = Call::run(candidate(3)?.run(|_| pending::<()>()));
@@ -95,18 +88,18 @@ fn with_candidates(signal: &str) -> Result<Duration> {
     Ok(sent.elapsed())
 }
 
-fn report(name: &str, measure: fn(&str) -> Result<Duration>) -> Result<()> {
+fn report(name: &str, measure: fn(Signal) -> Result<Duration>) -> Result<()> {
     let mut series = SIGNALS.map(|signal| (signal, Vec::new()));
     let count = if std::env::args().any(|argument| argument == "--test") { 1 } else { SAMPLES };
     for _ in 0..count {
-        for (signal, samples) in &mut series {
-            samples.push(measure(signal)?.as_millis());
+        for ((_, signal), samples) in &mut series {
+            samples.push(measure(*signal)?.as_millis());
         }
     }
-    for (signal, mut samples) in series {
+    for ((signal, _), mut samples) in series {
         samples.sort_unstable();
         let [min, median, max] = [0, count / 2, count - 1].map(|index| samples[index]);
-        println!("{name}, SIG{signal}: median {median} ms, range {min} to {max} ms");
+        println!("{name}, {signal}: median {median} ms, range {min} to {max} ms");
     }
     Ok(())
 }

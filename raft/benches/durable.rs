@@ -5,9 +5,8 @@
 
 use std::collections::VecDeque;
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -16,6 +15,7 @@ use cluster::net::{Server, parse_nodes};
 use raft::sqlite::rusqlite::{self, Connection};
 use raft::sqlite::{Sqlite, SqliteMachine};
 use raft::{Client, Config, Durable, LogIndex, ReadLevel, Service};
+use testkit::{Ports, Process, ProcessExt};
 
 const ROW_BYTES: usize = 4000;
 const IN_FLIGHT: usize = 512;
@@ -87,14 +87,14 @@ fn measure(megabytes: usize) -> Result<()> {
     for place in 0..3 {
         cluster.write(IN_FLIGHT)?;
         let begun = Instant::now();
-        cluster.kill(place)?;
+        cluster.kill(place);
         cluster.processes[place] = cluster.spawn(place)?;
         cluster.catch_up(place, 0)?;
         restart = restart.max(begun.elapsed());
     }
 
     let follower = usize::from(cluster.client.status(id(0)).wait()?.leader == Some(id(0)));
-    cluster.kill(follower)?;
+    cluster.kill(follower);
     fs::remove_dir_all(cluster.directory(follower))?;
     let begun = Instant::now();
     cluster.processes[follower] = cluster.spawn(follower)?;
@@ -106,7 +106,7 @@ fn measure(megabytes: usize) -> Result<()> {
         cluster.catch_up(place, 0)?;
         disk = disk.max(size(&cluster.directory(place))? / 1_000_000);
     }
-    (0..3).try_for_each(|place| cluster.kill(place))?;
+    (0..3).for_each(|place| cluster.kill(place));
     let memory =
         cluster.peak_memory.map_or("unknown".into(), |it| format!("{} MB", it / 1_000_000));
     println!(
@@ -117,8 +117,8 @@ fn measure(megabytes: usize) -> Result<()> {
 
 struct Cluster {
     client: Client<Durable<Sqlite<Rows>>>,
-    nodes: String,
-    processes: Vec<Child>,
+    processes: Vec<Process>,
+    ports: Ports,
     /// The number of acknowledged rows.
     rows: u32,
     /// The largest resident set of any process that has exited, in bytes.
@@ -132,15 +132,11 @@ fn id(place: usize) -> NodeId {
 
 impl Cluster {
     fn start() -> Result<Self> {
-        // These ports are outside the ephemeral range, so they stay free while a node is down.
-        let ports = (15_300..15_400).filter(|&port| TcpListener::bind(("127.0.0.1", port)).is_ok());
-        let nodes =
-            Vec::from_iter((1..=3).zip(ports).map(|(id, port)| format!("{id}=127.0.0.1:{port}")))
-                .join(",");
-        let client = Client::connect_to("bench", &nodes)?.with_timeout(TIMEOUT);
+        let ports = Ports::reserve(3)?;
+        let client = Client::connect_to("bench", &ports.nodes())?.with_timeout(TIMEOUT);
         let root = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
         let mut cluster =
-            Self { client, nodes, processes: Vec::new(), rows: 0, peak_memory: None, root };
+            Self { client, processes: Vec::new(), ports, rows: 0, peak_memory: None, root };
         cluster.processes = (0..3).map(|place| cluster.spawn(place)).collect::<Result<_>>()?;
         cluster.write(1)?;
         Ok(cluster)
@@ -150,18 +146,17 @@ impl Cluster {
         self.root.path().join(id(place).to_string())
     }
 
-    fn spawn(&self, place: usize) -> Result<Child> {
+    fn spawn(&self, place: usize) -> Result<Process> {
         let mut node = Command::new(std::env::current_exe()?);
-        node.args(["node", &id(place).get().to_string(), &self.nodes]).arg(self.directory(place));
-        Ok(node.stdin(Stdio::piped()).spawn()?)
+        node.args(["node", &id(place).get().to_string(), &self.ports.nodes()])
+            .arg(self.directory(place));
+        Ok(Process::try_start(node.stdin(Stdio::piped()))?)
     }
 
-    fn kill(&mut self, place: usize) -> Result<()> {
+    fn kill(&mut self, place: usize) {
         let process = &mut self.processes[place];
-        self.peak_memory = self.peak_memory.max(peak_memory(process.id()));
-        process.kill()?;
-        process.wait()?;
-        Ok(())
+        self.peak_memory = self.peak_memory.max(process.peak_memory().map(|bytes| bytes as u64));
+        process.kill();
     }
 
     fn write(&mut self, rows: usize) -> Result<()> {
@@ -190,13 +185,6 @@ impl Cluster {
             std::thread::sleep(PAUSE);
         }
     }
-}
-
-/// Returns the largest resident set of a process in bytes, on Linux.
-fn peak_memory(pid: u32) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let kibibytes = status.split_once("VmHWM:")?.1.split_whitespace().next()?;
-    Some(kibibytes.parse::<u64>().ok()? * 1024)
 }
 
 /// Returns the total size of the files below `path`. A running node may delete a file at any time.

@@ -3,15 +3,14 @@
 use std::os::unix::net::UnixDatagram;
 use std::process::{Command, Stdio};
 
-use crate::dev::Process;
-use crate::dev::listen::listen;
-use crate::dev::wait::{LONG, eventually, first_port};
+use testkit::{LONG, Port, Process, ProcessExt, Signal, eventually, listen};
+
 use crate::{BULLY, run, tempdir};
 
 /// Also checks that the node and its clients read the cluster's name and addresses from the environment.
 #[test]
 fn node_notifies_systemd_of_readiness_leader_and_shutdown() {
-    let (port, directory) = (first_port(9_500), tempdir());
+    let (port, directory) = (Port::reserve().expect("a free port"), tempdir());
     let socket = directory.path().join("notify");
     let manager = UnixDatagram::bind(&socket).expect("a socket");
     manager.set_read_timeout(Some(LONG)).expect("a timeout");
@@ -34,16 +33,14 @@ fn node_notifies_systemd_of_readiness_leader_and_shutdown() {
     let data = directory.path().join("n1");
     std::fs::create_dir(&data).expect("mkdir succeeds");
     let data = data.to_str().expect("text");
-    let node = program(&["run", "--id", "1", "--data", data]).spawn();
-    let mut node = Process(node.expect("it starts"));
+    let mut node = Process::start(&mut program(&["run", "--id", "1", "--data", data]));
     hears("READY=1");
     hears("STATUS=n1 leads");
     let leader = program(&["leader"]).output().expect("it starts");
     assert_eq!(String::from_utf8_lossy(&leader.stdout), "n1 leads, epoch 1\n");
-    let told = Command::new("kill").arg(node.0.id().to_string()).status().expect("kill starts");
-    assert!(told.success());
+    node.signal(Signal::TERM);
     hears("STOPPING=1");
-    assert!(node.0.wait().expect("it ends").success());
+    assert!(node.wait().success());
 }
 
 #[test]
@@ -63,8 +60,8 @@ fn completions_and_man_pages_list_the_commands() {
 fn dev_command_picks_free_ports_when_given_port_zero() {
     let mut command = Command::new(BULLY);
     command.args(["dev", "--port", "0"]).stdin(Stdio::null()).stdout(Stdio::piped());
-    let mut dev = Process(command.spawn().expect("it starts"));
-    let said = listen(dev.0.stdout.take().expect("it is piped"));
+    let mut dev = Process::start(&mut command);
+    let said = listen(dev.child().stdout.take().expect("it is piped"));
     eventually("it does not start", || {
         said.lock().expect("not poisoned").contains("End it with Ctrl-C.").then_some(())
     });

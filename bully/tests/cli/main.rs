@@ -1,29 +1,21 @@
 //! End-to-end tests of the `bully` binary, with real processes.
 
-#[path = "../../../harness/testkit/src/dev.rs"]
-mod dev;
 mod machine;
-#[path = "../../../harness/testkit/src/metrics.rs"]
-mod metrics;
 mod monitoring;
 mod options;
-#[path = "../../../harness/testkit/src/unheard.rs"]
-mod unheard;
 mod voters;
 
 use std::net::TcpListener;
 use std::process::{Command, Output, Stdio};
 
-use dev::listen::listen;
-use dev::wait::{eventually, first_port};
-use dev::{Dev, Process};
+use testkit::{Dev, LONG, Port, Ports, Process, ProcessExt, Signal, eventually, listen, unheard};
 
 const BULLY: &str = env!("CARGO_BIN_EXE_bully");
 
 /// The highest node is elected. After it resigns, another node is elected in a later epoch.
 #[test]
 fn leader_prints_the_leader_and_resign_replaces_it() {
-    let dev = Dev::start(BULLY, 10_500);
+    let dev = Dev::start(BULLY);
     let epoch = |said: &str| {
         let (_, epoch) = said.trim().split_once(" leads, epoch ")?;
         epoch.parse::<u64>().ok()
@@ -61,13 +53,13 @@ fn run(words: &[&str]) -> (Option<i32>, String, String) {
 fn start(words: &[&str]) -> Process {
     let mut command = Command::new(BULLY);
     command.args(words).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-    Process(command.spawn().expect("it starts"))
+    Process::start(&mut command)
 }
 
 /// The other durations scale with `--timeout`.
 #[test]
 fn node_starts_with_a_short_timeout_because_other_durations_scale_with_it() {
-    let (port, directory) = (first_port(12_100), tempdir());
+    let (port, directory) = (Port::reserve().expect("a free port"), tempdir());
     let (nodes, data) = (format!("1=127.0.0.1:{port}"), directory.path().to_str().expect("text"));
     let node = ["run", "--id", "1", "--cluster", "tests", "--nodes", &nodes, "--data", data];
     let _node = start(&[&node[..], &["--timeout", "60ms", "--heartbeat", "20ms"]].concat());
@@ -78,9 +70,9 @@ fn node_starts_with_a_short_timeout_because_other_durations_scale_with_it() {
 /// `watch` moves on from a hung leader even if its own timeout is very long.
 #[test]
 fn watch_reports_the_successor_of_a_hung_leader() {
-    let (port, directory) = (first_port(12_200), tempdir());
-    let nodes = [1, 2, 3].map(|id| format!("{id}=127.0.0.1:{}", port + id - 1)).join(",");
-    let [_first, _second, third] = ["1", "2", "3"].map(|id| {
+    let (ports, directory) = (Ports::reserve(3).expect("free ports"), tempdir());
+    let nodes = ports.nodes();
+    let [_first, _second, mut third] = ["1", "2", "3"].map(|id| {
         let data = directory.path().join(id);
         std::fs::create_dir(&data).expect("mkdir succeeds");
         let data = data.to_str().expect("text");
@@ -89,7 +81,7 @@ fn watch_reports_the_successor_of_a_hung_leader() {
     });
     let watch = ["watch", "--cluster", "tests", "--nodes", &nodes, "--timeout", "1h"];
     let mut watch = start(&watch);
-    let said = listen(watch.0.stdout.take().expect("it is piped"));
+    let said = listen(watch.child().stdout.take().expect("it is piped"));
     let says = |leads: &str| {
         eventually(&format!("watch did not print {leads:?}"), || {
             let said = said.lock().expect("not poisoned");
@@ -97,21 +89,19 @@ fn watch_reports_the_successor_of_a_hung_leader() {
         });
     };
     says("n3 leads, epoch ");
-    let id = third.0.id().to_string();
-    let sent = Command::new("kill").args(["-s", "STOP", &id]).status().expect("kill starts");
-    assert!(sent.success());
+    third.signal(Signal::STOP);
     says("n2 leads, epoch ");
 }
 
 /// The reason is printed only once, although `watch` polls repeatedly.
 #[test]
 fn watch_reports_why_no_leader_is_reachable() {
-    let (port, directory) = (first_port(12_500), tempdir());
+    let (port, directory) = (Port::reserve().expect("a free port"), tempdir());
     let (nodes, data) = (format!("1=127.0.0.1:{port}"), directory.path().to_str().expect("text"));
     let cluster = ["--cluster", "tests", "--nodes", &nodes];
     let watch = ["watch", "--timeout", "100ms", "--every", "1ms"];
     let mut watch = start(&[&watch[..], &cluster].concat());
-    let said = listen(watch.0.stdout.take().expect("it is piped"));
+    let said = listen(watch.child().stdout.take().expect("it is piped"));
     let says = |words: &str| {
         eventually(&format!("watch did not print {words:?}"), || {
             said.lock().expect("not poisoned").contains(words).then_some(())
@@ -141,7 +131,8 @@ fn bind_error_names_the_address_in_use() {
 /// The nodes that did start are stopped too.
 #[test]
 fn dev_exits_when_a_node_fails_to_start() {
-    let (port, directory) = (first_port(11_800).to_string(), tempdir());
+    let ports = Ports::reserve_dev(3).expect("free ports");
+    let (port, directory) = (ports.first().to_string(), tempdir());
     std::fs::write(directory.path().join("n2"), "no directory").expect("it is written");
     let data = directory.path().to_str().expect("text");
     let (code, said, complained) = run(&["dev", "--port", &port, "--data", data]);
@@ -156,12 +147,12 @@ fn tempdir() -> tempfile::TempDir {
 
 #[test]
 fn client_connects_from_an_address_string() {
-    let (port, directory) = (first_port(12_700), tempdir());
+    let (port, directory) = (Port::reserve().expect("a free port"), tempdir());
     let (nodes, data) = (format!("1=127.0.0.1:{port}"), directory.path().to_str().expect("text"));
     let _node =
         start(&["run", "--id", "1", "--cluster", "tests", "--nodes", &nodes, "--data", data]);
     let election = bully::Election::connect_to("tests", &format!(" n{nodes}, ")).expect("valid");
-    let leader = election.with_timeout(dev::wait::LONG).leader().wait().expect("a leader");
+    let leader = election.with_timeout(LONG).leader().wait().expect("a leader");
     assert_eq!(leader.node.to_string(), "n1");
     let error =
         bully::Election::connect_to("tests", &format!("{nodes},2=nowhere")).expect_err("no port");

@@ -2,15 +2,14 @@
 
 use std::fs;
 use std::io::Write;
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Command, Stdio};
 
-use crate::dev::Process;
-use crate::dev::listen::listen;
-use crate::dev::wait::{eventually, first_port};
-use crate::metrics::{get, scrape, value};
+use testkit::metrics::{get, scrape, value};
+use testkit::{Port, Ports, Process, ProcessExt, eventually, listen};
+
 use crate::{BULLY, run, tempdir};
 
 /// Returns the read end and the write end of a stream whose buffer is full.
@@ -23,18 +22,20 @@ fn blocked() -> (UnixStream, Stdio) {
 }
 
 struct Single {
-    port: u16,
+    port: Port,
+    http: Port,
     directory: tempfile::TempDir,
 }
 
 impl Single {
-    fn new(from: u16) -> Self {
-        Self { port: first_port(from), directory: tempdir() }
+    fn new() -> Self {
+        let [port, http] = [(); 2].map(|()| Port::reserve().expect("a free port"));
+        Self { port, http, directory: tempdir() }
     }
 
     fn command(&self) -> Command {
         let mut command = Command::new(BULLY);
-        command.args(["run", "--id", "1", "--watch", &format!("127.0.0.1:{}", self.port + 1)]);
+        command.args(["run", "--id", "1", "--watch", &self.http.address().to_string()]);
         command.arg("--data").arg(self.directory.path()).env_remove("RUST_LOG");
         command.env("COORD_CLUSTER", "tests").env("COORD_NODES", self.nodes());
         command.stdin(Stdio::null());
@@ -47,20 +48,22 @@ impl Single {
 
     #[track_caller]
     fn start(&self, command: &mut Command) -> Process {
-        let process = Process(command.spawn().expect("it starts"));
-        eventually("it is not ready", || get(self.port + 1, "/ready"));
+        let process = Process::start(command);
+        eventually("it is not ready", || get(self.http.address().port(), "/ready"));
         process
     }
 
     /// Makes the node's network thread log a warning.
     fn provoke_warning(&self) {
-        let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).expect("it listens");
+        let mut stream = TcpStream::connect(self.port.address()).expect("it listens");
         stream.write_all(b"GET / HTTP/1.1\r\n\r\n").expect("it is sent");
         self.await_counted(r#"cluster_net_refused_foreign{node="n1"}"#);
     }
 
     fn await_counted(&self, metric: &str) {
-        eventually(metric, || (value(&scrape(self.port + 1), metric) > 0.0).then_some(()));
+        eventually(metric, || {
+            (value(&scrape(self.http.address().port()), metric) > 0.0).then_some(())
+        });
     }
 
     #[track_caller]
@@ -72,38 +75,26 @@ impl Single {
     }
 }
 
-#[track_caller]
-fn wait(process: &mut Process) -> ExitStatus {
-    eventually("it does not exit", || process.0.try_wait().expect("a child"))
-}
-
-#[track_caller]
-fn terminate(process: &mut Process) {
-    let sent = Command::new("kill").arg(process.0.id().to_string()).status();
-    assert!(sent.expect("kill starts").success());
-    assert!(wait(process).success());
-}
-
 #[test]
 fn a_node_serves_and_stops_while_standard_error_is_blocked() {
-    let (single, (_reader, stderr)) = (Single::new(8_100), blocked());
+    let (single, (_reader, stderr)) = (Single::new(), blocked());
     let mut node = single.start(single.command().stderr(stderr));
     single.provoke_warning();
     single.assert_serves();
-    terminate(&mut node);
+    assert!(node.terminate().success());
 }
 
 #[test]
 fn a_node_that_fails_exits_while_standard_error_is_blocked() {
-    let (single, (_reader, stderr)) = (Single::new(8_200), blocked());
+    let (single, (_reader, stderr)) = (Single::new(), blocked());
     fs::remove_dir(single.directory.path()).expect("it is empty");
-    let mut node = Process(single.command().stderr(stderr).spawn().expect("it starts"));
-    assert_eq!(wait(&mut node).code(), Some(2));
+    let mut node = Process::start(single.command().stderr(stderr));
+    assert_eq!(node.wait().code(), Some(2));
 }
 
 #[test]
 fn dropped_log_lines_are_counted() {
-    let (single, (reader, stderr)) = (Single::new(8_300), blocked());
+    let (single, (reader, stderr)) = (Single::new(), blocked());
     drop(reader);
     let _node = single.start(single.command().stderr(stderr));
     single.await_counted(r#"cluster_log_lines_dropped_total{node="n1"}"#);
@@ -111,12 +102,12 @@ fn dropped_log_lines_are_counted() {
 
 #[test]
 fn requests_are_counted_and_timed() {
-    let single = Single::new(8_800);
+    let single = Single::new();
     let _node = single.start(single.command().stderr(Stdio::null()));
     let answered = r#"cluster_requests_total{node="n1",outcome="answered"}"#;
-    assert_eq!(value(&scrape(single.port + 1), answered), 0.0);
+    assert_eq!(value(&scrape(single.http.address().port()), answered), 0.0);
     single.assert_serves();
-    let page = scrape(single.port + 1);
+    let page = scrape(single.http.address().port());
     assert!(value(&page, answered) >= 1.0, "{page}");
     let timed = r#"cluster_request_seconds_bucket{node="n1",le="+Inf"}"#;
     assert_eq!(value(&page, timed), value(&page, answered));
@@ -125,21 +116,21 @@ fn requests_are_counted_and_timed() {
 
 #[test]
 fn dev_runs_and_stops_while_standard_output_is_blocked() {
-    let (port, (_reader, stdout)) = (first_port(8_400), blocked());
+    let ports = Ports::reserve_dev(3).expect("free ports");
+    let (port, (_reader, stdout)) = (ports.first(), blocked());
     let mut command = Command::new(BULLY);
     command.args(["dev", "--port", &port.to_string()]).stdin(Stdio::null()).stdout(stdout);
-    let mut dev = Process(command.spawn().expect("it starts"));
+    let mut dev = Process::start(&mut command);
     eventually("it is not ready", || get(port + 20_000, "/ready"));
-    terminate(&mut dev);
+    assert!(dev.terminate().success());
 }
 
 #[test]
 fn dev_passes_its_log_level_to_the_nodes() {
     let mut command = Command::new(BULLY);
     command.args(["dev", "--port", "0", "--nodes", "2", "--log", "debug"]).env_remove("RUST_LOG");
-    let mut dev =
-        Process(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().expect("it starts"));
-    let said = listen(dev.0.stdout.take().expect("it is piped"));
+    let mut dev = Process::start(command.stdin(Stdio::null()).stdout(Stdio::piped()));
+    let said = listen(dev.child().stdout.take().expect("it is piped"));
     let said = || said.lock().expect("no panic").clone();
     let address = eventually("it prints no address", || {
         said()
@@ -155,13 +146,13 @@ fn dev_passes_its_log_level_to_the_nodes() {
             TcpStream::connect(&address).and_then(|mut it| it.write_all(b"GET / HTTP/1.1\r\n\r\n"));
         said().contains(" DEBUG ").then_some(())
     });
-    terminate(&mut dev);
+    assert!(dev.terminate().success());
 }
 
 /// Also checks that the last log line is written before the process exits.
 #[test]
 fn misspelled_log_level_does_not_disable_logging() {
-    let single = Single::new(8_500);
+    let single = Single::new();
     let log = single.directory.path().join("log");
     for (levels, has_info) in
         [("warning", false), ("info\r", true), ("wran", true), ("other=debug", true)]
@@ -169,7 +160,7 @@ fn misspelled_log_level_does_not_disable_logging() {
         let stderr = fs::File::create(&log).expect("a file");
         let mut node = single.start(single.command().env("RUST_LOG", levels).stderr(stderr));
         single.provoke_warning();
-        terminate(&mut node);
+        assert!(node.terminate().success());
         let said = fs::read_to_string(&log).expect("text");
         assert!(said.contains(" WARN cluster::net: refused"), "{levels:?}: {said}");
         assert_eq!(said.contains(" stopped node=n1\n"), has_info, "{levels:?}: {said}");
@@ -181,7 +172,7 @@ fn misspelled_log_level_does_not_disable_logging() {
 
 #[test]
 fn option_values_tolerate_whitespace_quotes_and_unit_variants() {
-    let single = Single::new(8_600);
+    let single = Single::new();
     let mut command = single.command();
     command.env("COORD_CLUSTER", "tests\r").env("COORD_TLS_CERT", "");
     command.env("COORD_NODES", format!("\"n1 = 127.0.0.1:{}, \"\r", single.port));

@@ -1,42 +1,38 @@
 //! Tests of `--priorities`, `--no-preemption` and `--candidates`.
 
-use std::process::Command;
 use std::time::Duration;
 
 use bully::{Candidate, CandidateError, Election};
 use cluster::NodeId;
 use tempfile::TempDir;
+use testkit::{LONG, Ports, Process, ProcessExt, Signal, eventually};
 
-use crate::dev::Process;
-use crate::dev::wait::{LONG, eventually, first_port};
 use crate::{run, start, tempdir};
 
 /// The addresses and data directories of three nodes.
 struct Nodes {
-    list: String,
+    ports: Ports,
     directory: TempDir,
 }
 
 impl Nodes {
-    fn new(ports_from: u16) -> Self {
-        let port = first_port(ports_from);
-        let list = [1, 2, 3].map(|id| format!("{id}=127.0.0.1:{}", port + id - 1)).join(",");
-        Self { list, directory: tempdir() }
+    fn new() -> Self {
+        Self { ports: Ports::reserve(3).expect("free ports"), directory: tempdir() }
     }
 
     fn start(&self, id: &str, flags: &[&str]) -> Process {
         let data = self.directory.path().join(id);
         std::fs::create_dir_all(&data).expect("mkdir succeeds");
         let node = ["run", "--id", id, "--data", data.to_str().expect("text")];
-        start(&[&node[..], &["--cluster", "tests", "--nodes", &self.list], flags].concat())
+        start(&[&node[..], &["--cluster", "tests", "--nodes", &self.ports.nodes()], flags].concat())
     }
 
     fn election(&self) -> Election {
-        Election::connect_to("tests", &self.list).expect("valid").with_timeout(LONG)
+        Election::connect_to("tests", &self.ports.nodes()).expect("valid").with_timeout(LONG)
     }
 
     fn candidate(&self, id: u32) -> Candidate {
-        Candidate::connect_to("tests", &self.list, NodeId::new(id))
+        Candidate::connect_to("tests", &self.ports.nodes(), NodeId::new(id))
             .expect("valid")
             .with_timeout(LONG)
     }
@@ -44,7 +40,7 @@ impl Nodes {
 
 #[test]
 fn priorities_apply_with_and_without_the_candidates_flag_and_campaigning_requires_it() {
-    let nodes = Nodes::new(7_500);
+    let nodes = Nodes::new();
     let _processes = [
         nodes.start("1", &["--priorities", "1=10, n2=5"]),
         nodes.start("2", &["--priorities", "1=10,2=5", "--candidates"]),
@@ -62,7 +58,7 @@ fn priorities_apply_with_and_without_the_candidates_flag_and_campaigning_require
 
 #[test]
 fn leader_without_preemption_hands_over_on_sigterm_only_after_its_guard_is_dropped() {
-    let nodes = Nodes::new(7_600);
+    let nodes = Nodes::new();
     let flags = ["--candidates", "--no-preemption", "--timeout", "5s"];
     let mut processes = ["1", "2", "3"].map(|id| nodes.start(id, &flags));
     let guard = nodes.candidate(2).campaign().wait_for(LONG).expect("in time").expect("elected");
@@ -70,22 +66,20 @@ fn leader_without_preemption_hands_over_on_sigterm_only_after_its_guard_is_dropp
     // With preemption, n3 would challenge after one timeout.
     assert_eq!(guard.lost().wait_for(Duration::from_secs(7)), None);
 
-    let leader = &mut processes[1].0;
-    assert!(
-        Command::new("kill").arg(leader.id().to_string()).status().expect("kill starts").success()
-    );
+    let leader = &mut processes[1];
+    leader.signal(Signal::TERM);
     assert_eq!(guard.lost().wait_for(LONG), Some(CandidateError::SteppedDown));
     assert!(successor.wait_for(Duration::from_millis(500)).is_none());
     let token = guard.token();
     drop(guard);
     assert!(successor.wait_for(LONG).expect("in time").expect("elected").token() > token);
-    assert!(leader.wait().expect("it ends").success());
+    assert!(leader.wait().success());
 }
 
 #[test]
 fn invalid_priorities_are_named_in_the_error() {
     let directory = tempdir();
-    let node = ["run", "--id", "1", "--cluster", "tests", "--nodes", "1=127.0.0.1:7700", "--data"];
+    let node = ["run", "--id", "1", "--cluster", "tests", "--nodes", "1=127.0.0.1:1", "--data"];
     for (priorities, expected) in [
         ("1", "\"1\" is not ID=PRIORITY"),
         ("1=-1", "\"1=-1\" is not ID=PRIORITY"),

@@ -1,14 +1,10 @@
 //! Tests of rolling upgrades, and of adding and removing machines while the cluster runs.
 
-#[path = "../../../harness/testkit/src/fleet.rs"]
-mod fleet;
-
 use std::path::Path;
 
-use self::fleet::{Fleet, previous_release};
+use testkit::{Fleet, previous_release};
+
 use crate::BULLY;
-use crate::dev::Process;
-use crate::dev::wait::{are_free, eventually};
 
 /// Waits until node `id` leads, and returns its epoch.
 #[track_caller]
@@ -26,7 +22,7 @@ fn join_fourth(fleet: &mut Fleet, options: &str) {
 
 #[test]
 fn joined_node_leads_alone_after_all_initial_nodes_are_forgotten() {
-    let (mut fleet, new) = (Fleet::new(7_400), Path::new(BULLY));
+    let (mut fleet, new) = (Fleet::reserve(), Path::new(BULLY));
     (1..=3).for_each(|id| fleet.start(new, id, "--priorities 1=5"));
     join_fourth(&mut fleet, "--priorities 1=5");
     let first = epoch(&fleet, new, 1);
@@ -42,7 +38,7 @@ fn joined_node_leads_alone_after_all_initial_nodes_are_forgotten() {
 
 #[test]
 fn node_joins_electors_that_have_no_candidates() {
-    let mut fleet = Fleet::new(6_900);
+    let mut fleet = Fleet::reserve();
     (1..=3).for_each(|id| fleet.start(Path::new(BULLY), id, "--candidates"));
     join_fourth(&mut fleet, "--candidates");
 }
@@ -50,7 +46,7 @@ fn node_joins_electors_that_have_no_candidates() {
 #[test]
 fn both_releases_vote_for_each_other_and_voters_change_only_after_the_upgrade() {
     let (Some(old), new) = (previous_release("bully"), Path::new(BULLY)) else { return };
-    let mut fleet = Fleet::new(7_000);
+    let mut fleet = Fleet::reserve();
     (1..=3).for_each(|id| fleet.start(&old, id, ""));
     let first = epoch(&fleet, &old, 3);
     fleet.start(new, 2, "");

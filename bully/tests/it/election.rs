@@ -1,4 +1,4 @@
-//! One generic test of `cluster::election`, which `bully` and `dlock` both run.
+//! A generic test of `cluster::election`.
 
 use std::future::pending;
 use std::time::Duration;

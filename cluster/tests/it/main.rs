@@ -54,9 +54,6 @@ mod net_tls;
 #[cfg(feature = "tls")]
 mod net_unanswered;
 mod network;
-#[cfg(feature = "tracing")]
-#[path = "../../../harness/testkit/src/news.rs"]
-mod news;
 mod scribe;
 mod stores;
 mod support;

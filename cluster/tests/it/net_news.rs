@@ -2,9 +2,10 @@
 
 use std::io::Write;
 
+use testkit::news::{listen, told};
+
 use crate::net::servers;
 use crate::net_hostile::{CLIENT, connect, hello, next_frame};
-use crate::news::{listen, told};
 
 /// The log target for connection events.
 pub(crate) const NET: &str = "cluster::net";

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use cluster::net::Server;
 use cluster::net::process::{HealthServer, Stop};
 use cluster::{NodeState, Port, ReplyTo, Role};
+use testkit::news;
 
 use crate::net::{Basket, LONG, doors, orders, servers, servers_of};
 use crate::net_news::NET;
-use crate::news;
 use crate::scribe::{Ask, Config, Scribe, eventually, n};
 use crate::threads_stores::Disk;
 

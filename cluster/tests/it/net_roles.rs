@@ -3,9 +3,10 @@
 use cluster::call::{CallError, Caller};
 use cluster::net::{Remote, RosterChange, RosterError, Server, StartError, Tls};
 use cluster::{Access, NoAnswerKind};
+use testkit::Authority;
 
 use crate::net::{LONG, ask, doors, first_of, orders};
-use crate::net_tls::authority::Authority;
+use crate::net_tls::LoadTls;
 use crate::scribe::{Answer, Ask, Config, Scribe, n};
 
 fn certificate(authority: &Authority, name: &str) -> Tls {

@@ -10,22 +10,24 @@ use std::time::{Duration, SystemTime};
 
 use cluster::net::{Builder, ClusterId, Limits, Reason, Remote, Server, StartError, Tls};
 use cluster::{NoAnswer, NodeId, Port, ReplyTo, Sink};
-
-use authority::Authority;
-use rcgen::{CertificateParams, date_time_ymd};
+use testkit::{Authority, news};
 
 use crate::net::{LONG, Outcome, ask, doors, first_of, orders};
 use crate::net_hostile::{CLIENT, admitted, connect, hello, start};
 use crate::net_news::NET;
 use crate::net_process::{get, lookout_of};
-use crate::news;
 use crate::scribe::{Answer, Ask, Config, Scribe, eventually, n};
 
-#[path = "../../../harness/testkit/src/authority.rs"]
-pub(crate) mod authority;
+/// Loads the files that an authority has issued.
+pub(crate) trait LoadTls {
+    /// Presents the certificate `name`, and trusts its issuer.
+    fn tls(&self, name: &str) -> Tls;
+    /// Presents the certificate `name`, and trusts `authority`.
+    fn tls_by(&self, authority: &Path, name: &str) -> Tls;
+}
 
-impl Authority {
-    pub(crate) fn tls(&self, name: &str) -> Tls {
+impl LoadTls for Authority {
+    fn tls(&self, name: &str) -> Tls {
         self.tls_by(&self.path("ca.pem"), name)
     }
 
@@ -38,6 +40,12 @@ impl Authority {
 fn server(door: TcpListener, id: u32, nodes: &[(NodeId, SocketAddr)], tls: Tls) -> Server<Scribe> {
     let builder = Server::builder(orders(), n(id), Config::default()).nodes(nodes.iter().copied());
     builder.listener(door).tls(tls).start().expect("it starts")
+}
+
+/// Returns the Unix time of December 31 of `year`, when a certificate for that year expires.
+fn end_of(year: i64) -> i64 {
+    let days = |year: i64| 365 * year + year / 4 - year / 100 + year / 400;
+    (days(year) - days(1969) - 1) * 86_400
 }
 
 fn single_server(tls: Tls) -> (Server<Scribe>, Vec<(NodeId, SocketAddr)>) {
@@ -317,8 +325,7 @@ fn renewed_certificate_is_loaded_as_soon_as_its_files_are_usable() {
     let (server, nodes) = single_server(authority.tls("n1"));
     let health = lookout_of(&server);
     let check = |year, failed: u8| {
-        let (metrics, expiry) =
-            (get(&health, "/metrics"), date_time_ymd(year, 12, 31).unix_timestamp());
+        let (metrics, expiry) = (get(&health, "/metrics"), end_of(year));
         for line in [
             format!("cluster_certificate_expiry_timestamp_seconds{{node=\"n1\"}} {expiry}\n"),
             format!("cluster_certificate_reload_failed{{node=\"n1\"}} {failed}\n"),
@@ -352,7 +359,7 @@ fn expiry_metric_reports_an_intermediate_certificate_that_expires_first() {
     authority.sign_through_intermediate("n1", "n1.orders", 3000);
     let (server, _) = single_server(authority.tls("n1"));
     let metrics = get(&lookout_of(&server), "/metrics");
-    let expiry = date_time_ymd(3000, 12, 31).unix_timestamp();
+    let expiry = end_of(3000);
     assert!(metrics.contains(&format!("timestamp_seconds{{node=\"n1\"}} {expiry}\n")), "{metrics}");
 }
 
@@ -373,11 +380,8 @@ fn pem_files_with_a_byte_order_mark_and_crlf_are_accepted() {
 fn certificate_that_expires_soon_logs_a_warning() {
     news::listen(NET);
     let authority = Authority::new();
-    let now = SystemTime::UNIX_EPOCH.elapsed().expect("a clock");
     for (name, days, is_news) in [("soon", 13, true), ("later", 15, false)] {
-        let mut params = CertificateParams::new(vec![name.to_owned()]).expect("parameters");
-        params.not_after = date_time_ymd(1970, 1, 1) + now + Duration::from_secs(days * 86_400);
-        authority.issue(name, params);
+        authority.sign_until(name, name, SystemTime::now() + Duration::from_secs(days * 86_400));
         authority.tls(name);
         let path = authority.path(&format!("{name}.pem"));
         let told = news::told(&[&path.display().to_string()]);

@@ -8,9 +8,9 @@ use dlock::client::ErrorKind::{Denied, Invalid, Unavailable};
 use dlock::client::{Durability, suite};
 use engines::{Etcd, Port, or_skip};
 use etcd_client::{Permission, PermissionType};
+use testkit::{LONG, eventually};
 
 use crate::support::{HOUR, connect, fails, ok, open};
-use crate::wait::{LONG, eventually};
 use crate::{processes, scheduler, server};
 
 /// The tests crash only processes, so they need no `fsync`.

@@ -10,9 +10,9 @@ use dlock::backend::{
 };
 use dlock::{Client, LockRequest};
 use tempfile::TempDir;
+use testkit::{LONG, eventually};
 
 use crate::support::{HOUR, await_waiters, connect, directory, fails, ok, open};
-use crate::wait::{LONG, eventually};
 
 /// A backend that injects faults, and whose waiters do not poll.
 pub(crate) struct Faulty {

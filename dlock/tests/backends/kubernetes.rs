@@ -10,10 +10,10 @@ use dlock::client::ErrorKind::{Busy, Denied, Invalid, Unavailable, Unsupported};
 use dlock::client::suite;
 use engines::{Etcd, Kubernetes, User, or_skip};
 use serde_json::{Value, json};
+use testkit::{LONG, eventually};
 
 use crate::processes::{child, try_lock_in};
 use crate::support::{await_waiters, connect, fails, ok, open};
-use crate::wait::{LONG, eventually};
 use crate::{processes, scheduler, server};
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";

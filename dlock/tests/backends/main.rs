@@ -21,6 +21,3 @@ mod scheduler;
 #[cfg(any(feature = "engine-io", feature = "tls"))]
 mod server;
 mod support;
-#[allow(dead_code)]
-#[path = "../../../harness/testkit/src/wait.rs"]
-mod wait;

@@ -1,12 +1,8 @@
 //! Tests of the `dlock://` backend, with servers in this process.
 
-#[path = "../../../harness/testkit/src/authority.rs"]
-mod authority;
-
 use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;
 
-use authority::Authority;
 use cluster::NodeId;
 use cluster::net::{Builder, NetNode, Server, Tls, parse_nodes};
 use dlock::client::ErrorKind::{Denied, Invalid, Unavailable, Unsupported};
@@ -15,9 +11,9 @@ use dlock::{Config, LockNode, Locks, ServiceNode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
+use testkit::{Authority, LONG, eventually};
 
 use crate::support::{HOUR, connect, fails, ok, open};
-use crate::wait::{LONG, eventually};
 use crate::{processes, scheduler, server};
 
 /// The ports and data directories of a cluster. The port of a stopped node stays open, as if its machine hung.

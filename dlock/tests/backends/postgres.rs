@@ -5,9 +5,9 @@ use std::net::TcpListener;
 use dlock::backend::postgres::fence;
 use dlock::client::{Durability, ErrorKind, suite};
 use engines::{Postgres, or_skip};
+use testkit::LONG;
 
 use crate::support::{HOUR, connect, fails, ok, open};
-use crate::wait::LONG;
 use crate::{processes, scheduler, server};
 
 /// The backend must override `synchronous_commit`. The tests crash only processes, so they need no `fsync`.

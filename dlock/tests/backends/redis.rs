@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use dlock::client::{Durability, ErrorKind, suite};
 use engines::{Port, Redis, or_skip};
+use testkit::LONG;
 
 use crate::support::{connect, fails, ok, open};
-use crate::wait::LONG;
 use crate::{processes, scheduler, server};
 
 /// Starts a server that keeps its data only in memory.

@@ -17,10 +17,10 @@ use engines::Process;
 use jobs::JOBS;
 use results::Results;
 use rustix::fs::{FlockOperation, flock};
+use testkit::LONG;
 
 use crate::processes::{child, child_url, report};
 use crate::support::connect;
-use crate::wait::LONG;
 
 const SCHEDULERS: usize = 4;
 

@@ -1,8 +1,9 @@
 //! Scenarios for the engines that run as servers.
 
+use testkit::LONG;
+
 use crate::faults::Faulty;
 use crate::support::{await_waiters, connect, ok};
-use crate::wait::LONG;
 
 /// A client that never polls learns of releases, new leaders and forced releases, before and after a crash. A held lock
 /// survives the crash.

@@ -5,8 +5,7 @@ use std::time::Duration;
 use dlock::Client;
 use dlock::client::{Call, Error, ErrorKind};
 use tempfile::TempDir;
-
-use crate::wait::{LONG, eventually};
+use testkit::{LONG, eventually};
 
 /// A TTL that neither expires nor is renewed during a test.
 pub(crate) const HOUR: Duration = Duration::from_secs(3_600);

@@ -6,8 +6,8 @@ use std::process::Command;
 
 use cluster::{Members, NodeId};
 use dlock::LockNode;
+use testkit::{Ports, eventually};
 
-use crate::dev::wait::{eventually, first_port};
 use crate::{DLOCK, run};
 
 /// Runs `dlock` in `directory`. Returns its standard output if it succeeds, and otherwise its standard error.
@@ -28,8 +28,8 @@ fn token(directory: &Path, target: &str) -> i64 {
 
 #[test]
 fn tokens_of_both_kinds_of_client_increase_across_repeated_restores() {
-    let (root, port) = (tempfile::tempdir().unwrap(), first_port(6_400));
-    let (root, nodes) = (root.path(), format!("1=127.0.0.1:{port},2=127.0.0.1:{}", port + 1));
+    let (root, ports) = (tempfile::tempdir().unwrap(), Ports::reserve(2).expect("free ports"));
+    let (root, nodes) = (root.path(), ports.nodes());
     let targets = [format!("--cluster dev --nodes {nodes}"), format!("--url dlock://{nodes}")];
     let start = |name: &str| [1, 2].map(|id| run(id, &nodes, &root.join(format!("{name}{id}"))));
     let mut tokens = Vec::new();
@@ -55,8 +55,8 @@ fn tokens_of_both_kinds_of_client_increase_across_repeated_restores() {
 
 #[test]
 fn recovery_from_a_lagging_survivor_skips_the_lost_tokens() {
-    let (root, nodes) =
-        (tempfile::tempdir().unwrap(), format!("1=127.0.0.1:{}", first_port(6_300)));
+    let ports = Ports::reserve(1).expect("free ports");
+    let (root, nodes) = (tempfile::tempdir().unwrap(), ports.nodes());
     let (root, target) = (root.path(), format!("--cluster dev --nodes {nodes}"));
     let token_from = |name: &str| {
         let _node = run(1, &nodes, &root.join(name));

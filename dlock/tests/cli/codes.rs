@@ -3,18 +3,18 @@
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::dev::wait::{eventually, first_port};
-use crate::dev::{Dev, listen};
+use testkit::{Dev, Port, eventually, listen};
+
 use crate::{DLOCK, run};
 
 /// Usage and connection errors are reported promptly, with exit codes distinct from that for a held lock.
 #[test]
 fn lock_failures_have_distinct_exit_codes_and_messages() {
-    let dev = Dev::start(DLOCK, 9_200);
+    let dev = Dev::start(DLOCK);
     let place = |port| (1..=3).map(move |id| format!("{id}=127.0.0.1:{}", port + id - 1));
-    let nodes = place(dev.port + 10_000).collect::<Vec<_>>().join(",");
+    let nodes = place(dev.port() + 10_000).collect::<Vec<_>>().join(",");
     // The nodes' HTTP ports, which do not speak the cluster protocol.
-    let others = place(dev.port + 20_000).collect::<Vec<_>>().join(",");
+    let others = place(dev.port() + 20_000).collect::<Vec<_>>().join(",");
     let check = |(cluster, nodes): (&str, &str), words: &[&str], expected: i32, says: &str| {
         let asked = Instant::now();
         let mut command = Command::new(DLOCK);
@@ -40,7 +40,7 @@ fn lock_failures_have_distinct_exit_codes_and_messages() {
 #[test]
 fn missing_leader_is_reported() {
     let directory = tempfile::tempdir().expect("a directory");
-    let port = first_port(9_400);
+    let port = Port::reserve().expect("a free port");
     let nodes = format!("1=127.0.0.1:{port},2=127.0.0.1:1");
     let _node = run(1, &nodes, directory.path());
     let ask = |name: &str, words: &[&str]| {
@@ -59,12 +59,12 @@ fn missing_leader_is_reported() {
 /// The exit code is 76 even if the command succeeds.
 #[test]
 fn lost_lock_exits_with_76() {
-    let dev = Dev::start(DLOCK, 9_300);
+    let dev = Dev::start(DLOCK);
     let words = ["--ttl", "1s", "--timeout", "1s", "sky", "--", "cat"];
     let mut command = dev.command("lock", &words);
     let mut holder =
         command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
-    let said = listen::listen(holder.stderr.take().expect("it is piped"));
+    let said = listen(holder.stderr.take().expect("it is piped"));
     eventually("it is not locked", || dev.said("locks", &[]).1.contains("sky").then_some(()));
     drop(dev);
     eventually("it is not lost", || {

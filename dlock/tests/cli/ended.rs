@@ -1,15 +1,15 @@
 //! Tests of the command's fate when `dlock` itself is killed or stopped.
 
 use std::io::{ErrorKind, Write};
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{ChildStdin, Command, Stdio};
 
-use crate::dev::Dev;
-use crate::dev::wait::eventually;
-use crate::{DLOCK, tell};
+use testkit::{Dev, Process, ProcessExt, Signal, eventually};
+
+use crate::DLOCK;
 
 /// A `dlock lock` process on the lock `sky`. Its command and the command's descendants all read from `input`.
 struct Family {
-    locker: Child,
+    locker: Process,
     input: ChildStdin,
 }
 
@@ -17,8 +17,8 @@ impl Family {
     fn start(dev: &Dev, words: &[&str]) -> Self {
         let mut command = dev.command("lock", &["--ttl", "2s"]);
         command.args(words).args(["sky", "--", "sh", "-c", "sh -c 'cat; exit 1'; exit 1"]);
-        let mut locker = command.stdin(Stdio::piped()).spawn().expect("it starts");
-        let input = locker.stdin.take().expect("it is piped");
+        let mut locker = Process::start(command.stdin(Stdio::piped()));
+        let input = locker.child().stdin.take().expect("it is piped");
         eventually("it is not locked", || dev.said("locks", &[]).1.contains("sky").then_some(()));
         let family = Self { locker, input };
         // Once the command has spawned a child, the watchdog is certain to know the command's process id.
@@ -53,14 +53,14 @@ impl Family {
 /// next client gets the lock.
 #[test]
 fn command_is_killed_when_dlock_dies() {
-    let dev = Dev::start(DLOCK, 9_000);
-    for name in ["KILL", "ABRT"] {
+    let dev = Dev::start(DLOCK);
+    for signal in [Signal::KILL, Signal::ABORT] {
         let mut family = Family::start(&dev, &[]);
-        tell(&family.locker, name);
+        family.locker.signal(signal);
         family.is_gone();
         let held = dev.said("locks", &[]).1;
         assert!(held.contains("sky"), "the lock was freed before the command exited: {held}");
-        assert!(!family.locker.wait().expect("it ends").success());
+        assert!(!family.locker.wait().success());
         assert_eq!(dev.said("lock", &["sky", "--", "true"]).0, Some(0));
     }
 }
@@ -68,9 +68,9 @@ fn command_is_killed_when_dlock_dies() {
 /// A stopped `dlock` can neither renew the lock nor kill the command, so the watchdog has to kill it.
 #[test]
 fn end_when_lost_kills_the_command_while_dlock_is_stopped() {
-    let dev = Dev::start(DLOCK, 9_100);
+    let dev = Dev::start(DLOCK);
     let mut family = Family::start(&dev, &["--end-when-lost"]);
-    tell(&family.locker, "STOP");
+    family.locker.signal(Signal::STOP);
     eventually("the command is still running", || {
         let has_ended = |id: &String| {
             let status = std::fs::read_to_string(format!("/proc/{id}/status"));
@@ -78,8 +78,8 @@ fn end_when_lost_kills_the_command_while_dlock_is_stopped() {
         };
         family.children().iter().all(has_ended).then_some(())
     });
-    tell(&family.locker, "CONT");
-    assert_eq!(family.locker.wait().expect("it ends").code(), Some(76));
+    family.locker.signal(Signal::CONT);
+    assert_eq!(family.locker.wait().code(), Some(76));
     family.is_gone();
 }
 

@@ -5,9 +5,9 @@ use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
-use crate::dev::wait::eventually;
-use crate::dev::{Dev, Process};
-use crate::{DLOCK, heeding_signals, program, tell};
+use testkit::{Dev, Process, ProcessExt, Signal, eventually, program};
+
+use crate::{DLOCK, heeding_signals};
 
 /// A script for a step of a job. It writes its process id to the file `step`, and runs until that file is removed.
 const STEP: &str = "echo $$ > step.new; mv step.new step; while [ -e step ]; do sleep 0.02; done";
@@ -28,8 +28,8 @@ impl<'a> Job<'a> {
         fs::write(directory.path().join("step.sh"), format!("{prelude}\n{STEP}")).expect("written");
         let mut command = dev.command("lock", options);
         let mut command = heeding_signals(command.args(["sky", "--", "sh", "-c", script]));
-        let locker = command.current_dir(&directory).process_group(0).spawn();
-        let job = Self { dev, locker: Process(locker.expect("it starts")), directory };
+        let locker = Process::start(command.current_dir(&directory).process_group(0));
+        let job = Self { dev, locker, directory };
         job.wait_for("step");
         job
     }
@@ -50,28 +50,30 @@ impl<'a> Job<'a> {
 
     #[track_caller]
     fn code(&mut self) -> Option<i32> {
-        eventually("dlock does not exit", || self.locker.0.try_wait().expect("a child")).code()
+        self.locker.wait().code()
     }
 }
 
 #[test]
 fn child_exits_before_release_for_any_signal_that_ends_the_script() {
-    let dev = Dev::start(DLOCK, 8_000);
-    for (signal, code) in [("TERM", 143), ("INT", 130), ("HUP", 129), ("USR1", 138)] {
+    let dev = Dev::start(DLOCK);
+    for (signal, code) in
+        [(Signal::TERM, 143), (Signal::INT, 130), (Signal::HUP, 129), (Signal::USR1, 138)]
+    {
         for script in ["sh step.sh; true", "setsid sh step.sh & wait"] {
             let mut job = Job::start(&dev, &["--grace", "1s"], script, "");
-            tell(&job.locker.0, signal);
+            job.locker.signal(signal);
             job.check_next_runs_alone();
-            assert_eq!(job.code(), Some(code), "SIG{signal} for {script:?}");
+            assert_eq!(job.code(), Some(code), "{signal:?} for {script:?}");
         }
     }
 }
 
 #[test]
 fn lock_is_held_while_a_child_process_cleans_up() {
-    let dev = Dev::start(DLOCK, 8_100);
+    let dev = Dev::start(DLOCK);
     let mut job = Job::start(&dev, &["--grace", "10m"], "sh step.sh; true", "trap ': > told' TERM");
-    tell(&job.locker.0, "TERM");
+    job.locker.signal(Signal::TERM);
     job.wait_for("told");
     assert_eq!(dev.said("lock", &["--wait", "500ms", "sky", "--", "true"]).0, Some(75));
     fs::remove_file(job.directory.path().join("step")).expect("it is there");
@@ -80,16 +82,16 @@ fn lock_is_held_while_a_child_process_cleans_up() {
 
 #[test]
 fn a_job_that_ignores_sigterm_is_killed_after_the_grace_period() {
-    let dev = Dev::start(DLOCK, 8_200);
+    let dev = Dev::start(DLOCK);
     let mut job = Job::start(&dev, &["--grace", "200ms"], "trap '' TERM; sh step.sh; true", "");
-    tell(&job.locker.0, "TERM");
+    job.locker.signal(Signal::TERM);
     job.check_next_runs_alone();
     assert_eq!(job.code(), Some(137));
 }
 
 #[test]
 fn leftover_daemon_is_terminated_before_the_lock_is_released() {
-    let dev = Dev::start(DLOCK, 8_300);
+    let dev = Dev::start(DLOCK);
     let script = "(env -i setsid sh step.sh &); until [ -e step ]; do sleep 0.02; done; exit 3";
     for prelude in ["", "trap '' TERM"] {
         let mut job = Job::start(&dev, &["--grace", "1s"], script, prelude);
@@ -101,9 +103,9 @@ fn leftover_daemon_is_terminated_before_the_lock_is_released() {
 /// Daemons reload their configuration on SIGHUP.
 #[test]
 fn a_command_that_handles_sighup_keeps_running() {
-    let dev = Dev::start(DLOCK, 8_400);
+    let dev = Dev::start(DLOCK);
     let mut job = Job::start(&dev, &["--grace", "0s"], "exec sh step.sh", "trap ': > told' HUP");
-    tell(&job.locker.0, "HUP");
+    job.locker.signal(Signal::HUP);
     job.wait_for("told");
     assert_eq!(dev.said("lock", &["--wait", "500ms", "sky", "--", "true"]).0, Some(75));
     fs::remove_file(job.directory.path().join("step")).expect("it is there");
@@ -112,7 +114,7 @@ fn a_command_that_handles_sighup_keeps_running() {
 
 #[test]
 fn child_in_another_session_is_killed_when_dlock_dies_or_stops() {
-    let dev = Dev::start(DLOCK, 8_500);
+    let dev = Dev::start(DLOCK);
     let orphan = "(setsid sh step.sh &); sleep 60";
     let child = "setsid sh step.sh; true";
     // A minus sign addresses the process group, which includes the script.
@@ -120,7 +122,7 @@ fn child_in_another_session_is_killed_when_dlock_dies_or_stops() {
         [("KILL", "", orphan), ("KILL", "-", child), ("STOP", "", orphan)]
     {
         let job = Job::start(&dev, &["--ttl", "3s", "--end-when-lost"], script, "");
-        let target = format!("{group}{}", job.locker.0.id());
+        let target = format!("{group}{}", job.locker.id());
         let sent = Command::new("kill").args(["-s", signal, "--", &target]).status();
         assert!(sent.expect("kill starts").success());
         job.check_next_runs_alone();
@@ -132,13 +134,13 @@ fn code_through(launcher: &[&str], dev: &Dev, script: &str) -> Option<i32> {
     let locker = dev.command("lock", &["--grace", "10m", "sky", "--", "sh", "-c", script]);
     let mut command = Command::new(launcher[0]);
     command.args(&launcher[1..]).arg(locker.get_program()).args(locker.get_args());
-    let mut process = Process(command.stdin(Stdio::piped()).spawn().expect("it starts"));
-    eventually("dlock does not exit", || process.0.try_wait().expect("a child")).code()
+    let mut process = Process::start(command.stdin(Stdio::piped()));
+    process.wait().code()
 }
 
 #[test]
 fn exit_status_is_reported_despite_ignored_or_blocked_signals() {
-    let dev = Dev::start(DLOCK, 8_600);
+    let dev = Dev::start(DLOCK);
     let stopped = "kill -s TERM $PPID; while kill -0 $PPID; do sleep 0.02; done";
     for option in ["--ignore-signal=CHLD", "--block-signal"] {
         for (script, code) in [("exit 7", 7), ("kill -40 $$", 168), (stopped, 143)] {
@@ -154,7 +156,7 @@ fn exit_status_is_reported_despite_ignored_or_blocked_signals() {
 /// When a shell calls `exec` on `dlock`, `dlock` inherits the shell's children, such as a `tee` for the output.
 #[test]
 fn a_child_that_dlock_inherits_is_not_part_of_the_job() {
-    let dev = Dev::start(DLOCK, 8_700);
+    let dev = Dev::start(DLOCK);
     let launcher = ["sh", "-c", "exec 3<&0; cat <&3 & exec \"$@\"", "sh"];
     assert_eq!(code_through(&launcher, &dev, "exit 7"), Some(7));
 }
@@ -162,7 +164,7 @@ fn a_child_that_dlock_inherits_is_not_part_of_the_job() {
 /// `dlock` adopts the orphan, as PID 1 would. The orphan's entry in `/proc` remains until `dlock` reaps it.
 #[test]
 fn orphans_are_reaped_while_the_command_runs() {
-    let dev = Dev::start(DLOCK, 8_800);
+    let dev = Dev::start(DLOCK);
     let script = "orphan=$(sleep 60 > /dev/null & echo $!)
         grep -q \"^PPid:.$PPID$\" /proc/$orphan/status; adopted=$?
         kill $orphan; while [ -e /proc/$orphan ]; do sleep 0.02; done; exit $adopted";
@@ -174,7 +176,7 @@ fn an_interactive_command_survives_ctrl_c_and_reads_its_terminal() {
     if !program::has("script") {
         return;
     }
-    let dev = Dev::start(DLOCK, 8_900);
+    let dev = Dev::start(DLOCK);
     let directory = tempfile::tempdir().expect("a directory");
     let prompt = "trap ': > interrupted' INT; : > begun; until read code; do :; done; exit $code";
     fs::write(directory.path().join("prompt"), prompt).expect("it is written");
@@ -184,9 +186,8 @@ fn an_interactive_command_survives_ctrl_c_and_reads_its_terminal() {
     let words = format!("exec env --default-signal=INT {}", words.join(" "));
     let mut terminal = Command::new("script");
     terminal.args(["-qec", &words, "/dev/null"]).current_dir(&directory);
-    let terminal = terminal.stdin(Stdio::piped()).stdout(Stdio::null()).spawn();
-    let mut terminal = Process(terminal.expect("it starts"));
-    let mut keyboard = terminal.0.stdin.take().expect("it is piped");
+    let mut terminal = Process::start(terminal.stdin(Stdio::piped()).stdout(Stdio::null()));
+    let mut keyboard = terminal.child().stdin.take().expect("it is piped");
     let wait_for = |file| eventually(file, || directory.path().join(file).exists().then_some(()));
     wait_for("begun");
     // Repeat Ctrl-C, because the shell defers a signal that arrives just before `read` until the next signal.
@@ -196,6 +197,6 @@ fn an_interactive_command_survives_ctrl_c_and_reads_its_terminal() {
     });
     assert_eq!(dev.said("lock", &["--wait", "500ms", "sky", "--", "true"]).0, Some(75));
     keyboard.write_all(b"7\n").expect("it is read");
-    let ended = eventually("it does not end", || terminal.0.try_wait().expect("a child"));
+    let ended = terminal.wait();
     assert_eq!(ended.code(), Some(7));
 }

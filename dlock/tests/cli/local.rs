@@ -3,10 +3,9 @@
 use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
+use testkit::{Process, ProcessExt, eventually};
 
 use crate::DLOCK;
-use crate::dev::Process;
-use crate::dev::wait::eventually;
 
 /// A home directory.
 struct Home(TempDir);
@@ -25,7 +24,7 @@ impl Home {
     /// Starts a command, and waits until `dlock locks` lists its owner.
     fn start(&self, line: &str, owner: &str) -> Process {
         let mut command = self.command(&format!("{line} --ttl 10m --owner {owner} sky -- cat"));
-        let process = Process(command.stdin(Stdio::piped()).spawn().expect("it starts"));
+        let process = Process::start(command.stdin(Stdio::piped()));
         eventually("it is not listed", || self.run("locks", 0).contains(owner).then_some(()));
         process
     }
@@ -93,14 +92,13 @@ fn permits_and_shared_locks_admit_several_commands() {
 fn deposed_leader_is_killed_and_the_next_candidate_takes_over() {
     let home = Home::new();
     let mut leader = home.command("elect --value host-1 sky -- cat");
-    let mut leader = Process(leader.stdin(Stdio::piped()).spawn().expect("it starts"));
+    let mut leader = Process::start(leader.stdin(Stdio::piped()));
     eventually("there is no leader", || home.run("locks", 0).contains("host-1").then_some(()));
     let mut next = home.start("elect", "second");
     assert!(home.run("force-release sky", 0).contains("token 1"));
-    let status =
-        eventually("the leader still runs", || leader.0.try_wait().expect("it is a child"));
+    let status = leader.wait();
     assert_eq!(status.code(), Some(76));
-    assert!(next.0.wait().expect("it ends").success());
+    assert!(next.child().wait().expect("it ends").success());
     let history = home.run("inspect sky", 0);
     assert!(history.contains("forced") && history.contains("released"), "{history}");
 }

@@ -1,13 +1,5 @@
 //! End-to-end tests of the `dlock` binary, with real processes.
 
-#[path = "../../../harness/testkit/src/dev.rs"]
-mod dev;
-#[cfg(target_os = "linux")]
-#[path = "../../../harness/testkit/src/program.rs"]
-mod program;
-#[path = "../../../harness/testkit/src/unheard.rs"]
-mod unheard;
-
 mod backup;
 mod codes;
 #[cfg(target_os = "linux")]
@@ -20,11 +12,10 @@ mod members;
 mod online;
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use dev::wait::eventually;
-use dev::{Dev, Process};
+use testkit::{Dev, LONG, Ports, Process, ProcessExt, Signal, eventually, unheard};
 
 const DLOCK: &str = env!("CARGO_BIN_EXE_dlock");
 
@@ -34,7 +25,7 @@ fn run(id: u16, nodes: &str, data: &Path) -> Process {
     let mut command = Command::new(DLOCK);
     command.args(["run", "--id", &id.to_string(), "--cluster", "dev", "--nodes", nodes, "--data"]);
     command.arg(data).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    Process(command.spawn().expect("it starts"))
+    Process::start(&mut command)
 }
 
 /// Wraps `command` so that it runs with default signal dispositions, as from a terminal. A test started in the
@@ -51,7 +42,7 @@ fn heeding_signals(command: &Command) -> Command {
 /// The command receives an increasing fencing token, and `dlock` exits with the command's exit code.
 #[test]
 fn command_receives_the_lock_name_and_fencing_token() {
-    let dev = Dev::start(DLOCK, 10_000);
+    let dev = Dev::start(DLOCK);
     let show = ["sky", "--", "sh", "-c", "echo $DLOCK_RESOURCE $DLOCK_TOKEN; exit 3"];
     let token = || {
         let (code, said) = dev.said("lock", &show);
@@ -72,7 +63,7 @@ fn command_receives_the_lock_name_and_fencing_token() {
 /// The exit codes differ from that of a failed acquire, and the lock is released.
 #[test]
 fn failure_to_start_the_command_exits_with_126_or_127() {
-    let dev = Dev::start(DLOCK, 12_400);
+    let dev = Dev::start(DLOCK);
     for (command, code) in [("/no/such/command", 127), ("/", 126)] {
         let words = ["--ttl", "10m", "--wait", "0s", "sky", "--", command];
         let (ended, said) = dev.said("lock", &words);
@@ -84,9 +75,9 @@ fn failure_to_start_the_command_exits_with_126_or_127() {
 /// Two commands exclude each other even with the same `--owner`. With `--wait 0s`, the error names the holder.
 #[test]
 fn lock_excludes_a_second_command() {
-    let dev = Dev::start(DLOCK, 10_100);
+    let dev = Dev::start(DLOCK);
     let mut holder = dev.command("lock", &["--owner", "first", "sky", "--", "cat"]);
-    let mut holder = holder.stdin(Stdio::piped()).spawn().expect("it starts");
+    let mut holder = Process::start(holder.stdin(Stdio::piped()));
     eventually("it is not locked", || dev.said("locks", &[]).1.contains("first").then_some(()));
     for wait in ["50ms", "0s"] {
         let words = ["--owner", "first", "--wait", wait, "sky", "--", "true"];
@@ -96,8 +87,8 @@ fn lock_excludes_a_second_command() {
         assert_eq!(said.contains("held by first"), wait == "0s", "{said}");
     }
     // Closing the input ends the command, which releases the lock.
-    drop(holder.stdin.take());
-    assert!(holder.wait().expect("it ends").success());
+    drop(holder.child().stdin.take());
+    assert!(holder.wait().success());
     assert_eq!(dev.said("lock", &["--wait", "50ms", "sky", "--", "true"]).0, Some(0));
 }
 
@@ -112,16 +103,9 @@ fn lasts(dev: &Dev) {
     });
 }
 
-/// Sends the signal `name` to `child` only, not to its process group.
-#[track_caller]
-fn tell(child: &Child, name: &str) {
-    let sent = Command::new("kill").args(["-s", name, &child.id().to_string()]).status();
-    assert!(sent.expect("kill starts").success());
-}
-
 /// A command that holds the lock `sky`. After a signal, it simulates cleanup until `let_go` is called.
 struct Tidy {
-    locker: Child,
+    locker: Process,
     directory: tempfile::TempDir,
 }
 
@@ -134,8 +118,9 @@ impl Tidy {
     fn start(dev: &Dev, ttl: &str) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let words = ["--ttl", ttl, "--grace", "10m", "sky", "--", "sh", "-c", Self::SCRIPT];
-        let locker = heeding_signals(&dev.command("lock", &words)).current_dir(&directory).spawn();
-        let mut tidy = Self { locker: locker.expect("it starts"), directory };
+        let locker =
+            Process::start(heeding_signals(&dev.command("lock", &words)).current_dir(&directory));
+        let mut tidy = Self { locker, directory };
         tidy.writes("begun\n");
         tidy
     }
@@ -148,7 +133,7 @@ impl Tidy {
     #[track_caller]
     fn writes(&mut self, expected: &str) {
         eventually(&format!("it does not write {expected:?}"), || {
-            let ended = self.locker.try_wait().expect("a child");
+            let ended = self.locker.child().try_wait().expect("a child");
             assert_eq!(ended, None, "dlock exited early; the log is {:?}", self.log());
             (self.log() == expected).then_some(())
         });
@@ -156,8 +141,8 @@ impl Tidy {
 
     /// Sends a signal to `dlock` only, and waits until the command has received it.
     #[track_caller]
-    fn signal(&mut self, name: &str) {
-        tell(&self.locker, name);
+    fn signal(&mut self, signal: Signal) {
+        self.locker.signal(signal);
         self.writes("begun\ntold\n");
     }
 
@@ -165,7 +150,7 @@ impl Tidy {
     #[track_caller]
     fn let_go(&mut self) {
         std::fs::write(self.directory.path().join("go"), "").expect("it is written");
-        let ended = eventually("it does not end", || self.locker.try_wait().expect("a child"));
+        let ended = self.locker.wait();
         assert_eq!(ended.code(), Some(7));
     }
 }
@@ -173,50 +158,51 @@ impl Tidy {
 /// The interrupted client also leaves the wait queue.
 #[test]
 fn signal_cancels_the_wait_for_a_lock() {
-    let dev = Dev::start(DLOCK, 12_000);
+    let dev = Dev::start(DLOCK);
     let mut holder = Tidy::start(&dev, "10m");
     let waiting = |count: &str| {
         let looks = || dev.said("locks", &[]).1.trim_end().ends_with(count).then_some(());
         eventually(&format!("expected {count} waiters"), looks);
     };
-    for (name, code) in [("INT", 130), ("TERM", 143)] {
+    for (signal, code) in [(Signal::INT, 130), (Signal::TERM, 143)] {
         let words = ["--wait", "10m", "sky", "--", "true"];
-        let mut next = heeding_signals(&dev.command("lock", &words)).spawn().expect("it starts");
+        let mut next = Process::start(&mut heeding_signals(&dev.command("lock", &words)));
         waiting("1");
-        tell(&next, name);
-        let ended = eventually("it does not end", || next.try_wait().expect("a child"));
+        next.signal(signal);
+        let ended = next.wait();
         assert_eq!(ended.code(), Some(code));
         waiting("0");
     }
-    holder.signal("TERM");
+    holder.signal(Signal::TERM);
     holder.let_go();
 }
 
 /// The next waiter gets the lock only after the signalled command has cleaned up, but long before the TTL expires.
 #[test]
 fn signal_is_forwarded_and_the_lock_is_released_after_exit() {
-    let dev = Dev::start(DLOCK, 10_300);
-    for name in ["TERM", "INT", "HUP", "USR1", "USR2", "ALRM"] {
+    let dev = Dev::start(DLOCK);
+    for signal in
+        [Signal::TERM, Signal::INT, Signal::HUP, Signal::USR1, Signal::USR2, Signal::ALARM]
+    {
         let mut first = Tidy::start(&dev, "10m");
         let words = ["--wait", "10m", "sky", "--", "sh", "-c", "echo second >> log"];
-        let second = dev.command("lock", &words).current_dir(&first.directory).spawn();
-        let mut second = second.expect("it starts");
+        let mut second = Process::start(dev.command("lock", &words).current_dir(&first.directory));
         let waits = || dev.said("locks", &[]).1.trim_end().ends_with('1').then_some(());
         eventually("no waiter is queued", waits);
-        first.signal(name);
+        first.signal(signal);
         first.let_go();
-        let ended = eventually("it is not locked again", || second.try_wait().expect("a child"));
+        let ended = second.wait();
         assert!(ended.success());
-        assert_eq!(first.log(), "begun\ntold\nended\nsecond\n", "after SIG{name}");
+        assert_eq!(first.log(), "begun\ntold\nended\nsecond\n", "after {signal:?}");
     }
 }
 
 /// The lock is renewed throughout the grace period.
 #[test]
 fn lock_is_renewed_while_the_command_cleans_up() {
-    let dev = Dev::start(DLOCK, 11_500);
+    let dev = Dev::start(DLOCK);
     let mut holder = Tidy::start(&dev, "1s");
-    holder.signal("TERM");
+    holder.signal(Signal::TERM);
     lasts(&dev);
     holder.let_go();
 }
@@ -227,10 +213,10 @@ fn lock_is_renewed_while_the_command_cleans_up() {
 fn a_command_gets_ctrl_c_once() {
     use std::io::Write;
 
-    if !program::has("script") {
+    if !testkit::program::has("script") {
         return;
     }
-    let dev = Dev::start(DLOCK, 11_600);
+    let dev = Dev::start(DLOCK);
     let directory = tempfile::tempdir().expect("a directory");
     // The command's parent, `$PPID`, is `dlock`.
     let tells =
@@ -244,20 +230,19 @@ fn a_command_gets_ctrl_c_once() {
     // Use `exec`, because Ctrl-C would kill an intermediate shell, whose exit code would then be reported.
     let words = format!("exec env --default-signal=INT {}", words.join(" "));
     terminal.args(["-qec", &words, "/dev/null"]).current_dir(&directory);
-    let mut terminal =
-        terminal.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("it starts");
+    let mut terminal = Process::start(terminal.stdin(Stdio::piped()).stdout(Stdio::null()));
     let log = || std::fs::read_to_string(directory.path().join("log")).unwrap_or_default();
     eventually("it does not begin", || (log() == "begun\n").then_some(()));
-    let mut keyboard = terminal.stdin.take().expect("it is piped");
+    let mut keyboard = terminal.child().stdin.take().expect("it is piped");
     keyboard.write_all(b"\x03").expect("it is read");
-    let ended = eventually("it does not end", || terminal.try_wait().expect("a child"));
+    let ended = terminal.wait();
     assert_eq!((ended.code(), log().as_str()), (Some(7), "begun\nINT\nTERM\n"));
 }
 
 /// An ignored SIGHUP is inherited by the command, as it would be without `dlock`.
 #[test]
 fn command_under_nohup_ignores_sighup() {
-    let dev = Dev::start(DLOCK, 11_900);
+    let dev = Dev::start(DLOCK);
     let locker = dev.command("lock", &["sky", "--", "sh", "-c", "kill -s HUP $$; exit 7"]);
     let ends = |how: &str| {
         let mut shell = Command::new("sh");
@@ -277,13 +262,11 @@ fn program_exits_cleanly_when_stdout_is_closed_or_full() {
 #[test]
 fn clients_connect_from_an_address_string_as_separate_owners() {
     let directory = tempfile::tempdir().expect("a directory");
-    let nodes = format!("1=127.0.0.1:{}", dev::wait::first_port(12_800));
+    let ports = Ports::reserve(1).expect("free ports");
+    let nodes = ports.nodes();
     let _node = run(1, &nodes, directory.path());
-    let connect = || {
-        dlock::Locks::connect_to("dev", &nodes, "worker")
-            .expect("valid")
-            .with_timeout(dev::wait::LONG)
-    };
+    let connect =
+        || dlock::Locks::connect_to("dev", &nodes, "worker").expect("valid").with_timeout(LONG);
     connect().try_acquire("sky", Some(Duration::from_secs(60))).wait().expect("the lock is free");
     let error = connect().try_acquire("sky", None).wait().expect_err("the lock is held");
     assert!(

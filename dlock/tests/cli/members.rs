@@ -2,14 +2,14 @@
 
 use std::process::{Command, Stdio};
 
-use crate::dev::Process;
-use crate::dev::wait::{eventually, first_port};
+use testkit::{Ports, Process, ProcessExt, Signal, eventually};
+
 use crate::{DLOCK, run};
 
 /// A cluster of up to three nodes in temporary directories.
 struct Service {
     directory: tempfile::TempDir,
-    port: u16,
+    ports: Ports,
     /// The length of the member list that is passed to nodes and clients.
     count: u16,
     /// Whether the lock commands use `--url` instead of `--nodes`.
@@ -17,14 +17,13 @@ struct Service {
 }
 
 impl Service {
-    /// Creates a cluster on free ports starting at `from`. See [`first_port`].
-    fn new(from: u16, count: u16) -> Self {
+    fn new(count: u16) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        Self { directory, port: first_port(from), count, by_url: false }
+        Self { directory, ports: Ports::reserve(3).expect("free ports"), count, by_url: false }
     }
 
     fn nodes(&self) -> String {
-        let named = |id| format!("{id}=127.0.0.1:{}", self.port + id - 1);
+        let named = |id| format!("{id}=127.0.0.1:{}", self.ports.first() + id - 1);
         (1..=self.count).map(named).collect::<Vec<_>>().join(",")
     }
 
@@ -62,7 +61,7 @@ impl Service {
     /// Locks `sky` with a TTL longer than any test, and then kills the holder.
     fn lock_sky(&self) {
         let mut command = self.command("lock", &["--ttl", "30m", "sky", "--", "cat"]);
-        let _holder = Process(command.stdin(Stdio::piped()).spawn().expect("it starts"));
+        let _holder = Process::start(command.stdin(Stdio::piped()));
         eventually("it is not locked", || self.sky());
     }
 
@@ -78,7 +77,7 @@ impl Service {
 /// Grows a cluster from one node to three. The two new voters then keep serving its locks without the first node.
 #[test]
 fn readmit_adds_new_nodes_as_voters() {
-    let mut service = Service::new(12_600, 1);
+    let mut service = Service::new(1);
     let alone = service.start(1);
     service.lock_sky();
     let (sky, token) = (service.sky(), service.token());
@@ -100,7 +99,7 @@ fn readmit_adds_new_nodes_as_voters() {
 #[test]
 fn recover_restores_the_service_from_a_single_survivor() {
     for by_url in [false, true] {
-        recover_from_a_single_survivor(&Service { by_url, ..Service::new(12_500, 3) });
+        recover_from_a_single_survivor(&Service { by_url, ..Service::new(3) });
     }
 }
 
@@ -140,10 +139,10 @@ fn recover_from_a_single_survivor(service: &Service) {
 /// Each command starts at a random node, so at least one of twelve starts at the hung node with 99 % probability.
 #[test]
 fn hung_member_does_not_block_its_own_removal() {
-    let service = Service::new(7_900, 3);
-    let nodes = [1, 2, 3].map(|id| service.start(id));
+    let service = Service::new(3);
+    let mut nodes = [1, 2, 3].map(|id| service.start(id));
     service.token();
-    crate::tell(&nodes[2].0, "STOP");
+    nodes[2].signal(Signal::STOP);
     service.token();
     for _ in 0..12 {
         let output = service.command("remove", &["3"]).output().expect("it starts");

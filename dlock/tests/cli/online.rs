@@ -1,14 +1,10 @@
 //! Tests of rolling upgrades, and of changes to the machines of a running cluster.
 
-#[path = "../../../harness/testkit/src/fleet.rs"]
-mod fleet;
-
 use std::path::Path;
 
-use self::fleet::{Fleet, previous_release};
+use testkit::{Fleet, previous_release};
+
 use crate::DLOCK;
-use crate::dev::Process;
-use crate::dev::wait::{are_free, eventually};
 
 /// Acquires a lock, and asserts that its fencing token exceeds `last`.
 #[track_caller]
@@ -25,7 +21,7 @@ fn await_voters(fleet: &Fleet, count: usize) {
 #[test]
 fn tokens_increase_through_an_upgrade_and_a_rollback() {
     let (Some(old), new) = (previous_release("dlock"), Path::new(DLOCK)) else { return };
-    let (mut fleet, mut token) = (Fleet::new(6_400), 0);
+    let (mut fleet, mut token) = (Fleet::reserve(), 0);
     (1..=3).for_each(|id| fleet.start(&old, id, ""));
     await_voters(&fleet, 3);
     for program in [new, &old] {
@@ -41,7 +37,7 @@ fn tokens_increase_through_an_upgrade_and_a_rollback() {
 
 #[test]
 fn machines_join_move_and_leave_while_the_others_run() {
-    let (mut fleet, new, mut token) = (Fleet::new(6_500), Path::new(DLOCK), 0);
+    let (mut fleet, new, mut token) = (Fleet::reserve(), Path::new(DLOCK), 0);
     (1..=3).for_each(|id| fleet.start(new, id, ""));
     assert_grants(&fleet, new, &mut token);
     fleet.start(new, 4, &format!("--nodes {}", fleet.nodes(4)));

@@ -1,15 +1,11 @@
 //! Tests of `Guard`, on threads and in real time.
 
-#[allow(dead_code, reason = "the ports are for processes")]
-#[path = "../../../harness/testkit/src/wait.rs"]
-mod wait;
-
 use std::time::{Duration, Instant};
 
 use cluster::threads::Threads;
 use cluster::{Cluster, Fault, NodeId};
 use dlock::{Error, Guard, LockError, LockNode, Locks};
-use wait::eventually;
+use testkit::eventually;
 
 use crate::support::ms;
 use crate::threads::start;
@@ -20,7 +16,7 @@ const LONG: Duration = Duration::from_secs(120);
 /// Acquires the lock `r` and returns a guard for it. Later calls time out after `patience`.
 fn keep(cluster: &Threads<LockNode>, ttl: Duration, patience: Duration) -> (Locks, Guard) {
     let locks = Locks::new(cluster.caller(), "ann");
-    let lease = locks.acquire("r", Some(ttl), wait::LONG).wait().expect("free");
+    let lease = locks.acquire("r", Some(ttl), LONG).wait().expect("free");
     let locks = locks.with_timeout(patience);
     let guard = locks.keep(lease, ttl);
     (locks, guard)
@@ -35,7 +31,7 @@ fn inject(cluster: &mut Threads<LockNode>, fault: fn(NodeId) -> Fault) {
 #[test]
 fn a_guard_renews_its_lock_and_releases_it() {
     let cluster = start();
-    let (locks, guard) = keep(&cluster, ms(6_000), wait::LONG);
+    let (locks, guard) = keep(&cluster, ms(6_000), LONG);
     // After more than three renewals, the original lease would have expired.
     eventually("the lock is not renewed", || {
         let held = locks.info("r").wait().expect("an answer").expect("locked");
@@ -60,7 +56,7 @@ fn a_guard_that_is_dropped_releases_its_lock_even_after_an_outage() {
     locks.is_locked("r").wait().expect_err("all nodes are down");
     inject(&mut cluster, |node| Fault::Restart { node });
     locks.settle().wait();
-    let locks = locks.with_timeout(wait::LONG);
+    let locks = locks.with_timeout(LONG);
     assert_eq!(locks.is_locked("r").wait(), Ok(false));
     cluster.shutdown();
 }
@@ -69,7 +65,7 @@ fn a_guard_that_is_dropped_releases_its_lock_even_after_an_outage() {
 #[test]
 fn guard_regains_its_lock_after_an_outage() {
     let mut cluster = start();
-    let (locks, guard) = keep(&cluster, ms(6_000), wait::LONG);
+    let (locks, guard) = keep(&cluster, ms(6_000), LONG);
     inject(&mut cluster, |node| Fault::Crash { node });
     let lost = guard.lost().wait();
     assert!(!lost.is_certain, "{lost}");
@@ -85,7 +81,7 @@ fn guard_regains_its_lock_after_an_outage() {
 #[test]
 fn guard_reports_why_its_lock_was_lost_at_the_next_renewal() {
     let cluster = start();
-    let (locks, guard) = keep(&cluster, ms(6_000), wait::LONG);
+    let (locks, guard) = keep(&cluster, ms(6_000), LONG);
     let (lost, lease) = (guard.lost(), guard.lease().expect("held"));
     locks.release(&lease).wait().expect("held");
     let lost = pollster::block_on(lost);

@@ -1,17 +1,14 @@
 //! Tests of the service over TCP with TLS.
 
-#[path = "../../../harness/testkit/src/authority.rs"]
-mod authority;
-
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use authority::Authority;
 use cluster::NodeId;
 use cluster::call::Caller;
 use cluster::net::{ClusterId, Remote, Server, Tls};
 use dlock::{Config, LockError, LockNode, Locks};
+use testkit::Authority;
 
 use crate::support::ms;
 

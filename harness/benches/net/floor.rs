@@ -15,7 +15,7 @@ use wal::{Options, Wal};
 
 use crate::servers::clients::{self, RespWire};
 use crate::servers::nodes::Leaderless;
-use crate::servers::process::{Process, addresses, wait_for};
+use crate::servers::process::{ServerProcess, addresses, wait_for};
 use crate::servers::rounds::Row;
 use crate::servers::workload::VALUE;
 
@@ -30,12 +30,13 @@ pub(crate) fn row() -> Row {
 }
 
 fn start(directory: &Path) -> Result<Leaderless<RespWire>> {
-    let [[link, addr]] = addresses::<2, 1>()?;
+    let (ports, [[link, addr]]) = addresses::<2, 1>()?;
     let start = |(name, role): (&str, &str)| {
         let data = directory.join(name);
         let args: [OsString; 4] =
             [role.into(), data.clone().into(), link.to_string().into(), addr.to_string().into()];
-        Process::start(&std::env::current_exe()?, &args, &data.with_extension("log"))
+        ServerProcess::start(&std::env::current_exe()?, &args, &data.with_extension("log"))
+            .map(|it| it.holding(&ports))
     };
     let processes =
         [("1", LEADER), ("2", FOLLOWER)].into_iter().map(start).collect::<Result<_>>()?;

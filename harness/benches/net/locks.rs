@@ -14,7 +14,7 @@ use dlock::{Call, Lease, LockNode, Locks};
 use crate::common::is_selected;
 use crate::servers::measured::{Measured, Recorder};
 use crate::servers::nodes::{CLUSTER, NODES, Service, node_list, run_args};
-use crate::servers::process::{self, Process, TIMEOUT, addresses};
+use crate::servers::process::{self, ServerProcess, TIMEOUT, addresses};
 use crate::servers::rounds::{self, OUR_SYNC, Row, Scale};
 use crate::servers::workload::{Load, Workload};
 
@@ -29,7 +29,7 @@ pub(crate) fn measure(names: &[String], scale: &Scale) -> Result<()> {
 }
 
 struct LockService {
-    processes: Vec<Process>,
+    processes: Vec<ServerProcess>,
     locks: Locks,
 }
 
@@ -40,10 +40,10 @@ enum Pending {
 
 impl LockService {
     fn start(program: &Path, directory: &Path) -> Result<Self> {
-        let [peers] = addresses::<NODES, 1>()?;
+        let (ports, [peers]) = addresses::<NODES, 1>()?;
         let start = |index| {
             let (args, log) = run_args(directory, &peers, index, &["--election-timeout", "1s"])?;
-            Process::start(program, &args, &log)
+            ServerProcess::start(program, &args, &log).map(|it| it.holding(&ports))
         };
         let processes = (0..NODES).map(start).collect::<Result<_>>()?;
         let remote = Remote::<LockNode>::builder_for(CLUSTER, &node_list(&peers))?.connect()?;
@@ -54,7 +54,8 @@ impl LockService {
 
 impl Service for LockService {
     fn drive(&mut self, load: Load) -> Result<Measured> {
-        let mut recorder = Recorder::start(self.processes.iter().map(Process::id).collect(), load);
+        let mut recorder =
+            Recorder::start(self.processes.iter().map(ServerProcess::id).collect(), load);
         let acquire = |client| {
             (
                 client,

@@ -51,7 +51,7 @@ use anyhow::Context;
 use common::{filters, has_flag, is_selected, min_median_max, table};
 use servers::directory::{self, with_logs};
 use servers::nodes::{Nodes, Resp, start_ours};
-use servers::process::{self, Process};
+use servers::process::{self, ServerProcess};
 use servers::rounds::{self, OUR_SYNC, QUICK, Row, Scale};
 use servers::workload::Workload;
 
@@ -72,8 +72,9 @@ fn starter(
     move |directory, millis| {
         let timeout = format!("{millis}ms");
         let options = [&["--election-timeout", &timeout], options].concat();
-        let (processes, addrs) =
-            start_ours(directory, &options, |_, args, log| Process::start(&program, args, log))?;
+        let (processes, addrs) = start_ours(directory, &options, |_, args, log| {
+            ServerProcess::start(&program, args, log)
+        })?;
         Nodes::settled(processes, addrs, Resp)
     }
 }

@@ -22,7 +22,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use crate::servers::nodes::{NODES, Nodes, Resp};
-use crate::servers::process::{Process, addresses};
+use crate::servers::process::{ServerProcess, addresses};
 use crate::servers::rounds::Row;
 
 pub(crate) use server::run_child;
@@ -38,13 +38,14 @@ pub(crate) fn rows() -> Vec<Row> {
 
 /// Starts a cluster with an effective election timeout of one to two times `timeout` milliseconds.
 fn start(directory: &Path, timeout: u64) -> anyhow::Result<Nodes<Resp>> {
-    let [links, addrs] = addresses::<NODES, 2>()?;
+    let (ports, [links, addrs]) = addresses::<NODES, 2>()?;
     let program = std::env::current_exe()?;
     let start = |(id, addr)| {
         let mut args: Vec<OsString> = vec![ARGUMENT.into(), directory.join(format!("{id}")).into()];
         args.extend([format!("{timeout}"), format!("{id}"), format!("{addr}")].map(Into::into));
         args.extend(links.iter().map(|link| link.to_string().into()));
-        Process::start(&program, &args, &directory.join(format!("{id}.log")))
+        ServerProcess::start(&program, &args, &directory.join(format!("{id}.log")))
+            .map(|it| it.holding(&ports))
     };
     let processes = (1..=NODES).zip(&addrs).map(start).collect::<anyhow::Result<_>>()?;
     Nodes::settled(processes, addrs, Resp)

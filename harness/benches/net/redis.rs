@@ -8,7 +8,7 @@ use harness::rivals::Absent;
 
 use crate::servers::clients::{self, RespWire};
 use crate::servers::nodes::Leaderless;
-use crate::servers::process::{Process, addresses, wait_for};
+use crate::servers::process::{ServerProcess, addresses, wait_for};
 use crate::servers::rounds::Row;
 
 const SYNC: &str =
@@ -21,13 +21,13 @@ pub(crate) fn rows() -> Result<Vec<Row>, Absent> {
 }
 
 fn start(program: &Path, directory: &Path) -> anyhow::Result<Leaderless<RespWire>> {
-    let [[addr]] = addresses::<1, 1>()?;
+    let (ports, [[addr]]) = addresses::<1, 1>()?;
     let words = ["--bind", "127.0.0.1", "--appendonly", "yes", "--appendfsync", "always"];
     let mut args: Vec<OsString> = words.map(Into::into).to_vec();
     // Disable RDB snapshots, which are not part of the workload.
     args.extend(["--save", "", "--port", &addr.port().to_string(), "--dir"].map(Into::into));
     args.push(directory.into());
-    let process = Process::start(program, &args, &directory.join("log"))?;
+    let process = ServerProcess::start(program, &args, &directory.join("log"))?.holding(&ports);
     wait_for("redis", || clients::probe(addr, b"PING\r\n", |reply| reply.contains("PONG")))?;
     Ok(Leaderless { processes: vec![process], addrs: vec![addr], wire: RespWire })
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
-use crate::servers::process::Process;
+use crate::servers::process::ServerProcess;
 
 /// The names of the limit file in cgroups v2 and v1.
 const LIMIT_FILES: [&str; 2] = ["memory.max", "memory.limit_in_bytes"];
@@ -36,10 +36,10 @@ impl Cgroup {
         program: &Path,
         args: &[OsString],
         log: &Path,
-    ) -> anyhow::Result<Process> {
+    ) -> anyhow::Result<ServerProcess> {
         let script = r#"echo $$ > "$0/cgroup.procs" && exec "$@""#;
         let shell = ["-c".into(), script.into(), self.0.clone().into(), program.into()];
-        Process::start(Path::new("/bin/sh"), &[&shell, args].concat(), log)
+        ServerProcess::start(Path::new("/bin/sh"), &[&shell, args].concat(), log)
     }
 }
 

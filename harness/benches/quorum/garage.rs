@@ -18,7 +18,7 @@ use ring::hmac::{HMAC_SHA256, Key, sign};
 
 use crate::servers::clients::{self, Response, Wire};
 use crate::servers::nodes::{Leaderless, NODES};
-use crate::servers::process::{Process, addresses, wait_for};
+use crate::servers::process::{ServerProcess, addresses, wait_for};
 use crate::servers::rounds::Row;
 use crate::servers::workload::{KEYS, Op, VALUE, name};
 
@@ -35,7 +35,7 @@ pub(crate) fn row() -> Option<Row> {
 }
 
 fn start(program: &Path, directory: &Path) -> anyhow::Result<Leaderless<K2v>> {
-    let [peers, addrs, admin] = addresses::<NODES, 3>()?;
+    let (ports, [peers, addrs, admin]) = addresses::<NODES, 3>()?;
     let config = |index: usize| directory.join(format!("{index}.toml"));
     let mut processes = Vec::new();
     for (index, peers) in peers.iter().enumerate() {
@@ -61,7 +61,8 @@ fn start(program: &Path, directory: &Path) -> anyhow::Result<Leaderless<K2v>> {
             "server".into(),
         ];
         let log = directory.join(format!("{index}.log"));
-        processes.push(Process::start(Path::new("/usr/bin/env"), &args, &log)?);
+        processes
+            .push(ServerProcess::start(Path::new("/usr/bin/env"), &args, &log)?.holding(&ports));
     }
     let garage = |index: usize, words: &[&str]| {
         let mut command = Command::new(program);

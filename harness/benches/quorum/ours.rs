@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use crate::cgroup::Cgroup;
 use crate::servers::clients::{self, RespWire};
 use crate::servers::nodes::{Leaderless, start_ours};
-use crate::servers::process::{Process, binary, wait_for};
+use crate::servers::process::{ServerProcess, binary, wait_for};
 
 static PROGRAM: LazyLock<anyhow::Result<PathBuf>> =
     LazyLock::new(|| binary("quorum", "QUORUM_PROGRAM"));
@@ -37,7 +37,7 @@ pub(crate) fn start_program(
     let (processes, addrs) =
         start_ours(directory, more, |index, args, log| match cgroups.get(index) {
             Some(cgroup) => cgroup.start(program, args, log),
-            None => Process::start(program, args, log),
+            None => ServerProcess::start(program, args, log),
         })?;
     for addr in addrs {
         let set = || clients::probe(addr, b"SET up yes\r\n", |reply| reply.ends_with("\r\n"));

@@ -58,7 +58,7 @@ pub(crate) fn measure(counts: &[u64]) -> anyhow::Result<()> {
         let Filled { ref mut nodes, ref directory, count, rate, .. } = store;
         println!("{count} keys: restarting a node, listing all keys, and rebuilding a lost disk");
         let path = directory.path();
-        let ids = nodes.processes.iter().map(process::Process::id);
+        let ids = nodes.processes.iter().map(process::ServerProcess::id);
         let memory = ids.filter_map(|id| memory(id, "VmHWM")).max().unwrap_or_default();
         let sizes = [memory, bytes_in(&ours::data(path, 0))?].map(|bytes| bytes / 1_000_000);
         let row = [count.to_string(), format!("{rate:.0}")].into_iter();
@@ -139,7 +139,7 @@ impl Filled {
             Cache::Cold => Ok(fadvise(&file, 0, None, Advice::DontNeed)?),
             Cache::Limited => Ok(()),
         })?;
-        let ids: Vec<u32> = self.nodes.processes.iter().map(process::Process::id).collect();
+        let ids: Vec<u32> = self.nodes.processes.iter().map(process::ServerProcess::id).collect();
         let (before, count, size) = (process::cpu_of(&ids), self.count, SAMPLE.min(self.count));
         let any = |number: u64| (number.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 20) % count;
         let begun = Instant::now();
@@ -171,7 +171,7 @@ fn recover(
 ) -> anyhow::Result<[String; 3]> {
     let addrs = &nodes.addrs;
     let last = &mut nodes.processes[2];
-    last.kill()?;
+    last.kill();
     let begun = Instant::now();
     last.restart()?;
     let mut read = Vec::new();
@@ -187,7 +187,7 @@ fn recover(
     anyhow::ensure!(listed == count + 1, "{listed} keys, expected {}", count + 1);
 
     let last = &mut nodes.processes[2];
-    last.kill()?;
+    last.kill();
     std::fs::remove_dir_all(ours::data(directory, 2))?;
     std::fs::create_dir(ours::data(directory, 2))?;
     let begun = Instant::now();

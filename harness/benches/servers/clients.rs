@@ -9,7 +9,7 @@ use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 
 use super::measured::{Measured, Recorder};
-use super::process::{Process, TIMEOUT};
+use super::process::{ServerProcess, TIMEOUT};
 use super::workload::{Load, Op, RETRY_INTERVAL, VALUE, Workload, name};
 
 /// The size of the response buffer, which exceeds the longest expected response.
@@ -213,12 +213,12 @@ pub(crate) fn probe(
 
 /// Kills `leader`, then repeatedly sends writes to all `servers`. Returns the time from the kill to the first
 /// acknowledgement.
-pub(crate) fn outage(servers: &[SocketAddr], leader: &mut Process) -> Result<Duration> {
+pub(crate) fn outage(servers: &[SocketAddr], leader: &mut ServerProcess) -> Result<Duration> {
     let mut poll = Poll::new()?;
     let mut events = Events::with_capacity(servers.len());
     let mut clients = Vec::new();
     let (begun, mut request) = (Instant::now(), Vec::new());
-    leader.kill()?;
+    leader.kill();
     loop {
         for &addr in servers {
             let index = Token(clients.len());

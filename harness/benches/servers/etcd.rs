@@ -13,7 +13,7 @@ use harness::rivals::etcd::{Client, Etcd};
 use super::grpc;
 use super::measured::Measured;
 use super::nodes::{NODES, Nodes, Protocol};
-use super::process::{Process, addresses};
+use super::process::{ServerProcess, addresses};
 use super::rounds::Row;
 use super::workload::Load;
 
@@ -34,7 +34,7 @@ struct Members(Vec<Client>);
 
 fn start(directory: &Path, timeout_ms: u64) -> Result<Nodes<Members>> {
     let etcd = installed(timeout_ms)?;
-    let [peers, addrs] = addresses::<NODES, 2>()?;
+    let (ports, [peers, addrs]) = addresses::<NODES, 2>()?;
     let ids = (1..).map(NodeId::new);
     let all: Vec<(NodeId, SocketAddr)> = ids.zip(peers).collect();
     let (mut processes, mut clients) = (Vec::new(), Vec::new());
@@ -43,7 +43,7 @@ fn start(directory: &Path, timeout_ms: u64) -> Result<Nodes<Members>> {
         let spec = NodeSpec { id, peers, clients: clients_at, dir };
         let launch = etcd.launch(&spec, &all, &NodeFaults::default());
         let log = directory.join(format!("{id}.log"));
-        processes.push(Process::start(&launch.program, &launch.args, &log)?);
+        processes.push(ServerProcess::start(&launch.program, &launch.args, &log)?.holding(&ports));
         clients.push(etcd.client(&spec));
     }
     Nodes::settled(processes, addrs, Members(clients))
@@ -62,7 +62,7 @@ impl Protocol for Members {
         grpc::drive(leader, servers, load)
     }
 
-    fn outage(&self, survivors: &[SocketAddr], leader: &mut Process) -> Result<Duration> {
+    fn outage(&self, survivors: &[SocketAddr], leader: &mut ServerProcess) -> Result<Duration> {
         grpc::outage(survivors, leader)
     }
 }

@@ -17,7 +17,7 @@ use tokio::runtime::Runtime;
 use tokio::task::{JoinSet, LocalSet};
 
 use super::measured::{Measured, Recorder};
-use super::process::{Process, TIMEOUT};
+use super::process::{ServerProcess, TIMEOUT};
 use super::workload::{Load, Op, RETRY_INTERVAL, VALUE, name};
 
 /// The maximum number of connections, which the clients share. This follows `benchmark --conns=100 --clients=1000` on
@@ -134,14 +134,14 @@ fn field(number: u8, bytes: &[u8], to: &mut Vec<u8>) {
 
 /// Kills `leader`, then repeatedly sends writes to all `members`. Returns the time from the kill to the first
 /// acknowledgement.
-pub(crate) fn outage(members: &[SocketAddr], leader: &mut Process) -> Result<Duration> {
+pub(crate) fn outage(members: &[SocketAddr], leader: &mut ServerProcess) -> Result<Duration> {
     let all = async {
         let mut connections = Vec::new();
         for &addr in members {
             connections.push(connect(addr).await?);
         }
         let (begun, mut writes) = (Instant::now(), JoinSet::new());
-        leader.kill()?;
+        leader.kill();
         while begun.elapsed() < TIMEOUT {
             for connection in &connections {
                 let mut connection = connection.clone();

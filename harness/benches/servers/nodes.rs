@@ -9,7 +9,7 @@ use anyhow::Result;
 
 use super::clients::{self, Repeated, RespWire, Wire};
 use super::measured::Measured;
-use super::process::{Process, addresses, wait_for};
+use super::process::{ServerProcess, addresses, wait_for};
 use super::workload::Load;
 
 pub(crate) const NODES: usize = 3;
@@ -36,13 +36,13 @@ pub(crate) trait Service {
 pub(crate) fn start_ours(
     directory: &Path,
     options: &[&str],
-    spawn: impl Fn(usize, &[OsString], &Path) -> Result<Process>,
-) -> Result<(Vec<Process>, [SocketAddr; NODES])> {
-    let [peers, addrs] = addresses::<NODES, 2>()?;
+    spawn: impl Fn(usize, &[OsString], &Path) -> Result<ServerProcess>,
+) -> Result<(Vec<ServerProcess>, [SocketAddr; NODES])> {
+    let (ports, [peers, addrs]) = addresses::<NODES, 2>()?;
     let start = |index: usize| {
         let redis = ["--redis", &addrs[index].to_string(), "--redis-clients-max", "4096"];
         let (args, log) = run_args(directory, &peers, index, &[&redis, options].concat())?;
-        spawn(index, &args, &log)
+        spawn(index, &args, &log).map(|it| it.holding(&ports))
     };
     Ok(((0..NODES).map(start).collect::<Result<_>>()?, addrs))
 }
@@ -69,7 +69,7 @@ pub(crate) fn node_list(peers: &[SocketAddr]) -> String {
 
 /// A cluster whose clients are spread over all nodes.
 pub(crate) struct Leaderless<W> {
-    pub(crate) processes: Vec<Process>,
+    pub(crate) processes: Vec<ServerProcess>,
     /// The client address of each node.
     pub(crate) addrs: Vec<SocketAddr>,
     pub(crate) wire: W,
@@ -77,7 +77,7 @@ pub(crate) struct Leaderless<W> {
 
 impl<W: Wire> Service for Leaderless<W> {
     fn drive(&mut self, load: Load) -> Result<Measured> {
-        let servers = self.processes.iter().map(Process::id).collect();
+        let servers = self.processes.iter().map(ServerProcess::id).collect();
         clients::drive(&mut self.wire, &self.addrs, servers, load)
     }
 }
@@ -91,12 +91,12 @@ pub(crate) trait Protocol {
     fn drive(&self, leader: SocketAddr, servers: Vec<u32>, load: Load) -> Result<Measured>;
 
     /// Returns the time from killing `leader` until any of the `survivors` acknowledges a write.
-    fn outage(&self, survivors: &[SocketAddr], leader: &mut Process) -> Result<Duration>;
+    fn outage(&self, survivors: &[SocketAddr], leader: &mut ServerProcess) -> Result<Duration>;
 }
 
 /// A cluster whose clients use the protocol `S`.
 pub(crate) struct Nodes<S> {
-    processes: Vec<Process>,
+    processes: Vec<ServerProcess>,
     /// The client address of each node.
     addrs: [SocketAddr; NODES],
     protocol: S,
@@ -105,7 +105,7 @@ pub(crate) struct Nodes<S> {
 impl<S: Protocol> Nodes<S> {
     /// Creates the cluster from running processes, and waits until they agree on a leader.
     pub(crate) fn settled(
-        processes: Vec<Process>,
+        processes: Vec<ServerProcess>,
         addrs: [SocketAddr; NODES],
         protocol: S,
     ) -> Result<Self> {
@@ -122,12 +122,12 @@ impl<S: Protocol> Nodes<S> {
 
 impl<S: Protocol> Service for Nodes<S> {
     fn drive(&mut self, load: Load) -> Result<Measured> {
-        let servers = self.processes.iter().map(Process::id).collect();
+        let servers = self.processes.iter().map(ServerProcess::id).collect();
         self.protocol.drive(self.addrs[self.leader()?], servers, load)
     }
 
     fn repeat(&mut self, mut command: Repeated, load: Load) -> Result<Measured> {
-        let servers = self.processes.iter().map(Process::id).collect();
+        let servers = self.processes.iter().map(ServerProcess::id).collect();
         let leader = self.leader()?;
         let addrs =
             if command.on_all_nodes { &self.addrs[..] } else { &self.addrs[leader..=leader] };
@@ -163,7 +163,7 @@ impl Protocol for Resp {
         clients::drive(&mut RespWire, &[leader], servers, load)
     }
 
-    fn outage(&self, survivors: &[SocketAddr], leader: &mut Process) -> Result<Duration> {
+    fn outage(&self, survivors: &[SocketAddr], leader: &mut ServerProcess) -> Result<Duration> {
         clients::outage(survivors, leader)
     }
 }

@@ -2,56 +2,56 @@
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use testkit::{Ports, Process, ProcessExt};
 
 /// The timeout for servers to start or to recover.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A server process, which is killed on drop.
-pub(crate) struct Process {
-    child: Child,
+/// A server process that can be restarted. It is killed on drop.
+pub(crate) struct ServerProcess {
+    process: Process,
     command: Command,
+    _ports: Option<Arc<Ports>>,
 }
 
-impl Process {
+impl ServerProcess {
     /// Starts `program` and appends its output to the file `log`.
     pub(crate) fn start(program: &Path, args: &[OsString], log: &Path) -> Result<Self> {
         let text = File::options().create(true).append(true).open(log)?;
         let mut command = Command::new(program);
         command.args(args).env_clear();
         command.stdin(Stdio::null()).stdout(text.try_clone()?).stderr(text);
-        let child = command.spawn().with_context(|| program.display().to_string())?;
-        Ok(Self { child, command })
+        let process =
+            Process::try_start(&mut command).with_context(|| program.display().to_string())?;
+        Ok(Self { process, command, _ports: None })
+    }
+
+    /// Keeps `ports` reserved for as long as this server exists.
+    pub(crate) fn holding(self, ports: &Arc<Ports>) -> Self {
+        Self { _ports: Some(Arc::clone(ports)), ..self }
     }
 
     pub(crate) fn id(&self) -> u32 {
-        self.child.id()
+        self.process.id()
     }
 
     /// Kills the process with SIGKILL and waits for it to exit.
-    pub(crate) fn kill(&mut self) -> Result<()> {
-        self.child.kill()?;
-        self.child.wait()?;
-        Ok(())
+    pub(crate) fn kill(&mut self) {
+        self.process.kill();
     }
 
     /// Restarts a killed process with the same arguments.
     pub(crate) fn restart(&mut self) -> Result<()> {
-        self.child = self.command.spawn()?;
+        self.process = Process::try_start(&mut self.command)?;
         Ok(())
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // The process may already have exited.
-        let _ = self.kill();
     }
 }
 
@@ -97,14 +97,13 @@ pub(crate) fn wait_for<T>(what: &str, mut ready: impl FnMut() -> Option<T>) -> R
     }
 }
 
-/// Returns `M` free loopback addresses for each of `N` servers. All ports are bound at the same time, because the
-/// system may reuse a port as soon as it is released.
-pub(crate) fn addresses<const N: usize, const M: usize>() -> Result<[[SocketAddr; N]; M]> {
-    let bind = |_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
-    let listeners: Vec<TcpListener> = (0..N * M).map(bind).collect::<std::io::Result<_>>()?;
-    let free: Vec<SocketAddr> =
-        listeners.iter().map(TcpListener::local_addr).collect::<std::io::Result<_>>()?;
-    Ok(std::array::from_fn(|kind| std::array::from_fn(|server| free[kind * N + server])))
+/// Reserves `M` loopback addresses for each of `N` servers. Pass the reservation to [`ServerProcess::holding`].
+pub(crate) fn addresses<const N: usize, const M: usize>()
+-> Result<(Arc<Ports>, [[SocketAddr; N]; M])> {
+    let ports = Ports::reserve((N * M).try_into()?)?;
+    let addresses =
+        std::array::from_fn(|kind| std::array::from_fn(|server| ports.address(kind * N + server)));
+    Ok((Arc::new(ports), addresses))
 }
 
 /// Returns the total CPU time of `processes`, accurate to a few hundredths of a second.

@@ -3,8 +3,9 @@
 use std::io;
 use std::net::SocketAddr;
 
+use testkit::Port;
+
 use crate::error::{Error, Result};
-use crate::port::Port;
 use crate::program::{CURL, Program, curl, output};
 use crate::server::{Server, retry};
 

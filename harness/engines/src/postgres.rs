@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::SocketAddr;
 
-use rustix::process::Signal;
+use testkit::Signal;
 
 use crate::error::{Error, Result};
 use crate::program::{Program, output};

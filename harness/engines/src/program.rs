@@ -1,8 +1,8 @@
 //! Finds and runs installed programs.
 
+use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
-use std::{env, fs};
 
 use crate::error::{Error, Result};
 
@@ -22,13 +22,10 @@ impl Program {
     /// Searches Debian's PostgreSQL directories, `PATH` and `/usr/sbin` for the program.
     pub fn find(self) -> Result<PathBuf> {
         let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-        let path = env::var_os("PATH").unwrap_or_default();
         versions
-            .map(|version| version.path().join("bin"))
-            .chain(env::split_paths(&path))
-            .chain(["/usr/sbin".into()])
-            .filter_map(|directory| std::path::absolute(directory.join(self.name)).ok())
+            .map(|version| version.path().join("bin").join(self.name))
             .find(|file| file.is_file())
+            .or_else(|| testkit::program::find(self.name))
             .ok_or(Error::Missing { program: self.name, install: self.install })
     }
 }

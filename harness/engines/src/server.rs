@@ -8,13 +8,12 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Signal, geteuid};
+use rustix::process::geteuid;
 use tempfile::TempDir;
+use testkit::{Port, Process, ProcessExt, Signal};
 
 use crate::certificates;
 use crate::error::{Error, Result};
-use crate::port::Port;
-use crate::process::Process;
 use crate::program::Program;
 
 /// The limit of every wait. An overloaded machine needs minutes to start the Kubernetes API server.
@@ -119,7 +118,7 @@ impl Server {
         let log = File::options().create(true).append(true).open(self.home().join("log"))?;
         let mut command = self.command(self.program, &self.arguments)?;
         command.stdout(log.try_clone()?).stderr(log);
-        self.process.insert(Process::spawn(command)?).kill_signal = self.kill_signal;
+        self.process = Some(Process::spawn(command)?.with_kill_signal(self.kill_signal));
         Ok(())
     }
 

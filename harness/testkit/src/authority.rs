@@ -1,61 +1,136 @@
-//! Certificates for tests.
+//! Issues certificates.
 
 use std::fs;
 use std::path::PathBuf;
+use std::sync::OnceLock;
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, Error, IsCa, KeyPair,
+    date_time_ymd,
+};
+use tempfile::TempDir;
 
-/// A certificate authority, with a temporary directory for the files that it issues.
-pub(crate) struct Authority {
-    directory: tempfile::TempDir,
-    issuer: CertifiedIssuer<'static, KeyPair>,
+type Issuer = CertifiedIssuer<'static, KeyPair>;
+
+/// A certificate and its key.
+pub struct Credentials {
+    /// The certificate chain, in PEM format.
+    pub certificate: String,
+    /// The private key, in PEM format.
+    pub key: String,
+}
+
+/// A certificate authority.
+///
+/// [`certify`](Self::certify) returns credentials in memory. The `sign` methods write them to a temporary directory,
+/// as `<name>.pem` and `<name>.key`.
+pub struct Authority {
+    issuer: Issuer,
+    directory: OnceLock<TempDir>,
 }
 
 impl Authority {
-    pub(crate) fn new() -> Self {
-        let mut params = CertificateParams::new(Vec::new()).expect("parameters");
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().expect("a key");
-        let issuer = CertifiedIssuer::self_signed(params, key).expect("a certificate");
-        let authority = Self { directory: tempfile::tempdir().expect("a directory"), issuer };
-        fs::write(authority.path("ca.pem"), authority.issuer.pem()).expect("it is written");
-        authority
+    /// Creates an authority with a new key. All such authorities have the same name.
+    pub fn new() -> Self {
+        Self::self_signed(CertificateParams::default()).expect("a certificate")
     }
 
-    pub(crate) fn path(&self, file: &str) -> PathBuf {
-        self.directory.path().join(file)
+    /// Creates an authority with the common name `name`.
+    pub fn named(name: &str) -> Result<Self, Error> {
+        Self::self_signed(with_name(CertificateParams::default(), name))
     }
 
-    /// Issues a certificate for `host` that is valid until the end of `year`, as `<name>.pem` and `<name>.key`.
-    pub(crate) fn sign(&self, name: &str, host: &str, year: i32) {
-        let mut params = CertificateParams::new(vec![host.to_owned()]).expect("parameters");
-        params.not_after = date_time_ymd(year, 12, 31);
-        self.issue(name, params);
+    /// Returns the authority's own certificate, in PEM format.
+    pub fn pem(&self) -> String {
+        self.issuer.pem()
+    }
+
+    /// Returns new credentials for `host`.
+    pub fn certify(&self, host: &str) -> Result<Credentials, Error> {
+        issue(&self.issuer, &CertificateParams::new([host.to_owned()])?)
+    }
+
+    /// Returns the path of `file` in the temporary directory. The authority's own certificate is `ca.pem`.
+    pub fn path(&self, file: &str) -> PathBuf {
+        let directory = self.directory.get_or_init(|| {
+            let directory = tempfile::tempdir().expect("a directory");
+            fs::write(directory.path().join("ca.pem"), self.pem()).expect("it is written");
+            directory
+        });
+        directory.path().join(file)
+    }
+
+    /// Issues a certificate for `host` that is valid until the end of `year`.
+    ///
+    /// The certificate has the same name as an authority from [`new`](Self::new), so OpenSSL rejects it as self-signed.
+    pub fn sign(&self, name: &str, host: &str, year: i32) {
+        self.sign_with(name, &until(for_host(host), year));
+    }
+
+    /// Like [`sign`](Self::sign), but with `host` as the common name, so that OpenSSL accepts the certificate.
+    pub fn sign_for_openssl(&self, name: &str, host: &str, year: i32) {
+        self.sign_with(name, &with_name(until(for_host(host), year), host));
+    }
+
+    /// Like [`sign`](Self::sign), but the certificate expires at `expiry`.
+    pub fn sign_until(&self, name: &str, host: &str, expiry: SystemTime) {
+        let mut params = for_host(host);
+        params.not_after =
+            date_time_ymd(1970, 1, 1) + expiry.duration_since(UNIX_EPOCH).expect("after 1970");
+        self.sign_with(name, &params);
     }
 
     /// Like [`sign`](Self::sign), but with an intermediate that expires at the end of `year`, before the certificate
     /// does.
-    #[allow(dead_code, reason = "not every program has tests that need it")]
-    pub(crate) fn sign_through_intermediate(&self, name: &str, host: &str, year: i32) {
-        let mut params = CertificateParams::new(Vec::new()).expect("parameters");
+    pub fn sign_through_intermediate(&self, name: &str, host: &str, year: i32) {
+        let mut params = until(with_name(CertificateParams::default(), "intermediate"), year);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.distinguished_name.push(rcgen::DnType::CommonName, "intermediate");
-        params.not_after = date_time_ymd(year, 12, 31);
-        let [own_key, key] = [(); 2].map(|()| KeyPair::generate().expect("a key"));
-        let intermediate =
-            CertifiedIssuer::signed_by(params, own_key, &self.issuer).expect("an issuer");
-        let params = CertificateParams::new(vec![host.to_owned()]).expect("parameters");
-        let chain = params.signed_by(&key, &intermediate).expect("a certificate").pem()
-            + &intermediate.pem();
-        fs::write(self.path(&format!("{name}.key")), key.serialize_pem()).expect("it is written");
-        fs::write(self.path(&format!("{name}.pem")), chain).expect("it is written");
+        let key = KeyPair::generate().expect("a key");
+        let intermediate = Issuer::signed_by(params, key, &self.issuer).expect("an issuer");
+        let mut credentials = issue(&intermediate, &for_host(host)).expect("a certificate");
+        credentials.certificate += &intermediate.pem();
+        self.write(name, credentials);
     }
 
-    pub(crate) fn issue(&self, name: &str, params: CertificateParams) {
-        let key = KeyPair::generate().expect("a key");
-        let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
-        // Write the key first, so that a concurrent reader sees a mismatched pair and rejects it.
-        fs::write(self.path(&format!("{name}.key")), key.serialize_pem()).expect("it is written");
-        fs::write(self.path(&format!("{name}.pem")), certificate.pem()).expect("it is written");
+    fn self_signed(mut params: CertificateParams) -> Result<Self, Error> {
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let issuer = Issuer::self_signed(params, KeyPair::generate()?)?;
+        Ok(Self { issuer, directory: OnceLock::new() })
     }
+
+    fn sign_with(&self, name: &str, params: &CertificateParams) {
+        self.write(name, issue(&self.issuer, params).expect("a certificate"));
+    }
+
+    fn write(&self, name: &str, Credentials { certificate, key }: Credentials) {
+        // Write the key first, so that a concurrent reader sees a mismatched pair and rejects it.
+        fs::write(self.path(&format!("{name}.key")), key).expect("it is written");
+        fs::write(self.path(&format!("{name}.pem")), certificate).expect("it is written");
+    }
+}
+
+impl Default for Authority {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+fn issue(issuer: &Issuer, params: &CertificateParams) -> Result<Credentials, Error> {
+    let key = KeyPair::generate()?;
+    Ok(Credentials { certificate: params.signed_by(&key, issuer)?.pem(), key: key.serialize_pem() })
+}
+
+fn for_host(host: &str) -> CertificateParams {
+    CertificateParams::new([host.to_owned()]).expect("a host name")
+}
+
+fn with_name(mut params: CertificateParams, name: &str) -> CertificateParams {
+    params.distinguished_name.push(DnType::CommonName, name);
+    params
+}
+
+fn until(mut params: CertificateParams, year: i32) -> CertificateParams {
+    params.not_after = date_time_ymd(year, 12, 31);
+    params
 }

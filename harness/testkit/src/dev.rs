@@ -1,79 +1,70 @@
 //! Runs a local cluster with the `dev` command of a protocol's binary, for the tests of that binary.
 
-#[path = "listen.rs"]
-pub(crate) mod listen;
-#[path = "wait.rs"]
-pub(crate) mod wait;
-
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
-use wait::{are_free, eventually, first_port};
+use crate::{Ports, Process, ProcessExt, eventually, listen};
 
-/// A child process that is killed on drop.
-pub(crate) struct Process(pub(crate) Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
+/// The number of nodes for which ports are reserved.
+const NODES_MAX: u16 = 4;
 
 /// A running `dev` cluster, with three nodes by default. The cluster stops when this value is dropped.
-pub(crate) struct Dev {
+pub struct Dev {
     /// The `dev` process. The nodes exit when this process exits.
     process: Process,
     nodes: u16,
-    /// The client port of the first node.
-    pub(crate) port: u16,
+    ports: Ports,
     program: &'static str,
     log: Arc<Mutex<String>>,
     directory: tempfile::TempDir,
 }
 
 impl Dev {
-    /// Starts a cluster on free ports at or above `from` (see [`first_port`]).
+    /// Starts a cluster on reserved ports.
     ///
     /// Returns after `dev` has printed its Ctrl-C hint and the `status` command succeeds.
-    #[allow(dead_code, reason = "not every program has tests that need it")]
     #[track_caller]
-    pub(crate) fn start(program: &'static str, from: u16) -> Self {
-        Self::start_with(program, from, &[])
+    pub fn start(program: &'static str) -> Self {
+        Self::start_with(program, &[])
     }
 
     /// Like `start`, but passes the extra arguments `told` to each node.
     #[track_caller]
-    pub(crate) fn start_with(program: &'static str, from: u16, told: &[&str]) -> Self {
+    pub fn start_with(program: &'static str, told: &[&str]) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        Self::start_on(program, first_port(from), (3, directory), told)
+        Self::start_on(
+            program,
+            Ports::reserve_dev(NODES_MAX).expect("free ports"),
+            (3, directory),
+            told,
+        )
     }
 
     /// Stops the cluster and restarts it with `nodes` nodes on the same data directories. New nodes start empty.
-    #[allow(dead_code, reason = "not every program has tests that need it")]
     #[track_caller]
-    pub(crate) fn again_with(self, nodes: u16) -> Self {
-        let Self { process, port, program, directory, .. } = self;
+    pub fn again_with(self, nodes: u16) -> Self {
+        assert!(nodes <= NODES_MAX, "ports are reserved for only {NODES_MAX} nodes");
+        let Self { process, ports, program, directory, .. } = self;
         drop(process);
-        eventually("the nodes did not exit", || are_free(port, nodes).then_some(()));
-        Self::start_on(program, port, (nodes, directory), &[])
+        eventually("the nodes did not exit", || ports.are_closed().then_some(()));
+        Self::start_on(program, ports, (nodes, directory), &[])
     }
 
     #[track_caller]
     fn start_on(
         program: &'static str,
-        port: u16,
+        ports: Ports,
         (nodes, directory): (u16, tempfile::TempDir),
         told: &[&str],
     ) -> Self {
         let mut command = Command::new(program);
-        let (count, first) = (nodes.to_string(), port.to_string());
+        let (count, first) = (nodes.to_string(), ports.first().to_string());
         command.args(["dev", "--nodes", &count, "--port", &first, "--data"]).arg(directory.path());
         command.arg("--").args(told);
         command.env_remove("RUST_LOG").stdin(Stdio::null()).stdout(Stdio::piped());
-        let mut child = command.spawn().expect("it starts");
-        let log = listen::listen(child.stdout.take().expect("it is piped"));
-        let dev = Self { process: Process(child), nodes, port, program, log, directory };
+        let mut process = Process::start(&mut command);
+        let log = listen(process.child().stdout.take().expect("it is piped"));
+        let dev = Self { process, nodes, ports, program, log, directory };
         dev.says("End it with Ctrl-C.");
         eventually("`status` did not succeed", || {
             (dev.said("status", &[]).0 == Some(0)).then_some(())
@@ -81,9 +72,14 @@ impl Dev {
         dev
     }
 
+    /// Returns the client port of the first node.
+    pub fn port(&self) -> u16 {
+        self.ports.first()
+    }
+
     /// Waits until the output of `dev` or of any node contains `expected`.
     #[track_caller]
-    pub(crate) fn says(&self, expected: &str) {
+    pub fn says(&self, expected: &str) {
         eventually(&format!("the output lacks {expected:?}"), || {
             // The reader thread drops its reference at the end of the output.
             let has_ended = Arc::strong_count(&self.log) == 1;
@@ -95,8 +91,8 @@ impl Dev {
     }
 
     /// Returns a command that runs the subcommand `name` against this cluster.
-    pub(crate) fn command(&self, name: &str, words: &[&str]) -> Command {
-        let named = |place| format!("{}=127.0.0.1:{}", place + 1, self.port + 10_000 + place);
+    pub fn command(&self, name: &str, words: &[&str]) -> Command {
+        let named = |place| format!("{}=127.0.0.1:{}", place + 1, self.port() + 10_000 + place);
         let nodes: Vec<_> = (0..self.nodes).map(named).collect();
         let mut command = Command::new(self.program);
         command.args([name, "--cluster", "dev", "--nodes", &nodes.join(",")]).args(words);
@@ -105,7 +101,7 @@ impl Dev {
     }
 
     /// Runs a subcommand, and returns its exit code and its combined stdout and stderr.
-    pub(crate) fn said(&self, name: &str, words: &[&str]) -> (Option<i32>, String) {
+    pub fn said(&self, name: &str, words: &[&str]) -> (Option<i32>, String) {
         let mut command = self.command(name, words);
         let output = command.stdout(Stdio::piped()).stderr(Stdio::piped()).output();
         let output = output.expect("it starts");

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::sync::{Arc, Mutex};
 
 /// Collects the lines of `out` on a background thread, until the end of the stream.
-pub(crate) fn listen(out: impl Read + Send + 'static) -> Arc<Mutex<String>> {
+pub fn listen(out: impl Read + Send + 'static) -> Arc<Mutex<String>> {
     let said = Arc::new(Mutex::new(String::new()));
     let heard = Arc::clone(&said);
     std::thread::spawn(move || {

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::time::Duration;
 
 /// Returns the body of the page at `path`, if its status is 200.
-pub(crate) fn get(port: u16, path: &str) -> Option<String> {
+pub fn get(port: u16, path: &str) -> Option<String> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(60))).ok()?;
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).ok()?;
@@ -16,7 +16,7 @@ pub(crate) fn get(port: u16, path: &str) -> Option<String> {
 
 /// Returns `/metrics`. Checks that each metric occurs once, and has a help text and a type before its samples.
 #[track_caller]
-pub(crate) fn scrape(port: u16) -> String {
+pub fn scrape(port: u16) -> String {
     let page = get(port, "/metrics").expect("the metrics are served");
     let (mut names, mut kind) = (Vec::new(), None);
     for line in page.lines() {
@@ -43,7 +43,7 @@ pub(crate) fn scrape(port: u16) -> String {
 
 /// Returns the value of `series`, which is a name with its labels.
 #[track_caller]
-pub(crate) fn value(page: &str, series: &str) -> f64 {
+pub fn value(page: &str, series: &str) -> f64 {
     let value = page.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok());
     value.unwrap_or_else(|| panic!("no {series} in {page}"))
 }

@@ -16,8 +16,7 @@ static LINES: Mutex<Vec<String>> = Mutex::new(Vec::new());
 static BLOCKING: (Mutex<Option<String>>, Condvar) = (Mutex::new(None), Condvar::new());
 
 /// Blocks the threads that log a line with `part`, as a full pipe would. `None` releases them.
-#[allow(dead_code, reason = "not every crate has tests that need it")]
-pub(crate) fn block(part: Option<String>) {
+pub fn block(part: Option<String>) {
     *BLOCKING.0.lock().unwrap_or_else(PoisonError::into_inner) = part;
     BLOCKING.1.notify_all();
 }
@@ -67,7 +66,7 @@ impl Subscriber for News {
 }
 
 /// Starts capturing the events of `target` for [`told`]. Only the first call in a process has an effect.
-pub(crate) fn listen(target: &'static str) {
+pub fn listen(target: &'static str) {
     static LISTENS: Once = Once::new();
     LISTENS.call_once(|| {
         tracing::subscriber::set_global_default(News(target)).expect("no other subscriber");
@@ -75,7 +74,7 @@ pub(crate) fn listen(target: &'static str) {
 }
 
 /// Returns the last captured line that contains all of `parts`.
-pub(crate) fn told(parts: &[&str]) -> Option<String> {
+pub fn told(parts: &[&str]) -> Option<String> {
     let lines = LINES.lock().unwrap_or_else(PoisonError::into_inner);
     lines.iter().rfind(|line| parts.iter().all(|part| line.contains(part))).cloned()
 }

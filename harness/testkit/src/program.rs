@@ -1,6 +1,7 @@
-//! Checks for external programs that the tests of the binaries need.
+//! Finds the external programs that tests need.
 
 use std::io::Write as _;
+use std::path::PathBuf;
 use std::process::Command;
 
 /// Returns `true` if `program` is installed.
@@ -8,7 +9,7 @@ use std::process::Command;
 /// If the program is missing, prints a notice so that the test can be skipped, or panics if `CI_REQUIRE_ENGINES` is
 /// set.
 #[track_caller]
-pub(crate) fn has(program: &str) -> bool {
+pub fn has(program: &str) -> bool {
     let there = Command::new(program).arg("--version").output().is_ok();
     if !there {
         let required = std::env::var_os("CI_REQUIRE_ENGINES").is_some();
@@ -17,4 +18,13 @@ pub(crate) fn has(program: &str) -> bool {
         let _ = writeln!(std::io::stderr(), "skipped: {program} not found");
     }
     there
+}
+
+/// Searches `PATH` and `/usr/sbin` for `program`, and returns its absolute path.
+pub fn find(program: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path)
+        .chain(["/usr/sbin".into()])
+        .filter_map(|directory| std::path::absolute(directory.join(program)).ok())
+        .find(|file| file.is_file())
 }

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 /// Asserts that the command exits with code 141 (as for SIGPIPE) if the pipe is closed, and with code `failed` if the
 /// output device is full.
 #[track_caller]
-pub(crate) fn check(program: &str, failed: i32) {
+pub fn check(program: &str, failed: i32) {
     let run = |out: Stdio, err: Stdio| {
         let mut command = Command::new(program);
         command.args(["status", "--cluster", "tests", "--nodes", "1=127.0.0.1:1"]);

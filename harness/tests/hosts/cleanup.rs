@@ -3,9 +3,10 @@
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use harness::processes::Kind;
+use testkit::{Process, ProcessExt};
 
 use crate::probe::DIR;
 use crate::{kinds, start, until};
@@ -69,23 +70,17 @@ fn owner_main() {
 
 /// Spawns a process that owns a cluster. Returns the process and the cluster's directory.
 #[track_caller]
-fn owner(kind: Kind) -> (Child, PathBuf) {
-    let mut child = Command::new(std::env::current_exe().expect("a test runs from a file"))
-        .args(["--exact", "cleanup::owner_main", "--nocapture"])
-        .env(OWNS, if kind == Kind::Namespaces { "namespaces" } else { "loopback" })
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("it starts");
-    let lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
+fn owner(kind: Kind) -> (Process, PathBuf) {
+    let mut owner = Process::start(
+        Command::new(std::env::current_exe().expect("a test runs from a file"))
+            .args(["--exact", "cleanup::owner_main", "--nocapture"])
+            .env(OWNS, if kind == Kind::Namespaces { "namespaces" } else { "loopback" })
+            .stdout(Stdio::piped()),
+    );
+    let lines = BufReader::new(owner.child().stdout.take().expect("it is piped")).lines();
     let at = |line: std::io::Result<String>| line.ok()?.strip_prefix("at ").map(PathBuf::from);
     let dir = lines.into_iter().find_map(at).expect("the owner prints its directory");
-    (child, dir)
-}
-
-#[track_caller]
-fn kill(mut owner: Child) {
-    owner.kill().expect("the owner is running");
-    owner.wait().expect("it is a child");
+    (owner, dir)
 }
 
 /// After `kill -9` of the owner, its nodes die too, and the next owner removes their files.
@@ -94,11 +89,11 @@ fn cluster_of_a_killed_owner_is_cleaned_up() {
     for kind in kinds() {
         let (first, dir) = owner(kind);
         assert_eq!(probes_in(&dir).len(), 2, "{kind}");
-        kill(first);
+        drop(first);
         until("its nodes die", || probes_in(&dir).is_empty().then_some(()));
         let (second, other) = owner(kind);
         assert!(!dir.exists(), "{kind}: the second owner must clean up");
-        kill(second);
+        drop(second);
         until("its nodes die", || probes_in(&other).is_empty().then_some(()));
         fs::remove_dir_all(&other).expect("the directory still exists");
     }

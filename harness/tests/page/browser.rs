@@ -4,12 +4,13 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use testkit::{Process, ProcessExt};
 
 /// The timeout for any browser operation.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -18,7 +19,7 @@ const NAMES: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 
 /// A running browser with a single page.
 pub(crate) struct Browser {
-    child: Child,
+    process: Process,
     commands: ChildStdin,
     messages: Receiver<Value>,
     session: Option<String>,
@@ -55,7 +56,8 @@ impl Browser {
         };
         let profile = scratch().join(format!("profile-{name}-{}", std::process::id()));
         // The protocol uses file descriptors 3 and 4. A shell sets them up, which avoids `unsafe`.
-        let mut child = Command::new("sh")
+        let mut shell = Command::new("sh");
+        shell
             .args(["-c", r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null 2>&1"#])
             .arg(program)
             .args([
@@ -73,11 +75,10 @@ impl Browser {
             ])
             .arg(format!("--user-data-dir={}", profile.display()))
             .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("the shell starts");
-        let commands = child.stdin.take().expect("piped");
-        let answers = BufReader::new(child.stdout.take().expect("piped"));
+            .stdout(Stdio::piped());
+        let mut process = Process::start(&mut shell);
+        let commands = process.child().stdin.take().expect("piped");
+        let answers = BufReader::new(process.child().stdout.take().expect("piped"));
         let (sender, messages) = channel();
         thread::spawn(move || {
             for bytes in answers.split(0).map_while(Result::ok) {
@@ -88,7 +89,7 @@ impl Browser {
             }
         });
         let mut browser = Self {
-            child,
+            process,
             commands,
             messages,
             session: None,
@@ -284,8 +285,7 @@ impl Browser {
 impl Drop for Browser {
     fn drop(&mut self) {
         // The shell has `exec`ed Chromium, so this kills the browser, and its child processes exit with it.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.process.kill();
         let _ = std::fs::remove_dir_all(&self.profile);
     }
 }

@@ -4,6 +4,8 @@ use std::fs;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
+use testkit::Ports;
+
 use crate::{QUORUM, answers, asked, start};
 
 /// Runs `command` with `input` on stdin, and returns its exit code and output.
@@ -37,7 +39,7 @@ fn a_damaged_backup_is_refused_before_anything_is_written() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("backup");
     let file = path.to_str().expect("text");
-    let dev = start(9_600, &[]);
+    let dev = start(&[]);
     answers(&dev, 0, "MSET a old balance 100.00", "+OK");
     assert_eq!(dev.said("backup", &[file]).0, Some(0));
     assert_eq!(
@@ -70,7 +72,7 @@ fn a_damaged_backup_is_refused_before_anything_is_written() {
 
 #[test]
 fn restore_reports_its_progress_and_resumes_with_skip() {
-    let dev = start(9_700, &[]);
+    let dev = start(&[]);
     let mut keys: Vec<_> = (0..1500).map(|key| (format!("key{key}"), "value".into())).collect();
     // This value exceeds the size limit, so the store rejects it.
     keys[1200].1 = "v".repeat(9 << 20);
@@ -98,7 +100,8 @@ fn failed_backup_leaves_no_file_and_keeps_other_files() {
     let directory = tempfile::tempdir().expect("a directory");
     let other = directory.path().join("backup.part");
     fs::write(&other, "another backup").expect("the write succeeds");
-    let nodes = format!("1=127.0.0.1:{}", crate::dev::wait::first_port(9_800));
+    let ports = Ports::reserve(1).expect("free ports");
+    let nodes = ports.nodes();
     let mut command = Command::new(QUORUM);
     command.args(["backup", "--cluster", "none", "--timeout", "100ms", "--nodes", &nodes]);
     command.arg(directory.path().join("backup"));

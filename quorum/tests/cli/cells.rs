@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use super::dev::wait::eventually;
+use testkit::eventually;
+
 use super::{answers, asked, check_ttl, start};
 
 const ADDED: i64 = 50;
@@ -12,7 +13,7 @@ const ADDED: i64 = 50;
 /// The clients use all three nodes concurrently. There is no leader.
 #[test]
 fn redis_counter_and_lock_commands_work_on_cas_registers() {
-    let dev = start(11_300, &["--redis-cells"]);
+    let dev = start(&["--redis-cells"]);
     let said = |place, line: &str| asked(&dev, place, line).expect("an answer");
     let added = AtomicI64::new(0);
     thread::scope(|scope| {
@@ -83,7 +84,7 @@ fn redis_counter_and_lock_commands_work_on_cas_registers() {
 
 #[test]
 fn last_write_wins_keyspace_reports_regular_consistency() {
-    let dev = start(12_500, &["--redis-keyspace", "latest"]);
+    let dev = start(&["--redis-keyspace", "latest"]);
     answers(&dev, 0, "SET sky blue", "+OK");
     answers(&dev, 1, "CONSISTENCY", "n=3 r=2 regular w=2 regular");
     assert!(dev.said("get", &["--keyspace", "latest", "sky"]).1.starts_with("blue\n"));

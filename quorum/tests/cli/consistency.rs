@@ -3,9 +3,10 @@
 use std::io::{Read, Write};
 use std::process::{Command, Stdio};
 
-use crate::dev::wait::eventually;
+use testkit::eventually;
+use testkit::program::has;
+
 use crate::nodes::Nodes;
-use crate::program::has;
 use crate::{PATIENT, connect, exchange, said};
 
 /// The default timeout, for tests that wait for a request to fail.
@@ -22,7 +23,7 @@ impl Nodes {
 /// is up, a read at QUORUM returns the latest write.
 #[test]
 fn isolated_node_serves_level_one_but_not_quorum() {
-    let mut nodes = Nodes::serving(10_600, IMPATIENT);
+    let mut nodes = Nodes::serving(IMPATIENT);
     nodes.say(1, &["CONSISTENCY ALL", "SET sky blue"], &["+OK", "+OK"]);
     nodes.kill(3);
     nodes.say(1, &["SET sky grey"], &["+OK"]);
@@ -40,7 +41,7 @@ fn isolated_node_serves_level_one_but_not_quorum() {
 /// The node fetches its keys from the other nodes, and then serves them on its own at ONE.
 #[test]
 fn wiped_node_rebuilds_before_it_counts_towards_quorums() {
-    let mut nodes = Nodes::serving(12_700, IMPATIENT);
+    let mut nodes = Nodes::serving(IMPATIENT);
     nodes.say(1, &["CONSISTENCY ALL", "SET sky blue"], &["+OK", "+OK"]);
     nodes.kill(2);
     std::fs::remove_dir_all(nodes.data(2)).expect("the directory exists");
@@ -61,7 +62,7 @@ fn wiped_node_rebuilds_before_it_counts_towards_quorums() {
 /// valid levels, and changes nothing.
 #[test]
 fn consistency_level_is_set_per_connection() {
-    let nodes = Nodes::serving(10_700, PATIENT);
+    let nodes = Nodes::serving(PATIENT);
     let expected =
         "-ERR no such consistency, expected ONE, QUORUM, ALL, DEFAULT, or R and W from 1 to 3";
     let (ask, own) = ("CONSISTENCY", "n=3 r=2 linearizable w=2 linearizable");
@@ -83,7 +84,7 @@ fn redis_cli_can_set_the_consistency_level() {
     if !has("redis-cli") {
         return;
     }
-    let nodes = Nodes::serving(10_800, PATIENT);
+    let nodes = Nodes::serving(PATIENT);
     nodes.say(1, &["SET sky blue"], &["+OK"]);
     let mut client = Command::new("redis-cli");
     client.args(["-p", &nodes.front(1).port().to_string()]);
@@ -103,7 +104,7 @@ fn redis_cli_can_set_the_consistency_level() {
 /// it succeeds.
 #[test]
 fn oversized_reply_is_rejected() {
-    let nodes = Nodes::serving(10_900, PATIENT);
+    let nodes = Nodes::serving(PATIENT);
     let set = format!("SET long {}", "x".repeat(1 << 20));
     nodes.say(1, &[&set], &["+OK"]);
     let (mget, exists) = (" long".repeat(5_000), " long".repeat(20));
@@ -116,7 +117,7 @@ fn oversized_reply_is_rejected() {
 #[test]
 fn pipeline_replies_use_bounded_memory() {
     const COUNT: usize = 300;
-    let nodes = Nodes::serving(11_000, PATIENT);
+    let nodes = Nodes::serving(PATIENT);
     let long = "x".repeat(1 << 20);
     nodes.say(1, &[&format!("SET long {long}"), "GET long"], &["+OK", &long]);
     let before = nodes.most_memory(1);
@@ -136,7 +137,7 @@ fn pipeline_replies_use_bounded_memory() {
 /// The test opens as many long pipelines as the node executes concurrently.
 #[test]
 fn single_command_does_not_wait_for_long_pipelines() {
-    let nodes = Nodes::serving(12_400, PATIENT);
+    let nodes = Nodes::serving(PATIENT);
     let pipelines = ["a", "b", "c"].map(|key| {
         let mut stream = connect(nodes.front(1)).expect("the node listens");
         let asked = format!("SET {key} begun\r\n").repeat(4_000) + "SET sky blue\r\n";

@@ -3,42 +3,35 @@
 mod backups;
 mod cells;
 mod consistency;
-#[path = "../../../harness/testkit/src/dev.rs"]
-mod dev;
 mod nodes;
 mod online;
 mod operations;
 mod pipeline;
-#[path = "../../../harness/testkit/src/program.rs"]
-mod program;
 mod redis_access;
 mod scan;
 #[cfg(unix)]
 mod storage;
-#[path = "../../../harness/testkit/src/unheard.rs"]
-mod unheard;
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::Stdio;
 use std::time::Instant;
 
-use dev::Dev;
-use dev::wait::{LONG, eventually};
+use testkit::{Dev, LONG, eventually, unheard};
 
 const QUORUM: &str = env!("CARGO_BIN_EXE_quorum");
 /// A busy machine can stall a node for longer than the default timeout, and a test would then see an error.
 const PATIENT: &str = "--timeout=30s";
 
-/// Starts three nodes with a [long timeout](PATIENT) and these `options`, on ports starting at `from`.
+/// Starts three nodes with a [long timeout](PATIENT) and these `options`.
 #[track_caller]
-fn start(from: u16, options: &[&str]) -> Dev {
-    Dev::start_with(QUORUM, from, &[&[PATIENT], options].concat())
+fn start(options: &[&str]) -> Dev {
+    Dev::start_with(QUORUM, &[&[PATIENT], options].concat())
 }
 
 /// Returns the Redis address of the node at index `place`.
 fn front(dev: &Dev, place: u16) -> SocketAddr {
-    (Ipv4Addr::LOCALHOST, dev.port + place).into()
+    (Ipv4Addr::LOCALHOST, dev.port() + place).into()
 }
 
 fn connect(address: SocketAddr) -> Option<TcpStream> {
@@ -98,7 +91,7 @@ fn check_ttl(reply: &str, seconds: i64, since: Instant) {
 /// Covers both the Redis protocol and the CLI commands.
 #[test]
 fn any_node_coordinates_reads_and_writes() {
-    let dev = start(10_400, &[]);
+    let dev = start(&[]);
     answers(&dev, 0, "SET sky blue", "+OK");
     (0..3).for_each(|place| answers(&dev, place, "GET sky", "blue"));
     assert_eq!(asked(&dev, 1, "EXISTS sky sea").as_deref(), Some(":1"));
@@ -134,9 +127,9 @@ fn any_node_coordinates_reads_and_writes() {
 
 #[test]
 fn store_connects_from_an_address_string() {
-    let dev = start(12_600, &[]);
+    let dev = start(&[]);
     answers(&dev, 0, "SET sky blue", "+OK");
-    let nodes = [0, 1, 2].map(|it| format!("{}=127.0.0.1:{}", it + 1, dev.port + 10_000 + it));
+    let nodes = [0, 1, 2].map(|it| format!("{}=127.0.0.1:{}", it + 1, dev.port() + 10_000 + it));
     let store = quorum::Store::connect_to("dev", &nodes.join(",")).expect("valid");
     let read = store.with_timeout(LONG).get("sky").wait().expect("all are up");
     assert_eq!(read.value, Some("blue".into()));
@@ -145,7 +138,7 @@ fn store_connects_from_an_address_string() {
 
 #[test]
 fn keys_written_with_a_ttl_report_it_and_expire() {
-    let dev = start(11_200, &[]);
+    let dev = start(&[]);
     let since = Instant::now();
     answers(&dev, 0, "SETEX session 100 mine", "+OK");
     assert_eq!(asked(&dev, 1, "GET session").as_deref(), Some("mine"));
@@ -163,7 +156,7 @@ fn keys_written_with_a_ttl_report_it_and_expire() {
 
 #[test]
 fn node_serves_requests_with_on_disk_storage() {
-    let dev = start(11_800, &["--table", "16"]);
+    let dev = start(&["--table", "16"]);
     answers(&dev, 0, "SET sky blue", "+OK");
     assert_eq!(asked(&dev, 1, "GET sky").as_deref(), Some("blue"));
     assert_eq!(asked(&dev, 2, "DBSIZE").as_deref(), Some(":1"));
@@ -171,7 +164,7 @@ fn node_serves_requests_with_on_disk_storage() {
 
 #[test]
 fn data_moves_to_a_node_that_is_added() {
-    let dev = start(12_100, &[]);
+    let dev = start(&[]);
     answers(&dev, 0, "MSET sky blue sea green", "+OK");
     let dev = dev.again_with(4);
     answers(&dev, 3, "GET sky", "blue");
@@ -198,7 +191,7 @@ fn backup_restores_into_another_store() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("backup");
     let file = file.to_str().expect("text");
-    let dev = start(11_900, &[]);
+    let dev = start(&[]);
     answers(&dev, 0, "MSET sky blue sea green", "+OK");
     assert_eq!(asked(&dev, 0, "SETEX session 1000 mine").as_deref(), Some("+OK"));
     assert_eq!(asked(&dev, 0, "SET short lived PX 1").as_deref(), Some("+OK"));
@@ -213,7 +206,7 @@ fn backup_restores_into_another_store() {
     assert_eq!(dev.said("backup", &["--cells", &cells]), (Some(0), "1 keys\n".to_owned()));
     drop(dev);
 
-    let dev = start(12_000, &[]);
+    let dev = start(&[]);
     answers(&dev, 0, "SET sky grey", "+OK");
     assert_eq!(dev.said("put", &["--replace", "cart", "stale"]).0, Some(0));
     let (code, said) = dev.said("restore", &[file]);
@@ -250,7 +243,7 @@ fn backup_restores_into_another_store() {
 /// The value may contain any bytes. Its metadata goes to stderr.
 #[test]
 fn get_prints_only_the_value_and_a_newline() {
-    let dev = start(11_700, &[]);
+    let dev = start(&[]);
     let value = b"\xff\x00\r\n\xc3(";
     let mut front = connect(front(&dev, 0)).expect("the node listens");
     front.write_all(&request(&[b"SET", b"sky", value])).expect("the request is sent");
@@ -268,7 +261,7 @@ fn get_prints_only_the_value_and_a_newline() {
 
 #[test]
 fn mset_sets_several_keys_and_keys_are_binary_safe() {
-    let dev = start(11_400, &[]);
+    let dev = start(&[]);
     answers(&dev, 0, "MSET sky blue sea green sky grey", "+OK");
     (0..3).for_each(|place| answers(&dev, place, "GET sky", "grey"));
     assert_eq!(asked(&dev, 1, "GET sea").as_deref(), Some("green"));

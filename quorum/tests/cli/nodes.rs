@@ -5,15 +5,15 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
 
-use crate::dev::Process;
-use crate::dev::wait::{eventually, first_port};
+use testkit::{Ports, Process, ProcessExt, eventually};
+
 use crate::{QUORUM, said};
 
 /// The nodes are numbered from 1, and keep their data directories across restarts.
 pub(crate) struct Nodes {
     running: Vec<Option<Process>>,
-    /// The first node's Redis port. Peer ports are 10,000 higher, and health check ports are 20,000 higher.
-    port: u16,
+    /// The Redis ports. Peer ports are 10,000 higher, and health check ports are 20,000 higher.
+    ports: Ports,
     /// The options of every node.
     options: String,
     directory: tempfile::TempDir,
@@ -21,16 +21,17 @@ pub(crate) struct Nodes {
 
 impl Nodes {
     /// Creates a cluster in which no node is running yet.
-    pub(crate) fn new(count: usize, ports_from: u16, options: &str) -> Self {
+    pub(crate) fn new(count: usize, options: &str) -> Self {
         let running = (0..count).map(|_| None).collect();
         let directory = tempfile::tempdir().expect("a directory");
-        Self { running, port: first_port(ports_from), options: options.to_owned(), directory }
+        let ports = Ports::reserve_dev(count as u16).expect("free ports");
+        Self { running, ports, options: options.to_owned(), directory }
     }
 
     /// Starts three nodes, and waits until each of them serves requests.
     #[track_caller]
-    pub(crate) fn serving(ports_from: u16, options: &str) -> Self {
-        let mut nodes = Self::new(3, ports_from, options);
+    pub(crate) fn serving(options: &str) -> Self {
+        let mut nodes = Self::new(3, options);
         (1..=3).for_each(|node| nodes.start(node));
         (1..=3).for_each(|node| nodes.say(node, &["GET sky"], &["$-1"]));
         nodes
@@ -41,7 +42,7 @@ impl Nodes {
     }
 
     pub(crate) fn front(&self, node: usize) -> SocketAddr {
-        (Ipv4Addr::LOCALHOST, self.port + node as u16 - 1).into()
+        self.ports.address(node - 1)
     }
 
     pub(crate) fn health(&self, node: usize) -> SocketAddr {
@@ -74,8 +75,8 @@ impl Nodes {
         let log = fs::File::create(data.with_extension("log")).expect("a file");
         let line =
             format!("run --id {node} --redis {front} --watch {health} {} {extra}", self.options);
-        let child = self.command(&line).arg("--data").arg(data).stderr(log).spawn();
-        self.running[node - 1] = Some(Process(child.expect("the program starts")));
+        let process = Process::start(self.command(&line).arg("--data").arg(data).stderr(log));
+        self.running[node - 1] = Some(process);
     }
 
     pub(crate) fn kill(&mut self, node: usize) {
@@ -86,17 +87,13 @@ impl Nodes {
     #[track_caller]
     pub(crate) fn exit(&mut self, node: usize) -> (ExitStatus, String) {
         let mut process = self.running[node - 1].take().expect("a running node");
-        (eventually("no exit", || process.0.try_wait().expect("a status")), self.log(node))
+        (process.wait(), self.log(node))
     }
 
     /// Returns the peak resident memory of the node, in bytes.
     #[cfg(target_os = "linux")]
     pub(crate) fn most_memory(&self, node: usize) -> usize {
-        let id = self.running[node - 1].as_ref().expect("the node is running").0.id();
-        let status = std::fs::read_to_string(format!("/proc/{id}/status"));
-        let status = status.expect("/proc is readable");
-        let most = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
-        most.and_then(|most| most.trim().parse::<usize>().ok()).expect("a VmHWM line") << 10
+        self.running[node - 1].as_ref().and_then(Process::peak_memory).expect("the node is running")
     }
 
     /// Sends `lines` on one connection to the node, and retries until the replies equal `expected`.

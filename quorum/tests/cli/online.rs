@@ -1,19 +1,15 @@
 //! Tests of rolling upgrades, and of changes to the machines of a running cluster.
 
-#[path = "../../../harness/testkit/src/fleet.rs"]
-mod fleet;
-
 use std::path::Path;
 
-use self::fleet::{Fleet, previous_release};
+use testkit::{Fleet, previous_release};
+
 use crate::QUORUM;
-use crate::dev::Process;
-use crate::dev::wait::{are_free, eventually};
 
 #[test]
 fn both_releases_read_each_others_writes_during_an_upgrade() {
     let (Some(old), new) = (previous_release("quorum"), Path::new(QUORUM)) else { return };
-    let mut fleet = Fleet::new(6_600);
+    let mut fleet = Fleet::reserve();
     (1..=3).for_each(|id| fleet.start(&old, id, ""));
     let mut value = "first".to_owned();
     fleet.run(new, "put --quorum 3 sky first");
@@ -38,7 +34,7 @@ fn both_releases_read_each_others_writes_during_an_upgrade() {
 
 #[test]
 fn data_moves_to_new_machines_while_the_others_run() {
-    let (mut fleet, new) = (Fleet::new(6_700), Path::new(QUORUM));
+    let (mut fleet, new) = (Fleet::reserve(), Path::new(QUORUM));
     (1..=3).for_each(|id| fleet.start(new, id, ""));
     fleet.run(new, "put --quorum 3 sky blue");
     fleet.start(new, 4, &format!("--nodes {}", fleet.nodes(4)));

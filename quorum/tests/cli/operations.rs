@@ -2,8 +2,8 @@
 
 use std::process::Stdio;
 
-use crate::dev::Process;
-use crate::dev::wait::eventually;
+use testkit::{Process, ProcessExt, eventually};
+
 use crate::exchange;
 use crate::nodes::Nodes;
 
@@ -30,7 +30,7 @@ impl Nodes {
 
 #[test]
 fn node_with_a_mismatched_setting_exits_and_reports_both_values() {
-    let mut nodes = Nodes::serving(7_100, "");
+    let mut nodes = Nodes::serving("");
     (1..=3).for_each(|node| nodes.expect_ready(node, "200"));
     for (options, error) in [
         ("--redis-keyspace cell", "redis-keyspace is cell, expected register"),
@@ -53,7 +53,7 @@ fn node_with_a_mismatched_setting_exits_and_reports_both_values() {
 #[test]
 fn readiness_and_status_depend_on_whether_the_configured_quorum_is_reachable() {
     let options = "--replication 1 --datacentre a=1 --datacentre b=2 --datacentre c=3";
-    let mut nodes = Nodes::serving(7_200, options);
+    let mut nodes = Nodes::serving(options);
     (1..=3).for_each(|node| nodes.expect_ready(node, "200"));
     nodes.expect("status", 0, "linearizable");
     (2..=3).for_each(|node| nodes.kill(node));
@@ -68,7 +68,7 @@ fn readiness_and_status_depend_on_whether_the_configured_quorum_is_reachable() {
 #[test]
 fn layout_change_can_be_aborted_after_one_of_its_target_nodes_dies() {
     // With this timeout a dead node is considered live for a minute, so the change starts although the node is down.
-    let mut nodes = Nodes::serving(7_300, "--timeout 2m");
+    let mut nodes = Nodes::serving("--timeout 2m");
     nodes.expect("put --quorum all sky blue", 0, "");
     eventually("not all nodes consider each other live", || {
         let status = nodes.command("status").output().expect("the program starts").stdout;
@@ -76,12 +76,11 @@ fn layout_change_can_be_aborted_after_one_of_its_target_nodes_dies() {
     });
     nodes.expect("layout --abort", 1, "no change is in progress");
     nodes.kill(3);
-    let change = nodes.command("layout 1,2,3=200").stderr(Stdio::null()).spawn();
-    let mut change = Process(change.expect("the program starts"));
+    let mut change = Process::start(nodes.command("layout 1,2,3=200").stderr(Stdio::null()));
     nodes.expect("layout", 0, "will hold");
 
     nodes.expect("layout --abort", 0, "n3    100");
-    let status = eventually("the change does not end", || change.0.try_wait().expect("a status"));
+    let status = change.wait();
     assert_eq!(status.code(), Some(1));
     nodes.expect("get sky", 0, "blue");
 }

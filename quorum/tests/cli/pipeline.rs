@@ -7,7 +7,7 @@ use crate::{answers, front, said, start};
 /// Each command sees the earlier commands on its key, although commands on other keys execute concurrently.
 #[test]
 fn pipeline_preserves_per_key_order_and_reply_order() {
-    let dev = start(11_100, &[]);
+    let dev = start(&[]);
     answers(&dev, 0, "SET sky blue", "+OK");
     let (mut asked, mut expected, mut held) = (Vec::new(), Vec::new(), BTreeMap::new());
     for number in 0..1500 {
@@ -41,7 +41,7 @@ fn pipeline_preserves_per_key_order_and_reply_order() {
 
 #[test]
 fn expiry_and_count_commands_see_exactly_the_preceding_writes() {
-    let dev = start(12_300, &["--redis-keyspace", "cell"]);
+    let dev = start(&["--redis-keyspace", "cell"]);
     answers(&dev, 0, "SET sky blue", "+OK");
     let (asked, expected): (Vec<_>, Vec<_>) = [
         ("SET sea green", "+OK"),

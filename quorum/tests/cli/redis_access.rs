@@ -3,9 +3,10 @@
 use std::fs;
 use std::process::Command;
 
-use crate::dev::wait::eventually;
+use testkit::eventually;
+use testkit::program::has;
+
 use crate::nodes::Nodes;
-use crate::program::has;
 use crate::{PATIENT, said};
 
 #[test]
@@ -26,7 +27,7 @@ fn tls_and_the_password_are_required_across_a_restart() {
     fs::write(directory.path().join("password-file"), "sesame\n").expect("the write succeeds");
     let options = ["tls-cert", "tls-key", "password-file"]
         .map(|name| format!("--redis-{name}={}", directory.path().join(name).display()));
-    let mut nodes = Nodes::new(3, 12_200, &format!("{PATIENT} {}", options.join(" ")));
+    let mut nodes = Nodes::new(3, &format!("{PATIENT} {}", options.join(" ")));
     (1..=3).for_each(|node| nodes.start(node));
 
     let front = nodes.front(1);

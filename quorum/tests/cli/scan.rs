@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
-use super::{Dev, answers, asked, connect, front, request, start};
+use testkit::Dev;
+
+use super::{answers, asked, connect, front, request, start};
 
 /// A binary-safe Redis connection.
 struct Client(BufReader<TcpStream>);
@@ -60,8 +62,8 @@ fn scan(dev: &Dev, pattern: &[u8]) -> (Vec<Vec<u8>>, usize) {
 }
 
 /// Starts a store with text keys and binary keys that share a prefix, more than a page of each.
-fn filled(from: u16, options: &[&str]) -> (Dev, BTreeSet<Vec<u8>>) {
-    let dev = start(from, options);
+fn filled(options: &[&str]) -> (Dev, BTreeSet<Vec<u8>>) {
+    let dev = start(options);
     answers(&dev, 0, "SET café 1", "+OK");
     let name = |start: &[u8], number: u32| [start, number.to_string().as_bytes()].concat();
     let starts: [&[u8]; 3] = [b"user:", b"user:\xff", b"job:"];
@@ -77,7 +79,7 @@ fn filled(from: u16, options: &[&str]) -> (Dev, BTreeSet<Vec<u8>>) {
 #[test]
 fn a_scan_returns_each_key_once_in_several_pages() {
     for options in [&[][..], &["--redis-keyspace", "latest"]] {
-        let (dev, keys) = filled(11_500, options);
+        let (dev, keys) = filled(options);
         // One prefix ends in the middle of a character.
         let prefixes: [(&[u8], _); 4] =
             [(b"", 4), (b"user:", 3), (b"user:\xff", 2), (b"caf\xc3", 1)];
@@ -95,7 +97,7 @@ fn a_scan_returns_each_key_once_in_several_pages() {
 
 #[test]
 fn scan_cursor_is_reusable_but_only_on_the_same_node() {
-    let (dev, _) = filled(11_600, &[]);
+    let (dev, _) = filled(&[]);
     let (cursor, _) = page(&dev, "0", b"*");
     assert_eq!(page(&dev, &cursor, b"*").1, page(&dev, &cursor, b"*").1);
     let refused = asked(&dev, 2, &format!("SCAN {cursor}")).expect("an answer");

@@ -6,7 +6,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::dev::wait::eventually;
+use testkit::eventually;
+
 use crate::nodes::Nodes;
 use crate::{PATIENT, connect, request, said};
 
@@ -16,10 +17,10 @@ const VALUE_BYTES: usize = 64 << 10;
 
 impl Nodes {
     /// Creates a cluster in which every node uses on-disk storage and replicates all keys.
-    fn on_disk(count: usize, ports_from: u16) -> Self {
+    fn on_disk(count: usize) -> Self {
         let quorums = format!("--read-quorum {0} --write-quorum {0}", count / 2 + 1);
         let options = format!("{PATIENT} --disk-storage 16 --replication {count} {quorums}");
-        Self::new(count, ports_from, &options)
+        Self::new(count, &options)
     }
 
     fn table(&self, node: usize) -> PathBuf {
@@ -85,7 +86,7 @@ fn copy(from: &Path, to: &Path) {
 
 #[test]
 fn single_node_with_an_outdated_or_missing_database_or_log_refuses_to_start() {
-    let mut nodes = Nodes::on_disk(1, 9_000);
+    let mut nodes = Nodes::on_disk(1);
     nodes.start(1);
     nodes.say(1, &["SET up yes"], &["+OK"]);
     nodes.kill_after_spill(1);
@@ -116,7 +117,7 @@ fn single_node_with_an_outdated_or_missing_database_or_log_refuses_to_start() {
 
 #[test]
 fn node_with_a_damaged_database_rebuilds_from_its_peers() {
-    let mut nodes = Nodes::on_disk(3, 9_100);
+    let mut nodes = Nodes::on_disk(3);
     (1..=3).for_each(|node| nodes.start(node));
     nodes.say(1, &["SET up yes"], &["+OK"]);
     nodes.kill_after_spill(2);
@@ -131,7 +132,7 @@ fn node_with_a_damaged_database_rebuilds_from_its_peers() {
 
 #[test]
 fn partially_created_database_is_recreated() {
-    let mut nodes = Nodes::on_disk(1, 9_200);
+    let mut nodes = Nodes::on_disk(1);
     let created = ["lock", "0.jnl", "version", "keyspaces/0/v0"];
     for count in 1..=created.len() {
         fs::create_dir_all(nodes.table(1).join("keyspaces/0")).expect("creation");
@@ -148,7 +149,7 @@ fn partially_created_database_is_recreated() {
 #[cfg(target_os = "linux")]
 #[test]
 fn full_disk_stops_the_node_with_the_cause_and_loses_no_write() {
-    let mut nodes = Nodes::on_disk(1, 9_300);
+    let mut nodes = Nodes::on_disk(1);
     nodes.start(1);
     nodes.say(1, &["SET up yes"], &["+OK"]);
     // The background worker writes this manifest after its first flush.
@@ -165,7 +166,7 @@ fn full_disk_stops_the_node_with_the_cause_and_loses_no_write() {
 
 #[test]
 fn idle_node_exits_when_a_file_is_deleted_moved_or_replaced() {
-    let mut nodes = Nodes::on_disk(1, 9_400);
+    let mut nodes = Nodes::on_disk(1);
     let (data, moved) = (nodes.data(1), nodes.data(9));
     for (name, is_replaced) in [
         ("passport", false),
@@ -194,7 +195,7 @@ fn idle_node_exits_when_a_file_is_deleted_moved_or_replaced() {
 
 #[test]
 fn new_and_existing_files_are_restricted_to_their_owner() {
-    let mut nodes = Nodes::on_disk(1, 9_500);
+    let mut nodes = Nodes::on_disk(1);
     for _ in 0..2 {
         nodes.start(1);
         nodes.say(1, &["SET up yes"], &["+OK"]);

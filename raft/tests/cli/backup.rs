@@ -2,8 +2,9 @@
 
 use std::fs;
 
+use testkit::{ProcessExt, eventually};
+
 use crate::processes::{Nodes, answers, output, raft};
-use crate::wait::eventually;
 
 /// Runs `raft` in the directory of `nodes`, checks its exit code, and returns its output.
 #[track_caller]
@@ -38,7 +39,7 @@ fn restored_cluster_refuses_an_old_node_and_accepts_an_empty_one() {
     check(&nodes, &next.replace("DIR", "2"), 0);
     (0..3).for_each(|place| nodes.boot(place));
     answers(nodes.fronts[0], &["GET", "sky"], "blue");
-    assert_eq!(nodes.process(2).ended().code(), Some(2));
+    assert_eq!(nodes.process(2).wait().code(), Some(2));
 
     fs::remove_dir_all(nodes.data(2)).unwrap();
     nodes.boot(2);

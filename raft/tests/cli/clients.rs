@@ -1,12 +1,15 @@
 //! Tests with `redis-cli`, `redis-benchmark` and other Redis clients.
 
+mod libraries;
+
 use std::io::Write;
 use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use testkit::program::has;
+
 use crate::processes::{Nodes, Redis, answers, output, raft};
-use crate::program::has;
 
 fn client(program: &str, port: u16, words: &[&str]) -> (bool, String) {
     let mut command = Command::new(program);
@@ -95,14 +98,14 @@ fn pipeline_replies_use_bounded_memory() {
     answers(nodes.fronts[0], &["SET", "long", &long], "+OK");
     for place in 0..3 {
         answers(nodes.fronts[place], &["GET", "long"], &long);
-        let before = nodes.process(place).most_memory();
+        let before = nodes.peak_memory(place);
         for asked in [&["GET", "long"][..], &["SET", "long", "", "NX", "GET"]] {
             let mut deaf = nodes.connect(place);
             deaf.send_all(&[asked; COUNT]).expect("send");
             answers(nodes.fronts[place], &["GET", "nothing"], "nil");
             (0..COUNT).for_each(|_| assert_eq!(deaf.reply().as_ref(), Some(&long), "{asked:?}"));
         }
-        let more = nodes.process(place).most_memory().saturating_sub(before);
+        let more = nodes.peak_memory(place).saturating_sub(before);
         assert!(more < 100 << 20, "grew by {more} bytes for {} requested", 2 * COUNT * long.len());
     }
 }

@@ -3,9 +3,10 @@
 use std::process::Command;
 use std::time::SystemTime;
 
-use crate::processes::{Nodes, Process, Redis, answers, output};
-use crate::program::has;
-use crate::wait::eventually;
+use testkit::program::has;
+use testkit::{Process, ProcessExt, eventually};
+
+use crate::processes::{Nodes, Redis, answers, output};
 
 const DAY: i64 = 86_400;
 /// A date in the year 2100.
@@ -21,7 +22,7 @@ fn restart(nodes: &mut Nodes, place: usize, offset: &str) {
     command.env("LD_PRELOAD", library.trim()).env("FAKETIME", offset);
     command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
     nodes.kill(place);
-    nodes.running[place] = Some(Process::start(command));
+    nodes.running[place] = Some(Process::start(&mut command));
     answers(nodes.fronts[place], &["SET", "ready", "1"], "+OK");
 }
 

@@ -4,8 +4,9 @@ use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::time::Instant;
 
+use testkit::{LONG, ProcessExt, Signal, eventually};
+
 use crate::processes::{Nodes, answers};
-use crate::wait::{LONG, eventually};
 
 /// Starts a single-node cluster with an empty map.
 pub(crate) fn alone() -> Nodes {
@@ -205,7 +206,7 @@ fn scan_returns_every_key_that_exists_throughout() {
 #[test]
 fn isolated_node_replies_before_clients_time_out() {
     let mut nodes = Nodes::start().seeded();
-    [1, 2].into_iter().for_each(|place| nodes.process(place).signal("STOP"));
+    [1, 2].into_iter().for_each(|place| nodes.process(place).signal(Signal::STOP));
     let mut client = nodes.connect(0);
     for (words, patience) in
         [(&["INFO", "replication"][..], 1), (&["INCR", "n"], 2), (&["GET", "n"], 2)]
@@ -216,7 +217,7 @@ fn isolated_node_replies_before_clients_time_out() {
         let expected = ["# Replication\r\nrole:master", "-CLUSTERDOWN ", "-UNKNOWN "];
         assert!(expected.iter().any(|it| answer.starts_with(it)), "{answer}");
     }
-    [1, 2].into_iter().for_each(|place| nodes.process(place).signal("CONT"));
+    [1, 2].into_iter().for_each(|place| nodes.process(place).signal(Signal::CONT));
 }
 
 /// Some clients take a list of addresses and search it for the single master. Other clients can write to any node.

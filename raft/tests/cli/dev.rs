@@ -4,30 +4,29 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
-#[path = "../../../harness/testkit/src/metrics.rs"]
-mod metrics;
+use testkit::{Ports, Process, ProcessExt, Signal, eventually, listen, metrics};
 
-use crate::listen::listen;
-use crate::processes::{Process, answers, in_directory, output, processes_in, raft};
-use crate::wait::{eventually, first_port};
+use crate::processes::{answers, in_directory, output, processes_in, raft};
 
 struct Dev {
     process: Process,
+    _ports: Ports,
     directory: tempfile::TempDir,
     fronts: Vec<SocketAddr>,
     /// The standard output captured so far.
     said: Arc<Mutex<String>>,
 }
 
-fn start(from: u16, words: &[&str]) -> Dev {
-    let port = first_port(from);
+fn start(words: &[&str]) -> Dev {
+    let ports = Ports::reserve_dev(3).expect("free ports");
+    let port = ports.first();
     let directory = tempfile::tempdir().expect("a directory");
     let mut command = raft(["dev", "--port", &port.to_string(), "--data"]);
     command.arg(directory.path()).args(words).stdout(Stdio::piped());
-    let mut process = Process::start(command);
-    let said = listen(process.0.stdout.take().expect("piped"));
+    let mut process = Process::start(&mut command);
+    let said = listen(process.child().stdout.take().expect("piped"));
     let fronts = (port..port + 3).map(|port| (Ipv4Addr::LOCALHOST, port).into()).collect();
-    let dev = Dev { process, directory, fronts, said };
+    let dev = Dev { process, _ports: ports, directory, fronts, said };
     answers(dev.fronts[0], &["SET", "sky", "blue"], "+OK");
     dev.fronts.iter().for_each(|&front| answers(front, &["GET", "sky"], "blue"));
     dev
@@ -47,12 +46,12 @@ impl Dev {
 /// The nodes exit with `raft dev`, both on Ctrl-C and when it is killed. A graceful shutdown logs no warnings.
 #[test]
 fn dev_leaves_no_process_behind() {
-    for (signal, from) in [("INT", 11_000), ("TERM", 11_100), ("KILL", 11_200)] {
-        let mut dev = start(from, &[]);
+    for signal in [Signal::INT, Signal::TERM, Signal::KILL] {
+        let mut dev = start(&[]);
         assert_eq!(in_directory(dev.directory.path()), 4, "three nodes and their parent");
         dev.process.signal(signal);
-        let ended = dev.process.ended();
-        assert_eq!(ended.success(), signal != "KILL");
+        let ended = dev.process.wait();
+        assert_eq!(ended.success(), signal != Signal::KILL);
         if ended.success() {
             dev.says(" │ ended\n", 3);
             let said = dev.said.lock().expect("not poisoned");
@@ -66,7 +65,7 @@ fn dev_leaves_no_process_behind() {
 /// Each surviving node reports the lost connection once and keeps serving. `--restart` restarts the killed node.
 #[test]
 fn dev_reports_and_restarts_a_killed_node() {
-    let dev = start(11_300, &["--restart"]);
+    let dev = start(&["--restart"]);
     let killed = dev.directory.path().join("n2");
     let id = processes_in(&killed).pop().expect("running");
     let sent = std::process::Command::new("kill").arg("-9").arg(&id).status();
@@ -79,7 +78,7 @@ fn dev_reports_and_restarts_a_killed_node() {
 
 #[test]
 fn call_latency_is_exported_as_a_histogram() {
-    let dev = start(8_700, &[]);
+    let dev = start(&[]);
     let page = metrics::scrape(dev.fronts[0].port() + 20_000);
     assert!(page.contains("# TYPE raft_call_seconds histogram\n"), "{page}");
     let writes = r#"raft_call_seconds_bucket{group="raft",call="write",le="+Inf"}"#;
@@ -88,7 +87,8 @@ fn call_latency_is_exported_as_a_histogram() {
 
 #[test]
 fn error_names_the_port_that_is_in_use() {
-    let port = first_port(11_400);
+    let ports = Ports::reserve_dev(3).expect("free ports");
+    let port = ports.first();
     let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, port + 10_001)).expect("free port");
     let mut command = raft(["dev", "--port", &port.to_string()]);
     command.stdin(Stdio::null());

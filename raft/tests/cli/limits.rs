@@ -1,8 +1,9 @@
 //! Tests of the limits on the resources that one Redis client can use on a node.
 
+use testkit::eventually;
+
 use crate::commands::{alone, is_timeout};
 use crate::processes::{Nodes, Redis, answers};
-use crate::wait::eventually;
 
 /// Sends a command, and retries it after timeouts caused by a busy machine.
 #[track_caller]
@@ -84,8 +85,10 @@ fn the_script_cache_evicts_the_oldest_script() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_running_script_does_not_outlive_its_node() {
+    use testkit::ProcessExt;
+
     let mut nodes = alone();
-    let node = nodes.process(0).0.id().to_string();
+    let node = nodes.process(0).id().to_string();
     // Returns the state and the parent id of a process.
     let stat = |process: &std::path::Path| {
         let stat = std::fs::read_to_string(process.join("stat")).ok()?;

@@ -2,8 +2,6 @@
 
 #![allow(clippy::print_stdout)]
 
-#[path = "../../../harness/testkit/src/authority.rs"]
-mod authority;
 mod backup;
 mod clients;
 #[cfg(target_os = "linux")]
@@ -13,21 +11,13 @@ mod dev;
 mod expiry;
 mod kills;
 mod limits;
-#[path = "../../../harness/testkit/src/listen.rs"]
-mod listen;
 mod membership;
 mod nodes;
 mod online;
 mod oracle;
 mod processes;
-#[path = "../../../harness/testkit/src/program.rs"]
-mod program;
 mod recovery;
 mod redis_access;
 mod scripts;
 mod tls;
-#[path = "../../../harness/testkit/src/unheard.rs"]
-mod unheard;
-#[path = "../../../harness/testkit/src/wait.rs"]
-mod wait;
 mod words;

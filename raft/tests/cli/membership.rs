@@ -1,7 +1,8 @@
 //! Tests of the membership commands.
 
+use testkit::{ProcessExt, Signal, eventually};
+
 use crate::processes::{Nodes, answers};
-use crate::wait::eventually;
 
 /// Asserts that the `members` subcommand `wish` succeeds and prints the configuration `members`.
 #[track_caller]
@@ -60,7 +61,7 @@ fn hung_member_blocks_neither_a_transfer_nor_its_own_removal() {
     let mut nodes = Nodes::start_with(&["--election-timeout", "1s"]).seeded();
     let leader = nodes.leader();
     let hung = (leader + 1) % 3;
-    nodes.process(hung).signal("STOP");
+    nodes.process(hung).signal(Signal::STOP);
     let [leader, hung] = [leader, hung].map(|place| (place + 1).to_string());
     for _ in 0..6 {
         for words in [["transfer", "--to", &leader], ["members", "remove", &hung]] {

@@ -3,9 +3,10 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use testkit::{Ports, Process, ProcessExt, Signal, eventually};
+
 use crate::limits::ask_in_time;
-use crate::processes::{Nodes, Process, answers, free_addresses, output, raft};
-use crate::wait::eventually;
+use crate::processes::{Nodes, answers, output, raft};
 
 /// Without a leadership transfer, the followers would wait for the election timeout of at least four seconds.
 #[test]
@@ -13,8 +14,8 @@ fn leader_transfers_leadership_on_sigterm() {
     let mut nodes = Nodes::start_with(&["--election-timeout", "4s"]).seeded();
     let leader = nodes.leader();
     let told = Instant::now();
-    nodes.process(leader).signal("TERM");
-    assert!(nodes.process(leader).ended().success());
+    nodes.process(leader).signal(Signal::TERM);
+    assert!(nodes.process(leader).wait().success());
     nodes.running[leader] = None;
     assert_ne!(nodes.leader(), leader);
     assert!(told.elapsed() < Duration::from_secs(4), "it took {:?}", told.elapsed());
@@ -47,16 +48,16 @@ fn compacted_writes_survive_a_full_cluster_restart() {
 #[test]
 fn a_second_process_in_a_directory_is_refused() {
     let mut nodes = Nodes::start().seeded();
-    let addresses = free_addresses(2);
+    let ports = Ports::reserve(2).expect("free ports");
     let mut second = nodes.command(0);
-    second.args(["--listen", &addresses[0].to_string()]);
-    let (ended, said) = output(with_option(second, "--redis", &addresses[1].to_string()));
+    second.args(["--listen", &ports.address(0).to_string()]);
+    let (ended, said) = output(with_option(second, "--redis", &ports.address(1).to_string()));
     assert_eq!(ended.status.code(), Some(1), "{said}");
     let lock = nodes.data(0).join("passport.lock");
     let locked = format!("{} is locked, expected nobody else", lock.display());
     assert!(said.contains(&locked), "{said}");
     answers(nodes.fronts[0], &["GET", "sky"], "blue");
-    assert!(nodes.process(0).0.try_wait().expect("a child").is_none(), "the first exited");
+    assert!(nodes.process(0).is_alive(), "the first exited");
     // The two remaining nodes form a majority only if they are still connected.
     nodes.kill(2);
     answers(nodes.fronts[1], &["SET", "sky", "grey"], "+OK");
@@ -105,7 +106,7 @@ fn node_with_an_outdated_node_list_logs_the_missing_member() {
 fn boot_until_logged(nodes: &mut Nodes, mut command: Command, text: &str) {
     let log = nodes.directory.path().join("log");
     command.stderr(std::fs::File::create(&log).expect("a file"));
-    nodes.running[2] = Some(Process::start(command));
+    nodes.running[2] = Some(Process::start(&mut command));
     eventually(&format!("{text:?} was not logged"), || {
         std::fs::read_to_string(&log).expect("text").contains(text).then_some(())
     });

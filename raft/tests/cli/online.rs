@@ -1,23 +1,17 @@
 //! Tests of rolling upgrades, and of changes to the machines of a running cluster.
 
-#[path = "../../../harness/testkit/src/fleet.rs"]
-mod fleet;
-
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
 use linearizability::{Limits, Operation, Register, RegisterOp, Verdict, check};
+use testkit::{Authority, Fleet, eventually, previous_release};
 
-use self::fleet::{Fleet, previous_release};
-use crate::authority::Authority;
-use crate::processes::{Process, Redis};
-use crate::wait::{are_free, eventually};
+use crate::processes::Redis;
 
 const RAFT: &str = env!("CARGO_BIN_EXE_raft");
-/// The distance between a node's port and its Redis port.
-const REDIS_OFFSET: u16 = 20_000;
 
 /// The state that the clients share.
 #[derive(Default)]
@@ -42,14 +36,15 @@ impl Load {
 /// Reads and writes one key through the nodes in turn until `stop` disconnects, and returns the history.
 fn client(
     process: u64,
-    port: u16,
+    fronts: [SocketAddr; 5],
     load: &Load,
     stop: &Receiver<()>,
 ) -> Vec<Operation<RegisterOp<u64>>> {
     let mut history = Vec::new();
-    for id in (1..=5u16).cycle().take_while(|_| stop.try_recv() == Err(TryRecvError::Empty)) {
-        let Some(mut redis) = Redis::connect(([127, 0, 0, 1], port + id + REDIS_OFFSET).into())
-        else {
+    for place in
+        (0..fronts.len()).cycle().take_while(|_| stop.try_recv() == Err(TryRecvError::Empty))
+    {
+        let Some(mut redis) = Redis::connect(fronts[place]) else {
             continue;
         };
         let tick = || load.clock.fetch_add(1, SeqCst);
@@ -61,7 +56,7 @@ fn client(
             if ret.is_none() {
                 break;
             }
-            load.writes[usize::from(id) - 1].fetch_add(1, SeqCst);
+            load.writes[place].fetch_add(1, SeqCst);
             let call = tick();
             let Some(value) = redis.ask(&["GET", "key"]).filter(|it| !it.starts_with('-')) else {
                 break;
@@ -78,18 +73,19 @@ fn client(
 }
 
 fn start(fleet: &mut Fleet, program: &Path, id: u16, options: &str) {
-    let redis = fleet.address(id + REDIS_OFFSET);
+    let redis = fleet.front(id);
     fleet.start(program, id, &format!("--redis {redis} --snapshot-every 50 {options}"));
 }
 
 /// Starts three nodes of `program`, runs `procedure` under load, and checks the history.
-fn under_load(ports_from: u16, program: &Path, procedure: impl FnOnce(&mut Fleet, &Load)) {
-    let (mut fleet, load) = (Fleet::new(ports_from), Arc::<Load>::default());
+fn under_load(program: &Path, procedure: impl FnOnce(&mut Fleet, &Load)) {
+    let (mut fleet, load) = (Fleet::reserve(), Arc::<Load>::default());
     (1..=3).for_each(|id| start(&mut fleet, program, id, ""));
+    let fronts = [1, 2, 3, 4, 5].map(|host| fleet.front(host));
     let (stops, clients): (Vec<_>, Vec<_>) = (1..=3)
         .map(|process| {
-            let (port, load, (sender, stop)) = (fleet.port, Arc::clone(&load), channel());
-            (sender, std::thread::spawn(move || client(process, port, &load, &stop)))
+            let (load, (sender, stop)) = (Arc::clone(&load), channel());
+            (sender, std::thread::spawn(move || client(process, fronts, &load, &stop)))
         })
         .unzip();
     load.served_by(1..=3);
@@ -104,7 +100,7 @@ fn under_load(ports_from: u16, program: &Path, procedure: impl FnOnce(&mut Fleet
 #[test]
 fn cluster_is_upgraded_grows_and_shrinks_under_load() {
     let (old, new) = (previous_release("raft"), Path::new(RAFT));
-    under_load(6_100, old.as_deref().unwrap_or(new), |fleet, load| {
+    under_load(old.as_deref().unwrap_or(new), |fleet, load| {
         let add = format!("members add 4={}", fleet.address(4));
         for id in (1..=3).filter(|_| old.is_some()) {
             fleet.until(new, &add, 1, |said| said.contains("runs an earlier release"));
@@ -133,7 +129,7 @@ fn cluster_is_upgraded_grows_and_shrinks_under_load() {
 #[test]
 fn upgrade_is_rolled_back_under_load_with_leaders_and_clients_of_both_releases() {
     let (Some(old), new) = (previous_release("raft"), Path::new(RAFT)) else { return };
-    under_load(6_200, &old, |fleet, load| {
+    under_load(&old, |fleet, load| {
         for (program, other) in [(new, &*old), (&*old, new)] {
             for id in 1..=3 {
                 start(fleet, program, id, "");
@@ -146,7 +142,7 @@ fn upgrade_is_rolled_back_under_load_with_leaders_and_clients_of_both_releases()
 
 #[test]
 fn lost_machine_is_replaced_at_another_address_by_joining() {
-    let (mut fleet, new) = (Fleet::new(6_800), Path::new(RAFT));
+    let (mut fleet, new) = (Fleet::reserve(), Path::new(RAFT));
     (1..=3).for_each(|id| fleet.start(new, id, ""));
     fleet.until(new, "status", 0, |said| said.matches("voter").count() == 3);
     fleet.stop(2);
@@ -159,7 +155,7 @@ fn lost_machine_is_replaced_at_another_address_by_joining() {
 
 #[test]
 fn node_that_joined_at_its_listed_address_moves_by_advertising_another() {
-    let (mut fleet, new) = (Fleet::new(7_700), Path::new(RAFT));
+    let (mut fleet, new) = (Fleet::reserve(), Path::new(RAFT));
     // Only a voter that the others can reach becomes the leader.
     let lead = |fleet: &Fleet, id| fleet.until(new, &format!("transfer --to {id}"), 0, |_| true);
     (1..=3).for_each(|id| fleet.start(new, id, ""));
@@ -178,7 +174,7 @@ fn node_that_joined_at_its_listed_address_moves_by_advertising_another() {
 /// Only one of the three other listed nodes runs, so the roster cannot change.
 #[test]
 fn forget_reports_a_node_that_was_removed_but_is_still_listed() {
-    let (mut fleet, new) = (Fleet::new(6_000), Path::new(RAFT));
+    let (mut fleet, new) = (Fleet::reserve(), Path::new(RAFT));
     let options = format!("--nodes {} --voters 1,2", fleet.nodes(4));
     (1..=2).for_each(|id| fleet.start(new, id, &options));
     fleet.until(new, "members --timeout 1s forget 2", 74, |said| {
@@ -190,7 +186,7 @@ fn forget_reports_a_node_that_was_removed_but_is_still_listed() {
 
 #[test]
 fn command_without_its_role_exits_with_77_and_names_the_role() {
-    let (mut fleet, new, authority) = (Fleet::new(6_300), Path::new(RAFT), Authority::new());
+    let (mut fleet, new, authority) = (Fleet::reserve(), Path::new(RAFT), Authority::new());
     let [node, ann, ops, eve] = ["n1.tests", "ann", "ops", "eve"].map(|name| {
         authority.sign(name, name, 4000);
         let (own, ca) = (authority.path(name), authority.path("ca.pem"));

@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 
+use testkit::program::has;
+use testkit::{Port, Process, ProcessExt, eventually};
+
 use crate::commands::{alone, exchange, is_timeout};
-use crate::processes::{Process, Redis, answers, free_addresses};
-use crate::program::has;
-use crate::wait::eventually;
+use crate::processes::{Redis, answers};
 
 /// Returns the replies to the commands of `line`, using the given RESP version.
 fn replies(server: SocketAddr, version: u8, line: &str) -> String {
@@ -19,11 +20,12 @@ fn replies_match_a_real_redis_server() {
     if !has("redis-server") {
         return;
     }
-    let (nodes, oracle) = (alone(), free_addresses(1)[0]);
+    let port = Port::reserve().expect("a free port");
+    let (nodes, oracle) = (alone(), port.address());
     let mut command = Command::new("redis-server");
     command.args(["--bind", "127.0.0.1", "--save", "", "--port", &oracle.port().to_string()]);
     command.current_dir(nodes.directory.path()).stdout(Stdio::null());
-    let _server = Process::start(command);
+    let _server = Process::start(&mut command);
     answers(oracle, &["PING"], "+PONG");
     let info = Redis::connect(oracle).and_then(|mut it| it.ask(&["INFO", "server"]));
     if !info.expect("an answer").contains("redis_version:7.0.") {

@@ -1,12 +1,11 @@
 //! Helpers that start `raft` processes and send commands to them.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::process::{Command, Output, Stdio};
 
-use crate::wait::{LONG, eventually};
+use testkit::{LONG, Ports, Process, ProcessExt, eventually};
 
 pub(crate) fn raft<W: AsRef<std::ffi::OsStr>>(words: impl IntoIterator<Item = W>) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_raft"));
@@ -23,79 +22,13 @@ pub(crate) fn output(mut command: Command) -> (Output, String) {
     (output, String::from_utf8_lossy(&said).into_owned())
 }
 
-/// Returns `count` unused loopback addresses. The ports are outside the ephemeral range, so a killed node can bind its
-/// port again.
-pub(crate) fn free_addresses(count: usize) -> Vec<SocketAddr> {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Derive the range from the process id, so that concurrent test runs rarely collide.
-    let first = 12_000 + (std::process::id() % 100) as u16 * 80;
-    let next =
-        || SocketAddr::from((Ipv4Addr::LOCALHOST, first + NEXT.fetch_add(1, Ordering::Relaxed)));
-    // Probe by connecting, as `first_port` does.
-    let free = |address: &SocketAddr| TcpStream::connect(address).is_err();
-    std::iter::repeat_with(next).filter(free).take(count).collect()
-}
-
-/// A child process that is killed on drop.
-pub(crate) struct Process(pub(crate) Child);
-
-impl Process {
-    pub(crate) fn start(mut command: Command) -> Self {
-        Self(command.spawn().expect("start"))
-    }
-
-    /// Returns the peak resident memory of the process, in bytes.
-    #[cfg(target_os = "linux")]
-    pub(crate) fn most_memory(&self) -> usize {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.0.id()));
-        let status = status.expect("procfs");
-        let most = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
-        most.and_then(|most| most.trim().parse::<usize>().ok()).expect("a VmHWM line") << 10
-    }
-
-    /// Sends the signal called `name`, such as `TERM`. After `STOP`, waits until every thread has stopped.
-    pub(crate) fn signal(&self, name: &str) {
-        let id = self.0.id().to_string();
-        let sent = Command::new("kill").args(["-s", name, &id]).status().expect("kill starts");
-        assert!(sent.success(), "kill -s {name} {id}");
-        if name == "STOP" {
-            // Linux stops each thread when the thread next runs. `-L` lists the threads.
-            let mut ps = Command::new("ps");
-            ps.args(["-o", "state=", "-p", &id]).args(cfg!(target_os = "linux").then_some("-L"));
-            eventually("the process did not stop", || {
-                let states = ps.output().expect("ps starts").stdout;
-                let states = String::from_utf8_lossy(&states);
-                states.lines().all(|state| state.trim_start().starts_with('T')).then_some(())
-            });
-        }
-    }
-
-    /// Sends SIGKILL and waits for the process to exit.
-    pub(crate) fn kill(&mut self) {
-        self.0.kill().expect("running");
-        self.0.wait().expect("exit");
-    }
-
-    #[track_caller]
-    pub(crate) fn ended(&mut self) -> std::process::ExitStatus {
-        eventually("the process did not exit", || self.0.try_wait().expect("child status"))
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // Ignore errors, because the process may have exited already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// A cluster of node processes, each with a Redis port and a temporary data directory.
 pub(crate) struct Nodes {
     pub(crate) directory: tempfile::TempDir,
     pub(crate) peers: Vec<SocketAddr>,
     pub(crate) fronts: Vec<SocketAddr>,
     pub(crate) running: Vec<Option<Process>>,
+    _ports: Ports,
     /// Returns the extra arguments for the node with the given index.
     besides: Box<dyn Fn(usize) -> Vec<String>>,
 }
@@ -115,10 +48,12 @@ impl Nodes {
         count: usize,
         besides: impl Fn(usize) -> Vec<String> + 'static,
     ) -> Self {
-        let mut peers = free_addresses(2 * count);
+        let ports = Ports::reserve(2 * count as u16).expect("free ports");
+        let mut peers = Vec::from_iter((0..2 * count).map(|index| ports.address(index)));
         let (fronts, running) = (peers.split_off(count), (0..count).map(|_| None).collect());
         let directory = tempfile::tempdir().expect("a directory");
-        let mut nodes = Self { directory, peers, fronts, running, besides: Box::new(besides) };
+        let mut nodes =
+            Self { directory, peers, fronts, running, _ports: ports, besides: Box::new(besides) };
         (0..count).for_each(|place| nodes.boot(place));
         nodes
     }
@@ -165,7 +100,7 @@ impl Nodes {
     }
 
     pub(crate) fn boot(&mut self, place: usize) {
-        self.running[place] = Some(Process::start(self.command(place)));
+        self.running[place] = Some(Process::start(&mut self.command(place)));
     }
 
     pub(crate) fn kill(&mut self, place: usize) {
@@ -174,6 +109,12 @@ impl Nodes {
 
     pub(crate) fn process(&mut self, place: usize) -> &mut Process {
         self.running[place].as_mut().expect("running")
+    }
+
+    /// Returns the peak resident memory of a node, in bytes.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn peak_memory(&mut self, place: usize) -> usize {
+        self.process(place).peak_memory().expect("running")
     }
 
     /// Waits for a leader among the running nodes, and returns its index.

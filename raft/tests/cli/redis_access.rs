@@ -4,11 +4,11 @@ use std::fs;
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 
-use crate::authority::Authority;
+use testkit::program::has;
+use testkit::{Authority, Port, Process, ProcessExt, Signal, eventually};
+
 use crate::commands::exchange;
-use crate::processes::{Nodes, Process, Redis, answers, free_addresses, output, raft};
-use crate::program::has;
-use crate::wait::eventually;
+use crate::processes::{Nodes, Redis, answers, output, raft};
 
 const VARIABLE: &str = "COORD_REDIS_PASSWORD";
 
@@ -18,7 +18,7 @@ fn with_password() -> Nodes {
     nodes.kill(0);
     let mut command = nodes.command(0);
     command.env(VARIABLE, "sesame");
-    nodes.running[0] = Some(Process::start(command));
+    nodes.running[0] = Some(Process::start(&mut command));
     answers(nodes.fronts[0], &["AUTH", "sesame"], "+OK");
     nodes
 }
@@ -33,11 +33,7 @@ fn options(authority: &Authority) -> [String; 3] {
 
 /// Replaces the certificate with one that OpenSSL accepts until `year`.
 fn renew(authority: &Authority, year: i32) {
-    // OpenSSL takes a certificate for self-signed if it has the same name as its issuer.
-    let mut params = rcgen::CertificateParams::default();
-    params.distinguished_name.push(rcgen::DnType::CommonName, "localhost");
-    params.not_after = rcgen::date_time_ymd(year, 1, 1);
-    authority.issue("redis", params);
+    authority.sign_for_openssl("redis", "localhost", year);
 }
 
 /// Runs `redis-cli` over TLS with the arguments in `line`, and returns its output.
@@ -53,12 +49,13 @@ fn authentication_matches_a_real_redis_server() {
     if !has("redis-server") {
         return;
     }
-    let (nodes, oracle) = (with_password(), free_addresses(1)[0]);
+    let port = Port::reserve().expect("a free port");
+    let (nodes, oracle) = (with_password(), port.address());
     let mut command = Command::new("redis-server");
     command.args(["--bind", "127.0.0.1", "--save", "", "--port", &oracle.port().to_string()]);
     command.args(["--requirepass", "sesame"]);
     command.current_dir(nodes.directory.path()).stdout(Stdio::null());
-    let _server = Process::start(command);
+    let _server = Process::start(&mut command);
     answers(oracle, &["AUTH", "sesame"], "+OK");
     if !exchange(oracle, "auth sesame | info server").contains("redis_version:7.0.") {
         return println!("skipped: the error texts are those of Redis 7.0, which is not installed");
@@ -88,7 +85,7 @@ fn the_password_is_hidden_from_help_and_script_workers() {
         exchange(nodes.fronts[0], "auth sesame | eval 'return 7' 0").contains(":7").then_some(())
     });
     let mut children = Command::new("ps");
-    children.args(["-o", "pid=", "--ppid", &nodes.process(0).0.id().to_string()]);
+    children.args(["-o", "pid=", "--ppid", &nodes.process(0).id().to_string()]);
     let environment = fs::read(format!("/proc/{}/environ", output(children).1.trim()));
     assert!(!String::from_utf8_lossy(&environment.expect("one worker")).contains("sesame"));
 }
@@ -181,11 +178,11 @@ fn a_public_address_requires_tls_and_a_valid_password() {
 fn lease_reads_need_no_followers_until_the_lease_ends() {
     let mut nodes = Nodes::start_with(&["--lease-reads", "--election-timeout", "500ms"]).seeded();
     let mut client = eventually("no read was served from a lease", || {
-        (0..3).for_each(|place| nodes.process(place).signal("CONT"));
+        (0..3).for_each(|place| nodes.process(place).signal(Signal::CONT));
         let leader = nodes.leader();
         let mut client = nodes.connect(leader);
         client.ask(&["GET", "sky"])?;
-        (1..3).for_each(|offset| nodes.process((leader + offset) % 3).signal("STOP"));
+        (1..3).for_each(|offset| nodes.process((leader + offset) % 3).signal(Signal::STOP));
         (client.ask(&["GET", "sky"])? == "blue").then_some(client)
     });
     eventually("the lease does not end", || {

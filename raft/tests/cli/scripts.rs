@@ -1,15 +1,15 @@
 //! Tests of Lua scripts, which Redis clients use to implement locks.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use testkit::{LONG, Process, ProcessExt, eventually, previous_release};
+
 use crate::commands::{alone, check_ttl, is_timeout, said};
 use crate::limits::ask_in_time;
-use crate::processes::{Nodes, Process, Redis, answers};
-use crate::wait::{LONG, eventually};
+use crate::processes::{Nodes, Redis, answers};
 
 /// The scripts with which the Python client releases and extends a lock.
 const RELEASE: &str = "local token = redis.call('get', KEYS[1]) \
@@ -229,20 +229,15 @@ fn contending_clients_each_get_the_reply_to_their_own_script() {
 
 #[test]
 fn the_previous_release_applies_the_writes_of_an_upgraded_node() {
-    let Some(directory) = std::env::var_os("PREVIOUS_RELEASE_BIN") else {
-        return println!("skipped: PREVIOUS_RELEASE_BIN is not set");
-    };
+    let Some(old) = previous_release("raft") else { return };
     // With two nodes, no entry commits unless both can decode it.
     let mut nodes = Nodes::start_each(2, |_| vec!["--election-timeout=500ms".into()]);
     (0..2).for_each(|place| nodes.kill(place));
-    for (place, program) in [env!("CARGO_BIN_EXE_raft").into(), Path::new(&directory).join("raft")]
-        .into_iter()
-        .enumerate()
-    {
+    for (place, program) in [env!("CARGO_BIN_EXE_raft").into(), old].into_iter().enumerate() {
         std::fs::remove_dir_all(nodes.data(place)).expect("remove");
         let mut command = Command::new(program);
         command.args(nodes.command(place).get_args()).stderr(Stdio::null());
-        nodes.running[place] = Some(Process::start(command));
+        nodes.running[place] = Some(Process::start(&mut command));
     }
     let nodes = nodes.seeded();
     let lines = "flushall | append k 1 | incrbyfloat k 0.5 | getset k 2 | getset k 3 \

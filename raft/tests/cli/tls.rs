@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::authority::Authority;
+use testkit::{Authority, eventually};
+
 use crate::processes::Nodes;
-use crate::wait::eventually;
 
 /// Returns the TLS options that present the certificate `name` and trust the CA certificate `ca`.
 fn shown(authority: &Authority, name: &str, ca: PathBuf) -> Vec<String> {

@@ -1,7 +1,8 @@
 //! Tests of invalid command lines.
 
+use testkit::unheard;
+
 use crate::processes::{output, raft};
-use crate::unheard;
 
 #[track_caller]
 fn check(words: &[&str], expected: &[&str]) {

@@ -35,9 +35,6 @@ mod mock_cluster;
 #[cfg(feature = "mutants")]
 mod mutants;
 #[cfg(all(feature = "metrics", feature = "tracing"))]
-#[path = "../../../harness/testkit/src/news.rs"]
-mod news;
-#[cfg(all(feature = "metrics", feature = "tracing"))]
 mod observe;
 mod paper;
 mod partial;

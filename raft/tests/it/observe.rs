@@ -10,11 +10,11 @@ use metrics::{
     Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
 };
 use raft::{CallError, Change, Group};
+use testkit::news;
 
 use crate::handles::{await_leader, crash_all, eventually, write_all};
 use crate::journal::Journal;
 use crate::manual_cluster::n;
-use crate::news;
 
 /// A metrics recorder that stores every metric by name and labels.
 #[derive(Clone, Default)]

@@ -5,7 +5,4 @@ mod machine;
 mod nodes;
 mod servers;
 mod sqlite;
-#[path = "../../../harness/testkit/src/wait.rs"]
-#[allow(dead_code)]
-mod wait;
 mod watches;

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use rustls::pki_types::PrivateKeyDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, StreamOwned};
+use testkit::Authority;
 
 use super::*;
 
@@ -11,11 +13,13 @@ use super::*;
 fn start_tls(login_timeout: Duration) -> (Server, ClientConnection) {
     // Another test may have installed the provider already.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let issued = rcgen::generate_simple_self_signed(["localhost".into()]).expect("a certificate");
-    let key = PrivateKeyDer::Pkcs8(issued.signing_key.serialize_der().into());
-    let chain = vec![issued.cert.der().clone()];
+    let authority = Authority::new();
+    let issued = authority.certify("localhost").expect("a certificate");
+    let parse = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).expect("a certificate");
+    let key = PrivateKeyDer::from_pem_slice(issued.key.as_bytes()).expect("a key");
+    let chain = vec![parse(&issued.certificate)];
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(chain.clone());
+    roots.add(parse(&authority.pem())).expect("a root");
     let server = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key);
     let server = Arc::new(server.expect("a matching key"));
     let client = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();

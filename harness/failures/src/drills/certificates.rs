@@ -11,7 +11,7 @@ use cluster::net::{ClusterId, Remote, Tls, TlsError};
 use dlock::LockNode;
 use quorum::Replica;
 use raft::Raft;
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use testkit::{Authority, Credentials};
 
 use super::machines::{CLUSTER, Machines, THIRD, id, text, wait};
 use super::members::{Stored, TIMEOUT};
@@ -43,18 +43,14 @@ pub(super) fn issue(
     directory: &Path,
     clients: &[&str],
 ) -> Result<String, Box<dyn std::error::Error>> {
-    let mut params = CertificateParams::default();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params.distinguished_name.push(DnType::CommonName, directory.to_string_lossy());
-    let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
+    let issuer = Authority::named(&directory.to_string_lossy())?;
     fs::create_dir(directory)?;
     fs::write(directory.join(AUTHORITY), issuer.pem())?;
     let nodes = (0..3).map(id).map(|node| (node.to_string(), format!("{node}.{CLUSTER}")));
     for (owner, name) in nodes.chain(clients.iter().map(|&it| (it.to_owned(), it.to_owned()))) {
-        let key = KeyPair::generate()?;
-        let params = CertificateParams::new([name])?;
-        fs::write(directory.join(format!("{owner}.pem")), params.signed_by(&key, &issuer)?.pem())?;
-        fs::write(directory.join(format!("{owner}.key")), key.serialize_pem())?;
+        let Credentials { certificate, key } = issuer.certify(&name)?;
+        fs::write(directory.join(format!("{owner}.pem")), certificate)?;
+        fs::write(directory.join(format!("{owner}.key")), key)?;
     }
     Ok(issuer.pem())
 }

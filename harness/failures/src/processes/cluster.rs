@@ -11,7 +11,7 @@ use cluster::{
     ClockFault, Completion, Cuts, Damage, DiskFault, Epoch, Fault, InvalidConfig, LinkFault,
     Members, NoAnswer, NodeId, NodeState, RequestId, Role, Standing, Timestamp, Unsupported,
 };
-use nix::sys::signal::Signal;
+use testkit::{Process, ProcessExt, Signal};
 
 use crate::implementation::{NoStart, Setting, World};
 use crate::operations::{Answer, Op};
@@ -22,7 +22,7 @@ use super::client_pool::ClientPool;
 use super::dir::ClusterDir;
 use super::driver::{Client, NodeFaults, NodeSpec, NodeView, ProcessDriver};
 use super::network::{NetworkView, TestNetwork};
-use super::process::{Process, tail};
+use super::process::{self, tail};
 
 /// The timeout for a new cluster to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -74,7 +74,7 @@ struct Node<C> {
 
 impl<C> Node<C> {
     fn is_alive(&mut self) -> bool {
-        self.process.as_mut().is_some_and(Process::lives)
+        self.process.as_mut().is_some_and(Process::is_alive)
     }
 
     /// Waits for a graceful shutdown to complete, and kills the process after a timeout.
@@ -207,8 +207,8 @@ impl<I: ProcessDriver> Cluster<I> {
     fn set_paused(&mut self, place: usize, pause: bool) -> Injected {
         let node = &mut self.nodes[place];
         if let Some(process) = node.process.as_ref().filter(|_| node.paused != pause) {
-            let signal = if pause { Signal::SIGSTOP } else { Signal::SIGCONT };
-            process.signal(signal).map_err(|_| "the process cannot be signalled")?;
+            let signal = if pause { Signal::STOP } else { Signal::CONT };
+            process.try_signal(signal).map_err(|_| "the process cannot be signalled")?;
             node.paused = pause;
         }
         Ok(())
@@ -287,7 +287,8 @@ impl<I: ProcessDriver> Cluster<I> {
     /// Kills all processes as nearly simultaneously as possible, and then waits for them.
     fn crash_all(&mut self) {
         for process in self.nodes.iter_mut().filter_map(|node| node.process.as_mut()) {
-            process.kill();
+            // The process may already have exited.
+            let _ = process.child().kill();
         }
         for place in 0..self.nodes.len() {
             self.crash(place);
@@ -394,7 +395,7 @@ fn spawn<I: ProcessDriver>(
 ) -> io::Result<Process> {
     let spec = &network.specs()[place];
     let launch = driver.launch(spec, &network.peers_of(place), faults);
-    Process::spawn(&network.prefix(place), &launch, &log_of(spec))
+    process::spawn(&network.prefix(place), &launch, &log_of(spec))
 }
 
 /// Returns the path of the file for the node's output. The file is outside the data directory, which belongs to the
@@ -419,7 +420,7 @@ fn await_ready<I: ProcessDriver>(
         if let Some(all) = all.filter(|all| driver.ready(all)) {
             return Ok(all);
         }
-        let died = processes.iter_mut().any(|process| !process.lives());
+        let died = processes.iter_mut().any(|process| !process.is_alive());
         if died || Instant::now() >= give_up {
             let why = if died { "a process ended" } else { "it was not ready in time" };
             let said: String = network.specs().iter().map(|spec| tail(&log_of(spec))).collect();
@@ -519,7 +520,7 @@ impl<I: ProcessDriver> SystemUnderTest for Cluster<I> {
         let node = &mut self.nodes[place];
         if let Some(process) = &node.process {
             let refused = |_| unsupported("the process cannot be signalled");
-            process.signal(Signal::SIGTERM).map_err(refused)?;
+            process.try_signal(Signal::TERM).map_err(refused)?;
             node.retiring = true;
         }
         Ok(())

@@ -1,13 +1,12 @@
-//! Starts, signals and kills a child process.
+//! Starts the process of a node, and reads its log.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use testkit::{Process, ProcessExt};
 
 /// The command that starts a program. The program does not inherit any environment variables.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -20,47 +19,16 @@ pub struct Launch {
     pub env: Vec<(OsString, OsString)>,
 }
 
-/// A running process. Dropping it kills it, and waits until it is gone.
-#[derive(Debug)]
-pub(super) struct Process(Child);
-
-impl Process {
-    /// Starts `launch` through the wrapper programs in `prefix`, each of which executes the next. Standard output and
-    /// standard error are appended to the file `log`.
-    pub(super) fn spawn(prefix: &[String], launch: &Launch, log: &Path) -> io::Result<Self> {
-        let mut words = prefix.iter().map(OsStr::new).chain([launch.program.as_os_str()]);
-        let first = words.next().ok_or(io::ErrorKind::InvalidInput)?;
-        let log = File::options().create(true).append(true).open(log)?;
-        let mut command = Command::new(first);
-        command.args(words).args(&launch.args).env_clear().envs(launch.env.iter().cloned());
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        Ok(Self(command.spawn()?))
-    }
-
-    /// Sends a signal such as `SIGSTOP` or `SIGCONT`.
-    pub(super) fn signal(&self, signal: Signal) -> io::Result<()> {
-        let id = i32::try_from(self.0.id()).map_err(io::Error::other)?;
-        // The child has not been reaped, so its process id has not been reused.
-        Ok(kill(Pid::from_raw(id), signal)?)
-    }
-
-    /// Returns `true` if the process is running or paused.
-    pub(super) fn lives(&mut self) -> bool {
-        matches!(self.0.try_wait(), Ok(None))
-    }
-
-    /// Sends `SIGKILL` without waiting for the process to exit.
-    pub(super) fn kill(&mut self) {
-        // The process may already have exited.
-        let _ = self.0.kill();
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.kill();
-        let _ = self.0.wait();
-    }
+/// Starts `launch` through the wrapper programs in `prefix`, each of which executes the next. Standard output and
+/// standard error are appended to the file `log`.
+pub(super) fn spawn(prefix: &[String], launch: &Launch, log: &Path) -> io::Result<Process> {
+    let mut words = prefix.iter().map(OsStr::new).chain([launch.program.as_os_str()]);
+    let first = words.next().ok_or(io::ErrorKind::InvalidInput)?;
+    let log = File::options().create(true).append(true).open(log)?;
+    let mut command = Command::new(first);
+    command.args(words).args(&launch.args).env_clear().envs(launch.env.iter().cloned());
+    command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+    Process::try_start(&mut command)
 }
 
 /// The maximum number of bytes shown of a process's output.

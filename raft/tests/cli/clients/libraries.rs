@@ -1,19 +1,13 @@
 //! Runs popular Redis client libraries, with default settings, against three nodes of the `raft` binary. Every reply
 //! that a script expects is also the reply of a real Redis server.
 
-#[allow(dead_code)] // only the `cli` tests use the whole module
-#[path = "../processes.rs"]
-mod processes;
-#[path = "../../../../harness/testkit/src/wait.rs"]
-#[allow(dead_code)]
-mod wait;
-
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use processes::{Nodes, Process, answers};
-use wait::eventually;
+use testkit::{Process, ProcessExt, eventually};
+
+use crate::processes::{Nodes, answers};
 
 /// Returns the directory for client libraries that are not installed system-wide.
 fn installed() -> PathBuf {
@@ -69,9 +63,9 @@ fn run(program: &str, script: &str) {
     let mut command = command(program);
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cli/clients").join(script));
     command.arg(nodes.fronts[place].to_string()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut process = Process::start(command);
+    let mut process = Process::start(&mut command);
     let mut steps = Vec::new();
-    let out = process.0.stdout.take().expect("piped");
+    let out = process.child().stdout.take().expect("piped");
     for step in BufReader::new(out).lines().map_while(Result::ok) {
         if step == "kill" {
             let leader = eventually("the client's own node is still the leader", || {
@@ -84,14 +78,14 @@ fn run(program: &str, script: &str) {
             });
             nodes.process(leader).kill();
             nodes.running[leader] = None;
-            let is_asking = process.0.try_wait().expect("child status").is_none();
+            let is_asking = process.is_alive();
             assert!(is_asking, "{script} ended before the leader was killed");
         }
         steps.push(step);
     }
     let mut error = String::new();
-    let _ = process.0.stderr.take().expect("piped").read_to_string(&mut error);
-    let ended = process.ended();
+    let _ = process.child().stderr.take().expect("piped").read_to_string(&mut error);
+    let ended = process.wait();
     assert!(ended.success(), "{script} ended ({ended}) after {steps:?}:\n{error}");
     assert_eq!(steps.last().map(String::as_str), Some("failover"), "{steps:?}");
 }

@@ -7,9 +7,9 @@ use cluster::NodeId;
 use cluster::net::{Remote, Server};
 use raft::sqlite::Sqlite;
 use raft::{Client, Config, Durable, ReadLevel, Service};
+use testkit::{LONG, eventually};
 
 use super::machine::{COUNT, INSERT, Sql};
-use super::wait::{LONG, eventually};
 
 pub(super) type Machine = Durable<Sqlite<Sql>>;
 

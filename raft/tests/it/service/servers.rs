@@ -9,10 +9,10 @@ use raft::backup::{Reader, Restore};
 use raft::durable::BACKUP_KIND;
 use raft::sqlite::rusqlite::Connection;
 use raft::{CallError, Change};
+use testkit::eventually;
 
 use super::machine::{COUNT, INSERT, NEEDS_SPACE};
 use super::nodes::{Nodes, id};
-use super::wait::eventually;
 
 #[test]
 fn commands_are_applied_once_across_restarts() {

@@ -3,10 +3,10 @@
 use cluster::call::Call;
 use raft::service::{Watch, WatchError};
 use raft::{Client, LogIndex};
+use testkit::LONG;
 
 use super::machine::COUNT;
 use super::nodes::{Machine, Nodes};
-use super::wait::LONG;
 
 /// Returns the next command of `watch`, and the watch.
 fn next(mut watch: Watch<Machine>) -> (Result<String, WatchError>, Watch<Machine>) {

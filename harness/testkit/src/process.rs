@@ -1,5 +1,7 @@
 //! Starts, pauses and kills a child process.
 
+mod ext;
+
 use std::path::Path;
 use std::process::{Child, Command};
 use std::sync::{LazyLock, mpsc};
@@ -7,27 +9,28 @@ use std::{fs, io, thread};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-use crate::program::Program;
-
-const SETPRIV: Program = Program { name: "setpriv", install: "apt-get install util-linux" };
+pub use self::ext::ProcessExt;
+use crate::program;
 
 /// A child process that is killed on drop.
 #[derive(Debug)]
 pub struct Process {
     child: Child,
-    pub(crate) kill_signal: Signal,
+    kill_signal: Signal,
+    /// Whether the children are paused, resumed and killed with the process.
+    signals_children: bool,
 }
 
 impl Process {
     /// Returns a command for `program`. If `setpriv` is installed, the program cannot outlive this process.
     pub fn command(program: &Path) -> Command {
-        let Ok(setpriv) = SETPRIV.find() else { return Command::new(program) };
+        let Some(setpriv) = program::find("setpriv") else { return Command::new(program) };
         let mut command = Command::new(setpriv);
         command.args(["--pdeathsig", "KILL", "--"]).arg(program);
         command
     }
 
-    /// Starts `command`.
+    /// Starts `command`. The children of the process are paused, resumed and killed with it.
     pub fn spawn(command: Command) -> io::Result<Self> {
         type Request = (Command, mpsc::Sender<io::Result<Child>>);
         // The kernel sends the parent-death signal when the spawning thread ends, so this thread never ends.
@@ -42,7 +45,8 @@ impl Process {
         });
         let (reply, spawned) = mpsc::channel();
         SPAWNER.send((command, reply)).map_err(io::Error::other)?;
-        Ok(Self { child: spawned.recv().map_err(io::Error::other)??, kill_signal: Signal::KILL })
+        let child = spawned.recv().map_err(io::Error::other)??;
+        Ok(Self { child, kill_signal: Signal::KILL, signals_children: true })
     }
 
     /// Returns `true` if the process is running or paused.
@@ -50,32 +54,39 @@ impl Process {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Suspends the process and its children, and waits until the process has stopped.
+    /// Suspends the process, and waits until it has stopped.
     pub fn pause(&mut self) {
-        self.signal(Signal::STOP);
+        self.broadcast(Signal::STOP);
         if self.is_alive() {
-            let events = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-            let _ = waitid(WaitId::Pid(Pid::from_child(&self.child)), events);
+            self.await_stop();
         }
     }
 
-    /// Resumes the process and its children.
+    /// Resumes the process.
     pub fn resume(&mut self) {
-        self.signal(Signal::CONT);
+        self.broadcast(Signal::CONT);
     }
 
-    /// Kills the process and its children, and waits until the process has exited.
+    /// Kills the process, and waits until it has exited.
     pub fn kill(&mut self) {
-        self.signal(self.kill_signal);
+        self.broadcast(self.kill_signal);
         self.resume();
         let _ = self.child.wait();
     }
 
-    fn signal(&mut self, signal: Signal) {
+    /// Waits until the process has stopped or exited. Returns `true` if it has stopped.
+    fn await_stop(&self) -> bool {
+        let events = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        let status = waitid(WaitId::Pid(Pid::from_child(&self.child)), events);
+        matches!(status, Ok(Some(status)) if status.stopped())
+    }
+
+    fn broadcast(&mut self, signal: Signal) {
         // The id of a reaped child may belong to another process.
         if self.is_alive() {
             let parent = Pid::from_child(&self.child);
-            for pid in [parent].into_iter().chain(children(parent)) {
+            let children = if self.signals_children { children(parent) } else { Vec::new() };
+            for pid in [parent].into_iter().chain(children) {
                 // The process may have just exited.
                 let _ = kill_process(pid, signal);
             }
