@@ -2,14 +2,16 @@
 
 use std::path::Path;
 
-use testkit::{Fleet, previous_release};
+use testkit::{Fleet, has_roster, previous_release};
 
 use crate::BULLY;
 
 /// Waits until node `id` leads, and returns its epoch.
 #[track_caller]
 fn epoch(fleet: &Fleet, client: &Path, id: u16) -> u64 {
-    let said = fleet.run(client, &format!("leader --nodes {id}={}", fleet.address(id)));
+    // A client that reads the roster also finds a leader that it was not given.
+    let line = format!("leader --nodes {id}={}", fleet.address(id));
+    let said = fleet.until(client, &line, 0, |said| said.starts_with(&format!("n{id} leads")));
     said.trim().rsplit(' ').next().and_then(|it| it.parse().ok()).expect("an epoch")
 }
 
@@ -44,7 +46,7 @@ fn node_joins_electors_that_have_no_candidates() {
 }
 
 #[test]
-fn both_releases_vote_for_each_other_and_voters_change_only_after_the_upgrade() {
+fn this_and_the_previous_release_vote_for_each_other_and_voters_change_after_the_upgrade() {
     let (Some(old), new) = (previous_release("bully"), Path::new(BULLY)) else { return };
     let mut fleet = Fleet::reserve();
     (1..=3).for_each(|id| fleet.start(&old, id, ""));
@@ -56,7 +58,9 @@ fn both_releases_vote_for_each_other_and_voters_change_only_after_the_upgrade() 
     fleet.start(&old, 3, "");
     let third = epoch(&fleet, &old, 3);
     assert!(first < second && second < third, "{first}, {second}, {third}");
-    fleet.until(new, "members forget 1", 1, |said| said.contains("n3 must be up and upgraded"));
+    if !has_roster(&old) {
+        fleet.until(new, "members forget 1", 1, |said| said.contains("n3 must be up and upgraded"));
+    }
     for id in [1, 3] {
         fleet.start(new, id, "");
     }

@@ -19,7 +19,7 @@ fn await_voters(fleet: &Fleet, count: usize) {
 }
 
 #[test]
-fn tokens_increase_through_an_upgrade_and_a_rollback() {
+fn tokens_increase_through_an_upgrade_and_a_rollback_to_the_previous_release() {
     let (Some(old), new) = (previous_release("dlock"), Path::new(DLOCK)) else { return };
     let (mut fleet, mut token) = (Fleet::reserve(), 0);
     (1..=3).for_each(|id| fleet.start(&old, id, ""));

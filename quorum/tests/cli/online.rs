@@ -7,7 +7,7 @@ use testkit::{Fleet, previous_release};
 use crate::QUORUM;
 
 #[test]
-fn both_releases_read_each_others_writes_during_an_upgrade() {
+fn this_and_the_previous_release_read_each_others_writes_during_an_upgrade() {
     let (Some(old), new) = (previous_release("quorum"), Path::new(QUORUM)) else { return };
     let mut fleet = Fleet::reserve();
     (1..=3).for_each(|id| fleet.start(&old, id, ""));
@@ -25,7 +25,7 @@ fn both_releases_read_each_others_writes_during_an_upgrade() {
             fleet.run(client, &format!("put {options} sky {value}"));
         }
     }
-    // The previous release cannot open an upgraded directory, so a node is rolled back as a lost machine.
+    // Not every earlier release can open an upgraded directory, so a node is rolled back as a lost machine.
     fleet.stop(1);
     std::fs::remove_dir_all(fleet.data(1)).expect("it exists");
     fleet.start(&old, 1, "");

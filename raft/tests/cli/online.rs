@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
 use linearizability::{Limits, Operation, Register, RegisterOp, Verdict, check};
-use testkit::{Authority, Fleet, eventually, previous_release};
+use testkit::{Authority, Fleet, eventually, has_roster, previous_release};
 
 use crate::processes::Redis;
 
@@ -98,12 +98,15 @@ fn under_load(program: &Path, procedure: impl FnOnce(&mut Fleet, &Load)) {
 
 /// Without the previous release, the test skips only the upgrade.
 #[test]
-fn cluster_is_upgraded_grows_and_shrinks_under_load() {
+fn cluster_is_upgraded_grows_and_shrinks_under_load_starting_from_the_previous_release() {
     let (old, new) = (previous_release("raft"), Path::new(RAFT));
+    let lacks_roster = old.as_deref().is_some_and(|old| !has_roster(old));
     under_load(old.as_deref().unwrap_or(new), |fleet, load| {
         let add = format!("members add 4={}", fleet.address(4));
         for id in (1..=3).filter(|_| old.is_some()) {
-            fleet.until(new, &add, 1, |said| said.contains("runs an earlier release"));
+            if lacks_roster {
+                fleet.until(new, &add, 1, |said| said.contains("runs an earlier release"));
+            }
             start(fleet, new, id, "");
             load.served_by(1..=3);
         }
@@ -127,7 +130,7 @@ fn cluster_is_upgraded_grows_and_shrinks_under_load() {
 }
 
 #[test]
-fn upgrade_is_rolled_back_under_load_with_leaders_and_clients_of_both_releases() {
+fn upgrade_is_rolled_back_to_the_previous_release_under_load_with_mixed_leaders_and_clients() {
     let (Some(old), new) = (previous_release("raft"), Path::new(RAFT)) else { return };
     under_load(&old, |fleet, load| {
         for (program, other) in [(new, &*old), (&*old, new)] {
@@ -185,7 +188,7 @@ fn forget_reports_a_node_that_was_removed_but_is_still_listed() {
 }
 
 #[test]
-fn command_without_its_role_exits_with_77_and_names_the_role() {
+fn command_without_its_role_exits_with_77_and_names_the_role_in_this_and_the_previous_release() {
     let (mut fleet, new, authority) = (Fleet::reserve(), Path::new(RAFT), Authority::new());
     let [node, ann, ops, eve] = ["n1.tests", "ann", "ops", "eve"].map(|name| {
         authority.sign(name, name, 4000);
