@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use cluster::net::{Address, Limits, Remote, Server};
 use cluster::{NoAnswer, NodeId, Port};
+use testkit::Ports;
 
 use crate::net::{LONG, ask, doors, ended, orders};
 use crate::scribe::{Answer, Ask, Config, Scribe, eventually, n};
@@ -35,13 +36,12 @@ fn answers(port: &Remote<Scribe>, node: u32) -> bool {
 /// Uses the system resolver.
 #[test]
 fn node_listens_and_is_reachable_by_host_name() {
-    let (doors, nodes) = doors(2);
-    drop(doors);
-    let nodes = nodes.iter().map(|(id, at)| (*id, address(&format!("localhost:{}", at.port()))));
-    let nodes: Vec<_> = nodes.collect();
+    let ports = Ports::reserve(2).expect("free ports");
+    let localhost = |port| address(&format!("localhost:{port}"));
+    let nodes = [(n(1), localhost(ports.first())), (n(2), localhost(ports.first() + 1))];
     let start = |(id, _): &(NodeId, Address)| {
         let builder = Server::<Scribe>::builder(orders(), *id, Config::default());
-        builder.nodes(nodes.iter().cloned()).start().expect("the addresses are free again")
+        builder.nodes(nodes.iter().cloned()).start().expect("the addresses are free")
     };
     let servers: Vec<_> = nodes.iter().map(start).collect();
     let port = Remote::builder(orders(), nodes.iter().cloned()).connect().expect("it starts");
@@ -110,10 +110,10 @@ fn all_addresses_of_a_name_are_tried() {
 /// The first request waits until an address accepts the connection, and fails quickly if every address refuses.
 #[test]
 fn node_is_reachable_if_any_of_its_addresses_works() {
-    let (mut doors, places) = doors(2);
+    let ((mut doors, mut places), closed) = (doors(1), Ports::reserve(1).expect("a free port"));
+    places.push((n(2), closed.address(0)));
     let nodes: Vec<_> = places.iter().map(named).collect();
     let _server = server(1, doors.remove(0), &nodes, two);
-    drop(doors);
     let port = remote(&nodes, two);
     assert_eq!(ask(&*port, 1, Ask::Count), Ok(Answer::Count(0)));
     assert_eq!(ask(&*port, 2, Ask::Count), Err(NoAnswer::Unreachable));
