@@ -1,6 +1,5 @@
 //! The workspace's commands: `cargo xtask <command>`.
 
-mod api;
 mod bench;
 mod check;
 mod ci;
@@ -11,17 +10,16 @@ mod exhaustive;
 mod guide;
 mod input;
 mod mutants;
-mod package;
 mod play;
 mod practice;
 mod quorum;
 mod releases;
-mod rust_versions;
 mod shell;
 mod test;
 
 use std::process::ExitCode;
 
+use checks::{api, package, rust_versions};
 use clap::{Parser, Subcommand};
 use cluster::command::fail;
 

@@ -15,14 +15,7 @@ pub(crate) use launcher::{as_from_a_shell, cargo, root};
 ///
 /// Fails if the command cannot be started or exits with an error. The error names the step.
 pub(crate) fn step(what: &str, command: &mut Command) -> anyhow::Result<()> {
-    say!("── {what}")?;
-    let start = Instant::now();
-    let status = command.status().with_context(|| format!("{what}: cannot start {command:?}"))?;
-    if !status.success() {
-        bail!("{what} failed ({status}): {command:?}");
-    }
-    say!("── {what}: ok, {:.1} s", start.elapsed().as_secs_f64())?;
-    Ok(())
+    Ok(launcher::step(what, command)?)
 }
 
 /// Like [`step`], but buffers the command's output until it exits, so that steps can run concurrently.

@@ -3,6 +3,7 @@
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::{Command, ExitCode};
+use std::time::Instant;
 
 /// Returns a cargo command that runs in the workspace root.
 pub fn cargo(args: &[&str]) -> Command {
@@ -28,6 +29,35 @@ pub fn root() -> &'static Path {
         .ancestors()
         .nth(2)
         .expect("this package is in the workspace")
+}
+
+/// Prints a line like `println!`, but returns an error if the write fails.
+#[macro_export]
+macro_rules! say {
+    ($($text:tt)+) => {{
+        use ::std::io::Write as _;
+        ::std::writeln!(::std::io::stdout().lock(), $($text)+)
+    }};
+}
+
+/// Runs `command` to completion, and prints `what` it does and how long it took.
+///
+/// # Errors
+///
+/// Fails if the command cannot be started or exits with an error. The error names the command.
+pub fn step(what: &str, command: &mut Command) -> io::Result<()> {
+    say!("── {what}")?;
+    let start = Instant::now();
+    let problem = match command.status() {
+        Ok(status) if status.success() => {
+            return say!("── {what}: ok, {:.1} s", start.elapsed().as_secs_f64());
+        }
+        Ok(status) => format!("failed ({status})"),
+        Err(error) => format!("cannot start ({error})"),
+    };
+    let words = [command.get_program()].into_iter().chain(command.get_args());
+    let line = Vec::from_iter(words.map(|word| word.to_string_lossy())).join(" ");
+    Err(io::Error::other(format!("{what} {problem}: {line}")))
 }
 
 /// The features for test builds: the patterns' binaries, which the tests run, and planted bugs. A planted bug is only

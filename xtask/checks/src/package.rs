@@ -4,13 +4,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
 use anyhow::{Context, ensure};
-use cluster::command::say;
-
-use crate::shell::{cargo, root, step};
+use launcher::{cargo, root, say, step};
 
 /// Package the crates into a directory from which they can be installed without this repository.
 #[derive(clap::Args)]
-pub(crate) struct Args {
+pub struct Args {
     /// The output directory, which is created if necessary
     folder: PathBuf,
 }
@@ -19,14 +17,15 @@ pub(crate) struct Args {
 const CRATES: [&str; 9] =
     ["cluster", "bully", "raft", "dlock", "quorum", "resp", "wal", "linearizability", "raft-test"];
 
-pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
+/// Runs the command.
+pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let raft = write(&args.folder)?;
     say!("To install a program: cargo install --locked --path {} --features cli", raft.display())?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Packages the crates and unpacks them in `folder`. Returns the directory of `raft`.
-pub(crate) fn write(folder: &Path) -> anyhow::Result<PathBuf> {
+pub fn write(folder: &Path) -> anyhow::Result<PathBuf> {
     let version = env!("CARGO_PKG_VERSION");
     let mut package = cargo(&["package", "--no-verify", "--exclude-lockfile", "--allow-dirty"]);
     package.args(CRATES.map(|name| ["--package", name]).as_flattened());

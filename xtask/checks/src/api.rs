@@ -16,11 +16,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
-use cluster::command::say;
+use launcher::{cargo, root, say, step};
 use serde_json::Value;
 
 use self::listing::Listing;
-use crate::shell::{cargo, root, step};
 
 /// The options that make rustdoc write JSON. Private items are included because private modules carry `cfg` attributes.
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format json --document-hidden-items \
@@ -28,13 +27,14 @@ const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format json --document-
 
 /// Compare the public API of the libraries with that of the last release.
 #[derive(clap::Args)]
-pub(crate) struct Args {
+pub struct Args {
     /// Record the current API as the released API. Use this only for a release, and then empty xtask/api/amendments
     #[arg(long)]
     record: bool,
 }
 
-pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
+/// Runs the command.
+pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let metadata = metadata(&["--no-deps"])?;
     let libraries: Vec<&Value> = list(&metadata["packages"]).filter(|it| is_library(it)).collect();
     let documents = document(&metadata, &libraries)?;
