@@ -45,6 +45,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     }
     for bench in chosen {
         let package = match bench {
+            "compare" => "compare",
             "locks" => "lockbench",
             "durable" => "raft",
             _ => "harness",
@@ -52,7 +53,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         let mut command = vec!["bench", "--package", package, "--bench", bench];
         if bench == "durable" {
             command.extend(["--features", "net,sqlite"]);
-        } else if args.rivals {
+        } else if args.rivals && bench != "compare" {
             command.extend(["--features", "rivals"]);
         }
         step(&format!("benchmark {bench}"), &mut cargo(&command))?;

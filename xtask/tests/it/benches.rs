@@ -8,13 +8,14 @@ fn bench(args: &[&str]) -> Output {
     command.arg("bench").args(args).env("CARGO", "echo").output().expect("it can be started")
 }
 
-/// Returns the arguments of each cargo invocation, without their common prefix.
+/// Returns the arguments of each cargo invocation, from the name of the benchmark on.
 fn asked(args: &[&str]) -> Vec<String> {
     let Output { status, stdout, stderr } = bench(args);
     assert!(status.success(), "{args:?}: {}", String::from_utf8_lossy(&stderr));
     let said = String::from_utf8(stdout).expect("it is text");
-    let asked =
-        said.lines().filter_map(|line| line.strip_prefix("bench --package harness --bench "));
+    let asked = said
+        .lines()
+        .filter_map(|line| Some(line.strip_prefix("bench --package ")?.split_once(" --bench ")?.1));
     asked.map(str::to_owned).collect()
 }
 

@@ -6,6 +6,7 @@
 
 #![allow(clippy::print_stdout)]
 
+#[path = "../../benches/common/mod.rs"]
 mod common;
 
 use std::collections::BTreeMap;
@@ -13,9 +14,9 @@ use std::time::{Duration, Instant};
 
 use cluster::Cluster;
 use criterion::{Criterion, Throughput};
-use harness::implementation::{Implementation, World};
-use harness::implementations;
-use harness::measure::Bench;
+use failures::implementation::{Implementation, World};
+use failures::implementations;
+use failures::measure::Bench;
 use raft::Raft;
 
 use crate::common::{has_flag, leader, min_median_max, simulate, table};
