@@ -7,6 +7,7 @@ pub mod encoding;
 pub mod many;
 #[cfg(feature = "net")]
 pub mod net;
+pub(crate) mod oneshot;
 mod spinner;
 pub(crate) mod store;
 pub mod threads;

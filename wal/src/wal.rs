@@ -91,9 +91,17 @@ impl<F: Files> Wal<F> {
     /// # Errors
     /// See [`OpenError`].
     pub fn open_in(
+        files: F,
+        options: Options,
+        mut visit: impl FnMut(Replay<'_>),
+    ) -> Result<(Self, Recovered), OpenError> {
+        Self::recover(files, options, &mut visit)
+    }
+
+    fn recover(
         mut files: F,
         options: Options,
-        visit: impl FnMut(Replay<'_>),
+        visit: &mut dyn FnMut(Replay<'_>),
     ) -> Result<(Self, Recovered), OpenError> {
         options.check()?;
         // Check the directory first. Locking creates a file, which must not be left behind if the open is rejected.
@@ -111,7 +119,7 @@ impl<F: Files> Wal<F> {
             let recovered = Recovered { first, next: first, ..Recovered::default() };
             Found { recovered, active, older: VecDeque::new(), floor: 1 }
         } else {
-            Recovery::new(&mut files, &options, &mut { visit }).run(&segments)?
+            Recovery::new(&mut files, &options, visit).run(&segments)?
         };
         if unfinished && !segments.is_empty() {
             files.remove(NEXT).or_failed("remove", NEXT)?;

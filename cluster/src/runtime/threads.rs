@@ -61,6 +61,7 @@ use crate::{
     NodeState, Port, RequestId, Rng, Timestamp, Unsupported,
 };
 
+use crate::runtime::oneshot;
 use crate::runtime::spinner::Spinner;
 use answers::Answers;
 use failure::{Failed, FailureNotice};
@@ -229,6 +230,7 @@ impl<N: Node> Threads<N> {
                 members: shared.members.clone(),
                 peers: shared.mailboxes.clone(),
                 links: Arc::clone(&links),
+                polled: shared.polled.clone(),
                 rng: rng.fork(0),
             };
             Host::new(host::Start {
@@ -242,7 +244,6 @@ impl<N: Node> Threads<N> {
                 waker: Arc::new(shared.mailboxes[index].clone()).into(),
                 transport: Box::new(transport),
                 notice: shared.notices[index].clone(),
-                polled: shared.polled.clone(),
                 rng,
             })
         };
@@ -272,7 +273,7 @@ impl<N: Node> Threads<N> {
     /// Returns a channel that receives every event that the nodes emit after this call.
     pub fn subscribe(&self) -> Receiver<Emitted<N::Event>> {
         let (sender, receiver) = unbounded();
-        self.shared.tell_all(|| Control::Subscribe(sender.clone()));
+        self.shared.tell_all(|| Control::Subscribe(streams::Subscription::channel(sender.clone())));
         receiver
     }
 
@@ -280,7 +281,7 @@ impl<N: Node> Threads<N> {
     /// uses bounded memory.
     pub fn events(&self) -> Events<N::Event> {
         let (events, subscription) = Events::new();
-        self.shared.tell_all(|| Control::Stream(subscription()));
+        self.shared.tell_all(|| Control::Subscribe(subscription()));
         events
     }
 
@@ -288,7 +289,7 @@ impl<N: Node> Threads<N> {
     /// is not a member is reported as down.
     pub fn leadership(&self, id: NodeId) -> LeadershipChanges {
         let (changes, subscription) = LeadershipChanges::new();
-        self.shared.tell(id, Control::Stream(subscription));
+        self.shared.tell(id, Control::Subscribe(subscription));
         changes
     }
 
@@ -318,10 +319,14 @@ impl<N: Node> Threads<N> {
 
     /// Sends a query to the host of `id` and waits for the reply. Returns `None` if `id` is not a member or has
     /// panicked.
-    fn question<T>(&self, id: NodeId, control: impl FnOnce(Sender<T>) -> Control<N>) -> Option<T> {
-        let (reply, answer) = crossbeam_channel::bounded(1);
+    fn question<T>(
+        &self,
+        id: NodeId,
+        control: impl FnOnce(oneshot::Sender<T>) -> Control<N>,
+    ) -> Option<T> {
+        let (reply, answer) = oneshot::channel();
         self.shared.tell(id, control(reply));
-        answer.recv().ok()
+        answer.recv()
     }
 
     /// Submits `requests` in order and returns their ids. This is cheaper than calling [`submit`](Cluster::submit)

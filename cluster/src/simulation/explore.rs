@@ -36,6 +36,7 @@
 //! - **Batches.** Each input is a separate batch, so the coalescing of several inputs is not explored.
 //! - A **disk** either behaves as [`Disk`] specifies, or the node crashes. A crash never loses synced records.
 
+mod boxed_property;
 mod host;
 mod property;
 mod search;
@@ -239,7 +240,7 @@ impl<N: Explorable> Model<N> {
         // An audit looks for nodes that have equal fingerprints but behave differently. The step cache would hide such
         // differences.
         let turns = if limits.audit.is_none() { StepCache::new() } else { StepCache::disabled() };
-        Ok(search(&World::new(self, property, turns), limits))
+        Ok(search(&World::new(self, Box::new(property), turns), limits))
     }
 
     /// Returns `true` if states that differ only by a permutation of the node ids can be merged.

@@ -7,6 +7,7 @@
 
 use cluster::Now;
 
+use super::progress::Progress;
 use crate::StateMachine;
 use crate::node::{Raft, RoleState};
 
@@ -23,11 +24,10 @@ impl<S: StateMachine> Raft<S> {
             return true;
         }
         leadership.spares.next_at = now.monotonic + self.config.spare_interval;
-        let (followers, mut slowest) = (&mut leadership.followers, leadership.targets.clone());
+        let followers = &mut leadership.followers;
+        let mut slowest = leadership.targets.clone();
         slowest.retain(|&place| place != self.place);
-        slowest.sort_by_key(|&it| {
-            (followers[it].matched, followers[it].round, !followers[it].is_spare)
-        });
+        sort_slowest_first(&mut slowest, followers);
         followers.iter_mut().for_each(|follower| follower.is_spare = false);
         for place in slowest {
             let remains = |other: usize| other != place && !followers[other].is_spare;
@@ -36,4 +36,9 @@ impl<S: StateMachine> Raft<S> {
         }
         false
     }
+}
+
+/// This function is not a method of `Raft`, so that the sort is not compiled again for each state machine.
+fn sort_slowest_first(places: &mut [usize], followers: &[Progress]) {
+    places.sort_by_key(|&it| (followers[it].matched, followers[it].round, !followers[it].is_spare));
 }

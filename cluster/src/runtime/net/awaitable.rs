@@ -46,6 +46,7 @@ impl<N: NetNode> Server<N> {
 
     fn add_stream(&self, subscription: Subscription<N::Event>) {
         // If the host has stopped, the subscription is dropped, which ends the stream.
-        let _ = self.server_state.intake.mailbox.send(Mail::Control(Control::Stream(subscription)));
+        let _ =
+            self.server_state.intake.mailbox.send(Mail::Control(Control::Subscribe(subscription)));
     }
 }

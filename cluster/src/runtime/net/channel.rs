@@ -3,7 +3,6 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use crossbeam_channel::{Receiver, Sender};
 use rustc_hash::FxHashMap;
 
 use super::address::Address;
@@ -16,7 +15,7 @@ use super::handshake::{Extension, Welcome};
 use super::refusal::{ConnectionError, Reason, Refused};
 use super::roster::Roster;
 use super::{NetNode, logging};
-use crate::runtime::lock;
+use crate::runtime::{lock, oneshot};
 use crate::{NoAnswer, NodeId, ReplyTo, TooLong};
 
 /// The connection to a node, and its pending requests.
@@ -39,7 +38,7 @@ enum State<N: NetNode> {
         connection: Arc<Connection>,
         under_way: FxHashMap<u64, ReplyTo<N::Response>>,
         /// The reply channels of pending gauge requests, by tag.
-        gauges: FxHashMap<u64, Sender<Vec<(String, u64)>>>,
+        gauges: FxHashMap<u64, oneshot::Sender<Vec<(String, u64)>>>,
         asked: u64,
     },
 }
@@ -99,10 +98,10 @@ impl<N: NetNode> Channel<N> {
     }
 
     /// Requests the node's gauges. Returns `None` if there is no connection.
-    pub(super) fn ask_gauges(&self) -> Option<Receiver<Vec<(String, u64)>>> {
+    pub(super) fn ask_gauges(&self) -> Option<oneshot::Receiver<Vec<(String, u64)>>> {
         let mut state = lock(&self.state);
         let State::Open { connection, gauges, asked, .. } = &mut *state else { return None };
-        let (sender, told) = crossbeam_channel::bounded(1);
+        let (sender, told) = oneshot::channel();
         *asked += 1;
         gauges.insert(*asked, sender);
         if let PushOutcome::NeedsFlush = connection.push(Kind::GaugesRequest, asked) {
@@ -197,8 +196,7 @@ impl<N: NetNode> ConnectorEvents for Channel<N> {
                 if let State::Open { gauges, .. } = &mut *lock(&self.state)
                     && let Some(sender) = gauges.remove(&tag)
                 {
-                    // The caller may have stopped waiting.
-                    let _ = sender.send(told);
+                    sender.send(told);
                 }
                 return Ok(());
             }

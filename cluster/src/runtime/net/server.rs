@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::panic::resume_unwind;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -23,8 +23,10 @@ use super::ticker::Ticker;
 use super::{NetNode, StartError};
 use crate::contract::time::after;
 use crate::runtime::call::{CallError, ConnectionErrors};
+use crate::runtime::oneshot;
 use crate::runtime::threads::Refusal;
 use crate::runtime::threads::mailbox::{Control, Mail};
+use crate::runtime::threads::streams::Subscription;
 use crate::runtime::threads::workers::WorkerPool;
 use crate::{Emitted, Fault, InvalidConfig, NoAnswer, NodeId, NodeState, ReplyTo, Unsupported};
 
@@ -114,7 +116,7 @@ impl<N: NetNode> Server<N> {
     /// Returns the same errors as [`Caller::call`](crate::call::Caller::call).
     pub fn ask(&self, request: N::Request, patience: Duration) -> Result<N::Response, CallError> {
         let begun = Instant::now();
-        let (sender, outcome) = mpsc::channel();
+        let (sender, outcome) = oneshot::channel();
         self.server_state.intake.submit(request, ReplyTo::new(Arc::new(sender), 0));
         // An answer that does not come in time counts as lost.
         let outcome = outcome.recv_timeout(patience).unwrap_or(Err(NoAnswer::Lost));
@@ -173,7 +175,8 @@ impl<N: NetNode> Server<N> {
     /// Returns a channel that receives all events that the node emits after this call.
     pub fn subscribe(&self) -> Receiver<Emitted<N::Event>> {
         let (sender, receiver) = unbounded();
-        let _ = self.server_state.intake.mailbox.send(Mail::Control(Control::Subscribe(sender)));
+        let subscribe = Control::Subscribe(Subscription::channel(sender));
+        let _ = self.server_state.intake.mailbox.send(Mail::Control(subscribe));
         receiver
     }
 

@@ -458,8 +458,6 @@ impl<N: NetNode> Builder<N> {
             waker: Arc::new(intake.mailbox.clone()).into(),
             transport: Box::new(transport),
             notice: host::FailureNotice::default(),
-            // Completions are not polled here, because each request has its own reply handle.
-            polled: unbounded().0,
             rng: Rng::from_seed(self.options.seed).fork(u64::from(self.here.get())),
         };
         let workers =

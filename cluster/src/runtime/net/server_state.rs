@@ -13,6 +13,7 @@ use super::intake::RequestIntake;
 use super::peer_table::PeerTable;
 use super::roster_keeper::RosterTask;
 use crate::NodeId;
+use crate::runtime::oneshot;
 use crate::runtime::threads::mailbox::{Control, Mail};
 
 /// The timeout for status queries. A node may be slow to reply if the disk hangs or the machine is busy.
@@ -52,17 +53,20 @@ impl<N: NetNode> ServerState<N> {
     }
 
     /// Sends a query to the node or its host. Returns `None` if the query times out or the host has stopped.
-    pub(super) fn question<T>(&self, control: impl FnOnce(Sender<T>) -> Control<N>) -> Option<T> {
+    pub(super) fn question<T>(
+        &self,
+        control: impl FnOnce(oneshot::Sender<T>) -> Control<N>,
+    ) -> Option<T> {
         self.ask(control, PATIENCE).ok()
     }
 
     /// Like `question`, but uses `patience` as the timeout and returns the cause of a failure.
     pub(super) fn ask<T>(
         &self,
-        control: impl FnOnce(Sender<T>) -> Control<N>,
+        control: impl FnOnce(oneshot::Sender<T>) -> Control<N>,
         patience: Duration,
     ) -> Result<T, RecvTimeoutError> {
-        let (reply, answer) = crossbeam_channel::bounded(1);
+        let (reply, answer) = oneshot::channel();
         let sent = self.intake.mailbox.send(Mail::Control(control(reply)));
         sent.map_err(|_| RecvTimeoutError::Disconnected)?;
         let answer = answer.recv_timeout(patience)?;

@@ -81,7 +81,7 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
     /// Returns [`OpenError::Corrupt`], with the file and byte offset, if the journal is damaged. Returns
     /// [`OpenError::Failed`] on an I/O error, or if the journal is already open in this or another process.
     pub fn open(path: impl AsRef<Path>) -> Opened<Self, R> {
-        Self::open_at(path.as_ref(), Self::options(), &[], none)
+        Self::open_at(path.as_ref(), Self::options(), &[], &mut none)
     }
 
     /// Like [`Journal::open`], but for a server. Uses smaller segments, and also watches the node metadata files in the
@@ -90,7 +90,7 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
     pub(crate) fn open_for_server(path: &Path) -> Opened<Self, R> {
         let node_files = [super::NODE_FILE, super::NODE_LOCK].map(|name| path.with_file_name(name));
         let options = Self::options().segment_bytes(SERVERS_SEGMENT).spares_max(SERVERS_SPARES);
-        Self::open_at(path, options, &node_files, none)
+        Self::open_at(path, options, &node_files, &mut none)
     }
 
     /// Like [`Journal::open`], but requires that the journal already exists.
@@ -109,21 +109,21 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
     /// Fails like [`Journal::open_existing`]. Returns [`OpenError::Corrupt`] if `mend` returns `None`.
     pub fn open_mending(
         path: impl AsRef<Path>,
-        mend: impl FnMut(&[u8]) -> Option<R>,
+        mut mend: impl FnMut(&[u8]) -> Option<R>,
     ) -> Opened<Self, R> {
         let path = path.as_ref();
         if !path.is_dir() {
             let because = format!("{} is not a directory, expected a journal", path.display());
             return Err(OpenError::Failed { because });
         }
-        Self::open_at(path, Self::options().create(false), &[], mend)
+        Self::open_at(path, Self::options().create(false), &[], &mut mend)
     }
 
     fn open_at(
         path: &Path,
         options: Options,
         also_watched: &[PathBuf],
-        mend: impl FnMut(&[u8]) -> Option<R>,
+        mend: &mut dyn FnMut(&[u8]) -> Option<R>,
     ) -> Opened<Self, R> {
         let failed = |source| OpenError::Failed {
             because: format!("cannot create {}: {source}", path.display()),
@@ -154,7 +154,7 @@ impl<R: Serialize + DeserializeOwned, F: Files> Journal<R, F> {
     /// # Errors
     /// Fails like [`Journal::open`].
     pub fn open_in(files: F, options: Options) -> Opened<Self, R> {
-        Self::recover(files, options, Path::new(""), none)
+        Self::recover(files, options, Path::new(""), &mut none)
     }
 
     /// Opens the log and decodes its records. `path` is used only in log messages, and is empty if unknown.
@@ -162,7 +162,7 @@ impl<R: Serialize + DeserializeOwned, F: Files> Journal<R, F> {
         files: F,
         options: Options,
         path: &Path,
-        mut mend: impl FnMut(&[u8]) -> Option<R>,
+        mend: &mut dyn FnMut(&[u8]) -> Option<R>,
     ) -> Opened<Self, R> {
         let mut records = Vec::new();
         let mut unreadable = None;
@@ -170,7 +170,7 @@ impl<R: Serialize + DeserializeOwned, F: Files> Journal<R, F> {
             Replay::Record { sequence, bytes } if unreadable.is_none() => match decode(bytes) {
                 Ok(record) => records.push(record),
                 // `mend` receives the record without the version byte.
-                Err(problem) => match bytes.get(1..).and_then(&mut mend) {
+                Err(problem) => match bytes.get(1..).and_then(&mut *mend) {
                     Some(record) => records.push(record),
                     None => unreadable = Some((sequence, problem)),
                 },

@@ -7,7 +7,7 @@ use std::collections::BinaryHeap;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Sender};
+use crossbeam_channel::Receiver;
 use rustc_hash::FxHashMap;
 
 use crate::{
@@ -53,8 +53,6 @@ pub(crate) struct Start<N: Node> {
     pub(crate) waker: Waker,
     pub(crate) transport: Box<dyn Transport<N>>,
     pub(crate) notice: FailureNotice,
-    /// The channel to the polling thread.
-    pub(crate) polled: Sender<Answers<N::Response>>,
     pub(crate) rng: Rng,
 }
 
@@ -497,7 +495,8 @@ impl<N: Node> Host<N> {
             // The next batch will probably have a similar size.
             let room = Vec::with_capacity(self.answers.len());
             let list = std::mem::replace(&mut self.answers, room);
-            let _ = self.setup.polled.send(Answers { at: self.true_now(), list });
+            let answers = Answers { at: self.true_now(), list };
+            self.setup.transport.answer_polled(answers);
         }
         self.setup.transport.flush();
         if self.subscribers.want_states() {

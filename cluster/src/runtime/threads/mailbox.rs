@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{SendError, Sender};
 
 use crate::contract::port::{Port, ReplyTo};
+use crate::runtime::oneshot;
 use crate::{
-    ClockFault, Damage, DiskFault, Emitted, Members, NoAnswer, Node, NodeId, NodeState, RequestId,
-    Rng,
+    ClockFault, Damage, DiskFault, Members, NoAnswer, Node, NodeId, NodeState, RequestId, Rng,
 };
 
+use super::answers::Answers;
 use super::links::{Fate, Links};
 use super::scheduler::Scheduler;
 use super::streams::Subscription;
@@ -25,6 +26,9 @@ pub(crate) trait Transport<N: Node>: Send {
 
     /// Transmits all buffered messages and responses. Called after a batch, and before the host does slow work.
     fn flush(&mut self);
+
+    /// Sends responses to the polling thread. A server has no such thread, because each request has a reply handle.
+    fn answer_polled(&mut self, _answers: Answers<N::Response>) {}
 
     /// Notes that the node has written a record.
     fn note_write(&mut self) {}
@@ -80,14 +84,13 @@ impl<N: Node> Mail<N> {
 pub(crate) type TakeGauges = Box<dyn FnOnce(Option<Vec<(&'static str, u64)>>) + Send>;
 
 pub(crate) enum Control<N: Node> {
-    Subscribe(Sender<Emitted<N::Event>>),
-    Stream(Subscription<N::Event>),
-    State(Sender<NodeState>),
+    Subscribe(Subscription<N::Event>),
+    State(oneshot::Sender<NodeState>),
     /// Passes the node's gauges to the callback.
     Gauges(TakeGauges),
-    Refusal(Sender<Option<Refusal>>),
+    Refusal(oneshot::Sender<Option<Refusal>>),
     #[cfg(feature = "net")]
-    Problem(Sender<Option<String>>),
+    Problem(oneshot::Sender<Option<String>>),
     /// Stops the node, because its disk must not be used.
     #[cfg(feature = "net")]
     Refuse(Refusal),
@@ -109,8 +112,8 @@ pub(crate) enum Control<N: Node> {
 }
 
 impl<N: Node> Control<N> {
-    pub(crate) fn gauges(reply: Sender<Option<Vec<(&'static str, u64)>>>) -> Self {
-        Self::Gauges(Box::new(move |gauges| drop(reply.send(gauges))))
+    pub(crate) fn gauges(reply: oneshot::Sender<Option<Vec<(&'static str, u64)>>>) -> Self {
+        Self::Gauges(Box::new(move |gauges| reply.send(gauges)))
     }
 }
 
@@ -245,6 +248,8 @@ pub(super) struct PeerMailboxes<N: Node> {
     pub(super) members: Members,
     pub(super) peers: Vec<Mailbox<N>>,
     pub(super) links: Arc<Links>,
+    /// The channel to the polling thread.
+    pub(super) polled: Sender<Answers<N::Response>>,
     pub(super) rng: Rng,
 }
 
@@ -271,6 +276,10 @@ impl<N: Node> Transport<N> for PeerMailboxes<N> {
     }
 
     fn flush(&mut self) {}
+
+    fn answer_polled(&mut self, answers: Answers<N::Response>) {
+        let _ = self.polled.send(answers);
+    }
 }
 
 #[cfg(test)]

@@ -84,15 +84,26 @@ impl Stream for LeadershipChanges {
     }
 }
 
-/// The sending end of a stream.
+/// Sends an event to a channel, and returns `false` if the channel is closed. The closure keeps the channel's code out of
+/// programs that never subscribe.
+type SendEvent<E> = Box<dyn Fn(Emitted<E>) -> bool + Send>;
+
+/// The sending end of a channel or a stream.
 pub(crate) enum Subscription<E> {
+    Channel(SendEvent<E>),
     Events(Arc<queue::Sender<Emitted<E>>>),
     States(queue::Sender<NodeState>),
 }
 
+impl<E: Send + 'static> Subscription<E> {
+    pub(crate) fn channel(sender: crossbeam_channel::Sender<Emitted<E>>) -> Self {
+        Self::Channel(Box::new(move |event| sender.send(event).is_ok()))
+    }
+}
+
 /// The channels and streams that one host feeds.
 pub(super) struct Subscribers<E> {
-    channels: Vec<crossbeam_channel::Sender<Emitted<E>>>,
+    channels: Vec<SendEvent<E>>,
     events: Vec<Arc<queue::Sender<Emitted<E>>>>,
     /// Each stream of states, with the state that was last sent to it.
     states: Vec<(queue::Sender<NodeState>, Option<NodeState>)>,
@@ -103,14 +114,11 @@ impl<E: Clone> Subscribers<E> {
         Self { channels: Vec::new(), events: Vec::new(), states: Vec::new() }
     }
 
-    pub(super) fn add_channel(&mut self, channel: crossbeam_channel::Sender<Emitted<E>>) {
-        self.channels.push(channel);
-    }
-
-    pub(super) fn add_stream(&mut self, subscription: Subscription<E>) {
+    pub(super) fn add(&mut self, subscription: Subscription<E>) {
         // A node that emits no events must not accumulate dropped streams.
         self.events.retain(|stream| stream.has_receiver());
         match subscription {
+            Subscription::Channel(send) => self.channels.push(send),
             Subscription::Events(stream) => self.events.push(stream),
             Subscription::States(stream) => self.states.push((stream, None)),
         }
@@ -125,7 +133,7 @@ impl<E: Clone> Subscribers<E> {
     }
 
     pub(super) fn send_event(&mut self, event: &Emitted<E>) {
-        self.channels.retain(|channel| channel.send(event.clone()).is_ok());
+        self.channels.retain(|send| send(event.clone()));
         self.events.retain(|stream| stream.has_receiver());
         self.events.iter().for_each(|stream| stream.send(event.clone()));
     }

@@ -7,17 +7,18 @@ use std::sync::Arc;
 
 use crate::{Input, NodeId, Timestamp};
 
+use super::boxed_property::BoxedProperty;
 use super::host::{Host, Said, request_id};
-use super::property::{Ended, Happened, Property, Step, View};
+use super::property::{Ended, Happened, Step, View};
 use super::search::{Broken, Space};
 use super::step_cache::{Envelope, HostStep, StepCache, StepKey};
 use super::{Clocks, Disk, Explorable, Links, Model};
 use crate::contract::fingerprint::{Fingerprint, Frame, Naming, salted};
 
 /// The state space of a model. Each path is checked by its own copy of `property`.
-pub(super) struct World<'a, N: Explorable, P> {
+pub(super) struct World<'a, N: Explorable> {
     model: &'a Model<N>,
-    property: P,
+    property: BoxedProperty<'a, N>,
     namings: Vec<Naming>,
     steps: StepCache<N>,
 }
@@ -37,7 +38,7 @@ struct Left {
 
 /// The global state of the cluster.
 #[derive(Clone)]
-pub(super) struct State<N: Explorable, P> {
+pub(super) struct State<'a, N: Explorable> {
     hosts: Vec<Arc<Host<N>>>,
     /// The messages in flight, in send order.
     flight: Vec<InFlight<N>>,
@@ -48,7 +49,7 @@ pub(super) struct State<N: Explorable, P> {
     asked: u32,
     ended: u32,
     left: Left,
-    property: P,
+    property: BoxedProperty<'a, N>,
 }
 
 /// A transition. Hosts, requests and messages are identified by their index in `hosts`, the script and `flight`.
@@ -82,8 +83,12 @@ struct Outcome<N: Explorable> {
     turn: Option<Arc<HostStep<N>>>,
 }
 
-impl<'a, N: Explorable, P: Property<N>> World<'a, N, P> {
-    pub(super) fn new(model: &'a Model<N>, property: P, steps: StepCache<N>) -> Self {
+impl<'a, N: Explorable> World<'a, N> {
+    pub(super) fn new(
+        model: &'a Model<N>,
+        property: BoxedProperty<'a, N>,
+        steps: StepCache<N>,
+    ) -> Self {
         let namings = if model.is_symmetric() {
             Naming::all(&model.members)
         } else {
@@ -132,7 +137,7 @@ impl<'a, N: Explorable, P: Property<N>> World<'a, N, P> {
         Arc::new(Envelope { from, to, body, prints })
     }
 
-    fn view<'s>(&self, state: &'s State<N, P>) -> View<'s, N> {
+    fn view<'s>(&self, state: &'s State<'a, N>) -> View<'s, N> {
         View { hosts: &state.hosts, flying: state.flight.len(), ticks: state.ticks }
     }
 }
@@ -143,13 +148,13 @@ fn plain(naming: &Naming) -> Frame<'_> {
 }
 
 // Stepping.
-impl<N: Explorable, P: Property<N>> World<'_, N, P> {
+impl<'a, N: Explorable> World<'a, N> {
     /// Executes `choice` without checking any property.
     fn step(
         &self,
-        state: &State<N, P>,
+        state: &State<'a, N>,
         choice: Choice,
-    ) -> Result<(State<N, P>, Outcome<N>), Broken> {
+    ) -> Result<(State<'a, N>, Outcome<N>), Broken> {
         let mut next = state.clone();
         let (step, acts) = match choice {
             Choice::Deliver(place) => {
@@ -217,10 +222,10 @@ impl<N: Explorable, P: Property<N>> World<'_, N, P> {
     /// cache key.
     fn turn(
         &self,
-        state: &State<N, P>,
+        state: &State<'a, N>,
         place: usize,
         input: u128,
-        act: impl FnOnce(&mut Host<N>, &mut Said<N>) -> Result<u32, Broken>,
+        act: &Action<'_, N>,
     ) -> Result<Acted<N>, Broken> {
         let before = &state.hosts[place];
         // Hosts with equal fingerprints may be at different times. With synchronized clocks, they must not share a
@@ -246,23 +251,23 @@ impl<N: Explorable, P: Property<N>> World<'_, N, P> {
         Ok((place, turn))
     }
 
-    fn receive(&self, state: &State<N, P>, envelope: &Envelope<N>) -> Result<Acted<N>, Broken> {
-        self.turn(state, envelope.to, envelope.prints[0], |host, said| {
+    fn receive(&self, state: &State<'a, N>, envelope: &Envelope<N>) -> Result<Acted<N>, Broken> {
+        self.turn(state, envelope.to, envelope.prints[0], &|host, said| {
             let (from, body) = (self.id(envelope.from), envelope.body.clone());
             host.take(Input::Message { from, body }, self.disk(), said);
             Ok(0)
         })
     }
 
-    fn sync(&self, state: &State<N, P>, place: usize) -> Result<Acted<N>, Broken> {
-        self.turn(state, place, named(1, 0), |host, said| {
+    fn sync(&self, state: &State<'a, N>, place: usize) -> Result<Acted<N>, Broken> {
+        self.turn(state, place, named(1, 0), &|host, said| {
             host.sync(self.disk(), said);
             Ok(0)
         })
     }
 
-    fn fire(&self, state: &State<N, P>, place: usize) -> Result<Acted<N>, Broken> {
-        self.turn(state, place, named(2, 0), |host, said| {
+    fn fire(&self, state: &State<'a, N>, place: usize) -> Result<Acted<N>, Broken> {
+        self.turn(state, place, named(2, 0), &|host, said| {
             host.fire(self.disk(), said);
             if self.counts_firings() {
                 host.fired = host.fired.saturating_add(1);
@@ -271,8 +276,8 @@ impl<N: Explorable, P: Property<N>> World<'_, N, P> {
         })
     }
 
-    fn ask(&self, state: &State<N, P>, request: usize, at: usize) -> Result<Acted<N>, Broken> {
-        self.turn(state, at, named(3, request), |host, said| {
+    fn ask(&self, state: &State<'a, N>, request: usize, at: usize) -> Result<Acted<N>, Broken> {
+        self.turn(state, at, named(3, request), &|host, said| {
             host.asked |= 1 << request;
             let body = self.model.script[request].request.clone();
             host.take(Input::Request { id: request_id(request), body }, self.disk(), said);
@@ -280,16 +285,16 @@ impl<N: Explorable, P: Property<N>> World<'_, N, P> {
         })
     }
 
-    fn crash(&self, state: &State<N, P>, at: usize, lucky: usize) -> Result<Acted<N>, Broken> {
-        self.turn(state, at, named(4, lucky), |host, _| Ok(host.crash(lucky)))
+    fn crash(&self, state: &State<'a, N>, at: usize, lucky: usize) -> Result<Acted<N>, Broken> {
+        self.turn(state, at, named(4, lucky), &|host, _| Ok(host.crash(lucky)))
     }
 
-    fn wipe(&self, state: &State<N, P>, place: usize) -> Result<Acted<N>, Broken> {
-        self.turn(state, place, named(6, 0), |host, _| Ok(host.wipe()))
+    fn wipe(&self, state: &State<'a, N>, place: usize) -> Result<Acted<N>, Broken> {
+        self.turn(state, place, named(6, 0), &|host, _| Ok(host.wipe()))
     }
 
-    fn restart(&self, state: &State<N, P>, place: usize) -> Result<Acted<N>, Broken> {
-        self.turn(state, place, named(5, 0), |host, said| {
+    fn restart(&self, state: &State<'a, N>, place: usize) -> Result<Acted<N>, Broken> {
+        self.turn(state, place, named(5, 0), &|host, said| {
             let now = self.is_timed().then_some(state.now);
             let (config, members) = (&self.model.config, &self.model.members);
             host.boot(config, members, now, self.disk(), said)?;
@@ -298,7 +303,7 @@ impl<N: Explorable, P: Property<N>> World<'_, N, P> {
     }
 
     /// Advances time to the next timer deadline.
-    fn tick(&self, state: &mut State<N, P>) {
+    fn tick(&self, state: &mut State<'a, N>) {
         let next = state.hosts.iter().filter_map(|host| host.deadline()).min();
         self.advance(state, next.expect("checked by the choice"));
         state.ticks += 1;
@@ -315,7 +320,7 @@ impl<N: Explorable, P: Property<N>> World<'_, N, P> {
     }
 
     /// Advances all clocks to `at`, unless they are already past that time.
-    fn advance(&self, state: &mut State<N, P>, at: Timestamp) {
+    fn advance(&self, state: &mut State<'a, N>, at: Timestamp) {
         state.now = state.now.max(at);
         for place in 0..state.hosts.len() {
             let mut host = (*state.hosts[place]).clone();
@@ -333,7 +338,7 @@ impl<N: Explorable, P: Property<N>> World<'_, N, P> {
     }
 
     /// Checks the property against the result of a step.
-    fn judge(&self, state: &mut State<N, P>, outcome: &Outcome<N>) -> Result<(), Broken> {
+    fn judge(&self, state: &mut State<'a, N>, outcome: &Outcome<N>) -> Result<(), Broken> {
         let (ended, events) = match &outcome.turn {
             Some(turn) => (turn.ended.as_slice(), turn.events.as_slice()),
             None => (&[][..], &[][..]),
@@ -344,6 +349,9 @@ impl<N: Explorable, P: Property<N>> World<'_, N, P> {
     }
 }
 
+/// Changes a host, and returns the bit set of the requests that the host lost.
+type Action<'f, N> = dyn Fn(&mut Host<N>, &mut Said<N>) -> Result<u32, Broken> + 'f;
+
 /// The index of the host that acted, and its transition.
 type Acted<N> = (usize, Arc<HostStep<N>>);
 
@@ -352,11 +360,11 @@ fn named(kind: u64, detail: usize) -> u128 {
     salted(u128::from(kind), detail as u64 + 1)
 }
 
-impl<N: Explorable, P: Property<N>> Space for World<'_, N, P> {
-    type State = State<N, P>;
+impl<'a, N: Explorable> Space for World<'a, N> {
+    type State = State<'a, N>;
     type Choice = Choice;
 
-    fn start(&self) -> Result<State<N, P>, Broken> {
+    fn start(&self) -> Result<State<'a, N>, Broken> {
         let bounds = &self.model.bounds;
         let firings = match bounds.clocks {
             Clocks::Free { firings, .. } => firings,
@@ -405,7 +413,7 @@ impl<N: Explorable, P: Property<N>> Space for World<'_, N, P> {
         Ok(state)
     }
 
-    fn choices(&self, state: &State<N, P>) -> Vec<Choice> {
+    fn choices(&self, state: &State<'a, N>) -> Vec<Choice> {
         let mut choices = Vec::with_capacity(32);
         let arriving = self.arriving(state);
         let is_up = |&place: &usize| state.hosts[state.flight[place].0.to].node().is_some();
@@ -426,13 +434,13 @@ impl<N: Explorable, P: Property<N>> Space for World<'_, N, P> {
         choices
     }
 
-    fn take(&self, state: &State<N, P>, choice: &Choice) -> Result<State<N, P>, Broken> {
+    fn take(&self, state: &State<'a, N>, choice: &Choice) -> Result<State<'a, N>, Broken> {
         let (mut next, outcome) = self.step(state, *choice)?;
         self.judge(&mut next, &outcome)?;
         Ok(next)
     }
 
-    fn fingerprint(&self, state: &State<N, P>) -> u128 {
+    fn fingerprint(&self, state: &State<'a, N>) -> u128 {
         let prints = self.namings.iter().enumerate().map(|(number, naming)| {
             let rest = Fingerprint::of(|into| {
                 use std::hash::Hash;
@@ -455,11 +463,11 @@ impl<N: Explorable, P: Property<N>> Space for World<'_, N, P> {
         prints.min().expect("at least the plain naming")
     }
 
-    fn end(&self, state: &State<N, P>) -> Result<(), Broken> {
+    fn end(&self, state: &State<'a, N>) -> Result<(), Broken> {
         state.property.end(&self.view(state))
     }
 
-    fn describe(&self, state: &State<N, P>, choice: &Choice) -> String {
+    fn describe(&self, state: &State<'a, N>, choice: &Choice) -> String {
         let envelope = |place: usize| {
             let (envelope, _) = &state.flight[place];
             let (from, to) = (self.id(envelope.from), self.id(envelope.to));

@@ -103,7 +103,13 @@ impl Space {
 
 /// Runs `f` on a temporary thread, because a thread that enters a namespace stays there.
 fn aside<T: Send>(f: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
-    thread::scope(|scope| scope.spawn(f).join()).unwrap_or_else(|panic| resume_unwind(panic))
+    fn run_on_thread(task: Box<dyn FnOnce() + Send + '_>) {
+        thread::scope(|scope| scope.spawn(task).join())
+            .unwrap_or_else(|panic| resume_unwind(panic));
+    }
+    let mut result = None;
+    run_on_thread(Box::new(|| result = Some(f())));
+    result.expect("the thread has finished")
 }
 
 fn path(held: &File) -> String {

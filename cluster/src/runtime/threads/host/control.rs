@@ -12,22 +12,15 @@ use crate::runtime::threads::scheduler::Until;
 impl<N: Node> Host<N> {
     pub(super) fn obey(&mut self, now: Now, control: Control<N>) -> Then {
         match control {
-            Control::Subscribe(channel) => self.subscribers.add_channel(channel),
-            Control::Stream(subscription) => self.subscribers.add_stream(subscription),
-            Control::State(reply) => {
-                let _ = reply.send(self.state(now));
-            }
+            Control::Subscribe(subscription) => self.subscribers.add(subscription),
+            Control::State(reply) => reply.send(self.state(now)),
             Control::Gauges(tell) => {
                 let node = self.node.as_ref().filter(|_| !self.paused);
                 tell(node.map(N::gauges));
             }
-            Control::Refusal(reply) => {
-                let _ = reply.send(self.setup.notice.refusal());
-            }
+            Control::Refusal(reply) => reply.send(self.setup.notice.refusal()),
             #[cfg(feature = "net")]
-            Control::Problem(reply) => {
-                let _ = reply.send(self.node.as_ref().and_then(N::problem));
-            }
+            Control::Problem(reply) => reply.send(self.node.as_ref().and_then(N::problem)),
             #[cfg(feature = "net")]
             Control::Refuse(refusal) => {
                 self.setup.notice.set_refusal(Some(refusal));

@@ -2,11 +2,11 @@
 
 use super::{Choice, InFlight, State, World};
 use crate::simulation::explore::host::Host;
-use crate::simulation::explore::{Clocks, Explorable, Links, Property};
+use crate::simulation::explore::{Clocks, Explorable, Links};
 
-impl<N: Explorable, P: Property<N>> World<'_, N, P> {
+impl<'a, N: Explorable> World<'a, N> {
     /// Returns the indexes of the messages that can be delivered next, without duplicates.
-    pub(super) fn arriving(&self, state: &State<N, P>) -> Vec<usize> {
+    pub(super) fn arriving(&self, state: &State<'a, N>) -> Vec<usize> {
         let flight = &state.flight;
         let is_first = |place: usize| {
             let (envelope, age) = &flight[place];
@@ -19,7 +19,7 @@ impl<N: Explorable, P: Property<N>> World<'_, N, P> {
         (0..flight.len()).filter(|&place| is_first(place)).collect()
     }
 
-    pub(super) fn may_ask(&self, state: &State<N, P>, request: usize) -> bool {
+    pub(super) fn may_ask(&self, state: &State<'a, N>, request: usize) -> bool {
         let ask = &self.model.script[request];
         state.asked & 1 << request == 0
             && ask.after.is_none_or(|before| state.ended & 1 << before != 0)
@@ -27,14 +27,14 @@ impl<N: Explorable, P: Property<N>> World<'_, N, P> {
     }
 
     /// Returns `true` if faults may still be injected.
-    fn has_faults(&self, state: &State<N, P>) -> bool {
+    fn has_faults(&self, state: &State<'a, N>) -> bool {
         match self.model.bounds.clocks {
             Clocks::Free { .. } => true,
             Clocks::Alike { faults_before, .. } => state.ticks < faults_before,
         }
     }
 
-    pub(super) fn fire_choices(&self, state: &State<N, P>, into: &mut Vec<Choice>) {
+    pub(super) fn fire_choices(&self, state: &State<'a, N>, into: &mut Vec<Choice>) {
         let hosts = state.hosts.iter().enumerate();
         match self.model.bounds.clocks {
             Clocks::Free { firings_each, .. } => {
@@ -66,7 +66,7 @@ impl<N: Explorable, P: Property<N>> World<'_, N, P> {
 
     pub(super) fn fault_choices(
         &self,
-        state: &State<N, P>,
+        state: &State<'a, N>,
         arriving: &[usize],
         into: &mut Vec<Choice>,
     ) {

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use super::{Choice, InFlight, State, World};
 use crate::NodeId;
 use crate::simulation::explore::host::Host;
-use crate::simulation::explore::{Broken, Explorable, OpeningStep, Property, Space};
+use crate::simulation::explore::{Broken, Explorable, OpeningStep, Space};
 
-impl<N: Explorable, P: Property<N>> World<'_, N, P> {
-    fn perform(&self, state: &mut State<N, P>, choice: Choice) -> Result<(), Broken> {
+impl<'a, N: Explorable> World<'a, N> {
+    fn perform(&self, state: &mut State<'a, N>, choice: Choice) -> Result<(), Broken> {
         *state = self.take(state, &choice)?;
         Ok(())
     }
@@ -16,7 +16,7 @@ impl<N: Explorable, P: Property<N>> World<'_, N, P> {
     /// Executes a step of the opening. A sync or delivery with nothing pending is skipped.
     pub(super) fn perform_step(
         &self,
-        state: &mut State<N, P>,
+        state: &mut State<'a, N>,
         step: OpeningStep,
     ) -> Result<(), Broken> {
         let place = |node: NodeId| self.model.members.index_of(node).expect("checked by explore");
@@ -57,7 +57,7 @@ impl<N: Explorable, P: Property<N>> World<'_, N, P> {
     }
 
     /// Syncs every disk and delivers every message until the cluster is quiescent.
-    fn settle(&self, state: &mut State<N, P>) -> Result<(), Broken> {
+    fn settle(&self, state: &mut State<'a, N>) -> Result<(), Broken> {
         const PATIENCE: usize = 10_000;
         for _ in 0..PATIENCE {
             let unsynced = |host: &Arc<Host<N>>| host.node().is_some() && host.unsynced() > 0;
