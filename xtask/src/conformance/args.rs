@@ -5,11 +5,13 @@ use std::path::PathBuf;
 use anyhow::{bail, ensure};
 use clap::builder::PossibleValuesParser;
 use failures::drills;
-use failures::implementation::World;
+use failures::implementation::{Implementation, World};
 use failures::implementations::RIVALS;
 use failures::scenario::Scenario;
 use failures::suite::SPAN_NET;
 
+/// The first round runs one in this many seeds.
+pub(super) const FIRST_ROUND: u64 = 50;
 /// The maximum size of a scenario file or a `--mutants` file.
 pub(super) const MEBIBYTES_MAX: u64 = 4;
 /// The names of the backends of `dlock::connect`. They are available with the `backends` feature.
@@ -53,6 +55,11 @@ pub(crate) struct Args {
     /// The number of seeds per implementation and simulated scenario [default: 200; fewer for some variants of quorum]
     #[arg(long, value_parser = integer::<1, 1_000_000>)]
     pub(super) seeds: Option<u64>,
+    /// Run this percentage of each implementation's default number of seeds
+    #[arg(long, value_name = "PERCENT", default_value_t = 100, value_parser = integer::<1, 100_000>, conflicts_with_all = [
+        "seeds", "seed", "scenario_file", "drill", "quick",
+    ])]
+    seeds_percent: u64,
     /// Stop after the first round: every scenario in the simulator with a few seeds, and no drills
     #[arg(long, conflicts_with_all = ["seeds", "seed", "scenario_file", "drill", "world"])]
     pub(super) quick: bool,
@@ -110,6 +117,12 @@ pub(crate) struct Args {
 }
 
 impl Args {
+    /// Returns the number of seeds with which `implementation` runs each simulated scenario.
+    pub(super) fn seeds_of(&self, implementation: &Implementation) -> u64 {
+        let percent = if self.quick { 100 / FIRST_ROUND } else { self.seeds_percent };
+        self.seeds.unwrap_or((implementation.seeds() * percent).div_ceil(100))
+    }
+
     /// Returns `true` if the arguments select backends. Fails if another argument does not apply to backends.
     pub(super) fn selects_backends(&self) -> anyhow::Result<bool> {
         let is_backend = |name: &String| BACKENDS.contains(&name.as_str());
@@ -127,6 +140,7 @@ impl Args {
             ("rivals", self.rivals),
             ("drill", !self.drill.is_empty()),
             ("seeds", self.seeds.is_some()),
+            ("seeds-percent", self.seeds_percent != 100),
             ("quick", self.quick),
             ("nodes", self.nodes.is_some()),
             ("scenario-time-net", u128::from(self.scenario_time_net) != SPAN_NET.as_millis()),

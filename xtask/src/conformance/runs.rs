@@ -7,40 +7,33 @@ use failures::report;
 use failures::run::NoRun;
 use failures::suite::{self, Cell, Rounds, Selection};
 
+use super::args::{Args, FIRST_ROUND};
 use super::progress::Progress;
 
-/// The first round runs one in this many seeds.
-const FIRST_ROUND: u64 = 50;
-/// The same fraction for each later round.
+/// Each round after the first runs one in this many seeds.
 const LATER_ROUNDS: [u64; 2] = [5, 1];
 /// The minimum number of simulated runs for which preliminary results are printed.
 const PRELIMINARY_RUNS_MIN: u64 = 5_000;
 
-/// Executes the runs of `selection`. If `has_own_seeds` is set, each implementation uses its default number of seeds.
-/// If `is_quick` is set, only the first round of simulations runs.
+/// Executes the runs of `selection`.
 ///
 /// Clusters on the `threads` runtime mostly sleep, so they run concurrently with the later rounds. Clusters of processes
 /// run afterwards, with the machine to themselves.
-pub(super) fn all(
-    selection: &Selection,
-    has_own_seeds: bool,
-    is_quick: bool,
-) -> Result<Vec<Cell>, NoRun> {
+pub(super) fn all(selection: &Selection, args: &Args) -> Result<Vec<Cell>, NoRun> {
     let only = |world: World| {
         let worlds = selection.worlds.iter().copied().filter(|&it| it == world).collect();
         Selection { worlds, ..selection.clone() }
     };
     let simulation = |one: &Implementation| {
         let first = selection.seeds.start;
-        let count = if is_quick { one.seeds().div_ceil(FIRST_ROUND) } else { one.seeds() };
-        let seeds = if has_own_seeds { first..first + count } else { selection.seeds.clone() };
+        let seeds = first..first + args.seeds_of(one);
         Selection { implementations: vec![one.clone()], seeds, ..only(World::Sim) }
     };
     let simulations: Vec<_> = selection.implementations.iter().map(simulation).collect();
     let [threads, processes] = [World::Threads, World::Net].map(only);
     let simulated_runs: u64 = simulations.iter().map(suite::runs).sum();
     let progress = Progress::new(simulated_runs + suite::runs(&threads) + suite::runs(&processes));
-    let has_rounds = has_own_seeds && !is_quick && simulated_runs >= PRELIMINARY_RUNS_MIN;
+    let has_rounds = args.seeds.is_none() && !args.quick && simulated_runs >= PRELIMINARY_RUNS_MIN;
     let failed = |cell: &Cell| {
         if has_rounds {
             progress.note(report::broken(slice::from_ref(cell)).trim());

@@ -82,8 +82,7 @@ pub(super) fn select(args: &Args) -> anyhow::Result<Selection> {
             }
         }
     }
-    let usual = implementations.iter().map(Implementation::seeds).max();
-    let seeds = args.seeds.or(usual).unwrap_or(0);
+    let seeds = implementations.iter().map(|it| args.seeds_of(it)).max().unwrap_or(0);
     Ok(Selection {
         implementations,
         scenarios,

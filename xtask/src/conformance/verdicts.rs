@@ -23,7 +23,7 @@ pub(super) fn judge(
     killed: &[Killed],
 ) -> anyhow::Result<ExitCode> {
     let start = Instant::now();
-    let cells = runs::all(selection, args.seeds.is_none(), args.quick)?;
+    let cells = runs::all(selection, args)?;
     let has_drills = !args.quick && args.scenario.is_empty() && args.nodes.is_none();
     let drilled = if has_drills { drills::run(args, selection) } else { Vec::new() };
     // Write the files before printing, so that they exist even if stdout is a closed pipe.
@@ -124,9 +124,8 @@ fn format_totals(cells: &[Cell], took: Duration) -> (String, u64) {
 /// must be reached.
 fn is_full(args: &Args, selection: &Selection) -> bool {
     let simulated = selection.worlds.contains(&World::Sim);
-    let enough = |one: &Implementation| args.seeds.is_none_or(|seeds| seeds >= one.seeds());
+    let enough = |one: &Implementation| args.seeds_of(one) >= one.seeds();
     args.scenario.is_empty()
-        && !args.quick
         && args.nodes.is_none()
         && simulated
         && selection.implementations.iter().all(enough)
