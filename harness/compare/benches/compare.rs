@@ -13,6 +13,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use cluster::Cluster;
+use comfy_table::ContentArrangement;
+use comfy_table::presets::UTF8_FULL;
 use criterion::{Criterion, Throughput};
 use failures::implementation::{Implementation, World};
 use failures::implementations;
@@ -25,6 +27,9 @@ use crate::common::{has_flag, leader, min_median_max, simulate, table};
 const NODES: usize = 5;
 /// The names of the compared patterns.
 const PATTERNS: [&str; 4] = ["bully", "raft", "dlock", "quorum"];
+
+/// The width of the table, in columns.
+const WIDTH: u16 = 110;
 
 /// The samples in seconds per unit of work, by row and implementation.
 type Results = BTreeMap<&'static str, BTreeMap<&'static str, Vec<f64>>>;
@@ -183,12 +188,22 @@ fn load(seed: u64, requests: u64, in_flight: usize) -> u64 {
     sim.events()
 }
 
+/// Formats a time with three significant digits.
+fn time(seconds: f64) -> String {
+    let decimals = 2 - (seconds.log10().floor() as i32).rem_euclid(3) as usize;
+    format!("{:.decimals$?}", Duration::from_secs_f64(seconds))
+}
+
 /// Prints the median and range for each row and pattern, and the fastest pattern of each row.
 fn print_results(results: Results) {
     if results.is_empty() {
         return;
     }
-    let mut table = table(["median (min–max)"].into_iter().chain(PATTERNS).chain(["winner"]));
+    let mut table = table(["median\nmin–max"].into_iter().chain(PATTERNS).chain(["winner"]));
+    table
+        .load_style(UTF8_FULL)
+        .set_content_arrangement(ContentArrangement::Dynamic)
+        .set_width(WIDTH);
     for (name, mut row) in results {
         let mut cells = vec![name.to_owned()];
         let mut best: Option<(&str, f64)> = None;
@@ -198,8 +213,7 @@ fn print_results(results: Results) {
                 continue;
             };
             let [low, median, high] = min_median_max(samples);
-            let time = Duration::from_secs_f64;
-            cells.push(format!("{:.2?} ({:.2?}–{:.2?})", time(median), time(low), time(high)));
+            cells.push(format!("{}\n{}–{}", time(median), time(low), time(high)));
             if best.is_none_or(|(_, least)| median < least) {
                 best = Some((pattern, median));
             }
@@ -208,7 +222,7 @@ fn print_results(results: Results) {
         table.add_row(cells);
     }
     println!(
-        "{NODES} nodes, one client; time for one unit of work: bully returns the leader (and replicates \
+        "{NODES} nodes, one client; time for one unit of work:\nbully returns the leader (and replicates \
          nothing), raft and quorum write, dlock grants a lock\n{table}"
     );
 }
