@@ -48,6 +48,7 @@ mod replication;
 mod retention;
 mod safety;
 mod scripts;
+#[cfg(feature = "sqlite")]
 mod service;
 mod sessions;
 mod sim_cluster;
