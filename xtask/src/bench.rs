@@ -3,8 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::bail;
-
-use crate::shell::{cargo, step};
+use launcher::{cargo, step};
 
 /// Run the benchmarks.
 ///

@@ -18,7 +18,7 @@ use std::process::ExitCode;
 use anyhow::{Context, bail};
 
 use crate::input;
-use crate::shell::again_with;
+use crate::rebuild::again_with;
 
 pub(crate) use args::Args;
 

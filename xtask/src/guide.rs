@@ -23,10 +23,10 @@ use std::process::ExitCode;
 use anyhow::bail;
 use clap::builder::PossibleValuesParser;
 use cluster::command::{print, say};
+use launcher::root;
 
 use crate::input;
 use crate::quorum;
-use crate::shell::root;
 use pages::Update;
 use pictures::Picture;
 

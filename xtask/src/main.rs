@@ -2,9 +2,7 @@
 
 mod bench;
 mod check;
-mod ci;
 mod conformance;
-mod demos;
 #[cfg_attr(not(feature = "search"), path = "no_exhaustive.rs")]
 mod exhaustive;
 mod guide;
@@ -13,13 +11,11 @@ mod mutants;
 mod play;
 mod practice;
 mod quorum;
-mod releases;
-mod shell;
+mod rebuild;
 mod test;
 
 use std::process::ExitCode;
 
-use checks::{api, package, rust_versions};
 use clap::{Parser, Subcommand};
 use cluster::command::fail;
 
@@ -58,12 +54,8 @@ enum Command {
     Quorum(quorum::Args),
     /// Run all demos in sequence.
     Demos,
-    /// Package the crates into a directory from which they can be installed without this repository.
-    Package(package::Args),
-    /// Compare the public API of the libraries with that of the last release.
-    Api(api::Args),
-    /// Run all checks that a change must pass: formatting, lints, docs, tests, demos, conformance.
-    Ci,
+    #[command(flatten)]
+    Checks(checks::Command),
 }
 
 /// Exits with 0 on success, with 1 if a claim was violated or a history failed its check, and with 2 if the command
@@ -89,9 +81,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Guide(args) => guide::run(&args),
         Command::Practice(args) => practice::run(&args),
         Command::Quorum(args) => quorum::run(&args),
-        Command::Demos => demos::run(),
-        Command::Package(args) => package::run(&args),
-        Command::Api(args) => api::run(&args),
-        Command::Ci => ci::run(),
+        Command::Demos => Ok(launcher::demos::run()?),
+        Command::Checks(command) => command.run(),
     }
 }

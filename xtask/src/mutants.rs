@@ -20,7 +20,7 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args) -> anyhow::Result<std::process::ExitCode> {
     // Only the build with the `mutants` feature reads these arguments.
     let Args { filter: _, scan: _, json: _ } = args;
-    crate::shell::again_with("mutants")
+    crate::rebuild::again_with("mutants")
 }
 
 #[cfg(feature = "mutants")]

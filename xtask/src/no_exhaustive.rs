@@ -9,5 +9,5 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(_: &Args) -> anyhow::Result<std::process::ExitCode> {
-    crate::shell::again_with("search")
+    crate::rebuild::again_with("search")
 }

@@ -51,7 +51,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
 /// Reruns this command in a build with the `browser` feature, which can write the static page.
 #[cfg(not(feature = "browser"))]
 pub(crate) fn write(_dir: &Path, _site: &Path) -> anyhow::Result<ExitCode> {
-    crate::shell::again_with("browser")
+    crate::rebuild::again_with("browser")
 }
 
 /// Fails with installation instructions if the WebAssembly target is missing.

@@ -10,9 +10,9 @@ use anyhow::{Context, bail};
 use clap::builder::PossibleValuesParser;
 use cluster::command::say;
 use failures::scenario::Scenario;
+use launcher::root;
 use teaching::practice::{self, Exercise, PATIENCE, Program, Trial};
 
-use crate::shell::root;
 use start::Language;
 
 /// The value of `--scenario` that selects the scripted rules of an exercise.

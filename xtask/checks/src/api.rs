@@ -20,26 +20,30 @@ use launcher::{cargo, root, say, step};
 use serde_json::Value;
 
 use self::listing::Listing;
+use crate::metadata::{list, metadata, text};
 
 /// The options that make rustdoc write JSON. Private items are included because private modules carry `cfg` attributes.
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format json --document-hidden-items \
                              --document-private-items --cap-lints allow";
 
 /// Compare the public API of the libraries with that of the last release.
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 pub struct Args {
     /// Record the current API as the released API. Use this only for a release, and then empty xtask/api/amendments
     #[arg(long)]
     record: bool,
 }
 
-/// Runs the command.
-pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let metadata = metadata(&["--no-deps"])?;
-    let libraries: Vec<&Value> = list(&metadata["packages"]).filter(|it| is_library(it)).collect();
+    let mut libraries: Vec<&Value> =
+        list(&metadata["packages"]).filter(|it| is_library(it)).collect();
     let documents = document(&metadata, &libraries)?;
+    // `publish` is null unless the package is private. A private package has no API, except through re-exports.
+    libraries.retain(|package| package["publish"].is_null());
+    let is_public = |name: &str| libraries.iter().any(|it| crate_name(it) == name);
     let released = if args.record { Listing::default() } else { read_released()? };
-    let mut current = listing::of(&documents, &released)?;
+    let mut current = listing::of(&documents, is_public, &released)?;
     current.add_features(&libraries);
     current.remove_implied_features(&libraries);
     if args.record {
@@ -61,29 +65,12 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
-/// Runs `cargo metadata` with `options` and returns its parsed output.
-pub(crate) fn metadata(options: &[&str]) -> anyhow::Result<Value> {
-    let output = cargo(&["metadata", "--format-version", "1"]).args(options).output();
-    let output = output.context("cannot start cargo")?;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "cargo metadata failed: {errors}");
-    serde_json::from_slice(&output.stdout).context("the output of cargo metadata")
-}
-
-/// Returns the elements of a JSON array, or an empty iterator if `value` is not an array.
-pub(crate) fn list(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
-}
-
-/// Returns the content of a JSON string, or `""` if `value` is not a string.
-pub(crate) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
 fn is_library(package: &Value) -> bool {
-    // `publish` is null unless the package is private to the workspace.
-    package["publish"].is_null()
-        && list(&package["targets"]).any(|target| list(&target["kind"]).any(|kind| kind == "lib"))
+    list(&package["targets"]).any(|target| list(&target["kind"]).any(|kind| kind == "lib"))
+}
+
+fn crate_name(package: &Value) -> String {
+    text(&package["name"]).replace('-', "_")
 }
 
 fn folder() -> PathBuf {
@@ -97,12 +84,12 @@ fn read(path: &Path) -> anyhow::Result<String> {
 /// Runs rustdoc, and returns its JSON for each library.
 fn document(metadata: &Value, libraries: &[&Value]) -> anyhow::Result<Vec<Value>> {
     let mut doc = cargo(&["doc", "--quiet", "--lib", "--no-deps", "--all-features"]);
-    doc.args(["--workspace", "--exclude", "xtask"]);
+    doc.args(["--workspace"]);
     doc.env("RUSTDOC", folder().join("rustdoc")).env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
     step("the API as JSON", &mut doc)?;
     let output = Path::new(text(&metadata["target_directory"])).join("doc");
     let parse = |library: &&Value| {
-        let path = output.join(format!("{}.json", text(&library["name"]).replace('-', "_")));
+        let path = output.join(format!("{}.json", crate_name(library)));
         serde_json::from_str(&read(&path)?).with_context(|| path.display().to_string())
     };
     libraries.iter().map(parse).collect()

@@ -17,15 +17,14 @@ pub struct Args {
 const CRATES: [&str; 9] =
     ["cluster", "bully", "raft", "dlock", "quorum", "resp", "wal", "linearizability", "raft-test"];
 
-/// Runs the command.
-pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let raft = write(&args.folder)?;
     say!("To install a program: cargo install --locked --path {} --features cli", raft.display())?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Packages the crates and unpacks them in `folder`. Returns the directory of `raft`.
-pub fn write(folder: &Path) -> anyhow::Result<PathBuf> {
+pub(crate) fn write(folder: &Path) -> anyhow::Result<PathBuf> {
     let version = env!("CARGO_PKG_VERSION");
     let mut package = cargo(&["package", "--no-verify", "--exclude-lockfile", "--allow-dirty"]);
     package.args(CRATES.map(|name| ["--package", name]).as_flattened());

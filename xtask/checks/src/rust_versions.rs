@@ -7,10 +7,10 @@ use anyhow::{Context, ensure};
 use launcher::say;
 use serde_json::Value;
 
-use crate::api::{list, metadata, text};
+use crate::metadata::{list, metadata, text};
 
 /// Fails if a crate, with all its features enabled, has a dependency with a higher `rust-version` than its own.
-pub fn check() -> anyhow::Result<()> {
+pub(crate) fn check() -> anyhow::Result<()> {
     let host = Command::new("rustc").args(["--print", "host-tuple"]).output();
     let host = String::from_utf8(host.context("cannot start rustc")?.stdout)?;
     let problems = problems(&metadata(&["--all-features", "--filter-platform", host.trim()])?);

@@ -11,10 +11,10 @@ use failures::implementation::World;
 use failures::report;
 use failures::scenario::Scenario;
 use failures::suite::{Cell, SPAN, SPAN_NET, SPAN_REAL, Selection};
+use launcher::root;
 
 use super::args::{Args, is_selected};
 use super::verdicts::{failure_headline, write_files};
-use crate::shell::root;
 
 const PAGE: &str = "docs/backends.md";
 

@@ -13,7 +13,7 @@ use super::args::{Args, MEBIBYTES_MAX};
 use super::replay::{print_case, print_report};
 use super::selection;
 use crate::input;
-use crate::shell::again_with;
+use crate::rebuild::again_with;
 
 /// Runs a scenario file on the selected implementations, or by default on the implementation that the file names.
 pub(super) fn replay_file(args: &Args, path: &Path) -> anyhow::Result<ExitCode> {

@@ -5,9 +5,10 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 
 use anyhow::Context;
+use launcher::{root, step};
 
 use crate::play;
-use crate::shell::{again_with, root, step};
+use crate::rebuild::again_with;
 
 /// The output directory. It is not an argument, because mdBook deletes everything in it.
 const SITE: &str = "target/site";

@@ -6,11 +6,11 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use cluster::command::say;
+use launcher::{cargo, root, step};
 use teaching::play::{Engine, WORKER, page};
 use wasm_bindgen_cli_support::Bindgen;
 
 use super::TARGET;
-use crate::shell::{cargo, root, step};
 
 /// Writes the page and its assets to `dir`. `site` is the directory to serve, which is or contains `dir`.
 pub(crate) fn write(dir: &Path, site: &Path) -> anyhow::Result<ExitCode> {

@@ -34,7 +34,7 @@ fn dead(page: &Path, target: &str) -> Option<String> {
 
 fn all_pages() -> Vec<PathBuf> {
     let mut all = pages(&root().join("docs"));
-    all.extend(["README.md", "ARCHITECTURE.md"].map(|name| root().join(name)));
+    all.extend(["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"].map(|name| root().join(name)));
     all
 }
 

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::names::{Export, Features, Item, Names, shorten, tagged};
 use super::render::{Renderer, around, joined, sorted};
-use super::{list, text};
+use crate::metadata::{list, text};
 
 /// The oldest rustdoc JSON format that is known to produce the same listing. Rust 1.95 writes this version.
 const FORMAT_MIN: u64 = 57;
@@ -60,7 +60,12 @@ impl Listing {
     pub(super) fn lines_of(&self, name: &str) -> String {
         let mut lines = String::new();
         for (fact, features) in &self.facts {
-            if fact.split([':', '/', ' ']).next() == Some(name) {
+            // Features belong to the package, and items to its crate.
+            if fact
+                .split([':', '/', ' '])
+                .next()
+                .is_some_and(|it| it == name || it == name.replace('-', "_"))
+            {
                 let features = around(NEEDS, &sorted(features.iter().cloned(), " "), "]");
                 let _ = writeln!(lines, "{fact}{features}");
             }
@@ -124,14 +129,19 @@ impl Listing {
     }
 }
 
-/// Lists the API of the crates that `documents` describe. Items keep the names that they have in `released`.
-pub(super) fn of(documents: &[Value], released: &Listing) -> anyhow::Result<Listing> {
+/// Lists the API of the public crates in `documents`. Items keep the names that they have in `released`.
+pub(super) fn of(
+    documents: &[Value],
+    is_public: impl Fn(&str) -> bool,
+    released: &Listing,
+) -> anyhow::Result<Listing> {
     for format in documents.iter().map(|document| &document["format_version"]) {
         let is_known = format.as_u64() >= Some(FORMAT_MIN);
         ensure!(is_known, "rustdoc writes JSON of version {format}; use Rust 1.95 or later");
     }
     let is_name = |rest: &str| !rest.starts_with("is ") && rest != "re-exported";
-    let names = Names::new(documents, |path| released.after(&format!("{path} ")).any(is_name));
+    let names =
+        Names::new(documents, is_public, |path| released.after(&format!("{path} ")).any(is_name));
     let mut lister = Lister { names: &names, listing: Listing::default() };
     for (definition, export) in names.exports() {
         lister.export(definition, export);

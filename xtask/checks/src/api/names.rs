@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::{list, text};
+use crate::metadata::{list, text};
 
 /// A set of Cargo features, each written as `package/feature`.
 pub(super) type Features = BTreeSet<String>;
@@ -102,11 +102,16 @@ pub(super) struct Names<'a> {
 
 impl<'a> Names<'a> {
     /// Finds all public paths. If an item has several, a path for which `was_released` returns `true` is preferred.
-    pub(super) fn new(documents: &'a [Value], was_released: impl Fn(&str) -> bool) -> Self {
+    pub(super) fn new(
+        documents: &'a [Value],
+        is_public: impl Fn(&str) -> bool,
+        was_released: impl Fn(&str) -> bool,
+    ) -> Self {
         let items = documents.iter().flat_map(Item::all);
         let definitions = items.filter_map(|it| Some((key(it.document, &it.json["id"])?, it)));
         let mut names = Self { definitions: definitions.collect(), exports: BTreeMap::new() };
-        for root in documents.iter().filter_map(|it| Item::find(it, &it["root"])) {
+        let roots = documents.iter().filter_map(|it| Item::find(it, &it["root"]));
+        for root in roots.filter(|root| is_public(root.name())) {
             names.add(root.document, &root.json["id"], root.name(), Features::new(), 0);
         }
         for Export { item, paths } in names.exports.values_mut() {

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::names::{Names, tagged};
-use super::{list, text};
+use crate::metadata::{list, text};
 
 /// A renderer for the types in a single crate's JSON.
 #[derive(Clone, Copy)]

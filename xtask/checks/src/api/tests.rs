@@ -36,7 +36,7 @@ fn list(source: &str, released: &Listing) -> Listing {
     rustdoc.stdin.take().expect("piped").write_all(source.as_bytes()).expect("rustdoc reads");
     let output = rustdoc.wait_with_output().expect("rustdoc ends");
     let document = serde_json::from_slice(&output.stdout).expect("the source compiles");
-    let mut listing = listing::of(&[document], released).expect("a known format");
+    let mut listing = listing::of(&[document], |_| true, released).expect("a known format");
     listing.add_features(&[&json!({"name": "lib", "features": {"net": [], "tls": ["net"]}})]);
     listing
 }
@@ -146,4 +146,10 @@ fn amended_api_listing_entry_is_checked_in_its_new_form() {
     let count = |current| compare::breaks(&released, &Listing::parse(current)).len();
     assert_eq!([count("lib::f fn(impl Into<u8>)"), count("")], [0, 1]);
     assert!(released.amend("- lib::g fn()").is_err());
+}
+
+#[test]
+fn package_with_a_hyphen_is_recorded_with_its_features_and_items() {
+    let own = "raft-test/net feature\nraft_test::Check struct\n";
+    assert_eq!(Listing::parse(&format!("raft module\n{own}")).lines_of("raft-test"), own);
 }

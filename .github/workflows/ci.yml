@@ -1,0 +1,28 @@
+name: CI
+
+on:
+  pull_request:
+  push:
+    branches: [main]
+
+permissions:
+  contents: read
+
+jobs:
+  check:
+    name: ${{ matrix.name }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - name: lints
+            only: format,clippy,features,scripts,dependencies,docs,api
+          - name: tests
+            only: test
+          - name: conformance
+            only: threads,simulation,fresh-seeds
+          - name: engines and releases
+            only: backends,programs,archives
+    uses: ./.github/workflows/steps.yml
+    with:
+      arguments: --only ${{ matrix.only }}

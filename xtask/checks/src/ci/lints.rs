@@ -1,0 +1,79 @@
+//! The steps that check the source without running it.
+
+use launcher::{cargo, step};
+
+use super::builds::{Builds, PATTERNS, command, installed};
+use crate::rust_versions;
+
+/// The playground's JavaScript that has type annotations.
+const PANELS: &str = "harness/teaching/src/play/page/panels";
+
+pub(super) fn format(_: &Builds) -> anyhow::Result<()> {
+    Ok(step("rustfmt", &mut cargo(&["fmt", "--all", "--check"]))?)
+}
+
+fn run_clippy(selection: &str, rustc_args: &[&str]) -> anyhow::Result<()> {
+    let mut clippy = cargo(&["clippy", "--quiet", "--locked"]);
+    clippy.args(selection.split(' ')).args(["--", "-Dwarnings"]).args(rustc_args);
+    Ok(step(&format!("clippy {selection}"), &mut clippy)?)
+}
+
+pub(super) fn clippy(_: &Builds) -> anyhow::Result<()> {
+    // `--all-targets` would omit the benchmarks that run only when named.
+    run_clippy("--workspace --all-features --lib --bins --tests --examples --bench *", &[])
+}
+
+pub(super) fn features(builds: &Builds) -> anyhow::Result<()> {
+    run_clippy("-p xtask --no-default-features", &[])?;
+    run_clippy("-p raft --no-default-features", &[])?;
+    run_clippy("-p cluster --no-default-features --features net", &[])?;
+    let libraries = format!("-p cluster -p {}", PATTERNS.join(" -p "));
+    run_clippy(&libraries, &["--cfg=cluster_no_simulator"])?;
+    if builds.is_full {
+        run_clippy("--workspace --exclude rivals --lib --bins", &[])?;
+        // Each library's examples must build with only that library's own features.
+        for package in PATTERNS {
+            let check = ["check", "--quiet", "--package", package, "--examples"];
+            step(&format!("{package} alone"), &mut cargo(&check))?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn scripts(_: &Builds) -> anyhow::Result<()> {
+    let lua = ["--quiet", "--no-color", "--std", "lua51"];
+    step("luacheck raft", command("luacheck").args(lua).arg("raft/src"))?;
+    let globals = ["--read-globals", "redis", "KEYS", "ARGV"];
+    step("luacheck dlock", command("luacheck").args(lua).arg("dlock/src").args(globals))?;
+
+    let mut sql = command("python3");
+    sql.env("PYTHONPATH", installed("python")?).args(["-m", "sqlfluff", "lint", "dlock/src"]);
+    // The excluded rules limit lines to 80 columns, and forbid column names such as `name`.
+    step("sqlfluff", sql.args(["--dialect", "postgres", "--exclude-rules", "LT05,RF04"]))?;
+
+    let modules = installed("node_modules")?;
+    let mut eslint = command(modules.join(".bin/eslint"));
+    eslint.args(["--max-warnings", "0", "-c", &format!("{PANELS}/eslint.config.cjs"), PANELS]);
+    step("eslint", eslint.env("NODE_PATH", &modules))?;
+    step("tsc", command(modules.join(".bin/tsc")).args(["-p", PANELS]))?;
+
+    step(
+        "shellcheck",
+        command("shellcheck").args(["xtask/api/rustdoc", ".ci/install", ".ci/run"]),
+    )?;
+    Ok(step("actionlint", &mut command(installed("conda/bin/actionlint")?))?)
+}
+
+pub(super) fn dependencies(_: &Builds) -> anyhow::Result<()> {
+    let mut deny = command(installed("conda/bin/cargo-deny")?);
+    step(
+        "cargo-deny",
+        deny.args(["--workspace", "--locked", "check", "licenses", "sources", "bans"]),
+    )?;
+    rust_versions::check()
+}
+
+pub(super) fn docs(_: &Builds) -> anyhow::Result<()> {
+    let mut docs = cargo(&["doc", "--quiet", "--workspace", "--no-deps", "--all-features"]);
+    Ok(step("rustdoc", docs.env("RUSTDOCFLAGS", "--deny warnings"))?)
+}
