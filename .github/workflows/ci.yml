@@ -16,7 +16,7 @@ jobs:
       matrix:
         include:
           - name: lints
-            only: format,clippy,features,scripts,dependencies,docs,api
+            only: format,clippy,scripts,dependencies,docs,api
           - name: tests
             only: test
           - name: conformance

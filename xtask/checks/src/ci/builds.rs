@@ -47,12 +47,17 @@ impl Builds {
         Ok(Self { is_full, target: text(&metadata(&["--no-deps"])?["target_directory"]).into() })
     }
 
+    /// Returns the build that satisfies `need`. The default steps run the suite in the test build, because an
+    /// optimised build would take longer than their runs.
+    pub(super) fn provider(&self, need: Build) -> Build {
+        if need == Build::Suite && !self.is_full { Build::Tests } else { need }
+    }
+
     pub(super) fn build(&self, build: Build) -> anyhow::Result<()> {
         let mut command = match build {
             Build::Suite => {
-                let features = if self.is_full { "default,mutants,browser" } else { "" };
                 let mut build = cargo(&["build", "--package", "xtask", "--profile", "xtask"]);
-                build.args(["--no-default-features", "--features", features]);
+                build.args(["--features", "mutants,browser"]);
                 build
             }
             Build::Release(commit) => {
@@ -98,9 +103,12 @@ impl Builds {
         self.target.join(commit).join("target/debug")
     }
 
-    /// Returns the program of [`Build::Suite`].
+    /// Returns the program that runs the suite.
     pub(super) fn suite(&self) -> PathBuf {
-        self.target.join("xtask/xtask")
+        match self.provider(Build::Suite) {
+            Build::Suite => self.target.join("xtask/xtask"),
+            _ => self.programs().join("xtask"),
+        }
     }
 }
 

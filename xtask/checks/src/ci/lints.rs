@@ -23,19 +23,17 @@ pub(super) fn clippy(_: &Builds) -> anyhow::Result<()> {
     run_clippy("--workspace --all-features --lib --bins --tests --examples --bench *", &[])
 }
 
-pub(super) fn features(builds: &Builds) -> anyhow::Result<()> {
+pub(super) fn features(_: &Builds) -> anyhow::Result<()> {
     run_clippy("-p xtask --no-default-features", &[])?;
     run_clippy("-p raft --no-default-features", &[])?;
     run_clippy("-p cluster --no-default-features --features net", &[])?;
     let libraries = format!("-p cluster -p {}", PATTERNS.join(" -p "));
     run_clippy(&libraries, &["--cfg=cluster_no_simulator"])?;
-    if builds.is_full {
-        run_clippy("--workspace --exclude rivals --lib --bins", &[])?;
-        // Each library's examples must build with only that library's own features.
-        for package in PATTERNS {
-            let check = ["check", "--quiet", "--package", package, "--examples"];
-            step(&format!("{package} alone"), &mut cargo(&check))?;
-        }
+    run_clippy("--workspace --exclude rivals --lib --bins", &[])?;
+    // Each library's examples must build with only that library's own features.
+    for package in PATTERNS {
+        let check = ["check", "--quiet", "--package", package, "--examples"];
+        step(&format!("{package} alone"), &mut cargo(&check))?;
     }
     Ok(())
 }

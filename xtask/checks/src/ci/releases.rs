@@ -48,10 +48,13 @@ pub(super) fn archives(builds: &Builds) -> anyhow::Result<()> {
 }
 
 pub(super) fn upgrades(builds: &Builds) -> anyhow::Result<()> {
-    let mut test = builds.cargo_test();
-    test.args(TARGETS).args(["--no-fail-fast", "previous_release"]);
-    test.env("PREVIOUS_RELEASE_BIN", builds.programs_of(OLDEST_ROLLING));
-    Ok(step(&format!("upgrades from {OLDEST_ROLLING}"), &mut test)?)
+    for release in [PREVIOUS, OLDEST_ROLLING] {
+        let mut test = builds.cargo_test();
+        test.args(TARGETS).args(["--no-fail-fast", "previous_release"]);
+        test.env("PREVIOUS_RELEASE_BIN", builds.programs_of(release));
+        step(&format!("upgrades from {release}"), &mut test)?;
+    }
+    Ok(())
 }
 
 /// Returns the directory [`DATA`], or prints a notice if it is missing and not required.

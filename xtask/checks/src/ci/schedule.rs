@@ -18,11 +18,12 @@ struct Outcome {
 }
 
 impl Outcome {
-    fn of(name: String, work: impl FnOnce() -> anyhow::Result<()>) -> Self {
+    fn of(name: String, log: fn(&str), work: impl FnOnce() -> anyhow::Result<()>) -> Self {
         let start = Instant::now();
-        let result = say!("══ {name}").map_err(Into::into).and_then(|()| work());
+        log(&name);
+        let result = work();
         if let Err(error) = &result {
-            let _ = say!("══ {name} FAILED: {error:#}");
+            log(&format!("{name} FAILED: {error:#}"));
         }
         Self { name, time: start.elapsed(), result }
     }
@@ -35,7 +36,7 @@ impl Outcome {
 /// Runs `steps` and the builds that they need, and prints a table of times.
 pub(super) fn run(steps: &[&Step], builds: &Builds) -> anyhow::Result<()> {
     let start = Instant::now();
-    let outcomes = execute(steps, builds);
+    let outcomes = execute(steps, builds, |line| drop(say!("══ {line}")));
     say!("\n{:<24}{:>7}  result", "step", "min:s")?;
     for it in &outcomes {
         say!(
@@ -49,16 +50,21 @@ pub(super) fn run(steps: &[&Step], builds: &Builds) -> anyhow::Result<()> {
         say!("{:<24}{:>7}  not run", step.name, "")?;
     }
     say!("{:<24}{:>7}", "elapsed", minutes(start.elapsed()))?;
+    verdict(outcomes)
+}
+
+/// Fails with the errors of all failed outcomes.
+fn verdict(outcomes: Vec<Outcome>) -> anyhow::Result<()> {
     let failure = |it: Outcome| Some(format!("{}: {:#}", it.name, it.result.err()?));
     let failures: Vec<_> = outcomes.into_iter().filter_map(failure).collect();
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
     Ok(())
 }
 
-fn execute(steps: &[&Step], builds: &Builds) -> Vec<Outcome> {
+fn execute(steps: &[&Step], builds: &Builds, log: fn(&str)) -> Vec<Outcome> {
     let run = |kind| {
         let steps = steps.iter().filter(move |step| step.kind == kind);
-        steps.map(|step| Outcome::of(step.name.to_owned(), || (step.run)(builds)))
+        steps.map(|step| Outcome::of(step.name.to_owned(), log, || (step.run)(builds)))
     };
     let mut outcomes = Vec::new();
     for outcome in run(Kind::First) {
@@ -68,8 +74,9 @@ fn execute(steps: &[&Step], builds: &Builds) -> Vec<Outcome> {
         }
     }
 
-    let needed: BTreeSet<Build> = steps.iter().flat_map(|step| step.needs).copied().collect();
-    let build = |it: &Build| Outcome::of(format!("(build {it})"), || builds.build(*it));
+    let needed: BTreeSet<Build> =
+        steps.iter().flat_map(|step| step.needs).map(|need| builds.provider(*need)).collect();
+    let build = |it: &Build| Outcome::of(format!("(build {it})"), log, || builds.build(*it));
     let (checked, built) = concurrently(run(Kind::Static), needed.iter().map(build));
     let is_built = built.iter().all(Outcome::passed);
     outcomes.extend(checked.into_iter().chain(built));
@@ -108,7 +115,7 @@ mod tests {
 
     fn error_of(steps: &[&Step]) -> String {
         let builds = Builds::new(false).expect("cargo reports the target directory");
-        run(steps, &builds).expect_err("a step fails").to_string()
+        verdict(execute(steps, &builds, |_| {})).expect_err("a step fails").to_string()
     }
 
     #[test]

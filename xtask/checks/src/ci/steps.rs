@@ -37,13 +37,6 @@ pub(super) const DEFAULT: &[Step] = &[
         run: lints::clippy,
     },
     Step {
-        name: "features",
-        summary: "Clippy on the builds that omit features",
-        kind: Kind::Static,
-        needs: &[],
-        run: lints::features,
-    },
-    Step {
         name: "scripts",
         summary: "the linters of other languages",
         kind: Kind::Static,
@@ -74,9 +67,9 @@ pub(super) const DEFAULT: &[Step] = &[
     },
     Step {
         name: "test",
-        summary: "cargo xtask test, with real engines and rolling upgrades",
+        summary: "cargo xtask test, with real engines",
         kind: Kind::RealTime,
-        needs: &[Build::Tests, Build::Release(PREVIOUS)],
+        needs: &[Build::Tests],
         run: testing::test,
     },
     Step {
@@ -119,6 +112,13 @@ pub(super) const DEFAULT: &[Step] = &[
 /// The steps that `--full` adds.
 pub(super) const FULL: &[Step] = &[
     Step {
+        name: "features",
+        summary: "Clippy on the builds that omit features",
+        kind: Kind::Static,
+        needs: &[],
+        run: lints::features,
+    },
+    Step {
         name: "oldest-rust",
         summary: "cargo check with the oldest supported Rust",
         kind: Kind::Static,
@@ -148,9 +148,9 @@ pub(super) const FULL: &[Step] = &[
     },
     Step {
         name: "upgrades",
-        summary: "rolling upgrades from the oldest release that supports them",
+        summary: "rolling upgrades from earlier releases",
         kind: Kind::RealTime,
-        needs: &[Build::Tests, Build::Release(OLDEST_ROLLING)],
+        needs: &[Build::Tests, Build::Release(PREVIOUS), Build::Release(OLDEST_ROLLING)],
         run: releases::upgrades,
     },
     Step {

@@ -24,7 +24,7 @@ fn run_in_background(builds: &Builds, args: &str) -> anyhow::Result<()> {
 }
 
 pub(super) fn simulation(builds: &Builds) -> anyhow::Result<()> {
-    let extent = if builds.is_full { "--report target/report" } else { "--seeds-percent 25" };
+    let extent = if builds.is_full { "--report target/report" } else { "--seeds-percent 10" };
     run_in_background(builds, &format!("conformance --world sim {extent}"))
 }
 

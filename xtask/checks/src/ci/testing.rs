@@ -3,11 +3,10 @@
 use launcher::{cargo, step};
 
 use super::builds::Builds;
-use super::releases::PREVIOUS;
 
 pub(super) fn test(builds: &Builds) -> anyhow::Result<()> {
     let mut test = cargo(&["xtask", "test", if builds.is_full { "--all" } else { "--engines" }]);
-    Ok(step("cargo xtask test", test.env("PREVIOUS_RELEASE_BIN", builds.programs_of(PREVIOUS)))?)
+    Ok(step("cargo xtask test", &mut test)?)
 }
 
 /// Checks only that the benchmarks run, so the programs of the test build are sufficient.
