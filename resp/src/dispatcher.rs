@@ -206,7 +206,7 @@ impl Dispatcher {
                         rest
                     }
                     _ => {
-                        let what = format_args!("Syntax error in HELLO option '{}'", shown(option));
+                        let what = format!("Syntax error in HELLO option '{}'", shown(option));
                         return Err(Reply::err(what));
                     }
                 };

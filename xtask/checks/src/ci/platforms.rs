@@ -30,7 +30,7 @@ fn with_rust(builds: &Builds, version: &str, program: PathBuf) -> anyhow::Result
 
 pub(super) fn oldest_rust(builds: &Builds) -> anyhow::Result<()> {
     let mut check = with_rust(builds, OLDEST, "cargo".into())?;
-    check.args(["check", "--quiet", "--locked", "--all-features"]);
+    check.args(["check", "--quiet", "--locked", "--keep-going", "--all-features"]);
     for package in list(&metadata(&["--no-deps"])?["packages"]) {
         if package["rust_version"] == OLDEST && package["publish"].is_null() {
             check.args(["--package", text(&package["name"])]);
