@@ -1,6 +1,6 @@
 //! Per-connection consistency levels, and their behaviour when nodes are down.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::process::{Command, Stdio};
 
 use testkit::eventually;
@@ -116,6 +116,8 @@ fn oversized_reply_is_rejected() {
 #[cfg(target_os = "linux")] // reads /proc
 #[test]
 fn pipeline_replies_use_bounded_memory() {
+    use std::io::Read;
+
     const COUNT: usize = 300;
     let nodes = Nodes::serving(PATIENT);
     let long = "x".repeat(1 << 20);
