@@ -13,6 +13,7 @@ mod core;
 mod counter;
 mod departure;
 mod durable;
+mod earlier_names;
 mod ended;
 mod evidence;
 mod flow;

@@ -32,48 +32,87 @@ impl Form {
     }
 }
 
-/// A state machine that stores each command in the form `holds` and returns it in the form `returns`. The empty state
-/// always round-trips.
+/// `Flat` cannot be serialized, and `Vague` cannot be deserialized.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
+enum Word {
+    Plain(u64),
+    Flat(Flattened),
+    Vague(Untagged),
+}
+
+impl Word {
+    fn unreadable() -> [Self; 2] {
+        let flat = Flattened { numbers: BTreeMap::from([("n".into(), 1)]) };
+        [Self::Flat(flat), Self::Vague(Untagged::Number(1))]
+    }
+}
+
+/// A state machine that counts its commands. It stores each count in the form `holds` and returns it in the form
+/// `returns`. The empty state always round-trips.
+///
+/// The tests share this type because each state machine compiles its own copy of the node and the runtime.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Seen {
-    values: Vec<Word>,
+    counts: Vec<Word>,
     holds: Form,
     returns: Form,
 }
 
+#[derive(Clone, Debug, Hash, Serialize, Deserialize)]
+enum Query {
+    Count,
+    Echo(Word),
+    /// Returns the unreadable word with this index.
+    Unreadable(usize),
+}
+
+impl Seen {
+    fn new(holds: Form, returns: Form) -> Self {
+        Self { counts: Vec::new(), holds, returns }
+    }
+}
+
 impl StateMachine for Seen {
-    type Command = u64;
+    type Command = Put;
     type Output = Word;
-    type Query = ();
-    type Answer = usize;
+    type Query = Query;
+    type Answer = Word;
     type Snapshot = Image<Self>;
 
-    fn apply(&mut self, _: LogIndex, value: &u64) -> Word {
-        self.values.push(self.holds.of(*value));
-        self.returns.of(*value)
+    fn apply(&mut self, _: LogIndex, command: &Put) -> Word {
+        let earlier = self.counts.len() as u64;
+        self.counts.push(self.holds.of(earlier));
+        match command {
+            Put::ReturnUnreadable(which) => self.query(&Query::Unreadable(*which)),
+            _ => self.returns.of(earlier),
+        }
     }
 
-    fn query(&self, (): &()) -> usize {
-        self.values.len()
+    fn query(&self, query: &Query) -> Word {
+        match query {
+            Query::Count => Word::Plain(self.counts.len() as u64),
+            Query::Echo(word) => word.clone(),
+            Query::Unreadable(which) => Word::unreadable()[*which].clone(),
+        }
     }
 }
 
 /// Writes enough commands for several snapshots, restarts the node, and checks that no command was lost.
 #[track_caller]
 fn check(holds: Form, returns: Form, is_readable: bool) {
-    let machine = Seen { values: Vec::new(), holds, returns };
+    let machine = Seen::new(holds, returns);
     let builder = Group::builder(machine).nodes(1).config(|config| config.with_snapshot_every(5));
     let mut group = builder.start().expect("the machine is empty");
     let (seen, node) = (group.handle(), NodeId::new(1));
-    for value in 0..20 {
-        seen.write(value).wait().expect("call succeeds");
+    for _ in 0..20 {
+        seen.write(plain()).wait().expect("call succeeds");
     }
     let status = seen.status(node).wait().expect("node is up");
     assert_eq!(status.gauge("snapshots unreadable") == 0, is_readable, "{status:?}");
     for fault in [Fault::Crash { node }, Fault::Restart { node }] {
         group.cluster().inject(&fault).expect("accepted");
     }
-    assert_eq!(seen.read(()).wait(), Ok(20));
+    assert_eq!(seen.read(Query::Count).wait(), Ok(Word::Plain(20)));
 }
 
 #[test]
@@ -87,10 +126,12 @@ fn unreadable_snapshot_does_not_compact_the_log() {
     check(Form::Plain, Form::FlatFrom(7), false);
 }
 
-/// Every variant except `Plain` can fail to round-trip, each for a different reason.
+/// Every variant after `ReturnUnreadable` can fail to round-trip, each for a different reason.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
 enum Put {
     Plain(String),
+    /// Returns the unreadable word with this index.
+    ReturnUnreadable(usize),
     Partial {
         key: String,
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -120,24 +161,8 @@ struct OneWay {
     written_only: u64,
 }
 
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct Count(u64);
-
-impl StateMachine for Count {
-    type Command = Put;
-    type Output = u64;
-    type Query = ();
-    type Answer = u64;
-    type Snapshot = Image<Self>;
-
-    fn apply(&mut self, _: LogIndex, _: &Put) -> u64 {
-        self.0 += 1;
-        self.0
-    }
-
-    fn query(&self, (): &()) -> u64 {
-        self.0
-    }
+fn plain() -> Put {
+    Put::Plain("sky".into())
 }
 
 fn partial(note: Option<&str>, length: usize) -> Put {
@@ -168,61 +193,23 @@ fn check_refused<T: std::fmt::Debug>(outcome: Result<T, CallError>, attribute: &
 #[test]
 fn unreadable_command_is_rejected_without_effect() {
     let directory = tempfile::tempdir().expect("a directory");
-    let start = || Group::builder(Count(0)).directory(directory.path()).start().expect("start");
+    let machine = || Seen::new(Form::Plain, Form::Plain);
+    let start = || Group::builder(machine()).directory(directory.path()).start().expect("start");
     let mut group = start();
     let count = group.handle();
     // This handle treats the nodes as if they were remote.
     let remote = Handle::over(group.cluster().port());
-    assert_eq!(count.write(Put::Plain("first".into())).wait(), Ok(1));
-    assert_eq!(count.write(partial(Some("filled"), 1)).wait(), Ok(2));
+    assert_eq!(count.write(plain()).wait(), Ok(Word::Plain(0)));
+    assert_eq!(count.write(partial(Some("filled"), 1)).wait(), Ok(Word::Plain(1)));
     for (command, attribute) in unreadable() {
         check_refused(count.write(command.clone()).wait(), attribute);
         check_refused(count.write_sessionless(command.clone()).wait(), attribute);
         check_refused(remote.write(command).wait(), attribute);
     }
-    assert_eq!(count.write(partial(Some("filled"), 1)).wait(), Ok(3));
+    assert_eq!(count.write(partial(Some("filled"), 1)).wait(), Ok(Word::Plain(2)));
     drop(remote);
     group.shutdown();
-    assert_eq!(start().handle().read(()).wait(), Ok(3));
-}
-
-/// A state machine that echoes its queries. A command's output is the answer to the corresponding query.
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct Echo;
-
-/// `Flat` cannot be serialized, and `Vague` cannot be deserialized.
-#[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
-enum Word {
-    Plain(u64),
-    Flat(Flattened),
-    Vague(Untagged),
-}
-
-impl Word {
-    fn unreadable() -> [Self; 2] {
-        let flat = Flattened { numbers: BTreeMap::from([("n".into(), 1)]) };
-        [Self::Flat(flat), Self::Vague(Untagged::Number(1))]
-    }
-}
-
-/// The plain numbers 0 and 1 are answered with an unreadable `Word`.
-impl StateMachine for Echo {
-    type Command = u64;
-    type Output = Word;
-    type Query = Word;
-    type Answer = Word;
-    type Snapshot = Image<Self>;
-
-    fn apply(&mut self, _: LogIndex, which: &u64) -> Word {
-        self.query(&Word::Plain(*which))
-    }
-
-    fn query(&self, query: &Word) -> Word {
-        match query {
-            Word::Plain(which @ 0..2) => Word::unreadable()[*which as usize].clone(),
-            other => other.clone(),
-        }
-    }
+    assert_eq!(start().handle().read(Query::Count).wait(), Ok(Word::Plain(3)));
 }
 
 /// Over the network, only the affected call fails. The connection and its other calls continue.
@@ -230,30 +217,32 @@ impl StateMachine for Echo {
 fn unreadable_query_or_answer_fails_without_closing_the_connection() {
     let (node, listener) = listen(1);
     let cluster = || ClusterId::new("echo").expect("a name");
-    let config = Config::new(Echo).with_voters([NodeId::new(1)]);
-    let builder = Server::<Raft<Echo>>::builder(cluster(), NodeId::new(1), config);
+    let config = Config::new(Seen::new(Form::Plain, Form::Plain)).with_voters([NodeId::new(1)]);
+    let builder = Server::<Raft<Seen>>::builder(cluster(), NodeId::new(1), config);
     let _server = builder.nodes([node]).listener(listener).start().expect("start");
-    let port = Remote::<Raft<Echo>>::builder(cluster(), [node]).connect().expect("start");
+    let port = Remote::<Raft<Seen>>::builder(cluster(), [node]).connect().expect("start");
     let handle = Handle::over(port.clone());
-    assert_eq!(handle.read(Word::Plain(7)).wait(), Ok(Word::Plain(7)));
+    assert_eq!(handle.read(Query::Echo(Word::Plain(7))).wait(), Ok(Word::Plain(7)));
 
-    let asked = Word::unreadable().into_iter().chain([Word::Plain(0), Word::Plain(1)]);
-    for query in asked {
+    let asked = Word::unreadable().map(Query::Echo).into_iter();
+    for query in asked.chain([0, 1].map(Query::Unreadable)) {
         let error = handle.read(query.clone()).wait().expect_err("it cannot be read");
         let text = error.to_string();
+        let name = if let Query::Echo(_) = query { "Query`" } else { "Word`" };
         assert!(
-            error.is_without_effect() && text.contains("unreadable::Word`"),
+            error.is_without_effect() && text.contains(&format!("unreadable::{name}")),
             "{query:?}: {text}"
         );
         assert_eq!(port.obstacle(NodeId::new(1)), None, "{query:?}: the connection is gone");
     }
     for which in 0..2 {
-        let error = handle.write(which).wait().expect_err("its output cannot be read");
+        let error = handle.write(Put::ReturnUnreadable(which)).wait();
+        let error = error.expect_err("its output cannot be read");
         let is_told = matches!(error, CallError::AnswerTooLarge { bytes: usize::MAX, .. });
         assert!(is_told && !error.is_without_effect(), "{error}");
         assert_eq!(port.obstacle(NodeId::new(1)), None, "the connection is gone");
     }
-    assert_eq!(handle.write(7).wait(), Ok(Word::Plain(7)));
+    assert_eq!(handle.write(plain()).wait(), Ok(Word::Plain(2)));
 }
 
 #[test]

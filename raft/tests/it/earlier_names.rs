@@ -7,23 +7,9 @@ use std::time::Duration;
 use raft::cluster::Members;
 use raft::cluster::call::{Heard, Question, RetryDecision, RoutedRequest};
 use raft::cluster::threads::{Options, Threads};
-use raft::{Config, Image, LogIndex, MemberStatus, Raft, Reply, Request, StateMachine};
-use serde::{Deserialize, Serialize};
+use raft::{Config, MemberStatus, Raft, Reply, Request};
 
-#[derive(Clone, Serialize, Deserialize)]
-struct Idle;
-
-impl StateMachine for Idle {
-    type Command = ();
-    type Output = ();
-    type Query = ();
-    type Answer = ();
-    type Snapshot = Image<Self>;
-
-    fn apply(&mut self, _: LogIndex, (): &()) {}
-
-    fn query(&self, (): &()) {}
-}
+use crate::journal::Journal;
 
 #[test]
 fn variants_can_be_imported_through_a_deprecated_enum_name() {
@@ -34,20 +20,24 @@ fn variants_can_be_imported_through_a_deprecated_enum_name() {
 #[test]
 fn routed_request_accepts_the_deprecated_and_the_current_retry_decision_type() {
     let members = Members::first(3).expect("members");
-    let cluster = Threads::<Raft<Idle>>::start(Config::new(Idle), members, Options::default());
+    let cluster = Threads::<Raft<Journal>>::start(
+        Config::new(Journal::default()),
+        members,
+        Options::default(),
+    );
     let cluster = cluster.expect("start");
     let (timeout, silence_max) = (Duration::from_secs(60), Some(Duration::from_secs(1)));
-    let earlier: Question<Raft<Idle>> = Question {
+    let earlier: Question<Raft<Journal>> = Question {
         request: Request::Read(()),
         timeout,
         silence_max,
-        heard: |response| match Heard::by_redirection::<Raft<Idle>>(response) {
+        heard: |response| match Heard::by_redirection::<Raft<Journal>>(response) {
             Heard::Elsewhere(to) => Heard::Elsewhere(to),
             Heard::Answer if response.is_ok() => Heard::Answer,
             Heard::Answer | Heard::Unable | Heard::Doubt => Heard::Doubt,
         },
     };
-    let heard = |response: &raft::Response<Idle>| match response {
+    let heard = |response: &raft::Response<Journal>| match response {
         Ok(_) => RetryDecision::Done(()),
         Err(_) => RetryDecision::Redirect(None),
     };
@@ -55,7 +45,7 @@ fn routed_request_accepts_the_deprecated_and_the_current_retry_decision_type() {
     let mixed = Question { request: Request::Read(()), timeout, silence_max, heard };
     let caller = cluster.caller();
     for call in [caller.send(earlier), caller.send(later), caller.send(mixed)] {
-        assert!(matches!(call.wait().outcome, Ok(Ok(Reply::Answer(())))));
+        assert!(matches!(call.wait().outcome, Ok(Ok(Reply::Answer(_)))));
     }
     cluster.shutdown();
 }
