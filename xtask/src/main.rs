@@ -3,12 +3,17 @@
 mod bench;
 mod check;
 mod conformance;
-#[cfg_attr(not(feature = "search"), path = "no_exhaustive.rs")]
+#[cfg(feature = "search")]
 mod exhaustive;
+#[cfg(not(all(feature = "search", feature = "teaching")))]
+mod forward;
+#[cfg(feature = "teaching")]
 mod guide;
 mod input;
 mod mutants;
+#[cfg(feature = "teaching")]
 mod play;
+#[cfg(feature = "teaching")]
 mod practice;
 mod quorum;
 mod rebuild;
@@ -18,6 +23,11 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use cluster::command::fail;
+
+#[cfg(not(feature = "search"))]
+use self::forward as exhaustive;
+#[cfg(not(feature = "teaching"))]
+use self::{forward as guide, forward as play, forward as practice};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

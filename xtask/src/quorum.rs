@@ -60,6 +60,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
 /// # Errors
 ///
 /// Fails if the store rejects a configuration.
+#[cfg(feature = "teaching")]
 pub(crate) fn table() -> anyhow::Result<String> {
     let mut text = String::new();
     writeln!(text, "| copies that may be down | N | R | W | promised |")?;

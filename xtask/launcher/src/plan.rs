@@ -28,6 +28,7 @@ impl<'a> Plan<'a> {
             ["test", args @ ..] => Self::test(args).unwrap_or(Self::Xtask("")),
             ["demos"] => Self::Demos,
             ["ci" | "api" | "package", ..] => Self::Checks,
+            ["guide" | "play" | "practice", ..] => Self::Xtask("teaching"),
             [.., "-h" | "--help"] => Self::Xtask(""),
             ["exhaustive", ..] => Self::Xtask("default"),
             ["mutants", ..] => Self::Xtask("default,mutants"),
