@@ -18,9 +18,12 @@ const RIVALS: &str = "harness/rivals,xtask/rivals";
 /// The targets that contain tests. Of the patterns' binaries, only `raft` and `quorum` have unit tests.
 pub const TARGETS: [&str; 5] = ["--tests", "--bin", "raft", "--bin", "quorum"];
 
-/// The tests that take minutes, by parts of their names: exhaustive searches, complete runs of the failure suite,
-/// PostgreSQL failovers, and the programs of the exercises and the guide.
-const SLOW: &str = "runs:: audit:: every_claim_holds the_same_seed_twice_gives acknowledged_row programs:: each_command_runs";
+/// The targets whose tests all take minutes: exhaustive searches and PostgreSQL failovers.
+pub const SLOW_TARGETS: [&str; 4] = ["--test", "explore", "--test", "postgres"];
+
+/// The other tests that take minutes, by parts of their names: complete runs of the failure suite, the programs of the
+/// exercises, and the runs of the guide.
+const SLOW: &str = "every_claim_holds the_same_seed_twice_gives programs:: each_command_runs generated_parts_of_the_guide";
 
 /// A set of tests. Each set contains the previous one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -59,8 +62,12 @@ pub fn run(filter: Option<&str>, scope: Scope) -> io::Result<ExitCode> {
         test.arg("--no-fail-fast").args(filter);
         test
     };
-    let skipped = SLOW.split(' ').filter(|_| scope != Scope::All && filter.is_none());
-    step("tests", test().args(TARGETS).arg("--").args(skipped.flat_map(|it| ["--skip", it])))?;
+    let mut tests = test();
+    match scope == Scope::All || filter.is_some() {
+        true => tests.args(TARGETS).args(SLOW_TARGETS),
+        false => tests.args(TARGETS).arg("--").args(SLOW.split(' ').flat_map(|it| ["--skip", it])),
+    };
+    step("tests", &mut tests)?;
     step("examples in the docs", test().arg("--doc"))?;
     if scope != Scope::All {
         say!("── tests that take minutes to build or run: skipped; --all includes them")?;

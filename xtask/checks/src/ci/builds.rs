@@ -5,7 +5,7 @@ use std::process::Command;
 use std::{fmt, fs};
 
 use anyhow::{Context, ensure};
-use launcher::test::{Scope, TARGETS};
+use launcher::test::{SLOW_TARGETS, Scope, TARGETS};
 use launcher::{as_from_a_shell, cargo, root, step};
 
 use crate::metadata::{metadata, text};
@@ -70,7 +70,10 @@ impl Builds {
             }
             Build::Tests => {
                 let mut build = self.cargo_test();
-                build.args(TARGETS).arg("--no-run");
+                build
+                    .arg("--no-run")
+                    .args(TARGETS)
+                    .args(SLOW_TARGETS.iter().filter(|_| self.is_full));
                 build
             }
         };

@@ -19,8 +19,8 @@ fn run_clippy(selection: &str, rustc_args: &[&str]) -> anyhow::Result<()> {
 }
 
 pub(super) fn clippy(_: &Builds) -> anyhow::Result<()> {
-    // `--all-targets` would omit the benchmarks that run only when named.
-    run_clippy("--workspace --all-features --lib --bins --tests --examples --bench *", &[])
+    // `--all-targets` would omit the tests and benchmarks that run only when named.
+    run_clippy("--workspace --all-features --lib --bins --tests --examples --test * --bench *", &[])
 }
 
 pub(super) fn features(_: &Builds) -> anyhow::Result<()> {

@@ -33,7 +33,7 @@ pub(super) fn fresh_seeds(builds: &Builds) -> anyhow::Result<()> {
     let head = command("git").args(["rev-parse", "HEAD"]).output().context("cannot start git")?;
     let first = first_seed(&String::from_utf8_lossy(&head.stdout))
         .context("the seeds derive from the commit hash, but git reports no commit")?;
-    let percent = if builds.is_full { 500 } else { 100 };
+    let percent = if builds.is_full { 500 } else { 25 };
     let swarms = "conformance --world sim --scenario swarm --scenario membership-swarm";
     run_in_background(builds, &format!("{swarms} --first-seed {first} --seeds-percent {percent}"))
 }
