@@ -1,6 +1,6 @@
 //! `cargo xtask quorum`: explains the guarantees and the fault tolerance of a choice of N, R and W.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::ops::RangeInclusive;
 use std::process::ExitCode;
 
@@ -62,6 +62,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
 /// Fails if the store rejects a configuration.
 #[cfg(feature = "teaching")]
 pub(crate) fn table() -> anyhow::Result<String> {
+    use std::fmt::Write as _;
+
     let mut text = String::new();
     writeln!(text, "| copies that may be down | N | R | W | promised |")?;
     writeln!(text, "|---|---|---|---|---|")?;
