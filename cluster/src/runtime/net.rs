@@ -133,58 +133,20 @@
 //! - A node that has moved is found only after its name resolves to the new address, and the system's resolver may
 //!   cache the old address for a while.
 
-mod acceptor;
 mod address;
-mod admission;
-mod awaitable;
-mod boot;
-mod budget;
-mod channel;
-mod channel_table;
 mod client;
-mod connection;
-mod connector;
-mod connectors;
-mod counters;
-mod data_dir;
-mod destination;
-mod disk;
-mod frame;
-mod handshake;
 mod id;
 mod identity;
-mod intake;
 mod limits;
-pub mod lineage;
 mod mutants;
 pub(crate) mod node_list;
-mod peer_link;
-mod peer_table;
 #[cfg(feature = "process")]
 pub mod process;
-mod reactor;
-mod reader;
 mod refusal;
-mod remote;
-mod roles;
 mod roster;
-mod roster_change;
-mod roster_client;
-mod roster_file;
-mod roster_keeper;
 mod server;
-mod server_builder;
-mod server_handler;
-mod server_state;
-mod ticker;
-mod unsent;
+mod transport;
 mod versions;
-
-#[cfg(feature = "tls")]
-mod tls;
-#[cfg(not(feature = "tls"))]
-#[path = "net/no_tls.rs"]
-mod tls;
 
 #[cfg_attr(not(feature = "tracing"), allow(unused_variables, clippy::if_same_then_else))]
 mod logging;
@@ -199,10 +161,11 @@ use serde::de::DeserializeOwned;
 use crate::{InvalidConfig, Members, Node, NodeId, Rng};
 
 pub use address::Address;
-pub use data_dir::{DataDirError, owner_of};
-pub use disk::accept_old_copy;
-pub use frame::PROTOCOL;
+pub use client::remote::{Remote, RemoteBuilder};
 pub use id::{ClusterId, Incarnation};
+pub use identity::data_dir::{DataDirError, owner_of};
+pub use identity::disk::accept_old_copy;
+pub use identity::lineage;
 pub use limits::Limits;
 #[cfg(feature = "cli")]
 pub(crate) use limits::front_max;
@@ -210,14 +173,14 @@ pub(crate) use limits::front_max;
 pub use mutants::Bug;
 pub use node_list::parse_nodes;
 pub use refusal::{Reason, Refused};
-pub use remote::{Remote, RemoteBuilder};
-pub use roster_change::{RosterChange, RosterError};
-pub use server::Server;
-pub use server_builder::Builder;
+pub use roster::change::{RosterChange, RosterError};
+pub use server::builder::Builder;
 #[cfg(feature = "cli")]
-pub(crate) use server_builder::{BACKLOG, JOINING_FILE};
+pub(crate) use server::builder::{BACKLOG, JOINING_FILE};
+pub use server::handle::Server;
+pub use transport::frame::PROTOCOL;
 #[cfg(feature = "tls")]
-pub use tls::{Tls, TlsError};
+pub use transport::tls::{Tls, TlsError};
 
 #[doc(hidden)]
 pub use crate::compat::net::{PassportError, Spoken};
@@ -268,7 +231,9 @@ impl StartError {
 }
 
 /// Returns the roster of the configured `nodes`, which may be empty. Fails if two nodes have the same id or address.
-fn configured_roster(nodes: Vec<(NodeId, Address)>) -> Result<roster::Roster, InvalidConfig> {
+fn configured_roster(
+    nodes: Vec<(NodeId, Address)>,
+) -> Result<roster::entries::Roster, InvalidConfig> {
     if !nodes.is_empty() {
         Members::new(nodes.iter().map(|(id, _)| *id))?;
     }
@@ -279,7 +244,7 @@ fn configured_roster(nodes: Vec<(NodeId, Address)>) -> Result<roster::Roster, In
             return Err(InvalidConfig::new("nodes", both, "a distinct address for each node"));
         }
     }
-    Ok(roster::Roster::configured(nodes))
+    Ok(roster::entries::Roster::configured(nodes))
 }
 
 /// Returns a randomly seeded generator for values that need not be reproducible, such as backoff jitter.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::frame::GREETING_MAX;
+use super::transport::frame::GREETING_MAX;
 use crate::InvalidConfig;
 
 /// The resource limits and timeouts of a server or client. The limits hold regardless of the incoming traffic.

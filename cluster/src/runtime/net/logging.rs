@@ -6,11 +6,11 @@ use std::path::Path;
 #[cfg(feature = "tracing")]
 use tracing::{debug, info, warn};
 
-use super::boot::Initiator;
-use super::destination::Destination;
-use super::frame::Unsendable;
+use super::identity::boot::Initiator;
 use super::refusal::{ConnectionError, Refused};
-use super::roster::Roster;
+use super::roster::entries::Roster;
+use super::transport::destination::Destination;
+use super::transport::frame::Unsendable;
 use crate::NodeId;
 
 #[cfg(not(feature = "tracing"))]

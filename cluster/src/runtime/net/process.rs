@@ -33,8 +33,8 @@ use signal_hook::iterator::Signals;
 
 use self::http::HttpServer;
 use self::requests::RequestMetrics;
-use super::server_state::{self, ServerState};
-use super::tls::Tls;
+use super::server::state::{self, ServerState};
+use super::transport::tls::Tls;
 use super::{NetNode, Server};
 use crate::runtime::lock;
 use crate::runtime::threads::Refusal;
@@ -143,7 +143,7 @@ impl StallChecks {
     /// Creates a list with the check of the connection thread of `server`.
     pub(crate) fn new<N: NetNode>(server: &Server<N>) -> Self {
         let checks = Self(Arc::default());
-        checks.add(server.reactor.stall_check(server_state::PATIENCE));
+        checks.add(server.reactor.stall_check(state::PATIENCE));
         checks
     }
 
@@ -301,7 +301,7 @@ impl<N: NetNode, F: Fn() -> String> Watch<N, F> {
             return Some(NodeState::Down);
         }
         let has_answered = self.server_state.has_answered.load(Ordering::Relaxed);
-        let patience = if has_answered { server_state::PATIENCE } else { BOOT_PATIENCE };
+        let patience = if has_answered { state::PATIENCE } else { BOOT_PATIENCE };
         match self.server_state.ask(Control::State, patience) {
             Ok(state) => Some(state),
             Err(RecvTimeoutError::Timeout) if !has_answered => None,

@@ -1,0 +1,247 @@
+//! A client's connection to one node.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use rustc_hash::FxHashMap;
+
+use crate::net::address::Address;
+use crate::net::refusal::{ConnectionError, Reason, Refused};
+use crate::net::roster::entries::Roster;
+use crate::net::server::session::{GaugesFrame, RequestFrame, ResponseFrame};
+use crate::net::transport::connection::{Connection, PushOutcome};
+use crate::net::transport::connector::{ConnectorEvents, NetContext, UNGREETED};
+use crate::net::transport::destination::Destination;
+use crate::net::transport::frame::{self, Frame, Kind};
+use crate::net::transport::handshake::{Extension, Welcome};
+use crate::net::{NetNode, logging};
+use crate::runtime::{lock, oneshot};
+use crate::{NoAnswer, NodeId, ReplyTo, TooLong};
+
+/// The connection to a node, and its pending requests.
+pub(crate) struct Channel<N: NetNode> {
+    /// The node in this process, if there is one.
+    here: Option<NodeId>,
+    /// Whether the node of the current connection sends its roster.
+    sends_roster: AtomicBool,
+    on_roster: Box<dyn Fn(&Roster) + Send + Sync>,
+    state: Mutex<State<N>>,
+    net: Arc<NetContext>,
+}
+
+enum State<N: NetNode> {
+    /// The first connection attempt is in progress. Requests are queued until it ends.
+    First(Vec<(N::Request, ReplyTo<N::Response>)>),
+    /// Disconnected for the given reason. `is_refusal` is `true` for a [permanent](Reason::is_lasting) refusal.
+    Shut { because: String, is_refusal: bool },
+    Open {
+        connection: Arc<Connection>,
+        under_way: FxHashMap<u64, ReplyTo<N::Response>>,
+        /// The reply channels of pending gauge requests, by tag.
+        gauges: FxHashMap<u64, oneshot::Sender<Vec<(String, u64)>>>,
+        asked: u64,
+    },
+}
+
+// Replies are completed after the lock is released, because a completion may submit the next request.
+impl<N: NetNode> Channel<N> {
+    pub(crate) fn new(
+        here: Option<NodeId>,
+        net: &Arc<NetContext>,
+        on_roster: impl Fn(&Roster) + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        let (sends_roster, on_roster) = (AtomicBool::new(false), Box::new(on_roster));
+        let state = Mutex::new(State::First(Vec::new()));
+        Arc::new(Self { here, sends_roster, on_roster, state, net: Arc::clone(net) })
+    }
+
+    /// Returns the reason why the node, which is listed at `address`, is unreachable.
+    pub(crate) fn obstacle(&self, address: &Address) -> Option<String> {
+        match &*lock(&self.state) {
+            // The first attempt has not failed yet, but a node would normally have replied by this time.
+            State::First(_) => Some(format!("at {address}: {UNGREETED}")),
+            State::Shut { because, .. } => Some(because.clone()),
+            State::Open { .. } => None,
+        }
+    }
+
+    pub(crate) fn is_refused(&self) -> bool {
+        matches!(&*lock(&self.state), State::Shut { is_refusal: true, .. })
+    }
+
+    pub(crate) fn may_send_roster(&self) -> bool {
+        match &*lock(&self.state) {
+            State::First(_) => true,
+            State::Shut { .. } => false,
+            State::Open { .. } => self.sends_roster.load(Ordering::Relaxed),
+        }
+    }
+
+    pub(crate) fn submit(&self, request: N::Request, reply: ReplyTo<N::Response>) {
+        let requests_max = self.net.limits.requests_max;
+        let refused = match &mut *lock(&self.state) {
+            State::First(queue) if queue.len() < requests_max => {
+                queue.push((request, reply));
+                None
+            }
+            State::First(_) | State::Shut { .. } => Some((reply, NoAnswer::Unreachable)),
+            State::Open { under_way, .. } if under_way.len() >= requests_max => {
+                Some((reply, NoAnswer::Unreachable))
+            }
+            State::Open { connection, under_way, asked, .. } => {
+                send(connection, under_way, asked, request, reply)
+            }
+        };
+        if let Some((reply, because)) = refused {
+            reply.complete(Err(because));
+        }
+    }
+
+    /// Requests the node's gauges. Returns `None` if there is no connection.
+    pub(crate) fn ask_gauges(&self) -> Option<oneshot::Receiver<Vec<(String, u64)>>> {
+        let mut state = lock(&self.state);
+        let State::Open { connection, gauges, asked, .. } = &mut *state else { return None };
+        let (sender, told) = oneshot::channel();
+        *asked += 1;
+        gauges.insert(*asked, sender);
+        if let PushOutcome::NeedsFlush = connection.push(Kind::GaugesRequest, asked) {
+            connection.flush();
+        }
+        Some(told)
+    }
+
+    /// Handles a farewell. The node will never process the pending requests, so they fail as unreachable.
+    fn node_retired(&self) {
+        let unanswered = {
+            let mut state = lock(&self.state);
+            let State::Open { under_way, .. } = &mut *state else { return };
+            let unanswered = std::mem::take(under_way);
+            let because = "the node has shut down".to_owned();
+            *state = State::Shut { because, is_refusal: false };
+            unanswered
+        };
+        for reply in unanswered.into_values() {
+            reply.complete(Err(NoAnswer::Unreachable));
+        }
+    }
+}
+
+/// Sends a request. On failure, returns the reply handle and the error.
+fn send<Q: serde::Serialize, P>(
+    connection: &Connection,
+    under_way: &mut FxHashMap<u64, ReplyTo<P>>,
+    asked: &mut u64,
+    request: Q,
+    reply: ReplyTo<P>,
+) -> Option<(ReplyTo<P>, NoAnswer)> {
+    *asked += 1;
+    match connection.push(Kind::Request, &RequestFrame { tag: *asked, request }) {
+        PushOutcome::NeedsFlush => connection.flush(),
+        // The thread that queued the first frame also flushes this frame.
+        PushOutcome::Queued => {}
+        PushOutcome::Full(_) | PushOutcome::Closed => return Some((reply, NoAnswer::Unreachable)),
+        PushOutcome::Unsendable(problem) => {
+            logging::unsendable(connection.peer(), &problem);
+            return Some((reply, problem.of_request()));
+        }
+    }
+    under_way.insert(*asked, reply);
+    None
+}
+
+impl<N: NetNode> ConnectorEvents for Channel<N> {
+    fn extension(&self) -> Extension {
+        Extension { node: self.here, ..Extension::default() }
+    }
+
+    fn on_welcome(&self, _: Welcome, extension: Option<Extension>) -> Result<(), Refused> {
+        self.sends_roster.store(extension.is_some(), Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn on_open(&self, connection: &Arc<Connection>) {
+        let mut refused = Vec::new();
+        {
+            let mut state = lock(&self.state);
+            let queue = match &mut *state {
+                State::First(queue) => std::mem::take(queue),
+                State::Shut { .. } => Vec::new(),
+                State::Open { .. } => return,
+            };
+            let (mut under_way, mut asked) = (FxHashMap::default(), 0);
+            refused.extend(queue.into_iter().filter_map(|(request, reply)| {
+                send(connection, &mut under_way, &mut asked, request, reply)
+            }));
+            let (connection, gauges) = (Arc::clone(connection), FxHashMap::default());
+            *state = State::Open { connection, under_way, gauges, asked };
+        }
+        for (reply, because) in refused {
+            reply.complete(Err(because));
+        }
+    }
+
+    fn on_frame(&self, frame: Frame<'_>) -> Result<(), Refused> {
+        match frame.kind {
+            Kind::Response => {}
+            Kind::Roster => {
+                (self.on_roster)(&frame::read(frame.body)?);
+                return Ok(());
+            }
+            Kind::Farewell => {
+                self.node_retired();
+                return Ok(());
+            }
+            Kind::Gauges => {
+                let GaugesFrame { tag, gauges: told } = frame::read(frame.body)?;
+                if let State::Open { gauges, .. } = &mut *lock(&self.state)
+                    && let Some(sender) = gauges.remove(&tag)
+                {
+                    sender.send(told);
+                }
+                return Ok(());
+            }
+            _ => return Err(Refused::new(Reason::Garbled, "expected a response frame")),
+        }
+        let ResponseFrame { tag, outcome } = match frame::read_tagged(frame.body) {
+            Ok(response) => response,
+            Err((Some(tag), refused)) => {
+                if let State::Open { connection, .. } = &*lock(&self.state) {
+                    self.net.counters.count_refusal(connection.peer(), &refused);
+                }
+                ResponseFrame { tag, outcome: Err(TooLong::UNREADABLE_ANSWER.into()) }
+            }
+            Err((None, refused)) => return Err(refused),
+        };
+        let reply = match &mut *lock(&self.state) {
+            State::Open { under_way, .. } => under_way.remove(&tag),
+            State::First(_) | State::Shut { .. } => None,
+        };
+        // Ignore a response whose tag is not pending, such as a duplicate.
+        if let Some(reply) = reply {
+            reply.complete(outcome);
+        }
+        Ok(())
+    }
+
+    fn closed(&self, at: &Destination, broken: &ConnectionError) {
+        let is_refusal = match broken {
+            ConnectionError::Refused(refused) => refused.reason.is_lasting(),
+            ConnectionError::Io(_) => false,
+        };
+        let shut = State::Shut { because: format!("at {at}: {broken}"), is_refusal };
+        let before = std::mem::replace(&mut *lock(&self.state), shut);
+        match before {
+            State::First(queue) => {
+                for (_, reply) in queue {
+                    reply.complete(Err(NoAnswer::Unreachable));
+                }
+            }
+            State::Shut { .. } => {}
+            State::Open { under_way, .. } => {
+                for reply in under_way.into_values() {
+                    reply.complete(Err(NoAnswer::Lost));
+                }
+            }
+        }
+    }
+}

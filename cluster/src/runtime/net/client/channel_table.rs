@@ -1,0 +1,144 @@
+//! A client's current members and the channels to them.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+
+use mio::event::Event;
+
+use super::channel::Channel;
+use crate::net::NetNode;
+use crate::net::address::Address;
+use crate::net::roster::entries::Roster;
+use crate::net::transport::connector::NetContext;
+use crate::net::transport::connectors::{Connectors, Target};
+use crate::net::transport::reactor::{Handler, LoopContext, LoopWaker};
+use crate::net::versions::Versions;
+use crate::{Members, NodeId};
+
+pub(crate) struct ChannelTable<N: NetNode> {
+    versions: Versions<Channels<N>>,
+    /// The addresses that the client was given. It keeps trying them, because they may lead through a proxy.
+    configured: Roster,
+    /// The node in this process, if there is one.
+    here: Option<NodeId>,
+    has_learned: AtomicBool,
+    net: Arc<NetContext>,
+    waker: LoopWaker,
+}
+
+/// One version of the table.
+pub(crate) struct Channels<N: NetNode> {
+    pub(crate) roster: Roster,
+    pub(crate) members: Members,
+    /// The channels, by member index.
+    channels: Vec<Arc<Channel<N>>>,
+}
+
+impl<N: NetNode> Channels<N> {
+    pub(crate) fn get(&self, id: NodeId) -> Option<&Arc<Channel<N>>> {
+        Some(&self.channels[self.members.index_of(id)?])
+    }
+}
+
+impl<N: NetNode> ChannelTable<N> {
+    pub(crate) fn new(
+        (roster, members): (Roster, Members),
+        here: Option<NodeId>,
+        net: &Arc<NetContext>,
+        waker: LoopWaker,
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|table| {
+            let channels =
+                members.iter().map(|_| Self::channel(table.clone(), here, net)).collect();
+            let configured = if here.is_some() { Roster::default() } else { roster.clone() };
+            let versions = Versions::new(Channels { roster, members, channels });
+            let (has_learned, net) = (AtomicBool::new(false), Arc::clone(net));
+            Self { versions, configured, here, has_learned, net, waker }
+        })
+    }
+
+    fn channel(table: Weak<Self>, here: Option<NodeId>, net: &Arc<NetContext>) -> Arc<Channel<N>> {
+        Channel::new(here, net, move |roster| {
+            // A server's port follows only that server.
+            if let Some(table) = table.upgrade().filter(|_| here.is_none()) {
+                table.learn(roster);
+            }
+        })
+    }
+
+    pub(crate) fn latest(&self) -> &Channels<N> {
+        self.versions.latest()
+    }
+
+    /// Merges a server's roster into the table.
+    pub(crate) fn learn(self: &Arc<Self>, roster: &Roster) {
+        self.versions.update(|before| {
+            let roster =
+                Some(before.roster.clone().merged(roster)).filter(|it| *it != before.roster)?;
+            let members = roster.members(self.here).ok()?;
+            let new = || Self::channel(Arc::downgrade(self), self.here, &self.net);
+            let channels =
+                members.iter().map(|id| before.get(id).cloned().unwrap_or_else(new)).collect();
+            Some(Channels { roster, members, channels })
+        });
+        self.has_learned.store(true, Ordering::Release);
+        self.waker.wake();
+    }
+
+    /// Returns `true` if the first roster has not arrived, but a node may be about to send it.
+    pub(crate) fn awaits_roster(&self) -> bool {
+        self.latest().channels.iter().any(|channel| channel.may_send_roster())
+            && !self.has_learned.load(Ordering::Acquire)
+    }
+
+    /// Returns the addresses at which `id` may be reachable.
+    pub(crate) fn addresses(&self, id: NodeId) -> Vec<Address> {
+        let both = [&self.latest().roster, &self.configured].map(|roster| roster.get(id));
+        let mut addresses: Vec<_> = both.iter().flatten().map(|it| it.address.clone()).collect();
+        addresses.dedup();
+        addresses
+    }
+}
+
+/// The event handler that runs on a client's network thread.
+pub(crate) struct ClientHandler<N: NetNode> {
+    table: Arc<ChannelTable<N>>,
+    connectors: Connectors<Channel<N>>,
+    /// The version of the table that the connectors follow.
+    version: usize,
+}
+
+impl<N: NetNode> ClientHandler<N> {
+    pub(crate) fn new(table: Arc<ChannelTable<N>>) -> Self {
+        Self { connectors: Connectors::new(&table.net), table, version: 0 }
+    }
+
+    fn follow_table(&mut self) {
+        let (table, version) = (&self.table, self.table.versions.number());
+        if std::mem::replace(&mut self.version, version) != version {
+            let Channels { members, channels, .. } = table.latest();
+            let remote = members.iter().zip(channels).filter(|(id, _)| Some(*id) != table.here);
+            self.connectors.retarget(remote.map(|(id, channel)| {
+                (id, Target { line: Arc::clone(channel), addresses: table.addresses(id) })
+            }));
+        }
+    }
+}
+
+impl<N: NetNode> Handler for ClientHandler<N> {
+    fn on_ready(&mut self, cx: &mut LoopContext<'_>, event: &Event) {
+        self.connectors.on_ready(cx, event);
+    }
+
+    fn on_tick(&mut self, cx: &mut LoopContext<'_>) -> Option<Instant> {
+        self.follow_table();
+        self.connectors.on_tick(cx)
+    }
+
+    fn close(&mut self) {
+        // Closing a connector also fails the requests that wait for its first connection.
+        self.follow_table();
+        self.connectors.close();
+    }
+}

@@ -1,0 +1,306 @@
+//! The client transport, which connects to the nodes of a cluster over TCP.
+
+use std::fmt;
+use std::io;
+use std::marker::PhantomData;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::channel_table::{ChannelTable, ClientHandler};
+use super::roster_client::RosterClient;
+use crate::net::address::{self, Address, Resolve};
+use crate::net::id::ClusterId;
+use crate::net::identity::boot::Initiator;
+use crate::net::limits::Limits;
+use crate::net::node_list::{Contact, parse_contacts};
+use crate::net::refusal::Reason;
+use crate::net::roster::change::{RosterChange, RosterError};
+use crate::net::roster::entries::Roster;
+use crate::net::server::intake::{PLACE, RequestIntake};
+use crate::net::server::peer_table::PeerTable;
+use crate::net::transport::connector::NetContext;
+use crate::net::transport::reactor::{PreparedLoop, Reactor};
+use crate::net::transport::tls::Tls;
+use crate::net::{NetNode, StartError, configured_roster, jitter};
+use crate::runtime::threads::workers::WorkerPool;
+use crate::{InvalidConfig, NoAnswer, Node, NodeId, Port, ReplyTo};
+
+/// The default of [`RemoteBuilder::discovery_timeout`].
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A client's connections to the nodes of a cluster.
+///
+/// There is a connection per node, which is re-established whenever it is lost, and a single thread serves all
+/// connections. Any number of threads can submit any number of concurrent requests.
+///
+/// - The client learns the [roster](crate::net#the-roster) from the nodes, and follows its changes.
+/// - During the first connection attempt to a node, requests are queued. Afterwards, a request fails immediately with
+///   [`NoAnswer::Unreachable`] if there is no connection.
+/// - If the connection is lost after a request may have been sent, the request fails with [`NoAnswer::Lost`], unless
+///   the node has announced a [graceful shutdown](crate::net::Server::retire).
+/// - A request or response that exceeds the receiver's [size limit](Limits::frame_max) fails without affecting other
+///   requests.
+/// - There is no timeout at this level. A request waits indefinitely if the connection stays open and the node never
+///   responds.
+pub struct Remote<N: NetNode> {
+    table: Arc<ChannelTable<N>>,
+    /// The node in this process, if there is one.
+    local: Option<Local<N>>,
+    nearest: NodeId,
+    net: Arc<NetContext>,
+    _reactor: Reactor,
+}
+
+/// A builder for a [`Remote`].
+#[must_use = "nothing is connected before `connect`"]
+pub struct RemoteBuilder<N: NetNode> {
+    cluster: ClusterId,
+    nodes: Vec<(NodeId, Address)>,
+    limits: Limits,
+    tls: Option<Tls>,
+    resolve: Resolve,
+    seeds: Vec<Address>,
+    discovery_timeout: Duration,
+    node: PhantomData<fn(N)>,
+}
+
+impl<N: NetNode> Remote<N> {
+    /// Returns a builder for a client of `cluster`. Each address is a [`SocketAddr`], or an [`Address`], which may
+    /// contain a host name.
+    pub fn builder(
+        cluster: ClusterId,
+        nodes: impl IntoIterator<Item = (NodeId, impl Into<Address>)>,
+    ) -> RemoteBuilder<N> {
+        let nodes = nodes.into_iter().map(|(id, address)| (id, address.into())).collect();
+        let (limits, resolve) = (Limits::default(), address::resolve);
+        let (seeds, discovery_timeout, node) = (Vec::new(), DISCOVERY_TIMEOUT, PhantomData);
+        RemoteBuilder { cluster, nodes, limits, tls: None, resolve, seeds, discovery_timeout, node }
+    }
+
+    /// Like [`builder`](Remote::builder), but takes text. `nodes` is a [node list](crate::net::parse_nodes) in which an entry
+    /// may also be a [seed](RemoteBuilder::seed) without an id, such as `db-1:7001`.
+    ///
+    /// # Errors
+    /// Returns an error that names the invalid cluster name or entry.
+    pub fn builder_for(cluster: &str, nodes: &str) -> Result<RemoteBuilder<N>, InvalidConfig> {
+        Ok(Self::builder_of(cluster.parse()?, &parse_contacts(nodes)?))
+    }
+
+    pub(crate) fn builder_of(cluster: ClusterId, contacts: &[Contact]) -> RemoteBuilder<N> {
+        let builder = Self::builder(cluster, contacts.iter().filter_map(Contact::node));
+        let seeds = contacts.iter().filter(|contact| contact.id.is_none());
+        seeds.fold(builder, |builder, seed| builder.seed(seed.address.clone()))
+    }
+
+    /// Creates the port of a server, which reaches the `local` node without a connection.
+    pub(crate) fn of_server(
+        local: Local<N>,
+        peers: &PeerTable,
+        server: &NetContext,
+    ) -> Result<Arc<Self>, StartError> {
+        let (names, limits) = ((server.cluster.clone(), N::PATTERN), server.limits.clone());
+        let net =
+            NetContext::new(names, Initiator::Client, limits, server.tls.clone(), server.resolve);
+        let remote = Self::start(peers.latest().roster.clone(), Some(local), net)?;
+        let table = Arc::downgrade(&remote.table);
+        peers.subscribe(move |roster| table.upgrade().inspect(|it| it.learn(roster)).is_some());
+        Ok(remote)
+    }
+
+    fn start(
+        roster: Roster,
+        local: Option<Local<N>>,
+        net: Arc<NetContext>,
+    ) -> Result<Arc<Self>, StartError> {
+        let here = local.as_ref().map(|local| local.id);
+        let members = roster.members(here)?;
+        let random = || members.as_slice()[jitter().below(members.count() as u64) as usize];
+        let nearest = here.unwrap_or_else(random);
+        let prepared =
+            PreparedLoop::new().map_err(StartError::system("cannot wait for sockets"))?;
+        let table = ChannelTable::new((roster, members), here, &net, prepared.waker());
+        let reactor = prepared.start("net client", ClientHandler::new(Arc::clone(&table)));
+        let _reactor = reactor.map_err(StartError::system("cannot start a thread"))?;
+        Ok(Arc::new(Self { table, local, nearest, net, _reactor }))
+    }
+
+    /// Returns the known nodes with their addresses, in ascending order. A new client blocks for at most `patience` until
+    /// a node has sent its roster.
+    pub fn nodes(&self, patience: Duration) -> Vec<(NodeId, Address)> {
+        let begun = Instant::now();
+        while self.table.awaits_roster() && begun.elapsed() < patience {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        self.table.latest().roster.nodes().collect()
+    }
+
+    /// Returns `true` if the known roster shows that `node` was forgotten.
+    #[cfg(feature = "cli")]
+    pub(crate) fn has_forgotten(&self, node: NodeId) -> bool {
+        self.table.latest().roster.get(node).is_some_and(|entry| entry.is_forgotten)
+    }
+
+    /// Changes the cluster's [roster](crate::net#the-roster), and blocks until a majority of the nodes has stored the change.
+    /// The changed node is not counted, and need not be running.
+    ///
+    /// # Errors
+    /// Fails if the change is invalid, if the client lacks the admin role, if a node runs a release without rosters, or
+    /// after `timeout`.
+    pub fn change_roster(
+        &self,
+        change: &RosterChange,
+        timeout: Duration,
+    ) -> Result<(), RosterError> {
+        let begun = Instant::now();
+        let nodes = self.nodes(timeout / 2);
+        let addresses: Vec<_> =
+            nodes.iter().flat_map(|(id, _)| self.table.addresses(*id)).collect();
+        let (here, left) =
+            (self.local.as_ref().map(|it| it.id), timeout.saturating_sub(begun.elapsed()));
+        let roster = RosterClient::connect(&self.net, here, &addresses, left)?.change(change)?;
+        self.table.learn(&roster.changes());
+        Ok(())
+    }
+
+    /// Returns the [gauges](Node::gauges) of `node` by name. Returns `None` if the node is unreachable, runs in this
+    /// process, or does not respond within `patience`.
+    pub fn gauges(&self, node: NodeId, patience: Duration) -> Option<Vec<(String, u64)>> {
+        self.table.latest().get(node)?.ask_gauges()?.recv_timeout(patience).ok()
+    }
+
+    /// Returns the number of connections that either side has refused for `reason`.
+    pub fn refused(&self, reason: Reason) -> u64 {
+        self.net.counters.of(reason)
+    }
+}
+
+impl<N: NetNode> RemoteBuilder<N> {
+    /// Sets the limits. A client uses `frame_max`, `memory_max`, `requests_max` (per node) and the timeouts.
+    pub fn limits(mut self, limits: Limits) -> Self {
+        self.limits = limits;
+        self
+    }
+
+    /// Enables TLS with this certificate.
+    #[cfg(feature = "tls")]
+    pub fn tls(mut self, tls: Tls) -> Self {
+        self.tls = Some(tls);
+        self
+    }
+
+    /// Sets the name resolver, for tests.
+    #[doc(hidden)]
+    pub fn resolver(mut self, resolve: fn(&str) -> io::Result<Vec<SocketAddr>>) -> Self {
+        self.resolve = resolve;
+        self
+    }
+
+    /// Adds the address of a node whose id is unknown, such as a name that resolves to any node of the cluster.
+    pub fn seed(mut self, address: impl Into<Address>) -> Self {
+        self.seeds.push(address.into());
+        self
+    }
+
+    /// Sets how long [`connect`](Self::connect) waits for a [seed](Self::seed). The default is 5 s.
+    pub fn discovery_timeout(mut self, timeout: Duration) -> Self {
+        self.discovery_timeout = timeout;
+        self
+    }
+
+    /// Starts connecting in the background. Returns immediately, unless there are [seeds](Self::seed): the method then
+    /// blocks until a node has sent its roster.
+    ///
+    /// # Errors
+    /// Returns [`StartError::Invalid`] if the node list is empty or has duplicates, a limit is invalid, or the cluster
+    /// name cannot be used with TLS. Returns [`StartError::System`] if the OS is out of threads or file descriptors.
+    /// It also returns that variant, with a [`RosterError`] inside, if there are seeds and no node sends its roster.
+    pub fn connect(self) -> Result<Arc<Remote<N>>, StartError> {
+        let Self { cluster, nodes, limits, tls, resolve, mut seeds, discovery_timeout, .. } = self;
+        let mut roster = configured_roster(nodes)?;
+        limits.validate()?;
+        if let Some(tls) = &tls {
+            tls.check(&cluster)?;
+        }
+        let net = NetContext::new((cluster, N::PATTERN), Initiator::Client, limits, tls, resolve);
+        if !seeds.is_empty() {
+            seeds.extend(roster.nodes().map(|(_, address)| address));
+            let fetched = RosterClient::connect(&net, None, &seeds, discovery_timeout)
+                .and_then(|mut client| client.fetch())
+                .map_err(|error| error.at_start("cannot discover the nodes"))?;
+            roster = roster.merged(&fetched);
+        }
+        Remote::start(roster, None, net)
+    }
+}
+
+impl<N: NetNode> Port<N> for Remote<N> {
+    fn members(&self) -> &[NodeId] {
+        self.table.latest().members.as_slice()
+    }
+
+    fn nearest(&self) -> NodeId {
+        let members = self.members();
+        if members.contains(&self.nearest) { self.nearest } else { members[0] }
+    }
+
+    fn submit(&self, node: NodeId, request: N::Request, reply: ReplyTo<N::Response>) {
+        match (&self.local, self.table.latest().get(node)) {
+            (Some(local), _) if local.id == node => local.submit(request, reply),
+            (_, Some(channel)) => channel.submit(request, reply),
+            (_, None) => reply.complete(Err(NoAnswer::Unreachable)),
+        }
+    }
+
+    fn submit_all(&self, node: NodeId, requests: Vec<(N::Request, ReplyTo<N::Response>)>) {
+        match &self.local {
+            Some(local) if local.id == node => local.submit_all(requests),
+            _ => {
+                requests.into_iter().for_each(|(request, reply)| self.submit(node, request, reply));
+            }
+        }
+    }
+
+    fn obstacle(&self, node: NodeId) -> Option<String> {
+        if self.local.as_ref().is_some_and(|local| local.id == node) {
+            return None;
+        }
+        let channels = self.table.latest();
+        channels.get(node)?.obstacle(channels.roster.address(node)?)
+    }
+
+    fn is_refused(&self, node: NodeId) -> bool {
+        self.table.latest().get(node).is_some_and(|channel| channel.is_refused())
+    }
+}
+
+impl<N: NetNode> fmt::Debug for Remote<N> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Remote").field("members", &self.members()).finish_non_exhaustive()
+    }
+}
+
+pub(crate) struct Local<N: Node> {
+    pub(crate) id: NodeId,
+    pub(crate) intake: RequestIntake<N>,
+    /// The node's worker pool, if submitting threads should run the node inline.
+    pub(crate) helped: Option<Arc<WorkerPool<N>>>,
+}
+
+impl<N: Node> Local<N> {
+    fn submit(&self, request: N::Request, reply: ReplyTo<N::Response>) {
+        self.intake.submit(request, reply);
+        self.help();
+    }
+
+    fn submit_all(&self, requests: Vec<(N::Request, ReplyTo<N::Response>)>) {
+        self.intake.submit_all(requests);
+        self.help();
+    }
+
+    fn help(&self) {
+        if let Some(workers) = &self.helped {
+            workers.serve_now(PLACE);
+        }
+    }
+}

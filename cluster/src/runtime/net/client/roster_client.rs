@@ -1,0 +1,209 @@
+//! Fetches or changes a roster over temporary connections, without knowing which node is at which address.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, Sender};
+
+use crate::contract::time::after;
+use crate::net::address::Address;
+use crate::net::refusal::{ConnectionError, Reason, Refused};
+use crate::net::roster::change::{ChangeReply, RosterChange, RosterError};
+use crate::net::roster::entries::Roster;
+use crate::net::transport::connection::Connection;
+use crate::net::transport::connector::{ConnectorEvents, NetContext, UNGREETED};
+use crate::net::transport::connectors::{Connectors, Target};
+use crate::net::transport::destination::Destination;
+use crate::net::transport::frame::{self, Frame, Kind};
+use crate::net::transport::handshake::Extension;
+use crate::net::transport::reactor::{PreparedLoop, Reactor};
+use crate::{Access, NodeId};
+
+/// The delay before a change is repeated.
+const POLL: Duration = Duration::from_millis(20);
+
+pub(crate) struct RosterClient {
+    /// The events of the connections, each with the index of its address.
+    events: Receiver<(usize, Event)>,
+    /// For each address, the open connection or the reason why there is none.
+    connections: Vec<Result<Arc<Connection>, RosterError>>,
+    deadline: Instant,
+    _reactor: Reactor,
+}
+
+enum Event {
+    Opened(Arc<Connection>),
+    Roster(Roster),
+    Reply(ChangeReply),
+    Closed(RosterError),
+}
+
+impl RosterClient {
+    /// Starts connecting to `addresses`. `here` is the id of the local node, if there is one. `timeout` covers all
+    /// requests.
+    pub(crate) fn connect(
+        net: &Arc<NetContext>,
+        here: Option<NodeId>,
+        addresses: &[Address],
+        timeout: Duration,
+    ) -> Result<Self, RosterError> {
+        let (sender, events) = crossbeam_channel::unbounded();
+        let targets = addresses.iter().enumerate().map(|(index, address)| {
+            let line = Arc::new(Line { index, here, events: sender.clone() });
+            Target { line, addresses: vec![address.clone()] }
+        });
+        let mut connectors = Connectors::new(net);
+        // The ids only distinguish the connectors, because a hello for any node is not checked against them.
+        connectors.retarget((0..).map(NodeId::new).zip(targets));
+        let _reactor = PreparedLoop::new()
+            .and_then(|prepared| prepared.start("net roster", connectors))
+            .map_err(|error| RosterError::Unavailable(format!("cannot start a thread: {error}")))?;
+        let silent = |address| Err(RosterError::Unavailable(format!("at {address}: {UNGREETED}")));
+        let connections = addresses.iter().map(silent).collect();
+        Ok(Self { events, connections, deadline: after(Instant::now(), timeout), _reactor })
+    }
+
+    /// Returns the roster of the first node that replies.
+    pub(crate) fn fetch(&mut self) -> Result<Roster, RosterError> {
+        while self.may_succeed() {
+            if let Some((_, Event::Roster(roster))) = self.next_event(self.deadline) {
+                return Ok(roster);
+            }
+        }
+        Err(self.failure(&BTreeMap::new()))
+    }
+
+    /// Sends `change` to the nodes in turn until a reply is final. Returns the roster with the change.
+    ///
+    /// At most one request is in flight, so that no copy of the request can undo a later change.
+    pub(crate) fn change(&mut self, change: &RosterChange) -> Result<Roster, RosterError> {
+        let (mut is_doubtful, mut delays) = (false, BTreeMap::new());
+        let mut turns = (0..self.connections.len()).cycle();
+        let error = loop {
+            // A request with less time would turn a definite failure into an unknown outcome.
+            if !self.may_succeed() || Instant::now() + 5 * POLL >= self.deadline {
+                break self.failure(&delays);
+            }
+            let mut round = turns.by_ref().take(self.connections.len());
+            if let Some(index) = round.find(|&index| self.connections[index].is_ok()) {
+                let reply = self.request(index, change);
+                is_doubtful |= matches!(reply, ChangeReply::Pending(_));
+                match reply {
+                    ChangeReply::Done(roster) => return Ok(roster),
+                    ChangeReply::Rejected(why) => break RosterError::Rejected(why),
+                    ChangeReply::Denied => break RosterError::Refused(Access::Admin.denial()),
+                    ChangeReply::Pending(why) | ChangeReply::NotYet(why) => {
+                        delays.insert(index, why)
+                    }
+                };
+            }
+            let until = Instant::now() + POLL;
+            while self.next_event(until).is_some() {}
+        };
+        Err(if is_doubtful { RosterError::Unknown(reason(&error).to_owned()) } else { error })
+    }
+
+    fn request(&mut self, index: usize, change: &RosterChange) -> ChangeReply {
+        if let Ok(connection) = &self.connections[index] {
+            connection.send_or_fail(Kind::RosterChange, change);
+        }
+        loop {
+            match self.next_event(self.deadline).map(|(from, event)| (from == index, event)) {
+                Some((true, Event::Reply(reply))) => return reply,
+                Some((true, Event::Closed(_))) | None => {
+                    return ChangeReply::Pending("a node did not reply".to_owned());
+                }
+                Some(_) => {}
+            }
+        }
+    }
+
+    fn next_event(&mut self, until: Instant) -> Option<(usize, Event)> {
+        let (index, event) = self.events.recv_deadline(until).ok()?;
+        match &event {
+            Event::Opened(connection) => self.connections[index] = Ok(Arc::clone(connection)),
+            Event::Closed(error) => self.connections[index] = Err(error.clone()),
+            Event::Roster(_) | Event::Reply(_) => {}
+        }
+        Some((index, event))
+    }
+
+    fn may_succeed(&self) -> bool {
+        Instant::now() < self.deadline && !self.is_refused_by_all()
+    }
+
+    fn is_refused_by_all(&self) -> bool {
+        !self.connections.iter().any(|it| matches!(it, Ok(_) | Err(RosterError::Unavailable(_))))
+    }
+
+    /// Returns the error for a request that no node has served. `delays` has the reasons that nodes gave.
+    fn failure(&self, delays: &BTreeMap<usize, String>) -> RosterError {
+        let errors = self.connections.iter().filter_map(|it| it.as_ref().err());
+        if let Some(error) = errors.clone().next().filter(|_| self.is_refused_by_all()) {
+            return error.clone();
+        }
+        let reasons = delays.values().map(String::as_str).chain(errors.map(reason));
+        let mut reasons: Vec<_> = ["timed out"].into_iter().chain(reasons).collect();
+        reasons.dedup();
+        RosterError::Unavailable(reasons.join("; "))
+    }
+}
+
+fn reason(error: &RosterError) -> &str {
+    let (RosterError::Rejected(why)
+    | RosterError::Refused(why)
+    | RosterError::Unavailable(why)
+    | RosterError::Unknown(why)) = error;
+    why
+}
+
+/// Forwards the events of one connection to the client.
+struct Line {
+    index: usize,
+    here: Option<NodeId>,
+    events: Sender<(usize, Event)>,
+}
+
+impl Line {
+    fn send(&self, event: Event) {
+        // The client may have finished.
+        let _ = self.events.send((self.index, event));
+    }
+}
+
+impl ConnectorEvents for Line {
+    const ACCEPTS_ANY_NODE: bool = true;
+
+    fn extension(&self) -> Extension {
+        Extension { node: self.here, ..Extension::default() }
+    }
+
+    fn on_open(&self, connection: &Arc<Connection>) {
+        self.send(Event::Opened(Arc::clone(connection)));
+    }
+
+    fn on_frame(&self, frame: Frame<'_>) -> Result<(), Refused> {
+        match frame.kind {
+            Kind::Roster => self.send(Event::Roster(frame::read(frame.body)?)),
+            Kind::RosterReply => self.send(Event::Reply(frame::read(frame.body)?)),
+            Kind::Farewell => {}
+            _ => return Err(Refused::new(Reason::Garbled, "expected a roster frame")),
+        }
+        Ok(())
+    }
+
+    fn closed(&self, at: &Destination, broken: &ConnectionError) {
+        self.send(Event::Closed(match broken {
+            ConnectionError::Refused(Refused { reason: Reason::Garbled, .. }) => {
+                let why =
+                    format!("the node at {at} runs an earlier release: upgrade every node first");
+                RosterError::Rejected(why)
+            }
+            ConnectionError::Refused(refused) if refused.reason.is_lasting() => {
+                RosterError::Refused(format!("at {at}: {broken}"))
+            }
+            _ => RosterError::Unavailable(format!("at {at}: {broken}")),
+        }));
+    }
+}

@@ -1,0 +1,287 @@
+//! A node's data directory, with its lock and its node metadata file.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use wal::{Files, Os, OsLock};
+
+use crate::NodeId;
+use crate::net::id::{ClusterId, Incarnation};
+use crate::runtime::store::{NODE_FILE as FILE, NODE_LOCK as LOCK, restrict_to_owner};
+
+/// The maximum size of a valid metadata file, in bytes.
+const LENGTH_MAX: u64 = 1024;
+
+/// The error returned when a data directory cannot be used. Apart from the lock file, the directory is unchanged.
+#[derive(Debug, thiserror::Error)]
+pub enum DataDirError {
+    /// Another server is running in the directory, in this or another process.
+    #[error("{} is locked, expected nobody else to have this directory", path.display())]
+    Locked {
+        /// The path of the lock file.
+        path: PathBuf,
+    },
+    /// The directory belongs to another node, cluster or protocol, or is known to be an old copy.
+    #[error("{} is of {found}, expected {expected}", path.display())]
+    Foreign {
+        /// The path of the metadata file, or of the directory if it is an old copy.
+        path: PathBuf,
+        /// The node that owns the directory.
+        found: String,
+        /// The expected owner.
+        expected: String,
+    },
+    /// The node metadata file is malformed.
+    #[error("{} is not a valid node metadata file: {problem}", path.display())]
+    Unreadable {
+        /// The path of the file.
+        path: PathBuf,
+        /// A description of the problem.
+        problem: String,
+    },
+    /// A file system operation failed.
+    #[error("cannot {attempt} {}: {source}", path.display())]
+    Failed {
+        /// The operation that failed.
+        attempt: &'static str,
+        /// The affected path.
+        path: PathBuf,
+        /// The underlying error.
+        source: io::Error,
+    },
+}
+
+/// The contents of the node metadata file, which has four lines of text: `cluster orders`, `node n1`, `incarnation 7`
+/// and `pattern raft`. The last line is absent if the protocol has no name or an earlier release wrote the file.
+#[derive(Debug, PartialEq, Eq)]
+struct NodeMetadata {
+    cluster: String,
+    node: String,
+    incarnation: Incarnation,
+    pattern: Option<String>,
+}
+
+/// A data directory, locked until this is dropped.
+#[derive(Debug)]
+pub(crate) struct DataDir {
+    path: PathBuf,
+    _lock: OsLock,
+}
+
+impl DataDir {
+    /// Locks the directory at `path`, and creates it durably if it does not exist.
+    pub(crate) fn enter(path: &Path) -> Result<Self, DataDirError> {
+        let mut files = Os::open(path).map_err(failed("make", path))?;
+        let file = path.join(LOCK);
+        restrict_to_owner(&file);
+        match files.lock(LOCK).map_err(failed("lock", &file))? {
+            Some(lock) => Ok(Self { path: path.to_owned(), _lock: lock }),
+            None => Err(DataDirError::Locked { path: file }),
+        }
+    }
+
+    /// Starts the next incarnation of `node` and durably records `node` as the owner. Returns the incarnation, and
+    /// whether the node has run in this directory before.
+    pub(crate) fn next_incarnation(
+        &self,
+        cluster: &ClusterId,
+        node: NodeId,
+        pattern: &str,
+    ) -> Result<(Incarnation, bool), DataDirError> {
+        let before = NodeMetadata::read(&self.path)?;
+        let mut own = NodeMetadata {
+            cluster: cluster.to_string(),
+            node: node.to_string(),
+            incarnation: Incarnation::first(),
+            pattern: (!pattern.is_empty()).then(|| pattern.to_owned()),
+        };
+        if let Some(before) = &before {
+            if !own.may_follow(before) {
+                let (found, expected) = (before.owner(), own.owner());
+                return Err(DataDirError::Foreign { path: self.path.join(FILE), found, expected });
+            }
+            own.incarnation = before.incarnation.next();
+        }
+        own.write(&self.path)?;
+        Ok((own.incarnation, before.is_some()))
+    }
+}
+
+/// Returns the node that owns `directory`, or `None` if no server has ever started there.
+///
+/// # Errors
+/// Returns [`DataDirError::Unreadable`] if the node metadata file is malformed, and [`DataDirError::Failed`] if it
+/// cannot be read.
+pub fn owner_of(directory: impl AsRef<Path>) -> Result<Option<NodeId>, DataDirError> {
+    let directory = directory.as_ref();
+    let Some(metadata) = NodeMetadata::read(directory)? else { return Ok(None) };
+    let id = metadata.node.strip_prefix('n').and_then(|number| number.parse().ok());
+    match id {
+        Some(id) => Ok(Some(NodeId::new(id))),
+        None => Err(unreadable(directory, "its second line names no node")),
+    }
+}
+
+impl NodeMetadata {
+    fn read(directory: &Path) -> Result<Option<Self>, DataDirError> {
+        let path = directory.join(FILE);
+        let text = match fs::metadata(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(failed("read", &path)(error)),
+            Ok(metadata) if metadata.len() > LENGTH_MAX => {
+                let problem = format!("{} bytes, where {LENGTH_MAX} is the limit", metadata.len());
+                return Err(unreadable(directory, problem));
+            }
+            Ok(_) => fs::read_to_string(&path).map_err(failed("read", &path))?,
+        };
+        let mut lines = text.lines();
+        let mut field = |name: &str| {
+            let value = lines.next().and_then(|line| line.strip_prefix(name)?.strip_prefix(' '));
+            value.map(str::to_owned)
+        };
+        let [cluster, node, incarnation, pattern] =
+            ["cluster", "node", "incarnation", "pattern"].map(&mut field);
+        let incarnation = incarnation.and_then(|number| number.parse().ok()).map(Incarnation::new);
+        match (cluster, node, incarnation) {
+            (Some(cluster), Some(node), Some(incarnation)) => {
+                Ok(Some(Self { cluster, node, incarnation, pattern }))
+            }
+            (None, _, _) => Err(unreadable(directory, "its first line names no cluster")),
+            (_, None, _) => Err(unreadable(directory, "its second line names no node")),
+            (_, _, None) => Err(unreadable(directory, "its third line has no valid incarnation")),
+        }
+    }
+
+    fn write(&self, directory: &Path) -> Result<(), DataDirError> {
+        let Self { cluster, node, incarnation, pattern } = self;
+        let mut text =
+            format!("cluster {cluster}\nnode {node}\nincarnation {}\n", incarnation.get());
+        if let Some(pattern) = pattern {
+            text += &format!("pattern {pattern}\n");
+        }
+        replace(directory, FILE, &text)
+    }
+
+    /// Returns `true` if `before` describes the same node, cluster and protocol.
+    fn may_follow(&self, before: &Self) -> bool {
+        let same = self.cluster == before.cluster && self.node == before.node;
+        same && (before.pattern.is_none() || self.pattern == before.pattern)
+    }
+
+    fn owner(&self) -> String {
+        let pattern = self.pattern.as_ref().map(|it| format!(", pattern {it}"));
+        format!("cluster {}, node {}{}", self.cluster, self.node, pattern.unwrap_or_default())
+    }
+}
+
+/// Replaces the file `name` in `directory` atomically and durably.
+pub(crate) fn replace(directory: &Path, name: &str, text: &str) -> Result<(), DataDirError> {
+    let draft = directory.join(format!("{name}.new"));
+    let written = File::create(&draft).and_then(|mut file| {
+        restrict_to_owner(&draft);
+        file.write_all(text.as_bytes())?;
+        file.sync_all()
+    });
+    written.map_err(failed("write", &draft))?;
+    fs::rename(&draft, directory.join(name)).map_err(failed("rename", &draft))?;
+    let synced = File::open(directory).and_then(|directory| directory.sync_all());
+    synced.map_err(failed("sync", directory))
+}
+
+pub(crate) fn failed(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
+    let path = path.to_owned();
+    move |source| DataDirError::Failed { attempt, path, source }
+}
+
+fn unreadable(directory: &Path, problem: impl Into<String>) -> DataDirError {
+    DataDirError::Unreadable { path: directory.join(FILE), problem: problem.into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cluster(name: &str) -> ClusterId {
+        ClusterId::new(name).expect("a name")
+    }
+
+    fn next_incarnation(
+        directory: &Path,
+        name: &str,
+        node: u32,
+        pattern: &str,
+    ) -> Result<(Incarnation, bool), DataDirError> {
+        DataDir::enter(directory)?.next_incarnation(&cluster(name), NodeId::new(node), pattern)
+    }
+
+    fn own(directory: &Path) -> Result<(Incarnation, bool), DataDirError> {
+        next_incarnation(directory, "orders", 1, "raft")
+    }
+
+    #[test]
+    fn each_start_increments_the_incarnation() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("of/n1");
+        let next = || own(&path).expect("its own").0;
+        let first = next();
+        assert_eq!([next(), next()], [first.next(), first.next().next()]);
+        // A crash during an update leaves a temporary file with arbitrary contents.
+        fs::write(path.join("passport.new"), "cluster").expect("it is written");
+        assert_eq!(next(), Incarnation::new(first.get() + 3));
+    }
+
+    /// Peers would mistake a node with a lower incarnation for an old copy of the directory.
+    #[test]
+    fn incarnation_does_not_decrease_after_the_directory_is_lost() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("n1");
+        let (before, _) = own(&path).expect("its own");
+        fs::remove_dir_all(&path).expect("it is lost");
+        let (after, has_lived) = own(&path).expect("no owner");
+        assert!(after >= before && !has_lived);
+    }
+
+    #[test]
+    fn foreign_directory_is_rejected_and_left_unchanged() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (first, _) = own(directory.path()).expect("its own");
+        for (name, node, pattern) in [
+            ("orders", 2, "raft"),
+            ("others", 1, "raft"),
+            ("orders", 1, "dlock"),
+            ("orders", 1, ""),
+        ] {
+            let refused = next_incarnation(directory.path(), name, node, pattern);
+            let Err(DataDirError::Foreign { found, .. }) = refused else {
+                panic!("{refused:?}, expected a refusal")
+            };
+            assert_eq!(found, "cluster orders, node n1, pattern raft");
+        }
+        assert_eq!(own(directory.path()).expect("its own"), (first.next(), true));
+        assert_eq!(owner_of(directory.path()).expect("readable"), Some(NodeId::new(1)));
+    }
+
+    /// Earlier releases did not record the protocol in the metadata file.
+    #[test]
+    fn metadata_without_a_service_type_is_upgraded_at_startup() {
+        let directory = tempfile::tempdir().expect("a directory");
+        assert_eq!(owner_of(directory.path()).expect("no owner"), None);
+        let old = "cluster orders\nnode n1\nincarnation 7\n";
+        fs::write(directory.path().join(FILE), old).expect("it is written");
+        assert_eq!(own(directory.path()).expect("its own"), (Incarnation::new(8), true));
+        let refused = next_incarnation(directory.path(), "orders", 1, "dlock");
+        assert!(matches!(refused, Err(DataDirError::Foreign { .. })), "{refused:?}");
+    }
+
+    #[test]
+    fn malformed_metadata_file_is_rejected() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let long = "x".repeat(5000);
+        for text in ["", "cluster orders", "cluster orders\nnode n1\nincarnation -1\n", &long] {
+            fs::write(directory.path().join(FILE), text).expect("it is written");
+            let refused = own(directory.path());
+            assert!(matches!(refused, Err(DataDirError::Unreadable { .. })), "{text:?}");
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Stores a node's [identity](super::marks) and [lineage](super::lineage) in its directory.
+
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::{fs, io};
+
+use super::boot::BootId;
+use super::data_dir::{self, DataDirError};
+use super::lineage::{Ancestry, Lineage};
+use super::marks::{Identity, Mark, Verdict};
+use crate::NodeId;
+use crate::net::jitter;
+use crate::net::server::builder::JOINING_FILE;
+use crate::runtime::lock;
+use crate::runtime::store::OpenError;
+
+const FILE: &str = "identity";
+/// The read limit for the identity file, in bytes. Sufficient for the longest history and the largest cluster.
+const LENGTH_MAX: u64 = 1 << 20;
+/// The advice in errors about an old copy.
+const REMEDY: &str = "empty it to replace the node as after a lost disk";
+
+/// The identity of a running node's disk.
+///
+/// The connection thread reads and updates the identity in memory. It waits for the disk at most once, to store a lineage.
+#[derive(Debug)]
+pub(crate) struct Disk {
+    directory: PathBuf,
+    state: Mutex<State>,
+    /// The number of records that the node has written since it started.
+    written: AtomicU64,
+}
+
+#[derive(Debug)]
+struct State {
+    identity: Identity,
+    /// This node's latest durable mark. Later marks must not be sent to peers.
+    durable: Mark,
+    is_dirty: bool,
+    /// The number of written records at the last tick.
+    ticked_at: u64,
+    ancestry: Ancestry,
+}
+
+impl Disk {
+    /// Records `boot` durably in `directory`. If `is_empty` is `true`, the directory has no records and gets a new disk
+    /// id.
+    pub(crate) fn boot(
+        directory: &Path,
+        boot: BootId,
+        is_empty: bool,
+    ) -> Result<Self, DataDirError> {
+        let stored = if is_empty { None } else { read(directory)? };
+        let mut identity = stored.unwrap_or_else(|| Identity::new(jitter().next(), is_empty));
+        if let Some(reason) = identity.stale {
+            let found = format!("an earlier time ({reason})");
+            let expected = format!("the node's latest data: {REMEDY}");
+            return Err(DataDirError::Foreign { path: directory.to_owned(), found, expected });
+        }
+        let ancestry = match Lineage::read(directory)? {
+            Some(lineage) => Ancestry::Restored(lineage),
+            None if is_empty => {
+                Ancestry::Undecided { is_joining: directory.join(JOINING_FILE).exists() }
+            }
+            None => Ancestry::Original,
+        };
+        let durable = identity.begin(boot);
+        data_dir::replace(directory, FILE, &identity.to_string())?;
+        let state =
+            Mutex::new(State { identity, durable, is_dirty: false, ticked_at: 0, ancestry });
+        Ok(Self { directory: directory.to_owned(), state, written: AtomicU64::new(0) })
+    }
+
+    pub(crate) fn ancestry(&self) -> Ancestry {
+        match lock(&self.state).ancestry {
+            // A protocol may record its own start. A node that writes more without a peer is a cluster by itself.
+            Ancestry::Undecided { .. } if self.written.load(Ordering::Relaxed) > 1 => {
+                Ancestry::Original
+            }
+            ancestry => ancestry,
+        }
+    }
+
+    /// Returns this node's ancestry after contact with a peer. An undecided node takes the peer's lineage durably.
+    pub(crate) fn meet(&self, theirs: Ancestry) -> Result<Ancestry, DataDirError> {
+        let decided = match (self.ancestry(), theirs) {
+            (Ancestry::Undecided { .. }, Ancestry::Restored(lineage)) => {
+                lineage.write(&self.directory)?;
+                theirs
+            }
+            (own @ Ancestry::Undecided { is_joining: true }, _) if own == theirs => own,
+            (Ancestry::Undecided { .. }, _) => Ancestry::Original,
+            (own, _) => own,
+        };
+        lock(&self.state).ancestry = decided;
+        Ok(decided)
+    }
+
+    /// Returns the latest mark that peers may store.
+    pub(crate) fn mark(&self) -> Mark {
+        lock(&self.state).durable
+    }
+
+    /// Returns the stored marks of `peer`, with the mark of its current disk last.
+    pub(crate) fn marks_of(&self, peer: NodeId) -> Vec<Mark> {
+        lock(&self.state).identity.marks_of(peer).to_vec()
+    }
+
+    /// Stores a mark of `peer`. It becomes durable with the next [`save`](Self::save).
+    pub(crate) fn observe(&self, peer: NodeId, mark: Mark) {
+        let mut state = lock(&self.state);
+        state.is_dirty |= state.identity.observe(peer, mark);
+    }
+
+    /// Returns `true` if this disk replaces a lost disk, given the `marks` that `peer` has stored for this node.
+    ///
+    /// # Errors
+    /// Fails if this or an earlier call has shown that the disk is an old copy.
+    pub(crate) fn judge(
+        &self,
+        peer: NodeId,
+        marks: &[Mark],
+        may_return: bool,
+    ) -> Result<bool, OpenError> {
+        let mut state = lock(&self.state);
+        let verdict = state.identity.judge(marks, may_return);
+        if let (Verdict::Stale(seen), None) = (verdict, &state.identity.stale) {
+            state.identity.stale = Some(format!("{peer} has seen {seen}"));
+            state.is_dirty = true;
+        }
+        match &state.identity.stale {
+            None => Ok(verdict == Verdict::Replacement),
+            Some(reason) => Err(OpenError::Corrupt {
+                place: self.directory.display().to_string(),
+                problem: format!(
+                    "this is an old copy of the node's directory ({reason}): {REMEDY}"
+                ),
+            }),
+        }
+    }
+
+    /// Notes that the node has written a record, so that the next save advances the tick.
+    pub(crate) fn note_write(&self) {
+        self.written.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Writes the file if anything has changed. Returns the new mark if the tick has advanced.
+    pub(crate) fn save(&self) -> Result<Option<Mark>, DataDirError> {
+        let (text, mark) = {
+            let mut state = lock(&self.state);
+            let written = self.written.load(Ordering::Relaxed);
+            let has_written = std::mem::replace(&mut state.ticked_at, written) != written;
+            if !std::mem::take(&mut state.is_dirty) && !has_written {
+                return Ok(None);
+            }
+            let mark = has_written.then(|| state.identity.tick()).flatten();
+            (state.identity.to_string(), mark)
+        };
+        let saved =
+            self.check_file().and_then(|()| data_dir::replace(&self.directory, FILE, &text));
+        let mut state = lock(&self.state);
+        state.is_dirty |= saved.is_err();
+        saved?;
+        state.durable = mark.unwrap_or(state.durable);
+        Ok(mark)
+    }
+
+    /// Checks that the file still contains the latest durable mark. If the directory was replaced by an old copy,
+    /// saving would make that copy look current.
+    fn check_file(&self) -> Result<(), DataDirError> {
+        let mark = self.mark();
+        if read(&self.directory)?.is_some_and(|stored| stored.has_reached(&mark)) {
+            return Ok(());
+        }
+        let source = io::Error::other("it was deleted or replaced while the node ran");
+        Err(DataDirError::Failed { attempt: "update", path: self.directory.join(FILE), source })
+    }
+}
+
+/// Allows a node to start in `directory` again after its peers have identified the directory as an old copy.
+///
+/// Call this while the node is stopped, when an operator restores a cluster from that copy. The node is refused again
+/// if it connects to a peer that has seen later data.
+///
+/// # Errors
+/// Fails if the identity file cannot be read or written.
+pub fn accept_old_copy(directory: impl AsRef<Path>) -> Result<(), DataDirError> {
+    let directory = directory.as_ref();
+    let Some(mut identity) = read(directory)? else { return Ok(()) };
+    match identity.stale.take() {
+        Some(_) => data_dir::replace(directory, FILE, &identity.to_string()),
+        None => Ok(()),
+    }
+}
+
+fn read(directory: &Path) -> Result<Option<Identity>, DataDirError> {
+    let path = directory.join(FILE);
+    let text =
+        fs::File::open(&path).and_then(|file| io::read_to_string(io::Read::take(file, LENGTH_MAX)));
+    let invalid = |problem: String| io::Error::new(io::ErrorKind::InvalidData, problem);
+    match text.and_then(|text| text.parse().map_err(invalid)) {
+        Ok(identity) => Ok(Some(identity)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(DataDirError::Failed { attempt: "read", path, source }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::net::Incarnation;
+
+    #[test]
+    fn a_running_node_does_not_update_an_old_copy_that_replaced_its_directory() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join(FILE);
+        let boot = BootId { incarnation: Incarnation::new(1), nonce: 1 };
+        let disk = Disk::boot(directory.path(), boot, true).expect("it boots");
+        let old = fs::read(&file).expect("an identity");
+        disk.note_write();
+        assert_eq!(disk.save().expect("it is saved"), Some(disk.mark()));
+
+        fs::write(&file, &old).expect("it is replaced");
+        disk.note_write();
+        assert!(disk.save().is_err());
+        assert_eq!(fs::read(&file).expect("an identity"), old);
+    }
+}

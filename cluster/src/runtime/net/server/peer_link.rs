@@ -1,0 +1,203 @@
+//! The transport for a node's outgoing messages to its peers.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use serde::Serialize;
+
+use super::peer_table::PeerTable;
+use super::unsent::Unsent;
+use crate::net::identity::admission::Admission;
+use crate::net::identity::disk::Disk;
+use crate::net::identity::marks::Mark;
+use crate::net::logging;
+use crate::net::refusal::{ConnectionError, Reason, Refused};
+use crate::net::roster::entries::Roster;
+use crate::net::transport::connection::{Connection, PushOutcome};
+use crate::net::transport::connector::ConnectorEvents;
+use crate::net::transport::counters::NetCounters;
+use crate::net::transport::destination::Destination;
+use crate::net::transport::frame::{Frame, Kind};
+use crate::net::transport::handshake::{Extension, Welcome};
+use crate::runtime::lock;
+use crate::runtime::threads::mailbox::{Mail, Mailbox, Transport};
+use crate::{Node, NodeId};
+
+/// The outbound link to a peer, which may currently be disconnected.
+pub(crate) struct PeerLink {
+    here: NodeId,
+    to: NodeId,
+    connection: Mutex<Option<Arc<Connection>>>,
+    admission: Arc<Admission>,
+    /// Whether the peer of the current connection stores marks.
+    takes_marks: AtomicBool,
+    /// Whether the peer ran a release without rosters when it was last connected.
+    is_outdated: AtomicBool,
+    /// This node's durable roster changes. Lock this before `connection`.
+    changes: Mutex<Roster>,
+    counters: Arc<NetCounters>,
+    /// The maximum size of the send buffer, in bytes.
+    waiting_max: usize,
+    /// Called when the peer's process has exited.
+    ended: Box<dyn Fn(NodeId) + Send + Sync>,
+}
+
+impl PeerLink {
+    pub(crate) fn new(
+        (here, to): (NodeId, NodeId),
+        admission: Arc<Admission>,
+        counters: Arc<NetCounters>,
+        waiting_max: usize,
+        ended: impl Fn(NodeId) + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            here,
+            to,
+            connection: Mutex::default(),
+            admission,
+            takes_marks: AtomicBool::new(false),
+            is_outdated: AtomicBool::new(false),
+            changes: Mutex::default(),
+            counters,
+            waiting_max,
+            ended: Box::new(ended),
+        }
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        lock(&self.connection).is_some()
+    }
+
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.is_outdated.load(Ordering::Relaxed)
+    }
+
+    /// Sends the roster's `changes` now, and at the start of each later connection.
+    pub(crate) fn share(&self, changes: Roster) {
+        *lock(&self.changes) = changes;
+        self.send_changes();
+    }
+
+    fn send_changes(&self) {
+        let changes = lock(&self.changes);
+        if let Some(connection) = &*lock(&self.connection)
+            && changes.has_changes()
+            && !self.is_outdated()
+        {
+            connection.send_or_fail(Kind::Roster, &*changes);
+        }
+    }
+
+    /// Queues a message, or drops it if the link is disconnected or the send buffer is full. The newest message is
+    /// dropped because older messages may be partially written.
+    fn push(&self, message: &impl Serialize) {
+        let connection = lock(&self.connection);
+        let pushed = match &*connection {
+            Some(connection) if connection.waiting() < self.waiting_max => {
+                connection.push(Kind::Message, message)
+            }
+            Some(_) | None => PushOutcome::Closed,
+        };
+        match pushed {
+            PushOutcome::NeedsFlush | PushOutcome::Queued => return,
+            PushOutcome::Full(_) | PushOutcome::Closed => {}
+            PushOutcome::Unsendable(problem) => {
+                if let Some(connection) = &*connection {
+                    logging::unsendable(connection.peer(), &problem);
+                }
+            }
+        }
+        self.counters.dropped_outbound();
+    }
+
+    /// Sends a mark of this node's disk. If it is lost, the next mark or the next handshake replaces it.
+    pub(crate) fn announce(&self, mark: Mark) {
+        if let Some(connection) = &*lock(&self.connection)
+            && self.takes_marks.load(Ordering::Relaxed)
+        {
+            let _ = connection.push(Kind::Mark, &mark);
+        }
+        self.flush();
+    }
+
+    fn flush(&self) {
+        let connection = lock(&self.connection).clone();
+        if let Some(connection) = connection {
+            connection.flush();
+        }
+    }
+}
+
+impl ConnectorEvents for PeerLink {
+    fn extension(&self) -> Extension {
+        let declaration = self.admission.declare(self.to);
+        let changes = lock(&self.changes);
+        let listed_at = changes.address(self.here).map_or(0, |_| changes.version(self.here));
+        Extension { listed_at, declaration, ..Extension::default() }
+    }
+
+    fn on_welcome(&self, welcome: Welcome, extension: Option<Extension>) -> Result<(), Refused> {
+        self.is_outdated.store(extension.is_none(), Ordering::Relaxed);
+        let theirs = extension.and_then(|it| it.declaration);
+        self.admission.admit(self.to, welcome.boot_id, theirs.as_ref())?;
+        // The peer has checked its own disk, or it would not have sent a welcome.
+        let mark = theirs.and_then(|theirs| theirs.own);
+        self.takes_marks.store(mark.is_some(), Ordering::Relaxed);
+        mark.into_iter().for_each(|mark| self.admission.observe(self.to, mark));
+        Ok(())
+    }
+
+    fn on_open(&self, connection: &Arc<Connection>) {
+        *lock(&self.connection) = Some(Arc::clone(connection));
+        self.send_changes();
+        self.admission.disk().into_iter().for_each(|disk| self.announce(disk.mark()));
+    }
+
+    fn on_frame(&self, _: Frame<'_>) -> Result<(), Refused> {
+        Err(Refused::new(Reason::Garbled, "a peer must send frames over its own connection"))
+    }
+
+    fn closed(&self, _: &Destination, _: &ConnectionError) {
+        *lock(&self.connection) = None;
+    }
+
+    fn ended(&self) {
+        (self.ended)(self.to);
+    }
+}
+
+/// The transport of a host, which consists of its own mailbox, a link to each peer, and the unsent responses to
+/// clients.
+pub(crate) struct PeerTransport<N: Node> {
+    pub(crate) here: NodeId,
+    pub(crate) peers: Arc<PeerTable>,
+    /// The peers whose links have queued messages since the last flush.
+    pub(crate) dirty: Vec<NodeId>,
+    pub(crate) mailbox: Mailbox<N>,
+    pub(crate) answers: Arc<Unsent>,
+    pub(crate) disk: Option<Arc<Disk>>,
+}
+
+impl<N: Node<Message: Serialize>> Transport<N> for PeerTransport<N> {
+    fn send(&mut self, to: NodeId, body: N::Message) {
+        if to == self.here {
+            let mail = Mail::Message { from: self.here, body, due: None, on_delivered: None };
+            let _ = self.mailbox.send(mail);
+        } else if let Some(link) = self.peers.latest().link(to) {
+            link.push(&body);
+            if !self.dirty.contains(&to) {
+                self.dirty.push(to);
+            }
+        }
+    }
+
+    fn flush(&mut self) {
+        let peers = self.peers.latest();
+        self.dirty.drain(..).filter_map(|id| peers.link(id)).for_each(|link| link.flush());
+        self.answers.flush_few();
+    }
+
+    fn note_write(&mut self) {
+        self.disk.iter().for_each(|disk| disk.note_write());
+    }
+}

@@ -1,0 +1,76 @@
+//! The server state that is shared between the server's owner and the health checks.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use crossbeam_channel::{RecvTimeoutError, Sender};
+
+use super::intake::RequestIntake;
+use super::peer_table::PeerTable;
+use super::roster_keeper::RosterTask;
+use crate::NodeId;
+use crate::net::NetNode;
+use crate::net::identity::admission::Admission;
+use crate::net::transport::connector::NetContext;
+use crate::runtime::oneshot;
+use crate::runtime::threads::mailbox::{Control, Mail};
+
+/// The timeout for status queries. A node may be slow to reply if the disk hangs or the machine is busy.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
+
+/// All parts of a server except the threads.
+pub(crate) struct ServerState<N: NetNode> {
+    pub(crate) here: NodeId,
+    pub(crate) peers: Arc<PeerTable>,
+    pub(crate) roster_tasks: Sender<RosterTask>,
+    pub(crate) net: Arc<NetContext>,
+    pub(crate) intake: RequestIntake<N>,
+    pub(crate) admission: Arc<Admission>,
+    /// Whether the node or its host has ever replied to a query. The first reply can be delayed by replaying a long
+    /// log.
+    pub(crate) has_answered: AtomicBool,
+}
+
+impl<N: NetNode> ServerState<N> {
+    pub(crate) fn gauges(&self) -> Option<Vec<(&'static str, u64)>> {
+        self.question(Control::gauges).flatten()
+    }
+
+    pub(crate) fn traffic(&self) -> Vec<(String, u64)> {
+        let mut figures = self.net.counters.figures();
+        figures.push(("net-waiting-bytes".to_owned(), self.net.budget.taken() as u64));
+        figures.push(("net-peers".to_owned(), self.peers().count() as u64));
+        figures
+    }
+
+    pub(crate) fn peers(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.peers.latest().links().filter(|(_, link)| link.is_open()).map(|(id, _)| id)
+    }
+
+    pub(crate) fn majority(&self) -> usize {
+        self.peers.latest().members.majority()
+    }
+
+    /// Sends a query to the node or its host. Returns `None` if the query times out or the host has stopped.
+    pub(crate) fn question<T>(
+        &self,
+        control: impl FnOnce(oneshot::Sender<T>) -> Control<N>,
+    ) -> Option<T> {
+        self.ask(control, PATIENCE).ok()
+    }
+
+    /// Like `question`, but uses `patience` as the timeout and returns the cause of a failure.
+    pub(crate) fn ask<T>(
+        &self,
+        control: impl FnOnce(oneshot::Sender<T>) -> Control<N>,
+        patience: Duration,
+    ) -> Result<T, RecvTimeoutError> {
+        let (reply, answer) = oneshot::channel();
+        let sent = self.intake.mailbox.send(Mail::Control(control(reply)));
+        sent.map_err(|_| RecvTimeoutError::Disconnected)?;
+        let answer = answer.recv_timeout(patience)?;
+        self.has_answered.store(true, Ordering::Relaxed);
+        Ok(answer)
+    }
+}

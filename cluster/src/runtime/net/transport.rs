@@ -1,0 +1,15 @@
+//! Connections, frames and the event loop, which servers and clients share.
+
+pub(crate) mod budget;
+pub(crate) mod connection;
+pub(crate) mod connector;
+pub(crate) mod connectors;
+pub(crate) mod counters;
+pub(crate) mod destination;
+pub(crate) mod frame;
+pub(crate) mod handshake;
+pub(crate) mod reactor;
+pub(crate) mod reader;
+
+#[cfg_attr(not(feature = "tls"), path = "transport/no_tls.rs")]
+pub(crate) mod tls;

@@ -1,0 +1,452 @@
+//! An outbound connection to a node, which is re-established whenever it is lost.
+//!
+//! ```text
+//!          timer fires         resolved             connected             welcome
+//!  Backoff ─────────▶ Resolving ───────▶ Connecting ─────────▶ Handshaking ───────▶ Open
+//!     ▲                   │                   │                     │                │
+//!     └───────────────────┴───────────────────┴─────────────────────┴────────────────┘
+//!                           refused, failed, timed out or lost
+//! ```
+//! The backoff grows with each failure, until a connection opens or the remote node connects to this node.
+//!
+//! An IP address resolves immediately, whereas a host name is looked up for every attempt. If a name has several
+//! addresses, they are tried in turn without a backoff, and the attempt fails only when all have failed.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use mio::event::Event;
+use mio::net::TcpStream;
+use mio::{Interest, Token};
+
+use super::budget::Budget;
+use super::connection::{self, Connection};
+use super::counters::NetCounters;
+use super::destination::Destination;
+use super::frame::{self, Frame, Kind};
+use super::handshake::{self, Extension, Hello, Welcome};
+use super::reactor::LoopContext;
+use super::reader::{Progress, Reader};
+use super::tls::Tls;
+use crate::net::address::{Address, Resolve};
+use crate::net::id::ClusterId;
+use crate::net::identity::boot::Initiator;
+use crate::net::limits::Limits;
+use crate::net::logging;
+use crate::net::refusal::{ConnectionError, Reason, Refused};
+use crate::{NodeId, Rng};
+
+/// The error for a connection that receives no welcome, for example because the address is a Redis port.
+pub(crate) const UNGREETED: &str = "no handshake reply; this may not be a node's port";
+
+/// A connection that stays open for this long resets the backoff, regardless of how it ends.
+const LASTED: Duration = Duration::from_secs(10);
+
+/// The callbacks through which a connector notifies its owner.
+pub(crate) trait ConnectorEvents: Send + Sync + 'static {
+    /// Whether the connection may lead to any node of the cluster.
+    const ACCEPTS_ANY_NODE: bool = false;
+
+    /// Returns the extension to send with the hello.
+    fn extension(&self) -> Extension;
+
+    /// Checks the remote node's welcome. Clients accept every welcome.
+    fn on_welcome(&self, _: Welcome, _: Option<Extension>) -> Result<(), Refused> {
+        Ok(())
+    }
+
+    /// Called when the handshake has completed.
+    fn on_open(&self, connection: &Arc<Connection>);
+
+    fn on_frame(&self, frame: Frame<'_>) -> Result<(), Refused>;
+
+    /// Called when the connection to `at` has closed or could not be opened. `broken` is the cause.
+    fn closed(&self, at: &Destination, broken: &ConnectionError);
+
+    /// Called when a previously reachable address refuses a TCP connection, which means that the node's process has
+    /// exited.
+    fn ended(&self) {}
+}
+
+/// The state shared by all connections of a server or client.
+#[derive(Debug)]
+pub(crate) struct NetContext {
+    pub(crate) cluster: ClusterId,
+    pub(crate) pattern: &'static str,
+    pub(crate) initiator: Initiator,
+    pub(crate) limits: Limits,
+    pub(crate) budget: Arc<Budget>,
+    pub(crate) counters: Arc<NetCounters>,
+    pub(crate) tls: Option<Tls>,
+    pub(crate) resolve: Resolve,
+}
+
+impl NetContext {
+    pub(crate) fn new(
+        (cluster, pattern): (ClusterId, &'static str),
+        initiator: Initiator,
+        limits: Limits,
+        tls: Option<Tls>,
+        resolve: Resolve,
+    ) -> Arc<Self> {
+        let (budget, counters) = (Budget::new(limits.memory_max), Arc::default());
+        Arc::new(Self { cluster, pattern, initiator, limits, budget, counters, tls, resolve })
+    }
+}
+
+pub(crate) struct Connector<L> {
+    pub(crate) line: Arc<L>,
+    to: NodeId,
+    /// The addresses to try in turn. `at` is the first.
+    addresses: Vec<Address>,
+    at: Destination,
+    token: Token,
+    state: State,
+    /// The next backoff, before jitter is applied.
+    rest: Duration,
+    /// Whether a connection has been open, in either direction, since the address last refused a TCP connection.
+    met: bool,
+    /// The reason for the last refusal. Cleared when an open connection ends with an I/O error or has lasted for
+    /// `LASTED`.
+    refused: Option<Reason>,
+    /// The time at which the connection was last opened.
+    opened_at: Option<Instant>,
+    /// Whether the last name lookup failed.
+    unknown: bool,
+    /// Whether the next hello omits the extension, because the remote node could not decode the previous hello.
+    omits_extension: bool,
+    rng: Rng,
+    net: Arc<NetContext>,
+}
+
+enum State {
+    Backoff { until: Instant },
+    Resolving { until: Instant },
+    Connecting { stream: TcpStream, until: Instant },
+    Handshaking { open: Open, until: Instant },
+    Open(Open),
+}
+
+struct Open {
+    connection: Arc<Connection>,
+    reader: Reader,
+    /// Whether the socket may have unread data.
+    unread: bool,
+}
+
+impl<L: ConnectorEvents> Connector<L> {
+    pub(crate) fn new(
+        line: Arc<L>,
+        (to, addresses): (NodeId, Vec<Address>),
+        token: Token,
+        rng: Rng,
+        net: Arc<NetContext>,
+    ) -> Self {
+        Self {
+            line,
+            to,
+            at: Destination::new(addresses[0].clone(), net.resolve),
+            addresses,
+            token,
+            state: State::Backoff { until: Instant::now() },
+            rest: net.limits.rest_min,
+            met: false,
+            refused: None,
+            opened_at: None,
+            unknown: false,
+            omits_extension: false,
+            rng,
+            net,
+        }
+    }
+
+    pub(crate) fn token(&self) -> Token {
+        self.token
+    }
+
+    /// Sets the addresses for later attempts. An open connection stays open, because it leads to the right node.
+    pub(crate) fn set_addresses(&mut self, addresses: Vec<Address>) {
+        if addresses == self.addresses {
+            return;
+        }
+        self.at = Destination::new(addresses[0].clone(), self.net.resolve);
+        self.addresses = addresses;
+        self.rest = self.net.limits.rest_min;
+        // A refused connection at the new address does not prove that the process at the old address has exited.
+        self.met = false;
+        if !matches!(self.state, State::Open(_)) {
+            self.state = State::Backoff { until: Instant::now() };
+        }
+    }
+
+    fn extension(&self) -> Extension {
+        Extension { is_for_any: L::ACCEPTS_ANY_NODE, ..self.line.extension() }
+    }
+
+    /// Handles an inbound connection from the remote node, which proves that the node is up.
+    ///
+    /// Reconnects immediately, because no messages can be sent to that node until then. Also marks the node as seen, so
+    /// that its exit is reported even if it happens before the reconnect.
+    pub(crate) fn called(&mut self, now: Instant) {
+        self.met = true;
+        self.rest = self.net.limits.rest_min;
+        // Restart a pending attempt, which may be old and delayed by the OS's own retransmission backoff.
+        if let State::Backoff { .. } | State::Connecting { .. } = self.state {
+            self.state = State::Backoff { until: now };
+        }
+    }
+
+    /// Handles a readiness event for the socket.
+    pub(crate) fn on_ready(&mut self, cx: &mut LoopContext<'_>, event: &Event) {
+        if let State::Connecting { .. } = self.state {
+            self.connected(cx);
+        }
+        if event.is_writable()
+            && let State::Handshaking { open, .. } | State::Open(open) = &self.state
+        {
+            open.connection.flush();
+        }
+        self.read(cx);
+    }
+
+    /// Runs the work that is due, and returns the deadline for the next tick.
+    pub(crate) fn on_tick(&mut self, cx: &mut LoopContext<'_>) -> Option<Instant> {
+        match &self.state {
+            State::Backoff { until } if *until <= cx.now => self.call(cx),
+            State::Resolving { .. } => self.look(cx),
+            State::Connecting { until, .. } if *until <= cx.now => {
+                self.lost(cx, &io::Error::from(io::ErrorKind::TimedOut).into());
+            }
+            State::Handshaking { until, .. } if *until <= cx.now => {
+                self.lost(cx, &io::Error::new(io::ErrorKind::TimedOut, UNGREETED).into());
+            }
+            State::Handshaking { open: Open { unread: true, .. }, .. }
+            | State::Open(Open { unread: true, .. }) => self.read(cx),
+            State::Backoff { .. }
+            | State::Connecting { .. }
+            | State::Handshaking { .. }
+            | State::Open(_) => {}
+        }
+        match &self.state {
+            State::Handshaking { open, .. } | State::Open(open) if open.unread => Some(cx.now),
+            State::Backoff { until }
+            | State::Resolving { until }
+            | State::Connecting { until, .. }
+            | State::Handshaking { until, .. } => Some(*until),
+            State::Open(_) => None,
+        }
+    }
+
+    /// Closes the connection permanently.
+    pub(crate) fn close(&mut self) {
+        if let State::Handshaking { open, .. } | State::Open(open) = &self.state {
+            open.connection.close();
+        }
+        let never = Instant::now() + Duration::from_secs(1 << 30);
+        self.state = State::Backoff { until: never };
+        self.line.closed(&self.at, &io::Error::other("closed locally").into());
+    }
+
+    fn call(&mut self, cx: &mut LoopContext<'_>) {
+        self.state = State::Resolving { until: cx.now + self.net.limits.connect_timeout };
+        self.look(cx);
+    }
+
+    /// Polls the name lookup, and connects once the address is known.
+    fn look(&mut self, cx: &mut LoopContext<'_>) {
+        let State::Resolving { until } = self.state else { return };
+        let error = match self.at.next(cx.waker) {
+            Poll::Ready(Ok(address)) => {
+                self.unknown = false;
+                return self.connect(cx, address);
+            }
+            Poll::Ready(Err(error)) => error,
+            Poll::Pending if until <= cx.now => {
+                io::Error::new(io::ErrorKind::TimedOut, "to look up the name takes too long")
+            }
+            Poll::Pending => return,
+        };
+        if !std::mem::replace(&mut self.unknown, true) {
+            logging::unknown(self.net.initiator, self.to, &self.at, &error);
+        }
+        self.lost(cx, &error.into());
+    }
+
+    fn connect(&mut self, cx: &mut LoopContext<'_>, address: SocketAddr) {
+        let called = TcpStream::connect(address).and_then(|mut stream| {
+            let both = Interest::READABLE | Interest::WRITABLE;
+            cx.registry.register(&mut stream, self.token, both)?;
+            Ok(stream)
+        });
+        match called {
+            Ok(stream) => {
+                let until = cx.now + self.net.limits.connect_timeout;
+                self.state = State::Connecting { stream, until };
+            }
+            Err(error) => self.lost(cx, &error.into()),
+        }
+    }
+
+    /// Checks whether the pending TCP connect has completed or failed, and starts the handshake on success.
+    fn connected(&mut self, cx: &mut LoopContext<'_>) {
+        let State::Connecting { stream, .. } = &self.state else { return };
+        let connected = match stream.take_error() {
+            Ok(None) => stream.peer_addr(),
+            Ok(Some(error)) | Err(error) => Err(error),
+        };
+        let peer = match connected {
+            Ok(peer) => peer,
+            Err(error) if error.kind() == io::ErrorKind::NotConnected => return,
+            Err(error) => return self.lost(cx, &error.into()),
+        };
+        let rest = State::Backoff { until: cx.now };
+        let State::Connecting { stream, .. } = std::mem::replace(&mut self.state, rest) else {
+            return;
+        };
+        match self.handshake(stream, peer) {
+            Ok(open) => {
+                let until = cx.now + self.net.limits.greeting_timeout;
+                self.state = State::Handshaking { open, until };
+            }
+            Err(refused) => self.lost(cx, &refused.into()),
+        }
+    }
+
+    fn handshake(&self, stream: TcpStream, peer: SocketAddr) -> Result<Open, Refused> {
+        let NetContext { cluster, pattern, initiator, limits, budget, tls, .. } = &*self.net;
+        connection::tune(&stream, limits.patience);
+        let session = tls.as_ref().map(|tls| match L::ACCEPTS_ANY_NODE {
+            true => tls.connect_to_any(),
+            false => tls.connect(cluster, self.to),
+        });
+        let session = session.transpose()?;
+        let body_max = limits.frame_max;
+        let connection = Connection::new(stream, peer, session, budget.share(), body_max);
+        let (cluster, pattern) = (cluster.clone(), (*pattern).to_owned());
+        let hello = Hello {
+            cluster,
+            pattern,
+            to: self.to,
+            initiator: *initiator,
+            frame_max: limits.frame_max,
+        };
+        let extension =
+            Some(self.extension()).filter(|it| !self.omits_extension || it.is_required());
+        handshake::send(&connection, Kind::Hello, &hello, extension)?;
+        let reader = Reader::new(budget.share(), body_max);
+        Ok(Open { connection: Arc::new(connection), reader, unread: false })
+    }
+
+    fn read(&mut self, cx: &mut LoopContext<'_>) {
+        let Self { line, state, to, net, .. } = self;
+        let was_open = matches!(state, State::Open(_));
+        let (State::Handshaking { open, .. } | State::Open(open)) = state else { return };
+        let mut is_welcome = false;
+        let connection = Arc::clone(&open.connection);
+        let read = open.reader.read(&connection, cx.room, |frame| match frame.kind {
+            Kind::Welcome if !is_welcome => {
+                let (welcome, extension): (Welcome, _) = handshake::read(frame.body)?;
+                connection.limit(welcome.frame_max);
+                if L::ACCEPTS_ANY_NODE {
+                    let anonymous = || Refused::new(Reason::Garbled, "a welcome without an id");
+                    *to = extension.as_ref().and_then(|it| it.node).ok_or_else(anonymous)?;
+                    connection.is_for(&net.cluster.host_of(*to))?;
+                }
+                line.on_welcome(welcome, extension)?;
+                line.on_open(&connection);
+                is_welcome = true;
+                Ok(())
+            }
+            Kind::Refusal => Err(frame::read_refusal(frame.body)),
+            Kind::Hello | Kind::Welcome => {
+                Err(Refused::new(Reason::Garbled, "an unexpected handshake frame"))
+            }
+            _ if was_open || is_welcome => line.on_frame(frame),
+            _ => Err(Refused::new(Reason::Garbled, "a frame before the welcome")),
+        });
+        open.unread = matches!(read, Ok(Progress::More));
+        if is_welcome {
+            if self.refused.is_none() {
+                logging::on_open(self.net.initiator, *to, connection.peer());
+            }
+            self.opened_at = Some(cx.now);
+            self.met = true;
+            let resting = State::Backoff { until: cx.now };
+            if let State::Handshaking { open, .. } = std::mem::replace(&mut self.state, resting) {
+                self.state = State::Open(open);
+            }
+        }
+        match read {
+            Ok(Progress::Drained | Progress::More) => {}
+            Ok(Progress::End) => {
+                let kind = io::ErrorKind::UnexpectedEof;
+                let error = match self.state {
+                    State::Handshaking { .. } => io::Error::new(kind, UNGREETED),
+                    _ => kind.into(),
+                };
+                self.lost(cx, &error.into());
+            }
+            Err(broken) => self.lost(cx, &broken),
+        }
+    }
+
+    /// Handles a connection failure. Tries the host's next address, if any, and otherwise retries after a backoff.
+    ///
+    /// Jitter shortens the backoff by up to half, so that clients that lost the same node do not all reconnect at once.
+    fn lost(&mut self, cx: &mut LoopContext<'_>, broken: &ConnectionError) {
+        if let State::Handshaking { open, .. } | State::Open(open) = &self.state {
+            open.connection.close();
+        }
+        let was_open = matches!(self.state, State::Open(_));
+        // An earlier release refuses an extended hello as garbled.
+        self.omits_extension = !was_open
+            && !self.omits_extension
+            && matches!(broken, ConnectionError::Refused(Refused { reason: Reason::Garbled, .. }))
+            && !self.extension().is_required();
+        if self.omits_extension {
+            self.state = State::Backoff { until: cx.now };
+            return;
+        }
+        let lasted = |since| cx.now.saturating_duration_since(since) >= LASTED;
+        // Keep increasing the backoff if the connection is refused soon after each welcome. The remote node may be
+        // unable to decode a message that this node resends on every connection.
+        if was_open
+            && (matches!(broken, ConnectionError::Io(_)) || self.opened_at.is_some_and(lasted))
+        {
+            self.rest = self.net.limits.rest_min;
+            self.refused = None;
+        }
+        let refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
+        let refused = matches!(broken, ConnectionError::Io(error) if refused(error));
+        let deserted = !was_open && self.at.fail(refused);
+        let is_new = match broken {
+            ConnectionError::Io(_) => was_open,
+            ConnectionError::Refused(Refused { reason, .. }) => {
+                self.net.counters.refused(*reason);
+                self.refused.replace(*reason) != Some(*reason)
+            }
+        };
+        if !L::ACCEPTS_ANY_NODE {
+            logging::lost(self.net.initiator, self.to, &self.at, broken, is_new);
+        }
+        if !was_open && let Some(address) = self.at.another() {
+            // Close the failed socket first.
+            self.state = State::Backoff { until: cx.now };
+            return self.connect(cx, address);
+        }
+        let until = cx.now + self.rng.span(self.rest / 2..=self.rest);
+        self.rest = self.net.limits.rest_max.min(2 * self.rest);
+        self.state = State::Backoff { until };
+        self.line.closed(&self.at, broken);
+        if !was_open && self.addresses.len() > 1 {
+            self.addresses.rotate_left(1);
+            self.at = Destination::new(self.addresses[0].clone(), self.net.resolve);
+        }
+        if deserted && std::mem::take(&mut self.met) {
+            self.line.ended();
+        }
+    }
+}

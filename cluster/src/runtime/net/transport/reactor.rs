@@ -1,0 +1,178 @@
+//! The event loop thread, which polls the sockets.
+
+use std::io;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use mio::event::Event;
+use mio::{Events, Poll, Registry, Token, Waker};
+
+use crate::contract::time::after;
+use crate::runtime::{lock, spawn_thread};
+
+/// The token for wakeups. All other tokens belong to the handler.
+const WAKE: Token = Token(usize::MAX);
+/// The size of the read buffer, in bytes.
+const ROOM: usize = 1 << 16;
+const EVENTS: usize = 1024;
+/// The time allowed for clients to close their connections once all data has been sent. This takes a round trip, and a
+/// hung client must not delay the exit any longer.
+pub(crate) const LINGER: Duration = Duration::from_secs(1);
+
+/// The progress of a graceful shutdown.
+pub(crate) enum Drain {
+    /// A connection still has buffered data.
+    Sending,
+    /// All data has been sent, but a connection is still open.
+    Sent,
+    /// All connections are closed.
+    Closed,
+}
+
+/// The callbacks of the event loop for socket readiness and timers.
+pub(crate) trait Handler: Send + 'static {
+    /// Called when the socket with the event's token is readable or writable.
+    fn on_ready(&mut self, cx: &mut LoopContext<'_>, event: &Event);
+
+    /// Runs the work that is due after each round of events, and returns the deadline for the next tick.
+    fn on_tick(&mut self, cx: &mut LoopContext<'_>) -> Option<Instant>;
+
+    /// Notifies connected clients of the shutdown. Called after each round of events until the thread exits.
+    fn drain(&mut self, _context: &mut LoopContext<'_>) -> Drain {
+        Drain::Closed
+    }
+
+    /// Closes all connections before the thread exits.
+    fn close(&mut self);
+}
+
+/// The resources that the event loop lends to its handler.
+pub(crate) struct LoopContext<'a> {
+    pub(crate) registry: &'a Registry,
+    /// The read buffer.
+    pub(crate) room: &'a mut [u8],
+    /// The time at which this round started.
+    pub(crate) now: Instant,
+    /// The waker that other threads use to wake the event loop.
+    pub(crate) waker: &'a LoopWaker,
+}
+
+/// A handle to the event loop thread. Dropping the handle stops the thread.
+#[derive(Debug)]
+pub(crate) struct Reactor {
+    waker: LoopWaker,
+    thread: Option<JoinHandle<()>>,
+}
+
+/// Wakes the event loop from another thread.
+#[derive(Clone, Debug)]
+pub(crate) struct LoopWaker {
+    waker: Arc<Waker>,
+    /// The deadline for the thread to exit, set when shutdown starts.
+    end: Arc<OnceLock<Instant>>,
+    /// The time at which the event loop last returned from polling, or `None` while it is polling.
+    busy_since: Arc<Mutex<Option<Instant>>>,
+}
+
+impl LoopWaker {
+    /// Wakes the event loop, which then runs the handler's tick.
+    pub(crate) fn wake(&self) {
+        // On failure, the thread has either exited or will wake at its next event.
+        let _ = self.waker.wake();
+    }
+}
+
+/// An event loop that has not been started yet.
+pub(crate) struct PreparedLoop {
+    poll: Poll,
+    waker: LoopWaker,
+}
+
+impl PreparedLoop {
+    pub(crate) fn new() -> io::Result<Self> {
+        let poll = Poll::new()?;
+        let waker = Arc::new(Waker::new(poll.registry(), WAKE)?);
+        Ok(Self {
+            poll,
+            waker: LoopWaker { waker, end: Arc::default(), busy_since: Arc::default() },
+        })
+    }
+
+    pub(crate) fn waker(&self) -> LoopWaker {
+        self.waker.clone()
+    }
+
+    pub(crate) fn registry(&self) -> &Registry {
+        self.poll.registry()
+    }
+
+    pub(crate) fn start(self, name: &str, handler: impl Handler) -> io::Result<Reactor> {
+        let Self { poll, waker } = self;
+        let own = waker.clone();
+        let thread = spawn_thread(name, Box::new(move || run(poll, handler, &own)))?;
+        Ok(Reactor { waker, thread: Some(thread) })
+    }
+}
+
+fn run(mut poll: Poll, mut handler: impl Handler, waker: &LoopWaker) {
+    let mut events = Events::with_capacity(EVENTS);
+    let mut room = vec![0; ROOM];
+    let mut linger_until = None;
+    let is_over = |end: &Instant| *end <= Instant::now();
+    while !waker.end.get().into_iter().chain(&linger_until).any(is_over) {
+        let now = Instant::now();
+        *lock(&waker.busy_since) = Some(now);
+        let mut cx = LoopContext { registry: poll.registry(), room: &mut room, now, waker };
+        for event in events.iter().filter(|event| event.token() != WAKE) {
+            handler.on_ready(&mut cx, event);
+        }
+        let next = handler.on_tick(&mut cx);
+        let end = waker.end.get().copied();
+        linger_until = match end.map(|_| handler.drain(&mut cx)) {
+            None | Some(Drain::Sending) => None,
+            Some(Drain::Sent) => linger_until.or_else(|| Some(Instant::now() + LINGER)),
+            Some(Drain::Closed) => break,
+        };
+        let left = next
+            .into_iter()
+            .chain(end)
+            .chain(linger_until)
+            .min()
+            .map(|next| next.saturating_duration_since(Instant::now()));
+        *lock(&waker.busy_since) = None;
+        match poll.poll(&mut events, left) {
+            Ok(()) => {}
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => events.clear(),
+            // The thread cannot serve any connection without events. Remote input cannot cause this error.
+            Err(error) => panic!("cannot poll the sockets: {error}"),
+        }
+    }
+    handler.close();
+}
+
+impl Reactor {
+    /// Returns a check for whether the thread has not polled for `span`, because it is stuck or has exited.
+    #[cfg(feature = "process")]
+    pub(crate) fn stall_check(&self, span: Duration) -> impl Fn() -> bool + use<> {
+        let busy_since = Arc::clone(&self.waker.busy_since);
+        move || lock(&busy_since).is_some_and(|since| since.elapsed() >= span)
+    }
+
+    /// Stops the event loop, allowing at most `drain` for notifying clients. Joins the thread unless called from that
+    /// thread, and returns its panic, if any.
+    pub(crate) fn stop(&mut self, drain: Duration) -> std::thread::Result<()> {
+        self.waker.end.get_or_init(|| after(Instant::now(), drain));
+        self.waker.wake();
+        let own = std::thread::current().id();
+        let thread = self.thread.take().filter(|thread| thread.thread().id() != own);
+        thread.map_or(Ok(()), JoinHandle::join)
+    }
+}
+
+impl Drop for Reactor {
+    fn drop(&mut self) {
+        // Panicking in `drop` could abort the process.
+        let _ = self.stop(Duration::ZERO);
+    }
+}
