@@ -28,3 +28,10 @@ pub(crate) fn spawn_thread(
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
+
+/// Returns a randomly seeded generator for values that need not be reproducible, such as ids and backoff jitter.
+#[cfg(feature = "net")]
+pub(crate) fn jitter() -> crate::Rng {
+    use std::hash::{BuildHasher, RandomState};
+    crate::Rng::from_seed(RandomState::new().hash_one(0))
+}

@@ -135,10 +135,12 @@
 
 mod address;
 mod client;
+mod error;
 mod id;
 mod identity;
 mod limits;
 mod mutants;
+mod node;
 pub(crate) mod node_list;
 #[cfg(feature = "process")]
 pub mod process;
@@ -151,17 +153,12 @@ mod versions;
 #[cfg_attr(not(feature = "tracing"), allow(unused_variables, clippy::if_same_then_else))]
 mod logging;
 
-use std::collections::BTreeMap;
-use std::hash::{BuildHasher, RandomState};
-use std::io;
-
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-
-use crate::{InvalidConfig, Members, Node, NodeId, Rng};
+#[cfg(doc)]
+use crate::Node;
 
 pub use address::Address;
 pub use client::remote::{Remote, RemoteBuilder};
+pub use error::StartError;
 pub use id::{ClusterId, Incarnation};
 pub use identity::data_dir::{DataDirError, owner_of};
 pub use identity::disk::accept_old_copy;
@@ -171,83 +168,17 @@ pub use limits::Limits;
 pub(crate) use limits::front_max;
 #[cfg(feature = "mutants")]
 pub use mutants::Bug;
+pub use node::NetNode;
 pub use node_list::parse_nodes;
 pub use refusal::{Reason, Refused};
 pub use roster::change::{RosterChange, RosterError};
 pub use server::builder::Builder;
-#[cfg(feature = "cli")]
-pub(crate) use server::builder::{BACKLOG, JOINING_FILE};
 pub use server::handle::Server;
 pub use transport::frame::PROTOCOL;
 #[cfg(feature = "tls")]
 pub use transport::tls::{Tls, TlsError};
+#[cfg(feature = "cli")]
+pub(crate) use {identity::data_dir::JOINING_FILE, transport::BACKLOG};
 
 #[doc(hidden)]
 pub use crate::compat::net::{PassportError, Spoken};
-
-/// A node that can run over the network. Implemented for every [`Node`] with serializable messages, requests and
-/// responses.
-pub trait NetNode:
-    Node<
-        Message: Serialize + DeserializeOwned,
-        Request: Serialize + DeserializeOwned,
-        Response: Serialize + DeserializeOwned,
-    >
-{
-}
-
-impl<N> NetNode for N where
-    N: Node<
-            Message: Serialize + DeserializeOwned,
-            Request: Serialize + DeserializeOwned,
-            Response: Serialize + DeserializeOwned,
-        >
-{
-}
-
-/// The error returned when a server or client fails to start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// A setting is invalid.
-    #[error(transparent)]
-    Invalid(#[from] InvalidConfig),
-    /// The data directory cannot be used by this node.
-    #[error(transparent)]
-    Directory(#[from] DataDirError),
-    /// An operating system call failed.
-    #[error("{attempt}: {source}")]
-    System {
-        /// The operation that failed.
-        attempt: String,
-        /// The underlying error.
-        source: io::Error,
-    },
-}
-
-impl StartError {
-    fn system(attempt: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
-        move |source| Self::System { attempt: attempt.into(), source }
-    }
-}
-
-/// Returns the roster of the configured `nodes`, which may be empty. Fails if two nodes have the same id or address.
-fn configured_roster(
-    nodes: Vec<(NodeId, Address)>,
-) -> Result<roster::entries::Roster, InvalidConfig> {
-    if !nodes.is_empty() {
-        Members::new(nodes.iter().map(|(id, _)| *id))?;
-    }
-    let mut places = BTreeMap::new();
-    for (id, address) in &nodes {
-        if let Some(other) = places.insert(address, id) {
-            let both = format!("{address} for {other} and {id}");
-            return Err(InvalidConfig::new("nodes", both, "a distinct address for each node"));
-        }
-    }
-    Ok(roster::entries::Roster::configured(nodes))
-}
-
-/// Returns a randomly seeded generator for values that need not be reproducible, such as backoff jitter.
-fn jitter() -> Rng {
-    Rng::from_seed(RandomState::new().hash_one(0))
-}

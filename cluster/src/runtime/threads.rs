@@ -133,12 +133,12 @@ impl<N: Node> Shared<N> {
         self.members.index_of(node).is_some_and(|index| self.mailboxes[index].send(mail).is_ok())
     }
 
-    fn tell(&self, node: NodeId, control: Control<N>) {
+    fn tell(&self, node: NodeId, control: Control) {
         self.send(node, Mail::Control(control));
     }
 
-    fn tell_all(&self, control: impl Fn() -> Control<N>) {
-        self.members.iter().for_each(|node| self.tell(node, control()));
+    fn send_all(&self, mail: impl Fn() -> Mail<N>) {
+        self.members.iter().for_each(|node| _ = self.send(node, mail()));
     }
 }
 
@@ -273,7 +273,7 @@ impl<N: Node> Threads<N> {
     /// Returns a channel that receives every event that the nodes emit after this call.
     pub fn subscribe(&self) -> Receiver<Emitted<N::Event>> {
         let (sender, receiver) = unbounded();
-        self.shared.tell_all(|| Control::Subscribe(streams::Subscription::channel(sender.clone())));
+        self.shared.send_all(|| Mail::Subscribe(streams::Subscription::channel(sender.clone())));
         receiver
     }
 
@@ -281,7 +281,7 @@ impl<N: Node> Threads<N> {
     /// uses bounded memory.
     pub fn events(&self) -> Events<N::Event> {
         let (events, subscription) = Events::new();
-        self.shared.tell_all(|| Control::Subscribe(subscription()));
+        self.shared.send_all(|| Mail::Subscribe(subscription()));
         events
     }
 
@@ -289,7 +289,7 @@ impl<N: Node> Threads<N> {
     /// is not a member is reported as down.
     pub fn leadership(&self, id: NodeId) -> LeadershipChanges {
         let (changes, subscription) = LeadershipChanges::new();
-        self.shared.tell(id, Control::Subscribe(subscription));
+        self.shared.send(id, Mail::Subscribe(subscription));
         changes
     }
 
@@ -322,7 +322,7 @@ impl<N: Node> Threads<N> {
     fn question<T>(
         &self,
         id: NodeId,
-        control: impl FnOnce(oneshot::Sender<T>) -> Control<N>,
+        control: impl FnOnce(oneshot::Sender<T>) -> Control,
     ) -> Option<T> {
         let (reply, answer) = oneshot::channel();
         self.shared.tell(id, control(reply));
@@ -381,7 +381,7 @@ impl<N: Node> Threads<N> {
     }
 
     fn stop(&mut self) -> Vec<Panic> {
-        self.shared.tell_all(|| Control::Stop);
+        self.shared.send_all(|| Mail::Control(Control::Stop));
         let own = self.threads.drain(..).filter_map(|thread| thread.join().err());
         own.chain(self.workers.take_panics()).collect()
     }
@@ -440,7 +440,9 @@ impl<N: Node> Cluster for Threads<N> {
             Fault::Restart { node } => shared.tell(node, Control::Restart),
             Fault::Pause { node } => shared.tell(node, Control::Pause),
             Fault::Resume { node } => shared.tell(node, Control::Resume),
-            Fault::PowerLoss => shared.tell_all(|| Control::Crash { power_loss: true }),
+            Fault::PowerLoss => {
+                shared.send_all(|| Mail::Control(Control::Crash { power_loss: true }));
+            }
             Fault::Clock { node, clock } => shared.tell(node, Control::Clock(clock)),
             Fault::Partition { .. } | Fault::Cut { .. } | Fault::Heal | Fault::Links(_) => {
                 self.links.apply(fault, |node| shared.members.index_of(node));

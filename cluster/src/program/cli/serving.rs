@@ -195,8 +195,9 @@ impl Serving {
             health.map_err(Failure::system(format!("listen on {address} (--metrics-addr)")))
         };
         let health = self.watch.map(watched).transpose()?;
-        let stalls =
-            health.as_ref().map_or_else(|| StallChecks::new(&server), |it| it.stalls.clone());
+        let stalls = health
+            .as_ref()
+            .map_or_else(|| StallChecks::new(&server.running), |it| it.stalls.clone());
         info!(target: TARGET, cluster = %self.peers.cluster, %node, %at, %life, "started");
         let log = detached_stderr().cloned().map(FlushOnDrop);
         Ok(Running { server, told, health, stalls, _upkeep: upkeep, _log: log })

@@ -27,20 +27,20 @@ const NAME_MAX: usize = 260;
 /// # Ok::<(), cluster::InvalidConfig>(())
 /// ```
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Address(pub(super) Host);
+pub struct Address(pub(crate) Host);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Host {
+pub(crate) enum Host {
     Ip(SocketAddr),
     /// A host name with a port, such as `db-1:7001`.
     Name(Arc<str>),
 }
 
 /// A function that resolves a `host:port` string. May block for seconds.
-pub(super) type Resolve = fn(&str) -> io::Result<Vec<SocketAddr>>;
+pub(crate) type Resolve = fn(&str) -> io::Result<Vec<SocketAddr>>;
 
 /// Resolves `name` with the system's resolver.
-pub(super) fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
+pub(crate) fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
     name.to_socket_addrs().map(Iterator::collect)
 }
 
@@ -60,7 +60,7 @@ impl Address {
     }
 
     /// Returns the current, non-empty list of socket addresses. May block for seconds on a host name.
-    pub(super) fn look_up(&self, resolve: Resolve) -> io::Result<Vec<SocketAddr>> {
+    pub(crate) fn look_up(&self, resolve: Resolve) -> io::Result<Vec<SocketAddr>> {
         match &self.0 {
             Host::Ip(address) => Ok(vec![*address]),
             Host::Name(name) => match resolve(name)? {

@@ -97,7 +97,7 @@ crate::impl_number!(Incarnation(u64), "b{}");
 impl Incarnation {
     /// Returns the incarnation for a node without stored state: the Unix time in milliseconds. This exceeds all earlier
     /// incarnations unless the clock has gone backwards.
-    pub(super) fn first() -> Self {
+    pub(crate) fn first() -> Self {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Self(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
     }

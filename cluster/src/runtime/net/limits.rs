@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use super::transport::frame::GREETING_MAX;
 use crate::InvalidConfig;
+
+/// The maximum body size of a connection's first frame, which arrives before the sender has been identified.
+pub(crate) const GREETING_MAX: usize = 1024;
 
 /// The resource limits and timeouts of a server or client. The limits hold regardless of the incoming traffic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,14 +79,14 @@ impl Default for Limits {
 
 impl Limits {
     /// Caps the connection limits according to the process's open file limit.
-    pub(super) fn within_files(self) -> Self {
+    pub(crate) fn within_files(self) -> Self {
         let files = files_max();
         let clients_max = self.clients_max.min(files / 2);
         let strangers_max = self.strangers_max.min(files / 4);
         Self { clients_max, strangers_max, ..self }
     }
 
-    pub(super) fn validate(&self) -> Result<(), InvalidConfig> {
+    pub(crate) fn validate(&self) -> Result<(), InvalidConfig> {
         let counts = [
             ("frame_max", self.frame_max),
             ("memory_max", self.memory_max),

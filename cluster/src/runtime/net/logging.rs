@@ -1,16 +1,14 @@
 //! Log events for operators, emitted through `tracing` with the target `cluster::net`.
 
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::Path;
 
 #[cfg(feature = "tracing")]
 use tracing::{debug, info, warn};
 
-use super::identity::boot::Initiator;
+use super::address::Address;
 use super::refusal::{ConnectionError, Refused};
-use super::roster::entries::Roster;
-use super::transport::destination::Destination;
-use super::transport::frame::Unsendable;
 use crate::NodeId;
 
 #[cfg(not(feature = "tracing"))]
@@ -21,21 +19,17 @@ macro_rules! discard {
 use {discard as debug, discard as info, discard as warn};
 
 /// Logs a new connection to `node`. Client connections use the debug level, because a process may have many.
-pub(super) fn on_open(initiator: Initiator, node: NodeId, at: SocketAddr) {
-    match initiator {
-        Initiator::Node { .. } => info!(target: "cluster::net", %node, %at, "connected"),
-        Initiator::Client => debug!(target: "cluster::net", %node, %at, "connected as a client"),
+pub(super) fn on_open(is_peer: bool, node: NodeId, at: SocketAddr) {
+    if is_peer {
+        info!(target: "cluster::net", %node, %at, "connected");
+    } else {
+        debug!(target: "cluster::net", %node, %at, "connected as a client");
     }
 }
 
 /// Logs the first of a series of failed lookups of the host name of `node`.
-pub(super) fn unknown(
-    initiator: Initiator,
-    node: NodeId,
-    at: &Destination,
-    error: &std::io::Error,
-) {
-    if let Initiator::Node { .. } = initiator {
+pub(super) fn unknown(is_peer: bool, node: NodeId, at: &dyn Display, error: &std::io::Error) {
+    if is_peer {
         info!(target: "cluster::net", %node, %at, %error, "name not found");
     }
 }
@@ -43,14 +37,14 @@ pub(super) fn unknown(
 /// Logs a lost or failed connection to `node`. Peers and clients keep retrying while a node is down, so repeated
 /// failures use the debug level.
 pub(super) fn lost(
-    initiator: Initiator,
+    is_peer: bool,
     node: NodeId,
-    at: &Destination,
+    at: &dyn Display,
     broken: &ConnectionError,
     is_new: bool,
 ) {
-    match (broken, initiator) {
-        (ConnectionError::Io(error), Initiator::Node { .. }) if is_new => {
+    match (broken, is_peer) {
+        (ConnectionError::Io(error), true) if is_new => {
             info!(target: "cluster::net", %node, %at, %error, "connection lost");
         }
         (ConnectionError::Io(error), _) => {
@@ -72,12 +66,12 @@ pub(super) fn forgot(node: NodeId, directory: &Path) {
 }
 
 /// Logs that the identity file cannot be written. The node retries every second.
-pub(super) fn identity_unsaved(node: NodeId, error: &super::DataDirError) {
+pub(super) fn identity_unsaved(node: NodeId, error: &dyn Display) {
     warn!(target: "cluster::net", %node, %error, "cannot save the identity file: an old copy of a directory may go unnoticed");
 }
 
-pub(super) fn roster_changed(node: NodeId, roster: &Roster) {
-    let nodes: Vec<_> = roster.nodes().map(|(id, at)| format!("{}={at}", id.get())).collect();
+pub(super) fn roster_changed(node: NodeId, nodes: impl Iterator<Item = (NodeId, Address)>) {
+    let nodes: Vec<_> = nodes.map(|(id, at)| format!("{}={at}", id.get())).collect();
     info!(target: "cluster::net", %node, nodes = nodes.join(","), "the roster changed");
 }
 
@@ -102,7 +96,7 @@ pub(super) fn refused(peer: SocketAddr, refused: &Refused, is_new: bool) {
 }
 
 /// Logs that a message, request or response was dropped because it cannot be encoded as a frame.
-pub(super) fn unsendable(peer: SocketAddr, problem: &Unsendable) {
+pub(super) fn unsendable(peer: SocketAddr, problem: &dyn Display) {
     warn!(target: "cluster::net", %peer, %problem, "dropped a frame that cannot be sent");
 }
 

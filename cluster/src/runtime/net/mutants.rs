@@ -29,4 +29,4 @@ impl Bug {
     ];
 }
 
-crate::planted!(pub(super) Bug);
+crate::planted!(pub(crate) Bug);

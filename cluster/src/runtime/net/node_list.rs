@@ -1,6 +1,6 @@
 //! The text form of a node list, shared by the `--nodes` option and the clients' `connect_to` constructors.
 
-use super::Address;
+use super::address::Address;
 use crate::{InvalidConfig, NodeId};
 
 /// Parses a list of nodes and their addresses, such as `1=db-1:7001,2=10.0.0.2:7001`.

@@ -18,7 +18,6 @@
 mod catalog;
 pub(crate) mod exposition;
 mod http;
-pub(super) mod requests;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,13 +31,15 @@ use signal_hook::flag;
 use signal_hook::iterator::Signals;
 
 use self::http::HttpServer;
-use self::requests::RequestMetrics;
+use super::node::NetNode;
+use super::server::handle::Server;
+use super::server::request_metrics::RequestMetrics;
+use super::server::running::Running;
 use super::server::state::{self, ServerState};
 use super::transport::tls::Tls;
-use super::{NetNode, Server};
 use crate::runtime::lock;
 use crate::runtime::threads::Refusal;
-use crate::runtime::threads::mailbox::{Control, Mail};
+use crate::runtime::threads::mailbox::Control;
 use crate::{AVAILABLE_PERCENT, CATCHING_UP, DISK_REPLACED, NodeId, NodeState, Role, Standing};
 
 /// The interval at which the node's state is polled.
@@ -141,7 +142,7 @@ pub(crate) struct StallChecks(Arc<Mutex<Vec<StallCheck>>>);
 
 impl StallChecks {
     /// Creates a list with the check of the connection thread of `server`.
-    pub(crate) fn new<N: NetNode>(server: &Server<N>) -> Self {
+    pub(crate) fn new(server: &Running) -> Self {
         let checks = Self(Arc::default());
         checks.add(server.reactor.stall_check(state::PATIENCE));
         checks
@@ -207,14 +208,22 @@ impl HealthServer {
         server: &Server<N>,
         further: impl Fn() -> String + Send + 'static,
     ) -> io::Result<Self> {
-        let server_state = Arc::clone(&server.server_state);
+        Self::start_boxed(address, &server.running, Box::new(further))
+    }
+
+    fn start_boxed(
+        address: SocketAddr,
+        server: &Running,
+        further: Box<dyn Fn() -> String + Send>,
+    ) -> io::Result<Self> {
+        let server_state = Arc::clone(&server.state);
         // Record the end of the boot, so that a node that hangs before the first probe is not reported as booting.
         let weak = Arc::downgrade(&server_state);
         let booted = move |_| {
             weak.upgrade().inspect(|it| it.has_answered.store(true, Ordering::Relaxed));
         };
-        let _ = server_state.intake.mailbox.send(Mail::Control(Control::Gauges(Box::new(booted))));
-        server_state.intake.measure(RequestMetrics::register(server.id()));
+        server_state.inbox.control(Control::Gauges(Box::new(booted)));
+        server_state.inbox.gate().measure(RequestMetrics::register(server.state.here));
         let stalls = StallChecks::new(server);
         let is_stopping = Arc::new(AtomicBool::new(false));
         let further = Mutex::new(further);
@@ -224,7 +233,7 @@ impl HealthServer {
             further,
             is_stopping: Arc::clone(&is_stopping),
         };
-        let name = format!("health {}", server.id());
+        let name = format!("health {}", server.state.here);
         let http = HttpServer::start(address, name, move |request| watch.answer(request))?;
         Ok(Self { http, stalls, is_stopping })
     }
@@ -251,14 +260,14 @@ struct NodeReport {
     gauges: Vec<(&'static str, u64)>,
 }
 
-struct Watch<N: NetNode, F> {
-    server_state: Arc<ServerState<N>>,
+struct Watch {
+    server_state: Arc<ServerState>,
     stalls: StallChecks,
-    further: Mutex<F>,
+    further: Mutex<Box<dyn Fn() -> String + Send>>,
     is_stopping: Arc<AtomicBool>,
 }
 
-impl<N: NetNode, F: Fn() -> String> Watch<N, F> {
+impl Watch {
     /// Returns the complete HTTP response to the request line `question`.
     fn answer(&self, question: &str) -> String {
         let mut words = question.split_ascii_whitespace();
@@ -331,7 +340,7 @@ impl<N: NetNode, F: Fn() -> String> Watch<N, F> {
             leader == self.server_state.here || self.server_state.peers().any(|it| it == leader)
         });
         let is_stopping = self.is_stopping.load(Ordering::Relaxed);
-        if !reaches_leader || is_stopping || self.server_state.intake.is_shut() {
+        if !reaches_leader || is_stopping || self.server_state.inbox.gate().is_shut() {
             return false;
         }
         let is_obstacle =

@@ -13,7 +13,7 @@ pub struct Refused {
 }
 
 impl Refused {
-    pub(super) fn new(reason: Reason, detail: impl Into<String>) -> Self {
+    pub(crate) fn new(reason: Reason, detail: impl Into<String>) -> Self {
         Self { reason, detail: detail.into() }
     }
 }
@@ -72,12 +72,12 @@ impl Reason {
         Self::Pattern,
     ];
 
-    pub(super) fn of(code: u8) -> Option<Self> {
+    pub(crate) fn of(code: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|reason| *reason as u8 == code)
     }
 
     /// Returns `true` if the refusal persists until either side is reconfigured.
-    pub(super) const fn is_lasting(self) -> bool {
+    pub(crate) const fn is_lasting(self) -> bool {
         match self {
             Self::Foreign
             | Self::Version
@@ -124,7 +124,7 @@ impl fmt::Display for Reason {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ConnectionError {
+pub(crate) enum ConnectionError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error("refused: {}", .0.detail)]

@@ -7,7 +7,7 @@ use crate::runtime::lock;
 
 /// All versions of a value. A reference to a version stays valid after a later version is published, as
 /// [`Port::members`](crate::Port::members) requires.
-pub(super) struct Versions<T> {
+pub(crate) struct Versions<T> {
     /// Chunk `k` holds the versions from `2^k` to `2^(k+1) - 1`.
     chunks: [OnceLock<Box<[OnceLock<T>]>>; usize::BITS as usize],
     latest: AtomicUsize,
@@ -15,7 +15,7 @@ pub(super) struct Versions<T> {
 }
 
 impl<T> Versions<T> {
-    pub(super) fn new(first: T) -> Self {
+    pub(crate) fn new(first: T) -> Self {
         let chunks = std::array::from_fn(|_| OnceLock::new());
         let versions = Self { chunks, latest: AtomicUsize::new(1), publishing: Mutex::default() };
         versions.slot(1).get_or_init(|| first);
@@ -23,16 +23,16 @@ impl<T> Versions<T> {
     }
 
     /// Returns the number of the latest version. The first version has the number 1.
-    pub(super) fn number(&self) -> usize {
+    pub(crate) fn number(&self) -> usize {
         self.latest.load(Ordering::Acquire)
     }
 
-    pub(super) fn latest(&self) -> &T {
+    pub(crate) fn latest(&self) -> &T {
         self.slot(self.number()).get().expect("a version is stored before it is published")
     }
 
     /// Publishes the version that `next` derives from the latest version, if it returns one.
-    pub(super) fn update(&self, next: impl FnOnce(&T) -> Option<T>) {
+    pub(crate) fn update(&self, next: impl FnOnce(&T) -> Option<T>) {
         let _publishing = lock(&self.publishing);
         if let Some(value) = next(self.latest()) {
             let number = self.number() + 1;

@@ -19,6 +19,8 @@ use super::answers::Answers;
 use super::clock::SystemClock;
 pub(crate) use super::failure::FailureNotice;
 use super::links::Delayed;
+#[cfg(feature = "net")]
+use super::mailbox::News;
 use super::mailbox::{Mail, Transport};
 use super::scheduler::Until;
 use super::storage::Storage;
@@ -190,7 +192,7 @@ impl<N: Node> Host<N> {
             // Read the clock for every input. The process may be suspended during a batch, and handling a newer message
             // with an older timestamp would make leases unsafe.
             let now = self.now();
-            let was_control = matches!(mail, Mail::Control(_));
+            let was_control = matches!(mail, Mail::Control(_) | Mail::Subscribe(_));
             let is_late = now.monotonic.since(*begun.get_or_insert(now.monotonic)) > BATCH_TIME_MAX;
             if is_late || (was_control && access == DiskAccess::Forbidden) {
                 self.put_back = Some(mail);
@@ -236,16 +238,16 @@ impl<N: Node> Host<N> {
                 drop(on_delivered);
             }
             #[cfg(feature = "net")]
-            Mail::Ended { node } => self.handle(now, Input::Ended { node }),
+            Mail::News(News::Ended(node)) => self.handle(now, Input::Ended { node }),
             #[cfg(feature = "net")]
-            Mail::DiskReplaced => {
+            Mail::News(News::DiskReplaced) => {
                 self.is_disk_replaced = true;
                 if let Some(node) = &mut self.node {
                     node.on_disk_replaced(now, &mut self.effects);
                 }
             }
             #[cfg(feature = "net")]
-            Mail::Members(members) => {
+            Mail::News(News::Members(members)) => {
                 if let Some(node) = &mut self.node {
                     node.on_members_changed(now, &members, &mut self.effects);
                 }
@@ -264,6 +266,7 @@ impl<N: Node> Host<N> {
                     self.take_request(now, id, body, Some(reply));
                 }
             }
+            Mail::Subscribe(subscription) => self.subscribers.add(subscription),
             Mail::Control(control) => return self.obey(now, control),
         }
         Then::GoOn

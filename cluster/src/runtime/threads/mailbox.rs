@@ -47,24 +47,39 @@ pub(crate) enum Mail<N: Node> {
         on_delivered: Option<OnDelivered>,
     },
     /// A client request. If `reply` is `None`, the response goes to the polling thread.
-    Request { id: RequestId, body: N::Request, reply: Option<ReplyTo<N::Response>> },
+    Request {
+        id: RequestId,
+        body: N::Request,
+        reply: Option<ReplyTo<N::Response>>,
+    },
     /// Several requests from the polling thread, with consecutive ids.
-    Requests { first: RequestId, bodies: Vec<N::Request> },
+    Requests {
+        first: RequestId,
+        bodies: Vec<N::Request>,
+    },
     /// Several requests from a single client, with consecutive ids.
-    Several { first: RequestId, requests: Vec<(N::Request, ReplyTo<N::Response>)> },
-    /// The process of the peer `node` has exited. Used only when nodes are separate processes.
+    Several {
+        first: RequestId,
+        requests: Vec<(N::Request, ReplyTo<N::Response>)>,
+    },
     #[cfg(feature = "net")]
-    Ended { node: NodeId },
-    /// A peer reports that this node previously ran on a different disk.
-    #[cfg(feature = "net")]
-    DiskReplaced,
-    /// The list of nodes has changed.
-    #[cfg(feature = "net")]
-    Members(Members),
+    News(News),
     /// The node's [waker](Node::set_waker) was woken.
     Wake,
     /// A command from the cluster's owner.
-    Control(Control<N>),
+    Control(Control),
+    Subscribe(Subscription<N::Event>),
+}
+
+/// A change around a node that runs in a server.
+#[cfg(feature = "net")]
+pub(crate) enum News {
+    /// The process of this peer has exited.
+    Ended(NodeId),
+    /// A peer reports that this node previously ran on a different disk.
+    DiskReplaced,
+    /// The list of nodes has changed.
+    Members(Members),
 }
 
 impl<N: Node> Mail<N> {
@@ -73,9 +88,10 @@ impl<N: Node> Mail<N> {
         match self {
             Self::Requests { bodies, .. } => bodies.len(),
             Self::Several { requests, .. } => requests.len(),
-            Self::Request { .. } | Self::Message { .. } | Self::Wake | Self::Control(_) => 1,
+            Self::Request { .. } | Self::Message { .. } | Self::Wake => 1,
+            Self::Control(_) | Self::Subscribe(_) => 1,
             #[cfg(feature = "net")]
-            Self::Ended { .. } | Self::DiskReplaced | Self::Members(_) => 1,
+            Self::News(_) => 1,
         }
     }
 }
@@ -83,8 +99,7 @@ impl<N: Node> Mail<N> {
 /// A callback that receives a node's metrics by name, or `None` if the node is paused or down.
 pub(crate) type TakeGauges = Box<dyn FnOnce(Option<Vec<(&'static str, u64)>>) + Send>;
 
-pub(crate) enum Control<N: Node> {
-    Subscribe(Subscription<N::Event>),
+pub(crate) enum Control {
     State(oneshot::Sender<NodeState>),
     /// Passes the node's gauges to the callback.
     Gauges(TakeGauges),
@@ -111,7 +126,7 @@ pub(crate) enum Control<N: Node> {
     Stop,
 }
 
-impl<N: Node> Control<N> {
+impl Control {
     pub(crate) fn gauges(reply: oneshot::Sender<Option<Vec<(&'static str, u64)>>>) -> Self {
         Self::Gauges(Box::new(move |gauges| reply.send(gauges)))
     }
@@ -137,6 +152,13 @@ impl<N: Node> Mailbox<N> {
             self.scheduler.notify(self.place);
         }
         Ok(())
+    }
+
+    /// Like [`send`](Self::send), but wakes a worker even if this mailbox is quiet. Returns `false` if the host has
+    /// stopped.
+    #[cfg(feature = "net")]
+    pub(crate) fn send_and_wake(&self, mail: Mail<N>) -> bool {
+        self.inbox.send(mail).inspect(|()| self.scheduler.notify(self.place)).is_ok()
     }
 
     /// Sends a request with a new id from `ids`. `reply` receives the outcome.

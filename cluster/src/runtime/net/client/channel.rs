@@ -6,15 +6,17 @@ use std::sync::{Arc, Mutex};
 use rustc_hash::FxHashMap;
 
 use crate::net::address::Address;
+use crate::net::logging;
+use crate::net::node::NetNode;
 use crate::net::refusal::{ConnectionError, Reason, Refused};
 use crate::net::roster::entries::Roster;
-use crate::net::server::session::{GaugesFrame, RequestFrame, ResponseFrame};
 use crate::net::transport::connection::{Connection, PushOutcome};
-use crate::net::transport::connector::{ConnectorEvents, NetContext, UNGREETED};
+use crate::net::transport::connector::{ConnectorEvents, UNGREETED};
+use crate::net::transport::context::NetContext;
 use crate::net::transport::destination::Destination;
 use crate::net::transport::frame::{self, Frame, Kind};
 use crate::net::transport::handshake::{Extension, Welcome};
-use crate::net::{NetNode, logging};
+use crate::net::transport::tagged::{GaugesFrame, RequestFrame, ResponseFrame};
 use crate::runtime::{lock, oneshot};
 use crate::{NoAnswer, NodeId, ReplyTo, TooLong};
 

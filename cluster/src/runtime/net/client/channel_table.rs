@@ -7,11 +7,11 @@ use std::time::Instant;
 use mio::event::Event;
 
 use super::channel::Channel;
-use crate::net::NetNode;
 use crate::net::address::Address;
+use crate::net::node::NetNode;
 use crate::net::roster::entries::Roster;
-use crate::net::transport::connector::NetContext;
 use crate::net::transport::connectors::{Connectors, Target};
+use crate::net::transport::context::NetContext;
 use crate::net::transport::reactor::{Handler, LoopContext, LoopWaker};
 use crate::net::versions::Versions;
 use crate::{Members, NodeId};
@@ -104,7 +104,7 @@ impl<N: NetNode> ChannelTable<N> {
 /// The event handler that runs on a client's network thread.
 pub(crate) struct ClientHandler<N: NetNode> {
     table: Arc<ChannelTable<N>>,
-    connectors: Connectors<Channel<N>>,
+    connectors: Connectors,
     /// The version of the table that the connectors follow.
     version: usize,
 }
@@ -119,9 +119,10 @@ impl<N: NetNode> ClientHandler<N> {
         if std::mem::replace(&mut self.version, version) != version {
             let Channels { members, channels, .. } = table.latest();
             let remote = members.iter().zip(channels).filter(|(id, _)| Some(*id) != table.here);
-            self.connectors.retarget(remote.map(|(id, channel)| {
-                (id, Target { line: Arc::clone(channel), addresses: table.addresses(id) })
-            }));
+            let target = |(id, channel): (_, &Arc<Channel<N>>)| {
+                (id, Target { line: channel.clone(), addresses: table.addresses(id) })
+            };
+            self.connectors.retarget(remote.map(target).collect());
         }
     }
 }

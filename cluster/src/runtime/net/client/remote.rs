@@ -10,21 +10,20 @@ use std::time::{Duration, Instant};
 use super::channel_table::{ChannelTable, ClientHandler};
 use super::roster_client::RosterClient;
 use crate::net::address::{self, Address, Resolve};
+use crate::net::error::StartError;
 use crate::net::id::ClusterId;
 use crate::net::identity::boot::Initiator;
 use crate::net::limits::Limits;
+use crate::net::node::NetNode;
 use crate::net::node_list::{Contact, parse_contacts};
 use crate::net::refusal::Reason;
 use crate::net::roster::change::{RosterChange, RosterError};
 use crate::net::roster::entries::Roster;
-use crate::net::server::intake::{PLACE, RequestIntake};
-use crate::net::server::peer_table::PeerTable;
-use crate::net::transport::connector::NetContext;
+use crate::net::transport::context::NetContext;
 use crate::net::transport::reactor::{PreparedLoop, Reactor};
 use crate::net::transport::tls::Tls;
-use crate::net::{NetNode, StartError, configured_roster, jitter};
-use crate::runtime::threads::workers::WorkerPool;
-use crate::{InvalidConfig, NoAnswer, Node, NodeId, Port, ReplyTo};
+use crate::runtime::jitter;
+use crate::{InvalidConfig, NoAnswer, NodeId, Port, ReplyTo};
 
 /// The default of [`RemoteBuilder::discovery_timeout`].
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -96,16 +95,19 @@ impl<N: NetNode> Remote<N> {
     /// Creates the port of a server, which reaches the `local` node without a connection.
     pub(crate) fn of_server(
         local: Local<N>,
-        peers: &PeerTable,
+        roster: Roster,
         server: &NetContext,
     ) -> Result<Arc<Self>, StartError> {
         let (names, limits) = ((server.cluster.clone(), N::PATTERN), server.limits.clone());
         let net =
             NetContext::new(names, Initiator::Client, limits, server.tls.clone(), server.resolve);
-        let remote = Self::start(peers.latest().roster.clone(), Some(local), net)?;
-        let table = Arc::downgrade(&remote.table);
-        peers.subscribe(move |roster| table.upgrade().inspect(|it| it.learn(roster)).is_some());
-        Ok(remote)
+        Self::start(roster, Some(local), net)
+    }
+
+    /// Returns a callback that passes a roster to this client, and returns `false` once the client is gone.
+    pub(crate) fn follower(&self) -> Box<dyn Fn(&Roster) -> bool + Send> {
+        let table = Arc::downgrade(&self.table);
+        Box::new(move |roster| table.upgrade().inspect(|it| it.learn(roster)).is_some())
     }
 
     fn start(
@@ -120,7 +122,8 @@ impl<N: NetNode> Remote<N> {
         let prepared =
             PreparedLoop::new().map_err(StartError::system("cannot wait for sockets"))?;
         let table = ChannelTable::new((roster, members), here, &net, prepared.waker());
-        let reactor = prepared.start("net client", ClientHandler::new(Arc::clone(&table)));
+        let reactor =
+            prepared.start("net client", Box::new(ClientHandler::new(Arc::clone(&table))));
         let _reactor = reactor.map_err(StartError::system("cannot start a thread"))?;
         Ok(Arc::new(Self { table, local, nearest, net, _reactor }))
     }
@@ -163,7 +166,7 @@ impl<N: NetNode> Remote<N> {
         Ok(())
     }
 
-    /// Returns the [gauges](Node::gauges) of `node` by name. Returns `None` if the node is unreachable, runs in this
+    /// Returns the [gauges](crate::Node::gauges) of `node` by name. Returns `None` if the node is unreachable, runs in this
     /// process, or does not respond within `patience`.
     pub fn gauges(&self, node: NodeId, patience: Duration) -> Option<Vec<(String, u64)>> {
         self.table.latest().get(node)?.ask_gauges()?.recv_timeout(patience).ok()
@@ -217,7 +220,7 @@ impl<N: NetNode> RemoteBuilder<N> {
     /// It also returns that variant, with a [`RosterError`] inside, if there are seeds and no node sends its roster.
     pub fn connect(self) -> Result<Arc<Remote<N>>, StartError> {
         let Self { cluster, nodes, limits, tls, resolve, mut seeds, discovery_timeout, .. } = self;
-        let mut roster = configured_roster(nodes)?;
+        let mut roster = Roster::checked(nodes)?;
         limits.validate()?;
         if let Some(tls) = &tls {
             tls.check(&cluster)?;
@@ -246,7 +249,7 @@ impl<N: NetNode> Port<N> for Remote<N> {
 
     fn submit(&self, node: NodeId, request: N::Request, reply: ReplyTo<N::Response>) {
         match (&self.local, self.table.latest().get(node)) {
-            (Some(local), _) if local.id == node => local.submit(request, reply),
+            (Some(local), _) if local.id == node => local.port.submit(node, request, reply),
             (_, Some(channel)) => channel.submit(request, reply),
             (_, None) => reply.complete(Err(NoAnswer::Unreachable)),
         }
@@ -254,7 +257,7 @@ impl<N: NetNode> Port<N> for Remote<N> {
 
     fn submit_all(&self, node: NodeId, requests: Vec<(N::Request, ReplyTo<N::Response>)>) {
         match &self.local {
-            Some(local) if local.id == node => local.submit_all(requests),
+            Some(local) if local.id == node => local.port.submit_all(node, requests),
             _ => {
                 requests.into_iter().for_each(|(request, reply)| self.submit(node, request, reply));
             }
@@ -280,27 +283,8 @@ impl<N: NetNode> fmt::Debug for Remote<N> {
     }
 }
 
-pub(crate) struct Local<N: Node> {
+/// The node in this process, which a client reaches without a connection.
+pub(crate) struct Local<N: NetNode> {
     pub(crate) id: NodeId,
-    pub(crate) intake: RequestIntake<N>,
-    /// The node's worker pool, if submitting threads should run the node inline.
-    pub(crate) helped: Option<Arc<WorkerPool<N>>>,
-}
-
-impl<N: Node> Local<N> {
-    fn submit(&self, request: N::Request, reply: ReplyTo<N::Response>) {
-        self.intake.submit(request, reply);
-        self.help();
-    }
-
-    fn submit_all(&self, requests: Vec<(N::Request, ReplyTo<N::Response>)>) {
-        self.intake.submit_all(requests);
-        self.help();
-    }
-
-    fn help(&self) {
-        if let Some(workers) = &self.helped {
-            workers.serve_now(PLACE);
-        }
-    }
+    pub(crate) port: Box<dyn Port<N>>,
 }

@@ -12,8 +12,9 @@ use crate::net::refusal::{ConnectionError, Reason, Refused};
 use crate::net::roster::change::{ChangeReply, RosterChange, RosterError};
 use crate::net::roster::entries::Roster;
 use crate::net::transport::connection::Connection;
-use crate::net::transport::connector::{ConnectorEvents, NetContext, UNGREETED};
+use crate::net::transport::connector::{ConnectorEvents, UNGREETED};
 use crate::net::transport::connectors::{Connectors, Target};
+use crate::net::transport::context::NetContext;
 use crate::net::transport::destination::Destination;
 use crate::net::transport::frame::{self, Frame, Kind};
 use crate::net::transport::handshake::Extension;
@@ -55,9 +56,9 @@ impl RosterClient {
         });
         let mut connectors = Connectors::new(net);
         // The ids only distinguish the connectors, because a hello for any node is not checked against them.
-        connectors.retarget((0..).map(NodeId::new).zip(targets));
+        connectors.retarget((0..).map(NodeId::new).zip(targets).collect());
         let _reactor = PreparedLoop::new()
-            .and_then(|prepared| prepared.start("net roster", connectors))
+            .and_then(|prepared| prepared.start("net roster", Box::new(connectors)))
             .map_err(|error| RosterError::Unavailable(format!("cannot start a thread: {error}")))?;
         let silent = |address| Err(RosterError::Unavailable(format!("at {address}: {UNGREETED}")));
         let connections = addresses.iter().map(silent).collect();
@@ -173,7 +174,9 @@ impl Line {
 }
 
 impl ConnectorEvents for Line {
-    const ACCEPTS_ANY_NODE: bool = true;
+    fn accepts_any_node(&self) -> bool {
+        true
+    }
 
     fn extension(&self) -> Extension {
         Extension { node: self.here, ..Extension::default() }

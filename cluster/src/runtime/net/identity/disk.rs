@@ -6,12 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fs, io};
 
 use super::boot::BootId;
-use super::data_dir::{self, DataDirError};
+use super::data_dir::{self, DataDirError, JOINING_FILE};
 use super::lineage::{Ancestry, Lineage};
 use super::marks::{Identity, Mark, Verdict};
 use crate::NodeId;
-use crate::net::jitter;
-use crate::net::server::builder::JOINING_FILE;
+use crate::runtime::jitter;
 use crate::runtime::lock;
 use crate::runtime::store::OpenError;
 

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::data_dir::{self, DataDir, DataDirError, failed};
 use crate::InvalidConfig;
-use crate::net::jitter;
+use crate::runtime::jitter;
 use crate::runtime::store::{Journal, NODE_LOCK, Store};
 
 const FILE: &str = "lineage";

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use socket2::SockRef;
 
-use crate::net::server::builder::BACKLOG;
+use crate::net::transport::BACKLOG;
 use crate::runtime::{lock, spawn_thread};
 
 /// The timeout for reading a request, and separately for writing the response.

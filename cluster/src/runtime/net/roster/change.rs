@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::entries::Roster;
 use crate::NodeId;
-use crate::net::StartError;
 use crate::net::address::Address;
+use crate::net::error::StartError;
 
 /// A change of a cluster's [roster](crate::net#the-roster). Repeating a change has no further effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -33,6 +33,20 @@ impl Roster {
         Self(nodes.into_iter().map(|(id, address)| (id, entry(address))).collect())
     }
 
+    /// Like [`configured`](Self::configured), but fails if two nodes have the same id or address.
+    pub(crate) fn checked(nodes: Vec<(NodeId, Address)>) -> Result<Self, InvalidConfig> {
+        if !nodes.is_empty() {
+            Members::new(nodes.iter().map(|(id, _)| *id))?;
+        }
+        for (index, (id, address)) in nodes.iter().enumerate() {
+            if let Some((other, _)) = nodes[..index].iter().find(|it| it.1 == *address) {
+                let both = format!("{address} for {other} and {id}");
+                return Err(InvalidConfig::new("nodes", both, "a distinct address for each node"));
+            }
+        }
+        Ok(Self::configured(nodes))
+    }
+
     pub(crate) fn get(&self, id: NodeId) -> Option<&Entry> {
         self.0.get(&id)
     }

@@ -6,33 +6,21 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::Sender;
 use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Token};
 use rustc_hash::FxHashMap;
 
-use super::intake::RequestIntake;
-use super::peer_table::{PeerTable, Peers};
-use super::roles::Roles;
-use super::roster_keeper::RosterTask;
-use super::session::{Client, ClientBudgets, ClientProfile};
-use super::unsent::Unsent;
-use crate::net::NetNode;
-use crate::net::identity::admission::Admission;
-use crate::net::identity::boot::{BootId, Initiator};
+use super::reception::{Party, Reception};
+use super::session::Session;
+use crate::NodeId;
 use crate::net::logging;
-use crate::net::mutants::{Bug, Planted};
 use crate::net::refusal::{ConnectionError, Reason, Refused};
 use crate::net::roster::entries::Roster;
 use crate::net::transport::connection::{self, Connection};
-use crate::net::transport::connector::NetContext;
-use crate::net::transport::frame::{self, Frame, Kind};
-use crate::net::transport::handshake::{self, Extension, Hello, Welcome};
+use crate::net::transport::frame;
 use crate::net::transport::reactor::{Drain, LoopContext};
 use crate::net::transport::reader::{Progress, Reader};
-use crate::runtime::threads::mailbox::{Mail, OnDelivered};
-use crate::{Members, NodeId};
 
 const LISTENER: Token = Token(0);
 /// The delay before retrying after `accept` fails.
@@ -43,47 +31,32 @@ const HANDSHAKES_TIME: Duration = Duration::from_millis(2);
 /// The interval between certificate expiry checks. With long-lived connections, nothing else reads the certificate.
 const CERTIFICATE_CHECK: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The state shared by all inbound connections.
-pub(crate) struct AcceptorContext<N: NetNode> {
-    pub(crate) here: NodeId,
-    pub(crate) boot_id: BootId,
-    pub(crate) peers: Arc<PeerTable>,
-    pub(crate) roster_tasks: Sender<RosterTask>,
-    pub(crate) roles: Roles,
-    pub(crate) planted: Planted,
-    pub(crate) admission: Arc<Admission>,
-    pub(crate) intake: RequestIntake<N>,
-    pub(crate) answers: Arc<Unsent>,
-    pub(crate) net: Arc<NetContext>,
-    pub(crate) budgets: ClientBudgets,
-}
-
 /// An inbound connection from a peer or a client.
-struct Inbound<N: NetNode> {
+struct Inbound {
     connection: Arc<Connection>,
     reader: Reader,
-    state: InboundState<N>,
+    state: InboundState,
     /// Whether there may be more to read.
     unread: bool,
 }
 
-enum InboundState<N: NetNode> {
+enum InboundState {
     /// Waiting for the hello until the given deadline.
     Handshaking(Instant),
     Peer(NodeId),
-    Client(Arc<Client<N>>),
+    Client(Arc<Session>),
     /// The last frame has been queued. The other side has until the given deadline to read it.
     Closing(Instant),
 }
 
 /// The listener, and all inbound connections.
-pub(crate) struct Acceptor<N: NetNode> {
-    context: AcceptorContext<N>,
+pub(crate) struct Acceptor {
+    context: Reception,
     /// The listener, or `None` once the node is shutting down.
     listener: Option<TcpListener>,
     /// The time of the next `accept`, if connections may be pending.
     accept_at: Option<Instant>,
-    inbound: FxHashMap<Token, Inbound<N>>,
+    inbound: FxHashMap<Token, Inbound>,
     next_token: usize,
     /// The deadlines of handshaking and closing connections, oldest first. May contain stale entries.
     handshakes: VecDeque<(Instant, Token)>,
@@ -100,10 +73,10 @@ pub(crate) struct Acceptor<N: NetNode> {
     check_certificate: Option<Instant>,
 }
 
-impl<N: NetNode> Acceptor<N> {
+impl Acceptor {
     /// Registers `listener` with the event loop. The acceptor owns all tokens below those of the connectors.
     pub(crate) fn open(
-        context: AcceptorContext<N>,
+        context: Reception,
         mut listener: TcpListener,
         registry: &mio::Registry,
     ) -> io::Result<Self> {
@@ -212,7 +185,7 @@ impl<N: NetNode> Acceptor<N> {
         }
     }
 
-    fn tokens(&self, of: impl Fn(&InboundState<N>) -> bool) -> Vec<Token> {
+    fn tokens(&self, of: impl Fn(&InboundState) -> bool) -> Vec<Token> {
         let chosen = self.inbound.iter().filter(|(_, inbound)| of(&inbound.state));
         chosen.map(|(token, _)| *token).collect()
     }
@@ -297,13 +270,14 @@ impl<N: NetNode> Acceptor<N> {
         let (context, counts) = (&self.context, (self.clients_count, self.peers.len()));
         let read = reader.read(connection, cx.room, |frame| match state {
             InboundState::Handshaking(_) => {
-                *state = context.handshake(connection, &frame, counts)?;
+                *state = match context.handshake(connection, &frame, counts)? {
+                    Party::Peer(id) => InboundState::Peer(id),
+                    Party::Client(session) => InboundState::Client(session),
+                };
                 Ok(())
             }
             InboundState::Peer(id) => context.receive(*id, &frame),
-            InboundState::Client(client) => {
-                client.ask(&context.intake, &context.roster_tasks, &frame)
-            }
+            InboundState::Client(client) => context.serve(client, &frame),
             // Ignore all frames on a closing connection.
             InboundState::Closing(_) => Ok(()),
         });
@@ -446,7 +420,7 @@ impl<N: NetNode> Acceptor<N> {
     }
 
     /// Updates the bookkeeping for a connection that leaves `state`.
-    fn leave(&mut self, token: Token, state: &InboundState<N>) {
+    fn leave(&mut self, token: Token, state: &InboundState) {
         match state {
             InboundState::Handshaking(_) | InboundState::Closing(_) => self.handshakes_count -= 1,
             InboundState::Client(_) => self.clients_count -= 1,
@@ -456,101 +430,5 @@ impl<N: NetNode> Acceptor<N> {
                 }
             }
         }
-    }
-}
-
-impl<N: NetNode> AcceptorContext<N> {
-    /// Identifies the other side from its first frame, and replies with a welcome.
-    fn handshake(
-        &self,
-        connection: &Arc<Connection>,
-        frame: &Frame<'_>,
-        (clients, peers): (usize, usize),
-    ) -> Result<InboundState<N>, Refused> {
-        if frame.kind != Kind::Hello {
-            return Err(Refused::new(Reason::Garbled, "no hello that states who it is"));
-        }
-        let (mut hello, extension): (Hello, _) = handshake::read(frame.body)?;
-        let is_extended = extension.is_some();
-        let Extension { node, listed_at, is_for_any, declaration: theirs } =
-            extension.unwrap_or_default();
-        if is_for_any {
-            hello.to = self.here;
-        }
-        let NetContext { cluster, pattern, limits, .. } = &*self.net;
-        let Peers { roster, members, .. } = self.peers.latest();
-        // A peer may have been added while this node was down. Its first frames carry that change.
-        let was_added = |id| {
-            listed_at > roster.version(id)
-                && peers < Members::MAX
-                && !self.planted.is(Bug::RefusesAddedPeers)
-        };
-        hello.check((cluster, pattern), |id| members.contains(id) || was_added(id), self.here)?;
-        connection.limit(hello.frame_max);
-        let mut declaration = None;
-        let state = match hello.initiator {
-            Initiator::Node { id, boot_id } => {
-                connection.is_for(&cluster.host_of(id))?;
-                self.admission.admit(id, boot_id, theirs.as_ref())?;
-                declaration = theirs.and_then(|_| self.admission.declare(id));
-                InboundState::Peer(id)
-            }
-            Initiator::Client if clients >= limits.clients_max => {
-                return Err(Refused::new(Reason::Full, format!("{clients} clients are connected")));
-            }
-            Initiator::Client => {
-                let role =
-                    self.roles.of(connection, cluster, node.into_iter().chain(members.iter()));
-                let (connection, profile) =
-                    (Arc::clone(connection), ClientProfile { role, is_extended });
-                let Self { budgets, answers, net, .. } = self;
-                InboundState::Client(Client::new(connection, profile, budgets, answers, net))
-            }
-        };
-        let (boot_id, frame_max) = (self.boot_id, limits.frame_max);
-        let extension = Extension { node: Some(self.here), declaration, ..Extension::default() };
-        let extension = is_extended.then_some(extension);
-        handshake::send(connection, Kind::Welcome, &Welcome { boot_id, frame_max }, extension)?;
-        if let InboundState::Client(client) = &state {
-            client.send_roster(roster);
-        }
-        Ok(state)
-    }
-
-    /// Handles a frame from a peer, and delivers a message to the node.
-    fn receive(&self, from: NodeId, frame: &Frame<'_>) -> Result<(), Refused> {
-        match frame.kind {
-            Kind::Roster => {
-                let full = || Refused::new(Reason::Overloaded, "the buffers are full");
-                let share = self.net.budget.take(frame.len()).ok_or_else(full)?;
-                let _ = self.roster_tasks.send(RosterTask::Merge(
-                    from,
-                    frame::read(frame.body)?,
-                    share,
-                ));
-                return Ok(());
-            }
-            // The sender was forgotten, or the change that adds it is not durable yet.
-            Kind::Message | Kind::Mark if !self.peers.latest().members.contains(from) => {
-                return Ok(());
-            }
-            Kind::Message => {}
-            Kind::Mark => {
-                self.admission.observe(from, frame::read(frame.body)?);
-                return Ok(());
-            }
-            _ => return Err(Refused::new(Reason::Garbled, "a peer that sends no message")),
-        }
-        let body = frame::read(frame.body)?;
-        // The share is held until the message has been delivered to the node.
-        let Some(share) = self.net.budget.take(frame.len()) else {
-            self.net.counters.dropped_inbound();
-            return Ok(());
-        };
-        let on_delivered: OnDelivered = Box::new(share);
-        let mail = Mail::Message { from, body, due: None, on_delivered: Some(on_delivered) };
-        // Sending fails if the node has panicked.
-        let _ = self.intake.mailbox.send(mail);
-        Ok(())
     }
 }

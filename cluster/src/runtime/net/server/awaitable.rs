@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use super::handle::Server;
 use super::intake::PLACE;
-use crate::net::{NetNode, Server};
-use crate::runtime::threads::mailbox::{Control, Mail};
+use crate::net::node::NetNode;
+use crate::runtime::threads::mailbox::Mail;
 use crate::runtime::threads::streams::Subscription;
 use crate::{Events, Failed, LeadershipChanges, Shutdown};
 
@@ -46,7 +47,6 @@ impl<N: NetNode> Server<N> {
 
     fn add_stream(&self, subscription: Subscription<N::Event>) {
         // If the host has stopped, the subscription is dropped, which ends the stream.
-        let _ =
-            self.server_state.intake.mailbox.send(Mail::Control(Control::Subscribe(subscription)));
+        let _ = self.intake.mailbox.send(Mail::Subscribe(subscription));
     }
 }

@@ -4,21 +4,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 #[cfg(feature = "process")]
-use crate::net::process::requests::RequestMetrics;
+use super::request_metrics::RequestMetrics;
 use crate::runtime::threads::mailbox::{Mailbox, RequestIds};
-use crate::{NoAnswer, Node, ReplyTo};
+use crate::runtime::threads::workers::WorkerPool;
+use crate::{NoAnswer, Node, NodeId, Port, ReplyTo};
 
 /// The node's index in its worker pool, which contains no other node.
 pub(crate) const PLACE: usize = 0;
 
-/// The entry point for a node's requests. Rejects all requests once it is shut.
-pub(crate) struct RequestIntake<N: Node> {
-    pub(crate) mailbox: Mailbox<N>,
-    common: Arc<Common>,
-}
-
+/// Counts the pending requests from other processes, and rejects all requests once it is shut.
 #[derive(Default)]
-struct Common {
+pub(crate) struct RequestGate {
     ids: RequestIds,
     shut: AtomicBool,
     open: AtomicUsize,
@@ -27,91 +23,126 @@ struct Common {
 }
 
 /// A guard that counts a request from another process as pending.
-pub(crate) struct OpenRequest(Arc<Common>);
+pub(crate) struct OpenRequest(Arc<RequestGate>);
 
-impl<N: Node> RequestIntake<N> {
-    pub(crate) fn new(mailbox: Mailbox<N>) -> Self {
-        Self { mailbox, common: Arc::default() }
-    }
-
-    /// Returns a clone that uses a [quiet](Mailbox::quiet) mailbox.
-    pub(crate) fn quiet(&self) -> Self {
-        Self { mailbox: self.mailbox.quiet(), common: Arc::clone(&self.common) }
-    }
-
-    /// Passes `request` on to the node, unless the intake is shut.
-    pub(crate) fn submit(&self, request: N::Request, reply: ReplyTo<N::Response>) {
-        let reply = self.measured(reply);
-        if self.is_shut() {
-            return reply.complete(Err(NoAnswer::Unreachable));
-        }
-        self.mailbox.submit(&self.common.ids, request, reply);
-    }
-
-    /// Passes several requests on, unless the intake is shut.
-    pub(crate) fn submit_all(&self, requests: Vec<(N::Request, ReplyTo<N::Response>)>) {
-        let measured = |(request, reply)| (request, self.measured(reply));
-        let requests: Vec<_> = requests.into_iter().map(measured).collect();
-        if self.is_shut() {
-            let refuse = |(_, reply): (_, ReplyTo<_>)| reply.complete(Err(NoAnswer::Unreachable));
-            return requests.into_iter().for_each(refuse);
-        }
-        self.mailbox.submit_all(&self.common.ids, requests);
-    }
-
-    /// Registers a request from another process. Returns `None` if the intake is shut.
-    pub(crate) fn enter(&self) -> Option<OpenRequest> {
-        self.common.open.fetch_add(1, Ordering::SeqCst);
-        // Increment before checking `shut`, so that a thread that shuts the intake and then reads the count misses no
+impl RequestGate {
+    /// Registers a request from another process. Returns `None` if the gate is shut.
+    pub(crate) fn enter(self: &Arc<Self>) -> Option<OpenRequest> {
+        self.open.fetch_add(1, Ordering::SeqCst);
+        // Increment before checking `shut`, so that a thread that shuts the gate and then reads the count misses no
         // request.
-        let request = OpenRequest(Arc::clone(&self.common));
-        (!self.common.shut.load(Ordering::SeqCst)).then_some(request)
+        let request = OpenRequest(Arc::clone(self));
+        (!self.is_shut()).then_some(request)
     }
 
     /// Rejects all further requests.
     pub(crate) fn shut(&self) {
-        self.common.shut.store(true, Ordering::SeqCst);
+        self.shut.store(true, Ordering::SeqCst);
     }
 
-    /// Returns `true` if the intake rejects all requests.
     pub(crate) fn is_shut(&self) -> bool {
-        self.common.shut.load(Ordering::SeqCst)
+        self.shut.load(Ordering::SeqCst)
     }
 
     /// Records all further requests in `metrics`. Does nothing if metrics are already installed.
     #[cfg(feature = "process")]
     pub(crate) fn measure(&self, metrics: RequestMetrics) {
-        self.common.metrics.get_or_init(|| Arc::new(metrics));
-    }
-
-    fn measured(&self, reply: ReplyTo<N::Response>) -> ReplyTo<N::Response> {
-        #[cfg(feature = "process")]
-        if let Some(metrics) = self.common.metrics.get() {
-            return metrics.time::<N>(reply);
-        }
-        reply
+        self.metrics.get_or_init(|| Arc::new(metrics));
     }
 
     /// Records a request that was refused without being submitted.
     pub(crate) fn count_refused(&self) {
         #[cfg(feature = "process")]
-        self.common.metrics.get().inspect(|metrics| metrics.count_refused());
+        self.metrics.get().inspect(|metrics| metrics.count_refused());
     }
 
     /// Returns `true` if a request from another process is pending.
     pub(crate) fn is_busy(&self) -> bool {
-        self.common.open.load(Ordering::SeqCst) > 0
-    }
-}
-
-impl<N: Node> Clone for RequestIntake<N> {
-    fn clone(&self) -> Self {
-        Self { mailbox: self.mailbox.clone(), common: Arc::clone(&self.common) }
+        self.open.load(Ordering::SeqCst) > 0
     }
 }
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
         self.0.open.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+/// The entry point for a node's requests.
+pub(crate) struct RequestIntake<N: Node> {
+    pub(crate) mailbox: Mailbox<N>,
+    pub(crate) gate: Arc<RequestGate>,
+}
+
+impl<N: Node> RequestIntake<N> {
+    /// Returns a clone that uses a [quiet](Mailbox::quiet) mailbox.
+    pub(crate) fn quiet(&self) -> Self {
+        Self { mailbox: self.mailbox.quiet(), gate: Arc::clone(&self.gate) }
+    }
+
+    /// Passes `request` on to the node, unless the gate is shut.
+    pub(crate) fn submit(&self, request: N::Request, reply: ReplyTo<N::Response>) {
+        let reply = self.measured(reply);
+        if self.gate.is_shut() {
+            return reply.complete(Err(NoAnswer::Unreachable));
+        }
+        self.mailbox.submit(&self.gate.ids, request, reply);
+    }
+
+    /// Passes several requests on, unless the gate is shut.
+    fn submit_all(&self, requests: Vec<(N::Request, ReplyTo<N::Response>)>) {
+        let measured = |(request, reply)| (request, self.measured(reply));
+        let requests: Vec<_> = requests.into_iter().map(measured).collect();
+        if self.gate.is_shut() {
+            let refuse = |(_, reply): (_, ReplyTo<_>)| reply.complete(Err(NoAnswer::Unreachable));
+            return requests.into_iter().for_each(refuse);
+        }
+        self.mailbox.submit_all(&self.gate.ids, requests);
+    }
+
+    fn measured(&self, reply: ReplyTo<N::Response>) -> ReplyTo<N::Response> {
+        #[cfg(feature = "process")]
+        if let Some(metrics) = self.gate.metrics.get() {
+            return metrics.time::<N>(reply);
+        }
+        reply
+    }
+}
+
+impl<N: Node> Clone for RequestIntake<N> {
+    fn clone(&self) -> Self {
+        Self { mailbox: self.mailbox.clone(), gate: Arc::clone(&self.gate) }
+    }
+}
+
+/// A port whose only member is the node of a server in this process.
+pub(crate) struct LocalPort<N: Node> {
+    pub(crate) id: NodeId,
+    pub(crate) intake: RequestIntake<N>,
+    /// The node's worker pool, if submitting threads should run the node inline.
+    pub(crate) helped: Option<Arc<WorkerPool<N>>>,
+}
+
+impl<N: Node> LocalPort<N> {
+    fn help(&self) {
+        if let Some(workers) = &self.helped {
+            workers.serve_now(PLACE);
+        }
+    }
+}
+
+impl<N: Node> Port<N> for LocalPort<N> {
+    fn members(&self) -> &[NodeId] {
+        std::slice::from_ref(&self.id)
+    }
+
+    fn submit(&self, _: NodeId, request: N::Request, reply: ReplyTo<N::Response>) {
+        self.intake.submit(request, reply);
+        self.help();
+    }
+
+    fn submit_all(&self, _: NodeId, requests: Vec<(N::Request, ReplyTo<N::Response>)>) {
+        self.intake.submit_all(requests);
+        self.help();
     }
 }

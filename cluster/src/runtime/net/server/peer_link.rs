@@ -1,14 +1,12 @@
-//! The transport for a node's outgoing messages to its peers.
+//! A server's outbound connection to one peer.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use serde::Serialize;
 
-use super::peer_table::PeerTable;
-use super::unsent::Unsent;
+use crate::NodeId;
 use crate::net::identity::admission::Admission;
-use crate::net::identity::disk::Disk;
 use crate::net::identity::marks::Mark;
 use crate::net::logging;
 use crate::net::refusal::{ConnectionError, Reason, Refused};
@@ -20,8 +18,6 @@ use crate::net::transport::destination::Destination;
 use crate::net::transport::frame::{Frame, Kind};
 use crate::net::transport::handshake::{Extension, Welcome};
 use crate::runtime::lock;
-use crate::runtime::threads::mailbox::{Mail, Mailbox, Transport};
-use crate::{Node, NodeId};
 
 /// The outbound link to a peer, which may currently be disconnected.
 pub(crate) struct PeerLink {
@@ -90,7 +86,7 @@ impl PeerLink {
 
     /// Queues a message, or drops it if the link is disconnected or the send buffer is full. The newest message is
     /// dropped because older messages may be partially written.
-    fn push(&self, message: &impl Serialize) {
+    pub(crate) fn push(&self, message: &impl Serialize) {
         let connection = lock(&self.connection);
         let pushed = match &*connection {
             Some(connection) if connection.waiting() < self.waiting_max => {
@@ -120,7 +116,7 @@ impl PeerLink {
         self.flush();
     }
 
-    fn flush(&self) {
+    pub(crate) fn flush(&self) {
         let connection = lock(&self.connection).clone();
         if let Some(connection) = connection {
             connection.flush();
@@ -163,41 +159,5 @@ impl ConnectorEvents for PeerLink {
 
     fn ended(&self) {
         (self.ended)(self.to);
-    }
-}
-
-/// The transport of a host, which consists of its own mailbox, a link to each peer, and the unsent responses to
-/// clients.
-pub(crate) struct PeerTransport<N: Node> {
-    pub(crate) here: NodeId,
-    pub(crate) peers: Arc<PeerTable>,
-    /// The peers whose links have queued messages since the last flush.
-    pub(crate) dirty: Vec<NodeId>,
-    pub(crate) mailbox: Mailbox<N>,
-    pub(crate) answers: Arc<Unsent>,
-    pub(crate) disk: Option<Arc<Disk>>,
-}
-
-impl<N: Node<Message: Serialize>> Transport<N> for PeerTransport<N> {
-    fn send(&mut self, to: NodeId, body: N::Message) {
-        if to == self.here {
-            let mail = Mail::Message { from: self.here, body, due: None, on_delivered: None };
-            let _ = self.mailbox.send(mail);
-        } else if let Some(link) = self.peers.latest().link(to) {
-            link.push(&body);
-            if !self.dirty.contains(&to) {
-                self.dirty.push(to);
-            }
-        }
-    }
-
-    fn flush(&mut self) {
-        let peers = self.peers.latest();
-        self.dirty.drain(..).filter_map(|id| peers.link(id)).for_each(|link| link.flush());
-        self.answers.flush_few();
-    }
-
-    fn note_write(&mut self) {
-        self.disk.iter().for_each(|disk| disk.note_write());
     }
 }

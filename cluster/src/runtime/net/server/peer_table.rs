@@ -72,9 +72,9 @@ impl PeerTable {
     }
 
     /// Calls `notify` now and after every change, until it returns `false`. It may receive a roster repeatedly.
-    pub(crate) fn subscribe(&self, notify: impl Fn(&Roster) -> bool + Send + 'static) {
+    pub(crate) fn subscribe(&self, notify: Subscriber) {
         let mut subscribers = lock(&self.subscribers);
-        subscribers.push(Box::new(notify));
+        subscribers.push(notify);
         subscribers.retain(|notify| notify(&self.latest().roster));
     }
 }

@@ -17,33 +17,26 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
+use super::hosted::Protocol;
+use super::roster_task::RosterTask;
 use super::state::ServerState;
 use crate::net::identity::admission::declared;
+use crate::net::logging;
 use crate::net::mutants::{Bug, Planted};
 use crate::net::roster::change::{ChangeReply, RosterChange};
 use crate::net::roster::entries::Roster;
 use crate::net::roster::file::RosterFile;
-use crate::net::transport::budget::Share;
 use crate::net::transport::reactor::LoopWaker;
-use crate::net::{NetNode, logging};
 use crate::runtime::spawn_thread;
-use crate::runtime::threads::mailbox::{Control, Mail};
+use crate::runtime::threads::mailbox::{Control, News};
 use crate::{NodeId, NodeState, Role, Settings};
 
 /// The delay before a failed write of the roster is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
-pub(crate) enum RosterTask {
-    /// A peer has sent its changes. The share covers the frame.
-    Merge(NodeId, Roster, Share),
-    /// A client has requested a change.
-    Change(RosterChange, Box<dyn FnOnce(ChangeReply) + Send>),
-    Stop,
-}
-
-pub(crate) struct RosterKeeper<N: NetNode> {
-    pub(crate) server: Arc<ServerState<N>>,
-    pub(crate) config: N::Config,
+pub(crate) struct RosterKeeper {
+    pub(crate) server: Arc<ServerState>,
+    pub(crate) protocol: Box<dyn Protocol>,
     pub(crate) file: RosterFile,
     pub(crate) directory: Option<PathBuf>,
     pub(crate) settings: Settings,
@@ -53,7 +46,7 @@ pub(crate) struct RosterKeeper<N: NetNode> {
     pub(crate) planted: Planted,
 }
 
-impl<N: NetNode> RosterKeeper<N> {
+impl RosterKeeper {
     pub(crate) fn start(self, tasks: Receiver<RosterTask>) -> io::Result<JoinHandle<()>> {
         let name = format!("roster {}", self.server.here);
         spawn_thread(&name, Box::new(move || self.run(&tasks)))
@@ -137,11 +130,11 @@ impl<N: NetNode> RosterKeeper<N> {
     fn check_protocol(&self, change: &RosterChange, next: &Roster) -> Result<(), ChangeReply> {
         let invalid = |error: crate::InvalidConfig| ChangeReply::Rejected(error.to_string());
         let members = next.members(None).map_err(invalid)?;
-        if !N::CHANGES_MEMBERS && members != self.server.peers.latest().members {
+        if !self.protocol.changes_members() && members != self.server.peers.latest().members {
             let why = "this protocol cannot add or remove nodes while it runs";
             return Err(ChangeReply::Rejected(why.to_owned()));
         }
-        N::validate_changed(&self.config, &members).map_err(invalid)?;
+        self.protocol.validate_changed(&members).map_err(invalid)?;
         // Until such a cluster is founded, its list of nodes may determine the initial voters.
         let needs_founding = self.settings.compared(true).ne(self.settings.compared(false));
         let is_founded = || {
@@ -156,7 +149,7 @@ impl<N: NetNode> RosterKeeper<N> {
 
     /// Stores `roster` and switches the server to it, unless it is the current roster.
     fn adopt(&mut self, roster: Roster) -> Result<(), String> {
-        let ServerState { here, peers, admission, intake, .. } = &*self.server;
+        let ServerState { here, peers, admission, inbox, .. } = &*self.server;
         if roster == peers.latest().roster {
             return Ok(());
         }
@@ -172,10 +165,10 @@ impl<N: NetNode> RosterKeeper<N> {
         self.file = file;
         admission.set_settings(settings);
         // The node must know a new peer before the acceptor delivers that peer's messages.
-        if N::CHANGES_MEMBERS && members != peers.latest().members {
-            let _ = intake.mailbox.send(Mail::Members(members.clone()));
+        if self.protocol.changes_members() && members != peers.latest().members {
+            inbox.tell(News::Members(members.clone()));
         }
-        logging::roster_changed(*here, &roster);
+        logging::roster_changed(*here, roster.nodes());
         peers.publish(roster, members);
         self.waker.wake();
         Ok(())

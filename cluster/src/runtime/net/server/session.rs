@@ -4,44 +4,24 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use crossbeam_channel::Sender;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
-use super::intake::{OpenRequest, RequestIntake};
-use super::roster_keeper::RosterTask;
+use super::intake::{OpenRequest, RequestGate, RequestIntake};
+use super::roster_task::RosterTask;
 use super::unsent::Unsent;
-use crate::net::NetNode;
 use crate::net::logging;
+use crate::net::node::NetNode;
 use crate::net::refusal::{Reason, Refused};
 use crate::net::roster::change::ChangeReply;
 use crate::net::roster::entries::Roster;
 use crate::net::transport::budget::{Budget, Share};
 use crate::net::transport::connection::{Connection, PushOutcome};
-use crate::net::transport::connector::NetContext;
+use crate::net::transport::context::NetContext;
 use crate::net::transport::frame::{self, Frame, Kind};
+use crate::net::transport::tagged::{GaugesFrame, RequestFrame, ResponseFrame};
 use crate::runtime::lock;
-use crate::runtime::threads::mailbox::{Control, Mail};
+use crate::runtime::threads::mailbox::TakeGauges;
 use crate::{Access, NoAnswer, ReplyTo, Sink, TooLong};
-
-/// A request, with the tag that identifies its response.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct RequestFrame<Q> {
-    pub(crate) tag: u64,
-    pub(crate) request: Q,
-}
-
-/// The outcome of the request with the same tag.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct ResponseFrame<P> {
-    pub(crate) tag: u64,
-    pub(crate) outcome: Result<P, NoAnswer>,
-}
-
-/// The node's gauges by name, in reply to the gauges request with the same tag.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct GaugesFrame<S> {
-    pub(crate) tag: u64,
-    pub(crate) gauges: Vec<(S, u64)>,
-}
 
 /// The parts of a server's budget that clients may use. The rest is kept for messages between nodes, on which the
 /// responses may depend.
@@ -87,7 +67,7 @@ pub(crate) struct ClientProfile {
     pub(crate) is_extended: bool,
 }
 
-pub(crate) struct Client<N> {
+pub(crate) struct Session {
     connection: Arc<Connection>,
     profile: ClientProfile,
     clients: Arc<ClientConnections>,
@@ -95,18 +75,17 @@ pub(crate) struct Client<N> {
     answers: Arc<Unsent>,
     net: Arc<NetContext>,
     under_way: AtomicUsize,
-    node: std::marker::PhantomData<fn(N)>,
 }
 
 /// A client request that has not been answered yet.
-struct PendingRequest<N> {
-    client: Arc<Client<N>>,
+struct PendingRequest {
+    client: Arc<Session>,
     _share: Share,
     _open: OpenRequest,
 }
 
-impl<N: NetNode> Client<N> {
-    /// Creates a client for `connection`, whose send buffer must be empty.
+impl Session {
+    /// Creates a session on `connection`, whose send buffer must be empty.
     pub(crate) fn new(
         connection: Arc<Connection>,
         profile: ClientProfile,
@@ -119,74 +98,76 @@ impl<N: NetNode> Client<N> {
         lock(&clients.0).push(Arc::clone(&connection));
         let asked = Arc::clone(&budgets.asked);
         let (answers, net) = (Arc::clone(answers), Arc::clone(net));
-        let (under_way, node) = (AtomicUsize::new(0), std::marker::PhantomData);
-        Arc::new(Self { connection, profile, clients, asked, answers, net, under_way, node })
+        let under_way = AtomicUsize::new(0);
+        Arc::new(Self { connection, profile, clients, asked, answers, net, under_way })
     }
 
-    /// Handles a frame from the client. A request that exceeds a limit is rejected without effect.
-    pub(crate) fn ask(
+    /// Handles a request frame. A request that exceeds a limit is rejected without effect.
+    pub(crate) fn request<N: NetNode>(
         self: &Arc<Self>,
         intake: &RequestIntake<N>,
+        frame: &Frame<'_>,
+    ) -> Result<(), Refused> {
+        let RequestFrame { tag, request } = match frame::read_tagged(frame.body) {
+            Ok(request) => request,
+            // An undecodable request must not cause the client's other requests to fail.
+            Err((Some(tag), refused)) => {
+                self.net.counters.count_refusal(self.connection.peer(), &refused);
+                self.reject(tag, TooLong::UNREADABLE_REQUEST.into());
+                return Ok(());
+            }
+            Err((None, refused)) => return Err(refused),
+        };
+        let role = N::access(&request);
+        if !self.has(role) {
+            intake.gate.count_refused();
+            return self.deny(tag, role);
+        }
+        match self.admit(&intake.gate, frame) {
+            Some(asked) => intake.submit(request, ReplyTo::new(Arc::new(asked), tag)),
+            None => {
+                intake.gate.count_refused();
+                self.reject(tag, NoAnswer::Unreachable);
+            }
+        }
+        Ok(())
+    }
+
+    /// Handles a request to change the roster.
+    pub(crate) fn change_roster(
+        self: &Arc<Self>,
+        gate: &Arc<RequestGate>,
         roster_tasks: &Sender<RosterTask>,
         frame: &Frame<'_>,
     ) -> Result<(), Refused> {
-        match frame.kind {
-            Kind::Request => {
-                let RequestFrame { tag, request } = match frame::read_tagged(frame.body) {
-                    Ok(request) => request,
-                    // An undecodable request must not cause the client's other requests to fail.
-                    Err((Some(tag), refused)) => {
-                        self.net.counters.count_refusal(self.connection.peer(), &refused);
-                        self.answer(tag, Err(TooLong::UNREADABLE_REQUEST.into()));
-                        return Ok(());
-                    }
-                    Err((None, refused)) => return Err(refused),
-                };
-                let role = N::access(&request);
-                if !self.has(role) {
-                    intake.count_refused();
-                    return self.deny(tag, role);
-                }
-                match self.admit(intake, frame) {
-                    Some(asked) => intake.submit(request, ReplyTo::new(Arc::new(asked), tag)),
-                    None => {
-                        intake.count_refused();
-                        self.answer(tag, Err(NoAnswer::Unreachable));
-                    }
-                }
-                Ok(())
-            }
-            Kind::RosterChange => {
-                let change = frame::read(frame.body)?;
-                if !self.has(Access::Admin) {
-                    self.count_denial(Access::Admin);
-                    self.reply_to_change(&ChangeReply::Denied);
-                } else if let Some(asked) = self.admit(intake, frame) {
-                    let reply = move |reply| asked.client.reply_to_change(&reply);
-                    let _ = roster_tasks.send(RosterTask::Change(change, Box::new(reply)));
-                } else {
-                    self.reply_to_change(&ChangeReply::NotYet(
-                        "a node is busy or stopping".to_owned(),
-                    ));
-                }
-                Ok(())
-            }
-            Kind::GaugesRequest if !self.has(Access::Read) => {
-                self.count_denial(Access::Read);
-                self.send_gauges(frame::read(frame.body)?, None);
-                Ok(())
-            }
-            Kind::GaugesRequest => {
-                let tag: u64 = frame::read(frame.body)?;
-                // The client gets no reply if a limit is exceeded or the node is gone.
-                if let Some(asked) = self.admit(intake, frame) {
-                    let tell = move |gauges: Option<_>| asked.client.send_gauges(tag, gauges);
-                    let _ = intake.mailbox.send(Mail::Control(Control::Gauges(Box::new(tell))));
-                }
-                Ok(())
-            }
-            _ => Err(Refused::new(Reason::Garbled, "a client that sends no request")),
+        let change = frame::read(frame.body)?;
+        if !self.has(Access::Admin) {
+            self.count_denial(Access::Admin);
+            self.reply_to_change(&ChangeReply::Denied);
+        } else if let Some(asked) = self.admit(gate, frame) {
+            let reply = move |reply| asked.client.reply_to_change(&reply);
+            let _ = roster_tasks.send(RosterTask::Change(change, Box::new(reply)));
+        } else {
+            self.reply_to_change(&ChangeReply::NotYet("a node is busy or stopping".to_owned()));
         }
+        Ok(())
+    }
+
+    /// Handles a request for the gauges. Returns the callback that replies, if the node must be asked.
+    pub(crate) fn ask_gauges(
+        self: &Arc<Self>,
+        gate: &Arc<RequestGate>,
+        frame: &Frame<'_>,
+    ) -> Result<Option<TakeGauges>, Refused> {
+        let tag: u64 = frame::read(frame.body)?;
+        if !self.has(Access::Read) {
+            self.count_denial(Access::Read);
+            self.send_gauges(tag, None);
+            return Ok(None);
+        }
+        // The client gets no reply if a limit is exceeded.
+        let Some(asked) = self.admit(gate, frame) else { return Ok(None) };
+        Ok(Some(Box::new(move |gauges| asked.client.send_gauges(tag, gauges))))
     }
 
     fn has(&self, role: Access) -> bool {
@@ -197,11 +178,11 @@ impl<N: NetNode> Client<N> {
     fn deny(&self, tag: u64, role: Access) -> Result<(), Refused> {
         if !self.profile.is_extended {
             // An earlier release can show a reason only for the refusal of a whole connection.
-            self.answer(tag, Err(NoAnswer::Unreachable));
+            self.reject(tag, NoAnswer::Unreachable);
             return Err(Refused::new(Reason::Certificate, role.denial()));
         }
         self.count_denial(role);
-        self.answer(tag, Err(NoAnswer::denied(role)));
+        self.reject(tag, NoAnswer::denied(role));
         Ok(())
     }
 
@@ -220,15 +201,15 @@ impl<N: NetNode> Client<N> {
         self.connection.send_or_fail(Kind::RosterReply, reply);
     }
 
-    /// Admits the request in `frame`. Returns `None` if a limit is exceeded or the intake is shut.
+    /// Admits the request in `frame`. Returns `None` if a limit is exceeded or the gate is shut.
     fn admit(
         self: &Arc<Self>,
-        intake: &RequestIntake<N>,
+        gate: &Arc<RequestGate>,
         frame: &Frame<'_>,
-    ) -> Option<PendingRequest<N>> {
+    ) -> Option<PendingRequest> {
         let room = self.under_way.load(Ordering::Relaxed) < self.net.limits.requests_max;
         let _share = self.asked.take(frame.len()).filter(|_| room)?;
-        let _open = intake.enter()?;
+        let _open = gate.enter()?;
         self.under_way.fetch_add(1, Ordering::Relaxed);
         Some(PendingRequest { client: Arc::clone(self), _share, _open })
     }
@@ -246,7 +227,12 @@ impl<N: NetNode> Client<N> {
         self.under_way.load(Ordering::Relaxed) == 0
     }
 
-    fn answer(&self, tag: u64, outcome: Result<N::Response, NoAnswer>) {
+    fn reject(&self, tag: u64, why: NoAnswer) {
+        // The encoding of an error does not depend on the type of the response.
+        self.answer::<()>(tag, Err(why));
+    }
+
+    fn answer<P: Serialize>(&self, tag: u64, outcome: Result<P, NoAnswer>) {
         let response = ResponseFrame { tag, outcome };
         loop {
             match self.connection.push(Kind::Response, &response) {
@@ -259,7 +245,7 @@ impl<N: NetNode> Client<N> {
                 PushOutcome::Unsendable(problem) => {
                     logging::unsendable(self.connection.peer(), &problem);
                     // An error response fits within the frame limit of any client that has completed the handshake.
-                    self.answer(tag, Err(problem.of_answer()));
+                    self.reject(tag, problem.of_answer());
                 }
             }
             return;
@@ -280,20 +266,20 @@ impl<N: NetNode> Client<N> {
     }
 }
 
-impl<N> Drop for Client<N> {
+impl Drop for Session {
     fn drop(&mut self) {
         lock(&self.clients.0).retain(|connection| !Arc::ptr_eq(connection, &self.connection));
     }
 }
 
-impl<N> Drop for PendingRequest<N> {
+impl Drop for PendingRequest {
     fn drop(&mut self) {
         self.client.under_way.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl<N: NetNode> Sink<N::Response> for PendingRequest<N> {
-    fn complete(self: Arc<Self>, tag: u64, outcome: Result<N::Response, NoAnswer>) {
+impl<P: Serialize> Sink<P> for PendingRequest {
+    fn complete(self: Arc<Self>, tag: u64, outcome: Result<P, NoAnswer>) {
         self.client.answer(tag, outcome);
     }
 }

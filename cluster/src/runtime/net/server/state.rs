@@ -4,35 +4,32 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crossbeam_channel::{RecvTimeoutError, Sender};
+use crossbeam_channel::RecvTimeoutError;
 
-use super::intake::RequestIntake;
+use super::hosted::Inbox;
 use super::peer_table::PeerTable;
-use super::roster_keeper::RosterTask;
 use crate::NodeId;
-use crate::net::NetNode;
 use crate::net::identity::admission::Admission;
-use crate::net::transport::connector::NetContext;
+use crate::net::transport::context::NetContext;
 use crate::runtime::oneshot;
-use crate::runtime::threads::mailbox::{Control, Mail};
+use crate::runtime::threads::mailbox::Control;
 
 /// The timeout for status queries. A node may be slow to reply if the disk hangs or the machine is busy.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
 
 /// All parts of a server except the threads.
-pub(crate) struct ServerState<N: NetNode> {
+pub(crate) struct ServerState {
     pub(crate) here: NodeId,
     pub(crate) peers: Arc<PeerTable>,
-    pub(crate) roster_tasks: Sender<RosterTask>,
     pub(crate) net: Arc<NetContext>,
-    pub(crate) intake: RequestIntake<N>,
+    pub(crate) inbox: Arc<dyn Inbox>,
     pub(crate) admission: Arc<Admission>,
     /// Whether the node or its host has ever replied to a query. The first reply can be delayed by replaying a long
     /// log.
     pub(crate) has_answered: AtomicBool,
 }
 
-impl<N: NetNode> ServerState<N> {
+impl ServerState {
     pub(crate) fn gauges(&self) -> Option<Vec<(&'static str, u64)>> {
         self.question(Control::gauges).flatten()
     }
@@ -55,7 +52,7 @@ impl<N: NetNode> ServerState<N> {
     /// Sends a query to the node or its host. Returns `None` if the query times out or the host has stopped.
     pub(crate) fn question<T>(
         &self,
-        control: impl FnOnce(oneshot::Sender<T>) -> Control<N>,
+        control: impl FnOnce(oneshot::Sender<T>) -> Control,
     ) -> Option<T> {
         self.ask(control, PATIENCE).ok()
     }
@@ -63,12 +60,13 @@ impl<N: NetNode> ServerState<N> {
     /// Like `question`, but uses `patience` as the timeout and returns the cause of a failure.
     pub(crate) fn ask<T>(
         &self,
-        control: impl FnOnce(oneshot::Sender<T>) -> Control<N>,
+        control: impl FnOnce(oneshot::Sender<T>) -> Control,
         patience: Duration,
     ) -> Result<T, RecvTimeoutError> {
         let (reply, answer) = oneshot::channel();
-        let sent = self.intake.mailbox.send(Mail::Control(control(reply)));
-        sent.map_err(|_| RecvTimeoutError::Disconnected)?;
+        if !self.inbox.control(control(reply)) {
+            return Err(RecvTimeoutError::Disconnected);
+        }
         let answer = answer.recv_timeout(patience)?;
         self.has_answered.store(true, Ordering::Relaxed);
         Ok(answer)

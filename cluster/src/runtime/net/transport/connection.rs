@@ -12,6 +12,7 @@ use socket2::{SockRef, TcpKeepalive};
 use super::budget::Share;
 use super::frame::{self, Kind, Unsendable};
 use super::tls::Session;
+use crate::net::logging;
 use crate::net::refusal::{ConnectionError, Refused};
 use crate::runtime::lock;
 
@@ -133,9 +134,7 @@ impl Connection {
         match self.push(kind, value) {
             PushOutcome::NeedsFlush | PushOutcome::Queued => self.flush(),
             PushOutcome::Full(_) => self.fail(),
-            PushOutcome::Unsendable(problem) => {
-                crate::net::logging::unsendable(self.peer, &problem)
-            }
+            PushOutcome::Unsendable(problem) => logging::unsendable(self.peer, &problem),
             PushOutcome::Closed => {}
         }
     }

@@ -22,19 +22,14 @@ use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Token};
 
-use super::budget::Budget;
 use super::connection::{self, Connection};
-use super::counters::NetCounters;
+use super::context::NetContext;
 use super::destination::Destination;
 use super::frame::{self, Frame, Kind};
 use super::handshake::{self, Extension, Hello, Welcome};
 use super::reactor::LoopContext;
 use super::reader::{Progress, Reader};
-use super::tls::Tls;
-use crate::net::address::{Address, Resolve};
-use crate::net::id::ClusterId;
-use crate::net::identity::boot::Initiator;
-use crate::net::limits::Limits;
+use crate::net::address::Address;
 use crate::net::logging;
 use crate::net::refusal::{ConnectionError, Reason, Refused};
 use crate::{NodeId, Rng};
@@ -47,8 +42,10 @@ const LASTED: Duration = Duration::from_secs(10);
 
 /// The callbacks through which a connector notifies its owner.
 pub(crate) trait ConnectorEvents: Send + Sync + 'static {
-    /// Whether the connection may lead to any node of the cluster.
-    const ACCEPTS_ANY_NODE: bool = false;
+    /// Returns `true` if the connection may lead to any node of the cluster.
+    fn accepts_any_node(&self) -> bool {
+        false
+    }
 
     /// Returns the extension to send with the hello.
     fn extension(&self) -> Extension;
@@ -71,34 +68,8 @@ pub(crate) trait ConnectorEvents: Send + Sync + 'static {
     fn ended(&self) {}
 }
 
-/// The state shared by all connections of a server or client.
-#[derive(Debug)]
-pub(crate) struct NetContext {
-    pub(crate) cluster: ClusterId,
-    pub(crate) pattern: &'static str,
-    pub(crate) initiator: Initiator,
-    pub(crate) limits: Limits,
-    pub(crate) budget: Arc<Budget>,
-    pub(crate) counters: Arc<NetCounters>,
-    pub(crate) tls: Option<Tls>,
-    pub(crate) resolve: Resolve,
-}
-
-impl NetContext {
-    pub(crate) fn new(
-        (cluster, pattern): (ClusterId, &'static str),
-        initiator: Initiator,
-        limits: Limits,
-        tls: Option<Tls>,
-        resolve: Resolve,
-    ) -> Arc<Self> {
-        let (budget, counters) = (Budget::new(limits.memory_max), Arc::default());
-        Arc::new(Self { cluster, pattern, initiator, limits, budget, counters, tls, resolve })
-    }
-}
-
-pub(crate) struct Connector<L> {
-    pub(crate) line: Arc<L>,
+pub(crate) struct Connector {
+    pub(crate) line: Arc<dyn ConnectorEvents>,
     to: NodeId,
     /// The addresses to try in turn. `at` is the first.
     addresses: Vec<Address>,
@@ -137,9 +108,9 @@ struct Open {
     unread: bool,
 }
 
-impl<L: ConnectorEvents> Connector<L> {
+impl Connector {
     pub(crate) fn new(
-        line: Arc<L>,
+        line: Arc<dyn ConnectorEvents>,
         (to, addresses): (NodeId, Vec<Address>),
         token: Token,
         rng: Rng,
@@ -183,7 +154,7 @@ impl<L: ConnectorEvents> Connector<L> {
     }
 
     fn extension(&self) -> Extension {
-        Extension { is_for_any: L::ACCEPTS_ANY_NODE, ..self.line.extension() }
+        Extension { is_for_any: self.line.accepts_any_node(), ..self.line.extension() }
     }
 
     /// Handles an inbound connection from the remote node, which proves that the node is up.
@@ -270,7 +241,7 @@ impl<L: ConnectorEvents> Connector<L> {
             Poll::Pending => return,
         };
         if !std::mem::replace(&mut self.unknown, true) {
-            logging::unknown(self.net.initiator, self.to, &self.at, &error);
+            logging::unknown(self.net.is_peer(), self.to, &self.at, &error);
         }
         self.lost(cx, &error.into());
     }
@@ -318,7 +289,7 @@ impl<L: ConnectorEvents> Connector<L> {
     fn handshake(&self, stream: TcpStream, peer: SocketAddr) -> Result<Open, Refused> {
         let NetContext { cluster, pattern, initiator, limits, budget, tls, .. } = &*self.net;
         connection::tune(&stream, limits.patience);
-        let session = tls.as_ref().map(|tls| match L::ACCEPTS_ANY_NODE {
+        let session = tls.as_ref().map(|tls| match self.line.accepts_any_node() {
             true => tls.connect_to_any(),
             false => tls.connect(cluster, self.to),
         });
@@ -350,7 +321,7 @@ impl<L: ConnectorEvents> Connector<L> {
             Kind::Welcome if !is_welcome => {
                 let (welcome, extension): (Welcome, _) = handshake::read(frame.body)?;
                 connection.limit(welcome.frame_max);
-                if L::ACCEPTS_ANY_NODE {
+                if line.accepts_any_node() {
                     let anonymous = || Refused::new(Reason::Garbled, "a welcome without an id");
                     *to = extension.as_ref().and_then(|it| it.node).ok_or_else(anonymous)?;
                     connection.is_for(&net.cluster.host_of(*to))?;
@@ -370,7 +341,7 @@ impl<L: ConnectorEvents> Connector<L> {
         open.unread = matches!(read, Ok(Progress::More));
         if is_welcome {
             if self.refused.is_none() {
-                logging::on_open(self.net.initiator, *to, connection.peer());
+                logging::on_open(self.net.is_peer(), *to, connection.peer());
             }
             self.opened_at = Some(cx.now);
             self.met = true;
@@ -429,8 +400,8 @@ impl<L: ConnectorEvents> Connector<L> {
                 self.refused.replace(*reason) != Some(*reason)
             }
         };
-        if !L::ACCEPTS_ANY_NODE {
-            logging::lost(self.net.initiator, self.to, &self.at, broken, is_new);
+        if !self.line.accepts_any_node() {
+            logging::lost(self.net.is_peer(), self.to, &self.at, broken, is_new);
         }
         if !was_open && let Some(address) = self.at.another() {
             // Close the failed socket first.

@@ -7,35 +7,36 @@ use std::time::Instant;
 use mio::Token;
 use mio::event::Event;
 
-use super::connector::{Connector, ConnectorEvents, NetContext};
+use super::connector::{Connector, ConnectorEvents};
+use super::context::NetContext;
 use super::reactor::{Handler, LoopContext};
 use crate::NodeId;
 use crate::net::address::Address;
-use crate::net::jitter;
+use crate::runtime::jitter;
 
 /// The token of the first connector. Lower tokens belong to a server's acceptor.
 pub(crate) const FIRST_TOKEN: Token = Token(usize::MAX / 2);
 
 /// A node to stay connected to.
-pub(crate) struct Target<L> {
-    pub(crate) line: Arc<L>,
+pub(crate) struct Target {
+    pub(crate) line: Arc<dyn ConnectorEvents>,
     /// The addresses to try in turn. Never empty.
     pub(crate) addresses: Vec<Address>,
 }
 
-pub(crate) struct Connectors<L> {
-    by_node: BTreeMap<NodeId, Connector<L>>,
+pub(crate) struct Connectors {
+    by_node: BTreeMap<NodeId, Connector>,
     next_token: Token,
     net: Arc<NetContext>,
 }
 
-impl<L: ConnectorEvents> Connectors<L> {
+impl Connectors {
     pub(crate) fn new(net: &Arc<NetContext>) -> Self {
         Self { by_node: BTreeMap::new(), next_token: FIRST_TOKEN, net: Arc::clone(net) }
     }
 
     /// Connects to `targets`, and closes all other connections.
-    pub(crate) fn retarget(&mut self, targets: impl IntoIterator<Item = (NodeId, Target<L>)>) {
+    pub(crate) fn retarget(&mut self, targets: Vec<(NodeId, Target)>) {
         let mut before = std::mem::take(&mut self.by_node);
         for (id, Target { line, addresses }) in targets {
             let connector = match before.remove(&id) {
@@ -55,12 +56,12 @@ impl<L: ConnectorEvents> Connectors<L> {
         before.values_mut().for_each(Connector::close);
     }
 
-    pub(crate) fn get_mut(&mut self, id: NodeId) -> Option<&mut Connector<L>> {
+    pub(crate) fn get_mut(&mut self, id: NodeId) -> Option<&mut Connector> {
         self.by_node.get_mut(&id)
     }
 }
 
-impl<L: ConnectorEvents> Handler for Connectors<L> {
+impl Handler for Connectors {
     fn on_ready(&mut self, cx: &mut LoopContext<'_>, event: &Event) {
         if let Some(connector) = self.by_node.values_mut().find(|it| it.token() == event.token()) {
             connector.on_ready(cx, event);

@@ -3,6 +3,7 @@
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::net::limits::GREETING_MAX;
 use crate::net::refusal::{Reason, Refused};
 use crate::runtime::encoding;
 use crate::{NoAnswer, TooLong};
@@ -13,8 +14,6 @@ pub const PROTOCOL: u8 = 4;
 pub(crate) const MAGIC: [u8; 2] = [0xC7, 0x5E];
 /// The size of the header, in bytes.
 pub(crate) const HEADER: usize = 16;
-/// The maximum body size of a connection's first frame, which arrives before the sender has been identified.
-pub(crate) const GREETING_MAX: usize = 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]

@@ -4,11 +4,12 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::connection::{Connection, PushOutcome};
-use super::frame::{self, GREETING_MAX, Kind};
+use super::frame::{self, Kind};
 use crate::NodeId;
 use crate::net::id::ClusterId;
 use crate::net::identity::admission::Declaration;
 use crate::net::identity::boot::{BootId, Initiator};
+use crate::net::limits::GREETING_MAX;
 use crate::net::refusal::{Reason, Refused};
 
 /// The first frame from the connecting side.

@@ -107,7 +107,7 @@ impl PreparedLoop {
         self.poll.registry()
     }
 
-    pub(crate) fn start(self, name: &str, handler: impl Handler) -> io::Result<Reactor> {
+    pub(crate) fn start(self, name: &str, handler: Box<dyn Handler>) -> io::Result<Reactor> {
         let Self { poll, waker } = self;
         let own = waker.clone();
         let thread = spawn_thread(name, Box::new(move || run(poll, handler, &own)))?;
@@ -115,7 +115,7 @@ impl PreparedLoop {
     }
 }
 
-fn run(mut poll: Poll, mut handler: impl Handler, waker: &LoopWaker) {
+fn run(mut poll: Poll, mut handler: Box<dyn Handler>, waker: &LoopWaker) {
     let mut events = Events::with_capacity(EVENTS);
     let mut room = vec![0; ROOM];
     let mut linger_until = None;

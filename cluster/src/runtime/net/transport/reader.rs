@@ -2,7 +2,8 @@
 
 use super::budget::Share;
 use super::connection::{Connection, KEPT_MAX, ReadOutcome};
-use super::frame::{self, Frame, GREETING_MAX};
+use super::frame::{self, Frame};
+use crate::net::limits::GREETING_MAX;
 use crate::net::refusal::{ConnectionError, Reason, Refused};
 
 /// The maximum number of consecutive reads from a connection before other connections are served.

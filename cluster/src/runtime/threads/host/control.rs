@@ -10,9 +10,8 @@ use crate::runtime::threads::mailbox::{Control, Mail};
 use crate::runtime::threads::scheduler::Until;
 
 impl<N: Node> Host<N> {
-    pub(super) fn obey(&mut self, now: Now, control: Control<N>) -> Then {
+    pub(super) fn obey(&mut self, now: Now, control: Control) -> Then {
         match control {
-            Control::Subscribe(subscription) => self.subscribers.add(subscription),
             Control::State(reply) => reply.send(self.state(now)),
             Control::Gauges(tell) => {
                 let node = self.node.as_ref().filter(|_| !self.paused);
@@ -180,9 +179,9 @@ impl<N: Node> Drop for Host<N> {
                         self.answer(id, Some(reply), Err(NoAnswer::Unreachable));
                     }
                 }
-                Mail::Control(_) | Mail::Message { .. } | Mail::Wake => {}
+                Mail::Control(_) | Mail::Subscribe(_) | Mail::Message { .. } | Mail::Wake => {}
                 #[cfg(feature = "net")]
-                Mail::Ended { .. } | Mail::DiskReplaced | Mail::Members(_) => {}
+                Mail::News(_) => {}
             }
         }
         self.flush_outputs();

@@ -10,7 +10,7 @@ use metrics::{
 
 use crate::{NoAnswer, Node, NodeId, ReplyTo, Sink};
 
-pub(in crate::runtime::net) struct RequestMetrics {
+pub(crate) struct RequestMetrics {
     answered: Counter,
     redirected: Counter,
     unavailable: Counter,
@@ -27,7 +27,7 @@ struct Timed<N: Node> {
 }
 
 impl RequestMetrics {
-    pub(super) fn register(node: NodeId) -> Self {
+    pub(crate) fn register(node: NodeId) -> Self {
         describe_counter!("cluster_requests_total", "Requests that have ended, by outcome");
         describe_gauge!("cluster_requests_in_flight", "Requests that wait for a response");
         describe_histogram!("cluster_request_seconds", "Time from a request to its answer");
@@ -45,7 +45,7 @@ impl RequestMetrics {
     }
 
     /// Returns a reply that records its outcome and then completes `reply`.
-    pub(in crate::runtime::net) fn time<N: Node>(
+    pub(crate) fn time<N: Node>(
         self: &Arc<Self>,
         reply: ReplyTo<N::Response>,
     ) -> ReplyTo<N::Response> {
@@ -55,7 +55,7 @@ impl RequestMetrics {
     }
 
     /// Counts a request that was refused before it reached the node.
-    pub(in crate::runtime::net) fn count_refused(&self) {
+    pub(crate) fn count_refused(&self) {
         self.unavailable.increment(1);
     }
 }

@@ -1,0 +1,133 @@
+//! Connects the parts of a server, and starts its threads.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use super::acceptor::Acceptor;
+use super::handler::ServerHandler;
+use super::hosted::{Inbox, Workers};
+use super::peer_link::PeerLink;
+use super::peer_table::PeerTable;
+use super::reception::Reception;
+use super::roster_keeper::RosterKeeper;
+use super::running::Running;
+use super::session::ClientBudgets;
+use super::startup::{Claim, Startup};
+use super::state::ServerState;
+use super::ticker::Ticker;
+use super::unsent::Unsent;
+use crate::net::error::StartError;
+use crate::net::identity::admission::{Admission, Finding};
+use crate::net::identity::boot::Initiator;
+use crate::net::transport::connectors::Connectors;
+use crate::net::transport::reactor::PreparedLoop;
+use crate::runtime::spawn_thread;
+use crate::runtime::threads::Refusal;
+use crate::runtime::threads::mailbox::{Control, News};
+
+const ATTEMPT: &str = "cannot start the server";
+
+/// A server whose shared state exists, so that the host of its node can be created.
+pub(crate) struct Launch {
+    pub(crate) state: Arc<ServerState>,
+    pub(crate) answers: Arc<Unsent>,
+    startup: Startup,
+    event_loop: PreparedLoop,
+}
+
+impl Launch {
+    pub(crate) fn new(startup: Startup, inbox: Arc<dyn Inbox>) -> Result<Self, StartError> {
+        let Startup { setup, protocol, members, file, claim, declared, .. } = &startup;
+        let here = setup.here;
+        let net =
+            setup.net(protocol.pattern(), Initiator::Node { id: here, boot_id: claim.boot_id });
+        let event_loop = PreparedLoop::new().map_err(StartError::system(ATTEMPT))?;
+
+        let node = Arc::clone(&inbox);
+        let report = move |finding| match finding {
+            Finding::Replaced => node.tell(News::DiskReplaced),
+            Finding::Stale(error) => _ = node.control(Control::Refuse(Refusal::Closed(error))),
+        };
+        let disk = claim.directory.as_ref().map(|(_, disk)| Arc::clone(disk));
+        let disks = (disk, protocol.tracks_disks());
+        let admission =
+            Arc::new(Admission::new(here, declared.clone(), disks, setup.planted, report));
+
+        let (checks, shared, node) = (Arc::clone(&admission), Arc::clone(&net), Arc::clone(&inbox));
+        let peers = Arc::new(PeerTable::new(here, file.roster(), members.clone(), move |id| {
+            let (counters, node) = (Arc::clone(&shared.counters), Arc::clone(&node));
+            let ended = move |peer| node.tell(News::Ended(peer));
+            PeerLink::new((here, id), Arc::clone(&checks), counters, shared.limits.link_max, ended)
+        }));
+
+        let has_answered = AtomicBool::new(false);
+        let state = Arc::new(ServerState { here, peers, net, inbox, admission, has_answered });
+        let answers = Arc::new(Unsent::new(event_loop.waker()));
+        Ok(Self { state, answers, startup, event_loop })
+    }
+
+    pub(crate) fn start(self, workers: Arc<dyn Workers>) -> Result<Running, StartError> {
+        self.start_threads(workers).map_err(StartError::system(ATTEMPT))
+    }
+
+    fn start_threads(self, workers: Arc<dyn Workers>) -> io::Result<Running> {
+        let Self { state, answers, startup, event_loop } = self;
+        let Startup { setup, protocol, file, listener: (listener, addr), claim, .. } = startup;
+        let Claim { boot_id, directory, .. } = claim;
+        let (here, (data_dir, disk)) = (setup.here, directory.unzip());
+        let (roster_tasks, tasks) = crossbeam_channel::unbounded();
+        let reception = Reception {
+            here,
+            boot_id,
+            peers: Arc::clone(&state.peers),
+            roster_tasks: roster_tasks.clone(),
+            roles: setup.roles,
+            planted: setup.planted,
+            admission: Arc::clone(&state.admission),
+            inbox: Arc::clone(&state.inbox),
+            answers,
+            net: Arc::clone(&state.net),
+            budgets: ClientBudgets::of(&state.net.budget),
+        };
+        let keeper = RosterKeeper {
+            server: Arc::clone(&state),
+            protocol,
+            file,
+            directory: setup.directory,
+            settings: setup.settings,
+            received: BTreeMap::new(),
+            waker: event_loop.waker(),
+            planted: setup.planted,
+        };
+        let handler = ServerHandler {
+            acceptor: Acceptor::open(reception, listener, event_loop.registry())?,
+            connectors: Connectors::new(&state.net),
+            server: Arc::clone(&state),
+            version: 0,
+            has_met_peer: false,
+            workers: Arc::clone(&workers),
+        };
+        let ticker =
+            disk.map(|disk| Ticker::start(here, disk, Arc::clone(&state.peers))).transpose()?;
+        let reactor = event_loop.start(&format!("net {here}"), Box::new(handler))?;
+        let own = Arc::clone(&workers);
+        let host = spawn_thread(&format!("node {here}"), Box::new(move || own.run()))?;
+        let mut running = Running {
+            state,
+            addr,
+            incarnation: boot_id.incarnation,
+            workers,
+            host: Some(host),
+            reactor,
+            roster_tasks,
+            roster_keeper: None,
+            ticker,
+            data_dir,
+        };
+        // If this fails, dropping `running` stops the other threads.
+        running.roster_keeper = Some(keeper.start(tasks)?);
+        Ok(running)
+    }
+}

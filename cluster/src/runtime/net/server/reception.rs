@@ -1,0 +1,146 @@
+//! Handles the frames that arrive on a server's inbound connections.
+
+use std::sync::Arc;
+
+use crossbeam_channel::Sender;
+
+use super::hosted::Inbox;
+use super::peer_table::{PeerTable, Peers};
+use super::roles::Roles;
+use super::roster_task::RosterTask;
+use super::session::{ClientBudgets, ClientProfile, Session};
+use super::unsent::Unsent;
+use crate::net::identity::admission::Admission;
+use crate::net::identity::boot::{BootId, Initiator};
+use crate::net::mutants::{Bug, Planted};
+use crate::net::refusal::{Reason, Refused};
+use crate::net::transport::connection::Connection;
+use crate::net::transport::context::NetContext;
+use crate::net::transport::frame::{self, Frame, Kind};
+use crate::net::transport::handshake::{self, Extension, Hello, Welcome};
+use crate::runtime::threads::mailbox::Control;
+use crate::{Members, NodeId};
+
+/// The other side of a connection, after its handshake.
+pub(crate) enum Party {
+    Peer(NodeId),
+    Client(Arc<Session>),
+}
+
+/// The state shared by all inbound connections.
+pub(crate) struct Reception {
+    pub(crate) here: NodeId,
+    pub(crate) boot_id: BootId,
+    pub(crate) peers: Arc<PeerTable>,
+    pub(crate) roster_tasks: Sender<RosterTask>,
+    pub(crate) roles: Roles,
+    pub(crate) planted: Planted,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) inbox: Arc<dyn Inbox>,
+    pub(crate) answers: Arc<Unsent>,
+    pub(crate) net: Arc<NetContext>,
+    pub(crate) budgets: ClientBudgets,
+}
+
+impl Reception {
+    /// Identifies the other side from its first frame, and replies with a welcome.
+    pub(crate) fn handshake(
+        &self,
+        connection: &Arc<Connection>,
+        frame: &Frame<'_>,
+        (clients, peers): (usize, usize),
+    ) -> Result<Party, Refused> {
+        if frame.kind != Kind::Hello {
+            return Err(Refused::new(Reason::Garbled, "no hello that states who it is"));
+        }
+        let (mut hello, extension): (Hello, _) = handshake::read(frame.body)?;
+        let is_extended = extension.is_some();
+        let Extension { node, listed_at, is_for_any, declaration: theirs } =
+            extension.unwrap_or_default();
+        if is_for_any {
+            hello.to = self.here;
+        }
+        let NetContext { cluster, pattern, limits, .. } = &*self.net;
+        let Peers { roster, members, .. } = self.peers.latest();
+        // A peer may have been added while this node was down. Its first frames carry that change.
+        let was_added = |id| {
+            listed_at > roster.version(id)
+                && peers < Members::MAX
+                && !self.planted.is(Bug::RefusesAddedPeers)
+        };
+        hello.check((cluster, pattern), |id| members.contains(id) || was_added(id), self.here)?;
+        connection.limit(hello.frame_max);
+        let mut declaration = None;
+        let state = match hello.initiator {
+            Initiator::Node { id, boot_id } => {
+                connection.is_for(&cluster.host_of(id))?;
+                self.admission.admit(id, boot_id, theirs.as_ref())?;
+                declaration = theirs.and_then(|_| self.admission.declare(id));
+                Party::Peer(id)
+            }
+            Initiator::Client if clients >= limits.clients_max => {
+                return Err(Refused::new(Reason::Full, format!("{clients} clients are connected")));
+            }
+            Initiator::Client => {
+                let role =
+                    self.roles.of(connection, cluster, node.into_iter().chain(members.iter()));
+                let (connection, profile) =
+                    (Arc::clone(connection), ClientProfile { role, is_extended });
+                let Self { budgets, answers, net, .. } = self;
+                Party::Client(Session::new(connection, profile, budgets, answers, net))
+            }
+        };
+        let (boot_id, frame_max) = (self.boot_id, limits.frame_max);
+        let extension = Extension { node: Some(self.here), declaration, ..Extension::default() };
+        let extension = is_extended.then_some(extension);
+        handshake::send(connection, Kind::Welcome, &Welcome { boot_id, frame_max }, extension)?;
+        if let Party::Client(client) = &state {
+            client.send_roster(roster);
+        }
+        Ok(state)
+    }
+
+    /// Handles a frame from a peer, and delivers a message to the node.
+    pub(crate) fn receive(&self, from: NodeId, frame: &Frame<'_>) -> Result<(), Refused> {
+        match frame.kind {
+            Kind::Roster => {
+                let full = || Refused::new(Reason::Overloaded, "the buffers are full");
+                let share = self.net.budget.take(frame.len()).ok_or_else(full)?;
+                let _ = self.roster_tasks.send(RosterTask::Merge(
+                    from,
+                    frame::read(frame.body)?,
+                    share,
+                ));
+                return Ok(());
+            }
+            // The sender was forgotten, or the change that adds it is not durable yet.
+            Kind::Message | Kind::Mark if !self.peers.latest().members.contains(from) => {
+                return Ok(());
+            }
+            Kind::Message => {}
+            Kind::Mark => {
+                self.admission.observe(from, frame::read(frame.body)?);
+                return Ok(());
+            }
+            _ => return Err(Refused::new(Reason::Garbled, "a peer that sends no message")),
+        }
+        self.inbox.deliver(from, frame, &self.net)
+    }
+
+    /// Handles a frame from a client.
+    pub(crate) fn serve(&self, session: &Arc<Session>, frame: &Frame<'_>) -> Result<(), Refused> {
+        match frame.kind {
+            Kind::Request => self.inbox.request(session, frame),
+            Kind::RosterChange => {
+                session.change_roster(self.inbox.gate(), &self.roster_tasks, frame)
+            }
+            Kind::GaugesRequest => {
+                if let Some(reply) = session.ask_gauges(self.inbox.gate(), frame)? {
+                    self.inbox.control(Control::Gauges(reply));
+                }
+                Ok(())
+            }
+            _ => Err(Refused::new(Reason::Garbled, "a client that sends no request")),
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! The steps of a server's start that precede its threads: validation, the roster, the listener and the directory.
+
+use std::net::{SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use socket2::SockRef;
+use wal::Wal;
+
+use super::hosted::Protocol;
+use super::roles::Roles;
+use crate::net::address::{self, Address, Resolve};
+use crate::net::client::roster_client::RosterClient;
+use crate::net::error::StartError;
+use crate::net::id::{ClusterId, Incarnation};
+use crate::net::identity::admission;
+use crate::net::identity::boot::{BootId, Initiator};
+use crate::net::identity::data_dir::{self, DataDir, JOINING_FILE};
+use crate::net::identity::disk::Disk;
+use crate::net::limits::Limits;
+use crate::net::logging;
+use crate::net::mutants::Planted;
+use crate::net::roster::change::{RosterChange, RosterError};
+use crate::net::roster::entries::Roster;
+use crate::net::roster::file::RosterFile;
+use crate::net::transport::BACKLOG;
+use crate::net::transport::context::NetContext;
+use crate::net::transport::tls::Tls;
+use crate::runtime::jitter;
+use crate::{InvalidConfig, Members, NodeId, Settings};
+
+/// The time that a joining node waits for the cluster to list it.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The settings of a [`Builder`](crate::net::Builder) that do not depend on the type of the node.
+pub(crate) struct Setup {
+    pub(crate) cluster: ClusterId,
+    pub(crate) here: NodeId,
+    pub(crate) nodes: Vec<(NodeId, Address)>,
+    pub(crate) seeds: Vec<Address>,
+    pub(crate) roles: Roles,
+    pub(crate) listen: Option<Listen>,
+    pub(crate) directory: Option<PathBuf>,
+    /// The path of the WAL, if the node uses the built-in WAL rather than a custom store.
+    pub(crate) journal: Option<PathBuf>,
+    pub(crate) limits: Limits,
+    pub(crate) tls: Option<Tls>,
+    pub(crate) resolve: Resolve,
+    pub(crate) insecurely: bool,
+    pub(crate) settings: Settings,
+    pub(crate) planted: Planted,
+}
+
+/// A server that is ready to start its threads.
+pub(crate) struct Startup {
+    pub(crate) setup: Setup,
+    pub(crate) protocol: Box<dyn Protocol>,
+    pub(crate) members: Members,
+    pub(crate) file: RosterFile,
+    pub(crate) listener: (mio::net::TcpListener, SocketAddr),
+    pub(crate) claim: Claim,
+    /// The settings that the first handshakes declare.
+    pub(crate) declared: Vec<(&'static str, String)>,
+}
+
+/// The result of claiming a node's directory for one start.
+pub(crate) struct Claim {
+    pub(crate) boot_id: BootId,
+    /// Whether the node starts without records.
+    is_empty: bool,
+    pub(crate) directory: Option<(DataDir, Arc<Disk>)>,
+}
+
+/// The address to bind, or an existing listener.
+pub(crate) enum Listen {
+    At(Address),
+    By(TcpListener),
+}
+
+impl Setup {
+    pub(crate) fn new(cluster: ClusterId, here: NodeId) -> Self {
+        Self {
+            cluster,
+            here,
+            nodes: Vec::new(),
+            seeds: Vec::new(),
+            roles: Roles::default(),
+            listen: None,
+            directory: None,
+            journal: None,
+            limits: Limits::default(),
+            tls: None,
+            resolve: address::resolve,
+            insecurely: false,
+            settings: Settings::new(),
+            planted: Planted::default(),
+        }
+    }
+
+    pub(crate) fn prepare(mut self, protocol: Box<dyn Protocol>) -> Result<Startup, StartError> {
+        let given = Roster::checked(std::mem::take(&mut self.nodes))?;
+        self.validate(&*protocol)?;
+        let (mut file, joining) = self.load_roster(&*protocol, &given)?;
+        let (listed, mut members) = self.validate_roster(&*protocol, &file.roster())?;
+        // The cluster must check the given address, or a mistyped id would take over another node's entry.
+        let own = given.address(self.here).filter(|_| joining.is_some()).cloned().unwrap_or(listed);
+        let listen = self.listen.take().unwrap_or_else(|| Listen::At(own.clone()));
+        let listener = listen.bind(self.resolve, self.tls.is_some() || self.insecurely)?;
+        // Claim the directory before announcing a new incarnation. Otherwise peers would refuse a server that is
+        // already running there.
+        let directory = self.directory.as_deref();
+        let claim = Claim::new(
+            directory,
+            self.journal.as_deref(),
+            &self.cluster,
+            self.here,
+            protocol.pattern(),
+            joining.is_some(),
+        )?;
+        if let Some(mut cluster) = joining {
+            let roster = cluster.change(&RosterChange::Add(self.here, own)).map_err(join_error)?;
+            file = RosterFile::joined(given, &roster);
+            (_, members) = self.validate_roster(&*protocol, &file.roster())?;
+        }
+        directory.map(|directory| file.write(directory)).transpose()?;
+        self.settings = protocol.settings(&members).and(self.settings);
+        // Only a founded cluster changes its roster.
+        let may_found = claim.is_empty && !file.changes.has_changes();
+        let declared = admission::declared(&self.settings, may_found)?;
+        Ok(Startup { setup: self, protocol, members, file, listener, claim, declared })
+    }
+
+    pub(crate) fn net(&self, pattern: &'static str, initiator: Initiator) -> Arc<NetContext> {
+        let (names, limits) = ((self.cluster.clone(), pattern), self.limits.clone().within_files());
+        NetContext::new(names, initiator, limits, self.tls.clone(), self.resolve)
+    }
+
+    /// Combines the nodes `given` with the stored roster. A node that has yet to join fetches the roster instead, and
+    /// also returns its client of the cluster.
+    fn load_roster(
+        &self,
+        protocol: &dyn Protocol,
+        given: &Roster,
+    ) -> Result<(RosterFile, Option<RosterClient>), StartError> {
+        let stored = self.directory.as_deref().map_or(Ok(None), RosterFile::read)?;
+        let joins = !self.seeds.is_empty();
+        if stored.is_some() || !joins {
+            let joiner = joins.then_some(self.here);
+            return Ok((stored.unwrap_or_default().restarted(given.clone(), joiner), None));
+        }
+        let net = self.net(protocol.pattern(), Initiator::Client);
+        let mut cluster = RosterClient::connect(&net, Some(self.here), &self.seeds, JOIN_TIMEOUT)
+            .map_err(join_error)?;
+        let roster = cluster.fetch().map_err(join_error)?;
+        Ok((RosterFile::joined(given.clone(), &roster), Some(cluster)))
+    }
+
+    /// Returns this node's address and the members.
+    fn validate_roster(
+        &self,
+        protocol: &dyn Protocol,
+        roster: &Roster,
+    ) -> Result<(Address, Members), InvalidConfig> {
+        let Some(own) = roster.get(self.here) else {
+            let named: Vec<_> = roster.members(None)?.iter().map(|node| node.to_string()).collect();
+            let expected = match self.seeds.is_empty() {
+                true => format!("{} too, which is this node", self.here),
+                false => format!("an address to advertise for {}, which is this node", self.here),
+            };
+            return Err(InvalidConfig::new("nodes", named.join(", "), expected));
+        };
+        let members = roster.members(Some(self.here))?;
+        match roster.has_changes() || !self.seeds.is_empty() {
+            true => protocol.validate_changed(&members)?,
+            false => protocol.validate(&members)?,
+        }
+        Ok((own.address.clone(), members))
+    }
+
+    fn validate(&self, protocol: &dyn Protocol) -> Result<(), InvalidConfig> {
+        self.limits.validate()?;
+        if let Some(tls) = &self.tls {
+            tls.check(&self.cluster)?;
+        }
+        #[cfg(feature = "tls")]
+        self.roles.validate(self.tls.is_some())?;
+        let (frame_max, message_max) = (self.limits.frame_max, protocol.message_max());
+        if frame_max < message_max {
+            let expected = format!("at least {message_max}, the largest message of this node");
+            return Err(InvalidConfig::new("frame_max", frame_max, expected));
+        }
+        Ok(())
+    }
+}
+
+fn join_error(error: RosterError) -> StartError {
+    error.at_start("cannot join the cluster")
+}
+
+impl Claim {
+    /// Locks the directory, if there is one, and records this start in it.
+    fn new(
+        directory: Option<&Path>,
+        journal: Option<&Path>,
+        cluster: &ClusterId,
+        here: NodeId,
+        pattern: &str,
+        is_joining: bool,
+    ) -> Result<Self, StartError> {
+        let Some(path) = directory else {
+            // A node without a directory has no durable state, so there is no copy to detect.
+            let boot_id = BootId { incarnation: Incarnation::first(), nonce: 0 };
+            return Ok(Self { boot_id, is_empty: true, directory: None });
+        };
+        let data_dir = DataDir::enter(path)?;
+        let (incarnation, has_lived) = data_dir.next_incarnation(cluster, here, pattern)?;
+        let is_empty = journal.map_or(!has_lived, |journal| !Wal::is_begun(journal));
+        if has_lived && is_empty {
+            logging::forgot(here, path);
+        }
+        if is_joining && is_empty {
+            data_dir::replace(path, JOINING_FILE, "")?;
+        }
+        let boot_id = BootId { incarnation, nonce: jitter().next() };
+        let disk = Arc::new(Disk::boot(path, boot_id, is_empty)?);
+        Ok(Self { boot_id, is_empty, directory: Some((data_dir, disk)) })
+    }
+}
+
+impl Listen {
+    fn bind(
+        self,
+        resolve: Resolve,
+        may_be_public: bool,
+    ) -> Result<(mio::net::TcpListener, SocketAddr), StartError> {
+        let listener = match self {
+            Self::At(address) => {
+                let failed = || StartError::system(format!("cannot listen on {address}"));
+                let found = address.look_up(resolve).map_err(failed())?;
+                found.iter().try_for_each(|address| check_secrecy(*address, may_be_public))?;
+                TcpListener::bind(&found[..]).map_err(failed())?
+            }
+            Self::By(listener) => listener,
+        };
+        listener.set_nonblocking(true).map_err(StartError::system("cannot listen"))?;
+        let listener = mio::net::TcpListener::from_std(listener);
+        // Many connections arrive at once when a cluster starts, and a backlog overflow delays them by seconds. If the
+        // OS rejects this value, the default backlog stays.
+        let _ = SockRef::from(&listener).listen(BACKLOG);
+        let address = listener.local_addr().map_err(StartError::system("cannot listen"))?;
+        check_secrecy(address, may_be_public)?;
+        Ok((listener, address))
+    }
+}
+
+fn check_secrecy(address: SocketAddr, may_be_public: bool) -> Result<(), InvalidConfig> {
+    if may_be_public || address.ip().is_loopback() {
+        return Ok(());
+    }
+    Err(InvalidConfig::new("listen", address, "a loopback address, TLS, or `insecurely`"))
+}

@@ -1,0 +1,26 @@
+//! The bodies of the frames that a client and a server match by their tags.
+
+use serde::{Deserialize, Serialize};
+
+use crate::NoAnswer;
+
+/// A request, with the tag that identifies its response.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct RequestFrame<Q> {
+    pub(crate) tag: u64,
+    pub(crate) request: Q,
+}
+
+/// The outcome of the request with the same tag.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ResponseFrame<P> {
+    pub(crate) tag: u64,
+    pub(crate) outcome: Result<P, NoAnswer>,
+}
+
+/// The node's gauges by name, in reply to the gauges request with the same tag.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GaugesFrame<S> {
+    pub(crate) tag: u64,
+    pub(crate) gauges: Vec<(S, u64)>,
+}
