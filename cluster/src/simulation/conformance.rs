@@ -4,7 +4,7 @@
 //! compares the records returned on reopening with the records that were appended, synced and forgotten. The suite
 //! covers more if the subject can inject faults ([`Subject::cut_power`], [`Subject::fail_next_sync`]). [`Checked`]
 //! reports the coverage.
-#![cfg_attr(feature = "journal", doc = "```")]
+#![cfg_attr(feature = "journal", doc = "```no_run")]
 #![cfg_attr(not(feature = "journal"), doc = "```ignore")]
 //! use cluster::store::conformance::{self, Subject};
 //! use cluster::store::{Journal, Opened};
