@@ -146,7 +146,7 @@ impl Election {
     /// # Ok(()) }
     /// ```
     pub fn lead(&self, node: NodeId) -> Call<Lead> {
-        let asked = Instant::now();
+        let asked = platform::now();
         let read = move |answer| {
             let (epoch, valid_for) = leading(answer)?;
             Some(Lead { epoch, valid_until: asked.checked_add(valid_for)? })

@@ -4,7 +4,6 @@ mod error;
 pub(crate) mod guard;
 mod lease;
 
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -87,7 +86,7 @@ impl Locks {
     pub fn new(caller: Caller<LockNode>, name: &str) -> Self {
         // The process id helps an operator to find the holder. It is not unique across containers, so add a random
         // number.
-        let (process, chance) = (std::process::id(), RandomState::new().hash_one(0));
+        let (process, chance) = (platform::process::id(), platform::random());
         Self::sharing(caller, format!("{name}-{process}-{chance:016x}"))
     }
 
@@ -101,7 +100,7 @@ impl Locks {
             caller,
             owner: owner.into(),
             // Start at a random 64-bit value, so that two handles of the same owner use different attempt ids.
-            numbers: Arc::new(AtomicU64::new(RandomState::new().hash_one(0))),
+            numbers: Arc::new(AtomicU64::new(platform::random())),
             attempts: Attempts::default(),
             timeout: Duration::from_secs(5),
             silence_max: Duration::from_secs(1),
@@ -221,10 +220,10 @@ impl Locks {
         timeout: Duration,
     ) -> Result<(Pending, Lease), LockError> {
         self.silence_max = self.silence_max.min(ASKS_AGAIN);
-        let start = Instant::now();
+        let start = platform::now();
         loop {
             let mut pending = self.begin(resource.clone());
-            let wait = timeout.saturating_sub(start.elapsed());
+            let wait = timeout.saturating_sub(platform::since(start));
             let (owner, attempt) = (self.owner.clone(), pending.attempt);
             let request =
                 Request::Acquire { resource: resource.clone(), owner, attempt, ttl, wait };
@@ -234,21 +233,24 @@ impl Locks {
             let found = self.find(request, wait.saturating_add(search)).await;
             match pending.lease(found) {
                 // The reply may have been delayed, so check that the lease is still valid.
-                Ok(lease) if lease.is_valid(Instant::now()) => return Ok((pending, lease)),
+                Ok(lease) if lease.is_valid(platform::now()) => return Ok((pending, lease)),
                 Ok(_) | Err(LockError::Unknown { .. }) => {
                     if let Err(obstacles) = pending.cancel().await {
-                        return Err(LockError::Unknown { waited: start.elapsed(), obstacles });
+                        return Err(LockError::Unknown {
+                            waited: platform::since(start),
+                            obstacles,
+                        });
                     }
                 }
                 // The timeout has not elapsed, so the waiter was dropped for inactivity. Rejoin the queue.
                 Err(lost @ LockError::Refused(Error::WaitTimedOut))
-                    if start.elapsed() < timeout =>
+                    if platform::since(start) < timeout =>
                 {
                     pending.finish(lost);
                 }
                 Err(refused) => return Err(pending.finish(refused)),
             }
-            if start.elapsed() >= timeout {
+            if platform::since(start) >= timeout {
                 return Err(Error::WaitTimedOut.into());
             }
         }

@@ -14,7 +14,6 @@ mod handle;
 mod leader_search;
 
 use std::collections::VecDeque;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
@@ -58,7 +57,7 @@ impl<S: StateMachine> ClientState<S> {
     ) -> Self {
         let caller = Caller::with_timer(port, timer);
         // Each handle starts at a random node, to spread reads over the cluster.
-        let chance = RandomState::new().hash_one(0) as usize;
+        let chance = platform::random() as usize;
         let members = caller.members();
         let reader = caller.starting_at(members[chance % members.len()]);
         let session_window = Mutex::new(SessionWindow::new());
@@ -119,7 +118,7 @@ impl<S: StateMachine> ClientState<S> {
 
     /// Tries until `deadline` to open a session, then wakes the calls that are waiting for it.
     fn open_session(self: Arc<Self>, deadline: Instant) {
-        let timeout = deadline.saturating_duration_since(Instant::now());
+        let timeout = deadline.saturating_duration_since(platform::now());
         let opening = self.start(Target::Leader, Request::Open, timeout, |reply| match reply {
             Reply::Opened(session) => Some(session),
             _ => None,
@@ -144,7 +143,7 @@ impl<S: StateMachine> ClientState<S> {
                 response => RetryDecision::by_redirection::<Raft<S>>(response),
             },
         });
-        let (meter, begun) = (self.meter.clone(), Instant::now());
+        let (meter, begun) = (self.meter.clone(), platform::now());
         spawn(async move {
             if let Ok(Ok(Reply::Closed)) = closing.await.outcome {
                 meter.ended(Kind::Session, begun, None);

@@ -9,7 +9,6 @@ pub(crate) use role::RoleState;
 
 use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::time::Instant;
 
 use cluster::{
     Access, Boot, CorruptRecords, EffectsOf, Input, InputOf, InvalidConfig, Members, Node, NodeId,
@@ -538,7 +537,7 @@ impl<S: StateMachine> Raft<S> {
             self.apply_upto(upto.min(next), S::apply);
             self.begin_snapshot_if_due();
             if let Some(budget) = budget.filter(|_| self.replica.applied < upto) {
-                let now = Instant::now();
+                let now = platform::now();
                 if now - *begun.get_or_insert(now) > budget {
                     self.replica.backlog.get_or_insert(0);
                     return;

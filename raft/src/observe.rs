@@ -90,7 +90,7 @@ impl Meter {
     /// Records the outcome of a call that started at `begun`.
     pub(crate) fn ended(&self, kind: Kind, begun: Instant, error: Option<&CallError>) {
         if let Some(Instruments { group, metrics }) = self.0.as_deref() {
-            let elapsed = begun.elapsed();
+            let elapsed = platform::since(begun);
             metrics.ended(kind, error, elapsed);
             events::ended(group, kind, error, elapsed);
         }

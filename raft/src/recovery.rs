@@ -49,7 +49,6 @@ mod skip;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use cluster::store::{Journal, OpenError, Store, StoreError};
 use cluster::{Boot, CorruptRecords, Members, NodeId, Now, Timestamp, WallTime};
@@ -181,7 +180,7 @@ where
 /// Returns the journal directory under `path`. A server keeps its journal in a subdirectory, next to other files.
 fn journal_in(path: &Path) -> PathBuf {
     let journal = path.join("journal");
-    if journal.is_dir() { journal } else { path.to_owned() }
+    if platform::fs::is_dir(&journal) { journal } else { path.to_owned() }
 }
 
 impl<S: StateMachine, T: Store<Record<S::Command>>> Survivor<S, T> {
@@ -293,7 +292,7 @@ impl<S: StateMachine, T: Store<Record<S::Command>>> Survivor<S, T> {
         if self.node.is_witness() {
             return Err(RecoveryError::Witness { node });
         }
-        let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let since = platform::unix_time();
         let Some(term) = term.next_generation(since.as_secs()) else {
             return Err(RecoveryError::LastGeneration { term });
         };

@@ -15,7 +15,7 @@ pub struct BackgroundJob<T>(Work<T>);
 #[derive(Debug)]
 enum Work<T> {
     Done(T),
-    Running(JoinHandle<T>),
+    Running(platform::thread::JoinHandle<T>),
 }
 
 impl<T> BackgroundJob<T> {
@@ -26,6 +26,10 @@ impl<T> BackgroundJob<T> {
 
     /// Creates a job that runs on `thread`.
     pub fn running(thread: JoinHandle<T>) -> Self {
+        Self::on(thread.into())
+    }
+
+    pub(crate) fn on(thread: platform::thread::JoinHandle<T>) -> Self {
         Self(Work::Running(thread))
     }
 

@@ -37,10 +37,10 @@ pub enum OnCorruption {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            segment_bytes: 32 << 20,
+            segment_bytes: platform::limit("wal segment", 32 << 20, 16 << 10..=128 << 10) as u64,
             record_bytes_max: 16 << 20,
             batch_bytes_max: 256 << 20,
-            prepare_bytes: 4 << 20,
+            prepare_bytes: platform::limit("wal preparation", 4 << 20, 4 << 10..=32 << 10) as u64,
             align: format::ALIGN_MIN,
             spares_max: 2,
             create: true,

@@ -69,7 +69,7 @@ impl Wal<Os> {
     ) -> Result<(Self, Recovered), OpenError> {
         options.check()?;
         let path = path.as_ref();
-        if !options.create && !path.is_dir() {
+        if !options.create && !platform::fs::is_dir(path) {
             return Err(OpenError::Missing);
         }
         let files = Os::open(path).or_failed("make", &path.display().to_string())?;
@@ -79,8 +79,8 @@ impl Wal<Os> {
     /// Returns `true` if the directory `path` contains a log, so that [`open`](Wal::open) would not create a new log.
     /// An unreadable directory counts as empty.
     pub fn is_begun(path: impl AsRef<Path>) -> bool {
-        let files = std::fs::read_dir(path).into_iter().flatten().flatten();
-        let mut names = files.filter_map(|file| file.file_name().to_str().and_then(Name::parse));
+        let files = platform::fs::list(path.as_ref()).into_iter().flatten();
+        let mut names = files.filter_map(|(name, _)| name.to_str().and_then(Name::parse));
         names.any(|name| matches!(name, Name::Segment(_)))
     }
 }

@@ -1,7 +1,6 @@
 //! The ownership and renewal of a term.
 
 use std::future::poll_fn;
-use std::hash::{BuildHasher, RandomState};
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Poll, Waker};
@@ -27,7 +26,7 @@ pub(super) struct Ticket {
 
 impl Ticket {
     pub(super) fn new(link: Link) -> Self {
-        Self { id: RandomState::new().hash_one(std::process::id()), link, has_resigned: false }
+        Self { id: platform::random(), link, has_resigned: false }
     }
 
     fn resign(&mut self) -> Call<Result<CandidateReply, CandidateError>> {
@@ -169,7 +168,7 @@ impl Term {
     /// Locks the state, and records the loss if the lease has expired.
     fn state(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if state.valid_until.as_ref().is_ok_and(|&until| until <= Instant::now()) {
+        if state.valid_until.as_ref().is_ok_and(|&until| until <= platform::now()) {
             state.valid_until = Err(CandidateError::Expired);
         }
         state
@@ -180,7 +179,7 @@ impl Term {
     }
 
     fn remaining(&self) -> Result<Duration, CandidateError> {
-        Ok(self.check()?.saturating_duration_since(Instant::now()))
+        Ok(self.check()?.saturating_duration_since(platform::now()))
     }
 
     /// Records the loss unless an earlier one is recorded, and completes the `lost` calls.
@@ -208,7 +207,7 @@ impl Term {
 
     async fn renew(&self, value: Option<String>) -> Result<(), CandidateError> {
         let request = CandidateRequest::Renew { ticket: self.ticket, epoch: self.epoch, value };
-        let sent = Instant::now();
+        let sent = platform::now();
         match self.link.send(request, self.remaining()?).await? {
             CandidateReply::Leading { valid_for, .. } => {
                 let renewed = sent.checked_add(valid_for).ok_or(CandidateError::Unsupported)?;

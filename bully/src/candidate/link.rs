@@ -41,12 +41,12 @@ impl Link {
     ) -> Result<(CandidateReply, Instant), CandidateError> {
         let mut first_failure = None;
         loop {
-            let sent = Instant::now();
+            let sent = platform::now();
             let error = match self.send(request.clone(), self.timeout).await {
                 Err(error @ CandidateError::NoAnswer(_)) => error,
                 reply => return Ok((reply?, sent)),
             };
-            let failing_for = first_failure.get_or_insert_with(Instant::now).elapsed();
+            let failing_for = platform::since(*first_failure.get_or_insert_with(platform::now));
             if failing_for >= self.timeout || !self.sleep(RETRY_DELAY).await {
                 return Err(self.diagnose(error).await);
             }
@@ -66,8 +66,8 @@ impl Link {
 
     /// Sleeps for `span`. Returns `false` if the sleep ended early because the cluster has shut down.
     pub(super) async fn sleep(&self, span: Duration) -> bool {
-        let until = Instant::now() + span;
+        let until = platform::now() + span;
         self.caller.rest(until).await;
-        Instant::now() >= until
+        platform::now() >= until
     }
 }

@@ -4,8 +4,10 @@
 //! return an error instead, and [`end`] converts that error into an exit code.
 
 use std::error::Error;
-use std::io::{self, Write};
+use std::io;
 use std::process::ExitCode;
+
+use platform::process::{self, Stream};
 
 #[doc(hidden)]
 pub use crate::compat::command::Unheard;
@@ -37,8 +39,7 @@ macro_rules! complain {
 /// # Errors
 /// Returns an error if the write fails, for example because the pipe is closed or the disk is full.
 pub fn print(bytes: impl AsRef<[u8]>) -> Result<(), OutputError> {
-    let mut out = io::stdout().lock();
-    out.write_all(bytes.as_ref()).and_then(|()| out.flush()).map_err(OutputError)
+    process::print(Stream::Output, bytes.as_ref()).map_err(OutputError)
 }
 
 #[doc(hidden)]
@@ -49,7 +50,7 @@ pub fn print_error(text: String) {
         stderr.push(text);
         return stderr.flush();
     }
-    let _ = io::stderr().write_all(text.as_bytes());
+    let _ = process::print(Stream::Error, text.as_bytes());
 }
 
 /// Converts the result of `program` into an exit code. An error is [reported](fail) first.

@@ -177,7 +177,7 @@ impl<R> Call<R> {
     /// # Panics
     /// Panics if the call has already returned its result.
     pub fn wait_for(&mut self, limit: Duration) -> Option<R> {
-        self.wait_until(Instant::now().checked_add(limit))
+        self.wait_until(platform::now().checked_add(limit))
     }
 
     fn wait_until(&mut self, end: Option<Instant>) -> Option<R> {
@@ -249,13 +249,13 @@ const LOOKS: u32 = 32;
 /// A waker for a thread that blocks on calls.
 struct ThreadWaker {
     thread: Thread,
-    is_woken: AtomicBool,
+    is_woken: Arc<AtomicBool>,
 }
 
 impl ThreadWaker {
     /// Creates a waker for the current thread.
     fn new() -> Self {
-        Self { thread: std::thread::current(), is_woken: AtomicBool::new(false) }
+        Self { thread: std::thread::current(), is_woken: Arc::default() }
     }
 
     /// Blocks until a wakeup or until `end`. Returns `true` if there has been a wakeup since the previous return.
@@ -277,11 +277,12 @@ impl ThreadWaker {
     /// Like [`sleep`](Self::sleep), but never spins.
     fn park(&self, end: Option<Instant>) -> bool {
         while !self.take_wakeup() {
-            match end.map(|end| end.saturating_duration_since(Instant::now())) {
-                None => std::thread::park(),
-                Some(Duration::ZERO) => return false,
-                Some(left) => std::thread::park_timeout(left),
+            let left =
+                end.map_or(Duration::MAX, |end| end.saturating_duration_since(platform::now()));
+            if left.is_zero() {
+                return false;
             }
+            platform::thread::park(&self.is_woken, left);
         }
         true
     }

@@ -178,7 +178,7 @@ pub use transport::frame::PROTOCOL;
 #[cfg(feature = "tls")]
 pub use transport::tls::{Tls, TlsError};
 #[cfg(feature = "cli")]
-pub(crate) use {identity::data_dir::JOINING_FILE, transport::BACKLOG};
+pub(crate) use {identity::data_dir::JOINING_FILE, transport::socket::BACKLOG};
 
 #[doc(hidden)]
 pub use crate::compat::net::{PassportError, Spoken};

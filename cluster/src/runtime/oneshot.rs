@@ -2,10 +2,11 @@
 //!
 //! A general channel compiles to about 30 kB of code for each type of value, in every crate that starts a node.
 
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crossbeam_channel::RecvTimeoutError;
+use platform::sync::Condvar;
 
 use super::lock;
 use crate::{NoAnswer, Sink};
@@ -22,7 +23,7 @@ pub(crate) struct Receiver<T>(Arc<Slot<T>>);
 
 pub(crate) fn channel<T>() -> (Sender<T>, Receiver<T>) {
     let result = Mutex::new(Err(RecvTimeoutError::Timeout));
-    let slot = Arc::new(Slot { result, changed: Condvar::new() });
+    let slot = Arc::new(Slot { result, changed: Condvar::default() });
     (Sender(Arc::clone(&slot)), Receiver(slot))
 }
 
@@ -66,8 +67,12 @@ impl<T> Receiver<T> {
 
     /// Waits for the value for at most `timeout`.
     pub(crate) fn recv_timeout(self, timeout: Duration) -> Result<T, RecvTimeoutError> {
-        let waited = self.0.changed.wait_timeout_while(lock(&self.0.result), timeout, is_pending);
-        let (mut result, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let (begun, mut result) = (platform::now(), lock(&self.0.result));
+        while is_pending(&mut result)
+            && let Some(left) = timeout.checked_sub(platform::since(begun))
+        {
+            result = self.0.changed.wait(&self.0.result, result, left);
+        }
         std::mem::replace(&mut result, Err(RecvTimeoutError::Disconnected))
     }
 }

@@ -4,8 +4,7 @@
 //! work is rare, spinning only takes CPU time from other threads. A thread decides based on the duration of its last
 //! sleep.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A thread does not spin after a sleep that was longer than this.
 const LONG_SLEEP: Duration = Duration::from_micros(200);
@@ -25,16 +24,16 @@ impl Spinner {
     /// Alternately yields and calls `look`, until `look` returns `Some` or the spin limit is reached.
     pub(super) fn spin<T>(&self, mut look: impl FnMut() -> Option<T>) -> Option<T> {
         (0..self.spins).find_map(|_| {
-            thread::yield_now();
+            platform::thread::yield_now();
             look()
         })
     }
 
     /// Calls `sleep`, and adjusts the spin limit according to the time slept.
     pub(super) fn sleep<T>(&mut self, sleep: impl FnOnce() -> T) -> T {
-        let start = Instant::now();
+        let start = platform::now();
         let found = sleep();
-        self.slept(start.elapsed());
+        self.slept(platform::since(start));
         found
     }
 

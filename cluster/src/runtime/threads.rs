@@ -28,6 +28,8 @@
 //! A node that panics stays down permanently. Its pending requests fail with [`NoAnswer::Lost`], the other nodes
 //! continue, and [`Threads::shutdown`] propagates the panic.
 
+use platform::thread::JoinHandle;
+
 mod answers;
 mod clock;
 pub(crate) mod failure;
@@ -45,9 +47,7 @@ mod sync;
 pub(crate) mod workers;
 
 use std::collections::VecDeque;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::Instant;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
@@ -94,7 +94,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self { seed: RandomState::new().hash_one(0), batch_max: 1024, spins: 32 }
+        Self { seed: platform::random(), batch_max: 1024, spins: 32 }
     }
 }
 
@@ -125,7 +125,7 @@ struct Shared<N: Node> {
 
 impl<N: Node> Shared<N> {
     fn now(&self) -> Timestamp {
-        Timestamp::ZERO + self.start.elapsed()
+        Timestamp::ZERO + platform::since(self.start)
     }
 
     /// Sends `mail` to the host of `node`. Returns `false` if `node` is not a member or its host has stopped.
@@ -209,7 +209,7 @@ impl<N: Node> Threads<N> {
         }
         let mut rng = Rng::from_seed(options.seed);
         let links = Arc::new(Links::new(members.count()));
-        let start = Instant::now();
+        let start = platform::now();
         let scheduler = Arc::new(Scheduler::new(members.count(), start));
         let (inboxes, outlets): (Vec<_>, Vec<_>) = members.iter().map(|_| unbounded()).unzip();
         let mailboxes = inboxes.into_iter().enumerate();

@@ -185,7 +185,7 @@ impl Hold {
         if let Some(why) = state.end.clone() {
             return Err(Lost { why, is_certain: true });
         }
-        if state.lease.is_valid(Instant::now()) {
+        if state.lease.is_valid(platform::now()) {
             return Ok(state.lease.clone());
         }
         let unheard =
@@ -211,7 +211,7 @@ impl Hold {
                 // The lease keeps its previous validity. Keep retrying, even after it has run out locally.
                 Err(why) => {
                     self.state().failure = Some(why);
-                    self.rest(Instant::now() + REST).await;
+                    self.rest(platform::now() + REST).await;
                 }
             }
         }

@@ -1,7 +1,6 @@
 //! Restores and recoveries, after which the service must not repeat the fencing tokens of lost commands.
 
 use std::io::Read;
-use std::time::SystemTime;
 
 use cluster::store::Store;
 use cluster::{InvalidConfig, Members, Node, NodeId};
@@ -73,6 +72,6 @@ impl ServiceNode {
         survivor: Survivor<ServiceState, impl Store<<Self as Node>::Record>>,
         keep: &[NodeId],
     ) -> Result<Configuration, RecoverError> {
-        survivor.go_on_adjusted(keep, |state| Ok(state.table.skip_tokens(SystemTime::now())?))
+        survivor.go_on_adjusted(keep, |state| Ok(state.table.skip_tokens(platform::wall_clock())?))
     }
 }

@@ -83,7 +83,7 @@ fn copy(
                 writer.write(&chunk)?;
                 bytes += chunk.len() as u64;
             }
-            Reply::Later => std::thread::sleep(POLL),
+            Reply::Later => platform::thread::sleep(POLL),
             Reply::End => return Ok(Summary { manifest, bytes, checksum: writer.finish()? }),
             reply => return Err(failure(reply)),
         }

@@ -1,12 +1,13 @@
 //! The file format, which `docs/backups.md` specifies.
 
 use std::fmt;
-use std::fs::{self, File};
-use std::hash::{BuildHasher, Hasher, RandomState};
+use std::fs::File;
+use std::hash::Hasher;
 use std::io::{self, Cursor, Read, Write};
 use std::path::Path;
 
 use cluster::Digest;
+use platform::fs::Mode;
 
 use super::error::Error;
 use super::protocol::Manifest;
@@ -99,7 +100,9 @@ impl Reader<Box<dyn Read>> {
     pub fn open(path: impl AsRef<Path>, kind: &str) -> Result<Self, Error> {
         match path.as_ref() == Path::new("-") {
             true => Self::new(Box::new(io::stdin()), kind),
-            false => Self::new(Box::new(File::open(path)?), kind),
+            false => {
+                Self::new(Box::new(platform::fs::File::open(path.as_ref(), Mode::Read)?), kind)
+            }
         }
     }
 }
@@ -226,32 +229,8 @@ pub fn save<T>(
     path: impl AsRef<Path>,
     write: impl FnOnce(&mut File) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let path = path.as_ref();
-    let check_absent = || match path.symlink_metadata() {
-        Ok(_) => {
-            Err(io::Error::new(io::ErrorKind::AlreadyExists, "it exists, expected a new file"))
-        }
-        Err(_) => Ok(()),
-    };
-    check_absent()?;
-    let directory = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let draft = directory.join(format!("backup-{:016x}.part", RandomState::new().hash_one(0)));
-    let mut options = File::options();
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file = options.write(true).create_new(true).open(&draft)?;
-    let saved = write(&mut file).and_then(|output| {
-        file.sync_all()?;
-        // A link cannot replace a file that was created in the meantime, but some file systems have no links.
-        if fs::hard_link(&draft, path).is_err() {
-            check_absent()?;
-            fs::rename(&draft, path)?;
-        }
-        Ok(output)
-    });
-    let _ = fs::remove_file(&draft);
-    if cfg!(unix) && saved.is_ok() {
-        File::open(directory)?.sync_all()?;
-    }
-    saved
+    platform::fs::create_atomically(path.as_ref(), "backup", |file| {
+        let file = file.real().map_err(|_| io::Error::from(io::ErrorKind::Unsupported))?;
+        write(&mut file.try_clone()?)
+    })
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 use std::task::Waker;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cluster::call::{
     self, Attempt, ConnectionErrors, Operation, Prepared, RetryDecision, TimerThread,
@@ -117,7 +117,7 @@ impl<S: StateMachine> Handle<S> {
             _ => Ok(()),
         };
         if let Err(error) = checked.and_then(|()| client.admit()) {
-            client.meter.ended(request.kind(), Instant::now(), Some(&error));
+            client.meter.ended(request.kind(), platform::now(), Some(&error));
             return Call::ready(Err(error));
         }
         client.start(target, request, timeout, read)
@@ -404,7 +404,7 @@ impl<S: StateMachine, T> ClientRequest<S, T> {
 
     /// Returns the error for a request or reply that was too large or could not be decoded.
     fn untransmitted(&self, what: TooLong, attempt: Attempt) -> CallError {
-        let waited = attempt.begun.elapsed();
+        let waited = platform::since(attempt.begun);
         if what == TooLong::UNREADABLE_REQUEST
             && let Some(error) = self.unreadable(waited, attempt.doubtful)
         {
@@ -456,7 +456,7 @@ impl<S: StateMachine, T: Send + 'static> Operation<Raft<S>> for ClientRequest<S,
                     return Prepared::Wait(Some(Box::new(open)));
                 }
                 Take::Failed(CallError::Unavailable { obstacles, .. }) => {
-                    let waited = attempt.begun.elapsed();
+                    let waited = platform::since(attempt.begun);
                     return Prepared::Done(Err(CallError::Unavailable { waited, obstacles }));
                 }
                 Take::Failed(error) => return Prepared::Done(Err(error)),
@@ -511,7 +511,7 @@ impl<S: StateMachine, T: Send + 'static> Operation<Raft<S>> for ClientRequest<S,
             Error::Overloaded if attempt.doubtful => return RetryDecision::Redirect(None),
             Error::Overloaded => CallError::Overloaded,
             Error::TooLarge { bytes, limit } => {
-                match self.unreadable(attempt.begun.elapsed(), attempt.doubtful) {
+                match self.unreadable(platform::since(attempt.begun), attempt.doubtful) {
                     Some(error) if bytes == usize::MAX => return RetryDecision::Done(Err(error)),
                     _ => CallError::TooLarge { bytes, limit },
                 }
@@ -537,7 +537,7 @@ impl<S: StateMachine, T: Send + 'static> Operation<Raft<S>> for ClientRequest<S,
 
     fn on_lost(&mut self, attempt: Attempt) -> RetryDecision<Self::Output> {
         // Resending an undecodable command would close the next connection too.
-        let unreadable = self.unreadable(attempt.begun.elapsed(), true);
+        let unreadable = self.unreadable(platform::since(attempt.begun), true);
         unreadable.map_or(RetryDecision::Unknown, |error| RetryDecision::Done(Err(error)))
     }
 

@@ -2,12 +2,12 @@
 
 use std::io;
 use std::sync::Arc;
-use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cluster::threads::Threads;
 use cluster::{Emitted, NodeId};
 use crossbeam_channel::Receiver;
+use platform::thread::JoinHandle;
 
 use super::{ON, events, metrics};
 use crate::{Event, Handle, MemberStatus, Raft, StateMachine};
@@ -47,20 +47,23 @@ pub(crate) fn watch<S: StateMachine>(
         handle: handle.with_timeout(EVERY),
     };
     let watch = move || {
-        let mut next = Instant::now();
+        let mut next = platform::now();
         loop {
-            match receiver.recv_deadline(next) {
+            match platform::sync::receive(
+                &receiver,
+                next.saturating_duration_since(platform::now()),
+            ) {
                 Ok(emitted) => watcher.on_event(emitted.node, &emitted.event),
                 Err(error) if error.is_timeout() => {
                     watcher.sample();
-                    next = Instant::now() + EVERY;
+                    next = platform::now() + EVERY;
                 }
                 // The nodes have stopped.
                 Err(_) => return watcher.nodes.iter_mut().for_each(|it| it.metrics.sampled(None)),
             }
         }
     };
-    std::thread::Builder::new().name("raft watch".to_owned()).spawn(watch)
+    platform::thread::spawn("raft watch", Box::new(watch))
 }
 
 impl Drop for Watch {

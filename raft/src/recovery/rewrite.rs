@@ -54,7 +54,7 @@ pub(crate) fn encode_state<S: StateMachine>(machine: &S) -> Result<Vec<u8>, Unre
     loop {
         match snapshot.read(PART) {
             Part::Bytes(bytes) => state.extend(bytes),
-            Part::Later => std::thread::sleep(Duration::from_millis(1)),
+            Part::Later => platform::thread::sleep(Duration::from_millis(1)),
             Part::End => return Ok(state),
         }
     }

@@ -1,11 +1,12 @@
 //! Removes an unreadable entry from a log.
 
 use std::ffi::OsString;
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use cluster::NodeId;
 use cluster::store::{Journal, OpenError, Store, StoreError};
+use platform::fs;
 use serde::de::DeserializeOwned;
 
 use crate::log::entries::Entries;

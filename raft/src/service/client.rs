@@ -127,7 +127,7 @@ impl<S: StateMachine> Operation<Service<S>> for Lookup<S> {
             Unavailable { waited, obstacles } | Unknown { waited, obstacles } => {
                 CallError::Unavailable { waited, obstacles }
             }
-            Unsent(TooLong::UNREADABLE_REQUEST) => unsupported(last.begun.elapsed()),
+            Unsent(TooLong::UNREADABLE_REQUEST) => unsupported(platform::since(last.begun)),
             Unsent(TooLong::Request { bytes, limit }) => CallError::TooLarge { bytes, limit },
             Unsent(TooLong::Answer { bytes, limit }) => CallError::AnswerTooLarge { bytes, limit },
         })

@@ -14,8 +14,18 @@ pub struct Args {
 }
 
 /// The crates to package: the patterns, their dependencies in this workspace, and the history checker.
-const CRATES: [&str; 9] =
-    ["cluster", "bully", "raft", "dlock", "quorum", "resp", "wal", "linearizability", "raft-test"];
+const CRATES: [&str; 10] = [
+    "cluster",
+    "platform",
+    "bully",
+    "raft",
+    "dlock",
+    "quorum",
+    "resp",
+    "wal",
+    "linearizability",
+    "raft-test",
+];
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let raft = write(&args.folder)?;

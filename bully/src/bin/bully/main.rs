@@ -232,7 +232,7 @@ impl Watch {
                 say!("{now}")?;
                 known = now;
             }
-            std::thread::sleep(self.every);
+            platform::thread::sleep(self.every);
         }
     }
 }

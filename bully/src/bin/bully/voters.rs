@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use bully::{Reconfigurable, VoterReply, VoterRequest};
@@ -32,7 +32,7 @@ where
         node: NodeId,
     ) -> anyhow::Result<Vec<NodeId>> {
         self.check_support(node)?;
-        let (caller, begun) = (Caller::<N>::over(self.remote.clone()), Instant::now());
+        let (caller, begun) = (Caller::<N>::over(self.remote.clone()), platform::now());
         loop {
             let response = caller.ask(change(node).into_request(), self.timeout).wait()?;
             match VoterReply::from_response(response) {
@@ -40,7 +40,7 @@ where
                 Some(VoterReply::InvalidCount) => {
                     bail!("a cluster needs between 1 and {} voters", Members::MAX)
                 }
-                _ if begun.elapsed() < self.timeout => std::thread::sleep(POLL),
+                _ if platform::since(begun) < self.timeout => platform::thread::sleep(POLL),
                 Some(VoterReply::Unreachable(nodes)) => {
                     bail!(
                         "the voters are unchanged, because the leader cannot reach {}",

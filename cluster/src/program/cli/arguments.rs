@@ -21,7 +21,15 @@ use crate::net::node_list::{clean, list};
 ///
 /// Prints a message and exits if the arguments are invalid or request help.
 pub fn arguments<T: clap::Parser>() -> T {
-    parse(std::env::args_os(), |name| std::env::var_os(name)).unwrap_or_else(|error| error.exit())
+    let words = platform::process::arguments().into_iter();
+    if platform::is_simulated() {
+        // A simulated process must neither see the real variables nor end the real process.
+        return parse(words, |_| Some(OsString::new())).unwrap_or_else(|error| {
+            crate::complain!("{error}");
+            platform::process::exit(super::Exit::Usage.into())
+        });
+    }
+    parse(words, |name| std::env::var_os(name)).unwrap_or_else(|error| error.exit())
 }
 
 fn parse<T: clap::Parser>(
@@ -142,7 +150,7 @@ fn value(arg: &Arg, typed: OsString) -> OsString {
     let parsed = arg.get_value_parser().type_id();
     let is = |types: &[TypeId]| types.iter().any(|it| parsed == *it);
     let is_data = is(&[TypeId::of::<String>(), TypeId::of::<OsString>()])
-        || (is(&[TypeId::of::<PathBuf>()]) && Path::new(&typed).exists());
+        || (is(&[TypeId::of::<PathBuf>()]) && platform::fs::exists(Path::new(&typed)));
     let Some(text) = typed.to_str().filter(|_| !is_data).map(clean) else { return typed };
     if arg.get_value_delimiter() == Some(',') {
         list(text).into()

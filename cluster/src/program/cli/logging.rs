@@ -44,6 +44,10 @@ impl Logging {
     /// Returns [`Failure::Invalid`] if `RUST_LOG` is malformed, and [`Failure::System`] if the thread cannot be
     /// spawned.
     pub fn begin(self, serves: bool) -> Result<(), Failure> {
+        if platform::is_simulated() {
+            // The simulator collects the events of all its processes.
+            return Ok(());
+        }
         let output = match serves {
             true => detach_stderr()?.clone(),
             false => Output::start("stderr", io::stderr())?,

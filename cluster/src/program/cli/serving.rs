@@ -2,12 +2,14 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::thread::JoinHandle;
 use std::time::Duration;
-use std::{fmt, fs, io};
+use std::{fmt, io};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use metrics_exporter_prometheus::PrometheusHandle;
+use platform::fs;
+use platform::sync::receive;
+use platform::thread::JoinHandle;
 use sd_notify::NotifyState;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -230,7 +232,7 @@ impl Serving {
         mut add: impl FnMut() -> Result<T, E> + Send + 'static,
     ) -> Result<(), Failure> {
         let (node, marker) = (self.id, self.data.join(JOINING_FILE));
-        if self.join.is_empty() || !marker.exists() {
+        if self.join.is_empty() || !fs::exists(&marker) {
             return Ok(());
         }
         let run = move || {
@@ -239,7 +241,7 @@ impl Serving {
                 if attempt.is_power_of_two() {
                     info!(target: TARGET, %node, %error, "not a full member yet");
                 }
-                std::thread::sleep(JOIN_RETRY);
+                platform::thread::sleep(JOIN_RETRY);
             }
             match fs::remove_file(&marker) {
                 Ok(()) => info!(target: TARGET, %node, "joined"),
@@ -254,7 +256,7 @@ impl Serving {
     /// Requires the data directory to exist. A node that started empty because its volume was not mounted would have
     /// lost its durable state.
     fn check_data(&self) -> Result<(), Failure> {
-        if self.data.is_dir() {
+        if fs::is_dir(&self.data) {
             return Ok(());
         }
         let expected =
@@ -300,7 +302,7 @@ impl<N: NetNode> Running<N> {
         let node = self.server.id();
         let (mut was_up, mut led, mut counts) = (false, None, true);
         let (mut watchdog, mut problem) = (Watchdog::new(), None);
-        while self.told.recv_timeout(GLANCE) == Err(RecvTimeoutError::Timeout) {
+        while receive(&self.told, GLANCE) == Err(RecvTimeoutError::Timeout) {
             NodeDown::look(&self.server).inspect_err(|down| error!(target: TARGET, "{down}"))?;
             if let Some(mismatch) = self.server.mismatch() {
                 error!(target: TARGET, %node, "a setting differs from that of a majority of the nodes: {mismatch}");
@@ -373,13 +375,16 @@ struct Upkeep {
 fn collect_metrics() -> Result<(PrometheusHandle, Upkeep), Failure> {
     let recorder = exposition::recorder();
     let handle = recorder.handle();
-    let installed = metrics::set_global_recorder(recorder);
-    let installed = installed.map_err(|error| io::Error::other(error.to_string()));
-    installed.map_err(Failure::system("collect metrics"))?;
-    let (end, ended) = crossbeam_channel::bounded::<()>(0);
+    // Simulated processes would share the global recorder.
+    if !platform::is_simulated() {
+        let installed = metrics::set_global_recorder(recorder);
+        let installed = installed.map_err(|error| io::Error::other(error.to_string()));
+        installed.map_err(Failure::system("collect metrics"))?;
+    }
+    let (end, ended) = crossbeam_channel::bounded::<()>(1);
     let kept = handle.clone();
     spawn("metrics", move || {
-        while ended.recv_timeout(UPKEEP) == Err(RecvTimeoutError::Timeout) {
+        while receive(&ended, UPKEEP) == Err(RecvTimeoutError::Timeout) {
             kept.run_upkeep();
         }
     })?;

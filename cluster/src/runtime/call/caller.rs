@@ -153,7 +153,7 @@ impl<N: Node> Caller<N> {
     pub async fn rest(&self, until: Instant) {
         let mut _alarm = None;
         poll_fn(|context| {
-            if until > Instant::now() {
+            if until > platform::now() {
                 _alarm = self.timer().wake_at(until, context.waker().clone());
                 if _alarm.is_some() {
                     return Poll::Pending;

@@ -76,7 +76,7 @@ impl<N: Node> Caller<N> {
         timeout: Duration,
         operation: O,
     ) -> Call<O::Output> {
-        let begun = Instant::now();
+        let begun = platform::now();
         let deadline = after(begun, timeout);
         let first = only.unwrap_or_else(|| self.preferred().node());
         let state = State {
@@ -203,7 +203,7 @@ impl<N: Node, O: Operation<N>> PendingCall<N, O> {
             Err(why @ NoAnswer::TooLong(what)) => {
                 if let Some(role) = why.missing_role() {
                     let errors = ConnectionErrors::denied(role);
-                    let error = CallError::new(state.doubtful, self.begun.elapsed(), errors);
+                    let error = CallError::new(state.doubtful, platform::since(self.begun), errors);
                     let output = operation.on_error(error, attempt);
                     return self.finish(state, output);
                 }
@@ -222,8 +222,8 @@ impl<N: Node, O: Operation<N>> PendingCall<N, O> {
                 self.finish(state, output)
             }
             RetryDecision::Refused(output) if !state.doubtful => self.finish(state, output),
-            RetryDecision::Again if !state.doubtful && Instant::now() < self.deadline => {
-                self.ask(state, Instant::now())
+            RetryDecision::Again if !state.doubtful && platform::now() < self.deadline => {
+                self.ask(state, platform::now())
             }
             RetryDecision::Refused(_) | RetryDecision::Again => self.fail(state),
             RetryDecision::Redirect(hint) => self.ask_next(state, hint),
@@ -245,7 +245,7 @@ impl<N: Node, O: Operation<N>> PendingCall<N, O> {
 
     /// Retries after a rejection. Follows `hint` if there is a hint, and otherwise backs off and tries the next node.
     fn ask_next(self: &Arc<Self>, state: &mut State<N, O>, hint: Option<NodeId>) -> Next<N> {
-        let now = Instant::now();
+        let now = platform::now();
         if let Some((_, left)) = &mut state.fallback {
             *left -= 1;
             if *left == 0 {
@@ -265,7 +265,7 @@ impl<N: Node, O: Operation<N>> PendingCall<N, O> {
 
     /// Handles a wakeup from the timer or from an operation that has become ready.
     fn on_wake(self: &Arc<Self>, state: &mut State<N, O>) -> Next<N> {
-        let now = Instant::now();
+        let now = platform::now();
         state.alarm = state.alarm.take().filter(|alarm| alarm.at() > now);
         match state.stage {
             Stage::Over => Next::Nothing,
@@ -310,7 +310,7 @@ impl<N: Node, O: Operation<N>> PendingCall<N, O> {
             _ => {
                 let errors = ConnectionErrors::now(self.caller.port(), self.members());
                 let errors = if state.lacks_leader { errors.without_leader() } else { errors };
-                let waited = self.begun.elapsed();
+                let waited = platform::since(self.begun);
                 state.operation.on_error(CallError::new(state.doubtful, waited, errors), last)
             }
         };

@@ -33,7 +33,7 @@ impl PreferredNode {
     /// Creates a preference that starts at `node`.
     pub fn new(node: NodeId) -> Self {
         let (node, silent_since) = (AtomicU32::new(node.get()), AtomicU64::new(NONE));
-        Self { begun: Instant::now(), node, silent_since, heard_at: AtomicU64::new(0) }
+        Self { begun: platform::now(), node, silent_since, heard_at: AtomicU64::new(0) }
     }
 
     /// Returns the preferred node.
@@ -43,7 +43,7 @@ impl PreferredNode {
 
     /// Records a response from `node` and makes `node` the preferred node.
     pub fn answered(&self, node: NodeId) {
-        self.heard(node, self.begun.elapsed());
+        self.heard(node, platform::since(self.begun));
     }
 
     fn heard(&self, node: NodeId, now: Duration) {
@@ -66,7 +66,7 @@ impl PreferredNode {
     /// if another node has become the preferred node.
     pub fn given_up(&self, node: NodeId, next: NodeId, asked: Instant, patience: Duration) {
         let asked = asked.saturating_duration_since(self.begun);
-        self.leave(node, next, [asked, self.begun.elapsed()], patience);
+        self.leave(node, next, [asked, platform::since(self.begun)], patience);
     }
 
     fn leave(&self, node: NodeId, next: NodeId, [asked, now]: [Duration; 2], patience: Duration) {

@@ -40,7 +40,7 @@ impl<N: Node> Caller<N> {
         requests: Vec<N::Request>,
         timeout: Duration,
     ) -> Call<Vec<Result<N::Response, CallError>>> {
-        let begun = Instant::now();
+        let begun = platform::now();
         let left = requests.len();
         let outcomes = std::iter::repeat_with(|| None).take(left).collect();
         let state = Mutex::new(State { outcomes, left, listener: None, alarm: None });
@@ -60,7 +60,7 @@ impl<N: Node> Several<N> {
         let read = |outcome: Option<Result<N::Response, NoAnswer>>| {
             outcome.unwrap_or(Err(NoAnswer::Lost)).map_err(|why| {
                 let errors = ConnectionErrors::now(self.caller.port(), &[self.node]);
-                CallError::of(why, self.begun.elapsed(), errors)
+                CallError::of(why, platform::since(self.begun), errors)
             })
         };
         std::mem::take(&mut state.outcomes).into_iter().map(read).collect()
@@ -86,7 +86,7 @@ impl<N: Node> Sink<N::Response> for Several<N> {
 impl<N: Node> Running<Vec<Result<N::Response, CallError>>> for Several<N> {
     fn poll(self: Arc<Self>, waker: &Waker) -> Poll<Vec<Result<N::Response, CallError>>> {
         let mut state = lock(&self.state);
-        if state.left > 0 && Instant::now() < self.deadline {
+        if state.left > 0 && platform::now() < self.deadline {
             state.listener = Some(waker.clone());
             state.alarm = self.caller.timer().wake_at(self.deadline, waker.clone());
             if state.alarm.is_some() {

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::Waker;
-use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+use platform::sync::Condvar;
+use platform::thread::JoinHandle;
 
 use crate::runtime::{lock, spawn_thread};
 
@@ -84,7 +86,7 @@ impl TimerThread {
     pub fn stop(&self) {
         self.alarms.stop();
         let thread = lock(&self.thread).take();
-        if let Some(thread) = thread.filter(|it| it.thread().id() != std::thread::current().id()) {
+        if let Some(thread) = thread.filter(|it| !it.is_current()) {
             let _ = thread.join();
         }
     }
@@ -163,7 +165,7 @@ impl Alarms {
             if state.stopped {
                 return (std::mem::take(&mut state.alarms).into_values().collect(), true);
             }
-            let now = Instant::now();
+            let now = platform::now();
             let mut due = Vec::new();
             while let Some(first) = state.alarms.first_entry().filter(|it| it.key().at <= now) {
                 due.push(first.remove());
@@ -174,12 +176,11 @@ impl Alarms {
             state = match state.alarms.first_key_value().map(|(key, _)| key.at) {
                 Some(until) => {
                     state.sleep = Sleep::Until(until);
-                    let woken = self.changed.wait_timeout(state, until - now);
-                    woken.unwrap_or_else(PoisonError::into_inner).0
+                    self.changed.wait(&self.state, state, until - now)
                 }
                 None => {
                     state.sleep = Sleep::ForEver;
-                    self.changed.wait(state).unwrap_or_else(PoisonError::into_inner)
+                    self.changed.wait(&self.state, state, Duration::MAX)
                 }
             };
         }
@@ -190,7 +191,6 @@ impl Alarms {
 mod tests {
     use std::sync::mpsc::{Sender, channel};
     use std::task::Wake;
-    use std::time::Duration;
 
     use super::*;
 

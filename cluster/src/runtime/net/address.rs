@@ -41,7 +41,8 @@ pub(crate) type Resolve = fn(&str) -> io::Result<Vec<SocketAddr>>;
 
 /// Resolves `name` with the system's resolver.
 pub(crate) fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
-    name.to_socket_addrs().map(Iterator::collect)
+    platform::kernel::with(|kernel| kernel.resolve(name))
+        .unwrap_or_else(|| name.to_socket_addrs().map(Iterator::collect))
 }
 
 impl Address {

@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
@@ -98,7 +97,7 @@ impl Incarnation {
     /// Returns the incarnation for a node without stored state: the Unix time in milliseconds. This exceeds all earlier
     /// incarnations unless the clock has gone backwards.
     pub(crate) fn first() -> Self {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let since = platform::unix_time();
         Self(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
     }
 

@@ -18,6 +18,7 @@
 mod catalog;
 pub(crate) mod exposition;
 mod http;
+mod stop;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,9 +27,6 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use crossbeam_channel::RecvTimeoutError;
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
-use signal_hook::flag;
-use signal_hook::iterator::Signals;
 
 use self::http::HttpServer;
 use super::node::NetNode;
@@ -38,100 +36,16 @@ use super::server::running::Running;
 use super::server::state::{self, ServerState};
 use super::transport::tls::Tls;
 use crate::runtime::lock;
-use crate::runtime::threads::Refusal;
 use crate::runtime::threads::mailbox::Control;
-use crate::{AVAILABLE_PERCENT, CATCHING_UP, DISK_REPLACED, NodeId, NodeState, Role, Standing};
+use crate::{AVAILABLE_PERCENT, CATCHING_UP, DISK_REPLACED, NodeState, Role, Standing};
 
-/// The interval at which the node's state is polled.
-const GLANCE: Duration = Duration::from_millis(100);
+pub use self::stop::{NodeDown, Stop, is_ignored};
+
 /// The timeout for querying a node that has never responded. Such a node is usually booting, which can take longer than
 /// a probe waits. Kubernetes probes time out after a second.
 const BOOT_PATIENCE: Duration = Duration::from_millis(200);
 /// The supported HTTP methods, as listed in the `Allow` header.
 const METHODS: &str = "GET, HEAD, OPTIONS";
-
-/// A listener for the stop signals SIGTERM, SIGINT and SIGHUP. If SIGHUP is ignored, as under `nohup`, it stays
-/// ignored.
-#[derive(Debug)]
-pub struct Stop(Signals);
-
-impl Stop {
-    /// Installs the signal handlers, so that the first stop signal does not terminate the process. A second SIGTERM or
-    /// SIGINT terminates the process immediately.
-    ///
-    /// # Errors
-    /// Returns an error if a handler cannot be installed.
-    pub fn listen() -> io::Result<Self> {
-        let told = Arc::new(AtomicBool::new(false));
-        for signal in [SIGTERM, SIGINT] {
-            // The order matters: the first signal must check the flag before setting it.
-            flag::register_conditional_default(signal, Arc::clone(&told))?;
-            flag::register(signal, Arc::clone(&told))?;
-        }
-        // A second SIGHUP is not fatal, because a closing terminal may send the signal twice.
-        let hangs_up = (!is_ignored(SIGHUP)).then_some(SIGHUP);
-        Signals::new([SIGTERM, SIGINT].into_iter().chain(hangs_up)).map(Self)
-    }
-
-    /// Blocks until a stop signal arrives.
-    pub fn wait(mut self) {
-        self.0.forever().next();
-    }
-
-    /// Blocks until a stop signal arrives or the node of `server` goes down.
-    ///
-    /// # Errors
-    /// Returns [`NodeDown`] if the node goes down. The process can then serve no clients and should exit.
-    pub fn wait_beside<N: NetNode>(mut self, server: &Server<N>) -> Result<(), NodeDown> {
-        while self.0.pending().next().is_none() {
-            NodeDown::look(server)?;
-            std::thread::sleep(GLANCE);
-        }
-        Ok(())
-    }
-}
-
-/// Returns `true` if this process ignores `signal`, as `nohup` and shells arrange for some signals.
-///
-/// Only Linux exposes this information without `unsafe`. On other systems, only SIGHUP is assumed to be ignored.
-pub fn is_ignored(signal: i32) -> bool {
-    let Ok(status) = std::fs::read_to_string("/proc/self/status") else { return signal == SIGHUP };
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or_default();
-    // Bit 0 corresponds to signal 1.
-    mask >> (signal - 1) & 1 == 1
-}
-
-/// The reason why a node went down unexpectedly.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NodeDown {
-    /// The node cannot use its disk or the data on that disk.
-    #[error("{node} is down: {refusal}")]
-    Down {
-        /// The node that is down.
-        node: NodeId,
-        /// The cause of the failure.
-        refusal: Refusal,
-    },
-    /// The node panicked. Its thread has already reported the panic message.
-    #[error("{node} has panicked")]
-    Panicked {
-        /// The node that panicked.
-        node: NodeId,
-    },
-}
-
-impl NodeDown {
-    /// Returns an error if the node of `server` has gone down.
-    pub(crate) fn look<N: NetNode>(server: &Server<N>) -> Result<(), Self> {
-        let node = server.id();
-        match server.refusal() {
-            Some(refusal) => Err(Self::Down { node, refusal }),
-            None if server.is_over() => Err(Self::Panicked { node }),
-            None => Ok(()),
-        }
-    }
-}
 
 /// A function that returns `true` while a thread is stalled.
 type StallCheck = Box<dyn Fn() -> bool + Send>;
@@ -234,7 +148,8 @@ impl HealthServer {
             is_stopping: Arc::clone(&is_stopping),
         };
         let name = format!("health {}", server.state.here);
-        let http = HttpServer::start(address, name, move |request| watch.answer(request))?;
+        let http =
+            HttpServer::start(address, name, Arc::new(move |request| watch.answer(request)))?;
         Ok(Self { http, stalls, is_stopping })
     }
 

@@ -11,10 +11,8 @@ pub(crate) mod frame;
 pub(crate) mod handshake;
 pub(crate) mod reactor;
 pub(crate) mod reader;
+pub(crate) mod socket;
 pub(crate) mod tagged;
 
 #[cfg_attr(not(feature = "tls"), path = "transport/no_tls.rs")]
 pub(crate) mod tls;
-
-/// The length of a listener's queue of pending connections.
-pub(crate) const BACKLOG: i32 = 4096;

@@ -1,9 +1,9 @@
 //! Checks and permissions for data files.
 
-use std::fs::{self, Metadata};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+
+use platform::fs::{self, Metadata};
 
 /// A file or directory that must stay at its path.
 ///
@@ -12,29 +12,7 @@ use std::time::SystemTime;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchedFile {
     path: PathBuf,
-    id: FileId,
-    /// The file length, or zero for a directory.
-    len: u64,
-}
-
-/// Distinguishes a file from its replacement. The creation time is included because inode numbers are reused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct FileId {
-    #[cfg(unix)]
-    inode: (u64, u64),
-    created: Option<SystemTime>,
-}
-
-impl FileId {
-    fn of(metadata: &Metadata) -> Self {
-        #[cfg(unix)]
-        use std::os::unix::fs::MetadataExt as _;
-        Self {
-            #[cfg(unix)]
-            inode: (metadata.dev(), metadata.ino()),
-            created: metadata.created().ok(),
-        }
-    }
+    metadata: Metadata,
 }
 
 impl WatchedFile {
@@ -45,8 +23,7 @@ impl WatchedFile {
     pub fn new(path: impl Into<PathBuf>) -> io::Result<Self> {
         let path = path.into();
         let metadata = fs::metadata(&path).map_err(|error| named(&path, error))?;
-        let len = if metadata.is_file() { metadata.len() } else { 0 };
-        Ok(Self { path, id: FileId::of(&metadata), len })
+        Ok(Self { path, metadata })
     }
 
     /// Returns the path.
@@ -60,13 +37,15 @@ impl WatchedFile {
     /// Returns an error that names the path if the file was deleted, moved, replaced or truncated.
     pub fn check(&self) -> io::Result<()> {
         let metadata = fs::metadata(&self.path).map_err(|error| named(&self.path, error))?;
-        let change = if FileId::of(&metadata) != self.id {
-            "replaced"
-        } else if metadata.len() < self.len {
-            "truncated"
-        } else {
-            return Ok(());
-        };
+        // The creation time is compared because inode numbers are reused.
+        let change =
+            if (metadata.inode, metadata.created) != (self.metadata.inode, self.metadata.created) {
+                "replaced"
+            } else if metadata.len < self.metadata.len {
+                "truncated"
+            } else {
+                return Ok(());
+            };
         Err(io::Error::other(format!("{} was {change} while in use", self.path.display())))
     }
 }
@@ -85,17 +64,5 @@ fn named(path: &Path, error: io::Error) -> io::Error {
 /// Symbolic links in the directory are not followed. Failures are ignored: a file may belong to another user, or be on a
 /// file system without permissions, and its data must remain usable. Does nothing on systems other than Unix.
 pub fn restrict_to_owner(path: &Path) {
-    #[cfg(unix)]
-    if let Ok(metadata) = fs::metadata(path) {
-        use std::os::unix::fs::PermissionsExt as _;
-        let mode = metadata.permissions().mode();
-        if mode & 0o077 != 0 {
-            let _ = fs::set_permissions(path, fs::Permissions::from_mode(mode & !0o077));
-        }
-    }
-    for entry in fs::read_dir(path).into_iter().flatten().flatten() {
-        if entry.file_type().is_ok_and(|kind| !kind.is_symlink()) {
-            restrict_to_owner(&entry.path());
-        }
-    }
+    fs::restrict_to_owner(path);
 }

@@ -24,7 +24,7 @@ pub const RECORD_MAX: usize = 256 << 20;
 /// keep that delay short. At much higher write rates, such as without a network, frequent segment rotation costs more
 /// than it saves.
 #[cfg(feature = "net")]
-const SERVERS_SEGMENT: u64 = 8 << 20;
+const SERVERS_SEGMENT: usize = 8 << 20;
 /// The number of obsolete segments that a server keeps for reuse. They cover the 64 MiB between two snapshots of a small
 /// state, and the records' overhead, so that a busy node stops zero-filling after its first snapshot.
 #[cfg(feature = "net")]
@@ -89,7 +89,9 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
     #[cfg(feature = "net")]
     pub(crate) fn open_for_server(path: &Path) -> Opened<Self, R> {
         let node_files = [super::NODE_FILE, super::NODE_LOCK].map(|name| path.with_file_name(name));
-        let options = Self::options().segment_bytes(SERVERS_SEGMENT).spares_max(SERVERS_SPARES);
+        let segment = platform::limit("journal segment", SERVERS_SEGMENT, 16 << 10..=128 << 10);
+        let spares = platform::limit("journal spares", SERVERS_SPARES, 0..=3);
+        let options = Self::options().segment_bytes(segment as u64).spares_max(spares);
         Self::open_at(path, options, &node_files, &mut none)
     }
 
@@ -112,7 +114,7 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
         mut mend: impl FnMut(&[u8]) -> Option<R>,
     ) -> Opened<Self, R> {
         let path = path.as_ref();
-        if !path.is_dir() {
+        if !platform::fs::is_dir(path) {
             let because = format!("{} is not a directory, expected a journal", path.display());
             return Err(OpenError::Failed { because });
         }

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
+
+use crossbeam_channel::{RecvTimeoutError, Sender};
 
 use super::files::WatchedFile;
 use crate::runtime::lock;
@@ -23,7 +24,7 @@ pub(super) struct Watch {
     /// The range of segments in `shared`, cached to detect a change without locking.
     segments: Option<RangeInclusive<u64>>,
     /// Dropping this sender stops the thread.
-    _stop: mpsc::Sender<()>,
+    _stop: Sender<()>,
 }
 
 struct Shared {
@@ -40,15 +41,16 @@ impl Watch {
         let permanent = own.iter().chain(others).map(WatchedFile::new).collect::<Result<_, _>>()?;
         let (segments, failure) = Default::default();
         let shared = Arc::new(Shared { permanent, segments, failure });
-        let ((stop, stopped), watched) = (mpsc::channel(), Arc::clone(&shared));
-        std::thread::Builder::new().name("file watch".to_owned()).spawn(move || {
-            while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        let ((stop, stopped), watched) = (crossbeam_channel::bounded(1), Arc::clone(&shared));
+        let watch = move || {
+            while platform::sync::receive(&stopped, INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 if let Err(error) = watched.check() {
                     watched.failure.get_or_init(|| error.to_string());
                     return;
                 }
             }
-        })?;
+        };
+        platform::thread::spawn("file watch", Box::new(watch))?;
         Ok(Self { directory: directory.to_owned(), shared, segments: None, _stop: stop })
     }
 

@@ -21,12 +21,16 @@ impl<P> Answers<P> {
 }
 
 /// Receives the next item from `inbox`, waiting no longer than `until`.
-pub(super) fn next<T>(inbox: &Receiver<T>, spinner: &mut Spinner, until: Instant) -> Option<T> {
+pub(super) fn next<T: Send + 'static>(
+    inbox: &Receiver<T>,
+    spinner: &mut Spinner,
+    until: Instant,
+) -> Option<T> {
     if let Ok(found) = inbox.try_recv() {
         return Some(found);
     }
-    let left = until.saturating_duration_since(Instant::now());
-    // Return early, because `recv_deadline` spins for microseconds even if the deadline has passed.
+    let left = until.saturating_duration_since(platform::now());
+    // Return early, because a channel spins for microseconds even if the timeout is zero.
     if left.is_zero() {
         return None;
     }
@@ -35,7 +39,9 @@ pub(super) fn next<T>(inbox: &Receiver<T>, spinner: &mut Spinner, until: Instant
     {
         return Some(found);
     }
-    spinner.sleep(|| inbox.recv_deadline(until).ok())
+    spinner.sleep(|| {
+        platform::sync::receive(inbox, until.saturating_duration_since(platform::now())).ok()
+    })
 }
 
 /// An upper bound on the spinning time on a machine that is not overloaded. A thread with an earlier deadline does not

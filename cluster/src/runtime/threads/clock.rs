@@ -1,6 +1,6 @@
 //! The system's wall clock.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use crate::WallTime;
 use crate::contract::time::nanos;
@@ -14,7 +14,7 @@ pub(super) struct SystemClock {
 
 impl SystemClock {
     pub(super) fn new() -> Self {
-        Self { begun: Instant::now(), wall: system_wall() }
+        Self { begun: platform::now(), wall: system_wall() }
     }
 
     /// Returns the wall-clock time at which this value was created.
@@ -24,7 +24,7 @@ impl SystemClock {
 
     /// Returns `wall`, adjusted by the total of all jumps of the system clock since this value was created.
     pub(super) fn correct(&self, wall: WallTime) -> WallTime {
-        self.corrected(wall, self.begun.elapsed(), system_wall())
+        self.corrected(wall, platform::since(self.begun), system_wall())
     }
 
     fn corrected(&self, wall: WallTime, passed: Duration, shown: WallTime) -> WallTime {
@@ -35,7 +35,7 @@ impl SystemClock {
 }
 
 fn system_wall() -> WallTime {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let since = platform::unix_time();
     WallTime::from_nanos(nanos(since))
 }
 

@@ -114,7 +114,7 @@ enum Then {
 
 impl<N: Node> Host<N> {
     pub(crate) fn new(setup: Start<N>) -> Self {
-        let true_now = Timestamp::ZERO + setup.start.elapsed();
+        let true_now = Timestamp::ZERO + platform::since(setup.start);
         let system = SystemClock::new();
         Self {
             setup,
@@ -291,7 +291,7 @@ impl<N: Node> Host<N> {
         if self.delayed.is_empty() {
             return;
         }
-        let instant = Instant::now();
+        let instant = platform::now();
         while self.delayed.peek().is_some_and(|message| message.due <= instant) {
             let Some(Delayed { from, body, .. }) = self.delayed.pop() else { break };
             self.handle(self.now(), Input::Message { from, body });
@@ -301,7 +301,7 @@ impl<N: Node> Host<N> {
     /// Completes the pending sync if it is due. Syncs also complete while the node is paused.
     fn take_sync(&mut self, now: Now) {
         if let Some(Sync { upto, ends: Some(ends) }) = self.sync
-            && ends <= Instant::now()
+            && ends <= platform::now()
         {
             self.sync = None;
             self.setup.storage.synced(upto);
@@ -364,7 +364,7 @@ impl<N: Node> Host<N> {
         if self.node.is_some()
             && let Some((upto, fault)) = self.setup.storage.start_sync()
         {
-            let ends = (!fault.stalled).then(|| super::after(Instant::now(), fault.slow));
+            let ends = (!fault.stalled).then(|| super::after(platform::now(), fault.slow));
             self.sync = Some(Sync { upto, ends });
         }
     }
@@ -374,7 +374,7 @@ impl<N: Node> Host<N> {
     }
 
     fn true_now(&self) -> Timestamp {
-        Timestamp::ZERO + self.setup.start.elapsed()
+        Timestamp::ZERO + platform::since(self.setup.start)
     }
 
     fn now(&self) -> Now {

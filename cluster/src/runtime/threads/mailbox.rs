@@ -277,7 +277,7 @@ pub(super) struct PeerMailboxes<N: Node> {
 
 impl<N: Node> PeerMailboxes<N> {
     fn deliver(&self, to: usize, body: N::Message, delay: Duration) {
-        let due = (!delay.is_zero()).then(|| Instant::now() + delay);
+        let due = (!delay.is_zero()).then(|| platform::now() + delay);
         // Messages to a peer that has stopped are dropped.
         let mail = Mail::Message { from: self.from, body, due, on_delivered: None };
         let _ = self.peers[to].send(mail);

@@ -61,7 +61,7 @@ impl Scheduler {
             sleeping: AtomicUsize::new(0),
             latest: AtomicU64::new(0),
             sleep_lock: Mutex::new(()),
-            alarm: Condvar::new(),
+            alarm: Condvar::default(),
         }
     }
 
@@ -77,7 +77,7 @@ impl Scheduler {
     }
 
     fn now(&self) -> u64 {
-        nanos(self.start.elapsed())
+        nanos(platform::since(self.start))
     }
 
     /// Marks the node at `place` as having mail, and wakes a thread if necessary.
@@ -171,7 +171,7 @@ impl Scheduler {
         self.latest.store(if others > 0 { until.max(latest) } else { until }, SeqCst);
         if !awake {
             let left = Duration::from_nanos(until.saturating_sub(now));
-            drop(self.alarm.wait_timeout(sleep_lock, left).unwrap_or_else(PoisonError::into_inner));
+            drop(self.alarm.wait(&self.sleep_lock, sleep_lock, left));
         }
         self.sleeping.fetch_sub(1, SeqCst);
     }

@@ -2,8 +2,32 @@
 //! Timed waits never time out under `shuttle`, so a lost wake-up shows up as a deadlock.
 
 mod sync {
+    pub(super) use shuttle::sync::Mutex;
+    use shuttle::sync::MutexGuard;
     pub(super) use shuttle::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize};
-    pub(super) use shuttle::sync::{Condvar, Mutex};
+
+    /// Shuttle's condition variable, with the methods of [`platform::sync::Condvar`].
+    #[derive(Default)]
+    pub(super) struct Condvar(shuttle::sync::Condvar);
+
+    impl Condvar {
+        pub(super) fn wait<'a>(
+            &self,
+            _: &Mutex<()>,
+            guard: MutexGuard<'a, ()>,
+            timeout: super::Duration,
+        ) -> MutexGuard<'a, ()> {
+            self.0.wait_timeout(guard, timeout).expect("no thread panics").0
+        }
+
+        pub(super) fn notify_one(&self) {
+            self.0.notify_one();
+        }
+
+        pub(super) fn notify_all(&self) {
+            self.0.notify_all();
+        }
+    }
 }
 
 #[expect(clippy::duplicate_mod, reason = "this copy uses shuttle's primitives")]
@@ -131,7 +155,7 @@ fn slow_node_does_not_block_another_runnable_node() {
         scheduler.leave(1, Until::Ever);
         scheduler.notify(0);
         scheduler.notify(1);
-        let served = Arc::new((sync::Mutex::new(0), sync::Condvar::new()));
+        let served = Arc::new((sync::Mutex::new(0), shuttle::sync::Condvar::new()));
         // The first thread has just run node 0, which has new mail. The second thread is about to sleep.
         let work = |home: usize, leaves: bool| {
             let (scheduler, served) = (Arc::clone(&scheduler), Arc::clone(&served));

@@ -1,4 +1,6 @@
 //! The scheduler's synchronisation primitives. Tests substitute a model checker's versions.
 
+pub(super) use std::sync::Mutex;
 pub(super) use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize};
-pub(super) use std::sync::{Condvar, Mutex};
+
+pub(super) use platform::sync::Condvar;

@@ -17,7 +17,8 @@
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
-use std::thread::JoinHandle;
+
+use platform::thread::JoinHandle;
 
 use crate::Node;
 use crate::runtime::spinner::Spinner;

@@ -1,13 +1,12 @@
 //! The `backup`, `verify` and `restore` subcommands.
 
 use std::path::PathBuf;
-use std::time::SystemTime;
 
 use anyhow::Context;
 use cluster::cli::{ClusterArgs, node, say};
 use cluster::net::lineage::Lineage;
 use cluster::{Members, NodeId};
-use dlock::backup::{Reader, Restore, download_from, save};
+use dlock::backup::{Reader, Restore, download_from};
 use dlock::{Config, ServiceNode};
 
 /// The kind of service in the manifest of a backup.
@@ -57,8 +56,10 @@ impl Command {
         let summary = match self {
             Self::Backup { cluster, file } => {
                 let caller = cluster.caller::<ServiceNode>()?;
-                save(&file, |to| download_from(&caller, cluster.timeout, to))
-                    .with_context(|| format!("{} was not written", file.display()))?
+                platform::fs::create_atomically(&file, "backup", |to| {
+                    download_from(&caller, cluster.timeout, to)
+                })
+                .with_context(|| format!("{} was not written", file.display()))?
             }
             Self::Verify { file } => Reader::open(&file, KIND)
                 .and_then(Reader::verify)
@@ -72,7 +73,7 @@ impl Command {
 impl RestoreArgs {
     fn run(self) -> anyhow::Result<()> {
         let (id, lineage) = (self.id, self.lineage.unwrap_or_else(Lineage::random));
-        let restore = Restore::new(lineage.get(), SystemTime::now());
+        let restore = Restore::new(lineage.get(), platform::wall_clock());
         let config = Config::default();
         let Some(file) = self.file else {
             lineage

@@ -1,7 +1,6 @@
 //! The commands that query or reconfigure a running cluster.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use anyhow::Context;
 use cluster::call::Caller;
@@ -67,9 +66,9 @@ impl Member {
     }
 
     fn change(&self, request: Request, done: &str) -> anyhow::Result<()> {
-        let (caller, begun) = (self.cluster.caller::<LockNode>()?, Instant::now());
+        let (caller, begun) = (self.cluster.caller::<LockNode>()?, platform::now());
         let leader = leader::find(&caller, self.cluster.timeout)?;
-        let left = self.cluster.timeout.saturating_sub(begun.elapsed());
+        let left = self.cluster.timeout.saturating_sub(platform::since(begun));
         caller.starting_at(leader).ask(request, left).wait()??;
         say!("{} {done}", self.node)?;
         Ok(())

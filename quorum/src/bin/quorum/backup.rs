@@ -3,12 +3,12 @@
 mod format;
 pub(crate) mod restore;
 
-use std::fs::File;
-use std::io::{self, BufWriter, Write};
-use std::path::{Path, PathBuf};
+use std::io::{BufWriter, Write};
+use std::path::PathBuf;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use cluster::cli::{ClusterArgs, say};
+use platform::fs::{self, File};
 use quorum::{Call, Key, Keyspace, Read, Store, StoreError};
 
 use self::format::Writer;
@@ -40,26 +40,13 @@ pub(crate) struct Backup {
 impl Backup {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let (store, path) = (store_of_all_nodes(&self.cluster)?, &self.file);
-        ensure!(path.symlink_metadata().is_err(), "{} exists, expected a new file", path.display());
-        let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
-        let directory = directory.unwrap_or(Path::new("."));
-        // The temporary file has a unique name and mode 0600. It is removed if the backup fails.
-        let draft =
-            tempfile::Builder::new().prefix("backup-").suffix(".part").tempfile_in(directory);
-        let draft = draft.with_context(|| format!("cannot create {}", path.display()))?;
-        let failed = || format!("{} was not written", path.display());
-        let count = self.write(&store, draft.as_file()).with_context(failed)?;
-        // Another process may have created the file in the meantime.
-        draft.persist_noclobber(path).map_err(io::Error::from).with_context(failed)?;
-        if cfg!(unix) {
-            let synced = File::open(directory).and_then(|directory| directory.sync_all());
-            synced.with_context(|| format!("cannot sync {}", directory.display()))?;
-        }
+        let count = fs::create_atomically(path, "backup", |file| self.write(&store, file))
+            .with_context(|| format!("{} was not written", path.display()))?;
         Ok(say!("{count} keys")?)
     }
 
-    /// Writes the backup to `file` and syncs it. Returns the number of keys.
-    fn write(&self, store: &Store, file: &File) -> anyhow::Result<u64> {
+    /// Writes the backup to `file`. Returns the number of keys.
+    fn write(&self, store: &Store, file: &mut File) -> anyhow::Result<u64> {
         let mut writer = Writer::new(BufWriter::new(file));
         let window = window::of_store(store).min(TOGETHER);
         for (index, &keyspace) in Keyspace::ALL.iter().enumerate() {
@@ -68,9 +55,7 @@ impl Backup {
                 write_keyspace(store, keyspace, window, &mut writer)?;
             }
         }
-        let count = writer.finish()?;
-        file.sync_all()?;
-        Ok(count)
+        Ok(writer.finish()?)
     }
 }
 

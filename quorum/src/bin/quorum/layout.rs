@@ -1,6 +1,5 @@
 //! The `layout` command, which shows or changes the set of nodes that hold the data.
 
-use std::thread;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -110,7 +109,7 @@ fn change(store: &Store, holders: &Holders) -> anyhow::Result<()> {
     while status.is_changing && leads_to(&status, holders) {
         let waits_for: Vec<_> = status.waits_for.iter().map(ToString::to_string).collect();
         complain!("data is moving to {}", waits_for.join(", "));
-        thread::sleep(TOLD_EVERY);
+        platform::thread::sleep(TOLD_EVERY);
         status = store.layout().wait().context(Undecided)?;
     }
     show(&status)?;

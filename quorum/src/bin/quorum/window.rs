@@ -27,7 +27,7 @@ impl Window {
     /// Returns the window, based on the data on `node`. If that data is not representative of the store, uses the first
     /// node that replies with representative data.
     pub(crate) async fn keys(&self, store: &Store, node: NodeId) -> usize {
-        let fresh = self.lock().filter(|(_, asked)| asked.elapsed() < FRESH);
+        let fresh = self.lock().filter(|(_, asked)| platform::since(*asked) < FRESH);
         if let Some((keys, _)) = fresh {
             return keys;
         }
@@ -36,7 +36,7 @@ impl Window {
             None => first_sample(store).await,
         };
         let keys = usage.map_or(KEYS_MIN, |usage| keys_that_fit(&usage));
-        *self.lock() = Some((keys, Instant::now()));
+        *self.lock() = Some((keys, platform::now()));
         keys
     }
 

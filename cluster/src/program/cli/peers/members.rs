@@ -1,7 +1,7 @@
 //! The `members` command, which changes the nodes of a running cluster.
 
 use std::str::FromStr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::{ClusterArgs, Named};
 use crate::NodeId;
@@ -146,11 +146,11 @@ impl ClusterArgs {
         mut attempt: impl FnMut() -> Result<T, E>,
         is_transient: impl Fn(&E) -> bool,
     ) -> Result<T, E> {
-        let begun = Instant::now();
+        let begun = platform::now();
         loop {
             match attempt() {
-                Err(error) if is_transient(&error) && begun.elapsed() < self.timeout => {
-                    std::thread::sleep(RETRY);
+                Err(error) if is_transient(&error) && platform::since(begun) < self.timeout => {
+                    platform::thread::sleep(RETRY);
                 }
                 result => return result,
             }

@@ -5,7 +5,7 @@ use std::io;
 use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::channel_table::{ChannelTable, ClientHandler};
 use super::roster_client::RosterClient;
@@ -131,9 +131,9 @@ impl<N: NetNode> Remote<N> {
     /// Returns the known nodes with their addresses, in ascending order. A new client blocks for at most `patience` until
     /// a node has sent its roster.
     pub fn nodes(&self, patience: Duration) -> Vec<(NodeId, Address)> {
-        let begun = Instant::now();
-        while self.table.awaits_roster() && begun.elapsed() < patience {
-            std::thread::sleep(Duration::from_millis(1));
+        let begun = platform::now();
+        while self.table.awaits_roster() && platform::since(begun) < patience {
+            platform::thread::sleep(Duration::from_millis(1));
         }
         self.table.latest().roster.nodes().collect()
     }
@@ -155,12 +155,12 @@ impl<N: NetNode> Remote<N> {
         change: &RosterChange,
         timeout: Duration,
     ) -> Result<(), RosterError> {
-        let begun = Instant::now();
+        let begun = platform::now();
         let nodes = self.nodes(timeout / 2);
         let addresses: Vec<_> =
             nodes.iter().flat_map(|(id, _)| self.table.addresses(*id)).collect();
         let (here, left) =
-            (self.local.as_ref().map(|it| it.id), timeout.saturating_sub(begun.elapsed()));
+            (self.local.as_ref().map(|it| it.id), timeout.saturating_sub(platform::since(begun)));
         let roster = RosterClient::connect(&self.net, here, &addresses, left)?.change(change)?;
         self.table.learn(&roster.changes());
         Ok(())

@@ -62,7 +62,7 @@ impl RosterClient {
             .map_err(|error| RosterError::Unavailable(format!("cannot start a thread: {error}")))?;
         let silent = |address| Err(RosterError::Unavailable(format!("at {address}: {UNGREETED}")));
         let connections = addresses.iter().map(silent).collect();
-        Ok(Self { events, connections, deadline: after(Instant::now(), timeout), _reactor })
+        Ok(Self { events, connections, deadline: after(platform::now(), timeout), _reactor })
     }
 
     /// Returns the roster of the first node that replies.
@@ -83,7 +83,7 @@ impl RosterClient {
         let mut turns = (0..self.connections.len()).cycle();
         let error = loop {
             // A request with less time would turn a definite failure into an unknown outcome.
-            if !self.may_succeed() || Instant::now() + 5 * POLL >= self.deadline {
+            if !self.may_succeed() || platform::now() + 5 * POLL >= self.deadline {
                 break self.failure(&delays);
             }
             let mut round = turns.by_ref().take(self.connections.len());
@@ -99,7 +99,7 @@ impl RosterClient {
                     }
                 };
             }
-            let until = Instant::now() + POLL;
+            let until = platform::now() + POLL;
             while self.next_event(until).is_some() {}
         };
         Err(if is_doubtful { RosterError::Unknown(reason(&error).to_owned()) } else { error })
@@ -121,7 +121,9 @@ impl RosterClient {
     }
 
     fn next_event(&mut self, until: Instant) -> Option<(usize, Event)> {
-        let (index, event) = self.events.recv_deadline(until).ok()?;
+        let (index, event) =
+            platform::sync::receive(&self.events, until.saturating_duration_since(platform::now()))
+                .ok()?;
         match &event {
             Event::Opened(connection) => self.connections[index] = Ok(Arc::clone(connection)),
             Event::Closed(error) => self.connections[index] = Err(error.clone()),
@@ -131,7 +133,7 @@ impl RosterClient {
     }
 
     fn may_succeed(&self) -> bool {
-        Instant::now() < self.deadline && !self.is_refused_by_all()
+        platform::now() < self.deadline && !self.is_refused_by_all()
     }
 
     fn is_refused_by_all(&self) -> bool {

@@ -199,7 +199,7 @@ impl Admission {
     /// Records that the setting `name` differs on `peer`, and returns the refusal.
     fn mismatch(&self, peer: NodeId, name: &'static str, own: &str, theirs: &str) -> Refused {
         let mismatch = InvalidConfig::new(name, own, format!("{theirs}, as on {peer}"));
-        lock(&self.state).mismatches.insert(peer, (Instant::now(), mismatch));
+        lock(&self.state).mismatches.insert(peer, (platform::now(), mismatch));
         let here = self.here;
         let detail = format!("the setting `{name}` differs: {here} has {own}; {peer} has {theirs}");
         Refused::new(Reason::Cluster, detail)
@@ -228,7 +228,8 @@ impl Admission {
     /// matched.
     pub(crate) fn outvoted(&self, majority: usize) -> Option<InvalidConfig> {
         let state = lock(&self.state);
-        let recent = state.mismatches.values().filter(|(at, _)| at.elapsed() < MISMATCH_LASTS);
+        let recent =
+            state.mismatches.values().filter(|(at, _)| platform::since(*at) < MISMATCH_LASTS);
         let (_, mismatch) = recent.clone().next()?;
         (!state.has_admitted && recent.count() >= majority).then(|| mismatch.clone())
     }

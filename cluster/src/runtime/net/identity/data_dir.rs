@@ -1,9 +1,10 @@
 //! A node's data directory, with its lock and its node metadata file.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
+use std::str::FromStr;
 
+use platform::fs::{self, File, Mode};
 use wal::{Files, Os, OsLock};
 
 use crate::NodeId;
@@ -128,15 +129,15 @@ pub fn owner_of(directory: impl AsRef<Path>) -> Result<Option<NodeId>, DataDirEr
 
 impl NodeMetadata {
     fn read(directory: &Path) -> Result<Option<Self>, DataDirError> {
-        let path = directory.join(FILE);
-        let text = match fs::metadata(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(failed("read", &path)(error)),
-            Ok(metadata) if metadata.len() > LENGTH_MAX => {
-                let problem = format!("{} bytes, where {LENGTH_MAX} is the limit", metadata.len());
-                return Err(unreadable(directory, problem));
+        let text = match read(directory, FILE, LENGTH_MAX) {
+            Ok(Some(text)) => text,
+            Ok(None) => return Ok(None),
+            Err(DataDirError::Failed { source, .. })
+                if source.kind() == io::ErrorKind::InvalidData =>
+            {
+                return Err(unreadable(directory, source.to_string()));
             }
-            Ok(_) => fs::read_to_string(&path).map_err(failed("read", &path))?,
+            Err(error) => return Err(error),
         };
         let mut lines = text.lines();
         let mut field = |name: &str| {
@@ -181,15 +182,39 @@ impl NodeMetadata {
 /// Replaces the file `name` in `directory` atomically and durably.
 pub(crate) fn replace(directory: &Path, name: &str, text: &str) -> Result<(), DataDirError> {
     let draft = directory.join(format!("{name}.new"));
-    let written = File::create(&draft).and_then(|mut file| {
-        restrict_to_owner(&draft);
-        file.write_all(text.as_bytes())?;
-        file.sync_all()
+    let written = File::open(&draft, Mode::Truncate).and_then(|file| {
+        file.write_at(0, text.as_bytes())?;
+        file.sync()
     });
     written.map_err(failed("write", &draft))?;
-    fs::rename(&draft, directory.join(name)).map_err(failed("rename", &draft))?;
-    let synced = File::open(directory).and_then(|directory| directory.sync_all());
-    synced.map_err(failed("sync", directory))
+    restrict_to_owner(&draft);
+    fs::rename(&draft, &directory.join(name)).map_err(failed("rename", &draft))?;
+    fs::sync_dir(directory).map_err(failed("sync", directory))
+}
+
+/// Reads the file `name` in `directory`, which may have at most `max` bytes. Returns `None` if it does not exist.
+pub(crate) fn read(directory: &Path, name: &str, max: u64) -> Result<Option<String>, DataDirError> {
+    let path = directory.join(name);
+    match fs::read_to_string(&path, max) {
+        Ok(text) => Ok(Some(text)),
+        Err(error)
+            if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) =>
+        {
+            Ok(None)
+        }
+        Err(error) => Err(failed("read", &path)(error)),
+    }
+}
+
+/// Like [`read`], but also parses the file.
+pub(crate) fn parse<T: FromStr<Err: ToString>>(
+    directory: &Path,
+    name: &str,
+    max: u64,
+) -> Result<Option<T>, DataDirError> {
+    let invalid = |problem: T::Err| io::Error::new(io::ErrorKind::InvalidData, problem.to_string());
+    let parsed = read(directory, name, max)?.map(|text| text.parse().map_err(invalid));
+    parsed.transpose().map_err(failed("read", &directory.join(name)))
 }
 
 pub(crate) fn failed(attempt: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
@@ -203,6 +228,8 @@ fn unreadable(directory: &Path, problem: impl Into<String>) -> DataDirError {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn cluster(name: &str) -> ClusterId {

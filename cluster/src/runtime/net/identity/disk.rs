@@ -1,9 +1,9 @@
 //! Stores a node's [identity](super::marks) and [lineage](super::lineage) in its directory.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::{fs, io};
 
 use super::boot::BootId;
 use super::data_dir::{self, DataDirError, JOINING_FILE};
@@ -59,9 +59,9 @@ impl Disk {
         }
         let ancestry = match Lineage::read(directory)? {
             Some(lineage) => Ancestry::Restored(lineage),
-            None if is_empty => {
-                Ancestry::Undecided { is_joining: directory.join(JOINING_FILE).exists() }
-            }
+            None if is_empty => Ancestry::Undecided {
+                is_joining: platform::fs::exists(&directory.join(JOINING_FILE)),
+            },
             None => Ancestry::Original,
         };
         let durable = identity.begin(boot);
@@ -194,19 +194,13 @@ pub fn accept_old_copy(directory: impl AsRef<Path>) -> Result<(), DataDirError> 
 }
 
 fn read(directory: &Path) -> Result<Option<Identity>, DataDirError> {
-    let path = directory.join(FILE);
-    let text =
-        fs::File::open(&path).and_then(|file| io::read_to_string(io::Read::take(file, LENGTH_MAX)));
-    let invalid = |problem: String| io::Error::new(io::ErrorKind::InvalidData, problem);
-    match text.and_then(|text| text.parse().map_err(invalid)) {
-        Ok(identity) => Ok(Some(identity)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(source) => Err(DataDirError::Failed { attempt: "read", path, source }),
-    }
+    data_dir::parse(directory, FILE, LENGTH_MAX)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::runtime::net::Incarnation;
 

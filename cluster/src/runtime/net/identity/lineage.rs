@@ -9,7 +9,7 @@
 
 use std::path::Path;
 use std::str::FromStr;
-use std::{fmt, fs, io};
+use std::{fmt, io};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -60,14 +60,7 @@ impl Lineage {
     }
 
     pub(crate) fn read(directory: &Path) -> Result<Option<Self>, DataDirError> {
-        let path = directory.join(FILE);
-        let text = fs::File::open(&path)
-            .and_then(|file| io::read_to_string(io::Read::take(file, LENGTH_MAX)));
-        match text.and_then(|text| text.parse().map_err(io::Error::other)) {
-            Ok(lineage) => Ok(Some(lineage)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(failed("read", &path)(error)),
-        }
+        data_dir::parse(directory, FILE, LENGTH_MAX)
     }
 
     pub(crate) fn write(self, directory: &Path) -> Result<(), DataDirError> {
@@ -76,8 +69,7 @@ impl Lineage {
 }
 
 fn check_empty(directory: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(directory)? {
-        let name = entry?.file_name();
+    for (name, _) in platform::fs::list(directory)? {
         if name != NODE_LOCK && name != "lost+found" {
             let problem = format!("it contains {name:?}, expected an empty directory");
             return Err(io::Error::new(io::ErrorKind::DirectoryNotEmpty, problem));

@@ -5,12 +5,14 @@ use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
 
+use platform::kernel::{Handle, Responder};
+use platform::thread::JoinHandle;
 use socket2::SockRef;
 
-use crate::net::transport::BACKLOG;
+use crate::net::transport::socket::BACKLOG;
 use crate::runtime::{lock, spawn_thread};
 
 /// The timeout for reading a request, and separately for writing the response.
@@ -26,23 +28,25 @@ pub(super) struct HttpServer {
     address: SocketAddr,
     stopped: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
+    /// Replaces the thread in a simulation.
+    simulated: Option<Handle>,
 }
 
 impl HttpServer {
     /// Listens at `address`. `respond` takes the first line of a request, and returns the whole response.
-    pub(super) fn start(
-        address: SocketAddr,
-        name: String,
-        respond: impl Fn(&str) -> String + Send + Sync + 'static,
-    ) -> io::Result<Self> {
+    pub(super) fn start(address: SocketAddr, name: String, respond: Responder) -> io::Result<Self> {
+        let stopped = Arc::new(AtomicBool::new(false));
+        if let Some(port) = Handle::open(|kernel| kernel.serve_http(address, Arc::clone(&respond)))
+        {
+            return Ok(Self { address, stopped, thread: None, simulated: Some(port?) });
+        }
         let listener = TcpListener::bind(address)?;
         // If this fails, the shorter default backlog stays.
         let _ = SockRef::from(&listener).listen(BACKLOG);
         let address = listener.local_addr()?;
-        let stopped = Arc::new(AtomicBool::new(false));
         let own = Arc::clone(&stopped);
-        let thread = spawn_thread(&name, Box::new(move || run(&listener, &own, &respond)));
-        Ok(Self { address, stopped, thread: Some(thread?) })
+        let thread = spawn_thread(&name, Box::new(move || run(&listener, &own, &*respond)));
+        Ok(Self { address, stopped, thread: Some(thread?), simulated: None })
     }
 
     pub(super) fn addr(&self) -> SocketAddr {
@@ -52,6 +56,9 @@ impl HttpServer {
 
 impl Drop for HttpServer {
     fn drop(&mut self) {
+        if self.simulated.is_some() {
+            return;
+        }
         self.stopped.store(true, Ordering::Release);
         // A connection wakes the thread from `accept`.
         let mut own = self.address;

@@ -10,7 +10,7 @@
 //! ```
 
 use std::path::Path;
-use std::{fs, io};
+use std::str::FromStr;
 
 use super::entries::{Entry, Roster};
 use crate::NodeId;
@@ -60,28 +60,7 @@ impl RosterFile {
     }
 
     pub(crate) fn read(directory: &Path) -> Result<Option<Self>, DataDirError> {
-        let path = directory.join(FILE);
-        let file = fs::File::open(&path).map(|file| io::Read::take(file, LENGTH_MAX));
-        match file.and_then(io::read_to_string).and_then(|text| Self::parse(&text)) {
-            Ok(stored) => Ok(Some(stored)),
-            Err(error) => match error.kind() {
-                io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Ok(None),
-                _ => Err(DataDirError::Failed { attempt: "read", path, source: error }),
-            },
-        }
-    }
-
-    fn parse(text: &str) -> io::Result<Self> {
-        let mut stored = Self::default();
-        for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
-            let malformed = || io::Error::other(format!("line {number} is malformed"));
-            stored.parse_line(line).ok_or_else(malformed)?;
-        }
-        // A node that joined would otherwise take an emptied file for a cluster without other nodes.
-        match stored.changes.has_changes() {
-            true => Ok(stored),
-            false => Err(io::Error::other("the file is truncated")),
-        }
+        data_dir::parse(directory, FILE, LENGTH_MAX)
     }
 
     fn parse_line(&mut self, line: &str) -> Option<()> {
@@ -110,5 +89,21 @@ impl RosterFile {
             text += &format!("{kind} {} {} {}\n", id.get(), entry.version, entry.address);
         }
         data_dir::replace(directory, FILE, &text)
+    }
+}
+
+impl FromStr for RosterFile {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut stored = Self::default();
+        for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+            stored.parse_line(line).ok_or_else(|| format!("line {number} is malformed"))?;
+        }
+        // A node that joined would otherwise take an emptied file for a cluster without other nodes.
+        match stored.changes.has_changes() {
+            true => Ok(stored),
+            false => Err("the file is truncated".to_owned()),
+        }
     }
 }

@@ -6,9 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mio::event::Event;
-use mio::net::{TcpListener, TcpStream};
-use mio::{Interest, Token};
+use mio::Token;
 use rustc_hash::FxHashMap;
 
 use super::reception::{Party, Reception};
@@ -17,10 +15,11 @@ use crate::NodeId;
 use crate::net::logging;
 use crate::net::refusal::{ConnectionError, Reason, Refused};
 use crate::net::roster::entries::Roster;
-use crate::net::transport::connection::{self, Connection};
+use crate::net::transport::connection::Connection;
 use crate::net::transport::frame;
 use crate::net::transport::reactor::{Drain, LoopContext};
 use crate::net::transport::reader::{Progress, Reader};
+use crate::net::transport::socket::{Event, Listener, Poller, Stream};
 
 const LISTENER: Token = Token(0);
 /// The delay before retrying after `accept` fails.
@@ -53,7 +52,7 @@ enum InboundState {
 pub(crate) struct Acceptor {
     context: Reception,
     /// The listener, or `None` once the node is shutting down.
-    listener: Option<TcpListener>,
+    listener: Option<Listener>,
     /// The time of the next `accept`, if connections may be pending.
     accept_at: Option<Instant>,
     inbound: FxHashMap<Token, Inbound>,
@@ -77,12 +76,12 @@ impl Acceptor {
     /// Registers `listener` with the event loop. The acceptor owns all tokens below those of the connectors.
     pub(crate) fn open(
         context: Reception,
-        mut listener: TcpListener,
-        registry: &mio::Registry,
+        mut listener: Listener,
+        poller: &Poller,
     ) -> io::Result<Self> {
-        registry.register(&mut listener, LISTENER, Interest::READABLE)?;
+        poller.register_listener(&mut listener, LISTENER)?;
         let check_certificate =
-            context.net.tls.as_ref().map(|_| Instant::now() + CERTIFICATE_CHECK);
+            context.net.tls.as_ref().map(|_| platform::now() + CERTIFICATE_CHECK);
         Ok(Self {
             context,
             listener: Some(listener),
@@ -101,13 +100,13 @@ impl Acceptor {
     }
 
     pub(crate) fn on_ready(&mut self, cx: &mut LoopContext<'_>, event: &Event) {
-        let token = event.token();
+        let token = event.token;
         if token == LISTENER {
             self.accept_at = Some(cx.now);
             return;
         }
         let Some(inbound) = self.inbound.get(&token) else { return };
-        if event.is_writable() {
+        if event.is_writable {
             inbound.connection.flush();
         }
         match inbound.state {
@@ -121,10 +120,10 @@ impl Acceptor {
         for token in std::mem::take(&mut self.unread) {
             self.resume_reading(cx, token);
         }
-        let until = Instant::now() + HANDSHAKES_TIME;
+        let until = platform::now() + HANDSHAKES_TIME;
         while let Some(token) = self.unread_handshakes.pop_front() {
             self.resume_reading(cx, token);
-            if until <= Instant::now() {
+            if until <= platform::now() {
                 break;
             }
         }
@@ -214,23 +213,22 @@ impl Acceptor {
                     }
                 },
             }
-            if until <= Instant::now() {
+            if until <= platform::now() {
                 return Some(cx.now);
             }
         }
     }
 
-    fn admit(&mut self, cx: &mut LoopContext<'_>, mut stream: TcpStream, peer: SocketAddr) {
+    fn admit(&mut self, cx: &mut LoopContext<'_>, mut stream: Stream, peer: SocketAddr) {
         let limits = &self.context.net.limits;
-        connection::tune(&stream, limits.patience);
+        stream.tune(limits.patience);
         let session = match self.context.net.tls.as_ref().map(|tls| tls.accept()).transpose() {
             Ok(session) => session,
             Err(refused) => return self.context.net.counters.count_refusal(peer, &refused),
         };
         let token = Token(self.next_token);
         self.next_token += 1;
-        let both = Interest::READABLE | Interest::WRITABLE;
-        if let Err(error) = cx.registry.register(&mut stream, token, both) {
+        if let Err(error) = cx.poller.register(&mut stream, token) {
             return logging::cannot_accept(&error);
         }
         let (budget, body_max) = (&self.context.net.budget, limits.frame_max);

@@ -4,7 +4,6 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Instant;
 
 use crossbeam_channel::unbounded;
 use serde::Serialize;
@@ -208,7 +207,7 @@ impl<N: NetNode> Builder<N> {
         let config = if setup.seeds.is_empty() { config } else { N::joining(config) };
         let startup = setup.prepare(Box::new(Configured::<N>(config.clone())))?;
 
-        let (here, start) = (startup.setup.here, Instant::now());
+        let (here, start) = (startup.setup.here, platform::now());
         let (sender, inbox) = unbounded();
         let scheduler = Arc::new(Scheduler::new(1, start));
         let mailbox = Mailbox::new(PLACE, sender, Arc::clone(&scheduler));

@@ -4,10 +4,10 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::panic::resume_unwind;
 use std::sync::Arc;
-use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crossbeam_channel::{Receiver, unbounded};
+use platform::thread::JoinHandle;
 
 use super::intake::{LocalPort, RequestIntake};
 use super::running::Running;
@@ -103,12 +103,13 @@ impl<N: NetNode> Server<N> {
     /// # Errors
     /// Returns the same errors as [`Caller::call`](crate::call::Caller::call).
     pub fn ask(&self, request: N::Request, patience: Duration) -> Result<N::Response, CallError> {
-        let begun = Instant::now();
+        let begun = platform::now();
         let (sender, outcome) = oneshot::channel();
         self.intake.submit(request, ReplyTo::new(Arc::new(sender), 0));
         // An answer that does not come in time counts as lost.
         let outcome = outcome.recv_timeout(patience).unwrap_or(Err(NoAnswer::Lost));
-        outcome.map_err(|why| CallError::of(why, begun.elapsed(), ConnectionErrors::default()))
+        outcome
+            .map_err(|why| CallError::of(why, platform::since(begun), ConnectionErrors::default()))
     }
 
     /// Returns the node's state. A node that does not respond within two seconds, for example because its disk hangs,

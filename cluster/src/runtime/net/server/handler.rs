@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use mio::event::Event;
-
 use super::acceptor::Acceptor;
 use super::hosted::Workers;
 use super::state::ServerState;
 use crate::net::transport::connectors::{Connectors, FIRST_TOKEN, Target};
 use crate::net::transport::reactor::{Drain, Handler, LoopContext};
+use crate::net::transport::socket::Event;
 
 /// The event handler that runs on a server's network thread.
 pub(crate) struct ServerHandler {
@@ -47,7 +46,7 @@ impl Drop for ServerHandler {
 
 impl Handler for ServerHandler {
     fn on_ready(&mut self, cx: &mut LoopContext<'_>, event: &Event) {
-        match event.token() >= FIRST_TOKEN {
+        match event.token >= FIRST_TOKEN {
             true => self.connectors.on_ready(cx, event),
             false => self.acceptor.on_ready(cx, event),
         }

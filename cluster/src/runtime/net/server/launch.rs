@@ -102,7 +102,7 @@ impl Launch {
             planted: setup.planted,
         };
         let handler = ServerHandler {
-            acceptor: Acceptor::open(reception, listener, event_loop.registry())?,
+            acceptor: Acceptor::open(reception, listener, event_loop.poller())?,
             connectors: Connectors::new(&state.net),
             server: Arc::clone(&state),
             version: 0,

@@ -50,7 +50,7 @@ impl RequestMetrics {
         reply: ReplyTo<N::Response>,
     ) -> ReplyTo<N::Response> {
         self.in_flight.increment(1);
-        let (metrics, received) = (Arc::clone(self), Instant::now());
+        let (metrics, received) = (Arc::clone(self), platform::now());
         reply.through(|sink| Arc::new(Timed::<N> { sink, metrics, received }))
     }
 
@@ -68,7 +68,7 @@ impl<N: Node> Sink<N::Response> for Timed<N> {
             Ok(response) if N::redirect(response).is_some() => metrics.redirected.increment(1),
             Ok(_) => {
                 metrics.answered.increment(1);
-                metrics.seconds.record(self.received.elapsed());
+                metrics.seconds.record(platform::since(self.received));
             }
             Err(NoAnswer::Unreachable) => metrics.unavailable.increment(1),
             Err(_) => metrics.unknown.increment(1),

@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
+use platform::thread::JoinHandle;
 
 use super::hosted::Protocol;
 use super::roster_task::RosterTask;
@@ -55,7 +55,7 @@ impl RosterKeeper {
     fn run(mut self, tasks: &Receiver<RosterTask>) {
         let mut has_failed = false;
         loop {
-            match tasks.recv_timeout(if has_failed { RETRY } else { Duration::MAX }) {
+            match platform::sync::receive(tasks, if has_failed { RETRY } else { Duration::MAX }) {
                 Ok(RosterTask::Merge(peer, roster, _share)) => {
                     self.received.insert(peer, roster.changes());
                 }

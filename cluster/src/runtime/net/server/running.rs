@@ -2,10 +2,10 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
+use platform::thread::JoinHandle;
 
 use super::hosted::Workers;
 use super::roster_task::RosterTask;
@@ -42,9 +42,9 @@ impl Running {
     pub(crate) fn retire(&mut self, patience: Duration) -> std::thread::Result<()> {
         let gate = self.state.inbox.gate();
         gate.shut();
-        let deadline = after(Instant::now(), patience);
-        while gate.is_busy() && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(1));
+        let deadline = after(platform::now(), patience);
+        while gate.is_busy() && platform::now() < deadline {
+            platform::thread::sleep(Duration::from_millis(1));
         }
         self.stop(Some(LAST_SYNC), Some(deadline))
     }
@@ -58,22 +58,22 @@ impl Running {
     ) -> std::thread::Result<()> {
         // Stop the node first, so that the connection thread can still write its last responses.
         self.state.inbox.control(Control::Stop);
-        let until = patience.map(|patience| Instant::now() + patience);
+        let until = patience.map(|patience| platform::now() + patience);
         let host = self.host.take().map_or(Ok(()), |host| self.join(host, until));
         let ticker = self.ticker.take().map_or(Ok(()), |ticker| self.join(ticker.stop(), until));
         let _ = self.roster_tasks.send(RosterTask::Stop);
         let keeper = self.roster_keeper.take().map_or(Ok(()), |keeper| self.join(keeper, until));
         let panic = self.workers.take_panic();
         let drain = send_until.map_or(Duration::ZERO, |until| {
-            until.saturating_duration_since(Instant::now()) + LINGER
+            until.saturating_duration_since(platform::now()) + LINGER
         });
         host.and(ticker).and(keeper).and(panic.map_or(Ok(()), Err)).and(self.reactor.stop(drain))
     }
 
     /// Waits for a thread that writes to the directory. If it is still running at `until`, the directory stays locked.
     fn join(&mut self, thread: JoinHandle<()>, until: Option<Instant>) -> std::thread::Result<()> {
-        while !thread.is_finished() && until.is_some_and(|until| Instant::now() < until) {
-            std::thread::sleep(Duration::from_millis(1));
+        while !thread.is_finished() && until.is_some_and(|until| platform::now() < until) {
+            platform::thread::sleep(Duration::from_millis(1));
         }
         if until.is_none() || thread.is_finished() {
             return thread.join();

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use socket2::SockRef;
 use wal::Wal;
 
 use super::hosted::Protocol;
@@ -24,8 +23,8 @@ use crate::net::mutants::Planted;
 use crate::net::roster::change::{RosterChange, RosterError};
 use crate::net::roster::entries::Roster;
 use crate::net::roster::file::RosterFile;
-use crate::net::transport::BACKLOG;
 use crate::net::transport::context::NetContext;
+use crate::net::transport::socket::Listener;
 use crate::net::transport::tls::Tls;
 use crate::runtime::jitter;
 use crate::{InvalidConfig, Members, NodeId, Settings};
@@ -58,7 +57,7 @@ pub(crate) struct Startup {
     pub(crate) protocol: Box<dyn Protocol>,
     pub(crate) members: Members,
     pub(crate) file: RosterFile,
-    pub(crate) listener: (mio::net::TcpListener, SocketAddr),
+    pub(crate) listener: (Listener, SocketAddr),
     pub(crate) claim: Claim,
     /// The settings that the first handshakes declare.
     pub(crate) declared: Vec<(&'static str, String)>,
@@ -233,22 +232,19 @@ impl Listen {
         self,
         resolve: Resolve,
         may_be_public: bool,
-    ) -> Result<(mio::net::TcpListener, SocketAddr), StartError> {
+    ) -> Result<(Listener, SocketAddr), StartError> {
         let listener = match self {
             Self::At(address) => {
                 let failed = || StartError::system(format!("cannot listen on {address}"));
                 let found = address.look_up(resolve).map_err(failed())?;
                 found.iter().try_for_each(|address| check_secrecy(*address, may_be_public))?;
-                TcpListener::bind(&found[..]).map_err(failed())?
+                Listener::bind(&found).map_err(failed())?
             }
-            Self::By(listener) => listener,
+            Self::By(listener) => {
+                Listener::from_std(listener).map_err(StartError::system("cannot listen"))?
+            }
         };
-        listener.set_nonblocking(true).map_err(StartError::system("cannot listen"))?;
-        let listener = mio::net::TcpListener::from_std(listener);
-        // Many connections arrive at once when a cluster starts, and a backlog overflow delays them by seconds. If the
-        // OS rejects this value, the default backlog stays.
-        let _ = SockRef::from(&listener).listen(BACKLOG);
-        let address = listener.local_addr().map_err(StartError::system("cannot listen"))?;
+        let address = listener.address().map_err(StartError::system("cannot listen"))?;
         check_secrecy(address, may_be_public)?;
         Ok((listener, address))
     }

@@ -2,10 +2,10 @@
 
 use std::io;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crossbeam_channel::{RecvTimeoutError, Sender};
+use platform::thread::JoinHandle;
 
 use super::peer_table::PeerTable;
 use crate::NodeId;
@@ -24,11 +24,12 @@ pub(crate) struct Ticker {
 
 impl Ticker {
     pub(crate) fn start(node: NodeId, disk: Arc<Disk>, peers: Arc<PeerTable>) -> io::Result<Self> {
-        let (stop, stopped) = crossbeam_channel::bounded(0);
+        let (stop, stopped) = crossbeam_channel::bounded(1);
         let run = move || {
             let mut has_failed = false;
             loop {
-                let is_last = stopped.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout);
+                let is_last =
+                    platform::sync::receive(&stopped, INTERVAL) != Err(RecvTimeoutError::Timeout);
                 let saved = disk.save();
                 match &saved {
                     Ok(Some(mark)) => {

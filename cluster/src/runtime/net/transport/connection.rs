@@ -3,14 +3,12 @@
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr};
 use std::sync::Mutex;
-use std::time::Duration;
 
-use mio::net::TcpStream;
 use serde::Serialize;
-use socket2::{SockRef, TcpKeepalive};
 
 use super::budget::Share;
 use super::frame::{self, Kind, Unsendable};
+use super::socket::Stream;
 use super::tls::Session;
 use crate::net::logging;
 use crate::net::refusal::{ConnectionError, Refused};
@@ -32,7 +30,7 @@ pub(crate) struct Connection {
 
 #[derive(Debug)]
 struct Inner {
-    stream: TcpStream,
+    stream: Stream,
     session: Option<Session>,
     /// The maximum body size: the smaller of the local limit and, once known, the remote limit.
     body_max: usize,
@@ -77,7 +75,7 @@ pub(crate) enum ReadOutcome {
 impl Connection {
     /// Wraps `stream`, which must already be registered with the event loop. Uses TLS if `session` is given.
     pub(crate) fn new(
-        stream: TcpStream,
+        stream: Stream,
         peer: SocketAddr,
         session: Option<Session>,
         share: Share,
@@ -279,21 +277,6 @@ impl Inner {
     }
 }
 
-/// Enables `TCP_NODELAY`, keepalive and the user timeout. Errors are ignored, because the socket works without these
-/// options.
-pub(crate) fn tune(stream: &TcpStream, patience: Duration) {
-    let _ = stream.set_nodelay(true);
-    let socket = SockRef::from(stream);
-    // The OS measures these values in whole seconds and rejects 0.
-    let [time, interval] = [patience, patience / 3].map(|span| span.max(Duration::from_secs(1)));
-    let keepalive = TcpKeepalive::new().with_time(time).with_interval(interval);
-    let _ = socket.set_tcp_keepalive(&keepalive);
-    // Without this timeout, the OS retransmits over a broken link for many minutes with exponential backoff, so the
-    // connection stays stalled long after the link has recovered.
-    #[cfg(target_os = "linux")]
-    let _ = socket.set_tcp_user_timeout(Some(patience));
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -302,13 +285,13 @@ mod tests {
     use crate::net::transport::budget::Budget;
 
     /// Returns both ends of a TCP connection. The first end is non-blocking, for use in a [`Connection`].
-    fn connection() -> (mio::net::TcpStream, TcpStream) {
+    fn connection() -> (Stream, TcpStream) {
         let mailbox = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let there =
             TcpStream::connect(mailbox.local_addr().expect("it is bound")).expect("it listens");
         let (here, _) = mailbox.accept().expect("a connection");
         here.set_nonblocking(true).expect("a socket");
-        (mio::net::TcpStream::from_std(here), there)
+        (Stream::Real(mio::net::TcpStream::from_std(here)), there)
     }
 
     /// Includes timeouts below the OS's granularity of a second.
@@ -318,8 +301,9 @@ mod tests {
         for (patience, seconds) in [(1, (1, 1)), (1_500, (1, 1)), (2_999, (2, 1)), (9_000, (9, 3))]
         {
             let (stream, _there) = connection();
-            tune(&stream, Duration::from_millis(patience));
-            let socket = SockRef::from(&stream);
+            stream.tune(std::time::Duration::from_millis(patience));
+            let Stream::Real(stream) = stream else { unreachable!() };
+            let socket = socket2::SockRef::from(&stream);
             let (time, interval) = (socket.tcp_keepalive_time(), socket.tcp_keepalive_interval());
             let set = (time.expect("a socket").as_secs(), interval.expect("a socket").as_secs());
             assert_eq!((socket.keepalive().ok(), set), (Some(true), seconds), "{patience} ms");
@@ -329,7 +313,7 @@ mod tests {
     #[test]
     fn send_buffer_shrinks_after_a_large_write() {
         let (stream, mut there) = connection();
-        let peer = stream.peer_addr().expect("it is connected");
+        let peer = stream.peer().expect("it is connected");
         let share = Budget::new(1 << 20).share();
         let connection = Connection::new(stream, peer, None, share, 1 << 20);
         assert!(matches!(

@@ -18,17 +18,16 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use mio::event::Event;
-use mio::net::TcpStream;
-use mio::{Interest, Token};
+use mio::Token;
 
-use super::connection::{self, Connection};
+use super::connection::Connection;
 use super::context::NetContext;
 use super::destination::Destination;
 use super::frame::{self, Frame, Kind};
 use super::handshake::{self, Extension, Hello, Welcome};
 use super::reactor::LoopContext;
 use super::reader::{Progress, Reader};
+use super::socket::{Event, Stream};
 use crate::net::address::Address;
 use crate::net::logging;
 use crate::net::refusal::{ConnectionError, Reason, Refused};
@@ -96,7 +95,7 @@ pub(crate) struct Connector {
 enum State {
     Backoff { until: Instant },
     Resolving { until: Instant },
-    Connecting { stream: TcpStream, until: Instant },
+    Connecting { stream: Stream, until: Instant },
     Handshaking { open: Open, until: Instant },
     Open(Open),
 }
@@ -122,7 +121,7 @@ impl Connector {
             at: Destination::new(addresses[0].clone(), net.resolve),
             addresses,
             token,
-            state: State::Backoff { until: Instant::now() },
+            state: State::Backoff { until: platform::now() },
             rest: net.limits.rest_min,
             met: false,
             refused: None,
@@ -149,7 +148,7 @@ impl Connector {
         // A refused connection at the new address does not prove that the process at the old address has exited.
         self.met = false;
         if !matches!(self.state, State::Open(_)) {
-            self.state = State::Backoff { until: Instant::now() };
+            self.state = State::Backoff { until: platform::now() };
         }
     }
 
@@ -175,7 +174,7 @@ impl Connector {
         if let State::Connecting { .. } = self.state {
             self.connected(cx);
         }
-        if event.is_writable()
+        if event.is_writable
             && let State::Handshaking { open, .. } | State::Open(open) = &self.state
         {
             open.connection.flush();
@@ -216,7 +215,7 @@ impl Connector {
         if let State::Handshaking { open, .. } | State::Open(open) = &self.state {
             open.connection.close();
         }
-        let never = Instant::now() + Duration::from_secs(1 << 30);
+        let never = platform::now() + Duration::from_secs(1 << 30);
         self.state = State::Backoff { until: never };
         self.line.closed(&self.at, &io::Error::other("closed locally").into());
     }
@@ -247,9 +246,8 @@ impl Connector {
     }
 
     fn connect(&mut self, cx: &mut LoopContext<'_>, address: SocketAddr) {
-        let called = TcpStream::connect(address).and_then(|mut stream| {
-            let both = Interest::READABLE | Interest::WRITABLE;
-            cx.registry.register(&mut stream, self.token, both)?;
+        let called = Stream::connect(address).and_then(|mut stream| {
+            cx.poller.register(&mut stream, self.token)?;
             Ok(stream)
         });
         match called {
@@ -264,11 +262,7 @@ impl Connector {
     /// Checks whether the pending TCP connect has completed or failed, and starts the handshake on success.
     fn connected(&mut self, cx: &mut LoopContext<'_>) {
         let State::Connecting { stream, .. } = &self.state else { return };
-        let connected = match stream.take_error() {
-            Ok(None) => stream.peer_addr(),
-            Ok(Some(error)) | Err(error) => Err(error),
-        };
-        let peer = match connected {
+        let peer = match stream.peer() {
             Ok(peer) => peer,
             Err(error) if error.kind() == io::ErrorKind::NotConnected => return,
             Err(error) => return self.lost(cx, &error.into()),
@@ -286,9 +280,9 @@ impl Connector {
         }
     }
 
-    fn handshake(&self, stream: TcpStream, peer: SocketAddr) -> Result<Open, Refused> {
+    fn handshake(&self, stream: Stream, peer: SocketAddr) -> Result<Open, Refused> {
         let NetContext { cluster, pattern, initiator, limits, budget, tls, .. } = &*self.net;
-        connection::tune(&stream, limits.patience);
+        stream.tune(limits.patience);
         let session = tls.as_ref().map(|tls| match self.line.accepts_any_node() {
             true => tls.connect_to_any(),
             false => tls.connect(cluster, self.to),

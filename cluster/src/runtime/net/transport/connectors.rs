@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use mio::Token;
-use mio::event::Event;
 
 use super::connector::{Connector, ConnectorEvents};
 use super::context::NetContext;
 use super::reactor::{Handler, LoopContext};
+use super::socket::Event;
 use crate::NodeId;
 use crate::net::address::Address;
 use crate::runtime::jitter;
@@ -63,7 +63,7 @@ impl Connectors {
 
 impl Handler for Connectors {
     fn on_ready(&mut self, cx: &mut LoopContext<'_>, event: &Event) {
-        if let Some(connector) = self.by_node.values_mut().find(|it| it.token() == event.token()) {
+        if let Some(connector) = self.by_node.values_mut().find(|it| it.token() == event.token) {
             connector.on_ready(cx, event);
         }
     }

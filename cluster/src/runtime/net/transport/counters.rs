@@ -34,7 +34,7 @@ impl NetCounters {
         self.refused(refused.reason);
         let is_new = {
             let mut known = lock(&self.known);
-            known.is_new(peer.ip(), refused.reason, Instant::now())
+            known.is_new(peer.ip(), refused.reason, platform::now())
         };
         logging::refused(peer, refused, is_new);
     }

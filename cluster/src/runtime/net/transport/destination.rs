@@ -98,12 +98,12 @@ fn begin(
     waker: LoopWaker,
 ) -> io::Result<Receiver<io::Result<Vec<SocketAddr>>>> {
     let (sender, lookup) = crossbeam_channel::bounded(1);
-    let thread = std::thread::Builder::new().name("lookup".to_owned());
-    thread.spawn(move || {
+    let look_up = move || {
         // The receiver may already have been dropped.
         let _ = sender.send(address.look_up(resolve));
         waker.wake();
-    })?;
+    };
+    platform::thread::spawn("lookup", Box::new(look_up))?;
     Ok(lookup)
 }
 

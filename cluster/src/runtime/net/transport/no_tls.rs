@@ -2,8 +2,7 @@
 
 use std::io;
 
-use mio::net::TcpStream;
-
+use super::socket::Stream;
 use crate::net::id::ClusterId;
 use crate::net::refusal::{ConnectionError, Refused};
 use crate::{InvalidConfig, NodeId};
@@ -43,19 +42,15 @@ impl Tls {
 }
 
 impl Session {
-    pub(crate) fn read(
-        &mut self,
-        _: &mut TcpStream,
-        _: &mut [u8],
-    ) -> Result<usize, ConnectionError> {
+    pub(crate) fn read(&mut self, _: &mut Stream, _: &mut [u8]) -> Result<usize, ConnectionError> {
         match *self {}
     }
 
-    pub(crate) fn write(&mut self, _: &mut TcpStream, _: &[u8]) -> io::Result<usize> {
+    pub(crate) fn write(&mut self, _: &mut Stream, _: &[u8]) -> io::Result<usize> {
         match *self {}
     }
 
-    pub(crate) fn flush(&mut self, _: &mut TcpStream) -> io::Result<()> {
+    pub(crate) fn flush(&mut self, _: &mut Stream) -> io::Result<()> {
         match *self {}
     }
 

@@ -2,20 +2,16 @@
 
 use std::io;
 use std::sync::{Arc, Mutex, OnceLock};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use mio::event::Event;
-use mio::{Events, Poll, Registry, Token, Waker};
+use platform::thread::JoinHandle;
 
+use super::socket::{Event, Poller, Waker};
 use crate::contract::time::after;
 use crate::runtime::{lock, spawn_thread};
 
-/// The token for wakeups. All other tokens belong to the handler.
-const WAKE: Token = Token(usize::MAX);
 /// The size of the read buffer, in bytes.
 const ROOM: usize = 1 << 16;
-const EVENTS: usize = 1024;
 /// The time allowed for clients to close their connections once all data has been sent. This takes a round trip, and a
 /// hung client must not delay the exit any longer.
 pub(crate) const LINGER: Duration = Duration::from_secs(1);
@@ -49,7 +45,7 @@ pub(crate) trait Handler: Send + 'static {
 
 /// The resources that the event loop lends to its handler.
 pub(crate) struct LoopContext<'a> {
-    pub(crate) registry: &'a Registry,
+    pub(crate) poller: &'a Poller,
     /// The read buffer.
     pub(crate) room: &'a mut [u8],
     /// The time at which this round started.
@@ -78,60 +74,57 @@ pub(crate) struct LoopWaker {
 impl LoopWaker {
     /// Wakes the event loop, which then runs the handler's tick.
     pub(crate) fn wake(&self) {
-        // On failure, the thread has either exited or will wake at its next event.
-        let _ = self.waker.wake();
+        self.waker.wake();
     }
 }
 
 /// An event loop that has not been started yet.
 pub(crate) struct PreparedLoop {
-    poll: Poll,
+    poller: Poller,
     waker: LoopWaker,
 }
 
 impl PreparedLoop {
     pub(crate) fn new() -> io::Result<Self> {
-        let poll = Poll::new()?;
-        let waker = Arc::new(Waker::new(poll.registry(), WAKE)?);
-        Ok(Self {
-            poll,
-            waker: LoopWaker { waker, end: Arc::default(), busy_since: Arc::default() },
-        })
+        let (poller, waker) = Poller::new()?;
+        let waker =
+            LoopWaker { waker: Arc::new(waker), end: Arc::default(), busy_since: Arc::default() };
+        Ok(Self { poller, waker })
     }
 
     pub(crate) fn waker(&self) -> LoopWaker {
         self.waker.clone()
     }
 
-    pub(crate) fn registry(&self) -> &Registry {
-        self.poll.registry()
+    pub(crate) fn poller(&self) -> &Poller {
+        &self.poller
     }
 
     pub(crate) fn start(self, name: &str, handler: Box<dyn Handler>) -> io::Result<Reactor> {
-        let Self { poll, waker } = self;
+        let Self { poller, waker } = self;
         let own = waker.clone();
-        let thread = spawn_thread(name, Box::new(move || run(poll, handler, &own)))?;
+        let thread = spawn_thread(name, Box::new(move || run(poller, handler, &own)))?;
         Ok(Reactor { waker, thread: Some(thread) })
     }
 }
 
-fn run(mut poll: Poll, mut handler: Box<dyn Handler>, waker: &LoopWaker) {
-    let mut events = Events::with_capacity(EVENTS);
+fn run(mut poller: Poller, mut handler: Box<dyn Handler>, waker: &LoopWaker) {
+    let mut events = Vec::new();
     let mut room = vec![0; ROOM];
     let mut linger_until = None;
-    let is_over = |end: &Instant| *end <= Instant::now();
+    let is_over = |end: &Instant| *end <= platform::now();
     while !waker.end.get().into_iter().chain(&linger_until).any(is_over) {
-        let now = Instant::now();
+        let now = platform::now();
         *lock(&waker.busy_since) = Some(now);
-        let mut cx = LoopContext { registry: poll.registry(), room: &mut room, now, waker };
-        for event in events.iter().filter(|event| event.token() != WAKE) {
+        let mut cx = LoopContext { poller: &poller, room: &mut room, now, waker };
+        for event in &events {
             handler.on_ready(&mut cx, event);
         }
         let next = handler.on_tick(&mut cx);
         let end = waker.end.get().copied();
         linger_until = match end.map(|_| handler.drain(&mut cx)) {
             None | Some(Drain::Sending) => None,
-            Some(Drain::Sent) => linger_until.or_else(|| Some(Instant::now() + LINGER)),
+            Some(Drain::Sent) => linger_until.or_else(|| Some(platform::now() + LINGER)),
             Some(Drain::Closed) => break,
         };
         let left = next
@@ -139,11 +132,11 @@ fn run(mut poll: Poll, mut handler: Box<dyn Handler>, waker: &LoopWaker) {
             .chain(end)
             .chain(linger_until)
             .min()
-            .map(|next| next.saturating_duration_since(Instant::now()));
+            .map(|next| next.saturating_duration_since(platform::now()));
         *lock(&waker.busy_since) = None;
-        match poll.poll(&mut events, left) {
+        match poller.poll(&mut events, left) {
             Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => events.clear(),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             // The thread cannot serve any connection without events. Remote input cannot cause this error.
             Err(error) => panic!("cannot poll the sockets: {error}"),
         }
@@ -156,16 +149,15 @@ impl Reactor {
     #[cfg(feature = "process")]
     pub(crate) fn stall_check(&self, span: Duration) -> impl Fn() -> bool + use<> {
         let busy_since = Arc::clone(&self.waker.busy_since);
-        move || lock(&busy_since).is_some_and(|since| since.elapsed() >= span)
+        move || lock(&busy_since).is_some_and(|since| platform::since(since) >= span)
     }
 
     /// Stops the event loop, allowing at most `drain` for notifying clients. Joins the thread unless called from that
     /// thread, and returns its panic, if any.
     pub(crate) fn stop(&mut self, drain: Duration) -> std::thread::Result<()> {
-        self.waker.end.get_or_init(|| after(Instant::now(), drain));
+        self.waker.end.get_or_init(|| after(platform::now(), drain));
         self.waker.wake();
-        let own = std::thread::current().id();
-        let thread = self.thread.take().filter(|thread| thread.thread().id() != own);
+        let thread = self.thread.take().filter(|thread| !thread.is_current());
         thread.map_or(Ok(()), JoinHandle::join)
     }
 }

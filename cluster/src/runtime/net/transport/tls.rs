@@ -9,7 +9,6 @@ use std::io::{self, Read, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use mio::net::TcpStream;
 use rustls::client::verify_server_name;
 use rustls::pki_types::ServerName;
 use rustls::server::ParsedCertificate;
@@ -17,6 +16,7 @@ use rustls::{AlertDescription, ClientConnection, Connection, Error, ServerConnec
 
 use self::any_name::AnyName;
 use self::credentials::{Credentials, Loaded};
+use super::socket::Stream;
 use crate::net::id::ClusterId;
 use crate::net::refusal::{ConnectionError, Reason, Refused};
 use crate::{InvalidConfig, NodeId};
@@ -157,7 +157,7 @@ impl Session {
     /// Reads decrypted bytes into `room` and returns their number. Returns 0 if the connection was closed.
     pub(crate) fn read(
         &mut self,
-        stream: &mut TcpStream,
+        stream: &mut Stream,
         room: &mut [u8],
     ) -> Result<usize, ConnectionError> {
         let tls = &mut *self.0;
@@ -181,13 +181,13 @@ impl Session {
     }
 
     /// Flushes pending data, then buffers a prefix of `bytes`. Returns the number of bytes accepted.
-    pub(crate) fn write(&mut self, stream: &mut TcpStream, bytes: &[u8]) -> io::Result<usize> {
+    pub(crate) fn write(&mut self, stream: &mut Stream, bytes: &[u8]) -> io::Result<usize> {
         // Flush first, or the TLS buffer may be full.
         flush(&mut self.0, stream)?;
         self.0.writer().write(bytes)
     }
 
-    pub(crate) fn flush(&mut self, stream: &mut TcpStream) -> io::Result<()> {
+    pub(crate) fn flush(&mut self, stream: &mut Stream) -> io::Result<()> {
         flush(&mut self.0, stream)
     }
 
@@ -201,7 +201,7 @@ impl Session {
     }
 }
 
-fn flush(tls: &mut Connection, stream: &mut TcpStream) -> io::Result<()> {
+fn flush(tls: &mut Connection, stream: &mut Stream) -> io::Result<()> {
     while tls.wants_write() {
         if tls.write_tls(stream)? == 0 {
             return Err(io::ErrorKind::WriteZero.into());

@@ -1,7 +1,5 @@
 //! Handles control commands from the cluster's owner: start, stop, queries and fault injection.
 
-use std::time::Instant;
-
 use crate::runtime::store::{Store, StoreError};
 use crate::{Boot, ClockFault, DiskFault, NoAnswer, Node, NodeState, Now, Timestamp};
 
@@ -75,7 +73,7 @@ impl<N: Node> Host<N> {
             *ends = match ends {
                 _ if fault.stalled => None,
                 Some(ends) => Some(*ends),
-                None => Some(Instant::now()),
+                None => Some(platform::now()),
             };
         }
     }

@@ -1,13 +1,13 @@
 //! The commands that read a backup: `verify` and `restore`.
 
-use std::fs::File;
 use std::io::{self, BufReader, Seek as _};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use cluster::InvalidConfig;
 use cluster::cli::{ClusterArgs, complain, say};
+use platform::fs::{self, File, Mode};
 use quorum::{Key, Keyspace, Request, Store};
 
 use super::format::{Item, Lasting, Reader};
@@ -73,12 +73,12 @@ impl Restore {
     /// Verifies the backup. Returns a seekable file with its contents, and the number of keys.
     fn verified(&self) -> anyhow::Result<(File, u64)> {
         let path = &self.file;
-        let file = match open(path)? {
-            Some(file) if file.metadata()?.is_file() => file,
+        let mut file = match open(path)? {
+            Some(file) if fs::metadata(path)?.len.is_some() => file,
             Some(pipe) => spool(pipe, path)?,
             None => spool(io::stdin(), path)?,
         };
-        let total = verify(&file, path, self.into.named())?;
+        let total = verify(&mut file, path, self.into.named())?;
         if self.skip > total {
             let expected = format!("at most {total}, the number of keys in the backup");
             return Err(InvalidConfig::new("skip", self.skip, expected).into());
@@ -147,12 +147,12 @@ impl Progress {
         self.done = done;
         self.bytes = self.bytes.saturating_add(bytes);
         let is_due = match self.reported {
-            Some(reported) => reported.elapsed() >= REPORT_INTERVAL,
+            Some(reported) => platform::since(reported) >= REPORT_INTERVAL,
             None => done >= REPORT_KEYS || self.bytes >= BYTES_TOGETHER,
         };
         if is_due && done < self.total {
             complain!("{self}");
-            self.reported = Some(Instant::now());
+            self.reported = Some(platform::now());
         }
     }
 }
@@ -166,10 +166,12 @@ impl std::fmt::Display for Progress {
 
 /// Opens the file at `path`. Returns `None` if the path stands for standard input.
 fn open(path: &Path) -> anyhow::Result<Option<File>> {
-    if path == Path::new("-") && !path.exists() {
+    if path == Path::new("-") && !fs::exists(path) {
         return Ok(None);
     }
-    File::open(path).map(Some).with_context(|| format!("cannot open {}", path.display()))
+    File::open(path, Mode::Read)
+        .map(Some)
+        .with_context(|| format!("cannot open {}", path.display()))
 }
 
 /// Copies `input` to an anonymous temporary file that only the current user can read.
@@ -177,7 +179,7 @@ fn spool(mut input: impl io::Read, path: &Path) -> anyhow::Result<File> {
     let copied = tempfile::tempfile().and_then(|mut file| {
         io::copy(&mut input, &mut file)?;
         file.rewind()?;
-        Ok(file)
+        Ok(file.into())
     });
     let directory = std::env::temp_dir();
     copied.with_context(|| format!("cannot copy {} to {}", path.display(), directory.display()))
@@ -215,7 +217,7 @@ fn target(item: Item, into: Option<Keyspace>) -> anyhow::Result<(Key, Vec<Lastin
 /// Returns the requests that replace the contents of `key` with the unexpired `values`.
 fn writes(key: &Key, values: Vec<Lasting>) -> Vec<Request> {
     let left = values.into_iter().filter_map(|(value, until)| match until {
-        Some(until) => Some((value, Some(until.duration_since(SystemTime::now()).ok()?))),
+        Some(until) => Some((value, Some(until.duration_since(platform::wall_clock()).ok()?))),
         None => Some((value, None)),
     });
     let write = |(nth, (value, span))| {

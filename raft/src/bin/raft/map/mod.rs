@@ -18,7 +18,6 @@ mod touched;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use bytes::Bytes;
 use raft::{LogIndex, StateMachine};
@@ -395,7 +394,7 @@ impl StateMachine for Map {
             return if is_late { Answer::Late } else { Answer::Values(self.page(part, count)) };
         }
         if *look == Look::CLOCKS {
-            let wall = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as Millis;
+            let wall = platform::unix_time().as_millis() as Millis;
             return Answer::Clocks(Clocks { wall, map: self.now, applied: self.touched.latest() });
         }
         let (mut found, mut size) = (Vec::with_capacity(look.keys.len()), ReplySize::default());

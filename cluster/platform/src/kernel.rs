@@ -1,0 +1,214 @@
+//! The interface that a simulator implements.
+
+use std::cell::OnceCell;
+use std::ffi::OsString;
+use std::net::{Shutdown, SocketAddr};
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant, SystemTime};
+use std::{fmt, io};
+
+/// A condition for which a thread waits. It must neither block nor call the kernel.
+pub type Condition = Box<dyn Fn() -> bool + Send>;
+
+/// Takes the first line of an HTTP request, and returns the whole response.
+pub type Responder = Arc<dyn Fn(&str) -> String + Send + Sync>;
+
+/// The number of an open file, socket or poller.
+pub type Fd = u64;
+
+/// The operating system of one simulated process. Only one simulated thread runs at a time.
+///
+/// The methods for files and sockets behave like the system calls with similar names. Sockets never block.
+#[allow(missing_docs, reason = "the methods without a comment mirror system calls")]
+pub trait Kernel: Send + Sync {
+    fn now(&self) -> Instant;
+    fn wall_clock(&self) -> SystemTime;
+    fn random(&self) -> u64;
+    /// Implements [`limit`](crate::limit).
+    fn limit(&self, name: &'static str, small: RangeInclusive<usize>) -> usize;
+
+    /// Registers a thread that the caller is about to spawn.
+    fn new_thread(&self) -> Box<dyn Turn>;
+    /// Runs other threads until `condition` holds or `timeout` has passed. Unwinds if the process is killed.
+    fn wait(&self, condition: Condition, timeout: Duration);
+
+    fn arguments(&self) -> Vec<OsString>;
+    fn print(&self, stream: Stream, bytes: &[u8]);
+    /// Handles the stop signals from now on. Returns a flag that such a signal sets.
+    fn catch_stop(&self) -> Arc<AtomicBool>;
+    /// Ends the process, and unwinds the current thread.
+    fn exit(&self, code: u8) -> !;
+
+    fn open(&self, path: &Path, mode: Mode) -> io::Result<Fd>;
+    fn size(&self, file: Fd) -> io::Result<u64>;
+    fn read_at(&self, file: Fd, offset: u64, bytes: &mut [u8]) -> io::Result<usize>;
+    fn write_at(&self, file: Fd, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    fn sync(&self, file: Fd) -> io::Result<()>;
+    /// Locks the file until it is closed. Returns `false` if it is already locked.
+    fn try_lock(&self, file: Fd) -> io::Result<bool>;
+    fn metadata(&self, path: &Path) -> io::Result<Metadata>;
+    fn list(&self, directory: &Path) -> io::Result<Vec<DirEntry>>;
+    fn create_dir(&self, path: &Path) -> io::Result<()>;
+    fn sync_dir(&self, path: &Path) -> io::Result<()>;
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()>;
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+    /// Removes a file, or a directory with its contents.
+    fn remove(&self, path: &Path) -> io::Result<()>;
+
+    /// Resolves `HOST:PORT`.
+    fn resolve(&self, name: &str) -> io::Result<Vec<SocketAddr>>;
+    fn listen(&self, address: SocketAddr) -> io::Result<Fd>;
+    fn accept(&self, listener: Fd) -> io::Result<(Fd, SocketAddr)>;
+    fn connect(&self, address: SocketAddr) -> io::Result<Fd>;
+    /// Returns the address of the other side, the error of the connection attempt, or `NotConnected`.
+    fn peer(&self, socket: Fd) -> io::Result<SocketAddr>;
+    fn receive(&self, socket: Fd, bytes: &mut [u8]) -> io::Result<usize>;
+    fn send(&self, socket: Fd, bytes: &[u8]) -> io::Result<usize>;
+    fn shutdown(&self, socket: Fd, how: Shutdown) -> io::Result<()>;
+    /// Answers HTTP requests at `address` until the result is closed.
+    fn serve_http(&self, address: SocketAddr, respond: Responder) -> io::Result<Fd>;
+
+    fn new_poller(&self) -> Fd;
+    /// Makes `poller` report `token` whenever `socket` becomes readable or writable.
+    fn register(&self, poller: Fd, socket: Fd, token: usize);
+    /// Makes `poller` report `token` once.
+    fn wake(&self, poller: Fd, token: usize);
+    /// Waits until there are tokens to report or `timeout` has passed, and returns the tokens.
+    fn poll(&self, poller: Fd, timeout: Duration) -> Vec<usize>;
+
+    fn close(&self, fd: Fd);
+}
+
+/// A simulated thread's right to run. Dropping it ends the thread's last turn.
+pub trait Turn: Send {
+    /// Blocks the new thread until its first turn. Unwinds if the process was killed.
+    fn begin(&self);
+}
+
+/// A standard stream for output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Stream {
+    /// Standard output.
+    Output,
+    /// Standard error.
+    Error,
+}
+
+/// How a file is opened. New files are readable only by their owner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Mode {
+    /// Opens an existing file for reading.
+    Read,
+    /// Opens an existing file for reading and writing.
+    Update,
+    /// Opens a file for reading and writing, and creates it if it is missing.
+    Create,
+    /// Like `Create`, but empties an existing file.
+    Truncate,
+    /// Like `Create`, but fails if the file exists.
+    CreateNew,
+}
+
+/// Facts about a file or directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Metadata {
+    /// The device and the inode, or zeroes on systems without inodes.
+    pub inode: (u64, u64),
+    /// The creation time, if the file system records it.
+    pub created: Option<SystemTime>,
+    /// The length in bytes, or `None` for anything other than a regular file.
+    pub len: Option<u64>,
+    /// Whether this is a directory.
+    pub is_dir: bool,
+}
+
+impl Metadata {
+    /// Describes a simulated file of length `len`, or a simulated directory.
+    pub fn new(inode: u64, len: Option<u64>) -> Self {
+        Self { inode: (0, inode), created: None, len, is_dir: len.is_none() }
+    }
+}
+
+/// The name of an entry in a directory, and whether that entry is a directory.
+pub type DirEntry = (OsString, bool);
+
+/// An open file, socket or poller of a simulated process. Dropping the handle closes it.
+pub struct Handle {
+    kernel: Arc<dyn Kernel>,
+    fd: Fd,
+}
+
+impl Handle {
+    /// Calls `open` with the current kernel. Returns `None` outside a simulation.
+    pub fn open(open: impl FnOnce(&dyn Kernel) -> io::Result<Fd>) -> Option<io::Result<Self>> {
+        with(|kernel| Ok(Self { fd: open(&**kernel)?, kernel: Arc::clone(kernel) }))
+    }
+
+    /// Takes ownership of `fd`, which belongs to the same process as this handle.
+    #[must_use]
+    pub fn sibling(&self, fd: Fd) -> Self {
+        Self { kernel: Arc::clone(&self.kernel), fd }
+    }
+
+    /// Returns the kernel that opened the handle.
+    pub fn kernel(&self) -> &dyn Kernel {
+        &*self.kernel
+    }
+
+    /// Returns the number by which the kernel knows the handle.
+    pub fn fd(&self) -> Fd {
+        self.fd
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.kernel.close(self.fd);
+    }
+}
+
+impl fmt::Debug for Handle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Handle").field(&self.fd).finish()
+    }
+}
+
+// A kernel stays consistent when one of its threads panics.
+impl std::panic::UnwindSafe for Handle {}
+impl std::panic::RefUnwindSafe for Handle {}
+
+/// Whether any thread was ever simulated. This spares real programs the access to a thread-local variable.
+static IS_USED: AtomicBool = AtomicBool::new(false);
+
+thread_local! {
+    static CURRENT: OnceCell<Arc<dyn Kernel>> = const { OnceCell::new() };
+}
+
+/// Makes the current thread a thread of the process that `kernel` simulates, until the thread exits.
+///
+/// # Panics
+/// Panics if the thread is already simulated.
+pub fn enter(kernel: Arc<dyn Kernel>) {
+    IS_USED.store(true, Ordering::Relaxed);
+    assert!(CURRENT.with(|current| current.set(kernel).is_ok()), "the thread is already simulated");
+}
+
+/// Calls `call` with the kernel of the current thread. Returns `None` outside a simulation.
+#[inline]
+pub fn with<T>(call: impl FnOnce(&Arc<dyn Kernel>) -> T) -> Option<T> {
+    if !IS_USED.load(Ordering::Relaxed) {
+        return None;
+    }
+    current().as_ref().map(call)
+}
+
+#[cold]
+fn current() -> Option<Arc<dyn Kernel>> {
+    CURRENT.try_with(|current| current.get().cloned()).ok().flatten()
+}

@@ -1,0 +1,315 @@
+//! The system calls of one simulated process.
+
+use std::cell::OnceCell;
+use std::ffi::OsString;
+use std::io::{self, ErrorKind};
+use std::net::{Shutdown, SocketAddr};
+use std::ops::RangeInclusive;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, MutexGuard};
+use std::time::{Duration, Instant, SystemTime};
+
+use platform::kernel::{
+    self, Condition, DirEntry, Fd, Kernel, Metadata, Mode, Responder, Stream, Turn,
+};
+
+use crate::disk::Inode;
+use crate::scheduler::{Baton, Inner, Killed, Shared};
+use crate::state::{Exit, Opened, Pid, State, ip};
+
+/// The Unix time at which every run starts.
+const EPOCH: Duration = Duration::from_secs(1_800_000_000);
+
+thread_local! {
+    static CURRENT: OnceCell<Calls> = const { OnceCell::new() };
+}
+
+#[derive(Clone)]
+pub(crate) struct Calls {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) pid: Pid,
+}
+
+struct ThreadTurn(Calls, Arc<Baton>);
+
+impl Turn for ThreadTurn {
+    fn begin(&self) {
+        let Self(calls, baton) = self;
+        CURRENT.with(|current| drop(current.set(calls.clone())));
+        baton.take();
+        calls.shared.unwind_if_ended(calls.pid);
+    }
+}
+
+impl Drop for ThreadTurn {
+    fn drop(&mut self) {
+        self.0.shared.finish(self.0.pid);
+    }
+}
+
+impl Calls {
+    /// Returns the process of the current thread, if it is simulated.
+    pub(crate) fn current() -> Option<Self> {
+        CURRENT.try_with(|current| current.get().cloned()).ok().flatten()
+    }
+
+    /// Makes the current thread a thread of this process.
+    pub(crate) fn enter(&self) {
+        CURRENT.with(|current| drop(current.set(self.clone())));
+        kernel::enter(Arc::new(self.clone()));
+    }
+
+    /// Starts a thread in this process, from outside the process.
+    pub(crate) fn inject(&self, task: impl FnOnce() + Send + 'static) {
+        let (calls, turn) = (self.clone(), self.new_thread());
+        std::thread::spawn(move || {
+            calls.enter();
+            let _ = catch_unwind(AssertUnwindSafe(|| {
+                turn.begin();
+                task();
+            }));
+        });
+    }
+
+    /// Locks the state for a system call, which fails if the process has ended.
+    fn live(&self) -> io::Result<MutexGuard<'_, Inner>> {
+        let inner = self.shared.lock();
+        match inner.state.processes[self.pid].exit {
+            None => Ok(inner),
+            Some(_) => Err(ErrorKind::BrokenPipe.into()),
+        }
+    }
+
+    /// Like `live`, but first kills the process if it has made its last write.
+    fn writing(&self) -> io::Result<MutexGuard<'_, Inner>> {
+        let mut inner = self.live()?;
+        match &mut inner.state.processes[self.pid].writes_left {
+            Some(0) => inner.end(self.pid, Exit::Killed),
+            Some(left) => *left -= 1,
+            None => {}
+        }
+        drop(inner);
+        self.live()
+    }
+
+    fn own(&self, state: &mut State, fd: Fd) -> Fd {
+        state.opened.insert(fd, (self.pid, Opened::Network));
+        fd
+    }
+
+    /// Waits for as long as a sync takes, and then makes `inode` durable.
+    fn sync_inode(&self, inode: Inode) -> io::Result<()> {
+        let span = {
+            let state = &mut self.live()?.state;
+            let machine = &state.machines[state.processes[self.pid].machine];
+            let stall = machine.stalled_until.saturating_sub(self.shared.elapsed());
+            stall + state.rng.span(machine.sync_time_max / 4..=machine.sync_time_max)
+        };
+        self.wait(Box::new(|| false), span);
+        self.writing()?.state.disk(self.pid).sync(inode);
+        Ok(())
+    }
+
+    fn inode(&self, fd: Fd) -> io::Result<Inode> {
+        match self.live()?.state.opened.get(&fd) {
+            Some(&(_, Opened::File { inode, .. })) => Ok(inode),
+            Some((_, Opened::Network)) | None => Err(ErrorKind::InvalidInput.into()),
+        }
+    }
+}
+
+impl Kernel for Calls {
+    fn now(&self) -> Instant {
+        self.shared.origin + self.shared.read_clock()
+    }
+
+    fn wall_clock(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + EPOCH + self.shared.read_clock()
+    }
+
+    fn random(&self) -> u64 {
+        self.shared.lock().state.rng.next()
+    }
+
+    fn limit(&self, name: &'static str, small: RangeInclusive<usize>) -> usize {
+        let State { limits, rng, .. } = &mut self.shared.lock().state;
+        *limits
+            .entry(name)
+            .or_insert_with(|| small.start() + rng.index(small.end() - small.start() + 1))
+    }
+
+    fn new_thread(&self) -> Box<dyn Turn> {
+        Box::new(ThreadTurn(self.clone(), self.shared.lock().add_thread(self.pid)))
+    }
+
+    fn wait(&self, condition: Condition, timeout: Duration) {
+        self.shared.wait(self.pid, condition, timeout);
+    }
+
+    fn arguments(&self) -> Vec<OsString> {
+        self.shared.lock().state.processes[self.pid].arguments.clone()
+    }
+
+    fn print(&self, _: Stream, bytes: &[u8]) {
+        if let Ok(mut inner) = self.live() {
+            inner.state.processes[self.pid].output += &String::from_utf8_lossy(bytes);
+        }
+    }
+
+    fn catch_stop(&self) -> Arc<AtomicBool> {
+        Arc::clone(self.shared.lock().state.processes[self.pid].stop.get_or_insert_default())
+    }
+
+    fn exit(&self, code: u8) -> ! {
+        self.shared.lock().end(self.pid, Exit::Code(code));
+        resume_unwind(Box::new(Killed))
+    }
+
+    fn open(&self, path: &Path, mode: Mode) -> io::Result<Fd> {
+        let state = &mut self.live()?.state;
+        let (inode, fd) = (state.disk(self.pid).open(path, mode)?, state.network.new_fd());
+        state.opened.insert(fd, (self.pid, Opened::File { inode, has_lock: false }));
+        Ok(fd)
+    }
+
+    fn size(&self, file: Fd) -> io::Result<u64> {
+        let inode = self.inode(file)?;
+        Ok(self.live()?.state.disk(self.pid).metadata(inode).len.unwrap_or(0))
+    }
+
+    fn read_at(&self, file: Fd, offset: u64, bytes: &mut [u8]) -> io::Result<usize> {
+        let inode = self.inode(file)?;
+        self.live()?.state.disk(self.pid).read(inode, offset as usize, bytes)
+    }
+
+    fn write_at(&self, file: Fd, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let inode = self.inode(file)?;
+        self.writing()?.state.disk(self.pid).write(inode, offset as usize, bytes)
+    }
+
+    fn sync(&self, file: Fd) -> io::Result<()> {
+        self.sync_inode(self.inode(file)?)
+    }
+
+    fn try_lock(&self, file: Fd) -> io::Result<bool> {
+        let inode = self.inode(file)?;
+        let state = &mut self.live()?.state;
+        if state.disk(self.pid).set_locked(inode, true)? {
+            return Ok(false);
+        }
+        state.opened.insert(file, (self.pid, Opened::File { inode, has_lock: true }));
+        Ok(true)
+    }
+
+    fn metadata(&self, path: &Path) -> io::Result<Metadata> {
+        let mut inner = self.live()?;
+        let disk = inner.state.disk(self.pid);
+        disk.find(path).map(|inode| disk.metadata(inode))
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<DirEntry>> {
+        self.live()?.state.disk(self.pid).list(directory)
+    }
+
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        self.writing()?.state.disk(self.pid).create_dir(path)
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        let inode = self.live()?.state.disk(self.pid).find(path)?;
+        self.sync_inode(inode)
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.writing()?.state.disk(self.pid).link(from, to)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.writing()?.state.disk(self.pid).rename(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.writing()?.state.disk(self.pid).remove(path)
+    }
+
+    /// The machine with the index 3 has the name `db-3`.
+    fn resolve(&self, name: &str) -> io::Result<Vec<SocketAddr>> {
+        let parts = name.strip_prefix("db-").and_then(|rest| rest.split_once(':'));
+        let found =
+            parts.and_then(|(machine, port)| Some((ip(machine.parse().ok()?), port.parse().ok()?)));
+        Ok(vec![found.ok_or(ErrorKind::NotFound)?.into()])
+    }
+
+    fn listen(&self, address: SocketAddr) -> io::Result<Fd> {
+        let state = &mut self.live()?.state;
+        let fd = state.network.listen(ip(state.processes[self.pid].machine), address)?;
+        Ok(self.own(state, fd))
+    }
+
+    fn accept(&self, listener: Fd) -> io::Result<(Fd, SocketAddr)> {
+        let state = &mut self.live()?.state;
+        let (fd, peer) = state.network.accept(listener)?;
+        Ok((self.own(state, fd), peer))
+    }
+
+    fn connect(&self, address: SocketAddr) -> io::Result<Fd> {
+        let state = &mut self.live()?.state;
+        let fd = state.network.connect(ip(state.processes[self.pid].machine), address);
+        Ok(self.own(state, fd))
+    }
+
+    fn peer(&self, socket: Fd) -> io::Result<SocketAddr> {
+        self.live()?.state.network.peer(socket)
+    }
+
+    fn receive(&self, socket: Fd, bytes: &mut [u8]) -> io::Result<usize> {
+        self.live()?.state.network.receive(socket, bytes)
+    }
+
+    fn send(&self, socket: Fd, bytes: &[u8]) -> io::Result<usize> {
+        self.writing()?.state.network.send(socket, bytes)
+    }
+
+    fn shutdown(&self, socket: Fd, how: Shutdown) -> io::Result<()> {
+        self.live()?.state.network.shutdown(socket, how)
+    }
+
+    fn serve_http(&self, mut address: SocketAddr, respond: Responder) -> io::Result<Fd> {
+        let state = &mut self.live()?.state;
+        address.set_ip(ip(state.processes[self.pid].machine));
+        let fd = state.network.new_fd();
+        state.http.insert(fd, (self.pid, address, respond));
+        Ok(fd)
+    }
+
+    fn new_poller(&self) -> Fd {
+        let state = &mut self.shared.lock().state;
+        let fd = state.network.new_poller();
+        self.own(state, fd)
+    }
+
+    fn register(&self, poller: Fd, socket: Fd, token: usize) {
+        self.shared.lock().state.network.register(poller, socket, token);
+    }
+
+    fn wake(&self, poller: Fd, token: usize) {
+        self.shared.lock().state.network.wake(poller, token);
+    }
+
+    fn poll(&self, poller: Fd, timeout: Duration) -> Vec<usize> {
+        let has_tokens = self.shared.lock().state.network.has_tokens(poller);
+        self.wait(Box::new(move || has_tokens.load(Ordering::Relaxed)), timeout);
+        self.shared.lock().state.network.take_tokens(poller)
+    }
+
+    fn close(&self, fd: Fd) {
+        let mut inner = self.shared.lock();
+        inner.state.close(fd);
+        let responder = inner.state.http.remove(&fd);
+        // The responder may own further handles.
+        drop(inner);
+        drop(responder);
+    }
+}

@@ -1,0 +1,35 @@
+//! Simulated machines, on which whole programs run in virtual time.
+//!
+//! This crate implements [`platform::kernel::Kernel`]. A simulated thread is a real thread, but only one thread of a run
+//! executes at a time. It keeps its turn until it waits for a condition, a socket or its disk. The seed then decides
+//! which thread continues, and the clock jumps forward when all threads wait. Equal seeds therefore give equal runs.
+//!
+//! | part | model |
+//! |---|---|
+//! | processes | start, exit, `SIGTERM`, `SIGKILL`, `SIGSTOP`, and a kill after a given number of writes |
+//! | disks | A power loss keeps any subset of the unsynced sectors and directory changes. A disk can be full or stall. |
+//! | network | TCP with latency, split packets, limited windows, resets, and timeouts after a partition |
+//!
+//! ```
+//! use std::time::Duration;
+//!
+//! let run = machines::simulate(7, |world| {
+//!     let sleeper = world.add_machine().spawn(&["sleep"], || {
+//!         platform::thread::sleep(Duration::from_secs(3600));
+//!         3
+//!     });
+//!     sleeper.wait(Duration::MAX)
+//! });
+//! assert_eq!(run.expect("no thread hangs").output, Some(machines::Exit::Code(3)));
+//! ```
+
+mod disk;
+mod kernel;
+mod network;
+mod scheduler;
+mod state;
+mod world;
+
+pub use disk::Tree;
+pub use state::Exit;
+pub use world::{Machine, Process, Run, Stuck, World, log, simulate};

@@ -1,0 +1,262 @@
+//! Decides which thread runs, and advances the clock.
+
+use std::collections::BTreeMap;
+use std::hash::Hasher;
+use std::panic::resume_unwind;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use cluster::{Digest, Rng};
+use platform::kernel::Condition;
+
+use crate::network::NetEvent;
+use crate::state::{Exit, Pid, State};
+
+/// The time that a reading of the clock takes, in nanoseconds. A loop that waits for the clock therefore ends.
+const READING_NANOS: u64 = 100;
+/// The longest time for which a thread that could run is passed over, as on a busy machine.
+const DELAY_MAX: Duration = Duration::from_millis(20);
+
+pub(crate) type Tid = usize;
+
+/// The payload with which the threads of an ended process unwind.
+pub(crate) struct Killed;
+
+/// Everything that the threads of a run share.
+pub(crate) struct Shared {
+    inner: Mutex<Inner>,
+    nanos: AtomicU64,
+    /// The instant that corresponds to the start of the run.
+    pub(crate) origin: Instant,
+}
+
+pub(crate) struct Inner {
+    pub(crate) state: State,
+    threads: BTreeMap<Tid, Thread>,
+    /// The threads that wait for a condition, by process.
+    waiting: Vec<Vec<(Tid, Condition)>>,
+    ready: Vec<Tid>,
+    /// Keyed by the time in nanoseconds and a unique number.
+    timers: BTreeMap<(u64, usize), Timer>,
+    current: Tid,
+    last_number: usize,
+    rng: Rng,
+    /// A hash of the schedule so far.
+    pub(crate) digest: Digest,
+    pub(crate) switches: u64,
+}
+
+struct Thread {
+    pid: Pid,
+    baton: Arc<Baton>,
+    timer: Option<(u64, usize)>,
+}
+
+enum Timer {
+    Wake(Tid),
+    Network(NetEvent),
+}
+
+/// The signal with which a thread receives its turn.
+#[derive(Default)]
+pub(crate) struct Baton(Mutex<bool>, Condvar);
+
+impl Baton {
+    fn pass(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        self.1.notify_one();
+    }
+
+    pub(crate) fn take(&self) {
+        let has_turn = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *self.1.wait_while(has_turn, |it| !*it).unwrap_or_else(PoisonError::into_inner) = false;
+    }
+}
+
+impl Shared {
+    /// Creates a run whose current thread belongs to the process 0.
+    pub(crate) fn new(seed: u64) -> Self {
+        let mut rng = Rng::from_seed(seed);
+        let first = Thread { pid: 0, baton: Arc::default(), timer: None };
+        let inner = Inner {
+            state: State::new(&mut rng),
+            threads: BTreeMap::from([(0, first)]),
+            waiting: Vec::new(),
+            ready: Vec::new(),
+            timers: BTreeMap::new(),
+            current: 0,
+            last_number: 0,
+            rng,
+            digest: Digest::new(),
+            switches: 0,
+        };
+        Self { inner: Mutex::new(inner), nanos: AtomicU64::new(0), origin: Instant::now() }
+    }
+
+    /// Only the thread whose turn it is takes this lock.
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the time since the start of the run.
+    pub(crate) fn elapsed(&self) -> Duration {
+        Duration::from_nanos(self.nanos.load(Ordering::Relaxed))
+    }
+
+    /// Like [`elapsed`](Self::elapsed), but takes time itself.
+    pub(crate) fn read_clock(&self) -> Duration {
+        Duration::from_nanos(self.nanos.fetch_add(READING_NANOS, Ordering::Relaxed))
+    }
+
+    /// Unwinds the current thread if its process has ended, unless the thread is already unwinding.
+    pub(crate) fn unwind_if_ended(&self, pid: Pid) {
+        let has_ended = self.lock().state.processes[pid].exit.is_some();
+        if has_ended && !std::thread::panicking() {
+            resume_unwind(Box::new(Killed));
+        }
+    }
+
+    /// Runs other threads until `condition` holds or `timeout` has passed.
+    pub(crate) fn wait(&self, pid: Pid, condition: Condition, timeout: Duration) {
+        self.unwind_if_ended(pid);
+        let mut inner = self.lock();
+        let (tid, deadline) = (inner.current, self.elapsed().saturating_add(timeout));
+        inner.set_timer(tid, deadline);
+        inner.waiting[pid].push((tid, condition));
+        let baton = Arc::clone(&inner.threads[&tid].baton);
+        if self.switch(inner, pid) != tid {
+            baton.take();
+        }
+        self.unwind_if_ended(pid);
+    }
+
+    /// Ends the current thread's last turn.
+    pub(crate) fn finish(&self, pid: Pid) {
+        let mut inner = self.lock();
+        let tid = inner.current;
+        inner.threads.remove(&tid);
+        self.switch(inner, pid);
+    }
+
+    /// Ends a turn of the process `pid`, and returns the thread that continues.
+    fn switch(&self, mut inner: MutexGuard<'_, Inner>, pid: Pid) -> Tid {
+        let previous = inner.current;
+        inner.wake_satisfied(pid);
+        if pid != 0 {
+            inner.wake_satisfied(0);
+        }
+        let next = loop {
+            inner.follow_network(self.elapsed());
+            if let Some(next) = inner.choose(self.elapsed()) {
+                break next;
+            }
+            let ((nanos, _), timer) =
+                inner.timers.pop_first().expect("the controlling thread has a timeout");
+            self.nanos.fetch_max(nanos, Ordering::Relaxed);
+            match timer {
+                Timer::Wake(tid) => inner.wake(tid),
+                Timer::Network(event) => inner.state.network.handle(event),
+            }
+        };
+        inner.current = next;
+        inner.digest.write_u64(next as u64 ^ self.nanos.load(Ordering::Relaxed));
+        if next != previous {
+            inner.switches += 1;
+            let baton = Arc::clone(&inner.threads[&next].baton);
+            drop(inner);
+            baton.pass();
+        }
+        next
+    }
+}
+
+impl Inner {
+    fn number(&mut self) -> usize {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    pub(crate) fn add_process(&mut self, process: crate::state::ProcessState) -> Pid {
+        self.state.processes.push(process);
+        self.waiting.push(Vec::new());
+        self.waiting.len() - 1
+    }
+
+    /// Registers a thread that is ready to run, and returns the signal for its first turn.
+    pub(crate) fn add_thread(&mut self, pid: Pid) -> Arc<Baton> {
+        let (tid, baton) = (self.number(), Arc::<Baton>::default());
+        self.threads.insert(tid, Thread { pid, baton: Arc::clone(&baton), timer: None });
+        self.ready.push(tid);
+        baton
+    }
+
+    pub(crate) fn thread_count(&self) -> usize {
+        self.threads.len()
+    }
+
+    /// Ends a process. Its threads unwind in their next turns.
+    pub(crate) fn end(&mut self, pid: Pid, exit: Exit) {
+        if self.state.processes[pid].exit.is_none() {
+            self.state.end(pid, exit);
+            Vec::from_iter(self.waiting[pid].iter().map(|it| it.0))
+                .into_iter()
+                .for_each(|tid| self.wake(tid));
+        }
+    }
+
+    fn set_timer(&mut self, tid: Tid, at: Duration) {
+        if let Ok(nanos) = u64::try_from(at.as_nanos()) {
+            let key = (nanos, self.number());
+            self.timers.insert(key, Timer::Wake(tid));
+            self.threads.entry(tid).and_modify(|thread| thread.timer = Some(key));
+        }
+    }
+
+    fn wake(&mut self, tid: Tid) {
+        let thread = self.threads.get_mut(&tid).expect("a waiting thread exists");
+        thread.timer.take().and_then(|key| self.timers.remove(&key));
+        self.waiting[thread.pid].retain(|it| it.0 != tid);
+        self.ready.push(tid);
+    }
+
+    /// Wakes the threads of `pid` whose conditions hold.
+    pub(crate) fn wake_satisfied(&mut self, pid: Pid) {
+        let mut index = 0;
+        while let Some((tid, condition)) = self.waiting[pid].get(index) {
+            match condition() {
+                true => self.wake(*tid),
+                false => index += 1,
+            }
+        }
+    }
+
+    fn follow_network(&mut self, now: Duration) {
+        while let Some((delay, event)) = self.state.network.later.pop() {
+            let key = ((now + delay).as_nanos() as u64, self.number());
+            self.timers.insert(key, Timer::Network(event));
+        }
+        while let Some(poller) = self.state.network.woken.pop() {
+            if let Some(&(pid, _)) = self.state.opened.get(&poller) {
+                self.wake_satisfied(pid);
+            }
+        }
+    }
+
+    /// Removes and returns a random thread that can run.
+    fn choose(&mut self, now: Duration) -> Option<Tid> {
+        loop {
+            let can_run = |index: &usize| {
+                !self.state.processes[self.threads[&self.ready[*index]].pid].is_frozen
+            };
+            let first = self.rng.index(self.ready.len().max(1));
+            let index = (first..self.ready.len()).chain(0..first).find(can_run)?;
+            let tid = self.ready.swap_remove(index);
+            if self.rng.below(256) > 0 {
+                return Some(tid);
+            }
+            let delay = self.rng.span(Duration::ZERO..=DELAY_MAX);
+            self.set_timer(tid, now + delay);
+        }
+    }
+}
