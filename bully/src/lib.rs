@@ -195,6 +195,13 @@ mod promise;
 pub mod invariants;
 mod mutants;
 
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod program;
+// The program uses the library by its name, as any application does.
+#[cfg(feature = "cli")]
+extern crate self as bully;
+
 pub use candidate::{Candidate, CandidateError, Guard, Leadership, Watch};
 /// The node interface and its runtimes, re-exported so that users need no separate dependency on `cluster`.
 pub use cluster;

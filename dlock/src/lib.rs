@@ -174,6 +174,13 @@ mod remote;
 mod service;
 mod table;
 
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod program;
+// The program uses the library by its name, as any application does.
+#[cfg(feature = "cli")]
+extern crate self as dlock;
+
 #[cfg(all(feature = "client", unix))]
 pub use client::{Client, LockRequest, connect};
 /// The node interface and its runtimes, re-exported so that users need no separate dependency on `cluster`.

@@ -163,6 +163,13 @@ mod store;
 mod usage;
 mod version;
 
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod program;
+// The program uses the library by its name, as any application does.
+#[cfg(feature = "cli")]
+extern crate self as quorum;
+
 pub use answer::{Answer, Read};
 /// The node interface and its runtimes, re-exported so that users need no separate dependency on `cluster`.
 pub use cluster;

@@ -203,6 +203,13 @@ mod observe;
 #[cfg(feature = "net")]
 mod remote;
 
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod program;
+// The program uses the library by its name, as any application does.
+#[cfg(feature = "cli")]
+extern crate self as raft;
+
 pub use client::{Call, CallError, CallErrorKind, Handle};
 /// The `Node` trait and the runtimes, re-exported so that users need no separate dependency on `cluster`.
 pub use cluster;

@@ -1,6 +1,6 @@
 //! Tests of the binary's replicated map: key expiry under clock skew, and snapshots.
 
-#[path = "../../src/bin/raft/map/mod.rs"]
+#[path = "../../src/program/map/mod.rs"]
 #[allow(dead_code)]
 mod map;
 

@@ -15,9 +15,6 @@ const ENGINES: &str = "xtask/backends,dlock/postgres,dlock/redis,dlock/etcd,dloc
 /// The features that build the adapters for the reference implementations.
 const RIVALS: &str = "harness/rivals,xtask/rivals";
 
-/// The targets that contain tests. Of the patterns' binaries, only `raft` and `quorum` have unit tests.
-pub const TARGETS: [&str; 5] = ["--tests", "--bin", "raft", "--bin", "quorum"];
-
 /// The targets whose tests all take minutes: exhaustive searches and PostgreSQL failovers.
 pub const SLOW_TARGETS: [&str; 4] = ["--test", "explore", "--test", "postgres"];
 
@@ -64,8 +61,8 @@ pub fn run(filter: Option<&str>, scope: Scope) -> io::Result<ExitCode> {
     };
     let mut tests = test();
     match scope == Scope::All || filter.is_some() {
-        true => tests.args(TARGETS).args(SLOW_TARGETS),
-        false => tests.args(TARGETS).arg("--").args(SLOW.split(' ').flat_map(|it| ["--skip", it])),
+        true => tests.arg("--tests").args(SLOW_TARGETS),
+        false => tests.arg("--tests").arg("--").args(SLOW.split(' ').flat_map(|it| ["--skip", it])),
     };
     step("tests", &mut tests)?;
     step("examples in the docs", test().arg("--doc"))?;

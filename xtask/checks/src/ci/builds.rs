@@ -5,7 +5,7 @@ use std::process::Command;
 use std::{fmt, fs};
 
 use anyhow::{Context, ensure};
-use launcher::test::{SLOW_TARGETS, Scope, TARGETS};
+use launcher::test::{SLOW_TARGETS, Scope};
 use launcher::{as_from_a_shell, cargo, root, step};
 
 use crate::metadata::{metadata, text};
@@ -72,7 +72,7 @@ impl Builds {
                 let mut build = self.cargo_test();
                 build
                     .arg("--no-run")
-                    .args(TARGETS)
+                    .arg("--tests")
                     .args(SLOW_TARGETS.iter().filter(|_| self.is_full));
                 build
             }

@@ -5,7 +5,6 @@ use std::process::Command;
 use std::{env, iter};
 
 use launcher::step;
-use launcher::test::TARGETS;
 
 use super::builds::{Builds, command, installed};
 use crate::metadata::{list, metadata, text};
@@ -63,6 +62,6 @@ pub(super) fn playground(builds: &Builds) -> anyhow::Result<()> {
     write.env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1").env("CARGO_PROFILE_RELEASE_LTO", "off");
     step("cargo xtask play --static", write.args(["play", "--static"]).arg(&directory))?;
     let mut test = builds.cargo_test();
-    test.args(TARGETS).arg("static_playground").env("PLAYGROUND_DIR", directory);
+    test.arg("--tests").arg("static_playground").env("PLAYGROUND_DIR", directory);
     Ok(step("the static playground in a browser", &mut test)?)
 }

@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
-use launcher::test::TARGETS;
 use launcher::{root, say, step};
 
 use super::builds::{Builds, command, unoptimised};
@@ -50,7 +49,7 @@ pub(super) fn archives(builds: &Builds) -> anyhow::Result<()> {
 pub(super) fn upgrades(builds: &Builds) -> anyhow::Result<()> {
     for release in [PREVIOUS, OLDEST_ROLLING] {
         let mut test = builds.cargo_test();
-        test.args(TARGETS).args(["--no-fail-fast", "previous_release"]);
+        test.arg("--tests").args(["--no-fail-fast", "previous_release"]);
         test.env("PREVIOUS_RELEASE_BIN", builds.programs_of(release));
         step(&format!("upgrades from {release}"), &mut test)?;
     }

@@ -1,0 +1,5 @@
+//! The `dlock` program. Its code is in the library, so that a simulation can run it too.
+
+fn main() -> std::process::ExitCode {
+    dlock::program::main()
+}

@@ -1,0 +1,88 @@
+//! The commands that query or reconfigure a running cluster.
+
+use std::sync::Arc;
+
+use anyhow::Context;
+use cluster::call::Caller;
+use cluster::cli::{ClusterArgs, Exit, MembersArgs, Unhealthy, node, print, say, table};
+use cluster::{NodeId, Port};
+use dlock::{Error, LockNode, Request};
+
+use crate::program::leader;
+
+#[derive(clap::Args)]
+pub(crate) struct Status {
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl Status {
+    pub(crate) fn run(&self) -> anyhow::Result<()> {
+        let remote = self.cluster.connect::<LockNode>()?;
+        let caller = Caller::over(Arc::clone(&remote) as Arc<dyn Port<LockNode>>);
+        // Query all nodes concurrently, so that an unresponsive node does not delay the others.
+        let anything = Request::IsLocked { resource: "status".into() };
+        let ask = |(id, at)| (id, at, caller.call(id, anything.clone(), self.cluster.timeout));
+        let asked: Vec<_> = remote.nodes(self.cluster.timeout).into_iter().map(ask).collect();
+        let (mut health, mut rows) = (Vec::new(), Vec::new());
+        for (id, at, call) in asked {
+            let answer = call.wait();
+            let answers = answer.is_ok();
+            health.push(answer.as_ref().map(Result::is_ok).map_err(Exit::of_call));
+            let said = match answer {
+                Ok(Ok(_)) => "leads".to_owned(),
+                Ok(Err(Error::NotLeader { leader: Some(leader) })) => format!("follows {leader}"),
+                Ok(Err(Error::NotLeader { leader: None })) => "knows no leader".to_owned(),
+                Ok(Err(error)) => error.to_string(),
+                Err(error) => error.to_string(),
+            };
+            let gauges = answers.then(|| remote.gauges(id, self.cluster.timeout)).flatten();
+            let counts = gauges.into_iter().flatten().find(|(name, _)| name == LockNode::COUNTS);
+            let counts = counts.map_or("", |(_, counts)| if counts == 1 { "yes" } else { "no" });
+            rows.push([id.to_string(), at.to_string(), said, counts.to_owned()]);
+        }
+        print(table(["node", "address", "says", "counts"], &rows))?;
+        Unhealthy::check(&health).context("no node leads")
+    }
+}
+
+/// The arguments of the commands that readmit or remove a voting member.
+#[derive(clap::Args)]
+pub(crate) struct Member {
+    #[command(flatten)]
+    cluster: ClusterArgs,
+    /// The id of the node
+    #[arg(value_parser = node)]
+    node: NodeId,
+}
+
+impl Member {
+    pub(crate) fn readmit(&self) -> anyhow::Result<()> {
+        self.change(Request::Readmit { node: self.node }, "counts")
+    }
+
+    pub(crate) fn remove(&self) -> anyhow::Result<()> {
+        self.change(Request::Remove { node: self.node }, "does not count any more")
+    }
+
+    fn change(&self, request: Request, done: &str) -> anyhow::Result<()> {
+        let (caller, begun) = (self.cluster.caller::<LockNode>()?, platform::now());
+        let leader = leader::find(&caller, self.cluster.timeout)?;
+        let left = self.cluster.timeout.saturating_sub(platform::since(begun));
+        caller.starting_at(leader).ask(request, left).wait()??;
+        say!("{} {done}", self.node)?;
+        Ok(())
+    }
+}
+
+/// Runs the `members` command.
+pub(crate) fn members(args: &MembersArgs) -> anyhow::Result<()> {
+    let member = |node| Member { cluster: args.cluster.clone(), node };
+    // The leader may not have received the address yet, or may still be connecting to the node.
+    let is_transient =
+        |error: &anyhow::Error| matches!(error.downcast_ref(), Some(Error::NotReadmitted));
+    args.run::<LockNode, _>(
+        |node| args.cluster.retry(|| member(node).readmit(), is_transient),
+        |node| member(node).remove(),
+    )
+}

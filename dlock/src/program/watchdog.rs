@@ -1,0 +1,182 @@
+//! A separate process that kills the job when `dlock` cannot, because `dlock` was killed (for example by the OOM
+//! killer), has crashed, or is stopped for longer than its lease.
+//!
+//! ```text
+//!  dlock ──── starts ────▶ the job
+//!    │ pipe: the job's topmost processes, and how long the lease lasts
+//!    ▼
+//!  watchdog ── kills the job when the pipe closes or the lease runs out
+//! ```
+//! A process that was orphaned after the last message is found by [`JOB_VARIABLE`] in its environment.
+
+use std::collections::BTreeSet;
+use std::io::{self, BufRead, Write};
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::time::{Duration, Instant};
+
+use cluster::cli::complain;
+use nix::unistd::Pid;
+
+use crate::program::signals::Signals;
+use crate::program::tree;
+
+/// The environment variable that holds the id of a job.
+pub(crate) const JOB_VARIABLE: &str = "DLOCK_JOB";
+
+/// The process trees that the watchdog must kill, and the deadline for killing them.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Orders {
+    pub(crate) roots: Vec<Pid>,
+    /// If `None`, the processes are killed only when `dlock` dies.
+    pub(crate) until: Option<Instant>,
+}
+
+impl Orders {
+    /// Encodes the orders as a line: the remaining milliseconds (or `-`), followed by the process ids.
+    fn line(&self) -> String {
+        let left = self.until.map(|until| until.saturating_duration_since(Instant::now()));
+        let left = left.map_or_else(|| "-".to_owned(), |left| left.as_millis().to_string());
+        self.roots.iter().fold(left, |line, id| format!("{line} {id}")) + "\n"
+    }
+
+    fn parse(line: &str) -> Option<Self> {
+        let mut words = line.split(' ');
+        let left = words.next()?.parse().ok().map(Duration::from_millis);
+        let roots = words.map(tree::parse).collect::<Option<_>>()?;
+        Some(Self { roots, until: left.map(|left| Instant::now() + left) })
+    }
+}
+
+/// A handle to the watchdog process. Dropping the handle makes the watchdog kill the job, and waits until it has.
+pub(crate) struct Watchdog {
+    job: String,
+    /// `None` once the process has been reaped.
+    process: Option<Child>,
+    orders: Option<Orders>,
+}
+
+impl Watchdog {
+    /// Starts the watchdog for the job with the given id. Must be called before the job starts.
+    pub(crate) fn start(job: &str) -> io::Result<Self> {
+        Ok(Self { job: job.to_owned(), process: Some(spawn(job)?), orders: None })
+    }
+
+    pub(crate) fn id(&self) -> Option<Pid> {
+        self.process.as_ref().map(id_of)
+    }
+
+    /// Sends `orders` if they have changed. A watchdog that has died is replaced.
+    pub(crate) fn order(&mut self, orders: Orders) {
+        if self.orders.as_ref() == Some(&orders) {
+            return;
+        }
+        if let Err(error) = self.send(&orders).or_else(|_| self.replace(&orders)) {
+            complain!("dlock: no watchdog will kill the command if dlock dies: {error}");
+        }
+        self.orders = Some(orders);
+    }
+
+    fn send(&mut self, orders: &Orders) -> io::Result<()> {
+        let pipe = self.process.as_mut().and_then(|process| process.stdin.as_mut());
+        pipe.ok_or(io::ErrorKind::BrokenPipe)?.write_all(orders.line().as_bytes())
+    }
+
+    fn replace(&mut self, orders: &Orders) -> io::Result<()> {
+        self.dismiss();
+        self.process = Some(spawn(&self.job)?);
+        self.send(orders)
+    }
+
+    /// Records that the child `id` has been reaped. If that child was the watchdog, the next `order` call restarts it.
+    pub(crate) fn reaped(&mut self, id: Pid) {
+        if self.id() == Some(id) {
+            (self.process, self.orders) = (None, None);
+        }
+    }
+
+    /// Stops the watchdog without killing the job.
+    pub(crate) fn dismiss(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            // These calls fail only if the process has already exited.
+            let _ = process.kill();
+            let _ = process.wait();
+        }
+    }
+}
+
+impl Drop for Watchdog {
+    fn drop(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            // `wait` closes the pipe first.
+            let _ = process.wait();
+        }
+    }
+}
+
+fn spawn(job: &str) -> io::Result<Child> {
+    // Keep `dlock` out of the process name and command line, so that `pkill -9 dlock` does not kill the watchdog too.
+    let mut command = Command::new(this_program()?);
+    command.arg0("lock-watchdog").args(["watchdog", job]);
+    // Signals from the terminal are meant for `dlock` and the command.
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).process_group(0).spawn()
+}
+
+pub(crate) fn id_of(child: &Child) -> Pid {
+    Pid::from_raw(child.id().cast_signed())
+}
+
+/// Returns a path to the running executable that remains valid even if the file has been replaced on disk.
+pub(crate) fn this_program() -> io::Result<PathBuf> {
+    match std::fs::exists("/proc/self/exe") {
+        Ok(true) => Ok("/proc/self/exe".into()),
+        Ok(false) | Err(_) => std::env::current_exe(),
+    }
+}
+
+/// Runs `dlock watchdog`, an internal subcommand that `dlock lock` starts.
+pub(crate) fn run(job: Option<&str>) -> anyhow::Result<()> {
+    // Ignore termination signals. A service manager signals every process of a service, but the watchdog must outlive
+    // `dlock`.
+    let _deaf = Signals::catch()?;
+    let (sender, orders) = channel();
+    std::thread::spawn(move || {
+        let lines = io::stdin().lock().lines().map_while(Result::ok);
+        lines.map_while(|line| Orders::parse(&line)).try_for_each(|orders| sender.send(orders))
+    });
+    let Some((roots, why)) = wait(&orders) else { return Ok(()) };
+    let mut killed = BTreeSet::from_iter(tree::kill_all(&roots));
+    if let Some(variable) = job.map(|job| format!("{JOB_VARIABLE}={job}")) {
+        loop {
+            let mut left = tree::with_variable(&variable);
+            left.retain(|id| !killed.contains(id));
+            if left.is_empty() {
+                break;
+            }
+            killed.extend(tree::kill_all(&left));
+        }
+    }
+    if why == RecvTimeoutError::Disconnected {
+        // If `dlock` was only stopped, it reports the lost lock itself when it resumes.
+        complain!("dlock: the lock holder died, so its command was killed");
+    }
+    Ok(())
+}
+
+/// Waits until the job must be killed, and returns its root processes and the reason. Returns `None` if `dlock` exited
+/// before starting a job.
+fn wait(orders: &Receiver<Orders>) -> Option<(Vec<Pid>, RecvTimeoutError)> {
+    let mut last = orders.recv().ok()?;
+    loop {
+        let next = match last.until {
+            Some(until) => orders.recv_timeout(until.saturating_duration_since(Instant::now())),
+            None => orders.recv().map_err(RecvTimeoutError::from),
+        };
+        match next {
+            Ok(next) => last = next,
+            Err(why) => return Some((last.roots, why)),
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! The `backup` command.
+
+mod format;
+pub(crate) mod restore;
+
+use std::io::{BufWriter, Write};
+use std::path::PathBuf;
+
+use anyhow::Context;
+use cluster::cli::{ClusterArgs, say};
+use platform::fs::{self, File};
+use quorum::{Call, Key, Keyspace, Read, Store, StoreError};
+
+use self::format::Writer;
+use crate::program::client_commands::{store_of_all_nodes, values};
+use crate::program::in_flight::InFlight;
+use crate::program::keyspace::KeyspaceArg;
+use crate::program::window;
+
+/// The maximum number of keys in flight.
+const TOGETHER: usize = 256;
+/// The maximum number of attempts per request.
+const TRIES: usize = 5;
+
+/// Back up all keys to a file while the store is running.
+///
+/// The backup is not a point-in-time snapshot: each key is read at the store's R at some moment during the backup. The
+/// file consists of Redis commands, so `redis-cli --pipe` can also load it.
+#[derive(clap::Args)]
+#[command(mut_arg("keyspace", |arg| arg.help("Back up only this keyspace instead of all keyspaces")))]
+pub(crate) struct Backup {
+    #[command(flatten)]
+    cluster: ClusterArgs,
+    #[command(flatten)]
+    only: KeyspaceArg,
+    /// The file to create. It must not exist yet
+    file: PathBuf,
+}
+
+impl Backup {
+    pub(crate) fn run(&self) -> anyhow::Result<()> {
+        let (store, path) = (store_of_all_nodes(&self.cluster)?, &self.file);
+        let count = fs::create_atomically(path, "backup", |file| self.write(&store, file))
+            .with_context(|| format!("{} was not written", path.display()))?;
+        Ok(say!("{count} keys")?)
+    }
+
+    /// Writes the backup to `file`. Returns the number of keys.
+    fn write(&self, store: &Store, file: &mut File) -> anyhow::Result<u64> {
+        let mut writer = Writer::new(BufWriter::new(file));
+        let window = window::of_store(store).min(TOGETHER);
+        for (index, &keyspace) in Keyspace::ALL.iter().enumerate() {
+            if self.only.named().is_none_or(|only| only == keyspace) {
+                writer.select(index)?;
+                write_keyspace(store, keyspace, window, &mut writer)?;
+            }
+        }
+        Ok(writer.finish()?)
+    }
+}
+
+/// Writes all keys of `keyspace` to the backup, with up to `window` reads in flight.
+fn write_keyspace(
+    store: &Store,
+    keyspace: Keyspace,
+    window: usize,
+    writer: &mut Writer<impl Write>,
+) -> anyhow::Result<()> {
+    let prefix = keyspace.key("");
+    let mut after = None;
+    // The size of a value is unknown until it is read, so only the window limits the bytes in flight.
+    let mut asked = InFlight::new(window, usize::MAX);
+    let mut take = |(key, call): (Key, Call<Read>)| -> anyhow::Result<()> {
+        let read = again(call, || store.get(key.clone()));
+        let read = read.with_context(|| format!("cannot read {key}"))?;
+        let values = values(&key, read.value)?;
+        if !values.is_empty() {
+            writer.key(&key, &values)?;
+        }
+        Ok(())
+    };
+    loop {
+        let page = again(store.keys(prefix.clone(), after.clone()), || {
+            store.keys(prefix.clone(), after.clone())
+        })?;
+        for key in page.keys {
+            asked.pop_if_full().map_or(Ok(()), &mut take)?;
+            asked.push((key.clone(), store.get(key)), 0);
+        }
+        after = page.next;
+        if after.is_none() {
+            return asked.into_requests().try_for_each(&mut take);
+        }
+    }
+}
+
+/// Waits for `call`. If the call fails, retries with `ask`, for up to `TRIES` attempts in total.
+fn again<T>(call: Call<T>, ask: impl Fn() -> Call<T>) -> Result<T, StoreError> {
+    let mut outcome = call.wait();
+    for _ in 1..TRIES {
+        if outcome.is_ok() {
+            break;
+        }
+        outcome = ask().wait();
+    }
+    outcome
+}

@@ -1,0 +1,147 @@
+//! The `layout` command, which shows or changes the set of nodes that hold the data.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use cluster::NodeId;
+use cluster::cli::{ClusterArgs, complain, node, print, table};
+use quorum::{Answer, LayoutStatus, Request, Store, StoreError};
+
+use crate::program::client_commands::{self, Undecided};
+
+/// The interval between progress reports during a layout change.
+const TOLD_EVERY: Duration = Duration::from_secs(1);
+
+/// A list of nodes, each with an optional weight.
+type Holders = [(NodeId, Option<u32>)];
+
+/// Show which nodes hold the data, or move the data to other nodes while the store is running.
+///
+/// Add new machines with `run --join` or `members add` first. New nodes must start with empty data
+/// directories. The command exits when the data has moved. Interrupting the command does not stop the change. To abort
+/// a change, use `--abort`, or list the nodes that held the data before the change.
+#[derive(clap::Args)]
+pub(crate) struct Layout {
+    #[command(flatten)]
+    cluster: ClusterArgs,
+    /// Show how much data each node would hold, without changing anything
+    #[arg(long, requires = "holders")]
+    preview: bool,
+    /// Abort the change in progress, and keep the data where it was. The joining nodes may be down
+    #[arg(long, conflicts_with = "holders")]
+    abort: bool,
+    /// The complete list of nodes that should hold the data, such as `1,2,4`. An optional weight changes a node's
+    /// share: `1,2,4=150`. The initial weight is 100, and a node keeps its weight until a new weight is given
+    #[arg(value_name = "ID[=WEIGHT],…", value_delimiter = ',', value_parser = holder)]
+    holders: Vec<(NodeId, Option<u32>)>,
+}
+
+/// Parses a node id with an optional weight, in the form `ID[=WEIGHT]`.
+fn holder(text: &str) -> Result<(NodeId, Option<u32>), String> {
+    let Some((id, weight)) = text.split_once('=') else { return Ok((node(text)?, None)) };
+    let max = quorum::Layout::WEIGHT_MAX;
+    let parsed = weight.trim().parse().ok().filter(|weight| (1..=max).contains(weight));
+    let weight = parsed.ok_or_else(|| format!("invalid weight {weight:?}, expected 1 to {max}"))?;
+    Ok((node(id)?, Some(weight)))
+}
+
+impl Layout {
+    pub(crate) fn run(&self) -> anyhow::Result<()> {
+        let store = client_commands::store(&self.cluster)?;
+        if self.abort {
+            return abort(&store);
+        }
+        match self.holders[..] {
+            [] => show(&store.layout().wait()?),
+            _ if self.preview => show(&accepted(request(&store, &self.holders, true)?)?),
+            _ => change(&store, &self.holders),
+        }
+    }
+}
+
+fn request(store: &Store, holders: &Holders, is_preview: bool) -> Result<LayoutStatus, StoreError> {
+    let change = Some(holders.iter().map(|&(node, _)| node).collect());
+    let weights = holders.iter().filter_map(|&(node, it)| Some((node, it?))).collect();
+    match store.call(Request::Layout { change, weights, is_preview }).wait()? {
+        Answer::Layout(status) | Answer::LayoutRefused(status) => Ok(status),
+        _ => Err(StoreError::Mismatch),
+    }
+}
+
+/// Returns whether `holders` hold the data, or will when the change in progress completes.
+fn leads_to(status: &LayoutStatus, holders: &Holders) -> bool {
+    let future = || status.nodes.iter().filter(|it| it.will_hold.is_none_or(|share| share > 0.0));
+    let is_among = |&(node, weight): &(NodeId, Option<u32>)| {
+        future().any(|it| it.node == node && weight.is_none_or(|weight| weight == it.weight))
+    };
+    future().count() == holders.len() && holders.iter().all(is_among)
+}
+
+/// Aborts the change in progress by requesting the current layout.
+fn abort(store: &Store) -> anyhow::Result<()> {
+    let status = store.layout().wait()?;
+    anyhow::ensure!(status.is_changing, "no change is in progress");
+    let current = status.nodes.iter().filter(|holder| holder.holds > 0.0);
+    let holders: Vec<_> = current.map(|holder| (holder.node, None)).collect();
+    match request(store, &holders, false) {
+        Ok(LayoutStatus { refused: Some(why), .. }) => anyhow::bail!("not aborted: {why}"),
+        Ok(after) if after.number > status.number => show(&after),
+        Ok(_) => anyhow::bail!("not aborted: the node does not know of the change yet; try again"),
+        Err(error) if error.is_without_effect() => Err(error.into()),
+        Err(error) => Err(error).context(Undecided),
+    }
+}
+
+/// Moves the data to `holders`, and waits until the change is complete.
+fn change(store: &Store, holders: &Holders) -> anyhow::Result<()> {
+    let (mut status, unknown) = match request(store, holders, false) {
+        // An earlier command has already started the same change.
+        Ok(status) if status.is_changing && leads_to(&status, holders) => (status, None),
+        Ok(status) => (accepted(status)?, None),
+        // The request may have started a change that takes longer than the timeout.
+        Err(error) if !error.is_without_effect() => match store.layout().wait() {
+            Ok(status) => (status, Some(error)),
+            Err(_) => return Err(error).context(Undecided),
+        },
+        Err(error) => return Err(error.into()),
+    };
+    let has_begun = status.is_changing && leads_to(&status, holders);
+    while status.is_changing && leads_to(&status, holders) {
+        let waits_for: Vec<_> = status.waits_for.iter().map(ToString::to_string).collect();
+        complain!("data is moving to {}", waits_for.join(", "));
+        platform::thread::sleep(TOLD_EVERY);
+        status = store.layout().wait().context(Undecided)?;
+    }
+    show(&status)?;
+    match unknown {
+        _ if !status.is_changing && leads_to(&status, holders) => Ok(()),
+        Some(error) if !has_begun => Err(error).context(Undecided),
+        Some(_) | None => anyhow::bail!("the change was aborted"),
+    }
+}
+
+fn accepted(status: LayoutStatus) -> anyhow::Result<LayoutStatus> {
+    match status.refused {
+        Some(why) => anyhow::bail!("nothing was changed: {why}"),
+        None => Ok(status),
+    }
+}
+
+fn show(status: &LayoutStatus) -> anyhow::Result<()> {
+    let percent = |part: f64| format!("{:.0} %", 100.0 * part);
+    let rows = status.nodes.iter().map(|holder| {
+        let will_hold = holder.will_hold.map(percent).unwrap_or_default();
+        let fetches = holder.will_hold.map(|_| percent(holder.fetches)).unwrap_or_default();
+        [
+            holder.node.to_string(),
+            holder.weight.to_string(),
+            percent(holder.holds),
+            will_hold,
+            fetches,
+        ]
+    });
+    let rows: Vec<_> = rows.collect();
+    let has_next = status.nodes.iter().any(|holder| holder.will_hold.is_some());
+    let [will_hold, fetches] = if has_next { ["will hold", "fetches"] } else { ["", ""] };
+    Ok(print(table(["node", "weight", "holds of all keys", will_hold, fetches], &rows))?)
+}

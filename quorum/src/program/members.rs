@@ -1,0 +1,63 @@
+//! The `members` command, which changes the nodes that a layout can use.
+
+use anyhow::Context;
+use cluster::NodeId;
+use cluster::call::Caller;
+use cluster::cli::{ClusterArgs, MemberCommand, MembersArgs, complain};
+use quorum::{Answer, LayoutStatus, Replica, Request, StoreError};
+
+use crate::program::client_commands;
+
+pub(crate) fn run(args: &MembersArgs) -> anyhow::Result<()> {
+    let cluster = &args.cluster;
+    let add = |node: NodeId| {
+        let has_address =
+            matches!(&args.command, MemberCommand::Add { node } if node.address.is_some());
+        let is_listed =
+            has_address || client_commands::store_of_all_nodes(cluster)?.members().contains(&node);
+        anyhow::ensure!(is_listed, "{node} needs an address, as in {}=HOST:PORT", node.get());
+        complain!("run `quorum layout` to move data to {node}");
+        Ok(())
+    };
+    args.run::<Replica, _>(add, |node| check_unused(cluster, node))
+}
+
+/// Checks that no layout gives data to `node`.
+fn check_unused(cluster: &ClusterArgs, node: NodeId) -> anyhow::Result<()> {
+    let layouts = layouts_of_majority(cluster, node)?;
+    let number = layouts.iter().map(|layout| layout.number).max();
+    for layout in layouts.iter().filter(|layout| Some(layout.number) == number) {
+        anyhow::ensure!(!layout.is_changing, "a layout change is in progress; nothing was done");
+        anyhow::ensure!(
+            !layout.nodes.iter().any(|holder| holder.node == node && holder.holds > 0.0),
+            "{node} holds data: run `quorum layout` without it first; nothing was done"
+        );
+    }
+    Ok(())
+}
+
+/// Returns the layouts of at least a majority of the nodes other than `except`. A single node may have missed a change.
+fn layouts_of_majority(cluster: &ClusterArgs, except: NodeId) -> anyhow::Result<Vec<LayoutStatus>> {
+    let remote = cluster.connect::<Replica>()?;
+    let others = remote.nodes(cluster.timeout).into_iter().filter(|(id, _)| *id != except);
+    let (caller, request) = (Caller::over(remote), Request::layout(None));
+    let calls =
+        Vec::from_iter(others.map(|(id, _)| caller.call(id, request.clone(), cluster.timeout)));
+    let (mut layouts, mut errors) = (Vec::new(), Vec::new());
+    for call in calls {
+        let reply = call
+            .wait()
+            .map_err(StoreError::NoAnswer)
+            .and_then(|it| it.map_err(StoreError::Refused));
+        match reply.map(|reply| Answer::decode(&request, reply)) {
+            Ok(Some(Answer::Layout(layout))) => layouts.push(layout),
+            Ok(_) => errors.push(StoreError::Mismatch),
+            Err(error) => errors.push(error),
+        }
+    }
+    if layouts.len() > errors.len() {
+        return Ok(layouts);
+    }
+    let error = errors.pop().with_context(|| format!("{except} is the last node"))?;
+    Err(error).context("no majority of the nodes reports the layout")
+}

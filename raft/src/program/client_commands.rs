@@ -1,0 +1,205 @@
+//! The subcommands that send requests to a running cluster.
+
+use anyhow::Context;
+use cluster::cli::{ClusterArgs, Exit, Named, NewMember, Unhealthy, node, print, say, table};
+use cluster::net::{Address, RosterChange};
+use cluster::{NodeId, Role};
+use raft::{Call, CallError, Change, Handle, Kind, Raft};
+
+use crate::program::map::Map;
+
+pub(crate) fn exit(error: &anyhow::Error) -> Exit {
+    match error.downcast_ref() {
+        Some(CallError::Unavailable { obstacles, .. }) => Exit::of_obstacles(obstacles),
+        Some(CallError::Overloaded) => Exit::Unavailable,
+        Some(CallError::Unknown { .. }) => Exit::Unknown,
+        Some(CallError::TooLarge { .. }) => Exit::Usage,
+        Some(_) => Exit::No,
+        None => Exit::of(error.as_ref()),
+    }
+}
+
+fn handle(whom: &ClusterArgs) -> anyhow::Result<Handle<Map>> {
+    Ok(Handle::over(whom.connect()?).with_timeout(whom.timeout))
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Status {
+    #[command(flatten)]
+    whom: ClusterArgs,
+}
+
+impl Status {
+    pub(crate) fn run(&self) -> anyhow::Result<()> {
+        let remote = self.whom.connect()?;
+        let nodes = remote.nodes(self.whom.timeout);
+        let handle = Handle::<Map>::over(remote).with_timeout(self.whom.timeout);
+        // Query all nodes concurrently, so that an unresponsive node does not delay the others.
+        let asked = nodes.into_iter().map(|(id, at)| (id, at, handle.status(id)));
+        let asked: Vec<_> = asked.collect();
+        let mut health = Vec::new();
+        let row = |(id, at, call): (NodeId, Address, Call<raft::Status>)| {
+            let mut row: [String; 7] = Default::default();
+            row[0] = id.to_string();
+            row[1] = at.to_string();
+            let status = call.wait().map_err(anyhow::Error::from);
+            health.push(status.as_ref().map(|it| it.role == Role::Leader).map_err(exit));
+            match status {
+                Ok(status) => {
+                    row[2] = format!("{:?}", status.role).to_lowercase();
+                    row[3] = status.term.to_string();
+                    row[4] = status.commit.to_string();
+                    row[5] = status.applied.to_string();
+                    row[6] = format!("{:?}", status.recognition).to_lowercase();
+                    if status.kind == Kind::Witness {
+                        row[6].push_str(", witness");
+                    }
+                }
+                Err(error) => row[2] = error.to_string(),
+            }
+            row
+        };
+        let rows: Vec<_> = asked.into_iter().map(row).collect();
+        let head = ["node", "address", "role", "term", "commit", "applied", "known as"];
+        print(table(head, &rows))?;
+        Unhealthy::check(&health).context("no node leads")
+    }
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Transfer {
+    #[command(flatten)]
+    whom: ClusterArgs,
+    /// The new leader; by default, the most up-to-date follower
+    #[arg(long, value_name = "ID", value_parser = node)]
+    to: Option<NodeId>,
+}
+
+impl Transfer {
+    pub(crate) fn run(&self) -> anyhow::Result<()> {
+        let leader = handle(&self.whom)?.transfer(self.to).wait()?;
+        say!("{leader} leads")?;
+        Ok(())
+    }
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Members {
+    #[command(flatten)]
+    whom: ClusterArgs,
+    #[command(subcommand)]
+    wish: Wish,
+}
+
+#[derive(clap::Subcommand)]
+enum Wish {
+    /// Make a node a voter, whatever its current role, after it has caught up. Give the address of a new machine
+    Add {
+        #[arg(value_name = "ID[=HOST:PORT]")]
+        node: NewMember,
+    },
+    /// Add a node as a witness, which votes but stores no data, after it has caught up
+    AddWitness {
+        #[arg(value_name = "ID[=HOST:PORT]")]
+        node: NewMember,
+    },
+    /// Add a node as a learner, which receives the log but does not vote
+    AddLearner {
+        #[arg(value_name = "ID[=HOST:PORT]")]
+        node: NewMember,
+    },
+    /// Promote a learner to a voter
+    Promote {
+        #[arg(value_parser = node)]
+        node: NodeId,
+    },
+    /// Demote a voter to a learner
+    Demote {
+        #[arg(value_parser = node)]
+        node: NodeId,
+    },
+    /// Remove a node from the configuration, but keep it listed as a spare
+    Remove {
+        #[arg(value_parser = node)]
+        node: NodeId,
+    },
+    /// Remove a node and its address, so that nodes and clients stop connecting to it
+    Forget {
+        #[arg(value_parser = node)]
+        node: NodeId,
+    },
+    /// Change the address of a node
+    Move {
+        #[arg(value_name = "ID=HOST:PORT")]
+        node: Named,
+    },
+    /// Replace a voter with another node
+    Replace {
+        #[arg(value_parser = node)]
+        old: NodeId,
+        #[arg(value_name = "NEW[=HOST:PORT]")]
+        new: NewMember,
+    },
+    /// Let a voter that has lost its disk vote again with its new disk
+    Renew {
+        #[arg(value_parser = node)]
+        node: NodeId,
+    },
+    /// Make exactly these nodes the voters
+    Voters {
+        #[arg(required = true, value_delimiter = ',', value_parser = node)]
+        nodes: Vec<NodeId>,
+    },
+}
+
+impl Members {
+    pub(crate) fn run(&self) -> anyhow::Result<()> {
+        match &self.wish {
+            Wish::Add { node } => self.add(node, Change::AddVoter),
+            Wish::AddWitness { node } => self.add(node, Change::AddWitness),
+            Wish::AddLearner { node } => self.add(node, Change::AddLearner),
+            Wish::Replace { old, new } => self.add(new, |new| Change::Replace { old: *old, new }),
+            Wish::Promote { node } => self.change(Change::Promote(*node)),
+            Wish::Demote { node } => self.change(Change::Demote(*node)),
+            Wish::Remove { node } => self.change(Change::Remove(*node)),
+            Wish::Renew { node } => self.change(Change::Renew(*node)),
+            Wish::Voters { nodes } => self.change(Change::Voters(nodes.iter().copied().collect())),
+            Wish::Forget { node } => {
+                self.whom.forget::<Raft<Map>, _>(*node, |node| self.change(Change::Remove(node)))
+            }
+            Wish::Move { node } => {
+                let change = RosterChange::Move(node.id, node.address.clone());
+                Ok(self.whom.change_roster::<Raft<Map>>(&change)?)
+            }
+        }
+    }
+
+    fn add(&self, node: &NewMember, change: impl Fn(NodeId) -> Change) -> anyhow::Result<()> {
+        let id = node.list::<Raft<Map>>(&self.whom)?;
+        // The leader may not have received the address yet, or may still be connecting to the node.
+        let is_transient = |error: &anyhow::Error| {
+            node.address.is_some()
+                && matches!(
+                    error.downcast_ref(),
+                    Some(CallError::NoSuchMember | CallError::NotCaughtUp)
+                )
+        };
+        self.whom.retry(|| self.change(change(id)), is_transient)
+    }
+
+    fn change(&self, change: Change) -> anyhow::Result<()> {
+        let configuration = handle(&self.whom)?.change(change).wait()?;
+        say!("{configuration}")?;
+        Ok(())
+    }
+}
+
+/// Makes the joining node `here` a voter, or renews it if it replaces a lost voter.
+pub(crate) fn join(handle: &Handle<Map>, here: NodeId) -> Result<(), CallError> {
+    let disk = handle.status(here).wait()?.disk;
+    // Adding a voter again succeeds without effect while the leader has not seen its new disk.
+    if !handle.change(Change::AddVoter(here)).wait()?.votes_on(here, disk) {
+        handle.change(Change::Renew(here)).wait()?;
+    }
+    Ok(())
+}

@@ -1,0 +1,104 @@
+//! The main loop of a process that runs scripts.
+
+use std::cell::RefCell;
+use std::io;
+use std::os::fd::AsFd;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use anyhow::anyhow;
+use postcard::ser_flavors::Size;
+
+use super::protocol::{Channel, Job, Order, Report, Returned};
+use super::sandbox::{Prelude, Sandbox};
+use super::view::View;
+use crate::program::frontend::ENTRY;
+
+/// The size of the native stack. A script that overflows it aborts this process.
+const STACK: usize = 8 << 20;
+/// The time after which a batch starts no more scripts. It is well below the time limit of a batch.
+const TIME_SLICE: Duration = Duration::from_millis(100);
+
+/// Runs the scripts that arrive on standard output, which is a socket, until standard input is closed.
+pub(crate) fn serve() -> anyhow::Result<()> {
+    // A stack overflow must not write a core file. If the limit cannot be set, scripts still work.
+    let _ = rlimit::Resource::CORE.set(0, 0);
+    let channel = Channel::new(io::stdout().as_fd().try_clone_to_owned()?.into());
+    std::thread::Builder::new().stack_size(STACK).spawn(move || {
+        // The node notices the exit, and reports it to the client.
+        let _ = std::panic::catch_unwind(|| run_scripts(channel));
+        std::process::exit(1);
+    })?;
+    io::copy(&mut io::stdin(), &mut io::sink())?;
+    Ok(())
+}
+
+fn run_scripts(channel: Channel) -> anyhow::Result<()> {
+    let broken = |error: mlua::Error| anyhow!("{error}");
+    let view = Rc::new(RefCell::new(View::new(channel)));
+    let prelude = Prelude::compile().map_err(broken)?;
+    let sandbox = Sandbox::new(&prelude, &view).map_err(broken)?;
+    let mut interpreter = Interpreter { prelude, view: Rc::clone(&view), sandbox };
+    loop {
+        let order = view.borrow_mut().channel.receive()?;
+        let report = match order {
+            Order::Compile(source) => {
+                let result = interpreter.sandbox.compile(&source).map(|_| Returned::Nil);
+                interpreter.clean_up().map_err(broken)?;
+                Report::Done(vec![result], Vec::new())
+            }
+            Order::Run(settings, jobs, loaded) => {
+                view.borrow_mut().begin_batch(settings, loaded);
+                interpreter.run(&jobs, settings.value_max).map_err(broken)?
+            }
+            Order::Resume(_) => return Err(anyhow!("no script is running")),
+        };
+        view.borrow_mut().channel.send(&report)?;
+        view.borrow_mut().end_batch();
+    }
+}
+
+struct Interpreter {
+    prelude: Prelude,
+    view: Rc<RefCell<View>>,
+    sandbox: Sandbox,
+}
+
+impl Interpreter {
+    /// Runs `jobs` in order, until they have used up the time slice or have produced enough data for a log entry.
+    fn run(&mut self, jobs: &[Job], value_max: u32) -> mlua::Result<Report> {
+        let begun = Instant::now();
+        let (mut results, mut writes, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for job in jobs {
+            let mut has_discarded_writes = false;
+            let result = self.sandbox.compile(&job.source).map(|script| {
+                self.view.borrow_mut().begin_script(script.is_read_only);
+                let returned = self.sandbox.run(&script, job, value_max);
+                let (written, size) = self.view.borrow_mut().end_script();
+                bytes += size;
+                match returned {
+                    Ok(_) => writes.extend(written),
+                    Err(_) => has_discarded_writes = !written.is_empty(),
+                }
+                returned.unwrap_or_else(Returned::Error)
+            });
+            self.clean_up()?;
+            bytes += postcard::serialize_with_flavor(&result, Size::default()).unwrap_or(ENTRY);
+            results.push(result);
+            // Discarded writes stay in the view, where no other script may see them.
+            if has_discarded_writes || bytes >= ENTRY || begun.elapsed() >= TIME_SLICE {
+                break;
+            }
+        }
+        Ok(Report::Done(results, writes))
+    }
+
+    /// Replaces the Lua state if the next script could observe the previous one. A new state costs as much as many
+    /// short scripts.
+    fn clean_up(&mut self) -> mlua::Result<()> {
+        if !self.sandbox.is_reusable() {
+            self.sandbox = Sandbox::new(&self.prelude, &self.view)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,106 @@
+//! Orders the batches of one node's threads, and merges batches that wait for the same keys.
+
+use std::collections::HashSet;
+use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
+use std::time::Instant;
+
+use bytes::Bytes;
+use resp::{Answer, Reply};
+
+use super::protocol::Job;
+use crate::program::frontend::{TIMEOUT, chance};
+use crate::program::map::reservations::{Reservations, Ticket};
+
+/// The batches in progress. Batches that declare a common key take turns instead of conflicting with each other.
+#[derive(Default)]
+pub(super) struct Queue {
+    claims: Reservations,
+    waiting: Mutex<Vec<Waiting>>,
+}
+
+/// A batch that another thread may execute on behalf of its owner.
+struct Waiting {
+    ticket: Ticket,
+    since: Instant,
+    jobs: Vec<Job>,
+    /// Receives the answers to the prefix of `jobs` that was executed, which may be empty.
+    answers: mpsc::Sender<Vec<Answer>>,
+}
+
+/// A batch's position in the queue, which it leaves on drop.
+pub(super) struct Turn<'a> {
+    queue: &'a Queue,
+    ticket: Ticket,
+    since: Instant,
+    jobs: &'a [Job],
+    adopted: Vec<Waiting>,
+}
+
+impl Queue {
+    /// Adds a batch whose clients have been waiting since the instant `since`.
+    pub(super) fn join<'a>(&'a self, jobs: &'a [Job], since: Instant) -> Turn<'a> {
+        let ticket = Ticket(chance());
+        self.claims.reserve(ticket, claimed(jobs));
+        Turn { queue: self, ticket, since, jobs, adopted: Vec::new() }
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, Vec<Waiting>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Turn<'_> {
+    /// Waits for the earlier batches. Returns the answers if one of them has executed a non-empty prefix of this batch.
+    pub(super) fn wait(&self) -> Option<Vec<Answer>> {
+        let Self { queue, ticket, since, jobs, .. } = *self;
+        let (answers, answered) = mpsc::channel();
+        queue.waiting().push(Waiting { ticket, since, jobs: jobs.to_vec(), answers });
+        queue.claims.wait(Some(ticket), claimed(jobs), since + TIMEOUT);
+        if queue.waiting().extract_if(.., |it| it.ticket == ticket).count() > 0 {
+            return None;
+        }
+        let unknown = || Reply::Error("UNKNOWN the thread that ran the script panicked".to_owned());
+        let answers = answered.recv().unwrap_or_else(|_| vec![unknown().into(); jobs.len()]);
+        Some(answers).filter(|answers| !answers.is_empty())
+    }
+
+    /// Takes over the batches that wait for this batch, and returns their scripts. Older batches are left alone,
+    /// because they time out before this batch does.
+    pub(super) fn adopt(&mut self) -> Vec<Job> {
+        let keys: HashSet<_> = claimed(self.jobs).collect();
+        let follows = |it: &mut Waiting| {
+            it.since >= self.since && claimed(&it.jobs).any(|key| keys.contains(key))
+        };
+        let adopted: Vec<_> = self.queue.waiting().extract_if(.., follows).collect();
+        let jobs = adopted.iter().flat_map(|it| it.jobs.iter().cloned()).collect();
+        self.adopted.extend(adopted);
+        jobs
+    }
+
+    pub(super) fn has_adopted(&self) -> bool {
+        !self.adopted.is_empty()
+    }
+
+    /// Passes their share of `answers` to the adopted batches, and returns the share of this batch.
+    pub(super) fn finish(self, answers: Vec<Answer>) -> Vec<Answer> {
+        let mut answers = answers.into_iter();
+        let own = answers.by_ref().take(self.jobs.len()).collect();
+        for batch in &self.adopted {
+            // The owner waits for these answers, unless it has panicked.
+            let _ = batch.answers.send(answers.by_ref().take(batch.jobs.len()).collect());
+        }
+        own
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.queue.claims.release(self.ticket);
+    }
+}
+
+/// Returns the declared keys. Calls of a script that declares no keys often access the same keys, so its source stands
+/// in for them.
+fn claimed(jobs: &[Job]) -> impl Iterator<Item = &Bytes> {
+    jobs.iter().flat_map(|job| job.keys.iter().chain(job.keys.is_empty().then_some(&job.source)))
+}

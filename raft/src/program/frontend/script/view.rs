@@ -1,0 +1,168 @@
+//! The map as a running script sees it: the keys that its batch has read, with the writes so far applied.
+
+use std::collections::HashSet;
+
+use bytes::Bytes;
+use raft::{LogIndex, StateMachine};
+use resp::{Command, Reply, integer};
+
+use super::protocol::{Channel, Loaded, Order, Report, Settings};
+use super::{DATA_MAX, too_much_data};
+use crate::program::frontend::ENTRY_MAX;
+use crate::program::frontend::step::Step;
+use crate::program::map::pair::Pair;
+use crate::program::map::{Batch, Lifetime, Map, Millis, Outcome, When, Write};
+
+/// The commands that scripts may not call. Commands without a key are rejected separately.
+const NOT_ALLOWED: &[&str] = &[
+    "AUTH", "CLIENT", "COMMAND", "CONFIG", "DISCARD", "EVAL", "EVALSHA", "EXEC", "HELLO", "INFO",
+    "KEYS", "MULTI", "QUIT", "RESET", "ROLE", "SCAN", "SCRIPT", "UNWATCH", "WATCH",
+];
+
+pub(super) struct View {
+    /// The connection to the node, which reads the keys.
+    pub(super) channel: Channel,
+    /// Empty between batches. The map is reused because creating it takes longer than running a short script.
+    map: Map,
+    /// The keys that were read, whether they exist or not.
+    known: HashSet<Bytes>,
+    /// The writes of the running script.
+    writes: Vec<Write>,
+    /// The size of `writes` in the log, in bytes.
+    written: usize,
+    /// The number of zero bytes that `SETRANGE` has added as padding.
+    grown: usize,
+    settings: Settings,
+    is_read_only: bool,
+}
+
+impl View {
+    pub(super) fn new(channel: Channel) -> Self {
+        let (map, known, writes) = Default::default();
+        let (written, grown, settings, is_read_only) = Default::default();
+        Self { channel, map, known, writes, written, grown, settings, is_read_only }
+    }
+
+    pub(super) fn begin_batch(&mut self, settings: Settings, loaded: Vec<Loaded>) {
+        if settings.now < self.settings.now {
+            self.map = Map::default();
+        }
+        self.settings = settings;
+        self.insert(loaded);
+    }
+
+    /// Removes all keys from the view.
+    pub(super) fn end_batch(&mut self) {
+        let keys = std::mem::take(&mut self.known).into_iter().collect();
+        self.apply(Write::Remove(keys));
+    }
+
+    pub(super) fn begin_script(&mut self, is_read_only: bool) {
+        (self.written, self.grown, self.is_read_only) = (0, 0, is_read_only);
+    }
+
+    /// Returns the script's writes, which stay applied to the view, and their size in bytes including padding.
+    pub(super) fn end_script(&mut self) -> (Vec<Write>, usize) {
+        (std::mem::take(&mut self.writes), self.written + self.grown)
+    }
+
+    /// Executes a command on behalf of the script.
+    pub(super) fn call(&mut self, words: &[Vec<u8>]) -> Result<Reply, Reply> {
+        let not_allowed = || Reply::err("This Redis command is not allowed from script");
+        let wrong = || Reply::err("Wrong number of args calling Redis command from script");
+        let Some((name, args)) = words.split_first() else {
+            return Err(Reply::err("Please specify at least one argument for this redis lib call"));
+        };
+        let Settings { now, value_max, is_upgraded } = self.settings;
+        let text = |number: Millis| Reply::Bytes(number.to_string().into_bytes());
+        match (&*String::from_utf8_lossy(name).to_ascii_uppercase(), args) {
+            ("PING", []) => return Ok(Reply::Word("PONG")),
+            ("PING" | "ECHO", [text]) => return Ok(Reply::Bytes(text.clone())),
+            ("TIME", []) => {
+                return Ok(Reply::Array(vec![text(now / 1000), text(now % 1000 * 1000)]));
+            }
+            ("SELECT", [index]) if integer(index) == Some(0) => return Ok(Reply::Ok),
+            ("SELECT", [_]) => return Err(Reply::err("DB index is out of range")),
+            ("PING" | "ECHO" | "TIME" | "SELECT", _) => return Err(wrong()),
+            (name, _) if NOT_ALLOWED.contains(&name) => return Err(not_allowed()),
+            _ => {}
+        }
+        let command =
+            Command::parse(words, resp::OPTIONAL_COMMANDS).map_err(|refused| match &refused {
+                Reply::Error(why) if why.starts_with("ERR unknown command") => {
+                    Reply::err("Unknown Redis command called from script")
+                }
+                Reply::Error(why) if why.starts_with("ERR wrong number of arguments") => wrong(),
+                _ => refused,
+            })?;
+        if self.is_read_only && !command.reads() {
+            return Err(Reply::err("Write commands are not allowed from read-only scripts."));
+        }
+        let (mut write, shape) = Step::of(command, value_max)?.into_write();
+        let keys = write.keys();
+        if keys.is_empty() {
+            return Err(not_allowed());
+        }
+        self.load(keys)?;
+        if !matches!(write, Write::Look(_)) {
+            self.count(&write)?;
+            if !is_upgraded {
+                write.downgrade();
+            }
+            self.writes.push(write.clone());
+        }
+        Ok(shape.told(self.apply(write)))
+    }
+
+    /// Counts `write` towards the script's size limits. Fails if it would exceed a limit.
+    fn count(&mut self, write: &Write) -> Result<(), Reply> {
+        let written = self.written + write.size();
+        if written > ENTRY_MAX {
+            return Err(Reply::err(format_args!(
+                "script writes too much, expected at most {ENTRY_MAX} bytes"
+            )));
+        }
+        if let Write::Splice { key, from: Some(from), max, .. } = write
+            && from <= max
+        {
+            let gap = (*from as usize).saturating_sub(self.map.length(key));
+            if self.grown + gap > DATA_MAX {
+                return Err(too_much_data());
+            }
+            self.grown += gap;
+        }
+        self.written = written;
+        Ok(())
+    }
+
+    /// Fetches from the node any of `keys` that have not been read yet.
+    fn load(&mut self, mut keys: Vec<Bytes>) -> Result<(), Reply> {
+        keys.retain(|key| !self.known.contains(key));
+        if !keys.is_empty() {
+            let order =
+                self.channel.send(&Report::Load(keys)).and_then(|()| self.channel.receive());
+            let Ok(Order::Resume(loaded)) = order else {
+                return Err(Reply::err("the node has stopped"));
+            };
+            self.insert(loaded);
+        }
+        Ok(())
+    }
+
+    fn insert(&mut self, loaded: Vec<Loaded>) {
+        for Loaded { key, value, until } in loaded {
+            if let Some(value) = value {
+                let lifetime = until.map_or(Lifetime::Forever, Lifetime::Until);
+                let (pair, when) = (Pair::new(&key, &value), When::Always);
+                self.apply(Write::Store { pair, when, lifetime, returns_old: false });
+            }
+            self.known.insert(key);
+        }
+    }
+
+    fn apply(&mut self, write: Write) -> Outcome {
+        self.map
+            .apply(LogIndex::new(1), &Batch { now: self.settings.now, writes: vec![write] })
+            .remove(0)
+    }
+}

@@ -1,0 +1,81 @@
+//! Manual recovery for a cluster that has permanently lost its majority or cannot start. See `raft::recovery`.
+
+use anyhow::{Context, bail};
+use cluster::cli::{RecoverArgs, say};
+use raft::recovery::{SkipError, Skipped, Survivor, skip};
+use raft::{Config, LogIndex};
+
+use crate::program::map::Map;
+
+#[derive(clap::Args)]
+pub(crate) struct Recover {
+    #[command(flatten)]
+    left: RecoverArgs,
+    /// Delete the write at this index from the log, even if it was acknowledged to a client. This is a last resort for
+    /// a command that no build can read: first try the build that wrote it. Repeat this on every node
+    #[arg(long, value_name = "INDEX", value_parser = index)]
+    skip: Option<u64>,
+}
+
+/// Parses a log index as a number, or as error messages print it: `i103`.
+fn index(text: &str) -> Result<u64, std::num::ParseIntError> {
+    text.strip_prefix(['i', 'I']).unwrap_or(text).parse()
+}
+
+/// The finding after `--skip` that the operator must compare between the nodes.
+const IN_SNAPSHOT: &str = "this node's snapshot includes the entry's effect: before you start any node, see \"A command \
+    that no node can read\" in the manual";
+const LAGS: &str = "this node only lags: start it unchanged, and never recover the cluster from it";
+
+pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<()> {
+    let (data, id, members) = left.node()?;
+    let open = || {
+        Survivor::open(data, id, members.clone(), &Config::new(Map::default())).with_context(|| {
+            let data = data.display();
+            format!("{data}: expected data from `raft run`; to recover your own program's data, call `raft::recovery` from it")
+        })
+    };
+    if let Some(index) = skipped.map(LogIndex::new) {
+        match skip::<Map>(data, index) {
+            Err(error @ SkipError::NoEntry { .. }) => {
+                let last = open()?.survey().last;
+                let reason = if last.index < index { LAGS } else { IN_SNAPSHOT };
+                bail!("{}: {error}, which ends at {last:?}; {reason}", data.display());
+            }
+            skipped => report(index, &skipped.with_context(|| data.display().to_string())?)?,
+        }
+    }
+    let survivor = open()?;
+    let survey = survivor.survey();
+    // Recover before printing anything, so that a failure to print cannot keep the cluster down.
+    let keep = left.go_on_with();
+    let gone_on = (!keep.is_empty()).then(|| survivor.go_on_with(keep));
+    say!("{} knows term {}", survey.node, survey.term)?;
+    say!("its log ends at {:?}", survey.last)?;
+    say!("known to be committed: {}", survey.committed)?;
+    say!("its configuration is {} ({})", survey.configuration, survey.configured_at)?;
+    if let Some(configuration) = gone_on.transpose()? {
+        say!("from now on with {configuration}")?;
+        say!("add the lost nodes later with `raft members add`")?;
+    } else if !survey.votes_here() {
+        say!(
+            "its disk has no vote in that configuration: omit it from --survivors unless its log is the most up to date"
+        )?;
+    }
+    Ok(())
+}
+
+fn report(index: LogIndex, skipped: &Skipped) -> anyhow::Result<()> {
+    say!(
+        "deleted the entry at {index}: if it was an acknowledged write, that write is lost, and later commands apply \
+         without it"
+    )?;
+    say!(
+        "the original journal is in {}: to undo this, restore it before any node starts",
+        skipped.backup.display()
+    )?;
+    if skipped.is_in_snapshot {
+        say!("{IN_SNAPSHOT}")?;
+    }
+    Ok(())
+}
