@@ -59,8 +59,8 @@ impl Default for Config {
             waiters_max: Limits::FIRST.waiters_max,
             holds_max: Limits::FIRST.holds_max,
             waiter_silence_max: Duration::from_secs(10),
-            snapshot_every: 10_000,
-            keep_behind: 1_000,
+            snapshot_every: platform::limit("snapshot_every", 10_000, 4..=100) as u64,
+            keep_behind: platform::limit("keep_behind", 1_000, 0..=20) as u64,
             planted: Planted::default(),
         }
     }

@@ -3,6 +3,7 @@
 
 mod backup;
 mod client_commands;
+mod entries;
 mod frontend;
 mod map;
 mod recover;
@@ -12,6 +13,8 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
 use cluster::cli::{Dev, EXIT_CODES, Logging, Manual, Trial, fail, print};
+
+pub use self::entries::Entries;
 
 /// A replicated map that serves Redis clients.
 #[derive(Parser)]

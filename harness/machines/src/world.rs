@@ -137,6 +137,11 @@ impl World {
         Machine { shared: Arc::clone(&self.0), index: self.0.lock().state.add_machine() }
     }
 
+    /// Returns the machine 10.0.0.0, which runs the controlling process.
+    pub fn first_machine(&self) -> Machine {
+        Machine { shared: Arc::clone(&self.0), index: 0 }
+    }
+
     /// Returns the virtual time since the start of the run.
     pub fn elapsed(&self) -> Duration {
         self.0.elapsed()

@@ -119,6 +119,7 @@ impl LocalReplica {
         max: usize,
     ) {
         let (mut keys, mut bytes, mut is_last) = (Vec::new(), 0, true);
+        let keys_max = platform::limit("page keys", PAGE_KEYS, 1..=50);
         let fits = |(key, _): &(Key, _)| key.as_str().starts_with(prefix.as_str());
         // Skip the keys that moved away in a layout change, because the local copies are stale.
         let has_lost = env.layouts.newest() > 1;
@@ -132,7 +133,7 @@ impl LocalReplica {
                 continue;
             }
             bytes += key.as_str().len();
-            if keys.len() >= max.min(PAGE_KEYS) || (bytes > PAGE_BYTES && !keys.is_empty()) {
+            if keys.len() >= max.min(keys_max) || (bytes > PAGE_BYTES && !keys.is_empty()) {
                 is_last = false;
                 break;
             }

@@ -110,7 +110,7 @@ impl PreparedLoop {
 
 fn run(mut poller: Poller, mut handler: Box<dyn Handler>, waker: &LoopWaker) {
     let mut events = Vec::new();
-    let mut room = vec![0; ROOM];
+    let mut room = vec![0; platform::limit("read buffer", ROOM, 64..=8 << 10)];
     let mut linger_until = None;
     let is_over = |end: &Instant| *end <= platform::now();
     while !waker.end.get().into_iter().chain(&linger_until).any(is_over) {

@@ -1,0 +1,64 @@
+//! Faults that strike while the operator works. Each fault ends by itself.
+
+use std::time::Duration;
+
+use cluster::Rng;
+use platform::thread::sleep;
+
+use crate::site::{HostId, SECOND, Site};
+
+/// Injects a few faults, one after another.
+pub(crate) fn strike(site: &Site, mut rng: Rng) {
+    for _ in 0..rng.within(1..=3) {
+        sleep(short_or_long(&mut rng));
+        let running = site.hosts(|host| host.process.is_some() && !host.is_lost);
+        if let Some(&host) = rng.pick(&running) {
+            strike_once(site, host, &running, &mut rng);
+        }
+    }
+}
+
+/// Returns a delay between a millisecond and two seconds, with every order of magnitude equally likely.
+pub(crate) fn short_or_long(rng: &mut Rng) -> Duration {
+    let max = Duration::from_millis(1 << rng.within(1..=11));
+    rng.span(max / 2..=max)
+}
+
+fn strike_once(site: &Site, host: HostId, running: &[HostId], rng: &mut Rng) {
+    let (machine, span) = (site.machine(host), rng.span(SECOND / 2..=5 * SECOND));
+    let Some(process) = site.host(host, |it| it.process.clone()) else { return };
+    let note = |what: &str| site.note(format_args!("# fault: db-{host} {what}"));
+    match rng.below(6) {
+        kind @ (0 | 1) => {
+            // Counting writes places the crash between two steps of whatever the node is doing.
+            process.kill_after_writes(Some(rng.below(40) as u32));
+            process.wait(span);
+            process.kill();
+            if kind == 1 && !site.host(host, |it| it.is_lost) {
+                machine.power_off();
+                machine.power_on();
+            }
+            note(if kind == 0 { "crashes" } else { "loses power" });
+        }
+        kind @ (2 | 3) => {
+            let others =
+                running.iter().filter(|&&other| other != host && (kind == 2 || rng.below(2) == 0));
+            let others = Vec::from_iter(others.copied());
+            others.iter().for_each(|&other| site.world.cut(&machine, &site.machine(other)));
+            note(&format!("cannot reach {others:?} for {span:.1?}"));
+            sleep(span);
+            site.world.heal();
+        }
+        4 => {
+            note(&format!("is paused for {span:.1?}"));
+            process.set_frozen(true);
+            sleep(span);
+            process.set_frozen(site.host(host, |it| it.is_lost));
+        }
+        _ => {
+            note(&format!("has a stalled disk for {span:.1?}"));
+            machine.stall_disk(span);
+            sleep(span);
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Compares the cluster with the one that the operator wants, using only commands and health routes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::clients;
+use crate::program::Program;
+use crate::site::{HostId, Id, Site, wait};
+
+/// Runs a command that changes nothing through the node on `host`, and returns the rows of its table by node.
+fn table(site: &Site, host: HostId, command: &str) -> BTreeMap<Id, String> {
+    let output =
+        wait(&site.spawn_client(&format!("{command} --timeout 1s"), &site.address(host))).output;
+    let row = |line: &str| {
+        let (node, rest) = line.split_once(' ')?;
+        Some((node.strip_prefix('n')?.parse().ok()?, rest.trim().to_owned()))
+    };
+    output.lines().filter_map(row).collect()
+}
+
+/// Returns the nodes and the addresses that the node on `host` lists. The result is empty if that node is down.
+pub(crate) fn roster(site: &Site, host: HostId) -> BTreeMap<Id, String> {
+    let address = |row: String| row.split(' ').next().unwrap_or_default().to_owned();
+    table(site, host, "status").into_iter().map(|(id, row)| (id, address(row))).collect()
+}
+
+pub(crate) fn wanted_roster(site: &Site) -> BTreeMap<Id, String> {
+    site.members().into_iter().map(|(id, host)| (id, site.address(host))).collect()
+}
+
+/// Returns the number of nodes that vote or hold data, according to the node `id` on `host`.
+fn active_count(site: &Site, id: Id, host: HostId) -> Option<usize> {
+    match site.program {
+        Program::Raft | Program::Dlock => site.metric(host, "cluster_voters").map(|it| it as usize),
+        Program::Bully => Some(table(site, host, "voters").get(&id)?.split(", ").count()),
+        Program::Quorum => {
+            let holds = |row: &&String| row.split_whitespace().nth(1) != Some("0");
+            let count = table(site, host, "layout").values().filter(holds).count();
+            (site.metric(host, "cluster_layout_changes")? == 0).then_some(count)
+        }
+    }
+}
+
+/// Returns the first difference from the wanted cluster.
+pub(crate) fn check(site: &Arc<Site>) -> Result<(), String> {
+    let (members, wanted) = (site.members(), wanted_roster(site));
+    // A node that leads only for a candidate knows no leader in between.
+    for &host in members.values().filter(|_| !site.options.contains("--candidates")) {
+        if !site.is_ready(host) {
+            return Err(format!("the node on db-{host} is not ready"));
+        }
+    }
+    for (&id, &host) in &members {
+        let listed = roster(site, host);
+        if listed != wanted {
+            return Err(format!("n{id} lists {listed:?}"));
+        }
+        let active = active_count(site, id, host);
+        if active != Some(members.len()) {
+            return Err(format!(
+                "n{id} lists {} nodes, but counts {active:?} that vote or hold data",
+                members.len()
+            ));
+        }
+    }
+    clients::probe(site).map_err(|error| format!("a client cannot write: {error}"))
+}

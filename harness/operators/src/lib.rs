@@ -1,0 +1,29 @@
+//! Runs the four programs on simulated machines, under an operator who makes mistakes.
+//!
+//! ```text
+//!  seed ─▶ plan ─▶ procedures ─▶ operator ── command lines ─▶ ┌──────┐ ◀── faults
+//!                     ▲          (and mistakes)               │ site │
+//!                   repair ◀── exit codes, output, /ready ─── └──────┘ ◀── clients ─▶ ledger
+//! ```
+//! Every process runs the `main` function of its program, so the operator has only the commands that a real operator
+//! has. A run fails if the ledger finds a lost write or a repeated token, if a procedure fails without a mistake or a
+//! fault, if a refusal names no remedy, or if the documented repairs do not make the cluster healthy.
+
+mod clients;
+mod failure;
+mod faults;
+mod health;
+mod ledger;
+mod operator;
+mod plan;
+mod procedures;
+mod program;
+mod repair;
+mod run;
+mod site;
+mod typing;
+
+pub use failure::Failure;
+pub use plan::Plan;
+pub use program::Program;
+pub use run::{Report, run, shrink};

@@ -1,0 +1,143 @@
+//! `cargo xtask operators`: runs seeds of the simulated operator, and prints the failures as commands.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::process::ExitCode;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use clap::Parser;
+use cluster::command::{fail, say};
+use operators::{Plan, Program, Report};
+use platform::sync::lock;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Run the programs on simulated machines, under an operator who makes mistakes.
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask operators")]
+struct Args {
+    /// Run only this program; can be repeated
+    #[arg(long, short)]
+    program: Vec<Program>,
+    /// The number of seeds per program
+    #[arg(long, default_value_t = 50)]
+    seeds: u64,
+    /// The first seed
+    #[arg(long, default_value_t = 0)]
+    first_seed: u64,
+    /// Run only this seed, and print its commands
+    #[arg(long, conflicts_with_all = ["seeds", "first_seed"])]
+    seed: Option<u64>,
+    /// With --seed, also print the logs of the nodes
+    #[arg(long, requires = "seed")]
+    logs: bool,
+    /// Print each failure on one line, without shrinking it
+    #[arg(long, conflicts_with = "seed")]
+    brief: bool,
+}
+
+#[derive(Default)]
+struct Totals {
+    runs: u64,
+    mistakes: usize,
+    operations: u64,
+    elapsed: Duration,
+    failures: BTreeMap<u64, Report>,
+}
+
+fn main() -> ExitCode {
+    run(&Args::parse()).unwrap_or_else(|error| fail("error", error, 2))
+}
+
+fn run(args: &Args) -> anyhow::Result<ExitCode> {
+    if args.logs {
+        let format = tracing_subscriber::fmt().without_time().with_target(false).with_ansi(false);
+        format.with_writer(|| NodeLog).init();
+    }
+    let mut has_failed = false;
+    for &program in
+        Program::ALL.iter().filter(|it| args.program.is_empty() || args.program.contains(it))
+    {
+        has_failed |= match args.seed {
+            Some(seed) => replay(program, seed, operators::run(&Plan::draw(program, seed)))?,
+            None => survey(program, args)?,
+        };
+    }
+    Ok(ExitCode::from(u8::from(has_failed)))
+}
+
+/// Runs the seeds of `program` on all processors. Returns `true` if one has failed.
+fn survey(program: Program, args: &Args) -> anyhow::Result<bool> {
+    let (totals, next, start) = (Mutex::new(Totals::default()), AtomicU64::new(0), Instant::now());
+    let work = |processor| {
+        machines::World::pin(processor);
+        let offsets = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        for seed in
+            offsets.take_while(|&it| it < args.seeds).map(|it| args.first_seed.wrapping_add(it))
+        {
+            let report = operators::run(&Plan::draw(program, seed));
+            let totals = &mut *lock(&totals);
+            totals.runs += 1;
+            totals.mistakes += report.mistakes;
+            totals.operations += report.operations;
+            totals.elapsed += report.elapsed;
+            totals.failures.extend(report.failure.is_some().then_some((seed, report)));
+        }
+    };
+    std::thread::scope(|scope| {
+        for processor in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(move || work(processor));
+        }
+    });
+    let Totals { runs, mistakes, operations, elapsed, failures } = totals.into_inner()?;
+    let count = failures.len();
+    for (index, (seed, report)) in failures.into_iter().enumerate() {
+        match &report.failure {
+            Some(failure) if args.brief || index > 0 => say!("{program} seed {seed}: {failure}")?,
+            _ => drop(replay(program, seed, report)?),
+        }
+    }
+    let (hours, seconds) = (elapsed.as_secs_f64() / 3600.0, start.elapsed().as_secs());
+    say!(
+        "{program:<6}  {runs} runs, {mistakes} mistakes, {operations} operations, {hours:.1} h of simulated time, in {seconds} s: {count} failed"
+    )?;
+    Ok(count > 0)
+}
+
+/// Prints a run, after shrinking it if it has failed. Returns `true` if it has failed.
+fn replay(program: Program, seed: u64, mut report: Report) -> anyhow::Result<bool> {
+    if report.failure.is_some() {
+        (_, report) = operators::shrink(Plan::draw(program, seed), report);
+    }
+    let mut lines = [report.transcript, report.log].concat();
+    lines.sort_by_key(|(time, _)| *time);
+    for (time, line) in lines {
+        say!("{:>8.3}  {}", time.as_secs_f64(), line.trim_end())?;
+    }
+    match &report.failure {
+        Some(failure) => say!(
+            "{failure}\nreplay: cargo xtask operators --program {program} --seed {seed} --logs\n"
+        )?,
+        None => {
+            say!("{program} seed {seed} passes; its schedule has the hash {:016x}", report.digest)?
+        }
+    }
+    Ok(report.failure.is_some())
+}
+
+/// Passes log lines to the run of the current thread.
+struct NodeLog;
+
+impl io::Write for NodeLog {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        machines::log(String::from_utf8_lossy(line));
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

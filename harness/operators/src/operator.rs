@@ -1,0 +1,186 @@
+//! The steps of which procedures consist, each with the ways to get it wrong.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::Rng;
+use machines::{Exit, Tree};
+use platform::thread::sleep;
+
+use crate::plan::Mistake;
+use crate::site::{DATA, GLANCE, HostId, SECOND, Site, wait};
+use crate::typing::mistype;
+
+/// The time that the operator waits for a node to become ready.
+const READY_TIMEOUT: Duration = Duration::from_secs(20);
+/// The exit codes after which the manual says to run a command again.
+const TRANSIENT: [Exit; 2] = [Exit::Code(69), Exit::Code(74)];
+
+/// The reason why the operator gave a procedure up.
+pub(crate) type Stalled = String;
+
+/// An operator who performs one procedure, with at most one mistake.
+pub(crate) struct Operator {
+    pub(crate) site: Arc<Site>,
+    pub(crate) rng: Rng,
+    /// The mistake that is still to be made.
+    mistake: Option<Mistake>,
+    pub(crate) has_erred: bool,
+}
+
+impl Operator {
+    pub(crate) fn new(site: &Arc<Site>, rng: Rng, mistake: Option<Mistake>) -> Self {
+        Self { site: Arc::clone(site), rng, mistake, has_erred: false }
+    }
+
+    pub(crate) fn coin(&mut self) -> bool {
+        self.rng.below(2) == 0
+    }
+
+    /// Decides whether the current step suffers `mistake`.
+    fn slips(&mut self, mistake: Mistake, what: &str) -> bool {
+        let slips = self.mistake == Some(mistake) && self.rng.below(5) < 2;
+        if slips {
+            self.site.note(format_args!("# mistake: {what}"));
+            (self.mistake, self.has_erred) = (None, true);
+        }
+        slips
+    }
+
+    /// Runs a command until its outcome is known, and returns its output.
+    pub(crate) fn command(&mut self, host: HostId, command: &str) -> Result<String, Stalled> {
+        if self.slips(Mistake::Skip, &format!("`{command}` is skipped")) {
+            return Ok(String::new());
+        }
+        if self.slips(Mistake::Interrupt, "the next command is interrupted") {
+            let output = self.interrupted(host, command);
+            if self.coin() {
+                return Ok(output);
+            }
+        }
+        let wrong = mistype(command, &mut self.rng)
+            .filter(|_| self.slips(Mistake::Mistype, &format!("`{command}` is mistyped")));
+        let output = self.essential(host, wrong.as_deref().unwrap_or(command))?;
+        if self.slips(Mistake::Repeat, "the command is repeated") {
+            self.site.run(host, command);
+        }
+        Ok(output)
+    }
+
+    /// Like [`command`](Self::command), for a command whose omission no program could detect.
+    pub(crate) fn essential(&mut self, host: HostId, command: &str) -> Result<String, Stalled> {
+        if self.slips(Mistake::Interrupt, "the next command is interrupted") {
+            self.interrupted(host, command);
+        }
+        for _ in 0..5 {
+            let outcome = self.site.run(host, command);
+            if outcome.is_success() {
+                return Ok(outcome.output);
+            }
+            if !TRANSIENT.contains(&outcome.exit) {
+                break;
+            }
+            sleep(SECOND);
+        }
+        Err(format!("`{command}` failed"))
+    }
+
+    /// Runs a command that is killed, or whose machine fails, after some of its writes.
+    fn interrupted(&mut self, host: HostId, command: &str) -> String {
+        let (process, machine) = (self.site.begin(host, command), self.site.machine(host));
+        let (writes, how) =
+            (self.rng.below(24) as u32, if host == 0 { 0 } else { self.rng.below(3) });
+        match how {
+            2 => machine.limit_disk(Some(writes / 2)),
+            _ => process.kill_after_writes(Some(writes)),
+        }
+        let outcome = self.site.finish(&process);
+        machine.limit_disk(None);
+        if how == 1 {
+            machine.power_off();
+            machine.power_on();
+        }
+        outcome.output
+    }
+
+    pub(crate) fn stop(&mut self, host: HostId) {
+        if !self.slips(Mistake::Skip, &format!("the node on db-{host} is not stopped")) {
+            self.site.stop(host);
+        }
+    }
+
+    pub(crate) fn empty(&mut self, host: HostId) {
+        if !self.slips(Mistake::Skip, &format!("the directory on db-{host} is not emptied")) {
+            self.site.empty(host);
+        }
+    }
+
+    /// Starts a node with the arguments `line`.
+    pub(crate) fn start(&mut self, host: HostId, line: &str) {
+        let site = Arc::clone(&self.site);
+        let earlier = site.host(host, |it| {
+            [&it.earlier_lines[..], std::slice::from_ref(&it.right_line)].concat()
+        });
+        let old = self.rng.pick(&earlier).filter(|old| !old.is_empty() && *old != line).cloned();
+        let old =
+            old.filter(|_| self.slips(Mistake::OldCommandLine, "the command line is out of date"));
+        let wrong = mistype(line, &mut self.rng)
+            .filter(|_| self.slips(Mistake::Mistype, &format!("`{line}` is mistyped")));
+        self.choose_directory(host);
+        if !self.slips(Mistake::Skip, &format!("the node on db-{host} is not started")) {
+            site.start(host, old.or(wrong).as_deref().unwrap_or(line));
+        }
+        site.host(host, |it| it.right_line = line.to_owned());
+        if self.slips(Mistake::Interrupt, "the node is killed while it starts") {
+            let writes = self.rng.below(48) as u32;
+            site.host(host, |it| it.process.as_ref().map(|it| it.kill_after_writes(Some(writes))));
+        }
+        if self.slips(Mistake::Repeat, "the node is started twice") {
+            sleep(self.rng.span(Duration::ZERO..=SECOND / 50));
+            let twin = site.spawn_node(&site.machine(host), line);
+            twin.wait(3 * SECOND);
+            twin.terminate();
+            wait(&twin);
+        }
+    }
+
+    /// May put a wrong directory in the place of the node's own.
+    fn choose_directory(&mut self, host: HostId) {
+        let site = Arc::clone(&self.site);
+        if self.mistake != Some(Mistake::WrongDirectory)
+            || site.host(host, |it| it.process.is_some())
+        {
+            return;
+        }
+        let mut choices = site.host(host, |it| it.copies.clone());
+        choices.push(("an empty directory", Tree::empty()));
+        if let Some(&other) = self.rng.pick(&site.hosts(|_| true)).filter(|&&other| other != host) {
+            choices.extend(
+                site.machine(other).copy(DATA).map(|it| ("a directory of another machine", it)),
+            );
+        }
+        let (name, tree) = choices.swap_remove(self.rng.index(choices.len()));
+        if self
+            .slips(Mistake::WrongDirectory, &format!("{DATA} on db-{host} is replaced by {name}"))
+        {
+            let own = site.machine(host).copy(DATA);
+            site.host(host, |it| it.set_aside = own);
+            site.machine(host).put(DATA, Some(&tree));
+        }
+    }
+
+    pub(crate) fn await_ready(&mut self, host: HostId) -> Result<(), Stalled> {
+        if self.slips(Mistake::Skip, &format!("the operator does not wait for db-{host}")) {
+            return Ok(());
+        }
+        let deadline = self.site.world.elapsed() + READY_TIMEOUT;
+        while !self.site.is_ready(host) {
+            let is_refused = self.has_erred && self.site.host(host, |it| it.refusal.is_some());
+            if is_refused || self.site.world.elapsed() > deadline {
+                return Err(format!("the node on db-{host} does not become ready"));
+            }
+            sleep(GLANCE);
+        }
+        Ok(())
+    }
+}

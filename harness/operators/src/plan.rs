@@ -1,0 +1,109 @@
+//! The steps that a seed chooses.
+
+use cluster::Rng;
+
+use crate::program::Program;
+
+/// A procedure of the manual.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Procedure {
+    Restart,
+    Replace,
+    Add,
+    Remove,
+    /// Adds machines, and removes as many.
+    Swap,
+    Readdress,
+    /// Moves the leadership, or changes the weights or the roles of nodes.
+    Rebalance,
+    Restore,
+    Recover,
+    /// Discards the cluster, and creates another one with the same name.
+    Recreate,
+}
+
+/// A way to get a procedure wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mistake {
+    Repeat,
+    Skip,
+    Interrupt,
+    Mistype,
+    OldCommandLine,
+    WrongDirectory,
+    /// Switches on machines that were removed or declared lost, after the procedure.
+    SwitchOn,
+    /// Runs another procedure at the same time.
+    Overlap(Procedure),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Step {
+    pub(crate) procedure: Procedure,
+    pub(crate) mistake: Option<Mistake>,
+    pub(crate) has_faults: bool,
+    /// The source of all other choices in this step, so that they survive the removal of other steps.
+    pub(crate) seed: u64,
+}
+
+/// The input of a run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Plan {
+    pub(crate) program: Program,
+    pub(crate) seed: u64,
+    pub(crate) steps: Vec<Step>,
+}
+
+impl Plan {
+    /// Draws the plan of `seed`.
+    pub fn draw(program: Program, seed: u64) -> Self {
+        let mut rng = Rng::from_seed(seed).fork(program as u64);
+        let steps = (0..rng.within(2..=4)).map(|_| Step::draw(program, &mut rng)).collect();
+        Self { program, seed, steps }
+    }
+
+    /// Returns the plans that lack one step, one mistake or the faults of one step.
+    pub(crate) fn simpler(&self) -> Vec<Self> {
+        let mut plans = Vec::new();
+        for (index, &step) in self.steps.iter().enumerate() {
+            let variants = [
+                None,
+                Some(Step { has_faults: false, ..step }),
+                Some(Step { mistake: None, ..step }),
+            ];
+            for variant in variants.into_iter().filter(|variant| *variant != Some(step)) {
+                let mut plan = self.clone();
+                plan.steps.splice(index..=index, variant);
+                plans.push(plan);
+            }
+        }
+        plans.sort_by_key(|plan| plan.steps.len());
+        plans
+    }
+}
+
+impl Step {
+    fn draw(program: Program, rng: &mut Rng) -> Self {
+        use {Mistake::*, Procedure::*};
+        let online = [Restart, Add, Remove, Swap, Readdress, Rebalance];
+        let mut procedures = [&online[..], &[Restart, Replace, Replace, Recreate]].concat();
+        procedures.extend((program != Program::Bully).then_some(Restore));
+        procedures.extend(program.has_log().then_some(Recover));
+        let procedure = procedures[rng.index(procedures.len())];
+
+        let mut mistakes = vec![Repeat, Skip, Interrupt, Mistype, Mistype, OldCommandLine];
+        mistakes.extend([WrongDirectory, WrongDirectory, SwitchOn, SwitchOn]);
+        if online.contains(&procedure) || procedure == Replace {
+            mistakes.extend([Overlap(online[rng.index(online.len())]), Overlap(Remove)]);
+        }
+        let mistake = Some(mistakes[rng.index(mistakes.len())]).filter(|_| rng.below(5) > 0);
+        // A node that reaches no survivor cannot learn that its cluster has ended.
+        let needs_contact = mistake == Some(SwitchOn) || procedure == Recover;
+        Self {
+            procedure,
+            mistake,
+            has_faults: rng.below(3) == 0 && !needs_contact,
+            seed: rng.next(),
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! The procedures of `docs/operations.md` and `docs/backups.md`.
+
+mod machines;
+mod restarts;
+
+use platform::thread::sleep;
+
+pub(crate) use self::machines::ids;
+pub(crate) use self::restarts::found;
+use crate::clients::Clients;
+use crate::operator::{Operator, Stalled};
+use crate::plan::Procedure;
+use crate::site::{DATA, HostId, SECOND, Site};
+
+/// Performs a procedure during which the cluster keeps serving.
+pub(crate) fn perform_online(operator: &mut Operator, procedure: Procedure) -> Result<(), Stalled> {
+    match procedure {
+        Procedure::Restart => machines::restart(operator),
+        Procedure::Replace => machines::replace(operator),
+        Procedure::Add => machines::add(operator),
+        Procedure::Remove => machines::remove(operator),
+        Procedure::Swap => machines::swap(operator),
+        Procedure::Readdress => machines::readdress(operator),
+        Procedure::Rebalance => machines::rebalance(operator),
+        Procedure::Restore | Procedure::Recover | Procedure::Recreate => {
+            unreachable!("these stop the cluster")
+        }
+    }
+}
+
+pub(crate) fn perform(
+    operator: &mut Operator,
+    procedure: Procedure,
+    clients: &mut Clients,
+) -> Result<(), Stalled> {
+    match procedure {
+        Procedure::Restore => restarts::restore(operator, clients),
+        Procedure::Recover => restarts::recover(operator, clients),
+        Procedure::Recreate => restarts::recreate(operator, clients),
+        _ => perform_online(operator, procedure),
+    }
+}
+
+/// Starts machines that are no longer members, as if their power had returned.
+pub(crate) fn switch_on(operator: &mut Operator) {
+    let (site, members) = (operator.site.clone(), operator.site.members());
+    let is_retired = |host: &HostId| !members.values().any(|it| it == host);
+    let mut retired =
+        Vec::from_iter(site.hosts(|it| !it.line.is_empty()).into_iter().filter(is_retired));
+    operator.rng.shuffle(&mut retired);
+    if !retired.iter().all(|&host| reaches_member(&site, host)) || operator.rng.below(4) == 0 {
+        // A single machine cannot serve by itself. Several can, if no member tells them better.
+        retired.truncate(1);
+    }
+    let wipes = operator.rng.below(3) == 0;
+    for host in retired {
+        operator.has_erred = true;
+        site.note(format_args!(
+            "# mistake: db-{host} is switched on{}",
+            if wipes { " with an empty directory" } else { "" }
+        ));
+        let (process, line) = site.host(host, |it| {
+            it.is_lost = false;
+            it.machine.power_on();
+            (it.process.clone().filter(|it| it.exit().is_none()), it.line.clone())
+        });
+        if let Some(hung) = process {
+            hung.set_frozen(false);
+            continue;
+        }
+        if wipes {
+            site.machine(host).put(DATA, Some(&::machines::Tree::empty()));
+        }
+        site.start(host, &line);
+        sleep(operator.rng.span(SECOND / 100..=SECOND / 2));
+    }
+}
+
+/// Returns `true` if the command line on `host` has the current address of a member.
+fn reaches_member(site: &Site, host: HostId) -> bool {
+    let line = site.host(host, |it| it.line.clone());
+    let is_listed =
+        |(id, member): (_, HostId)| line.contains(&format!("{id}={}", site.address(member)));
+    site.members().into_iter().any(is_listed)
+}

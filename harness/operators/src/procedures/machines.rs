@@ -1,0 +1,171 @@
+//! The procedures that change machines while the cluster serves requests.
+
+use crate::operator::{Operator, Stalled};
+use crate::program::Program;
+use crate::site::{DATA, HostId, Id, Site};
+
+/// The number of members below which the operator removes none.
+const MEMBERS_MIN: usize = 3;
+
+fn pick_member(operator: &mut Operator) -> (Id, HostId) {
+    let members = Vec::from_iter(operator.site.members());
+    members[operator.rng.index(members.len())]
+}
+
+/// Returns the ids of the members as a list.
+pub(crate) fn ids(site: &Site) -> String {
+    Vec::from_iter(site.members().keys().map(Id::to_string)).join(",")
+}
+
+/// Restarts some nodes, one at a time. The operator may bring their lists up to date.
+pub(super) fn restart(operator: &mut Operator) -> Result<(), Stalled> {
+    for _ in 0..operator.rng.within(1..=3) {
+        let (id, host) = pick_member(operator);
+        let mut line = operator.site.host(host, |it| it.right_line.clone());
+        // The ids in the list of `bully` are its initial voters.
+        if line.is_empty() || (operator.site.program != Program::Bully && operator.coin()) {
+            line = operator.site.listing_line(id);
+        }
+        operator.stop(host);
+        operator.start(host, &line);
+        operator.await_ready(host)?;
+    }
+    Ok(())
+}
+
+/// Makes a machine unreachable for good.
+pub(super) fn lose(site: &Site, host: HostId, hangs: bool) {
+    site.note(format_args!("# db-{host} {}", if hangs { "hangs" } else { "fails" }));
+    site.host(host, |it| {
+        it.is_lost = true;
+        match &it.process {
+            Some(process) if hangs => process.set_frozen(true),
+            _ => it.machine.power_off(),
+        }
+    });
+}
+
+/// "A lost machine"
+pub(super) fn replace(operator: &mut Operator) -> Result<(), Stalled> {
+    let (site, (id, mut host)) = (operator.site.clone(), pick_member(operator));
+    if operator.rng.below(3) == 0 {
+        site.note(format_args!("# db-{host} loses its disk"));
+        site.stop(host);
+        site.empty(host);
+    } else {
+        lose(&site, host, operator.coin());
+        host = site.new_host();
+        site.state().members.insert(id, host);
+        operator.command(0, &format!("members move {id}={}", site.address(host)))?;
+    }
+    operator.start(host, &site.joining_line(id, host));
+    operator.await_ready(host)
+}
+
+/// "Add a machine"
+fn add_machine(operator: &mut Operator) -> Result<(), Stalled> {
+    let (site, host) = (operator.site.clone(), operator.site.new_host());
+    let id = {
+        let state = &mut *site.state();
+        state.last_id += 1;
+        state.members.insert(state.last_id, host);
+        state.last_id
+    };
+    if site.program == Program::Bully || operator.rng.below(3) > 0 {
+        operator.start(host, &site.joining_line(id, host));
+    } else {
+        operator.start(host, &site.listing_line(id));
+        operator.command(0, &format!("members add {id}={}", site.address(host)))?;
+    }
+    operator.await_ready(host)
+}
+
+fn change_layout(operator: &mut Operator) -> Result<(), Stalled> {
+    if operator.site.program == Program::Quorum {
+        operator.command(0, &format!("layout {}", ids(&operator.site)))?;
+    }
+    Ok(())
+}
+
+pub(super) fn add(operator: &mut Operator) -> Result<(), Stalled> {
+    add_machine(operator)?;
+    change_layout(operator)
+}
+
+/// "Remove a machine"
+fn remove_machine(operator: &mut Operator, (id, host): (Id, HostId)) -> Result<(), Stalled> {
+    if operator.site.members().len() <= MEMBERS_MIN {
+        return Ok(());
+    }
+    operator.site.state().members.remove(&id);
+    change_layout(operator)?;
+    operator.command(0, &format!("members forget {id}"))?;
+    operator.stop(host);
+    Ok(())
+}
+
+pub(super) fn remove(operator: &mut Operator) -> Result<(), Stalled> {
+    let newest = operator.site.members().pop_last().filter(|_| operator.coin());
+    let member = newest.unwrap_or_else(|| pick_member(operator));
+    remove_machine(operator, member)
+}
+
+pub(super) fn swap(operator: &mut Operator) -> Result<(), Stalled> {
+    let mut old = Vec::from_iter(operator.site.members());
+    operator.rng.shuffle(&mut old);
+    old.truncate(operator.rng.within(1..=2) as usize);
+    old.iter().try_for_each(|_| add_machine(operator))?;
+    old.into_iter().try_for_each(|member| remove_machine(operator, member))
+}
+
+/// "Change an address", to another port or to another machine.
+pub(super) fn readdress(operator: &mut Operator) -> Result<(), Stalled> {
+    let (site, (id, old)) = (operator.site.clone(), pick_member(operator));
+    let (before, line) = (site.address(old), site.host(old, |it| it.right_line.clone()));
+    let host = if operator.coin() && !line.is_empty() {
+        // Copying a running node's directory and starting both is a second mistake.
+        site.stop(old);
+        let new = site.new_host();
+        site.note(format_args!("# the disk of db-{old} moves to db-{new}"));
+        site.machine(new).put(DATA, site.machine(old).copy(DATA).as_ref());
+        site.machine(old).put(DATA, None);
+        let copies = site.host(old, |it| std::mem::take(&mut it.copies));
+        site.host(new, |it| (it.copies, it.right_line) = (copies, line.clone()));
+        site.state().members.entry(id).and_modify(|host| *host = new);
+        new
+    } else {
+        operator.stop(old);
+        site.host(old, |it| it.port += 1);
+        old
+    };
+    let line = line.replace(&before, &site.address(host));
+    let moved = operator.command(0, &format!("members move {id}={}", site.address(host)));
+    if moved.is_err() {
+        site.host(host, |it| it.right_line.clone_from(&line));
+    }
+    moved?;
+    operator.start(host, &line);
+    operator.await_ready(host)
+}
+
+pub(super) fn rebalance(operator: &mut Operator) -> Result<(), Stalled> {
+    let ((id, _), demotes) = (pick_member(operator), operator.coin());
+    match operator.site.program {
+        Program::Raft if demotes => {
+            operator.command(0, &format!("members demote {id}"))?;
+            operator.command(0, &format!("members promote {id}"))?
+        }
+        Program::Raft => operator.command(0, &format!("transfer --to {id}"))?,
+        Program::Dlock => {
+            operator.command(0, &format!("remove {id}"))?;
+            operator.command(0, &format!("readmit {id}"))?
+        }
+        Program::Quorum => {
+            let weight = 100 + operator.rng.below(200);
+            operator.command(0, &format!("layout {}={weight}", ids(&operator.site)))?
+        }
+        // The command fails unless the node leads.
+        Program::Bully => operator.site.run(0, &format!("resign {id}")).output,
+    };
+    Ok(())
+}

@@ -1,0 +1,156 @@
+//! The procedures that stop the whole cluster.
+
+use platform::thread::sleep;
+
+use super::machines::{add, ids, lose};
+use crate::clients::{self, Clients, TTL};
+use crate::operator::{Operator, Stalled};
+use crate::program::Program;
+use crate::site::{DATA, HostId, Id, SECOND, Site};
+
+const BACKUP: &str = "/maps.backup";
+
+/// "Start the nodes"
+pub(crate) fn found(operator: &mut Operator) -> Result<(), Stalled> {
+    let site = operator.site.clone();
+    let mut members = Vec::from_iter(site.members());
+    operator.rng.shuffle(&mut members);
+    for &(id, host) in &members {
+        operator.start(host, &site.listing_line(id));
+        sleep(operator.rng.span(SECOND / 1000..=SECOND / 2));
+    }
+    members.into_iter().try_for_each(|(_, host)| operator.await_ready(host))
+}
+
+/// Stops all nodes, and moves their directories away.
+fn clear(operator: &mut Operator, clients: &mut Clients) {
+    let site = operator.site.clone();
+    clients.stop();
+    for host in site.members().into_values() {
+        let old =
+            site.machine(host).copy(DATA).map(|it| ("a directory of the earlier cluster", it));
+        site.host(host, |it| (it.copies, it.set_aside) = (Vec::from_iter(old), None));
+        operator.stop(host);
+        operator.empty(host);
+    }
+}
+
+/// Lets the clients use the cluster after `attempt`. If it does not serve them, repeats the attempt without a mistake.
+fn until_serving(
+    operator: &mut Operator,
+    clients: &mut Clients,
+    mut attempt: impl FnMut(&mut Operator, &mut Clients) -> Result<(), Stalled>,
+) -> Result<(), Stalled> {
+    let site = operator.site.clone();
+    let result = attempt(operator, clients);
+    clients.start();
+    if result.is_ok() && !operator.has_erred
+        || (0..5).any(|_| clients::probe(&site).inspect_err(|_| sleep(SECOND)).is_ok())
+    {
+        return result;
+    }
+    site.note("# the cluster does not serve, so the operator starts over");
+    crate::repair::put_directories_back(&site);
+    let repeated = attempt(&mut Operator::new(&site, operator.rng.fork(0), None), clients);
+    clients.start();
+    repeated.and(result)
+}
+
+pub(super) fn recreate(operator: &mut Operator, clients: &mut Clients) -> Result<(), Stalled> {
+    clients.stop();
+    operator.site.ledger().discard();
+    until_serving(operator, clients, |operator, clients| {
+        clear(operator, clients);
+        found(operator)
+    })
+}
+
+/// "Back up a cluster" and "Restore a cluster"
+pub(super) fn restore(operator: &mut Operator, clients: &mut Clients) -> Result<(), Stalled> {
+    let (site, begun) = (operator.site.clone(), operator.site.world.elapsed());
+    site.machine(0).put(BACKUP, None);
+    // An interrupted command may have completed the file.
+    let saved = operator.essential(0, &format!("backup {BACKUP}"));
+    let Some(file) = site.machine(0).copy(BACKUP) else { return saved.map(drop) };
+    sleep(SECOND);
+    clients.stop();
+    site.ledger().roll_back(begun);
+    if site.program == Program::Quorum {
+        until_serving(operator, &mut Clients::none(&site), |operator, clients| {
+            clear(operator, clients);
+            found(operator)
+        })
+        .ok();
+        let restored = (0..10)
+            .map(|_| operator.essential(0, &format!("restore {BACKUP}")))
+            .find(Result::is_ok);
+        clients.start();
+        return restored.map(drop).ok_or_else(|| "the restore keeps failing".to_owned());
+    }
+    until_serving(operator, clients, |operator, clients| {
+        clear(operator, clients);
+        sleep(TTL);
+        let mut members = Vec::from_iter(site.members());
+        operator.rng.shuffle(&mut members);
+        let (id, host) = members[0];
+        site.machine(host).put(BACKUP, Some(&file));
+        let printed = operator.command(
+            host,
+            &format!("restore --data {DATA} --id {id} --voters {} {BACKUP}", ids(&site)),
+        )?;
+        for &(id, host) in &members[1..] {
+            if let Some((_, lineage)) = printed.trim().rsplit_once("--lineage ") {
+                operator.command(
+                    host,
+                    &format!("restore --data {DATA} --id {id} --lineage {lineage}"),
+                )?;
+            }
+        }
+        found(operator)
+    })
+}
+
+/// "A lost majority"
+pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<(), Stalled> {
+    let (site, all) = (operator.site.clone(), ids(&operator.site));
+    let mut survivors = Vec::from_iter(site.members());
+    operator.rng.shuffle(&mut survivors);
+    let lost = survivors.split_off(operator.rng.within(1..=survivors.len() as u64 / 2) as usize);
+    if site.program == Program::Raft && operator.rng.below(4) == 0 {
+        site.run(0, &format!("members demote {}", survivors[0].0));
+    }
+    // Every node has received the earlier writes after this time.
+    let begun = site.world.elapsed();
+    sleep(2 * SECOND);
+    for (id, host) in lost {
+        lose(&site, host, false);
+        site.state().members.remove(&id);
+    }
+    site.ledger().roll_back(begun);
+    let recovered = until_serving(operator, clients, |operator, clients| {
+        clients.stop();
+        survivors.iter().for_each(|&(_, host)| operator.stop(host));
+        let command = |id| format!("recover --data {DATA} --id {id} --nodes {all}");
+        let last = |&(id, host): &(Id, HostId)| last_entry(&site, host, &command(id));
+        let (id, host) = survivors.iter().copied().max_by_key(last).expect("a survivor");
+        operator.command(host, &format!("{} --survivors {}", command(id), ids(&site)))?;
+        sleep(TTL);
+        for &(id, host) in &survivors {
+            site.machine(host).put(&format!("{DATA}/roster"), None);
+            operator.start(host, &site.listing_line(id));
+        }
+        survivors.iter().try_for_each(|&(_, host)| operator.await_ready(host))
+    });
+    recovered.and((site.members().len()..3).try_for_each(|_| add(operator)))
+}
+
+/// Inspects a survivor, and returns the term and the index of its last entry.
+fn last_entry(site: &Site, host: HostId, command: &str) -> Vec<u64> {
+    let output = site.run(host, command).output;
+    let position =
+        output.split_once("ends at ").and_then(|it| it.1.lines().next()).unwrap_or_default();
+    position
+        .split(|letter: char| !letter.is_ascii_digit())
+        .filter_map(|it| it.parse().ok())
+        .collect()
+}

@@ -1,0 +1,67 @@
+//! The differences between the four programs.
+
+use std::fmt;
+use std::process::ExitCode;
+
+use cluster::Rng;
+
+/// A program under test.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+#[allow(missing_docs, reason = "the variants are the names of the programs")]
+pub enum Program {
+    Bully,
+    Raft,
+    Dlock,
+    Quorum,
+}
+
+impl Program {
+    /// All programs.
+    pub const ALL: [Self; 4] = [Self::Bully, Self::Raft, Self::Dlock, Self::Quorum];
+
+    /// Runs the program's `main` function, and returns the exit code.
+    pub(crate) fn main(self) -> u8 {
+        let exit = match self {
+            Self::Bully => bully::program::main(),
+            Self::Raft => raft::program::main(),
+            Self::Dlock => dlock::program::main(),
+            Self::Quorum => quorum::program::main(),
+        };
+        (0..=u8::MAX).find(|&code| ExitCode::from(code) == exit).expect("an exit code is a byte")
+    }
+
+    /// Returns `true` if the program replicates a log, and has the commands `recover` and `restore --lineage`.
+    pub(crate) fn has_log(self) -> bool {
+        matches!(self, Self::Raft | Self::Dlock)
+    }
+
+    /// Draws the options of `run` that are the same on all nodes. Long timeouts mean few heartbeats to simulate.
+    pub(crate) fn draw_options(self, rng: &mut Rng) -> String {
+        let mut optional = |option| if rng.below(3) == 0 { option } else { "" };
+        match self {
+            Self::Bully => format!(
+                "--timeout 1s --heartbeat 200ms {} {}",
+                optional("--candidates"),
+                optional("--no-preemption")
+            ),
+            Self::Raft => {
+                let lease = optional("--lease-reads");
+                let (every, lag) = (4 << rng.below(6), 100 << rng.below(4));
+                format!("--election-timeout 750ms --snapshot-every {every} --lag-max {lag} {lease}")
+            }
+            Self::Dlock => "--election-timeout 750ms".to_owned(),
+            Self::Quorum => format!("--timeout 1s {}", optional("--no-speculative-reads")),
+        }
+    }
+}
+
+impl fmt::Display for Program {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Bully => "bully",
+            Self::Raft => "raft",
+            Self::Dlock => "dlock",
+            Self::Quorum => "quorum",
+        })
+    }
+}

@@ -1,0 +1,123 @@
+//! Makes the cluster healthy after a mistake or a fault, with the steps that the manual and the error messages name.
+
+use std::sync::Arc;
+
+use cluster::Rng;
+use platform::thread::sleep;
+
+use crate::failure::Failure;
+use crate::health;
+use crate::program::Program;
+use crate::site::{DATA, HostId, Id, SECOND, Site};
+
+const ROUNDS: usize = 8;
+
+/// The phrase with which a node asks for an empty directory.
+const EMPTY_IT: &str = "empty it";
+/// The other phrases that name a remedy. The repair corrects all command lines and directories anyway.
+const REMEDIES: [&str; 0] = [];
+
+/// Checks that every message with which a node has exited names a remedy.
+pub(crate) fn check_refusals(site: &Site) -> Result<(), Failure> {
+    let has_remedy =
+        |words: &&String| words.contains(EMPTY_IT) || REMEDIES.iter().any(|it| words.contains(it));
+    match site.state().refusals.iter().find(|words| !has_remedy(words)) {
+        Some(words) => Err(Failure::new("a refusal names no remedy", words)),
+        None => Ok(()),
+    }
+}
+
+/// Gives each node its own directory back.
+pub(crate) fn put_directories_back(site: &Site) {
+    for host in site.hosts(|it| it.set_aside.is_some()) {
+        site.stop(host);
+        site.note(format_args!("# the right directory is put back on db-{host}"));
+        site.machine(host).put(DATA, site.host(host, |it| it.set_aside.take()).as_ref());
+    }
+}
+
+pub(crate) fn repair(site: &Arc<Site>, rng: &mut Rng) -> Result<(), Failure> {
+    // A node that works in the wrong directory may stay there.
+    if rng.below(2) == 0
+        || !site.hosts(|it| it.set_aside.is_some()).into_iter().all(|it| site.is_ready(it))
+    {
+        put_directories_back(site);
+    }
+    site.state().hosts.iter_mut().for_each(|host| host.set_aside = None);
+    for round in 0.. {
+        let strays = Vec::from_iter(site.hosts(|it| it.is_enabled && !it.is_lost));
+        let members = site.members();
+        let are_lines_right =
+            members.values().all(|&host| site.host(host, |it| it.line == it.right_line));
+        let problem = match health::check(site) {
+            Ok(()) if are_lines_right && strays.len() == members.len() => break,
+            Ok(()) => "a command line is wrong, or a removed node runs".to_owned(),
+            Err(problem) => problem,
+        };
+        if round == ROUNDS {
+            return Err(Failure::new("the cluster does not become healthy", problem));
+        }
+        site.note(format_args!("# repair: {problem}"));
+        members.iter().for_each(|(&id, &host)| repair_process(site, id, host));
+        sleep(3 * SECOND);
+        repair_members(site)?;
+        sleep(2 * SECOND);
+    }
+    Ok(())
+}
+
+/// Makes the node `id` run on `host` with the right command line, and follows the advice of its last words.
+fn repair_process(site: &Site, id: Id, host: HostId) {
+    let (is_right, refusal) =
+        site.host(host, |it| (it.is_enabled && it.line == it.right_line, it.refusal.take()));
+    let must_empty = is_right && refusal.is_some_and(|words| words.contains(EMPTY_IT));
+    let line = site.host(host, |it| it.right_line.clone());
+    let line = if must_empty || line.is_empty() { site.joining_line(id, host) } else { line };
+    if must_empty {
+        site.stop(host);
+        site.empty(host);
+    }
+    if must_empty || !is_right {
+        site.start(host, &line);
+        site.host(host, |it| it.right_line = line);
+    }
+}
+
+/// Brings the roster and the voters or the layout to the wanted state, and then stops all other nodes.
+fn repair_members(site: &Site) -> Result<(), Failure> {
+    let (members, wanted) = (site.members(), health::wanted_roster(site));
+    let mut listed = Vec::from_iter(members.values().flat_map(|&host| health::roster(site, host)));
+    listed.sort();
+    listed.dedup();
+    if let Some((id, address)) = listed
+        .iter()
+        .find(|it| !site.state().announced.contains(*it) && wanted.get(&it.0) != Some(&it.1))
+    {
+        let detail = format!(
+            "n{id} is listed at {address}, which neither that node nor a command has given"
+        );
+        return Err(Failure::new("a typing error outlives its command line", detail));
+    }
+    let run = |command: String| site.run(0, &format!("members {command}")).is_success();
+    for (id, address) in &wanted {
+        if listed.iter().any(|it| it.0 == *id && it.1 != *address) {
+            run(format!("move {id}={address}"));
+        }
+    }
+    for (id, address) in &wanted {
+        run(format!("add {id}={address}"));
+    }
+    if site.program == Program::Quorum {
+        site.run(0, &format!("layout {}", crate::procedures::ids(site)));
+    }
+    let mut others =
+        Vec::from_iter(listed.iter().map(|it| it.0).filter(|id| !wanted.contains_key(id)));
+    others.dedup();
+    if others.into_iter().filter(|id| !run(format!("forget {id}"))).count() == 0 {
+        let strays = site.hosts(|it| it.is_enabled && !it.is_lost).into_iter();
+        strays
+            .filter(|host| !members.values().any(|it| it == host))
+            .for_each(|host| site.stop(host));
+    }
+    Ok(())
+}

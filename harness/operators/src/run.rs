@@ -1,0 +1,164 @@
+//! Executes a plan, and shrinks a plan that fails.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use cluster::Rng;
+use machines::World;
+use platform::thread::{JoinHandle, sleep};
+
+use crate::clients::{self, Clients};
+use crate::failure::Failure;
+use crate::operator::Operator;
+use crate::plan::{Mistake, Plan, Step};
+use crate::site::{DATA, GLANCE, SECOND, Site};
+use crate::{faults, health, procedures, repair};
+
+/// The outcome of a run.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Report {
+    /// The first violation, if there was one.
+    pub failure: Option<Failure>,
+    /// The operator's commands and the events between them, with their times.
+    pub transcript: Vec<(Duration, String)>,
+    /// The log lines of all processes, if a subscriber passes them to [`machines::log`].
+    pub log: Vec<(Duration, String)>,
+    /// The number of mistakes that the operator made.
+    pub mistakes: usize,
+    /// The number of client operations that succeeded.
+    pub operations: u64,
+    /// The virtual duration.
+    pub elapsed: Duration,
+    /// A hash of the schedule, which is equal for equal runs.
+    pub digest: u64,
+}
+
+/// Executes `plan`.
+pub fn run(plan: &Plan) -> Report {
+    let own = plan.clone();
+    match machines::simulate(plan.seed, move |world| control(world, &own)) {
+        Ok(run) => Report { log: run.log, elapsed: run.elapsed, digest: run.digest, ..run.output },
+        Err(stuck) => Report {
+            failure: Some(Failure::new("a thread hangs", stuck.to_string())),
+            ..Report::default()
+        },
+    }
+}
+
+/// Removes steps, mistakes and faults from `plan` for as long as it breaks the same rule as in `report`.
+pub fn shrink(mut plan: Plan, mut report: Report) -> (Plan, Report) {
+    let rule = |report: &Report| report.failure.as_ref().map(|failure| failure.rule);
+    let attempt = |plan: Plan| (run(&plan), plan);
+    while let Some(simpler) =
+        plan.simpler().into_iter().map(attempt).find(|it| rule(&it.0) == rule(&report))
+    {
+        (report, plan) = simpler;
+    }
+    (plan, report)
+}
+
+fn spawn<T: Send + 'static>(task: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+    platform::thread::spawn("operator", Box::new(task)).expect("a thread can be started")
+}
+
+fn join<T>(thread: JoinHandle<T>) -> T {
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+fn control(world: &World, plan: &Plan) -> Report {
+    let mut rng = Rng::from_seed(plan.seed);
+    let site = Arc::new(Site::new(world, plan.program, &mut rng));
+    let is_over = Arc::new(AtomicBool::new(false));
+    let (supervised, stops) = (Arc::clone(&site), Arc::clone(&is_over));
+    let supervisor = spawn(move || {
+        while !stops.load(Ordering::Relaxed) {
+            supervised.supervise();
+            sleep(GLANCE);
+        }
+    });
+    let result = operate(&site, plan, rng);
+    is_over.store(true, Ordering::Relaxed);
+    join(supervisor);
+    // A wrong result explains more than the trouble that follows it.
+    let failure = evidence(&site).and(result).and_then(|()| repair::check_refusals(&site)).err();
+    let (transcript, operations) =
+        (std::mem::take(&mut site.state().transcript), site.ledger().successes);
+    let mistakes = transcript.iter().filter(|(_, line)| line.starts_with("# mistake")).count();
+    Report { failure, transcript, mistakes, operations, ..Report::default() }
+}
+
+/// Returns the first panic, or the first wrong result that a client has seen.
+fn evidence(site: &Site) -> Result<(), Failure> {
+    let panic = site.world.first_panic().map(|message| Failure::new("a process panicked", message));
+    panic.or_else(|| site.ledger().failure.clone()).map_or(Ok(()), Err)
+}
+
+fn operate(site: &Arc<Site>, plan: &Plan, mut rng: Rng) -> Result<(), Failure> {
+    let count = [3, 3, 3, 4, 5][rng.index(5)];
+    let members = (1..=count).map(|id| (id, site.new_host())).collect();
+    (site.state().members, site.state().last_id) = (members, count);
+    site.note(format_args!("# every node also has the options {}", site.options.trim()));
+    let mut clients = Clients::new(site);
+    clients.start();
+    procedures::found(&mut Operator::new(site, rng, None)).map_err(stalled)?;
+    for step in &plan.steps {
+        keep_copies(site);
+        perform(site, step, &mut clients)?;
+        evidence(site)?;
+    }
+    clients.stop();
+    clients::audit(site).map_err(|error| Failure::new("the data cannot be read", error))
+}
+
+fn stalled(reason: String) -> Failure {
+    Failure::new("a procedure fails without a mistake or a fault", reason)
+}
+
+/// Copies the members' directories, and lets the copies age. A copy that is only a second old cannot be detected.
+fn keep_copies(site: &Site) {
+    for host in site.members().into_values() {
+        let copy = site.machine(host).copy(DATA).map(|tree| ("an old copy", tree));
+        site.host(host, |it| it.copies.extend(copy));
+    }
+    sleep(3 * SECOND);
+}
+
+fn perform(site: &Arc<Site>, step: &Step, clients: &mut Clients) -> Result<(), Failure> {
+    site.note(format_args!("# procedure: {:?}", step.procedure));
+    let mut rng = Rng::from_seed(step.seed);
+    let mut operator = Operator::new(site, rng.fork(0), step.mistake);
+    let (struck, own) = (Arc::clone(site), rng.fork(1));
+    let nemesis = step.has_faults.then(|| spawn(move || faults::strike(&struck, own)));
+    let mut second = Operator::new(site, rng.fork(2), None);
+    let colleague = match step.mistake {
+        Some(Mistake::Overlap(procedure)) => Some(spawn(move || {
+            sleep(faults::short_or_long(&mut second.rng));
+            second
+                .site
+                .note(format_args!("# mistake: a colleague starts the procedure {procedure:?}"));
+            drop(procedures::perform_online(&mut second, procedure));
+        })),
+        _ => None,
+    };
+    let result = procedures::perform(&mut operator, step.procedure, clients);
+    if step.mistake == Some(Mistake::SwitchOn) && result.is_ok() {
+        procedures::switch_on(&mut operator);
+    }
+    let is_clean = !operator.has_erred && nemesis.is_none() && colleague.is_none();
+    nemesis.into_iter().chain(colleague).for_each(join);
+    if is_clean {
+        result.map_err(stalled)?;
+        let settled = (0..10).fold(health::check(site), |it, _| {
+            it.or_else(|_| {
+                sleep(SECOND);
+                health::check(site)
+            })
+        });
+        return settled.map_err(stalled);
+    }
+    // The mistake goes unnoticed for a while.
+    sleep(rng.span(SECOND..=6 * SECOND));
+    repair::repair(site, &mut rng)
+}

@@ -1,0 +1,354 @@
+//! The machines, the service manager that runs a node on each, and the operator's terminal.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use cluster::Rng;
+use machines::{Exit, Machine, Process, Tree, World};
+use platform::sync::lock;
+
+use crate::ledger::Ledger;
+use crate::program::Program;
+
+pub(crate) const CLUSTER: &str = "maps";
+/// The data directory of every node.
+pub(crate) const DATA: &str = "/maps";
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
+/// The interval at which the operator and the service manager look at processes.
+pub(crate) const GLANCE: Duration = Duration::from_millis(250);
+const METRICS_PORT: u16 = 9001;
+/// The delay before the service manager restarts a node, as in the manual's systemd unit.
+const RESTART_DELAY: Duration = Duration::from_secs(2);
+/// The time after which the operator kills a command or a stopping node.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A node id.
+pub(crate) type Id = u32;
+/// The number of a machine. The machine 0 runs the clients and the operator's commands.
+pub(crate) type HostId = usize;
+
+pub(crate) struct Host {
+    pub(crate) machine: Machine,
+    pub(crate) port: u16,
+    /// The arguments of `run` that name the node and its peers, as last configured.
+    pub(crate) line: String,
+    /// The arguments that the operator meant to configure.
+    pub(crate) right_line: String,
+    pub(crate) earlier_lines: Vec<String>,
+    /// Whether the service manager keeps the node running.
+    pub(crate) is_enabled: bool,
+    /// Whether the operator has given the machine up, because it is switched off or hangs.
+    pub(crate) is_lost: bool,
+    pub(crate) process: Option<Process>,
+    restart_at: Duration,
+    /// The last words of the node, if it exited with an error since the operator last started it.
+    pub(crate) refusal: Option<String>,
+    /// The node's own directory, while the node runs in another one by mistake.
+    pub(crate) set_aside: Option<Tree>,
+    /// Earlier contents of the data directory, each with its name.
+    pub(crate) copies: Vec<(&'static str, Tree)>,
+}
+
+#[derive(Default)]
+pub(crate) struct State {
+    pub(crate) hosts: Vec<Host>,
+    /// The cluster that the operator wants.
+    pub(crate) members: BTreeMap<Id, HostId>,
+    pub(crate) last_id: Id,
+    /// The addresses that a command or a node itself has given for each node.
+    pub(crate) announced: BTreeSet<(Id, String)>,
+    /// Every message with which a node has exited.
+    pub(crate) refusals: BTreeSet<String>,
+    pub(crate) transcript: Vec<(Duration, String)>,
+    /// The value of `COORD_NODES` in the operator's terminal.
+    contacts: String,
+}
+
+pub(crate) struct Site {
+    pub(crate) world: World,
+    pub(crate) program: Program,
+    pub(crate) options: String,
+    uses_names: bool,
+    pub(crate) ledger: Arc<Mutex<Ledger>>,
+    state: Mutex<State>,
+}
+
+/// The exit and the output of a command.
+pub(crate) struct Outcome {
+    pub(crate) exit: Exit,
+    pub(crate) output: String,
+}
+
+impl Outcome {
+    pub(crate) fn is_success(&self) -> bool {
+        self.exit == Exit::Code(0)
+    }
+}
+
+impl Site {
+    pub(crate) fn new(world: &World, program: Program, rng: &mut Rng) -> Self {
+        let (options, uses_names) = (program.draw_options(rng), rng.below(4) == 0);
+        let site = Self {
+            world: world.clone(),
+            program,
+            options,
+            uses_names,
+            ledger: Arc::default(),
+            state: Mutex::default(),
+        };
+        let terminal = Host::new(world.first_machine());
+        site.state().hosts.push(terminal);
+        site
+    }
+
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+
+    pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        lock(&self.ledger)
+    }
+
+    pub(crate) fn host<T>(&self, host: HostId, access: impl FnOnce(&mut Host) -> T) -> T {
+        access(&mut self.state().hosts[host])
+    }
+
+    pub(crate) fn machine(&self, host: HostId) -> Machine {
+        self.host(host, |it| it.machine.clone())
+    }
+
+    pub(crate) fn members(&self) -> BTreeMap<Id, HostId> {
+        self.state().members.clone()
+    }
+
+    /// Returns the machines for which `is_wanted` holds.
+    pub(crate) fn hosts(&self, is_wanted: impl Fn(&Host) -> bool) -> Vec<HostId> {
+        self.state()
+            .hosts
+            .iter()
+            .enumerate()
+            .skip(1)
+            .filter(|it| is_wanted(it.1))
+            .map(|it| it.0)
+            .collect()
+    }
+
+    /// Adds a machine with an empty data directory.
+    pub(crate) fn new_host(&self) -> HostId {
+        let host = Host::new(self.world.add_machine());
+        host.machine.put(DATA, Some(&Tree::empty()));
+        let hosts = &mut self.state().hosts;
+        hosts.push(host);
+        hosts.len() - 1
+    }
+
+    pub(crate) fn address(&self, host: HostId) -> String {
+        let prefix = if self.uses_names { "db-" } else { "10.0.0." };
+        format!("{prefix}{host}:{}", self.host(host, |it| it.port))
+    }
+
+    /// Returns the addresses of the members, except the one on the machine `except`.
+    pub(crate) fn contacts(&self, except: HostId) -> String {
+        let hosts = self.members().into_values().filter(|&host| host != except);
+        Vec::from_iter(hosts.map(|host| self.address(host))).join(",")
+    }
+
+    /// Returns the arguments of `run` that list all members.
+    pub(crate) fn listing_line(&self, id: Id) -> String {
+        let entries =
+            self.members().into_iter().map(|(id, host)| format!("{id}={}", self.address(host)));
+        format!("--id {id} --nodes {}", Vec::from_iter(entries).join(","))
+    }
+
+    /// Returns the arguments of `run` with which a node joins.
+    pub(crate) fn joining_line(&self, id: Id, host: HostId) -> String {
+        format!("--id {id} --join {} --advertise {}", self.contacts(host), self.address(host))
+    }
+
+    /// Adds a line to the transcript.
+    pub(crate) fn note(&self, line: impl Display) {
+        self.state().transcript.push((self.world.elapsed(), line.to_string()));
+    }
+
+    /// Adds a command to the transcript.
+    pub(crate) fn typed(&self, host: HostId, command: impl Display) {
+        match host {
+            0 => self.note(format_args!("$ {command}")),
+            _ => self.note(format_args!("db-{host}$ {command}")),
+        }
+    }
+
+    fn spawn(&self, machine: &Machine, arguments: &str) -> Process {
+        let (program, name) = (self.program, self.program.to_string());
+        let words = Vec::from_iter([name.as_str()].into_iter().chain(arguments.split_whitespace()));
+        machine.spawn(&words, move || program.main())
+    }
+
+    /// Starts `PROGRAM run` without the service manager.
+    pub(crate) fn spawn_node(&self, machine: &Machine, line: &str) -> Process {
+        let fixed = format!(
+            "--cluster {CLUSTER} --data {DATA} --metrics-addr 0.0.0.0:{METRICS_PORT} --insecurely"
+        );
+        self.spawn(machine, &format!("run {line} {fixed} {}", self.options))
+    }
+
+    /// Starts a command that contacts the nodes at `contacts`.
+    pub(crate) fn spawn_client(&self, command: &str, contacts: &str) -> Process {
+        let (name, rest) = command.split_once(' ').unwrap_or((command, ""));
+        self.spawn(
+            &self.machine(0),
+            &format!("{name} --cluster {CLUSTER} --nodes {contacts} {rest}"),
+        )
+    }
+
+    /// Types a command. On the machine 0, it contacts the members. On other machines, it works offline.
+    pub(crate) fn begin(&self, host: HostId, command: &str) -> Process {
+        let contacts = self.contacts(0);
+        if host == 0 && std::mem::replace(&mut self.state().contacts, contacts.clone()) != contacts
+        {
+            self.typed(0, format_args!("export COORD_NODES={contacts}"));
+        }
+        self.typed(host, format_args!("{} {command}", self.program));
+        self.state().announced.extend(command.split(' ').filter_map(entry));
+        match host {
+            0 => self.spawn_client(command, &contacts),
+            _ => self.spawn(&self.machine(host), command),
+        }
+    }
+
+    /// Waits for a command, and notes its error.
+    pub(crate) fn finish(&self, process: &Process) -> Outcome {
+        let outcome = wait(process);
+        if let Exit::Code(code @ 1..) = outcome.exit {
+            self.note(format_args!("  {} (exit code {code})", last_line(&outcome.output)));
+        }
+        outcome
+    }
+
+    pub(crate) fn run(&self, host: HostId, command: &str) -> Outcome {
+        self.finish(&self.begin(host, command))
+    }
+
+    /// Configures the node's arguments, and starts or restarts it.
+    pub(crate) fn start(&self, host: HostId, line: &str) {
+        if self.host(host, |it| it.process.is_some()) {
+            self.stop(host);
+        }
+        self.typed(host, format_args!("{} run {line} &", self.program));
+        self.state().announced.extend(own_entry(line));
+        let process = self.spawn_node(&self.machine(host), line);
+        self.host(host, |it| {
+            if !it.line.is_empty() && it.line == it.right_line {
+                it.earlier_lines.push(it.line.clone());
+            }
+            (it.line, it.is_enabled, it.refusal) = (line.to_owned(), true, None);
+            it.process.replace(process).inspect(Process::kill);
+        });
+    }
+
+    /// Sends `SIGTERM`, and waits for the node to exit.
+    pub(crate) fn stop(&self, host: HostId) {
+        self.typed(host, format_args!("systemctl stop {CLUSTER}"));
+        let process = self.host(host, |it| {
+            it.is_enabled = false;
+            it.process.take()
+        });
+        if let Some(process) = process {
+            process.terminate();
+            wait(&process);
+        }
+    }
+
+    pub(crate) fn empty(&self, host: HostId) {
+        self.typed(host, format_args!("rm -r {DATA}; mkdir {DATA}"));
+        self.machine(host).put(DATA, Some(&Tree::empty()));
+    }
+
+    /// Does the work of the service managers: notes the nodes that have exited, and restarts them after a delay.
+    pub(crate) fn supervise(&self) {
+        let now = self.world.elapsed();
+        let state = &mut *self.state();
+        for (index, host) in state.hosts.iter_mut().enumerate() {
+            if let Some(process) = host.process.take_if(|process| process.exit().is_some()) {
+                host.restart_at = now + RESTART_DELAY;
+                let words = last_line(&process.output()).to_owned();
+                if let Some(Exit::Code(code @ 1..)) = process.exit()
+                    && host.refusal.replace(words.clone()).as_ref() != Some(&words)
+                {
+                    state
+                        .transcript
+                        .push((now, format!("  db-{index}: {words} (exit code {code})")));
+                    state.refusals.insert(words);
+                }
+            }
+            if host.is_enabled && !host.is_lost && host.process.is_none() && host.restart_at <= now
+            {
+                host.process = Some(self.spawn_node(&host.machine, &host.line));
+            }
+        }
+    }
+
+    /// Returns the response to a request for the node's health port.
+    fn http(&self, host: HostId, request: &'static str) -> Option<String> {
+        self.world.http((self.machine(host).ip(), METRICS_PORT).into(), request, SECOND)
+    }
+
+    pub(crate) fn is_ready(&self, host: HostId) -> bool {
+        self.http(host, "GET /ready").is_some_and(|response| response.ends_with("yes\n"))
+    }
+
+    /// Returns the metric `name` of the node on `host`.
+    pub(crate) fn metric(&self, host: HostId, name: &str) -> Option<u64> {
+        let page = self.http(host, "GET /metrics")?;
+        let line = page
+            .lines()
+            .find(|line| line.strip_prefix(name).is_some_and(|it| it.starts_with('{')))?;
+        line.rsplit(' ').next()?.parse().ok()
+    }
+}
+
+impl Host {
+    fn new(machine: Machine) -> Self {
+        Self {
+            machine,
+            port: 7001,
+            line: String::new(),
+            right_line: String::new(),
+            earlier_lines: Vec::new(),
+            is_enabled: false,
+            is_lost: false,
+            process: None,
+            restart_at: Duration::ZERO,
+            refusal: None,
+            set_aside: None,
+            copies: Vec::new(),
+        }
+    }
+}
+
+/// Waits for a process, and kills it if it takes too long.
+pub(crate) fn wait(process: &Process) -> Outcome {
+    let exit = process.wait(COMMAND_TIMEOUT).unwrap_or(Exit::Killed);
+    process.kill();
+    Outcome { exit, output: process.output() }
+}
+
+fn last_line(output: &str) -> &str {
+    output.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default()
+}
+
+/// Parses `ID=ADDRESS`.
+fn entry(word: &str) -> Option<(Id, String)> {
+    let (id, address) = word.split_once('=')?;
+    Some((id.parse().ok()?, address.to_owned()))
+}
+
+/// Returns the id and the address that the arguments of `run` give for the node itself.
+fn own_entry(line: &str) -> Option<(Id, String)> {
+    let value = |option| line.split(' ').skip_while(|word| *word != option).nth(1);
+    let id = value("--id")?.parse().ok()?;
+    let listed = || value("--nodes")?.split(',').filter_map(entry).find(|it| it.0 == id);
+    value("--advertise").map(|address| (id, address.to_owned())).or_else(listed)
+}
