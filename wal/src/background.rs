@@ -90,6 +90,9 @@ impl<T> StoppableJob<T> {
 impl<T> Drop for StoppableJob<T> {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
-        let _ = self.wait();
+        // Resuming the job's panic here would abort a thread that is already panicking.
+        if let Some(BackgroundJob(Work::Running(thread))) = self.work.take() {
+            let _ = thread.join();
+        }
     }
 }
