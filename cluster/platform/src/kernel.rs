@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 use std::{fmt, io};
 
-/// A condition for which a thread waits. It must neither block nor call the kernel.
+/// A condition for which a thread waits. It must neither block nor call the kernel. It is not called again once it
+/// has returned `true`.
 pub type Condition = Box<dyn Fn() -> bool + Send>;
 
 /// Takes the first line of an HTTP request, and returns the whole response.
@@ -29,6 +30,8 @@ pub trait Kernel: Send + Sync {
     fn random(&self) -> u64;
     /// Implements [`limit`](crate::limit).
     fn limit(&self, name: &'static str, small: RangeInclusive<usize>) -> usize;
+    /// Implements [`is_planted`](crate::is_planted).
+    fn is_planted(&self, name: &str) -> bool;
 
     /// Registers a thread that the caller is about to spawn.
     fn new_thread(&self) -> Box<dyn Turn>;

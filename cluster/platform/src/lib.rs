@@ -54,6 +54,11 @@ pub fn random() -> u64 {
     kernel::with(|kernel| kernel.random()).unwrap_or_else(|| RandomState::new().hash_one(0))
 }
 
+/// Returns `true` if the current simulation has planted the bug `name`.
+pub fn is_planted(name: &str) -> bool {
+    kernel::with(|kernel| kernel.is_planted(name)).unwrap_or(false)
+}
+
 /// Returns `value`, which is a limit on a size or a count. A simulation draws the limit from `small` instead, once per
 /// run and `name`, so that short runs reach it.
 pub fn limit(name: &'static str, value: usize, small: RangeInclusive<usize>) -> usize {

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{self, Arc, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError};
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Select, TryRecvError};
+use crossbeam_channel::{Receiver, RecvTimeoutError, TryRecvError};
 
 use crate::kernel;
 
@@ -77,15 +77,18 @@ pub fn receive<T: Send + 'static>(
     timeout: Duration,
 ) -> Result<T, RecvTimeoutError> {
     let simulated = kernel::with(|kernel| {
-        let receiver = receiver.clone();
-        let is_ready = move || {
-            let mut select = Select::new();
-            select.recv(&receiver);
-            select.try_ready().is_ok()
+        // A channel shows that it is disconnected only to a receive operation, so the condition receives the value.
+        let result = Arc::new(Mutex::new(Err(TryRecvError::Empty)));
+        let (own, slot) = (receiver.clone(), Arc::clone(&result));
+        let has_result = move || {
+            let mut slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
+            *slot = own.try_recv();
+            !matches!(*slot, Err(TryRecvError::Empty))
         };
-        kernel.wait(Box::new(is_ready), timeout);
+        kernel.wait(Box::new(has_result), timeout);
+        std::mem::replace(&mut *lock(&result), Err(TryRecvError::Empty))
     });
-    match simulated.map(|()| receiver.try_recv()) {
+    match simulated {
         None => receiver.recv_timeout(timeout),
         Some(Ok(value)) => Ok(value),
         Some(Err(TryRecvError::Empty)) => Err(RecvTimeoutError::Timeout),

@@ -140,6 +140,10 @@ impl Kernel for Calls {
             .or_insert_with(|| small.start() + rng.index(small.end() - small.start() + 1))
     }
 
+    fn is_planted(&self, name: &str) -> bool {
+        self.shared.lock().state.planted.as_deref() == Some(name)
+    }
+
     fn new_thread(&self) -> Box<dyn Turn> {
         Box::new(ThreadTurn(self.clone(), self.shared.lock().add_thread(self.pid)))
     }

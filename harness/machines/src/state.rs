@@ -64,6 +64,7 @@ pub(crate) struct State {
     pub(crate) opened: BTreeMap<Fd, (Pid, Opened)>,
     pub(crate) http: BTreeMap<Fd, (Pid, SocketAddr, Responder)>,
     pub(crate) limits: BTreeMap<&'static str, usize>,
+    pub(crate) planted: Option<String>,
     pub(crate) rng: Rng,
     /// The panics of live processes.
     pub(crate) panics: Vec<String>,
@@ -79,7 +80,7 @@ impl State {
     pub(crate) fn new(rng: &mut Rng) -> Self {
         let (machines, processes, opened, http, limits, panics, log) = Default::default();
         let (network, rng) = (Network::new(rng.fork(1)), rng.fork(2));
-        Self { machines, processes, network, opened, http, limits, rng, panics, log }
+        Self { machines, processes, network, opened, http, limits, planted: None, rng, panics, log }
     }
 
     pub(crate) fn add_machine(&mut self) -> usize {

@@ -147,6 +147,11 @@ impl World {
         self.0.elapsed()
     }
 
+    /// Makes [`platform::is_planted`] return `true` for the bug `name`.
+    pub fn plant(&self, name: &str) {
+        self.0.lock().state.planted = Some(name.to_owned());
+    }
+
     /// Stops all traffic between two machines.
     pub fn cut(&self, one: &Machine, other: &Machine) {
         self.0.lock().state.network.cut(one.ip(), other.ip());
