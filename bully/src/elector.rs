@@ -118,7 +118,12 @@ impl Node for Elector {
     }
 
     fn gauges(&self) -> Vec<(&'static str, u64)> {
-        self.node.gauges()
+        let mut gauges = self.node.gauges();
+        gauges.push((
+            cluster::NEEDS_NO_LEADER,
+            u64::from(self.waiters.is_empty() && self.term.is_none()),
+        ));
+        gauges
     }
 
     fn problem(&self) -> Option<String> {

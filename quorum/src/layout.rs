@@ -178,7 +178,7 @@ impl Layout {
 }
 
 /// Formats nodes for an error message, as `n1, n2`.
-fn list(nodes: &[NodeId]) -> String {
+pub(crate) fn list(nodes: &[NodeId]) -> String {
     nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
@@ -255,6 +255,11 @@ impl Stage {
         self.current + u64::from(self.is_changing)
     }
 }
+
+/// The end of a [refusal](LayoutStatus::refused) whose cause passes by itself.
+pub(crate) const TRY_AGAIN: &str = ": try again in a moment";
+/// The end of a refusal because of a silent node. The coordinator may not have heard from a new node yet.
+pub(crate) const NEEDS_ALL: &str = ": a change needs all nodes of the new layout";
 
 /// The reply to [`Request::Layout`](crate::Request::Layout): the nodes that hold the data, and the progress of any
 /// change.

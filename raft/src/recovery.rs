@@ -23,6 +23,9 @@
 //!    empty nodes would bootstrap a separate cluster. Nodes that keep their old disks are harmless once a survivor
 //!    contacts them (see below).
 //!
+//! A node that runs in a `cluster::net::Server` must also forget the lost nodes: make the call of step 3 through
+//! `cluster::net::forget_lost`, as the programs do.
+//!
 //! # Effects on data
 //! Every entry in the chosen log is kept and becomes committed, including entries that never reached a majority and
 //! were never acknowledged to a client. Entries that are in no survivor's log are lost, even if they were acknowledged.
@@ -111,9 +114,11 @@ pub enum RecoveryError {
         /// The node that owns the store.
         node: NodeId,
     },
-    /// One of the remaining nodes is not a voter in the latest configuration, so its disk id is unknown. Add that node
+    /// Another remaining node is neither a voter nor a learner in the latest configuration. Add that node
     /// once the cluster is available. Nothing was changed.
-    #[error("{node} has no vote in {configuration}, expected only voters among the nodes to keep")]
+    #[error(
+        "{node} has no vote in {configuration}, expected only members among the nodes to keep: omit it, and add it later"
+    )]
     NoVoter {
         /// The node that is not a voter.
         node: NodeId,
@@ -215,8 +220,8 @@ impl<S: StateMachine, T: Store<Record<S::Command>>> Survivor<S, T> {
         }
     }
 
-    /// Makes the nodes in `keep` the only voters, based on this store's log, and closes the store. Returns the new
-    /// configuration.
+    /// Makes the nodes in `keep` the only members, based on this store's log, and closes the store. A learner stays a
+    /// learner, unless it is this node. Returns the new configuration.
     ///
     /// # Errors
     /// Fails with [`RecoveryError::Empty`], [`RecoveryError::NotKept`], [`RecoveryError::NoVoter`],
@@ -285,7 +290,9 @@ impl<S: StateMachine, T: Store<Record<S::Command>>> Survivor<S, T> {
         if !keep.contains(&node) {
             return Err(RecoveryError::NotKept { node });
         }
-        if let Some(&node) = keep.iter().find(|&&node| !configuration.votes(node)) {
+        let (voters, learners): (Vec<_>, Vec<_>) =
+            keep.iter().partition(|&&it| it == node || configuration.votes(it));
+        if let Some(&node) = learners.iter().find(|&&it| !configuration.contains(it)) {
             let configuration = Box::new(configuration);
             return Err(RecoveryError::NoVoter { node, configuration });
         }
@@ -301,7 +308,7 @@ impl<S: StateMachine, T: Store<Record<S::Command>>> Survivor<S, T> {
             true => configuration.disk(other),
             false => configuration.outgoing_disk(other),
         };
-        let next = Configuration::of(keep.iter().copied()).named(known);
+        let next = Configuration::of(voters).named(known).with_learners(learners);
         let next = next.witnessed(configuration.witnesses());
         if let Some((witnesses, voters)) = next.too_many_witnesses() {
             return Err(RecoveryError::TooManyWitnesses { witnesses, voters });

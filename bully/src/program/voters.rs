@@ -61,7 +61,10 @@ where
                 Ok(_) => {}
                 Err(error) => {
                     let rule = "must be up and upgraded for the first change of the voters";
-                    verdict = Err(anyhow!("nothing was changed: {node} {rule} ({error})"));
+                    verdict = Err(match Exit::of_call(&error) {
+                        Exit::Refused => error.into(),
+                        _ => anyhow!("nothing was changed: {node} {rule} ({error})"),
+                    });
                 }
             }
         }
@@ -90,12 +93,18 @@ fn connect(cluster: &ClusterArgs) -> anyhow::Result<Voters<Reconfigurable>> {
 }
 
 pub(crate) fn members(arguments: &MembersArgs) -> anyhow::Result<()> {
-    let run = |change, node| {
+    let run = |change, node, prints| {
         let voters = connect(&arguments.cluster)?.change(change, node)?;
-        Ok(say!("the voters are {}", list(&voters))?)
+        if prints {
+            say!("the voters are {}", list(&voters))?;
+        }
+        Ok(())
     };
     let [add, remove] = [VoterRequest::Add, VoterRequest::Remove];
-    arguments.run::<Reconfigurable, _>(|node| run(add, node), |node| run(remove, node))
+    arguments.execute::<Reconfigurable, _>(
+        |node| run(add, node, true),
+        |node, is_listed| run(remove, node, is_listed),
+    )
 }
 
 pub(crate) fn show(cluster: &ClusterArgs) -> anyhow::Result<()> {

@@ -123,8 +123,10 @@ fn bind_error_names_the_address_in_use() {
     let (nodes, data) = (format!("1={address}"), directory.path().to_str().expect("text"));
     let (code, _, said) =
         run(&["run", "--id", "1", "--cluster", "tests", "--nodes", &nodes, "--data", data]);
-    let expected =
-        format!("bully: cannot listen on {address}: Address already in use (os error 98)\n");
+    let remedy = "stop the process that uses it, or listen on another address";
+    let expected = format!(
+        "bully: cannot listen on {address}: Address already in use (os error 98): {remedy}\n"
+    );
     assert_eq!((code, said), (Some(1), expected));
 }
 

@@ -21,6 +21,11 @@ pub const DISK_REPLACED: &str = "disk replaced";
 /// While the gauge is non-zero, the node is not ready.
 pub const CATCHING_UP: &str = "catching up";
 
+/// The name of the gauge that is non-zero while a node has no use for a leader, because no client asks it for one.
+///
+/// While the gauge is non-zero, a node without a leader is ready if it reaches a majority.
+pub const NEEDS_NO_LEADER: &str = "needs no leader";
+
 /// The name of the gauge for the percentage of requests (0 to 100) that a node of a leaderless protocol can serve.
 ///
 /// The node is ready while the value is at least 50.

@@ -44,6 +44,9 @@
 //! peer that connects, even if that peer is itself new. Of two concurrent changes of one node, the same change wins
 //! everywhere.
 //!
+//! A forgotten node that has data receives the roster before it is refused. The nodes that a recovery has
+//! [forgotten](forget_lost) therefore drop each other when they reach a survivor.
+//!
 //! The roster decides only which nodes can be reached. The protocol [learns the new list](Node::on_members_changed),
 //! and decides separately which nodes vote or hold data.
 //!
@@ -92,11 +95,13 @@
 //! | 11 roster | a node, after an extended handshake and after each change | for each node: id (u32), version (u64), whether it is forgotten, and address (string). Peers receive only the changed entries |
 //! | 12 roster change | a client, after an extended handshake | [`RosterChange`] |
 //! | 13 roster reply | a node, to a client | 0 and the roster (done); 1 (pending), 2 (not yet) or 3 (rejected) and a reason (string); or 4 (denied) |
+//! | 14 lineage | a connecting node, if the peer's declaration has the setting `@lineage` | the [`lineage`] of a founded cluster (u64) |
 //!
 //! The connecting side appends an *extension* to its hello, and the node then appends its own to the welcome. An
 //! extension contains the id of the node in the sender's process (optional), the version of that node's roster entry
 //! (u64), whether any node may accept the hello, and a *declaration* (optional, only between nodes). A declaration
 //! contains the sender's settings, its own mark, the marks that it has stored for the other side, and its [`lineage`].
+//! The lineage of a founded cluster travels as the setting `@lineage`, which 7e28fff ignores.
 //! Earlier releases refuse an extended hello as garbled. The connecting side then reconnects without the extension, and
 //! neither side sends frames of kind 10 or higher.
 //!
@@ -139,7 +144,7 @@ mod error;
 mod id;
 mod identity;
 mod limits;
-mod mutants;
+pub(crate) mod mutants;
 mod node;
 pub(crate) mod node_list;
 #[cfg(feature = "process")]
@@ -172,6 +177,7 @@ pub use node::NetNode;
 pub use node_list::parse_nodes;
 pub use refusal::{Reason, Refused};
 pub use roster::change::{RosterChange, RosterError};
+pub use roster::file::forget_lost;
 pub use server::builder::Builder;
 pub use server::handle::Server;
 pub use transport::frame::PROTOCOL;

@@ -105,14 +105,14 @@ fn node_with_a_longer_list_is_admitted_once_it_is_added() {
 }
 
 #[test]
-fn stored_change_overrides_the_configuration_until_the_address_is_edited() {
+fn stored_change_overrides_the_address_of_a_peer() {
     let hosts = Hosts::new();
     let start = |second| {
         hosts.builder(1, 1).node(n(1), hosts.address(1)).node(n(2), hosts.address(second)).start()
     };
     start(2).unwrap().port().unwrap().change_roster(&Move(n(2), hosts.address(3)), LONG).unwrap();
-    for (given, used) in [(2, 3), (4, 4), (4, 4), (2, 2)] {
-        assert_eq!(start(given).unwrap().nodes()[1].1, hosts.address(used));
+    for given in [2, 4, 4, 2] {
+        assert_eq!(start(given).unwrap().nodes()[1].1, hosts.address(3));
     }
     start(2).unwrap().port().unwrap().change_roster(&Forget(n(2)), LONG).unwrap();
     assert_eq!(start(5).unwrap().nodes().len(), 1);
@@ -124,21 +124,38 @@ fn stored_change_overrides_the_configuration_until_the_address_is_edited() {
 }
 
 #[test]
+fn node_moves_when_its_own_address_is_edited() {
+    let hosts = Hosts::new();
+    let [first, second] = [1, 2].map(|id| hosts.start(id, 2));
+    assert_reaches(&first, &second);
+    // Only a stored change has a version that the edit can supersede.
+    first.port().unwrap().change_roster(&Move(n(2), hosts.address(2)), LONG).unwrap();
+    eventually("n2 stores the change", || hosts.root.path().join("2/roster").exists());
+    drop(second);
+    let nodes = [(n(1), hosts.address(1)), (n(2), hosts.address(4))];
+    let second = hosts.builder(2, 4).nodes(nodes.clone()).start().unwrap();
+    eventually("n1 lists the new address", || first.nodes() == nodes);
+    assert_reaches(&first, &second);
+}
+
+#[test]
 fn concurrent_changes_converge() {
     let (hosts, (servers, _)) = (Hosts::new(), servers(3));
+    servers[0].port().unwrap().change_roster(&Add(n(7), hosts.address(6)), LONG).unwrap();
+    eventually("n7 is listed", || servers.iter().all(|it| it.nodes().len() == 4));
     std::thread::scope(|scope| {
         for (server, id) in servers.iter().zip(4..) {
             let changes = [Add(n(id), hosts.address(id)), Forget(n(id))];
             let changes = changes
                 .into_iter()
                 .filter(move |_| id < 6)
-                .chain([Move(n(3), hosts.address(id - 3))]);
+                .chain([Move(n(7), hosts.address(id - 3))]);
             let port = server.port().unwrap();
             scope.spawn(move || changes.for_each(|it| port.change_roster(&it, LONG).unwrap()));
         }
     });
     eventually("the rosters are equal", || {
-        servers.iter().all(|it| it.nodes().len() == 3 && it.nodes() == servers[0].nodes())
+        servers.iter().all(|it| it.nodes().len() == 4 && it.nodes() == servers[0].nodes())
     });
 }
 

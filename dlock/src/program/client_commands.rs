@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use cluster::call::Caller;
-use cluster::cli::{ClusterArgs, Exit, MembersArgs, Unhealthy, node, print, say, table};
+use cluster::cli::{ClusterArgs, Exit, MembersArgs, NewMember, Unhealthy, node, print, say, table};
 use cluster::{NodeId, Port};
 use dlock::{Error, LockNode, Request};
 
@@ -58,6 +58,13 @@ pub(crate) struct Member {
 
 impl Member {
     pub(crate) fn readmit(&self) -> anyhow::Result<()> {
+        NewMember::from(self.node)
+            .locate::<LockNode>(&self.cluster)?
+            .list::<LockNode>(&self.cluster)?;
+        self.admit()
+    }
+
+    fn admit(&self) -> anyhow::Result<()> {
         self.change(Request::Readmit { node: self.node }, "counts")
     }
 
@@ -66,23 +73,48 @@ impl Member {
     }
 
     fn change(&self, request: Request, done: &str) -> anyhow::Result<()> {
+        // The leader may not have received a new address yet, or another change may be in progress.
+        self.cluster.retry(|| self.commit(request.clone()), is_declined)?;
+        Ok(say!("{} {done}", self.node)?)
+    }
+
+    fn commit(&self, request: Request) -> anyhow::Result<()> {
         let (caller, begun) = (self.cluster.caller::<LockNode>()?, platform::now());
         let leader = leader::find(&caller, self.cluster.timeout)?;
         let left = self.cluster.timeout.saturating_sub(platform::since(begun));
         caller.starting_at(leader).ask(request, left).wait()??;
-        say!("{} {done}", self.node)?;
         Ok(())
     }
+
+    /// Removes the node if it has become a voter while it was being unlisted.
+    fn remove_unlisted(&self) -> anyhow::Result<()> {
+        let (remote, timeout) = (self.cluster.connect::<LockNode>()?, self.cluster.timeout);
+        let caller = Caller::over(Arc::clone(&remote) as Arc<dyn Port<LockNode>>);
+        let attempt = || {
+            let gauges = remote.gauges(leader::find(&caller, timeout)?, timeout);
+            let is_unlisted =
+                |(name, count): &(String, u64)| name == "unlisted nodes" && *count > 0;
+            match gauges {
+                Some(gauges) if !gauges.iter().any(is_unlisted) => Ok(()),
+                _ => self.commit(Request::Remove { node: self.node }),
+            }
+        };
+        self.cluster.retry(attempt, is_declined)
+    }
+}
+
+fn is_declined(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(Error::NotReadmitted | Error::NotRemoved))
 }
 
 /// Runs the `members` command.
 pub(crate) fn members(args: &MembersArgs) -> anyhow::Result<()> {
     let member = |node| Member { cluster: args.cluster.clone(), node };
-    // The leader may not have received the address yet, or may still be connecting to the node.
-    let is_transient =
-        |error: &anyhow::Error| matches!(error.downcast_ref(), Some(Error::NotReadmitted));
-    args.run::<LockNode, _>(
-        |node| args.cluster.retry(|| member(node).readmit(), is_transient),
-        |node| member(node).remove(),
+    args.execute::<LockNode, _>(
+        |node| member(node).admit(),
+        |node, is_listed| match is_listed {
+            true => member(node).remove(),
+            false => member(node).remove_unlisted(),
+        },
     )
 }

@@ -10,14 +10,15 @@ pub(crate) fn run(left: &RecoverArgs) -> anyhow::Result<()> {
         ServiceNode::survivor(data, id, members).with_context(|| data.display().to_string())?;
     let survey = survivor.survey();
     // Reconfigure before printing, so that a closed standard output cannot abort the recovery.
-    let keep = left.go_on_with();
-    let gone_on = (!keep.is_empty()).then(|| ServiceNode::recover(survivor, keep)).transpose()?;
+    let gone_on = left.recover(survey.configuration.nodes(), |keep| {
+        anyhow::Ok(ServiceNode::recover(survivor, keep)?)
+    })?;
     say!("the log of {id} ends at {:?}", survey.last)?;
     say!("its configuration is {}", survey.configuration)?;
     if let Some(configuration) = gone_on {
         say!("from now on with {configuration}")?;
         say!("start the nodes only after the old cluster has been down for the longest TTL")?;
-        say!("restart the lost nodes later in empty directories, and `dlock readmit` each")?;
+        say!("then add machines with empty directories and `--join`")?;
     } else if !survey.votes_here() {
         say!("its disk has no vote there: keep it only if its log is the most up to date")?;
     }

@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::keyspace::cell::Change;
 use crate::layout::change::LayoutManager;
 use crate::layout::topology::is_unlocated;
-use crate::layout::{Layout, LayoutStatus, list};
+use crate::layout::{Layout, LayoutStatus, NEEDS_ALL, TRY_AGAIN, list};
 use crate::request::Reply;
 use crate::version::{Key, Value};
 
@@ -103,13 +103,15 @@ impl LayoutManager {
             return Ok(Plan::Keep);
         }
         if self.is_tidying() {
-            let drops = "is still dropping keys from the last change: try again in a moment";
-            return Err(format!("{} {drops}", env.id));
+            return Err(format!(
+                "{} is still dropping keys from the last change{TRY_AGAIN}",
+                env.id
+            ));
         }
         env.check_unlisted(None)?;
         if let Some(silent) = nodes.iter().find(|&node| !env.counts_on(node)) {
             let expected = "is not up, or is still rebuilding a lost disk";
-            return Err(format!("{silent} {expected}: a change needs all nodes of the new layout"));
+            return Err(format!("{silent} {expected}{NEEDS_ALL}"));
         }
         Ok(Plan::Begin(next))
     }

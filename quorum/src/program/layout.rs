@@ -7,6 +7,7 @@ use cluster::NodeId;
 use cluster::cli::{ClusterArgs, complain, node, print, table};
 use quorum::{Answer, LayoutStatus, Request, Store, StoreError};
 
+use crate::layout::{NEEDS_ALL, TRY_AGAIN};
 use crate::program::client_commands::{self, Undecided};
 
 /// The interval between progress reports during a layout change.
@@ -54,7 +55,12 @@ impl Layout {
         match self.holders[..] {
             [] => show(&store.layout().wait()?),
             _ if self.preview => show(&accepted(request(&store, &self.holders, true)?)?),
-            _ => change(&store, &self.holders),
+            _ => {
+                let is_transient = |error: &anyhow::Error| {
+                    [TRY_AGAIN, NEEDS_ALL].iter().any(|end| error.to_string().ends_with(end))
+                };
+                self.cluster.retry(|| change(&store, &self.holders), is_transient)
+            }
         }
     }
 }

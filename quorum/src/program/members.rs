@@ -19,7 +19,7 @@ pub(crate) fn run(args: &MembersArgs) -> anyhow::Result<()> {
         complain!("run `quorum layout` to move data to {node}");
         Ok(())
     };
-    args.run::<Replica, _>(add, |node| check_unused(cluster, node))
+    args.execute::<Replica, _>(add, |node, _| check_unused(cluster, node))
 }
 
 /// Checks that no layout gives data to `node`.

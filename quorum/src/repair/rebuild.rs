@@ -51,7 +51,7 @@ use cluster::{Members, NodeId, PersistCount};
 
 use crate::env::{Common, Env};
 use crate::layout::ring::Ring;
-use crate::layout::{Layout, Layouts};
+use crate::layout::{Layout, Layouts, list};
 use crate::level::Tally;
 use crate::message::Message;
 use crate::mutants::Bug;
@@ -159,6 +159,21 @@ impl Rebuild {
         self.sources.values().all(|source| source.next != Next::Note)
     }
 
+    /// Names the peers that are down and that the rebuild needs, once a peer has reported data.
+    fn describe_wait(&self, env: &Common) -> Option<String> {
+        let has_data = |source: &Source| matches!(source.next, Next::Page { .. } | Next::Done);
+        let needed =
+            self.sources.iter().filter(|it| !matches!(it.1.next, Next::Done | Next::Lacks));
+        let down = Vec::from_iter(needed.map(|it| *it.0).filter(|&node| !env.peers.is_live(node)));
+        (self.sources.values().any(has_data) && !down.is_empty()).then(|| {
+            format!(
+                "the rebuild waits for {}, which may hold the only copies of acknowledged writes: \
+                 start each of them or, if its disk is lost, its replacement",
+                list(&down)
+            )
+        })
+    }
+
     /// Returns `true` if the record that completes the rebuild is durable.
     fn is_over(&self, durable: PersistCount) -> bool {
         self.last.is_some_and(|last| last <= durable)
@@ -251,10 +266,10 @@ impl Rebuilder {
 
     /// Returns the reason why the rebuild cannot finish without an operator, if there is such a reason.
     pub(crate) fn rebuild_obstacle(&self, env: &Common) -> Option<String> {
-        let dissenter = self.rebuild.as_ref()?.dissenter.as_ref();
-        match dissenter.filter(|_| !env.is_recorded && !env.config.joins) {
+        let rebuild = self.rebuild.as_ref()?;
+        match rebuild.dissenter.as_ref().filter(|_| !env.is_recorded && !env.config.joins) {
             Some((node, theirs)) => Some(env.describe_conflict(*node, theirs)),
-            None => env.check_unlisted(Some(env.id)).err(),
+            None => env.check_unlisted(Some(env.id)).err().or_else(|| rebuild.describe_wait(env)),
         }
     }
 

@@ -61,14 +61,15 @@ impl Nodes {
         }
     }
 
-    /// Kills the node once its first log segment has been dropped, so that the node depends on its table.
-    fn kill_after_spill(&mut self, node: usize) {
-        let first = self.data(node).join("journal/segment-00000000000000000001");
+    /// Writes all keys with `fill`, and kills the node once its current log segment has been dropped. The node then
+    /// depends on its table.
+    fn kill_after_spill(&mut self, node: usize, fill: &str) {
+        let is_segment = |path: &PathBuf| path.to_string_lossy().contains("journal/segment-");
+        let current = files(&self.data(node).join("journal")).into_iter().filter(is_segment).max();
+        let current = current.expect("a segment");
         eventually("the log is not compacted", || {
-            (!first.exists()).then_some(()).or_else(|| {
-                assert_eq!(self.write("a"), KEYS);
-                None
-            })
+            assert_eq!(self.write(fill), KEYS);
+            (!current.exists()).then_some(())
         });
         self.kill(node);
     }
@@ -89,13 +90,12 @@ fn single_node_with_an_outdated_or_missing_database_or_log_refuses_to_start() {
     let mut nodes = Nodes::on_disk(1);
     nodes.start(1);
     nodes.say(1, &["SET up yes"], &["+OK"]);
-    nodes.kill_after_spill(1);
+    nodes.kill_after_spill(1, "a");
     let (table, old, current) = (nodes.table(1), nodes.data(8), nodes.data(9));
     copy(&table, &old);
     nodes.start(1);
     nodes.say(1, &["GET up"], &["yes"]);
-    assert_eq!(nodes.write("b"), KEYS);
-    nodes.kill(1);
+    nodes.kill_after_spill(1, "b");
 
     fs::rename(&table, &current).expect("rename");
     for expected in ["found none", "the table has lost writes"] {
@@ -120,7 +120,7 @@ fn node_with_a_damaged_database_rebuilds_from_its_peers() {
     let mut nodes = Nodes::on_disk(3);
     (1..=3).for_each(|node| nodes.start(node));
     nodes.say(1, &["SET up yes"], &["+OK"]);
-    nodes.kill_after_spill(2);
+    nodes.kill_after_spill(2, "a");
     fs::remove_file(nodes.table(2).join("keyspaces/1/current")).expect("removal");
     nodes.start(2);
     eventually("no rebuild starts", || nodes.log(2).contains("table is unusable").then_some(()));

@@ -157,6 +157,12 @@ impl Configuration {
         Self { voters: voters.into_iter().collect(), ..Self::default() }
     }
 
+    /// Adds `learners`, which must not be voters.
+    pub(crate) fn with_learners(mut self, learners: Vec<NodeId>) -> Self {
+        self.learners.extend(learners);
+        self
+    }
+
     /// Marks the nodes in `witnesses` as witnesses, ignoring nodes outside this configuration.
     pub(crate) fn witnessed(mut self, witnesses: &BTreeSet<NodeId>) -> Self {
         let nodes = self.nodes();

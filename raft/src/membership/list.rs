@@ -70,7 +70,9 @@ impl<S: StateMachine> Raft<S> {
         let node =
             self.configuration().nodes().into_iter().find(|&it| !self.members.contains(it))?;
         let listed = self.members.as_slice();
-        Some(format!("{node} is in the configuration, but not in this node's list {listed:?}"))
+        Some(format!(
+            "{node} is in the configuration, but not in this node's list {listed:?}: add it or forget it"
+        ))
     }
 }
 

@@ -211,6 +211,14 @@ impl<S: StateMachine> Raft<S> {
             ("voters", self.configuration().voters().len() as u64),
             ("learners", self.configuration().learners().len() as u64),
             ("witnesses", self.configuration().witnesses().len() as u64),
+            (
+                "unlisted nodes",
+                self.configuration()
+                    .nodes()
+                    .iter()
+                    .filter(|&&it| !self.members.contains(it))
+                    .count() as u64,
+            ),
         ]
     }
 }

@@ -1,10 +1,12 @@
 //! The subcommands that send requests to a running cluster.
 
+use std::sync::Arc;
+
 use anyhow::Context;
 use cluster::cli::{ClusterArgs, Exit, Named, NewMember, Unhealthy, node, print, say, table};
 use cluster::net::{Address, RosterChange};
 use cluster::{NodeId, Role};
-use raft::{Call, CallError, Change, Handle, Kind, Raft};
+use raft::{Call, CallError, Change, Configuration, Handle, Kind, Raft};
 
 use crate::program::map::Map;
 
@@ -165,7 +167,18 @@ impl Members {
             Wish::Renew { node } => self.change(Change::Renew(*node)),
             Wish::Voters { nodes } => self.change(Change::Voters(nodes.iter().copied().collect())),
             Wish::Forget { node } => {
-                self.whom.forget::<Raft<Map>, _>(*node, |node| self.change(Change::Remove(node)))
+                self.whom.remove_member::<Raft<Map>, _>(*node, |node, is_listed| {
+                    match self.commit(Change::Remove(node)) {
+                        Err(error)
+                            if !is_listed
+                                && error.downcast_ref() == Some(&CallError::NoSuchMember) =>
+                        {
+                            Ok(())
+                        }
+                        Ok(configuration) if is_listed => Ok(say!("{configuration}")?),
+                        removed => removed.map(drop),
+                    }
+                })
             }
             Wish::Move { node } => {
                 let change = RosterChange::Move(node.id, node.address.clone());
@@ -175,6 +188,7 @@ impl Members {
     }
 
     fn add(&self, node: &NewMember, change: impl Fn(NodeId) -> Change) -> anyhow::Result<()> {
+        let node = node.locate::<Raft<Map>>(&self.whom)?;
         let id = node.list::<Raft<Map>>(&self.whom)?;
         // The leader may not have received the address yet, or may still be connecting to the node.
         let is_transient = |error: &anyhow::Error| {
@@ -188,9 +202,11 @@ impl Members {
     }
 
     fn change(&self, change: Change) -> anyhow::Result<()> {
-        let configuration = handle(&self.whom)?.change(change).wait()?;
-        say!("{configuration}")?;
-        Ok(())
+        Ok(say!("{}", self.commit(change)?)?)
+    }
+
+    fn commit(&self, change: Change) -> anyhow::Result<Arc<Configuration>> {
+        Ok(handle(&self.whom)?.change(change).wait()?)
     }
 }
 

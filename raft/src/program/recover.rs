@@ -48,15 +48,15 @@ pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<(
     let survivor = open()?;
     let survey = survivor.survey();
     // Recover before printing anything, so that a failure to print cannot keep the cluster down.
-    let keep = left.go_on_with();
-    let gone_on = (!keep.is_empty()).then(|| survivor.go_on_with(keep));
+    let gone_on =
+        left.recover(survey.configuration.nodes(), |keep| anyhow::Ok(survivor.go_on_with(keep)?));
     say!("{} knows term {}", survey.node, survey.term)?;
     say!("its log ends at {:?}", survey.last)?;
     say!("known to be committed: {}", survey.committed)?;
     say!("its configuration is {} ({})", survey.configuration, survey.configured_at)?;
-    if let Some(configuration) = gone_on.transpose()? {
+    if let Some(configuration) = gone_on? {
         say!("from now on with {configuration}")?;
-        say!("add the lost nodes later with `raft members add`")?;
+        say!("start the survivors, and then add machines with empty directories and `--join`")?;
     } else if !survey.votes_here() {
         say!(
             "its disk has no vote in that configuration: omit it from --survivors unless its log is the most up to date"

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{Failure, node};
-use crate::runtime::net::{accept_old_copy, owner_of};
+use crate::runtime::net::{DataDirError, accept_old_copy, forget_lost, owner_of};
 use crate::{InvalidConfig, Members, NodeId};
 
 /// A stopped surviving node, and the nodes that will continue with its data.
@@ -43,6 +43,23 @@ impl RecoverArgs {
             accept_old_copy(data)?;
         }
         Ok((data, *id, members))
+    }
+
+    /// With `--survivors`, calls `recover` with the survivors, and makes the node [forget all other nodes](forget_lost).
+    /// `known` has the nodes that the protocol knows of. Returns `None` without `--survivors`.
+    ///
+    /// # Errors
+    /// Fails like [`forget_lost`].
+    pub fn recover<T, E: From<DataDirError>>(
+        &self,
+        known: impl IntoIterator<Item = NodeId>,
+        recover: impl FnOnce(&[NodeId]) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        let Self { data, nodes, survivors, .. } = self;
+        let nodes = Vec::from_iter(nodes.iter().copied().chain(known));
+        (!survivors.is_empty())
+            .then(|| forget_lost(data, &nodes, survivors, || recover(survivors)))
+            .transpose()
     }
 
     /// Returns the nodes that will continue. Empty if the command only shows the current state.

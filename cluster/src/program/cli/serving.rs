@@ -24,6 +24,7 @@ use crate::runtime::net::node_list::{Contact, clean, list};
 use crate::runtime::net::process::{HealthServer, NodeDown, StallChecks, Stop, exposition};
 use crate::runtime::net::{Address, Builder, JOINING_FILE, Limits, NetNode, Server};
 use crate::runtime::spawn_thread;
+use crate::runtime::threads::mailbox::Control;
 use crate::{Access, DISK_REPLACED, Epoch, InvalidConfig, NodeId, NodeState, Settings, Standing};
 
 /// The log target. Operators name it in filters, so it does not follow the module path.
@@ -167,6 +168,7 @@ impl Serving {
         };
         let mut builder = Server::builder(self.peers.cluster.clone(), self.id, config)
             .nodes(self.nodes()?)
+            .founders(self.peers.nodes())
             .directory(&self.data)
             .settings(settings)
             .limits(limits);
@@ -308,7 +310,8 @@ impl<N: NetNode> Running<N> {
                 error!(target: TARGET, %node, "a setting differs from that of a majority of the nodes: {mismatch}");
                 return Err(mismatch.into());
             }
-            let state = self.server.state();
+            let report = self.server.running.state.question(Control::Report);
+            let state = report.as_ref().map_or(NodeState::Down, |it| it.state);
             match state {
                 NodeState::Down if !was_up => notify(NotifyState::ExtendTimeoutUsec(BOOT)),
                 NodeState::Down => {}
@@ -320,15 +323,15 @@ impl<N: NetNode> Running<N> {
                     was_up = true;
                 }
             }
-            if let NodeState::Up(standing) = state {
+            if let (NodeState::Up(standing), Some(report)) = (state, report) {
                 tell_leader(node, standing, &mut led);
-                let latest = self.server.problem();
+                let is_replaced = report.gauge(DISK_REPLACED).is_some_and(|count| count > 0);
+                let latest = report.problem;
                 if let Some(latest) = latest.as_ref().filter(|_| latest != problem) {
                     warn!(target: TARGET, %node, "{latest}");
                 }
                 problem = latest;
-                let replaced = |&(name, count): &_| name == DISK_REPLACED && count > 0;
-                if self.server.gauges().is_some_and(|it| it.iter().any(replaced) == counts) {
+                if is_replaced == counts {
                     counts = !counts;
                     match counts {
                         true => info!(target: TARGET, %node, "counts in quorums again"),

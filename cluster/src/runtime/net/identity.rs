@@ -6,3 +6,4 @@ pub(crate) mod data_dir;
 pub(crate) mod disk;
 pub mod lineage;
 pub(crate) mod marks;
+pub(crate) mod origin;

@@ -75,6 +75,11 @@ pub(super) fn roster_changed(node: NodeId, nodes: impl Iterator<Item = (NodeId, 
     info!(target: "cluster::net", %node, nodes = nodes.join(","), "the roster changed");
 }
 
+/// Logs that the running node has a new address. It keeps listening where it started.
+pub(super) fn moved(node: NodeId, to: &Address) {
+    warn!(target: "cluster::net", %node, %to, "this node was moved: restart it at the new address");
+}
+
 /// Logs that a peer's changes cannot be stored. The node retries every second.
 pub(super) fn roster_unsaved(node: NodeId, error: &str) {
     warn!(target: "cluster::net", %node, error, "cannot save the roster: still using the earlier addresses");

@@ -15,6 +15,20 @@ pub enum Bug {
     KeepsRosterInMemory,
     /// A node refuses a peer that was added while the node was down.
     RefusesAddedPeers,
+    /// A founded cluster gets no lineage.
+    NeverNamesClusters,
+    /// A recovery does not record the lost nodes.
+    RecoversWithoutForgetting,
+    /// Empty nodes found a cluster without consulting the other listed nodes.
+    FoundsUnasked,
+    /// An unfinished restore leaves no marker.
+    RestoresUnmarked,
+    /// `members forget` does not check the voters again after it has unlisted the node.
+    ForgetsUnchecked,
+    /// An edited address of a peer changes that peer's address on all nodes.
+    SpreadsEditedAddresses,
+    /// A connection stays open after its node has moved.
+    KeepsOldConnections,
 }
 
 #[cfg(feature = "mutants")]
@@ -26,7 +40,25 @@ impl Bug {
         Self::HidesReplacedDisk,
         Self::KeepsRosterInMemory,
         Self::RefusesAddedPeers,
+        Self::NeverNamesClusters,
+        Self::RecoversWithoutForgetting,
+        Self::FoundsUnasked,
+        Self::RestoresUnmarked,
+        Self::ForgetsUnchecked,
+        Self::SpreadsEditedAddresses,
+        Self::KeepsOldConnections,
     ];
 }
 
 crate::planted!(pub(crate) Bug);
+
+impl Planted {
+    /// Returns the bug that the current simulation has planted, if any.
+    pub(crate) fn ambient() -> Self {
+        #[cfg(feature = "mutants")]
+        if let Some(&bug) = Bug::ALL.iter().find(|bug| platform::is_planted(&format!("{bug:?}"))) {
+            return Self::of(bug);
+        }
+        Self::default()
+    }
+}

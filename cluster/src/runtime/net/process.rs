@@ -18,6 +18,7 @@
 mod catalog;
 pub(crate) mod exposition;
 mod http;
+mod readiness;
 mod stop;
 
 use std::net::SocketAddr;
@@ -36,8 +37,10 @@ use super::server::running::Running;
 use super::server::state::{self, ServerState};
 use super::transport::tls::Tls;
 use crate::runtime::lock;
-use crate::runtime::threads::mailbox::Control;
-use crate::{AVAILABLE_PERCENT, CATCHING_UP, DISK_REPLACED, NodeState, Role, Standing};
+use crate::runtime::threads::mailbox::{Control, NodeReport};
+#[cfg(doc)]
+use crate::{AVAILABLE_PERCENT, CATCHING_UP, DISK_REPLACED};
+use crate::{NodeState, Role};
 
 pub use self::stop::{NodeDown, Stop, is_ignored};
 
@@ -170,11 +173,6 @@ impl HealthServer {
     }
 }
 
-struct NodeReport {
-    standing: Standing,
-    gauges: Vec<(&'static str, u64)>,
-}
-
 struct Watch {
     server_state: Arc<ServerState>,
     stalls: StallChecks,
@@ -212,65 +210,48 @@ impl Watch {
             false => ("503 Service Unavailable", "no\n".to_owned()),
         };
         match path {
-            "/live" => verdict(self.state() != Some(NodeState::Down)),
+            "/live" => verdict(self.report().is_none_or(|it| it.state != NodeState::Down)),
             "/ready" => verdict(self.report().is_some_and(|it| self.is_ready(&it))),
             "/metrics" => ("200 OK", self.metrics()),
             _ => ("404 Not Found", "/live, /ready or /metrics\n".to_owned()),
         }
     }
 
-    /// Returns the node's state, or `None` while the node is booting.
-    fn state(&self) -> Option<NodeState> {
+    /// Returns the node's report, or `None` while the node is booting.
+    fn report(&self) -> Option<NodeReport> {
+        let down = NodeReport { state: NodeState::Down, gauges: Vec::new(), problem: None };
         if self.stalls.any_stalled() {
-            return Some(NodeState::Down);
+            return Some(down);
         }
         let has_answered = self.server_state.has_answered.load(Ordering::Relaxed);
         let patience = if has_answered { state::PATIENCE } else { BOOT_PATIENCE };
-        match self.server_state.ask(Control::State, patience) {
-            Ok(state) => Some(state),
+        match self.server_state.ask(Control::Report, patience) {
+            Ok(report) => Some(report),
             Err(RecvTimeoutError::Timeout) if !has_answered => None,
-            Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {
-                Some(NodeState::Down)
-            }
+            Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => Some(down),
         }
     }
 
-    fn report(&self) -> Option<NodeReport> {
-        let standing = self.state()?.standing()?;
-        Some(NodeReport { standing, gauges: self.server_state.gauges()? })
-    }
-
-    fn is_ready(&self, NodeReport { standing, gauges }: &NodeReport) -> bool {
-        // In a protocol with leaders, reaching the other nodes is not sufficient: they may exclude this node or have no
-        // leader yet. It is not necessary either, because some nodes may be spares that are switched off.
-        let takes_part = standing.leader.is_some() || {
-            let reached = self.server_state.peers().count() + 1;
-            match gauges.iter().find(|&&(name, _)| name == AVAILABLE_PERCENT) {
-                Some(&(_, percent)) => percent >= 50,
-                None => standing.role == Role::Replica && reached >= self.server_state.majority(),
-            }
-        };
-        // A follower needs its leader, because it forwards requests or redirects clients there.
-        let reaches_leader = standing.leader.is_none_or(|leader| {
-            leader == self.server_state.here || self.server_state.peers().any(|it| it == leader)
-        });
-        let is_stopping = self.is_stopping.load(Ordering::Relaxed);
-        if !reaches_leader || is_stopping || self.server_state.inbox.gate().is_shut() {
-            return false;
-        }
-        let is_obstacle =
-            |&(name, count): &_| matches!(name, DISK_REPLACED | CATCHING_UP) && count > 0;
-        takes_part && !gauges.iter().any(is_obstacle)
+    fn is_ready(&self, report: &NodeReport) -> bool {
+        let server = &self.server_state;
+        let is_stopping = self.is_stopping.load(Ordering::Relaxed) || server.inbox.gate().is_shut();
+        !is_stopping
+            && readiness::is_ready(
+                server.here,
+                report,
+                &Vec::from_iter(server.peers()),
+                server.majority(),
+            )
     }
 
     fn metrics(&self) -> String {
         let report = self.report();
-        let of = |figure: &dyn Fn(&NodeReport) -> u64| report.as_ref().map_or(0, figure);
+        let up = report.as_ref().and_then(|it| it.state.standing());
         let standing = [
-            ("up", of(&|_| 1)),
-            ("ready", of(&|it| self.is_ready(it).into())),
-            ("leader", of(&|it| (it.standing.role == Role::Leader).into())),
-            ("epoch", of(&|it| it.standing.epoch.get())),
+            ("up", up.is_some().into()),
+            ("ready", report.as_ref().is_some_and(|it| self.is_ready(it)).into()),
+            ("leader", up.is_some_and(|it| it.role == Role::Leader).into()),
+            ("epoch", up.map_or(0, |it| it.epoch.get())),
         ];
         let named = |(name, count): (&str, u64)| (name.to_owned(), count);
         let gauges = report.map(|it| it.gauges).unwrap_or_default();

@@ -3,3 +3,4 @@
 pub(crate) mod change;
 pub(crate) mod entries;
 pub(crate) mod file;
+pub(crate) mod keeper;

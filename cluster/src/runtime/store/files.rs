@@ -53,7 +53,9 @@ impl WatchedFile {
 fn named(path: &Path, error: io::Error) -> io::Error {
     let (path, kind) = (path.display(), error.kind());
     let message = match kind {
-        io::ErrorKind::NotFound => format!("{path} was deleted or moved while in use"),
+        io::ErrorKind::NotFound => format!(
+            "{path} was deleted or moved while in use, so replace the node as after a lost disk"
+        ),
         _ => format!("cannot check {path}: {error}"),
     };
     io::Error::new(kind, message)

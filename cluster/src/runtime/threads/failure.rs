@@ -85,7 +85,7 @@ struct State {
 }
 
 impl FailureNotice {
-    pub(super) fn refusal(&self) -> Option<Refusal> {
+    pub(crate) fn refusal(&self) -> Option<Refusal> {
         lock(&self.0).refusal.clone()
     }
 

@@ -32,6 +32,9 @@ pub(crate) trait Transport<N: Node>: Send {
 
     /// Notes that the node has written a record.
     fn note_write(&mut self) {}
+
+    /// Called after the node has written the records of its boot.
+    fn note_boot(&mut self) {}
 }
 
 /// A guard that is dropped after the node has handled the accompanying message.
@@ -99,13 +102,29 @@ impl<N: Node> Mail<N> {
 /// A callback that receives a node's metrics by name, or `None` if the node is paused or down.
 pub(crate) type TakeGauges = Box<dyn FnOnce(Option<Vec<(&'static str, u64)>>) + Send>;
 
+/// The facts about a node at one instant. Separate queries could mix the states before and after an election.
+#[cfg(feature = "net")]
+pub(crate) struct NodeReport {
+    pub(crate) state: NodeState,
+    /// Empty unless the node is up.
+    pub(crate) gauges: Vec<(&'static str, u64)>,
+    pub(crate) problem: Option<String>,
+}
+
+#[cfg(feature = "process")]
+impl NodeReport {
+    pub(crate) fn gauge(&self, name: &str) -> Option<u64> {
+        self.gauges.iter().find(|gauge| gauge.0 == name).map(|gauge| gauge.1)
+    }
+}
+
 pub(crate) enum Control {
     State(oneshot::Sender<NodeState>),
     /// Passes the node's gauges to the callback.
     Gauges(TakeGauges),
     Refusal(oneshot::Sender<Option<Refusal>>),
     #[cfg(feature = "net")]
-    Problem(oneshot::Sender<Option<String>>),
+    Report(oneshot::Sender<NodeReport>),
     /// Stops the node, because its disk must not be used.
     #[cfg(feature = "net")]
     Refuse(Refusal),

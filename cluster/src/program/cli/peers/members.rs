@@ -4,10 +4,11 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::{ClusterArgs, Named};
-use crate::NodeId;
 use crate::cli::{Failure, node};
+use crate::net::mutants::{Bug, Planted};
 use crate::net::node_list::parse_entry;
 use crate::net::{Address, NetNode, RosterChange, RosterError};
+use crate::{InvalidConfig, NodeId};
 
 /// The delay between the attempts of [`ClusterArgs::retry`].
 const RETRY: Duration = Duration::from_millis(100);
@@ -49,22 +50,40 @@ pub enum MemberCommand {
 }
 
 impl MembersArgs {
-    /// Runs the command. The protocol's step `add` runs after a node is listed, and `remove` runs before a node is
-    /// unlisted.
+    /// Like [`execute`](Self::execute), but calls `remove` only before a node is unlisted.
     ///
     /// # Errors
-    /// Returns the first error of either part. Running the command again completes it.
+    /// Fails like [`execute`](Self::execute).
+    #[deprecated = "use `execute`, which also notices a node that became active while it was forgotten"]
     pub fn run<N: NetNode, E: From<Failure>>(
         &self,
         add: impl FnOnce(NodeId) -> Result<(), E>,
         remove: impl FnOnce(NodeId) -> Result<(), E>,
     ) -> Result<(), E> {
+        let mut remove = Some(remove);
+        self.execute::<N, E>(add, |node, is_listed| {
+            remove.take().filter(|_| is_listed).map_or(Ok(()), |it| it(node))
+        })
+    }
+
+    /// Runs the command. The protocol's step `add` runs after a node is listed. `remove` runs before and after a node
+    /// is unlisted, as in [`ClusterArgs::remove_member`].
+    ///
+    /// # Errors
+    /// Returns the first error of either part. Running the command again completes it.
+    pub fn execute<N: NetNode, E: From<Failure>>(
+        &self,
+        add: impl FnOnce(NodeId) -> Result<(), E>,
+        remove: impl FnMut(NodeId, bool) -> Result<(), E>,
+    ) -> Result<(), E> {
         match &self.command {
-            MemberCommand::Add { node } => add(node.list::<N>(&self.cluster)?),
+            MemberCommand::Add { node } => {
+                add(node.locate::<N>(&self.cluster)?.list::<N>(&self.cluster)?)
+            }
             MemberCommand::Move { node: Named { id, address } } => {
                 Ok(self.cluster.change_roster::<N>(&RosterChange::Move(*id, address.clone()))?)
             }
-            MemberCommand::Forget { node } => self.cluster.forget::<N, E>(*node, remove),
+            MemberCommand::Forget { node } => self.cluster.remove_member::<N, E>(*node, remove),
         }
     }
 }
@@ -80,6 +99,25 @@ pub struct NewMember {
 }
 
 impl NewMember {
+    /// Fills in the last address of a node that was forgotten, for example by a recovery.
+    ///
+    /// # Errors
+    /// Fails like [`ClusterArgs::connect`], and if the node was forgotten and its address is unknown.
+    pub fn locate<N: NetNode>(&self, cluster: &ClusterArgs) -> Result<Self, Failure> {
+        if self.address.is_some() {
+            return Ok(self.clone());
+        }
+        let (id, remote) = (self.id, cluster.connect::<N>()?);
+        remote.nodes(cluster.timeout);
+        match remote.forgotten_at(id) {
+            Some(address) if !address.is_connectable() => {
+                let expected = format!("{}=HOST:PORT, because the node was forgotten", id.get());
+                Err(InvalidConfig::new("node", id, expected).into())
+            }
+            address => Ok(Self { id, address }),
+        }
+    }
+
     /// Adds the node to the roster if its address was given, and returns its id.
     ///
     /// # Errors
@@ -92,13 +130,19 @@ impl NewMember {
     }
 }
 
+impl From<NodeId> for NewMember {
+    fn from(id: NodeId) -> Self {
+        Self { id, address: None }
+    }
+}
+
 impl FromStr for NewMember {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         match text.contains(['=', ':']) {
             true => parse_entry(text).map(|(id, address)| Self { id, address: Some(address) }),
-            false => node(text).map(|id| Self { id, address: None }),
+            false => node(text).map(Self::from),
         }
     }
 }
@@ -116,24 +160,51 @@ impl ClusterArgs {
     ///
     /// # Errors
     /// Returns the error of `remove` or of [`change_roster`](Self::change_roster).
+    #[deprecated = "use `remove_member`, which also notices a node that became active in between"]
     pub fn forget<N: NetNode, E: From<Failure>>(
         &self,
         node: NodeId,
         remove: impl FnOnce(NodeId) -> Result<(), E>,
     ) -> Result<(), E> {
+        let mut remove = Some(remove);
+        self.remove_member::<N, E>(node, |node, is_listed| {
+            remove.take().filter(|_| is_listed).map_or(Ok(()), |it| it(node))
+        })
+    }
+
+    /// Removes `node` from the protocol and from the roster.
+    ///
+    /// `remove` must take the node's vote or data away, or check that it has none. Its second argument is `true` for the
+    /// call before the node is unlisted. Another command or the node's own join may activate the node in between, so a
+    /// second call follows, in which an unknown node is not an error. If that call fails, the node is listed again.
+    ///
+    /// # Errors
+    /// Returns the error of `remove` or of [`change_roster`](Self::change_roster).
+    pub fn remove_member<N: NetNode, E: From<Failure>>(
+        &self,
+        node: NodeId,
+        mut remove: impl FnMut(NodeId, bool) -> Result<(), E>,
+    ) -> Result<(), E> {
         let (remote, change) = (self.connect::<N>()?, RosterChange::Forget(node));
-        let is_listed = remote.nodes(self.timeout).iter().any(|(id, _)| *id == node);
-        if !remote.has_forgotten(node) {
-            remove(node)?;
+        let address = remote.nodes(self.timeout).into_iter().find(|it| it.0 == node).map(|it| it.1);
+        if remote.forgotten_at(node).is_none() {
+            remove(node, true)?;
         }
         // The first step has taken effect, so the error must not say that nothing was done.
         let changed = remote.change_roster(&change, self.timeout).map_err(|error| match error {
-            RosterError::Rejected(why) | RosterError::Unavailable(why) if is_listed => {
+            RosterError::Rejected(why) | RosterError::Unavailable(why) if address.is_some() => {
                 let state = format!("{node} was removed but is still listed");
                 RosterError::Unknown(format!("{state} ({why}): run the command again"))
             }
             error => error,
         });
+        if changed.is_ok() && !Planted::ambient().is(Bug::ForgetsUnchecked) {
+            remove(node, false).inspect_err(|_| {
+                // If this fails too, running the command again completes the removal.
+                let _ = address
+                    .map(|at| remote.change_roster(&RosterChange::Add(node, at), self.timeout));
+            })?;
+        }
         Ok(report(&change, changed)?)
     }
 

@@ -156,7 +156,7 @@ impl<N: NetNode> ConnectorEvents for Channel<N> {
         Extension { node: self.here, ..Extension::default() }
     }
 
-    fn on_welcome(&self, _: Welcome, extension: Option<Extension>) -> Result<(), Refused> {
+    fn on_welcome(&self, _: Welcome, extension: Option<Extension>) -> Result<(), ConnectionError> {
         self.sends_roster.store(extension.is_some(), Ordering::Relaxed);
         Ok(())
     }

@@ -138,10 +138,11 @@ impl<N: NetNode> Remote<N> {
         self.table.latest().roster.nodes().collect()
     }
 
-    /// Returns `true` if the known roster shows that `node` was forgotten.
+    /// Returns the last address of `node` if the known roster shows that it was forgotten.
     #[cfg(feature = "cli")]
-    pub(crate) fn has_forgotten(&self, node: NodeId) -> bool {
-        self.table.latest().roster.get(node).is_some_and(|entry| entry.is_forgotten)
+    pub(crate) fn forgotten_at(&self, node: NodeId) -> Option<Address> {
+        let known = self.table.latest();
+        known.roster.get(node).filter(|it| it.is_forgotten).map(|it| it.address.clone())
     }
 
     /// Changes the cluster's [roster](crate::net#the-roster), and blocks until a majority of the nodes has stored the change.

@@ -12,20 +12,27 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::boot::{BootId, KnownBoots};
+use super::data_dir::DataDirError;
 use super::disk::Disk;
-use super::lineage::Ancestry;
+use super::lineage::Lineage;
 use super::marks::Mark;
+use super::origin::{Ancestry, Answer, Contact, Meeting, Origin, Survey};
 use crate::net::mutants::{Bug, Planted};
-use crate::net::refusal::{Reason, Refused};
+use crate::net::refusal::{ConnectionError, Reason, Refused};
 use crate::runtime::lock;
 use crate::runtime::store::OpenError;
-use crate::{InvalidConfig, NodeId, Settings};
+use crate::{InvalidConfig, Members, NodeId, Settings};
 
 /// The maximum length of a value. Longer values are truncated and suffixed with a hash, so that a declaration fits into
 /// the first frame.
 const VALUE_MAX: usize = 96;
 /// The maximum size of the settings in the first frame, in bytes.
 const SETTINGS_MAX: usize = 560;
+/// The name under which a declaration has the lineage of a founded cluster. Earlier releases ignore a setting that they
+/// do not know, but would refuse a further field.
+const LINEAGE: &str = "@lineage";
+/// The advice for a node whose lineage differs from that of the majority.
+const OTHER_CLUSTER: &str = "the directory belongs to another cluster with the same name, so put the right one back or empty it";
 /// The time for which a mismatch stays relevant after the peer's last connection attempt.
 const MISMATCH_LASTS: Duration = Duration::from_secs(5);
 
@@ -45,6 +52,29 @@ impl Declaration {
     /// later boot of its own peer.
     pub(crate) fn is_required(&self) -> bool {
         matches!(self.ancestry, Ancestry::Restored(_))
+    }
+
+    fn setting(&self, name: &str) -> Option<&str> {
+        self.settings.iter().find(|setting| setting.0 == name).map(|setting| &*setting.1)
+    }
+
+    /// Returns `true` if the sender has a directory, and accepts lineages and rosters on every connection.
+    pub(crate) fn is_current(&self) -> bool {
+        self.setting(LINEAGE).is_some()
+    }
+
+    /// Returns `true` if the sender has no data, and has met no peer.
+    pub(crate) fn is_undecided(&self) -> bool {
+        matches!(self.ancestry, Ancestry::Undecided { .. })
+    }
+
+    fn origin(&self) -> Origin {
+        Origin::from_parts(self.ancestry, self.setting(LINEAGE).and_then(|text| text.parse().ok()))
+    }
+
+    /// Removes the marks of the receiver, which then does not judge its disk.
+    pub(crate) fn without_marks(self) -> Self {
+        Self { yours: Vec::new(), ..self }
     }
 }
 
@@ -75,6 +105,7 @@ struct State {
     /// The last differing setting of each peer.
     mismatches: BTreeMap<NodeId, (Instant, InvalidConfig)>,
     has_admitted: bool,
+    survey: Survey,
 }
 
 /// Returns the settings in the form used in a declaration.
@@ -129,26 +160,34 @@ impl Admission {
     /// Returns this node's declaration to `peer`, or `None` if it has neither settings nor a directory.
     pub(crate) fn declare(&self, peer: NodeId) -> Option<Declaration> {
         let settings = lock(&self.settings);
+        let origin = self.disk.as_ref().map(|disk| disk.origin());
+        let lineage = origin
+            .map(|it| (LINEAGE, it.founded().as_ref().map(Lineage::to_string).unwrap_or_default()));
         (self.disk.is_some() || !settings.is_empty()).then(|| Declaration {
-            settings: settings.iter().map(|(name, it)| ((*name).to_owned(), it.clone())).collect(),
+            settings: settings
+                .iter()
+                .chain(&lineage)
+                .map(|(name, it)| ((*name).to_owned(), it.clone()))
+                .collect(),
             own: self.disk.as_ref().map(|disk| disk.mark()),
             yours: self.disk.as_ref().map(|disk| disk.marks_of(peer)).unwrap_or_default(),
-            ancestry: self.disk.as_ref().map_or(Ancestry::Original, |disk| disk.ancestry()),
+            ancestry: origin.map_or(Ancestry::Original, Origin::ancestry),
         })
     }
 
-    /// Checks the hello or the welcome of `peer`.
+    /// Checks the hello or the welcome of `peer`. `members` is given for a hello.
     pub(crate) fn admit(
         &self,
         peer: NodeId,
         boot: BootId,
         theirs: Option<&Declaration>,
-    ) -> Result<(), Refused> {
+        members: Option<&Members>,
+    ) -> Result<(), ConnectionError> {
         if let Some(theirs) = theirs {
             self.compare_settings(peer, theirs)?;
         }
         // The marks of another lineage would make this node consider its own disk an old copy.
-        self.compare_lineages(peer, theirs.map_or(Ancestry::Original, |theirs| theirs.ancestry))?;
+        self.compare_origins(peer, theirs, members)?;
         match (&self.disk, theirs) {
             (Some(disk), Some(Declaration { own: Some(_), yours, .. }))
                 if !self.planted.is(Bug::ForgetsDisks) =>
@@ -171,9 +210,7 @@ impl Admission {
             return Ok(());
         }
         for (name, own) in lock(&self.settings).iter() {
-            let Some((_, value)) = theirs.settings.iter().find(|(other, _)| other == name) else {
-                continue;
-            };
+            let Some(value) = theirs.setting(name) else { continue };
             if value != own {
                 return Err(self.mismatch(peer, name, own, &value.replace(char::is_control, "")));
             }
@@ -181,24 +218,94 @@ impl Admission {
         Ok(())
     }
 
-    fn compare_lineages(&self, peer: NodeId, theirs: Ancestry) -> Result<(), Refused> {
-        let own = self.disk.as_ref().map_or(Ok(Ancestry::Original), |disk| disk.meet(theirs));
-        let own = own.map_err(|error| Refused::new(Reason::Cluster, error.to_string()))?;
-        match (own, theirs) {
-            (Ancestry::Undecided { .. }, _) => {
+    /// Checks that `peer` belongs to this node's cluster, and takes its lineage if this node has none.
+    pub(crate) fn compare_origins(
+        &self,
+        peer: NodeId,
+        theirs: Option<&Declaration>,
+        members: Option<&Members>,
+    ) -> Result<(), ConnectionError> {
+        let recognitions = self.disk.as_ref().zip(theirs).map_or([None; 2], |(disk, theirs)| {
+            [
+                disk.mark().is_among(&theirs.yours),
+                theirs.own.and_then(|it| it.is_among(&disk.marks_of(peer))),
+            ]
+        });
+        let contact = Contact {
+            origin: theirs.map_or(Origin::Unnamed, Declaration::origin),
+            is_current: theirs.is_some_and(Declaration::is_current),
+            is_stranger: recognitions.contains(&Some(false)) && !recognitions.contains(&Some(true)),
+        };
+        let may_found = self.planted.is(Bug::FoundsUnasked)
+            || members.is_some_and(|members| {
+                lock(&self.state).survey.permits_founding(self.here, members)
+            });
+        self.meet(peer, contact, may_found)
+    }
+
+    /// Handles the lineage that `peer` has sent on an admitted connection.
+    pub(crate) fn observe_lineage(
+        &self,
+        peer: NodeId,
+        lineage: Lineage,
+    ) -> Result<(), ConnectionError> {
+        self.meet(
+            peer,
+            Contact { origin: Origin::Founded(lineage), is_current: true, is_stranger: false },
+            false,
+        )
+    }
+
+    fn meet(&self, peer: NodeId, contact: Contact, may_found: bool) -> Result<(), ConnectionError> {
+        let (mut own, mut meeting) = (Origin::Unnamed, Origin::Unnamed.meet(contact, may_found));
+        let decide = |origin: Origin| {
+            (own, meeting) = (origin, origin.meet(contact, may_found));
+            if let Meeting::Agree(decided) = meeting { Some(decided) } else { None }
+        };
+        let stored = self.disk.as_ref().map_or(Ok(()), |disk| disk.decide(decide));
+        stored.map_err(|error| Refused::new(Reason::Cluster, error.to_string()))?;
+        match meeting {
+            Meeting::Agree(_) => Ok(()),
+            Meeting::Wait
+                if [own, contact.origin].contains(&Origin::Undecided { is_joining: true }) =>
+            {
                 let detail = format!("neither {} nor {peer} has reached a member yet", self.here);
-                Err(Refused::new(Reason::Stranger, detail))
+                Err(Refused::new(Reason::Stranger, detail).into())
             }
-            // Only a hello can be undecided. Its sender decides or disconnects when it receives the welcome.
-            (_, Ancestry::Undecided { .. }) => Ok(()),
-            _ if own == theirs => Ok(()),
-            _ => Err(self.mismatch(peer, "lineage", &own.to_string(), &theirs.to_string())),
+            // This is normal while a cluster starts, so it is neither counted nor logged as a refusal.
+            Meeting::Wait => {
+                Err(std::io::Error::other("neither node has reached a member yet").into())
+            }
+            Meeting::Differ => Err(self
+                .mismatch(peer, "lineage", &own.to_string(), &contact.origin.to_string())
+                .into()),
         }
+    }
+
+    /// Records the outcome of an attempt to connect to `peer`.
+    pub(crate) fn note_answer(&self, peer: NodeId, answer: Answer) {
+        lock(&self.state).survey.note(peer, answer);
+    }
+
+    /// Creates the cluster's lineage if that is this node's task. Returns the lineage of a founded cluster.
+    pub(crate) fn name_cluster(&self, members: &Members) -> Result<Option<Lineage>, DataDirError> {
+        let Some(disk) = &self.disk else { return Ok(None) };
+        let is_due = lock(&self.state).survey.permits_naming(self.here, members)
+            && !self.planted.is(Bug::NeverNamesClusters);
+        disk.decide(|origin| match origin {
+            Origin::Unnamed | Origin::Undecided { is_joining: false } if is_due => {
+                Some(Origin::Founded(Lineage::random()))
+            }
+            _ => Some(origin),
+        })?;
+        Ok(disk.origin().founded())
     }
 
     /// Records that the setting `name` differs on `peer`, and returns the refusal.
     fn mismatch(&self, peer: NodeId, name: &'static str, own: &str, theirs: &str) -> Refused {
-        let mismatch = InvalidConfig::new(name, own, format!("{theirs}, as on {peer}"));
+        let remedy =
+            if name == "lineage" { OTHER_CLUSTER } else { "correct the options of this node" };
+        let mismatch = InvalidConfig::new(name, own, format!("{theirs}, as on {peer}: {remedy}"));
         lock(&self.state).mismatches.insert(peer, (platform::now(), mismatch));
         let here = self.here;
         let detail = format!("the setting `{name}` differs: {here} has {own}; {peer} has {theirs}");

@@ -21,7 +21,7 @@ const LENGTH_MAX: u64 = 1024;
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
     /// Another server is running in the directory, in this or another process.
-    #[error("{} is locked, expected nobody else to have this directory", path.display())]
+    #[error("{} is locked, expected nobody else to have this directory: stop the process that uses it", path.display())]
     Locked {
         /// The path of the lock file.
         path: PathBuf,
@@ -66,6 +66,9 @@ struct NodeMetadata {
     pattern: Option<String>,
 }
 
+/// The cluster, the node and the protocol to which a directory belongs.
+pub(crate) type Owner<'a> = (&'a ClusterId, NodeId, &'a str);
+
 /// A data directory, locked until this is dropped.
 #[derive(Debug)]
 pub(crate) struct DataDir {
@@ -85,14 +88,30 @@ impl DataDir {
         }
     }
 
-    /// Starts the next incarnation of `node` and durably records `node` as the owner. Returns the incarnation, and
-    /// whether the node has run in this directory before.
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Checks that the directory is unused or belongs to `owner`.
+    pub(crate) fn check_owner(&self, owner: Owner<'_>) -> Result<(), DataDirError> {
+        self.next_metadata(owner).map(drop)
+    }
+
+    /// Starts the next incarnation of a node and durably records `owner`. Returns the incarnation, and whether the node
+    /// has run in this directory before.
     pub(crate) fn next_incarnation(
         &self,
-        cluster: &ClusterId,
-        node: NodeId,
-        pattern: &str,
+        owner: Owner<'_>,
     ) -> Result<(Incarnation, bool), DataDirError> {
+        let (own, has_lived) = self.next_metadata(owner)?;
+        own.write(&self.path)?;
+        Ok((own.incarnation, has_lived))
+    }
+
+    fn next_metadata(
+        &self,
+        (cluster, node, pattern): Owner<'_>,
+    ) -> Result<(NodeMetadata, bool), DataDirError> {
         let before = NodeMetadata::read(&self.path)?;
         let mut own = NodeMetadata {
             cluster: cluster.to_string(),
@@ -102,13 +121,13 @@ impl DataDir {
         };
         if let Some(before) = &before {
             if !own.may_follow(before) {
-                let (found, expected) = (before.owner(), own.owner());
+                let (found, expected) =
+                    (before.owner(), format!("{}: check the id and the directory", own.owner()));
                 return Err(DataDirError::Foreign { path: self.path.join(FILE), found, expected });
             }
             own.incarnation = before.incarnation.next();
         }
-        own.write(&self.path)?;
-        Ok((own.incarnation, before.is_some()))
+        Ok((own, before.is_some()))
     }
 }
 
@@ -192,6 +211,23 @@ pub(crate) fn replace(directory: &Path, name: &str, text: &str) -> Result<(), Da
     fs::sync_dir(directory).map_err(failed("sync", directory))
 }
 
+/// Creates the empty file `name` in `directory` durably.
+pub(crate) fn create_marker(directory: &Path, name: &str) -> Result<(), DataDirError> {
+    let path = directory.join(name);
+    File::open(&path, Mode::Create)
+        .and_then(|_| fs::sync_dir(directory))
+        .map_err(failed("write", &path))
+}
+
+/// Removes the file `name` from `directory` durably, if it exists.
+pub(crate) fn remove(directory: &Path, name: &str) -> Result<(), DataDirError> {
+    let path = directory.join(name);
+    match fs::remove_file(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| fs::sync_dir(directory)).map_err(failed("remove", &path)),
+    }
+}
+
 /// Reads the file `name` in `directory`, which may have at most `max` bytes. Returns `None` if it does not exist.
 pub(crate) fn read(directory: &Path, name: &str, max: u64) -> Result<Option<String>, DataDirError> {
     let path = directory.join(name);
@@ -242,7 +278,7 @@ mod tests {
         node: u32,
         pattern: &str,
     ) -> Result<(Incarnation, bool), DataDirError> {
-        DataDir::enter(directory)?.next_incarnation(&cluster(name), NodeId::new(node), pattern)
+        DataDir::enter(directory)?.next_incarnation((&cluster(name), NodeId::new(node), pattern))
     }
 
     fn own(directory: &Path) -> Result<(Incarnation, bool), DataDirError> {

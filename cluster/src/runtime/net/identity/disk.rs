@@ -2,19 +2,21 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock};
 
 use super::boot::BootId;
 use super::data_dir::{self, DataDirError, JOINING_FILE};
-use super::lineage::{Ancestry, Lineage};
+use super::lineage::Lineage;
 use super::marks::{Identity, Mark, Verdict};
+use super::origin::{Origin, OriginFile};
 use crate::NodeId;
 use crate::runtime::jitter;
 use crate::runtime::lock;
-use crate::runtime::store::OpenError;
+use crate::runtime::store::{OpenError, restrict_to_owner};
 
 const FILE: &str = "identity";
+const ORIGIN_FILE: &str = "origin";
 /// The read limit for the identity file, in bytes. Sufficient for the longest history and the largest cluster.
 const LENGTH_MAX: u64 = 1 << 20;
 /// The advice in errors about an old copy.
@@ -22,13 +24,17 @@ const REMEDY: &str = "empty it to replace the node as after a lost disk";
 
 /// The identity of a running node's disk.
 ///
-/// The connection thread reads and updates the identity in memory. It waits for the disk at most once, to store a lineage.
+/// The connection thread reads and updates the identity in memory. It waits for the disk only to store an origin.
 #[derive(Debug)]
 pub(crate) struct Disk {
     directory: PathBuf,
     state: Mutex<State>,
+    /// Held while the origin is replaced.
+    deciding: Mutex<()>,
     /// The number of records that the node has written since it started.
     written: AtomicU64,
+    /// The number of those records that only record the start, once the node has booted.
+    of_boot: OnceLock<u64>,
 }
 
 #[derive(Debug)]
@@ -39,7 +45,8 @@ struct State {
     is_dirty: bool,
     /// The number of written records at the last tick.
     ticked_at: u64,
-    ancestry: Ancestry,
+    /// The origin in the directory.
+    origin: Origin,
 }
 
 impl Disk {
@@ -57,43 +64,59 @@ impl Disk {
             let expected = format!("the node's latest data: {REMEDY}");
             return Err(DataDirError::Foreign { path: directory.to_owned(), found, expected });
         }
-        let ancestry = match Lineage::read(directory)? {
-            Some(lineage) => Ancestry::Restored(lineage),
-            None if is_empty => Ancestry::Undecided {
-                is_joining: platform::fs::exists(&directory.join(JOINING_FILE)),
-            },
-            None => Ancestry::Original,
+        let undecided =
+            Origin::Undecided { is_joining: platform::fs::exists(&directory.join(JOINING_FILE)) };
+        restrict_to_owner(&directory.join(ORIGIN_FILE));
+        let stored =
+            data_dir::parse(directory, ORIGIN_FILE, LENGTH_MAX)?.map(|OriginFile(origin)| origin);
+        let origin = match (Lineage::read(directory)?, stored) {
+            (Some(lineage), _) => Origin::Restored(lineage),
+            (None, Some(founded @ Origin::Founded(_))) => founded,
+            (None, _) if is_empty => {
+                data_dir::replace(directory, ORIGIN_FILE, &OriginFile(undecided).to_string())?;
+                undecided
+            }
+            // An earlier release may have run the node since the file was written.
+            (None, Some(Origin::Undecided { .. })) if !identity.knows_peers() => undecided,
+            (None, _) => Origin::Unnamed,
         };
         let durable = identity.begin(boot);
         data_dir::replace(directory, FILE, &identity.to_string())?;
-        let state =
-            Mutex::new(State { identity, durable, is_dirty: false, ticked_at: 0, ancestry });
-        Ok(Self { directory: directory.to_owned(), state, written: AtomicU64::new(0) })
+        let state = Mutex::new(State { identity, durable, is_dirty: false, ticked_at: 0, origin });
+        Ok(Self {
+            directory: directory.to_owned(),
+            state,
+            deciding: Mutex::default(),
+            written: AtomicU64::new(0),
+            of_boot: OnceLock::new(),
+        })
     }
 
-    pub(crate) fn ancestry(&self) -> Ancestry {
-        match lock(&self.state).ancestry {
-            // A protocol may record its own start. A node that writes more without a peer is a cluster by itself.
-            Ancestry::Undecided { .. } if self.written.load(Ordering::Relaxed) > 1 => {
-                Ancestry::Original
-            }
-            ancestry => ancestry,
+    pub(crate) fn origin(&self) -> Origin {
+        // A node that writes more than its own start without a peer is a cluster by itself.
+        let has_data =
+            self.of_boot.get().is_some_and(|&it| self.written.load(Ordering::Relaxed) > it);
+        match lock(&self.state).origin {
+            Origin::Undecided { is_joining: false } if has_data => Origin::Unnamed,
+            origin => origin,
         }
     }
 
-    /// Returns this node's ancestry after contact with a peer. An undecided node takes the peer's lineage durably.
-    pub(crate) fn meet(&self, theirs: Ancestry) -> Result<Ancestry, DataDirError> {
-        let decided = match (self.ancestry(), theirs) {
-            (Ancestry::Undecided { .. }, Ancestry::Restored(lineage)) => {
-                lineage.write(&self.directory)?;
-                theirs
-            }
-            (own @ Ancestry::Undecided { is_joining: true }, _) if own == theirs => own,
-            (Ancestry::Undecided { .. }, _) => Ancestry::Original,
-            (own, _) => own,
+    /// Calls `decide` with the origin, and durably replaces the origin if it returns one.
+    pub(crate) fn decide(
+        &self,
+        decide: impl FnOnce(Origin) -> Option<Origin>,
+    ) -> Result<(), DataDirError> {
+        let _deciding = lock(&self.deciding);
+        let Some(next) = decide(self.origin()).filter(|it| *it != lock(&self.state).origin) else {
+            return Ok(());
         };
-        lock(&self.state).ancestry = decided;
-        Ok(decided)
+        match next {
+            Origin::Restored(lineage) => lineage.write(&self.directory)?,
+            _ => data_dir::replace(&self.directory, ORIGIN_FILE, &OriginFile(next).to_string())?,
+        }
+        lock(&self.state).origin = next;
+        Ok(())
     }
 
     /// Returns the latest mark that peers may store.
@@ -137,6 +160,11 @@ impl Disk {
                 ),
             }),
         }
+    }
+
+    /// Notes that the node has booted. A protocol that wrote nothing may still record its start later.
+    pub(crate) fn note_boot(&self) {
+        self.of_boot.get_or_init(|| self.written.load(Ordering::Relaxed).max(1));
     }
 
     /// Notes that the node has written a record, so that the next save advances the tick.

@@ -1,31 +1,38 @@
-//! Distinguishes a restored cluster from the cluster that was backed up.
+//! Distinguishes a cluster from other clusters with the same name, such as an earlier one or the one that it was
+//! restored from.
 //!
-//! Each restore has a random [`Lineage`], which its nodes store in the file `lineage`. A cluster that was never restored
-//! has none. Nodes compare lineages when they connect, and refuse each other if the lineages differ.
+//! Each cluster has a random [`Lineage`]. Nodes compare lineages when they connect, and refuse each other if the lineages
+//! differ. A restore chooses the lineage of the restored cluster, which its nodes store in the file `lineage`. In any
+//! other cluster, the lowest listed node chooses it within about a second of reaching a majority, once no peer runs an
+//! earlier release. These nodes store it in the file `origin`, which earlier releases ignore.
 //!
-//! A node that starts in an empty directory takes the lineage of the first peer that it meets. If that peer is empty too,
-//! the two nodes are founding a cluster, which has no lineage. Two [joining](crate::net::Builder::join) nodes wait for a member
-//! instead. A node that restarts or writes data before it has met a peer has no lineage.
+//! A node that starts in an empty directory takes the lineage of the first peer with data that it meets. Empty nodes
+//! found a cluster only after they have tried all listed nodes. A [joining](crate::net::Builder::join) node never does.
 
 use std::path::Path;
 use std::str::FromStr;
 use std::{fmt, io};
 
+use platform::fs;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::data_dir::{self, DataDir, DataDirError, failed};
 use crate::InvalidConfig;
+use crate::net::mutants::{Bug, Planted};
 use crate::runtime::jitter;
 use crate::runtime::store::{Journal, NODE_LOCK, Store};
 
 const FILE: &str = "lineage";
+/// An empty file that exists while a restore writes the directory.
+const UNFINISHED: &str = "restoring";
+const CLUTTER: [&str; 3] = ["lost+found", "Thumbs.db", "desktop.ini"];
 /// The read limit for the file, in bytes.
 const LENGTH_MAX: u64 = 64;
 /// The number of records per sync. It bounds the journal's buffer.
 const BATCH: usize = 64;
 
-/// The id of one restore of a cluster. Prints as 16 hexadecimal digits.
+/// The id of a cluster. Prints as 16 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Lineage(u64);
 
@@ -43,8 +50,8 @@ impl Lineage {
     /// Creates the [directory](crate::net::Builder::directory) of a server of this lineage, with `records` in its journal.
     ///
     /// # Errors
-    /// Fails without effect if the directory is in use or not empty. After an I/O error, empty the directory before the
-    /// next attempt.
+    /// Fails without effect if the directory is in use or not empty. After an I/O error or a crash, no server starts in
+    /// the directory until this method has been called again.
     pub fn create_directory<R: Serialize + DeserializeOwned>(
         self,
         directory: impl AsRef<Path>,
@@ -52,11 +59,19 @@ impl Lineage {
     ) -> Result<(), DataDirError> {
         let directory = directory.as_ref();
         let _lock = DataDir::enter(directory)?;
-        check_empty(directory).map_err(failed("restore into", directory))?;
-        // The lineage comes first, so that the records can never reach the old cluster.
-        self.write(directory)?;
         let journal = directory.join("journal");
-        write_journal(&journal, records).map_err(failed("write", &journal))
+        if !is_unfinished(directory) {
+            check_empty(directory).map_err(failed("restore into", directory))?;
+            if !Planted::ambient().is(Bug::RestoresUnmarked) {
+                data_dir::create_marker(directory, UNFINISHED)?;
+            }
+        } else if fs::exists(&journal) {
+            fs::remove_dir_all(&journal).map_err(failed("remove", &journal))?;
+        }
+        // The lineage comes first, so that an earlier release cannot bring the records to the old cluster.
+        self.write(directory)?;
+        write_journal(&journal, records).map_err(failed("write", &journal))?;
+        data_dir::remove(directory, UNFINISHED)
     }
 
     pub(crate) fn read(directory: &Path) -> Result<Option<Self>, DataDirError> {
@@ -68,9 +83,30 @@ impl Lineage {
     }
 }
 
+fn is_unfinished(directory: &Path) -> bool {
+    fs::exists(&directory.join(UNFINISHED))
+}
+
+/// Checks that no restore into `directory` has failed halfway.
+pub(crate) fn check_finished(directory: &Path) -> Result<(), DataDirError> {
+    if !is_unfinished(directory) {
+        return Ok(());
+    }
+    let (found, expected) =
+        ("a restore that did not finish", "a complete one: run the restore again");
+    Err(DataDirError::Foreign {
+        path: directory.to_owned(),
+        found: found.into(),
+        expected: expected.into(),
+    })
+}
+
 fn check_empty(directory: &Path) -> io::Result<()> {
-    for (name, _) in platform::fs::list(directory)? {
-        if name != NODE_LOCK && name != "lost+found" {
+    for (name, _) in fs::list(directory)? {
+        // File systems and file managers create these entries.
+        let is_clutter =
+            name.as_encoded_bytes().starts_with(b".") || CLUTTER.iter().any(|it| name == *it);
+        if name != NODE_LOCK && !is_clutter {
             let problem = format!("it contains {name:?}, expected an empty directory");
             return Err(io::Error::new(io::ErrorKind::DirectoryNotEmpty, problem));
         }
@@ -110,29 +146,6 @@ impl FromStr for Lineage {
                 format_args!("{digits:?}"),
                 "16 hexadecimal digits",
             )),
-        }
-    }
-}
-
-/// The origin of a node's data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Ancestry {
-    /// The node has no data, and has met no peer.
-    Undecided {
-        is_joining: bool,
-    },
-    /// The cluster was never restored. This includes all nodes of earlier releases.
-    Original,
-    Restored(Lineage),
-}
-
-impl fmt::Display for Ancestry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Undecided { .. } | Self::Original => {
-                f.write_str("none (not restored from a backup)")
-            }
-            Self::Restored(lineage) => write!(f, "{lineage} (restored from a backup)"),
         }
     }
 }

@@ -40,6 +40,13 @@ pub(crate) struct Mark {
     tick: u64,
 }
 
+impl Mark {
+    /// Returns whether `marks` include a mark of the same disk, or `None` if there are no marks.
+    pub(crate) fn is_among(&self, marks: &[Self]) -> Option<bool> {
+        (!marks.is_empty()).then(|| marks.iter().any(|mark| mark.disk == self.disk))
+    }
+}
+
 /// The result of comparing a disk with the marks that a peer has stored for its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
@@ -82,6 +89,10 @@ impl Identity {
         let (boot, tick) = self.boots.last_mut()?;
         *tick += 1;
         Some(Mark { disk: self.disk, boot: *boot, tick: *tick })
+    }
+
+    pub(crate) fn knows_peers(&self) -> bool {
+        !self.peers.is_empty()
     }
 
     /// Returns the stored marks of `peer`, with the mark of its current disk last.

@@ -28,6 +28,7 @@ const METRICS: &[(&str, Kind, &str)] = &[
     // bully, raft and dlock
     ("campaigns", Counter, "Elections in which the node was a candidate"),
     ("abdications", Counter, "Times the node gave up the leadership"),
+("needs_no_leader", Gauge, "1 while the node has no candidate"),
     ("messages_dropped", Counter, "Invalid messages that were ignored"),
     // bully
     ("epoch_promised", Gauge, "The highest epoch in which the node has voted"),
@@ -46,6 +47,7 @@ const METRICS: &[(&str, Kind, &str)] = &[
     ("voters", Gauge, "Voters in the configuration"),
     ("learners", Gauge, "Learners in the configuration"),
     ("witnesses", Gauge, "Witnesses in the configuration"),
+    ("unlisted_nodes", Gauge, "Nodes that are in the configuration, but not in the roster"),
     ("sessions", Gauge, "Open client sessions"),
     ("session_outputs", Gauge, "Results that sessions keep for retries"),
     ("snapshot_bytes_arrived", Gauge, "Bytes received of the snapshot in transfer"),

@@ -116,7 +116,7 @@ impl NodeDown {
     /// Returns an error if the node of `server` has gone down.
     pub(crate) fn look<N: NetNode>(server: &Server<N>) -> Result<(), Self> {
         let node = server.id();
-        match server.refusal() {
+        match server.running.workers.failure().refusal() {
             Some(refusal) => Err(Self::Down { node, refusal }),
             None if server.is_over() => Err(Self::Panicked { node }),
             None => Ok(()),

@@ -41,7 +41,9 @@ impl RosterChange {
                     return Err(format!("other machines cannot connect to {address}"));
                 }
                 if let Some((other, _)) = roster.nodes().find(|it| it.0 != id && it.1 == *address) {
-                    return Err(format!("{address} is the address of {other}"));
+                    return Err(format!(
+                        "{address} is the address of {other}: check the id and the address"
+                    ));
                 }
                 next.change(id, address.clone(), false);
             }

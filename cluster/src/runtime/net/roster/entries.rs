@@ -70,6 +70,10 @@ impl Roster {
         self.get(id).filter(|entry| !entry.is_forgotten).map(|entry| &entry.address)
     }
 
+    pub(crate) fn is_forgotten(&self, id: NodeId) -> bool {
+        self.get(id).is_some_and(|entry| entry.is_forgotten)
+    }
+
     /// Returns the version of the entry of `id`, or 0 if there is no entry.
     pub(crate) fn version(&self, id: NodeId) -> u64 {
         self.get(id).map_or(0, |entry| entry.version)

@@ -8,15 +8,20 @@
 //! node 4 2 db-4:7001
 //! forgotten 3 1 10.0.0.3:7001
 //! ```
+//! The file `lost` has the same format, and holds the entries with which a recovery has forgotten the lost nodes. Every
+//! start merges it into the roster, so the lost nodes stay forgotten even if an operator deletes the file `roster`.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::str::FromStr;
 
 use super::entries::{Entry, Roster};
 use crate::NodeId;
-use crate::net::identity::data_dir::{self, DataDirError};
+use crate::net::identity::data_dir::{self, DataDir, DataDirError};
+use crate::net::mutants::{Bug, Planted};
 
 const FILE: &str = "roster";
+const LOST_FILE: &str = "lost";
 /// The read limit in bytes, which is sufficient for the largest roster.
 const LENGTH_MAX: u64 = 1 << 21;
 
@@ -27,6 +32,8 @@ pub(crate) struct RosterFile {
     pub(crate) has_joined: bool,
     pub(crate) configured: Roster,
     pub(crate) changes: Roster,
+    /// Further addresses to try for peers, each with the version of the change that it contradicts. They are not stored.
+    pub(crate) edited: Roster,
 }
 
 impl RosterFile {
@@ -34,33 +41,58 @@ impl RosterFile {
         self.configured.clone().merged(&self.changes)
     }
 
-    /// Returns the state for a start with the nodes `given`. `joiner` is this node if it is started with seeds.
+    /// Returns the state for a start of the node `here` with the nodes `given`. `joins` is `true` if it has seeds.
     ///
-    /// A stored change overrides an address that is the same as in the last start. An address that the operator has
-    /// edited since then overrides the change, and becomes a change itself so that peers do not revert it. A
-    /// forgotten node stays forgotten.
-    pub(crate) fn restarted(mut self, given: Roster, joiner: Option<NodeId>) -> Self {
-        let joins = joiner.is_some();
-        for (id, address) in given.nodes() {
+    /// A stored change overrides an address that is the same as in the last start. If the operator has edited the node's
+    /// own address since then, that address becomes a change itself. An edited address of a peer may be mistyped, so
+    /// this node only tries it in turn with the stored address. A forgotten node stays forgotten.
+    pub(crate) fn restarted(mut self, here: NodeId, mut given: Roster, joins: bool) -> Self {
+        for (id, address) in given.clone().nodes().filter(|(_, address)| address.is_connectable()) {
+            // A recovery may not know the address of a lost node. Its placeholder is less than every address.
+            if let Some(lost) = self.changes.get(id).filter(|it| !it.address.is_connectable()) {
+                self.changes.insert(id, Entry { address: address.clone(), ..lost.clone() });
+            }
             // After a join, a first list of nodes may be outdated. A first address to advertise is deliberate.
-            let counts_if_new = !self.has_joined || joiner == Some(id);
+            let counts_if_new = !self.has_joined || (joins && id == here);
             let is_edited = self.configured.address(id).map_or(counts_if_new, |it| *it != address);
-            if is_edited && address.is_connectable() && self.changes.address(id).is_some() {
+            let Some(stored) =
+                self.changes.address(id).filter(|it| is_edited && **it != address).cloned()
+            else {
+                continue;
+            };
+            if id == here || Planted::ambient().is(Bug::SpreadsEditedAddresses) {
                 self.changes.change(id, address, false);
+            } else {
+                self.edited.insert(
+                    id,
+                    Entry { version: self.changes.version(id), is_forgotten: false, address },
+                );
+                // The address also counts as edited in later starts, until the peer has confirmed it.
+                given.insert(id, Entry { version: 0, is_forgotten: false, address: stored });
             }
         }
         let configured = if joins { given.merged(&self.configured) } else { given };
-        Self { has_joined: joins, configured, changes: self.changes }
+        Self { has_joined: joins, configured, ..self }
     }
 
     /// Creates the state of a server that joins with the nodes `given`, and has fetched `roster`.
     pub(crate) fn joined(given: Roster, roster: &Roster) -> Self {
         let unchanged = Roster::configured(roster.nodes().filter(|it| roster.version(it.0) == 0));
-        Self { has_joined: true, configured: given.merged(&unchanged), changes: roster.changes() }
+        Self {
+            has_joined: true,
+            configured: given.merged(&unchanged),
+            changes: roster.changes(),
+            ..Self::default()
+        }
     }
 
     pub(crate) fn read(directory: &Path) -> Result<Option<Self>, DataDirError> {
-        data_dir::parse(directory, FILE, LENGTH_MAX)
+        let stored: Option<Self> = data_dir::parse(directory, FILE, LENGTH_MAX)?;
+        let Some(lost) = data_dir::parse::<Self>(directory, LOST_FILE, LENGTH_MAX)? else {
+            return Ok(stored);
+        };
+        let stored = stored.unwrap_or_default();
+        Ok(Some(Self { changes: stored.changes.merged(&lost.changes), ..stored }))
     }
 
     fn parse_line(&mut self, line: &str) -> Option<()> {
@@ -80,6 +112,10 @@ impl RosterFile {
 
     /// Replaces the file durably. Does nothing if the roster has never changed.
     pub(crate) fn write(&self, directory: &Path) -> Result<(), DataDirError> {
+        self.write_as(directory, FILE)
+    }
+
+    fn write_as(&self, directory: &Path, name: &str) -> Result<(), DataDirError> {
         if !self.changes.has_changes() {
             return Ok(());
         }
@@ -88,8 +124,54 @@ impl RosterFile {
             let kind = if entry.is_forgotten { "forgotten" } else { "node" };
             text += &format!("{kind} {} {} {}\n", id.get(), entry.version, entry.address);
         }
-        data_dir::replace(directory, FILE, &text)
+        data_dir::replace(directory, name, &text)
     }
+}
+
+/// Makes the stopped node in `directory` forget every node except `survivors`, and calls `recover` to do the same in the
+/// protocol's records. `nodes` must include all nodes that the cluster was founded with.
+///
+/// The other survivors learn of this when they connect. So does a lost node that returns, which then stops communicating
+/// with the other lost nodes.
+///
+/// # Errors
+/// Fails without effect if the directory is in use or cannot be read, and with the error of `recover`.
+pub fn forget_lost<T, E: From<DataDirError>>(
+    directory: impl AsRef<Path>,
+    nodes: &[NodeId],
+    survivors: &[NodeId],
+    recover: impl FnOnce() -> Result<T, E>,
+) -> Result<T, E> {
+    let directory = directory.as_ref();
+    let _lock = DataDir::enter(directory)?;
+    let before = data_dir::read(directory, LOST_FILE, LENGTH_MAX)?;
+    let roster = RosterFile::read(directory)?.unwrap_or_default().roster();
+    // The lost nodes may have made changes that no survivor has received. The time exceeds their versions.
+    let now = platform::unix_time().as_secs();
+    let mut lost = RosterFile::default();
+    for id in roster
+        .entries()
+        .map(|(id, _)| id)
+        .chain(nodes.iter().copied())
+        .filter(|id| !survivors.contains(id))
+    {
+        let address =
+            roster.get(id).map_or(SocketAddr::from(([0; 4], 0)).into(), |it| it.address.clone());
+        let version = roster.version(id).saturating_add(now).max(1);
+        lost.changes.insert(id, Entry { version, is_forgotten: true, address });
+    }
+    // If the process dies before `recover` is done, the survivors wait for a majority, and the operator tries again.
+    match lost.changes.has_changes() && !Planted::ambient().is(Bug::RecoversWithoutForgetting) {
+        true => lost.write_as(directory, LOST_FILE)?,
+        false => data_dir::remove(directory, LOST_FILE)?,
+    }
+    recover().inspect_err(|_| {
+        // The error of `recover` matters more.
+        let _ = before.map_or_else(
+            || data_dir::remove(directory, LOST_FILE),
+            |it| data_dir::replace(directory, LOST_FILE, &it),
+        );
+    })
 }
 
 impl FromStr for RosterFile {

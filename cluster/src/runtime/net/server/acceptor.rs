@@ -275,7 +275,7 @@ impl Acceptor {
                 Ok(())
             }
             InboundState::Peer(id) => context.receive(*id, &frame),
-            InboundState::Client(client) => context.serve(client, &frame),
+            InboundState::Client(client) => Ok(context.serve(client, &frame)?),
             // Ignore all frames on a closing connection.
             InboundState::Closing(_) => Ok(()),
         });

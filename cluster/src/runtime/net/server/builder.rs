@@ -68,7 +68,8 @@ impl<N: NetNode> Builder<N> {
     /// an [`Address`], which may contain a host name. Call this for every member, including this node.
     ///
     /// A stored [change of the roster](crate::net#the-roster) overrides the address, unless the address differs from that of
-    /// the previous start.
+    /// the previous start. A new address of this node then reaches the whole cluster. A new address of a peer is only tried
+    /// by this node, in turn with the stored address.
     pub fn node(mut self, id: NodeId, address: impl Into<Address>) -> Self {
         self.setup.nodes.push((id, address.into()));
         self
@@ -89,6 +90,13 @@ impl<N: NetNode> Builder<N> {
     /// The node [never founds a cluster](crate::Node::joining). It has no vote until the protocol adds it.
     pub fn join(mut self, address: impl Into<Address>) -> Self {
         self.setup.seeds.push(address.into());
+        self
+    }
+
+    /// Sets the nodes for a start with [`join`](Builder::join) in a directory that has data but no roster.
+    #[cfg(feature = "cli")]
+    pub(crate) fn founders(mut self, nodes: impl Iterator<Item = (NodeId, Address)>) -> Self {
+        self.setup.founders.extend(nodes);
         self
     }
 

@@ -126,7 +126,7 @@ impl<N: NetNode> Server<N> {
 
     /// Returns the node's [problem](crate::Node::problem), if it is up and has one.
     pub fn problem(&self) -> Option<String> {
-        self.running.state.question(Control::Problem).flatten()
+        self.running.state.question(Control::Report)?.problem
     }
 
     /// Returns a setting in which this node differs from a majority of the members, if no peer has matched its settings

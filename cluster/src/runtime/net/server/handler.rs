@@ -6,6 +6,7 @@ use std::time::Instant;
 use super::acceptor::Acceptor;
 use super::hosted::Workers;
 use super::state::ServerState;
+use crate::net::roster::entries::Roster;
 use crate::net::transport::connectors::{Connectors, FIRST_TOKEN, Target};
 use crate::net::transport::reactor::{Drain, Handler, LoopContext};
 use crate::net::transport::socket::Event;
@@ -15,6 +16,8 @@ pub(crate) struct ServerHandler {
     pub(crate) acceptor: Acceptor,
     pub(crate) connectors: Connectors,
     pub(crate) server: Arc<ServerState>,
+    /// The addresses of peers that the operator has edited, each with the version of the entry that it contradicts.
+    pub(crate) edited: Roster,
     /// The version of the peer table that the connectors and clients follow.
     pub(crate) version: usize,
     /// Whether a peer has connected. The node's settings cannot be outvoted afterwards.
@@ -28,7 +31,12 @@ impl ServerHandler {
         if std::mem::replace(&mut self.version, version) != version {
             let peers = self.server.peers.latest();
             let target = |(id, address)| {
-                Some((id, Target { line: peers.link(id)?.clone(), addresses: vec![address] }))
+                let edited = self
+                    .edited
+                    .address(id)
+                    .filter(|_| self.edited.version(id) == peers.roster.version(id));
+                let addresses = [address].into_iter().chain(edited.cloned()).collect();
+                Some((id, Target { line: peers.link(id)?.clone(), addresses }))
             };
             self.connectors.retarget(peers.roster.nodes().filter_map(target).collect());
             self.acceptor.send_to_clients(&peers.roster);

@@ -1,9 +1,10 @@
 //! Connects the parts of a server, and starts its threads.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+
+use crossbeam_channel::{Receiver, Sender};
 
 use super::acceptor::Acceptor;
 use super::handler::ServerHandler;
@@ -12,6 +13,7 @@ use super::peer_link::PeerLink;
 use super::peer_table::PeerTable;
 use super::reception::Reception;
 use super::roster_keeper::RosterKeeper;
+use super::roster_task::RosterTask;
 use super::running::Running;
 use super::session::ClientBudgets;
 use super::startup::{Claim, Startup};
@@ -21,6 +23,7 @@ use super::unsent::Unsent;
 use crate::net::error::StartError;
 use crate::net::identity::admission::{Admission, Finding};
 use crate::net::identity::boot::Initiator;
+use crate::net::roster::keeper::Keeper;
 use crate::net::transport::connectors::Connectors;
 use crate::net::transport::reactor::PreparedLoop;
 use crate::runtime::spawn_thread;
@@ -35,6 +38,7 @@ pub(crate) struct Launch {
     pub(crate) answers: Arc<Unsent>,
     startup: Startup,
     event_loop: PreparedLoop,
+    roster_tasks: (Sender<RosterTask>, Receiver<RosterTask>),
 }
 
 impl Launch {
@@ -54,18 +58,30 @@ impl Launch {
         let disks = (disk, protocol.tracks_disks());
         let admission =
             Arc::new(Admission::new(here, declared.clone(), disks, setup.planted, report));
+        // A node without peers is a cluster at once, so that another node can join it.
+        if !file.changes.has_changes() {
+            admission.name_cluster(members)?;
+        }
 
         let (checks, shared, node) = (Arc::clone(&admission), Arc::clone(&net), Arc::clone(&inbox));
+        let roster_tasks = crossbeam_channel::unbounded();
+        let tasks = roster_tasks.0.clone();
         let peers = Arc::new(PeerTable::new(here, file.roster(), members.clone(), move |id| {
-            let (counters, node) = (Arc::clone(&shared.counters), Arc::clone(&node));
+            let node = Arc::clone(&node);
             let ended = move |peer| node.tell(News::Ended(peer));
-            PeerLink::new((here, id), Arc::clone(&checks), counters, shared.limits.link_max, ended)
+            PeerLink::new(
+                (here, id),
+                Arc::clone(&checks),
+                Arc::clone(&shared),
+                tasks.clone(),
+                ended,
+            )
         }));
 
         let has_answered = AtomicBool::new(false);
         let state = Arc::new(ServerState { here, peers, net, inbox, admission, has_answered });
         let answers = Arc::new(Unsent::new(event_loop.waker()));
-        Ok(Self { state, answers, startup, event_loop })
+        Ok(Self { state, answers, startup, event_loop, roster_tasks })
     }
 
     pub(crate) fn start(self, workers: Arc<dyn Workers>) -> Result<Running, StartError> {
@@ -73,11 +89,11 @@ impl Launch {
     }
 
     fn start_threads(self, workers: Arc<dyn Workers>) -> io::Result<Running> {
-        let Self { state, answers, startup, event_loop } = self;
-        let Startup { setup, protocol, file, listener: (listener, addr), claim, .. } = startup;
+        let Self { state, answers, startup, event_loop, roster_tasks: (roster_tasks, tasks) } =
+            self;
+        let Startup { setup, protocol, mut file, listener: (listener, addr), claim, .. } = startup;
         let Claim { boot_id, directory, .. } = claim;
         let (here, (data_dir, disk)) = (setup.here, directory.unzip());
-        let (roster_tasks, tasks) = crossbeam_channel::unbounded();
         let reception = Reception {
             here,
             boot_id,
@@ -91,13 +107,14 @@ impl Launch {
             net: Arc::clone(&state.net),
             budgets: ClientBudgets::of(&state.net.budget),
         };
+        let edited = std::mem::take(&mut file.edited);
         let keeper = RosterKeeper {
+            keeper: Keeper::new(here, file.roster()),
             server: Arc::clone(&state),
             protocol,
             file,
             directory: setup.directory,
             settings: setup.settings,
-            received: BTreeMap::new(),
             waker: event_loop.waker(),
             planted: setup.planted,
         };
@@ -105,12 +122,12 @@ impl Launch {
             acceptor: Acceptor::open(reception, listener, event_loop.poller())?,
             connectors: Connectors::new(&state.net),
             server: Arc::clone(&state),
+            edited,
             version: 0,
             has_met_peer: false,
             workers: Arc::clone(&workers),
         };
-        let ticker =
-            disk.map(|disk| Ticker::start(here, disk, Arc::clone(&state.peers))).transpose()?;
+        let ticker = disk.map(|disk| Ticker::start(here, disk, Arc::clone(&state))).transpose()?;
         let reactor = event_loop.start(&format!("net {here}"), Box::new(handler))?;
         let own = Arc::clone(&workers);
         let host = spawn_thread(&format!("node {here}"), Box::new(move || own.run()))?;

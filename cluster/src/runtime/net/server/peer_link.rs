@@ -3,17 +3,21 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use crossbeam_channel::Sender;
 use serde::Serialize;
 
+use super::roster_task::RosterTask;
 use crate::NodeId;
-use crate::net::identity::admission::Admission;
+use crate::net::identity::admission::{Admission, Declaration};
+use crate::net::identity::lineage::Lineage;
 use crate::net::identity::marks::Mark;
+use crate::net::identity::origin::Answer;
 use crate::net::logging;
 use crate::net::refusal::{ConnectionError, Reason, Refused};
 use crate::net::roster::entries::Roster;
 use crate::net::transport::connection::{Connection, PushOutcome};
 use crate::net::transport::connector::ConnectorEvents;
-use crate::net::transport::counters::NetCounters;
+use crate::net::transport::context::NetContext;
 use crate::net::transport::destination::Destination;
 use crate::net::transport::frame::{Frame, Kind};
 use crate::net::transport::handshake::{Extension, Welcome};
@@ -31,9 +35,10 @@ pub(crate) struct PeerLink {
     is_outdated: AtomicBool,
     /// This node's durable roster changes. Lock this before `connection`.
     changes: Mutex<Roster>,
-    counters: Arc<NetCounters>,
-    /// The maximum size of the send buffer, in bytes.
-    waiting_max: usize,
+    /// Whether the peer of the current connection stores lineages, and may lack the lineage of this node.
+    awaits_lineage: AtomicBool,
+    net: Arc<NetContext>,
+    roster_tasks: Sender<RosterTask>,
     /// Called when the peer's process has exited.
     ended: Box<dyn Fn(NodeId) + Send + Sync>,
 }
@@ -42,8 +47,8 @@ impl PeerLink {
     pub(crate) fn new(
         (here, to): (NodeId, NodeId),
         admission: Arc<Admission>,
-        counters: Arc<NetCounters>,
-        waiting_max: usize,
+        net: Arc<NetContext>,
+        roster_tasks: Sender<RosterTask>,
         ended: impl Fn(NodeId) + Send + Sync + 'static,
     ) -> Self {
         Self {
@@ -54,8 +59,9 @@ impl PeerLink {
             takes_marks: AtomicBool::new(false),
             is_outdated: AtomicBool::new(false),
             changes: Mutex::default(),
-            counters,
-            waiting_max,
+            awaits_lineage: AtomicBool::new(false),
+            net,
+            roster_tasks,
             ended: Box::new(ended),
         }
     }
@@ -89,7 +95,7 @@ impl PeerLink {
     pub(crate) fn push(&self, message: &impl Serialize) {
         let connection = lock(&self.connection);
         let pushed = match &*connection {
-            Some(connection) if connection.waiting() < self.waiting_max => {
+            Some(connection) if connection.waiting() < self.net.limits.link_max => {
                 connection.push(Kind::Message, message)
             }
             Some(_) | None => PushOutcome::Closed,
@@ -103,7 +109,7 @@ impl PeerLink {
                 }
             }
         }
-        self.counters.dropped_outbound();
+        self.net.counters.dropped_outbound();
     }
 
     /// Sends a mark of this node's disk. If it is lost, the next mark or the next handshake replaces it.
@@ -114,6 +120,15 @@ impl PeerLink {
             let _ = connection.push(Kind::Mark, &mark);
         }
         self.flush();
+    }
+
+    /// Sends the lineage once per connection.
+    pub(crate) fn announce_lineage(&self, lineage: Lineage) {
+        if let Some(connection) = &*lock(&self.connection)
+            && self.awaits_lineage.swap(false, Ordering::Relaxed)
+        {
+            connection.send_or_fail(Kind::Lineage, &lineage);
+        }
     }
 
     pub(crate) fn flush(&self) {
@@ -132,10 +147,18 @@ impl ConnectorEvents for PeerLink {
         Extension { listed_at, declaration, ..Extension::default() }
     }
 
-    fn on_welcome(&self, welcome: Welcome, extension: Option<Extension>) -> Result<(), Refused> {
+    fn on_welcome(
+        &self,
+        welcome: Welcome,
+        extension: Option<Extension>,
+    ) -> Result<(), ConnectionError> {
         self.is_outdated.store(extension.is_none(), Ordering::Relaxed);
         let theirs = extension.and_then(|it| it.declaration);
-        self.admission.admit(self.to, welcome.boot_id, theirs.as_ref())?;
+        self.admission.admit(self.to, welcome.boot_id, theirs.as_ref(), None)?;
+        let is_current = theirs.as_ref().is_some_and(Declaration::is_current);
+        self.admission
+            .note_answer(self.to, if is_current { Answer::Current } else { Answer::Outdated });
+        self.awaits_lineage.store(is_current, Ordering::Relaxed);
         // The peer has checked its own disk, or it would not have sent a welcome.
         let mark = theirs.and_then(|theirs| theirs.own);
         self.takes_marks.store(mark.is_some(), Ordering::Relaxed);
@@ -149,12 +172,25 @@ impl ConnectorEvents for PeerLink {
         self.admission.disk().into_iter().for_each(|disk| self.announce(disk.mark()));
     }
 
-    fn on_frame(&self, _: Frame<'_>) -> Result<(), Refused> {
-        Err(Refused::new(Reason::Garbled, "a peer must send frames over its own connection"))
+    fn on_frame(&self, frame: Frame<'_>) -> Result<(), Refused> {
+        match frame.kind {
+            Kind::Roster => {
+                RosterTask::merge(&self.roster_tasks, self.to, &frame, &self.net.budget)
+            }
+            _ => Err(Refused::new(
+                Reason::Garbled,
+                "a peer must send frames over its own connection",
+            )),
+        }
     }
 
-    fn closed(&self, _: &Destination, _: &ConnectionError) {
+    fn closed(&self, _: &Destination, broken: &ConnectionError) {
         *lock(&self.connection) = None;
+        let objects = matches!(
+            broken,
+            ConnectionError::Refused(Refused { reason: Reason::Stranger | Reason::Address, .. })
+        );
+        self.admission.note_answer(self.to, if objects { Answer::Objects } else { Answer::Absent });
     }
 
     fn ended(&self) {

@@ -44,4 +44,8 @@ impl<N: Node<Message: Serialize>> Transport<N> for PeerTransport<N> {
     fn note_write(&mut self) {
         self.disk.iter().for_each(|disk| disk.note_write());
     }
+
+    fn note_boot(&mut self) {
+        self.disk.iter().for_each(|disk| disk.note_boot());
+    }
 }

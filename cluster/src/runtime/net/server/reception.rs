@@ -10,10 +10,10 @@ use super::roles::Roles;
 use super::roster_task::RosterTask;
 use super::session::{ClientBudgets, ClientProfile, Session};
 use super::unsent::Unsent;
-use crate::net::identity::admission::Admission;
+use crate::net::identity::admission::{Admission, Declaration};
 use crate::net::identity::boot::{BootId, Initiator};
 use crate::net::mutants::{Bug, Planted};
-use crate::net::refusal::{Reason, Refused};
+use crate::net::refusal::{ConnectionError, Reason, Refused};
 use crate::net::transport::connection::Connection;
 use crate::net::transport::context::NetContext;
 use crate::net::transport::frame::{self, Frame, Kind};
@@ -49,9 +49,9 @@ impl Reception {
         connection: &Arc<Connection>,
         frame: &Frame<'_>,
         (clients, peers): (usize, usize),
-    ) -> Result<Party, Refused> {
+    ) -> Result<Party, ConnectionError> {
         if frame.kind != Kind::Hello {
-            return Err(Refused::new(Reason::Garbled, "no hello that states who it is"));
+            return Err(Refused::new(Reason::Garbled, "no hello that states who it is").into());
         }
         let (mut hello, extension): (Hello, _) = handshake::read(frame.body)?;
         let is_extended = extension.is_some();
@@ -68,18 +68,45 @@ impl Reception {
                 && peers < Members::MAX
                 && !self.planted.is(Bug::RefusesAddedPeers)
         };
-        hello.check((cluster, pattern), |id| members.contains(id) || was_added(id), self.here)?;
+        let is_current = theirs.as_ref().is_some_and(Declaration::is_current);
+        let is_empty = is_current && theirs.as_ref().is_some_and(Declaration::is_undecided);
+        // A forgotten peer with data receives the roster before its refusal, so that it also drops the other forgotten
+        // nodes.
+        let dismisses = is_current && !is_empty && !self.planted.is(Bug::FoundsUnasked);
+        let is_dismissed = |id| dismisses && roster.is_forgotten(id) && !was_added(id);
+        hello.check(
+            (cluster, pattern),
+            |id| members.contains(id) || was_added(id) || is_dismissed(id),
+            self.here,
+        )?;
         connection.limit(hello.frame_max);
         let mut declaration = None;
         let state = match hello.initiator {
             Initiator::Node { id, boot_id } => {
                 connection.is_for(&cluster.host_of(id))?;
-                self.admission.admit(id, boot_id, theirs.as_ref())?;
-                declaration = theirs.and_then(|_| self.admission.declare(id));
+                if is_dismissed(id) {
+                    self.admission.compare_origins(id, theirs.as_ref(), None)?;
+                    declaration = self.admission.declare(id).map(Declaration::without_marks);
+                } else {
+                    // An empty node at a former address would displace the node at the listed address. A replacement
+                    // is admitted when this node connects to it.
+                    if let Some(address) =
+                        roster.address(id).filter(|_| is_empty && listed_at < roster.version(id))
+                    {
+                        let detail = format!(
+                            "{id} is listed at {address}: run it there, or use `members move`"
+                        );
+                        return Err(Refused::new(Reason::Stranger, detail).into());
+                    }
+                    self.admission.admit(id, boot_id, theirs.as_ref(), Some(members))?;
+                    declaration = theirs.and_then(|_| self.admission.declare(id));
+                }
                 Party::Peer(id)
             }
             Initiator::Client if clients >= limits.clients_max => {
-                return Err(Refused::new(Reason::Full, format!("{clients} clients are connected")));
+                return Err(
+                    Refused::new(Reason::Full, format!("{clients} clients are connected")).into()
+                );
             }
             Initiator::Client => {
                 let role =
@@ -94,37 +121,45 @@ impl Reception {
         let extension = Extension { node: Some(self.here), declaration, ..Extension::default() };
         let extension = is_extended.then_some(extension);
         handshake::send(connection, Kind::Welcome, &Welcome { boot_id, frame_max }, extension)?;
-        if let Party::Client(client) = &state {
-            client.send_roster(roster);
+        match &state {
+            Party::Client(client) => client.send_roster(roster),
+            // This node's own connection leads to the listed address, where this process may not run.
+            Party::Peer(_) if is_current && roster.has_changes() => {
+                connection.send_or_fail(Kind::Roster, &roster.changes());
+            }
+            Party::Peer(_) => {}
         }
-        Ok(state)
+        match state {
+            Party::Peer(id) if is_dismissed(id) => {
+                let detail =
+                    format!("{id} was forgotten: stop it, or add it again with `members add`");
+                Err(Refused::new(Reason::Stranger, detail).into())
+            }
+            state => Ok(state),
+        }
     }
 
     /// Handles a frame from a peer, and delivers a message to the node.
-    pub(crate) fn receive(&self, from: NodeId, frame: &Frame<'_>) -> Result<(), Refused> {
+    pub(crate) fn receive(&self, from: NodeId, frame: &Frame<'_>) -> Result<(), ConnectionError> {
         match frame.kind {
             Kind::Roster => {
-                let full = || Refused::new(Reason::Overloaded, "the buffers are full");
-                let share = self.net.budget.take(frame.len()).ok_or_else(full)?;
-                let _ = self.roster_tasks.send(RosterTask::Merge(
-                    from,
-                    frame::read(frame.body)?,
-                    share,
-                ));
-                return Ok(());
+                return Ok(RosterTask::merge(&self.roster_tasks, from, frame, &self.net.budget)?);
             }
             // The sender was forgotten, or the change that adds it is not durable yet.
-            Kind::Message | Kind::Mark if !self.peers.latest().members.contains(from) => {
+            Kind::Message | Kind::Mark | Kind::Lineage
+                if !self.peers.latest().members.contains(from) =>
+            {
                 return Ok(());
             }
             Kind::Message => {}
+            Kind::Lineage => return self.admission.observe_lineage(from, frame::read(frame.body)?),
             Kind::Mark => {
                 self.admission.observe(from, frame::read(frame.body)?);
                 return Ok(());
             }
-            _ => return Err(Refused::new(Reason::Garbled, "a peer that sends no message")),
+            _ => return Err(Refused::new(Reason::Garbled, "a peer that sends no message").into()),
         }
-        self.inbox.deliver(from, frame, &self.net)
+        Ok(self.inbox.deliver(from, frame, &self.net)?)
     }
 
     /// Handles a frame from a client.

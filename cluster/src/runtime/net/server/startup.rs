@@ -1,5 +1,6 @@
 //! The steps of a server's start that precede its threads: validation, the roster, the listener and the directory.
 
+use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,8 +16,9 @@ use crate::net::error::StartError;
 use crate::net::id::{ClusterId, Incarnation};
 use crate::net::identity::admission;
 use crate::net::identity::boot::{BootId, Initiator};
-use crate::net::identity::data_dir::{self, DataDir, JOINING_FILE};
+use crate::net::identity::data_dir::{self, DataDir, JOINING_FILE, Owner};
 use crate::net::identity::disk::Disk;
+use crate::net::identity::lineage;
 use crate::net::limits::Limits;
 use crate::net::logging;
 use crate::net::mutants::Planted;
@@ -38,6 +40,8 @@ pub(crate) struct Setup {
     pub(crate) here: NodeId,
     pub(crate) nodes: Vec<(NodeId, Address)>,
     pub(crate) seeds: Vec<Address>,
+    /// The nodes for a start with seeds in a directory that has data but no roster, such as a restored directory.
+    pub(crate) founders: Vec<(NodeId, Address)>,
     pub(crate) roles: Roles,
     pub(crate) listen: Option<Listen>,
     pub(crate) directory: Option<PathBuf>,
@@ -84,6 +88,7 @@ impl Setup {
             here,
             nodes: Vec::new(),
             seeds: Vec::new(),
+            founders: Vec::new(),
             roles: Roles::default(),
             listen: None,
             directory: None,
@@ -93,35 +98,34 @@ impl Setup {
             resolve: address::resolve,
             insecurely: false,
             settings: Settings::new(),
-            planted: Planted::default(),
+            planted: Planted::ambient(),
         }
     }
 
     pub(crate) fn prepare(mut self, protocol: Box<dyn Protocol>) -> Result<Startup, StartError> {
         let given = Roster::checked(std::mem::take(&mut self.nodes))?;
         self.validate(&*protocol)?;
+        self.directory.as_deref().map(lineage::check_finished).transpose()?;
         let (mut file, joining) = self.load_roster(&*protocol, &given)?;
         let (listed, mut members) = self.validate_roster(&*protocol, &file.roster())?;
         // The cluster must check the given address, or a mistyped id would take over another node's entry.
         let own = given.address(self.here).filter(|_| joining.is_some()).cloned().unwrap_or(listed);
         let listen = self.listen.take().unwrap_or_else(|| Listen::At(own.clone()));
         let listener = listen.bind(self.resolve, self.tls.is_some() || self.insecurely)?;
-        // Claim the directory before announcing a new incarnation. Otherwise peers would refuse a server that is
+        // Lock the directory before announcing a new incarnation. Otherwise peers would refuse a server that is
         // already running there.
         let directory = self.directory.as_deref();
-        let claim = Claim::new(
-            directory,
-            self.journal.as_deref(),
-            &self.cluster,
-            self.here,
-            protocol.pattern(),
-            joining.is_some(),
-        )?;
+        let owner = (&self.cluster, self.here, protocol.pattern());
+        let data_dir = directory.map(DataDir::enter).transpose()?;
+        let is_joining = joining.is_some();
         if let Some(mut cluster) = joining {
+            // A refused node leaves no trace, so that the directory remains usable under the right id.
+            data_dir.iter().try_for_each(|it| it.check_owner(owner))?;
             let roster = cluster.change(&RosterChange::Add(self.here, own)).map_err(join_error)?;
             file = RosterFile::joined(given, &roster);
             (_, members) = self.validate_roster(&*protocol, &file.roster())?;
         }
+        let claim = Claim::new(data_dir, self.journal.as_deref(), owner, is_joining)?;
         directory.map(|directory| file.write(directory)).transpose()?;
         self.settings = protocol.settings(&members).and(self.settings);
         // Only a founded cluster changes its roster.
@@ -144,9 +148,17 @@ impl Setup {
     ) -> Result<(RosterFile, Option<RosterClient>), StartError> {
         let stored = self.directory.as_deref().map_or(Ok(None), RosterFile::read)?;
         let joins = !self.seeds.is_empty();
-        if stored.is_some() || !joins {
-            let joiner = joins.then_some(self.here);
-            return Ok((stored.unwrap_or_default().restarted(given.clone(), joiner), None));
+        let has_data = self.journal.as_deref().is_some_and(Wal::is_begun);
+        let knows_list = stored.as_ref().is_some_and(|it| it.configured.entries().next().is_some());
+        let given = match has_data && !knows_list {
+            true => &given.clone().merged(&Roster::checked(self.founders.clone())?),
+            false => given,
+        };
+        if stored.is_some() || !joins || (has_data && given.nodes().count() > 1) {
+            return Ok((
+                stored.unwrap_or_default().restarted(self.here, given.clone(), joins),
+                None,
+            ));
         }
         let net = self.net(protocol.pattern(), Initiator::Client);
         let mut cluster = RosterClient::connect(&net, Some(self.here), &self.seeds, JOIN_TIMEOUT)
@@ -164,7 +176,7 @@ impl Setup {
         let Some(own) = roster.get(self.here) else {
             let named: Vec<_> = roster.members(None)?.iter().map(|node| node.to_string()).collect();
             let expected = match self.seeds.is_empty() {
-                true => format!("{} too, which is this node", self.here),
+                true => format!("{} too, which is this node: check the id and the list", self.here),
                 false => format!("an address to advertise for {}, which is this node", self.here),
             };
             return Err(InvalidConfig::new("nodes", named.join(", "), expected));
@@ -194,37 +206,51 @@ impl Setup {
 }
 
 fn join_error(error: RosterError) -> StartError {
+    let error = match error {
+        RosterError::Unavailable(why) => RosterError::Unavailable(format!(
+            "{why}; check the addresses to join, and that a majority is up"
+        )),
+        error => error,
+    };
     error.at_start("cannot join the cluster")
 }
 
 impl Claim {
-    /// Locks the directory, if there is one, and records this start in it.
+    /// Records this start in the directory, if there is one.
     fn new(
-        directory: Option<&Path>,
+        data_dir: Option<DataDir>,
         journal: Option<&Path>,
-        cluster: &ClusterId,
-        here: NodeId,
-        pattern: &str,
+        owner @ (_, here, _): Owner<'_>,
         is_joining: bool,
     ) -> Result<Self, StartError> {
-        let Some(path) = directory else {
+        let Some(data_dir) = data_dir else {
             // A node without a directory has no durable state, so there is no copy to detect.
             let boot_id = BootId { incarnation: Incarnation::first(), nonce: 0 };
             return Ok(Self { boot_id, is_empty: true, directory: None });
         };
-        let data_dir = DataDir::enter(path)?;
-        let (incarnation, has_lived) = data_dir.next_incarnation(cluster, here, pattern)?;
+        let path = data_dir.path();
+        let (incarnation, has_lived) = data_dir.next_incarnation(owner)?;
         let is_empty = journal.map_or(!has_lived, |journal| !Wal::is_begun(journal));
         if has_lived && is_empty {
             logging::forgot(here, path);
         }
         if is_joining && is_empty {
-            data_dir::replace(path, JOINING_FILE, "")?;
+            data_dir::create_marker(path, JOINING_FILE)?;
         }
         let boot_id = BootId { incarnation, nonce: jitter().next() };
         let disk = Arc::new(Disk::boot(path, boot_id, is_empty)?);
         Ok(Self { boot_id, is_empty, directory: Some((data_dir, disk)) })
     }
+}
+
+/// Adds the remedy to the error of a failed bind.
+fn advise(error: io::Error) -> io::Error {
+    let remedy = match error.kind() {
+        io::ErrorKind::AddrNotAvailable => "check the id and its address",
+        io::ErrorKind::AddrInUse => "stop the process that uses it",
+        _ => return error,
+    };
+    io::Error::new(error.kind(), format!("{error}: {remedy}, or listen on another address"))
 }
 
 impl Listen {
@@ -238,7 +264,7 @@ impl Listen {
                 let failed = || StartError::system(format!("cannot listen on {address}"));
                 let found = address.look_up(resolve).map_err(failed())?;
                 found.iter().try_for_each(|address| check_secrecy(*address, may_be_public))?;
-                Listener::bind(&found).map_err(failed())?
+                Listener::bind(&found).map_err(advise).map_err(failed())?
             }
             Self::By(listener) => {
                 Listener::from_std(listener).map_err(StartError::system("cannot listen"))?

@@ -1,4 +1,4 @@
-//! The thread that saves a node's [identity](crate::net::identity::marks) and announces its marks.
+//! The thread that saves a node's [identity](crate::net::identity::marks) and announces its marks and its lineage.
 
 use std::io;
 use std::sync::Arc;
@@ -7,8 +7,9 @@ use std::time::Duration;
 use crossbeam_channel::{RecvTimeoutError, Sender};
 use platform::thread::JoinHandle;
 
-use super::peer_table::PeerTable;
+use super::state::ServerState;
 use crate::NodeId;
+use crate::net::identity::data_dir::DataDirError;
 use crate::net::identity::disk::Disk;
 use crate::net::logging;
 use crate::runtime::spawn_thread;
@@ -23,20 +24,20 @@ pub(crate) struct Ticker {
 }
 
 impl Ticker {
-    pub(crate) fn start(node: NodeId, disk: Arc<Disk>, peers: Arc<PeerTable>) -> io::Result<Self> {
+    pub(crate) fn start(
+        node: NodeId,
+        disk: Arc<Disk>,
+        server: Arc<ServerState>,
+    ) -> io::Result<Self> {
         let (stop, stopped) = crossbeam_channel::bounded(1);
         let run = move || {
             let mut has_failed = false;
             loop {
                 let is_last =
                     platform::sync::receive(&stopped, INTERVAL) != Err(RecvTimeoutError::Timeout);
-                let saved = disk.save();
-                match &saved {
-                    Ok(Some(mark)) => {
-                        peers.latest().links().for_each(|(_, link)| link.announce(*mark));
-                    }
-                    Err(error) if !has_failed => logging::identity_unsaved(node, error),
-                    Ok(None) | Err(_) => {}
+                let saved = tick(&disk, &server);
+                if let Some(error) = saved.as_ref().err().filter(|_| !has_failed) {
+                    logging::identity_unsaved(node, error);
                 }
                 has_failed = saved.is_err();
                 if is_last {
@@ -53,4 +54,17 @@ impl Ticker {
         drop(self.stop);
         self.thread
     }
+}
+
+fn tick(disk: &Disk, server: &ServerState) -> Result<(), DataDirError> {
+    if let Some(mark) = disk.save()? {
+        server.peers.latest().links().for_each(|(_, link)| link.announce(mark));
+    }
+    let peers = server.peers.latest();
+    if !peers.roster.is_forgotten(server.here)
+        && let Some(lineage) = server.admission.name_cluster(&peers.members)?
+    {
+        peers.links().for_each(|(_, link)| link.announce_lineage(lineage));
+    }
+    Ok(())
 }

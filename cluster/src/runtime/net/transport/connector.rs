@@ -30,6 +30,7 @@ use super::reader::{Progress, Reader};
 use super::socket::{Event, Stream};
 use crate::net::address::Address;
 use crate::net::logging;
+use crate::net::mutants::{Bug, Planted};
 use crate::net::refusal::{ConnectionError, Reason, Refused};
 use crate::{NodeId, Rng};
 
@@ -50,7 +51,7 @@ pub(crate) trait ConnectorEvents: Send + Sync + 'static {
     fn extension(&self) -> Extension;
 
     /// Checks the remote node's welcome. Clients accept every welcome.
-    fn on_welcome(&self, _: Welcome, _: Option<Extension>) -> Result<(), Refused> {
+    fn on_welcome(&self, _: Welcome, _: Option<Extension>) -> Result<(), ConnectionError> {
         Ok(())
     }
 
@@ -70,8 +71,10 @@ pub(crate) trait ConnectorEvents: Send + Sync + 'static {
 pub(crate) struct Connector {
     pub(crate) line: Arc<dyn ConnectorEvents>,
     to: NodeId,
-    /// The addresses to try in turn. `at` is the first.
+    /// The addresses to try in turn. The first is the node's address in the roster.
     addresses: Vec<Address>,
+    /// The index of the address of `at`.
+    turn: usize,
     at: Destination,
     token: Token,
     state: State,
@@ -120,6 +123,7 @@ impl Connector {
             to,
             at: Destination::new(addresses[0].clone(), net.resolve),
             addresses,
+            turn: 0,
             token,
             state: State::Backoff { until: platform::now() },
             rest: net.limits.rest_min,
@@ -137,19 +141,27 @@ impl Connector {
         self.token
     }
 
-    /// Sets the addresses for later attempts. An open connection stays open, because it leads to the right node.
+    /// Sets the addresses of the node. If the node has moved, this closes the connection, because the process at the old
+    /// address may hang without ever closing it.
     pub(crate) fn set_addresses(&mut self, addresses: Vec<Address>) {
+        let stays = addresses[0] == self.addresses[0] || addresses[0] == self.addresses[self.turn];
         if addresses == self.addresses {
             return;
         }
+        match &self.state {
+            State::Open(_) if stays || Planted::ambient().is(Bug::KeepsOldConnections) => {}
+            State::Open(open) => {
+                open.connection.close();
+                self.line.closed(&self.at, &io::Error::other("the node has moved").into());
+                self.state = State::Backoff { until: platform::now() };
+            }
+            _ => self.state = State::Backoff { until: platform::now() },
+        }
         self.at = Destination::new(addresses[0].clone(), self.net.resolve);
-        self.addresses = addresses;
+        (self.addresses, self.turn) = (addresses, 0);
         self.rest = self.net.limits.rest_min;
         // A refused connection at the new address does not prove that the process at the old address has exited.
         self.met = false;
-        if !matches!(self.state, State::Open(_)) {
-            self.state = State::Backoff { until: platform::now() };
-        }
     }
 
     fn extension(&self) -> Extension {
@@ -325,12 +337,12 @@ impl Connector {
                 is_welcome = true;
                 Ok(())
             }
-            Kind::Refusal => Err(frame::read_refusal(frame.body)),
+            Kind::Refusal => Err(frame::read_refusal(frame.body).into()),
             Kind::Hello | Kind::Welcome => {
-                Err(Refused::new(Reason::Garbled, "an unexpected handshake frame"))
+                Err(Refused::new(Reason::Garbled, "an unexpected handshake frame").into())
             }
-            _ if was_open || is_welcome => line.on_frame(frame),
-            _ => Err(Refused::new(Reason::Garbled, "a frame before the welcome")),
+            _ if was_open || is_welcome => Ok(line.on_frame(frame)?),
+            _ => Err(Refused::new(Reason::Garbled, "a frame before the welcome").into()),
         });
         open.unread = matches!(read, Ok(Progress::More));
         if is_welcome {
@@ -407,8 +419,10 @@ impl Connector {
         self.state = State::Backoff { until };
         self.line.closed(&self.at, broken);
         if !was_open && self.addresses.len() > 1 {
-            self.addresses.rotate_left(1);
-            self.at = Destination::new(self.addresses[0].clone(), self.net.resolve);
+            self.turn = (self.turn + 1) % self.addresses.len();
+            self.at = Destination::new(self.addresses[self.turn].clone(), self.net.resolve);
+            // Only the refusal of all addresses would show that the process has exited.
+            self.met = false;
         }
         if deserted && std::mem::take(&mut self.met) {
             self.line.ended();

@@ -44,10 +44,12 @@ pub(crate) enum Kind {
     RosterChange = 12,
     /// The reply to a roster change.
     RosterReply = 13,
+    /// The lineage of a founded cluster, sent between nodes.
+    Lineage = 14,
 }
 
 impl Kind {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 14] = [
         Self::Hello,
         Self::Welcome,
         Self::Refusal,
@@ -61,6 +63,7 @@ impl Kind {
         Self::Roster,
         Self::RosterChange,
         Self::RosterReply,
+        Self::Lineage,
     ];
 
     fn of(byte: u8) -> Option<Self> {

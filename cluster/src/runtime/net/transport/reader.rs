@@ -41,7 +41,7 @@ impl Reader {
         &mut self,
         connection: &Connection,
         room: &mut [u8],
-        mut each: impl FnMut(Frame<'_>) -> Result<(), Refused>,
+        mut each: impl FnMut(Frame<'_>) -> Result<(), ConnectionError>,
     ) -> Result<Progress, ConnectionError> {
         for _ in 0..READS_MAX {
             match connection.read(room)? {
@@ -57,8 +57,8 @@ impl Reader {
     fn take(
         &mut self,
         bytes: &[u8],
-        each: &mut impl FnMut(Frame<'_>) -> Result<(), Refused>,
-    ) -> Result<(), Refused> {
+        each: &mut impl FnMut(Frame<'_>) -> Result<(), ConnectionError>,
+    ) -> Result<(), ConnectionError> {
         if self.partial.is_empty() {
             let used = self.frames(bytes, each)?;
             self.partial.extend_from_slice(&bytes[used..]);
@@ -75,7 +75,7 @@ impl Reader {
         if self.partial.capacity() > kept {
             self.partial.shrink_to(KEPT_MAX);
         }
-        self.count()
+        Ok(self.count()?)
     }
 
     /// Charges the partial frame, and all later partial frames, to `share`.
@@ -102,8 +102,8 @@ impl Reader {
     fn frames(
         &mut self,
         bytes: &[u8],
-        each: &mut impl FnMut(Frame<'_>) -> Result<(), Refused>,
-    ) -> Result<usize, Refused> {
+        each: &mut impl FnMut(Frame<'_>) -> Result<(), ConnectionError>,
+    ) -> Result<usize, ConnectionError> {
         let mut used = 0;
         loop {
             let body_max = if self.begun { self.body_max } else { GREETING_MAX };

@@ -17,7 +17,16 @@ impl<N: Node> Host<N> {
             }
             Control::Refusal(reply) => reply.send(self.setup.notice.refusal()),
             #[cfg(feature = "net")]
-            Control::Problem(reply) => reply.send(self.node.as_ref().and_then(N::problem)),
+            Control::Report(reply) => reply.send(crate::runtime::threads::mailbox::NodeReport {
+                state: self.state(now),
+                gauges: self
+                    .node
+                    .as_ref()
+                    .filter(|_| !self.paused)
+                    .map(N::gauges)
+                    .unwrap_or_default(),
+                problem: self.node.as_ref().and_then(N::problem),
+            }),
             #[cfg(feature = "net")]
             Control::Refuse(refusal) => {
                 self.setup.notice.set_refusal(Some(refusal));
@@ -115,6 +124,7 @@ impl<N: Node> Host<N> {
             }
         }
         self.finish_batch(self.now(), DiskAccess::Allowed);
+        self.setup.transport.note_boot();
     }
 
     /// Takes the node down after it has called [`fail_node`](crate::store::fail_node). Returns `None` if the host was

@@ -1,0 +1,110 @@
+//! Decides how a server changes and merges its roster. This module performs no I/O.
+//!
+//! ```text
+//!  client ── change ──▶ n1: store, publish ── changes ──▶ n2: merge, store, publish
+//!         ◀─ pending ──                    ◀─ changes ───
+//!         ── change ──▶ n1: a majority has sent this entry
+//!         ◀─ done ─────
+//! ```
+//! A server sends only durable changes, so a peer's frame is also its acknowledgement.
+
+use std::collections::BTreeMap;
+
+use super::change::{ChangeReply, RosterChange};
+use super::entries::Roster;
+use crate::NodeId;
+
+/// The state of the connection to a peer.
+#[derive(Clone, Copy)]
+pub(crate) struct LinkState {
+    pub(crate) peer: NodeId,
+    pub(crate) is_open: bool,
+    /// Whether the peer runs a release without rosters.
+    pub(crate) is_outdated: bool,
+}
+
+pub(crate) struct Keeper {
+    here: NodeId,
+    /// The durable roster.
+    stored: Roster,
+    /// The changes that each peer is known to have stored.
+    received: BTreeMap<NodeId, Roster>,
+}
+
+impl Keeper {
+    pub(crate) fn new(here: NodeId, stored: Roster) -> Self {
+        Self { here, stored, received: BTreeMap::new() }
+    }
+
+    pub(crate) fn stored(&self) -> &Roster {
+        &self.stored
+    }
+
+    pub(crate) fn receive(&mut self, peer: NodeId, roster: &Roster) {
+        let known = self.received.entry(peer).or_default();
+        *known = std::mem::take(known).merged(&roster.changes());
+    }
+
+    /// Returns the roster with all changes that peers have sent.
+    pub(crate) fn merged(&self) -> Roster {
+        self.received.values().fold(self.stored.clone(), Roster::merged)
+    }
+
+    pub(crate) fn on_stored(&mut self, roster: Roster) {
+        self.stored = roster;
+        let is_merged = self.merged() == self.stored;
+        self.received.retain(|&peer, _| !is_merged || self.stored.address(peer).is_some());
+    }
+
+    /// Returns the roster with `change`, or the reply if this server cannot make the change.
+    pub(crate) fn propose(
+        &self,
+        change: &RosterChange,
+        links: &[LinkState],
+    ) -> Result<Roster, ChangeReply> {
+        let (here, node) = (self.here, change.node());
+        if let Some(link) = links.iter().find(|it| it.peer != node && it.is_outdated) {
+            let why = format!("{} runs an earlier release: upgrade every node first", link.peer);
+            // A peer that is down may be restarting with this release.
+            return Err(if link.is_open {
+                ChangeReply::Rejected(why)
+            } else {
+                ChangeReply::NotYet(why)
+            });
+        }
+        if !self.is_majority(node, |peer| links.iter().any(|it| it.peer == peer && it.is_open)) {
+            return Err(ChangeReply::NotYet(format!("{here} reaches no majority of the nodes")));
+        }
+        let next = change.apply(&self.stored).map_err(ChangeReply::Rejected)?;
+        match next.address(here) {
+            Some(_) => Ok(next),
+            // Peers send no acknowledgements to a forgotten node.
+            None => Err(ChangeReply::NotYet(format!("{here} is leaving the cluster"))),
+        }
+    }
+
+    /// Returns the reply to a change of `node` that this server has stored. The change must also have reached the
+    /// `leader`, if there is one, because the leader decides whether `node` may become a voter.
+    pub(crate) fn confirm(&self, node: NodeId, leader: Option<NodeId>) -> ChangeReply {
+        let has_stored =
+            |peer| self.received.get(&peer).and_then(|it| it.get(node)) == self.stored.get(node);
+        match leader.filter(|&it| it != self.here && it != node && !has_stored(it)) {
+            _ if !self.is_majority(node, has_stored) => {
+                ChangeReply::Pending("no majority has stored the change".to_owned())
+            }
+            Some(leader) => {
+                ChangeReply::Pending(format!("the leader {leader} has not stored the change"))
+            }
+            None => ChangeReply::Done(self.stored.clone()),
+        }
+    }
+
+    /// Returns `true` if this node and the peers that satisfy `counts` are a majority. The node `changed` is left out,
+    /// because it is usually down.
+    fn is_majority(&self, changed: NodeId, counts: impl Fn(NodeId) -> bool) -> bool {
+        let others =
+            Vec::from_iter(self.stored.nodes().map(|(id, _)| id).filter(|&id| id != changed));
+        others.is_empty()
+            || 2 * others.iter().filter(|&&id| id == self.here || counts(id)).count() > others.len()
+    }
+}
