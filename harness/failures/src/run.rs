@@ -4,7 +4,9 @@ mod manual;
 mod recovery;
 mod start;
 
+use std::any::Any;
 use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use cluster::sim::TraceEvent;
@@ -96,6 +98,8 @@ pub enum NoRun {
     Start(#[from] NoStart),
 }
 
+/// The start of the reason why a run that panicked is vacuous.
+pub(crate) const PANICKED: &str = "the run panicked";
 /// The time for which a minimal quorum must serve requests, after its repair and the grace period.
 const CORE_SERVES: Duration = Duration::from_secs(1);
 /// The interval at which logs are polled for compaction.
@@ -135,7 +139,8 @@ pub fn run_case(
     run_script(implementation, &Script::from(case.clone()), trace)
 }
 
-/// Runs `script`, and records all events if `trace` is set.
+/// Runs `script`, and records all events if `trace` is set. A panic violates a claim, so that it is reported and shrunk
+/// like any other failure.
 ///
 /// # Errors
 /// Returns [`NoRun`] if a step cannot be executed, or if the cluster does not start.
@@ -145,13 +150,33 @@ pub fn run_script(
     trace: bool,
 ) -> Result<Report, NoRun> {
     let case = script.to_case();
-    let mut run = Run::begin(implementation, &case, trace)?;
-    for (at, action) in &script.steps {
-        run.play(*at)?;
-        run.perform(action)?;
+    let play = || {
+        let mut run = Run::begin(implementation, &case, trace)?;
+        for (at, action) in &script.steps {
+            run.play(*at)?;
+            run.perform(action)?;
+        }
+        run.play(case.span)?;
+        run.finish(&case)
+    };
+    catch_unwind(AssertUnwindSafe(play))
+        .unwrap_or_else(|panic| Ok(Report::of_panic(implementation, case.seed, &*panic)))
+}
+
+impl Report {
+    fn of_panic(implementation: &Implementation, seed: u64, panic: &(dyn Any + Send)) -> Self {
+        let message = panic
+            .downcast_ref::<String>()
+            .map(String::as_str)
+            .or_else(|| panic.downcast_ref().copied());
+        let what = format!("{PANICKED}: {}", message.unwrap_or("no message"));
+        let claims = implementation.claims;
+        let claim = claims.iter().find(|&&it| it == Guarantee::Availability).or(claims.first());
+        let violations =
+            Vec::from_iter(claim.map(|&guarantee| Violation { guarantee, what: what.clone() }));
+        // This also fails a scenario in which no claim applies.
+        Self { seed, violations, vacuous: Some(what), ..Self::default() }
     }
-    run.play(case.span)?;
-    run.finish(&case)
 }
 
 /// A run in progress. The caller begins the run, advances time and injects faults any number of times, and then

@@ -17,7 +17,7 @@ use serde::Serialize;
 use crate::checkers::guarantee::{Guarantee, Violation};
 use crate::implementation::{Implementation, NoStart, World};
 use crate::implementations::RIVALS;
-use crate::run::{NoRun, Options, Report, run};
+use crate::run::{NoRun, Options, PANICKED, Report, run};
 use crate::scenario::Scenario;
 use crate::sometimes::Coverage;
 
@@ -365,7 +365,11 @@ impl Tally {
             totals.calls += report.calls as u64;
             totals.served += report.served as u64;
             totals.faults += u64::from(report.faults);
-            if let (None, Some(why)) = (&vacuous, report.vacuous) {
+            let has_panicked = |why: &str| why.starts_with(PANICKED);
+            let is_news = |why: &String| {
+                vacuous.as_ref().is_none_or(|(_, first)| has_panicked(why) && !has_panicked(first))
+            };
+            if let Some(why) = report.vacuous.filter(is_news) {
                 *vacuous = Some((report.seed, why));
             }
             for guarantee in report.unasked {
@@ -432,8 +436,11 @@ fn verdict(
     match (unsupported, vacuous) {
         (Some(why), _) if runs == 0 => Verdict::CannotTake { why },
         // A violated claim takes precedence over a vacuous run. Without claims, a cell is vacuous only if no run took
-        // place.
-        (_, Some((seed, why))) if broken.is_empty() && (claims.is_some() || runs == 0) => {
+        // place, or a run panicked.
+        (_, Some((seed, why)))
+            if broken.is_empty()
+                && (claims.is_some() || runs == 0 || why.starts_with(PANICKED)) =>
+        {
             Verdict::Vacuous { seed, why }
         }
         (_, _) => Verdict::Judged { broken, counterexamples },

@@ -1,4 +1,4 @@
-//! Checks that the suite reports no false failure for a documented wait or a busy machine.
+//! Checks that the suite reports a panic, but no false failure for a documented wait or a busy machine.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -75,4 +75,39 @@ fn run_fails_after_three_failed_attempts_to_start_its_cluster() {
     assert_eq!(notes.len(), 2);
     let Verdict::Vacuous { why, .. } = &cell.verdict else { panic!("{:?}", cell.verdict) };
     assert!(why.contains("timed out; in 3 attempts, the machine"), "{why}");
+}
+
+#[test]
+fn panic_fails_its_cell_and_names_its_seed() {
+    let bully = implementations::named("bully").expect("it is registered");
+    let start = Arc::clone(&bully.start);
+    let panicking = Implementation {
+        start: Arc::new(move |setting| {
+            assert_ne!(setting.sim.seed, 2, "the node is on fire");
+            start(setting)
+        }),
+        ..bully
+    };
+    let beyond =
+        Scenario::names().filter_map(Scenario::named).find(|it| it.beyond_of("bully").is_some());
+    let span = Duration::from_secs(4);
+    let selection = Selection {
+        implementations: vec![panicking],
+        scenarios: [Scenario::named("steady"), beyond].map(|it| it.expect("it exists")).into(),
+        worlds: vec![World::Sim],
+        seeds: 1..4,
+        nodes: None,
+        span,
+        span_real: span,
+        span_net: span,
+    };
+    let cells = suite::judge(&selection, &|| {}).expect("it is valid");
+    assert_eq!(cells.len(), 2);
+    for cell in cells {
+        let verdict = format!("{:?}", cell.verdict);
+        assert!(
+            cell.failed() && verdict.contains("seed: 2") && verdict.contains("on fire"),
+            "{verdict}"
+        );
+    }
 }
