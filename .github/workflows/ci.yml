@@ -20,7 +20,7 @@ jobs:
           - name: tests
             only: test
           - name: conformance
-            only: threads,simulation,fresh-seeds
+            only: threads,simulation,fresh-seeds,operators
           - name: engines and releases
             only: backends,programs,archives
     uses: ./.github/workflows/steps.yml

@@ -22,7 +22,7 @@ jobs:
           - name: tests
             only: test
           - name: conformance
-            only: threads,processes,simulation,fresh-seeds,mutants,search
+            only: threads,processes,simulation,fresh-seeds,operators,mutants,search
           - name: engines and releases
             only: backends,programs,archives,upgrades
           - name: rivals and benchmarks

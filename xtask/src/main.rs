@@ -44,6 +44,13 @@ struct Cli {
 enum Command {
     /// Run implementations through the failure scenarios and report which guarantees hold.
     Conformance(Box<conformance::Args>),
+    /// Run the programs on simulated machines, under an operator who makes mistakes.
+    #[command(disable_help_flag = true)]
+    Operators {
+        /// Run the command with --help to list its options
+        #[arg(allow_hyphen_values = true)]
+        options: Vec<String>,
+    },
     /// Check a recorded history for linearizability.
     Check(check::Args),
     /// Explore every schedule of small clusters.
@@ -82,6 +89,7 @@ fn main() -> ExitCode {
 fn run(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Conformance(args) => conformance::run(&args),
+        Command::Operators { .. } => Ok(launcher::Plan::Operators.run()?),
         Command::Check(args) => check::run(&args),
         Command::Exhaustive(args) => exhaustive::run(&args),
         Command::Mutants(args) => mutants::run(&args),

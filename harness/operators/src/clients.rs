@@ -76,7 +76,7 @@ impl Connection {
                 locks.release(&lease).wait()?;
             }
             Self::Map(map) => {
-                Self::put(site, key, rng, |value| Ok(map.set(key, value.as_bytes())?))?
+                Self::put(site, key, rng, |value| Ok(map.set(key, value.as_bytes())?))?;
             }
             Self::Store(store) => Self::put(site, key, rng, |value| {
                 Ok(store.put(store_key(key), value.as_bytes()).wait().map(drop)?)
@@ -165,7 +165,11 @@ fn use_cluster(site: &Site, name: &str) -> ! {
                     keys.push(format!("{name}-{}", keys.len()));
                 }
                 // Failures are normal while the cluster is unavailable.
-                let _ = connection.write(site, &keys[keys.len() - 1], &mut rng);
+                let written = connection.write(site, &keys[keys.len() - 1], &mut rng);
+                if written.is_err() && matches!(connection, Connection::Locks(_)) {
+                    // The owner may still have a hold, which its further requests would extend.
+                    break;
+                }
                 let _ = connection.read(site, &keys[rng.index(keys.len())]);
                 sleep(rng.span(Duration::ZERO..=SECOND * 2 / 3));
             }

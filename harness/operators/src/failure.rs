@@ -4,6 +4,7 @@ use std::fmt;
 
 /// A violation of the claim about operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Failure {
     /// The rule that was broken. Shrinking keeps it the same.
     pub rule: &'static str,

@@ -44,8 +44,7 @@ fn active_count(site: &Site, id: Id, host: HostId) -> Option<usize> {
 /// Returns the first difference from the wanted cluster.
 pub(crate) fn check(site: &Arc<Site>) -> Result<(), String> {
     let (members, wanted) = (site.members(), wanted_roster(site));
-    // A node that leads only for a candidate knows no leader in between.
-    for &host in members.values().filter(|_| !site.options.contains("--candidates")) {
+    for &host in members.values() {
         if !site.is_ready(host) {
             return Err(format!("the node on db-{host} is not ready"));
         }

@@ -75,10 +75,16 @@ impl Ledger {
         }
     }
 
-    /// Starts over for a new cluster, in which all keys are absent.
-    pub(crate) fn discard(&mut self) {
-        self.writes.values_mut().for_each(Vec::clear);
+    /// Starts over for a new cluster, which may still have earlier values. Returns the last of those values.
+    pub(crate) fn start_over(&mut self) -> u64 {
+        self.roll_back(Duration::ZERO);
         self.latest = None;
+        self.last_value
+    }
+
+    /// Expects the values up to `last` to be absent.
+    pub(crate) fn discard(&mut self, last: u64) {
+        self.writes.values_mut().for_each(|writes| writes.retain(|it| it.value > last));
     }
 
     pub(crate) fn floor(&self) -> Floor {

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use cluster::command::{fail, say};
+use cluster::net::Bug;
 use operators::{Plan, Program, Report};
 use platform::sync::lock;
 
@@ -28,8 +29,11 @@ struct Args {
     /// The first seed
     #[arg(long, default_value_t = 0)]
     first_seed: u64,
+    /// Skip the seeds whose plan lacks this text, such as `Restore` or `Restore+Interrupt`
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    matching: String,
     /// Run only this seed, and print its commands
-    #[arg(long, conflicts_with_all = ["seeds", "first_seed"])]
+    #[arg(long, conflicts_with_all = ["seeds", "first_seed", "matching"])]
     seed: Option<u64>,
     /// With --seed, also print the logs of the nodes
     #[arg(long, requires = "seed")]
@@ -37,6 +41,20 @@ struct Args {
     /// Print each failure on one line, without shrinking it
     #[arg(long, conflicts_with = "seed")]
     brief: bool,
+    /// Plant this bug in the servers, such as `FoundsUnasked`
+    #[arg(long, value_parser = bug)]
+    plant: Option<Bug>,
+}
+
+impl Args {
+    fn plan(&self, program: Program, seed: u64) -> Plan {
+        Plan::draw(program, seed).with_bug(self.plant)
+    }
+}
+
+fn bug(name: &str) -> Result<Bug, String> {
+    let found = Bug::ALL.iter().find(|bug| format!("{bug:?}").eq_ignore_ascii_case(name));
+    found.copied().ok_or_else(|| format!("expected one of {:?}", Bug::ALL))
 }
 
 #[derive(Default)]
@@ -62,7 +80,7 @@ fn run(args: &Args) -> anyhow::Result<ExitCode> {
         Program::ALL.iter().filter(|it| args.program.is_empty() || args.program.contains(it))
     {
         has_failed |= match args.seed {
-            Some(seed) => replay(program, seed, operators::run(&Plan::draw(program, seed)))?,
+            Some(seed) => replay(args, program, seed, operators::run(&args.plan(program, seed)))?,
             None => survey(program, args)?,
         };
     }
@@ -78,7 +96,11 @@ fn survey(program: Program, args: &Args) -> anyhow::Result<bool> {
         for seed in
             offsets.take_while(|&it| it < args.seeds).map(|it| args.first_seed.wrapping_add(it))
         {
-            let report = operators::run(&Plan::draw(program, seed));
+            let plan = args.plan(program, seed);
+            if !plan.to_string().contains(&args.matching) {
+                continue;
+            }
+            let report = operators::run(&plan);
             let totals = &mut *lock(&totals);
             totals.runs += 1;
             totals.mistakes += report.mistakes;
@@ -93,11 +115,16 @@ fn survey(program: Program, args: &Args) -> anyhow::Result<bool> {
         }
     });
     let Totals { runs, mistakes, operations, elapsed, failures } = totals.into_inner()?;
+    anyhow::ensure!(
+        runs > 0 || args.seeds == 0,
+        "no plan of {program} contains `{}`",
+        args.matching
+    );
     let count = failures.len();
     for (index, (seed, report)) in failures.into_iter().enumerate() {
         match &report.failure {
             Some(failure) if args.brief || index > 0 => say!("{program} seed {seed}: {failure}")?,
-            _ => drop(replay(program, seed, report)?),
+            _ => drop(replay(args, program, seed, report)?),
         }
     }
     let (hours, seconds) = (elapsed.as_secs_f64() / 3600.0, start.elapsed().as_secs());
@@ -108,18 +135,19 @@ fn survey(program: Program, args: &Args) -> anyhow::Result<bool> {
 }
 
 /// Prints a run, after shrinking it if it has failed. Returns `true` if it has failed.
-fn replay(program: Program, seed: u64, mut report: Report) -> anyhow::Result<bool> {
+fn replay(args: &Args, program: Program, seed: u64, mut report: Report) -> anyhow::Result<bool> {
     if report.failure.is_some() {
-        (_, report) = operators::shrink(Plan::draw(program, seed), report);
+        (_, report) = operators::shrink(args.plan(program, seed), report);
     }
     let mut lines = [report.transcript, report.log].concat();
     lines.sort_by_key(|(time, _)| *time);
     for (time, line) in lines {
         say!("{:>8.3}  {}", time.as_secs_f64(), line.trim_end())?;
     }
+    let plant = args.plant.map(|bug| format!(" --plant {bug:?}")).unwrap_or_default();
     match &report.failure {
         Some(failure) => say!(
-            "{failure}\nreplay: cargo xtask operators --program {program} --seed {seed} --logs\n"
+            "{failure}\nreplay: cargo xtask operators --program {program} --seed {seed}{plant} --logs\n"
         )?,
         None => {
             say!("{program} seed {seed} passes; its schedule has the hash {:016x}", report.digest)?

@@ -88,8 +88,9 @@ impl Operator {
     /// Runs a command that is killed, or whose machine fails, after some of its writes.
     fn interrupted(&mut self, host: HostId, command: &str) -> String {
         let (process, machine) = (self.site.begin(host, command), self.site.machine(host));
+        let most = 8 << self.rng.below(3);
         let (writes, how) =
-            (self.rng.below(24) as u32, if host == 0 { 0 } else { self.rng.below(3) });
+            (self.rng.below(most) as u32, if host == 0 { 0 } else { self.rng.below(3) });
         match how {
             2 => machine.limit_disk(Some(writes / 2)),
             _ => process.kill_after_writes(Some(writes)),
@@ -121,12 +122,12 @@ impl Operator {
         let earlier = site.host(host, |it| {
             [&it.earlier_lines[..], std::slice::from_ref(&it.right_line)].concat()
         });
-        let old = self.rng.pick(&earlier).filter(|old| !old.is_empty() && *old != line).cloned();
+        let old = self.rng.pick(&earlier).filter(|old| has_peers(old) && *old != line).cloned();
         let old =
             old.filter(|_| self.slips(Mistake::OldCommandLine, "the command line is out of date"));
         let wrong = mistype(line, &mut self.rng)
             .filter(|_| self.slips(Mistake::Mistype, &format!("`{line}` is mistyped")));
-        self.choose_directory(host);
+        self.choose_directory(host, line);
         if !self.slips(Mistake::Skip, &format!("the node on db-{host} is not started")) {
             site.start(host, old.or(wrong).as_deref().unwrap_or(line));
         }
@@ -145,9 +146,10 @@ impl Operator {
     }
 
     /// May put a wrong directory in the place of the node's own.
-    fn choose_directory(&mut self, host: HostId) {
+    fn choose_directory(&mut self, host: HostId, line: &str) {
         let site = Arc::clone(&self.site);
         if self.mistake != Some(Mistake::WrongDirectory)
+            || !has_peers(line)
             || site.host(host, |it| it.process.is_some())
         {
             return;
@@ -183,4 +185,9 @@ impl Operator {
         }
         Ok(())
     }
+}
+
+/// Returns `true` if the arguments `line` name another node. Otherwise a node in a wrong directory has nobody to ask.
+pub(crate) fn has_peers(line: &str) -> bool {
+    line.matches(':').count() > 1
 }

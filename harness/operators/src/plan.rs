@@ -1,6 +1,9 @@
 //! The steps that a seed chooses.
 
+use std::fmt;
+
 use cluster::Rng;
+use cluster::net::Bug;
 
 use crate::program::Program;
 
@@ -52,6 +55,7 @@ pub struct Plan {
     pub(crate) program: Program,
     pub(crate) seed: u64,
     pub(crate) steps: Vec<Step>,
+    pub(crate) bug: Option<Bug>,
 }
 
 impl Plan {
@@ -59,7 +63,13 @@ impl Plan {
     pub fn draw(program: Program, seed: u64) -> Self {
         let mut rng = Rng::from_seed(seed).fork(program as u64);
         let steps = (0..rng.within(2..=4)).map(|_| Step::draw(program, &mut rng)).collect();
-        Self { program, seed, steps }
+        Self { program, seed, steps, bug: None }
+    }
+
+    /// Plants `bug` in all processes.
+    #[must_use]
+    pub fn with_bug(self, bug: Option<Bug>) -> Self {
+        Self { bug, ..self }
     }
 
     /// Returns the plans that lack one step, one mistake or the faults of one step.
@@ -79,6 +89,17 @@ impl Plan {
         }
         plans.sort_by_key(|plan| plan.steps.len());
         plans
+    }
+}
+
+/// Lists the procedures with their mistakes, as in `Add, Restore+Interrupt`.
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let describe = |step: &Step| {
+            let mistake = step.mistake.map(|it| format!("+{it:?}")).unwrap_or_default();
+            format!("{:?}{mistake}", step.procedure)
+        };
+        f.write_str(&Vec::from_iter(self.steps.iter().map(describe)).join(", "))
     }
 }
 

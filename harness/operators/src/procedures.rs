@@ -5,10 +5,10 @@ mod restarts;
 
 use platform::thread::sleep;
 
-pub(crate) use self::machines::ids;
+pub(crate) use self::machines::{ALERT, ids};
 pub(crate) use self::restarts::found;
 use crate::clients::Clients;
-use crate::operator::{Operator, Stalled};
+use crate::operator::{Operator, Stalled, has_peers};
 use crate::plan::Procedure;
 use crate::site::{DATA, HostId, SECOND, Site};
 
@@ -52,7 +52,8 @@ pub(crate) fn switch_on(operator: &mut Operator) {
         // A single machine cannot serve by itself. Several can, if no member tells them better.
         retired.truncate(1);
     }
-    let wipes = operator.rng.below(3) == 0;
+    let may_ask = |&host: &HostId| site.host(host, |it| has_peers(&it.line));
+    let wipes = operator.rng.below(3) == 0 && retired.iter().all(may_ask);
     for host in retired {
         operator.has_erred = true;
         site.note(format_args!(
@@ -76,10 +77,10 @@ pub(crate) fn switch_on(operator: &mut Operator) {
     }
 }
 
-/// Returns `true` if the command line on `host` has the current address of a member.
+/// Returns `true` if the command line on `host` has the current address of a member of the same cluster.
 fn reaches_member(site: &Site, host: HostId) -> bool {
     let line = site.host(host, |it| it.line.clone());
     let is_listed =
         |(id, member): (_, HostId)| line.contains(&format!("{id}={}", site.address(member)));
-    site.members().into_iter().any(is_listed)
+    site.members().into_iter().any(is_listed) && !site.host(host, |it| it.is_outlived)
 }

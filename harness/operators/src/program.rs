@@ -7,6 +7,7 @@ use cluster::Rng;
 
 /// A program under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+#[non_exhaustive]
 #[allow(missing_docs, reason = "the variants are the names of the programs")]
 pub enum Program {
     Bully,
@@ -50,7 +51,11 @@ impl Program {
                 format!("--election-timeout 750ms --snapshot-every {every} --lag-max {lag} {lease}")
             }
             Self::Dlock => "--election-timeout 750ms".to_owned(),
-            Self::Quorum => format!("--timeout 1s {}", optional("--no-speculative-reads")),
+            Self::Quorum => format!(
+                "--timeout 1s {} {}",
+                optional("--no-speculative-reads"),
+                optional("--replication 5 --read-quorum 3 --write-quorum 3")
+            ),
         }
     }
 }

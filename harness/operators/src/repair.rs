@@ -15,7 +15,18 @@ const ROUNDS: usize = 8;
 /// The phrase with which a node asks for an empty directory.
 const EMPTY_IT: &str = "empty it";
 /// The other phrases that name a remedy. The repair corrects all command lines and directories anyway.
-const REMEDIES: [&str; 0] = [];
+const REMEDIES: [&str; 10] = [
+    "check the addresses to join",
+    "check the id and",
+    "choose another id",
+    "correct the options",
+    "create it before the first start",
+    "expected a distinct address for each node",
+    "expected each node once",
+    "replace the node as after a lost disk",
+    "run the restore again",
+    "stop the process that uses it",
+];
 
 /// Checks that every message with which a node has exited names a remedy.
 pub(crate) fn check_refusals(site: &Site) -> Result<(), Failure> {
@@ -58,6 +69,9 @@ pub(crate) fn repair(site: &Arc<Site>, rng: &mut Rng) -> Result<(), Failure> {
             return Err(Failure::new("the cluster does not become healthy", problem));
         }
         site.note(format_args!("# repair: {problem}"));
+        if round == ROUNDS / 2 {
+            restart_moved(site);
+        }
         members.iter().for_each(|(&id, &host)| repair_process(site, id, host));
         sleep(3 * SECOND);
         repair_members(site)?;
@@ -66,12 +80,32 @@ pub(crate) fn repair(site: &Arc<Site>, rng: &mut Rng) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Stops the nodes that were moved while they ran, as their logs advise. The repair starts them again.
+fn restart_moved(site: &Site) {
+    let moved = std::mem::take(&mut site.state().moved);
+    site.members()
+        .into_iter()
+        .filter(|it| moved.contains(&it.0))
+        .for_each(|(_, host)| site.stop(host));
+}
+
 /// Makes the node `id` run on `host` with the right command line, and follows the advice of its last words.
 fn repair_process(site: &Site, id: Id, host: HostId) {
     let (is_right, refusal) =
         site.host(host, |it| (it.is_enabled && it.line == it.right_line, it.refusal.take()));
-    let must_empty = is_right && refusal.is_some_and(|words| words.contains(EMPTY_IT));
-    let line = site.host(host, |it| it.right_line.clone());
+    let advises = |phrase| is_right && refusal.as_ref().is_some_and(|words| words.contains(phrase));
+    let must_empty = advises(EMPTY_IT);
+    let (line, port) = site.host(host, |it| (it.right_line.clone(), it.port));
+    let restore = site.host(host, |it| it.restore.clone());
+    if advises("run the restore again") && !restore.is_empty() {
+        site.stop(host);
+        site.run(host, &restore);
+        return site.start(host, &line);
+    }
+    if advises("listen on another address") {
+        // The node has stored a mistyped address. The next round removes the option again.
+        return site.start(host, &format!("{line} --listen 0.0.0.0:{port}"));
+    }
     let line = if must_empty || line.is_empty() { site.joining_line(id, host) } else { line };
     if must_empty {
         site.stop(host);
@@ -102,6 +136,7 @@ fn repair_members(site: &Site) -> Result<(), Failure> {
     for (id, address) in &wanted {
         if listed.iter().any(|it| it.0 == *id && it.1 != *address) {
             run(format!("move {id}={address}"));
+            site.state().moved.insert(*id);
         }
     }
     for (id, address) in &wanted {
@@ -110,6 +145,12 @@ fn repair_members(site: &Site) -> Result<(), Failure> {
     if site.program == Program::Quorum {
         site.run(0, &format!("layout {}", crate::procedures::ids(site)));
     }
+    // The nodes log a warning that names a voter without an address.
+    let voters = site.state().restored_voters.clone();
+    voters
+        .iter()
+        .filter(|id| !wanted.contains_key(id))
+        .for_each(|id| _ = run(format!("forget {id}")));
     let mut others =
         Vec::from_iter(listed.iter().map(|it| it.0).filter(|id| !wanted.contains_key(id)));
     others.dedup();

@@ -11,7 +11,7 @@ use platform::thread::{JoinHandle, sleep};
 use crate::clients::{self, Clients};
 use crate::failure::Failure;
 use crate::operator::Operator;
-use crate::plan::{Mistake, Plan, Step};
+use crate::plan::{Mistake, Plan, Procedure, Step};
 use crate::site::{DATA, GLANCE, SECOND, Site};
 use crate::{faults, health, procedures, repair};
 
@@ -68,6 +68,7 @@ fn join<T>(thread: JoinHandle<T>) -> T {
 }
 
 fn control(world: &World, plan: &Plan) -> Report {
+    plan.bug.inspect(|bug| world.plant(&format!("{bug:?}")));
     let mut rng = Rng::from_seed(plan.seed);
     let site = Arc::new(Site::new(world, plan.program, &mut rng));
     let is_over = Arc::new(AtomicBool::new(false));
@@ -96,7 +97,7 @@ fn evidence(site: &Site) -> Result<(), Failure> {
 }
 
 fn operate(site: &Arc<Site>, plan: &Plan, mut rng: Rng) -> Result<(), Failure> {
-    let count = [3, 3, 3, 4, 5][rng.index(5)];
+    let count = [3, 3, 3, 4, 5][rng.index(5)].max(site.members_min() as u32);
     let members = (1..=count).map(|id| (id, site.new_host())).collect();
     (site.state().members, site.state().last_id) = (members, count);
     site.note(format_args!("# every node also has the options {}", site.options.trim()));
@@ -132,9 +133,11 @@ fn perform(site: &Arc<Site>, step: &Step, clients: &mut Clients) -> Result<(), F
     let (struck, own) = (Arc::clone(site), rng.fork(1));
     let nemesis = step.has_faults.then(|| spawn(move || faults::strike(&struck, own)));
     let mut second = Operator::new(site, rng.fork(2), None);
+    let delay =
+        if step.procedure == Procedure::Replace { procedures::ALERT } else { Duration::ZERO };
     let colleague = match step.mistake {
         Some(Mistake::Overlap(procedure)) => Some(spawn(move || {
-            sleep(faults::short_or_long(&mut second.rng));
+            sleep(delay + faults::short_or_long(&mut second.rng));
             second
                 .site
                 .note(format_args!("# mistake: a colleague starts the procedure {procedure:?}"));

@@ -41,12 +41,16 @@ pub(crate) struct Host {
     pub(crate) is_enabled: bool,
     /// Whether the operator has given the machine up, because it is switched off or hangs.
     pub(crate) is_lost: bool,
+    /// Whether the machine had left a cluster that was later restored or created again.
+    pub(crate) is_outlived: bool,
     pub(crate) process: Option<Process>,
     restart_at: Duration,
     /// The last words of the node, if it exited with an error since the operator last started it.
     pub(crate) refusal: Option<String>,
     /// The node's own directory, while the node runs in another one by mistake.
     pub(crate) set_aside: Option<Tree>,
+    /// The last `restore --lineage` command for this machine.
+    pub(crate) restore: String,
     /// Earlier contents of the data directory, each with its name.
     pub(crate) copies: Vec<(&'static str, Tree)>,
 }
@@ -59,6 +63,10 @@ pub(crate) struct State {
     pub(crate) last_id: Id,
     /// The addresses that a command or a node itself has given for each node.
     pub(crate) announced: BTreeSet<(Id, String)>,
+    /// The ids that a restore has made voters, and that may have been mistyped.
+    pub(crate) restored_voters: BTreeSet<Id>,
+    /// The nodes whose address a repair has corrected.
+    pub(crate) moved: BTreeSet<Id>,
     /// Every message with which a node has exited.
     pub(crate) refusals: BTreeSet<String>,
     pub(crate) transcript: Vec<(Duration, String)>,
@@ -123,6 +131,11 @@ impl Site {
         self.state().members.clone()
     }
 
+    /// Returns the number of members below which the operator removes none.
+    pub(crate) fn members_min(&self) -> usize {
+        if self.options.contains("--replication 5") { 5 } else { 3 }
+    }
+
     /// Returns the machines for which `is_wanted` holds.
     pub(crate) fn hosts(&self, is_wanted: impl Fn(&Host) -> bool) -> Vec<HostId> {
         self.state()
@@ -157,9 +170,7 @@ impl Site {
 
     /// Returns the arguments of `run` that list all members.
     pub(crate) fn listing_line(&self, id: Id) -> String {
-        let entries =
-            self.members().into_iter().map(|(id, host)| format!("{id}={}", self.address(host)));
-        format!("--id {id} --nodes {}", Vec::from_iter(entries).join(","))
+        listing(id, self.members().into_iter().map(|(id, host)| (id, self.address(host))))
     }
 
     /// Returns the arguments of `run` with which a node joins.
@@ -212,6 +223,8 @@ impl Site {
         }
         self.typed(host, format_args!("{} {command}", self.program));
         self.state().announced.extend(command.split(' ').filter_map(entry));
+        let voters = option(command, "--voters").into_iter().flat_map(|ids| ids.split(','));
+        self.state().restored_voters.extend(voters.filter_map(|id| id.parse::<Id>().ok()));
         match host {
             0 => self.spawn_client(command, &contacts),
             _ => self.spawn(&self.machine(host), command),
@@ -319,13 +332,21 @@ impl Host {
             earlier_lines: Vec::new(),
             is_enabled: false,
             is_lost: false,
+            is_outlived: false,
             process: None,
             restart_at: Duration::ZERO,
             refusal: None,
             set_aside: None,
+            restore: String::new(),
             copies: Vec::new(),
         }
     }
+}
+
+/// Returns the arguments of `run` for the node `id` that list `nodes`.
+pub(crate) fn listing(id: Id, nodes: impl IntoIterator<Item = (Id, String)>) -> String {
+    let entries = nodes.into_iter().map(|(id, address)| format!("{id}={address}"));
+    format!("--id {id} --nodes {}", Vec::from_iter(entries).join(","))
 }
 
 /// Waits for a process, and kills it if it takes too long.
@@ -339,6 +360,10 @@ fn last_line(output: &str) -> &str {
     output.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default()
 }
 
+fn option<'a>(line: &'a str, name: &str) -> Option<&'a str> {
+    line.split(' ').skip_while(|word| *word != name).nth(1)
+}
+
 /// Parses `ID=ADDRESS`.
 fn entry(word: &str) -> Option<(Id, String)> {
     let (id, address) = word.split_once('=')?;
@@ -347,7 +372,7 @@ fn entry(word: &str) -> Option<(Id, String)> {
 
 /// Returns the id and the address that the arguments of `run` give for the node itself.
 fn own_entry(line: &str) -> Option<(Id, String)> {
-    let value = |option| line.split(' ').skip_while(|word| *word != option).nth(1);
+    let value = |name| option(line, name);
     let id = value("--id")?.parse().ok()?;
     let listed = || value("--nodes")?.split(',').filter_map(entry).find(|it| it.0 == id);
     value("--advertise").map(|address| (id, address.to_owned())).or_else(listed)

@@ -17,6 +17,8 @@ pub enum Plan<'a> {
     Demos,
     /// Run the program `checks`, which does not need the failure suite.
     Checks,
+    /// Run the program `operators`, which does not need the failure suite either.
+    Operators,
     /// Call [`xtask`] with these features. `xtask` rebuilds itself if an option needs another feature.
     Xtask(&'static str),
 }
@@ -28,6 +30,7 @@ impl<'a> Plan<'a> {
             ["test", args @ ..] => Self::test(args).unwrap_or(Self::Xtask("")),
             ["demos"] => Self::Demos,
             ["ci" | "api" | "package", ..] => Self::Checks,
+            ["operators", ..] => Self::Operators,
             ["guide" | "play" | "practice", ..] => Self::Xtask("teaching"),
             [.., "-h" | "--help"] => Self::Xtask(""),
             ["exhaustive", ..] => Self::Xtask("default"),
@@ -57,7 +60,11 @@ impl<'a> Plan<'a> {
         match self {
             Self::Test(filter, scope) => test::run(filter, scope),
             Self::Demos => demos::run(),
-            Self::Checks => delegate(cargo(&["run", "--package", "checks", "--profile", "xtask"])),
+            Self::Checks => {
+                delegate(cargo(&["run", "--package", "checks", "--profile", "xtask"]), 0)
+            }
+            // The default profile has debug assertions, which check the invariants of the servers.
+            Self::Operators => delegate(cargo(&["run", "--package", "operators"]), 1),
             Self::Xtask(features) => xtask(features),
         }
     }
@@ -72,15 +79,15 @@ pub fn xtask(features: &str) -> io::Result<ExitCode> {
     let mut run = cargo(&["run", "--package", "xtask", "--no-default-features"]);
     let profile = std::env::var_os("XTASK_PROFILE").filter(|name| !name.is_empty());
     run.args(["--features", features, "--profile"]).arg(profile.unwrap_or_else(|| "xtask".into()));
-    delegate(run)
+    delegate(run, 0)
 }
 
-/// Passes the arguments of this process to `cargo run`. On Unix, the command replaces this process, so that it
-/// receives the signals.
-fn delegate(mut run: Command) -> io::Result<ExitCode> {
+/// Passes the arguments of this process to `cargo run`, except for the first `skipped`. On Unix, the command replaces
+/// this process, so that it receives the signals.
+fn delegate(mut run: Command, skipped: usize) -> io::Result<ExitCode> {
     run.arg("--manifest-path").arg(root().join("Cargo.toml"));
     // Relative paths in the arguments refer to the original working directory.
-    run.arg("--").args(std::env::args_os().skip(1)).current_dir(std::env::current_dir()?);
+    run.arg("--").args(std::env::args_os().skip(1 + skipped)).current_dir(std::env::current_dir()?);
     #[cfg(unix)]
     return Err(std::os::unix::process::CommandExt::exec(&mut run));
     #[cfg(not(unix))]

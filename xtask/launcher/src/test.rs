@@ -19,8 +19,9 @@ const RIVALS: &str = "harness/rivals,xtask/rivals";
 pub const SLOW_TARGETS: [&str; 4] = ["--test", "explore", "--test", "postgres"];
 
 /// The other tests that take minutes, by parts of their names: complete runs of the failure suite, the programs of the
-/// exercises, and the runs of the guide.
-const SLOW: &str = "every_claim_holds the_same_seed_twice_gives programs:: each_command_runs generated_parts_of_the_guide";
+/// exercises, the runs of the guide, and the operator's search for planted bugs.
+const SLOW: &str = "every_claim_holds the_same_seed_twice_gives programs:: each_command_runs generated_parts_of_the_guide \
+    operator_finds_";
 
 /// A set of tests. Each set contains the previous one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

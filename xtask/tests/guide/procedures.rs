@@ -10,7 +10,7 @@ use Coverage::{NoProcedure, Suite, Test};
 enum Coverage {
     /// A drill or scenario, which must exist for each of these implementations.
     Suite(&'static str, &'static [&'static str]),
-    /// The name and file of a test that injects no other faults. The suite has no service manager.
+    /// The name and file of a test. The suite has no service manager.
     Test(&'static str, &'static str),
     /// The section has no steps to perform on a cluster.
     NoProcedure,
@@ -56,6 +56,10 @@ const HEADINGS: &[(&str, Coverage)] = &[
     ("A lost machine", Suite("rebuild-with-short-list", QUORUM)),
     ("An old copy of a directory", Suite("old-copy", ALL)),
     ("An old copy of a directory", Suite("accept-old-copies", QUORUM)),
+    (
+        "A directory of another cluster",
+        Test("operator_finds_a_directory_of_an_earlier_cluster", "harness/operators/tests/it.rs"),
+    ),
     ("More or fewer machines", Suite("add-machine", &["bully", "raft", "dlock"])),
     ("Add a machine", Suite("join-cluster", LOGS)),
     ("Add a machine", Suite("join-and-leave", ALL)),

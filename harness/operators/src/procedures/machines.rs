@@ -1,11 +1,17 @@
 //! The procedures that change machines while the cluster serves requests.
 
+use std::time::Duration;
+
+use platform::thread::sleep;
+
+use crate::health;
 use crate::operator::{Operator, Stalled};
 use crate::program::Program;
-use crate::site::{DATA, HostId, Id, Site};
+use crate::site::{DATA, HostId, Id, Site, listing};
 
-/// The number of members below which the operator removes none.
-const MEMBERS_MIN: usize = 3;
+/// The time after which operators and nodes know that a machine is lost. A change of the voters before that time may
+/// leave no majority.
+pub(crate) const ALERT: Duration = Duration::from_secs(3);
 
 fn pick_member(operator: &mut Operator) -> (Id, HostId) {
     let members = Vec::from_iter(operator.site.members());
@@ -47,19 +53,51 @@ pub(super) fn lose(site: &Site, host: HostId, hangs: bool) {
 
 /// "A lost machine"
 pub(super) fn replace(operator: &mut Operator) -> Result<(), Stalled> {
-    let (site, (id, mut host)) = (operator.site.clone(), pick_member(operator));
-    if operator.rng.below(3) == 0 {
-        site.note(format_args!("# db-{host} loses its disk"));
-        site.stop(host);
-        site.empty(host);
-    } else {
-        lose(&site, host, operator.coin());
-        host = site.new_host();
-        site.state().members.insert(id, host);
-        operator.command(0, &format!("members move {id}={}", site.address(host)))?;
+    let site = operator.site.clone();
+    let mut lost = Vec::from_iter(site.members());
+    if lost.len() < 3 {
+        // One of two nodes is no minority.
+        return add(operator);
     }
-    operator.start(host, &site.joining_line(id, host));
-    operator.await_ready(host)
+    operator.rng.shuffle(&mut lost);
+    // `quorum` tolerates the loss of two disks only if each key has five replicas.
+    let tolerates_two = lost.len() >= 5
+        && (site.program != Program::Quorum || site.options.contains("--replication 5"));
+    lost.truncate(if tolerates_two && operator.coin() { 2 } else { 1 });
+    for (id, host) in &mut lost {
+        if operator.rng.below(3) == 0 {
+            site.note(format_args!("# db-{host} loses its disk"));
+            site.stop(*host);
+            site.empty(*host);
+        } else {
+            lose(&site, *host, operator.coin());
+            *host = site.new_host();
+            site.state().members.insert(*id, *host);
+        }
+    }
+    sleep(ALERT);
+    for &(id, host) in &lost {
+        if site.host(host, |it| it.line.is_empty()) {
+            operator.command(0, &format!("members move {id}={}", site.address(host)))?;
+        }
+        let is_intact = |other: &HostId| lost.iter().all(|it| it.1 != *other);
+        let intact = site.members().into_values().find(is_intact);
+        let intact =
+            intact.filter(|_| site.program != Program::Bully && operator.rng.below(3) == 0);
+        let mut nodes = intact.map(|it| health::roster(&site, it)).unwrap_or_default();
+        if nodes.is_empty() {
+            operator.start(host, &site.joining_line(id, host));
+            continue;
+        }
+        nodes.insert(id, site.address(host));
+        operator.start(host, &listing(id, nodes));
+        match site.program {
+            Program::Raft => operator.command(0, &format!("members renew {id}"))?,
+            Program::Dlock => operator.command(0, &format!("readmit {id}"))?,
+            Program::Bully | Program::Quorum => continue,
+        };
+    }
+    lost.into_iter().try_for_each(|(_, host)| operator.await_ready(host))
 }
 
 /// "Add a machine"
@@ -94,7 +132,7 @@ pub(super) fn add(operator: &mut Operator) -> Result<(), Stalled> {
 
 /// "Remove a machine"
 fn remove_machine(operator: &mut Operator, (id, host): (Id, HostId)) -> Result<(), Stalled> {
-    if operator.site.members().len() <= MEMBERS_MIN {
+    if operator.site.members().len() <= operator.site.members_min() {
         return Ok(());
     }
     operator.site.state().members.remove(&id);

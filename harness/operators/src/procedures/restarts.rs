@@ -22,11 +22,24 @@ pub(crate) fn found(operator: &mut Operator) -> Result<(), Stalled> {
     members.into_iter().try_for_each(|(_, host)| operator.await_ready(host))
 }
 
+/// Starts the nodes of a restored cluster with `--join` too, as `docs/kubernetes.yaml` does.
+fn start_with_seeds(operator: &mut Operator) -> Result<(), Stalled> {
+    let site = operator.site.clone();
+    for (id, host) in site.members() {
+        let seeds = format!("--join {} --advertise {}", site.contacts(0), site.address(host));
+        operator.start(host, &format!("{} {seeds}", site.listing_line(id)));
+    }
+    site.members().into_values().try_for_each(|host| operator.await_ready(host))
+}
+
 /// Stops all nodes, and moves their directories away.
 fn clear(operator: &mut Operator, clients: &mut Clients) {
     let site = operator.site.clone();
     clients.stop();
+    site.state().restored_voters.clear();
+    site.state().hosts.iter_mut().for_each(|host| host.is_outlived = true);
     for host in site.members().into_values() {
+        site.host(host, |it| it.is_outlived = false);
         let old =
             site.machine(host).copy(DATA).map(|it| ("a directory of the earlier cluster", it));
         site.host(host, |it| (it.copies, it.set_aside) = (Vec::from_iter(old), None));
@@ -58,11 +71,16 @@ fn until_serving(
 
 pub(super) fn recreate(operator: &mut Operator, clients: &mut Clients) -> Result<(), Stalled> {
     clients.stop();
-    operator.site.ledger().discard();
-    until_serving(operator, clients, |operator, clients| {
+    let last = operator.site.ledger().start_over();
+    let recreated = until_serving(operator, clients, |operator, clients| {
         clear(operator, clients);
         found(operator)
-    })
+    });
+    // Empty nodes that meet a directory of the earlier cluster take themselves for replacements.
+    if !operator.has_erred {
+        operator.site.ledger().discard(last);
+    }
+    recreated
 }
 
 /// "Back up a cluster" and "Restore a cluster"
@@ -98,15 +116,19 @@ pub(super) fn restore(operator: &mut Operator, clients: &mut Clients) -> Result<
             host,
             &format!("restore --data {DATA} --id {id} --voters {} {BACKUP}", ids(&site)),
         )?;
+        let lineage = printed.trim().rsplit_once("--lineage ").map(|it| it.1);
+        // Nodes in empty directories cannot know that the operator meant to restore a backup.
+        if lineage.is_none() && site.machine(host).copy(&format!("{DATA}/lineage")).is_none() {
+            return Err("the restore has not written anything".to_owned());
+        }
         for &(id, host) in &members[1..] {
-            if let Some((_, lineage)) = printed.trim().rsplit_once("--lineage ") {
-                operator.command(
-                    host,
-                    &format!("restore --data {DATA} --id {id} --lineage {lineage}"),
-                )?;
+            if let Some(lineage) = lineage {
+                let command = format!("restore --data {DATA} --id {id} --lineage {lineage}");
+                site.host(host, |it| it.restore.clone_from(&command));
+                operator.command(host, &command)?;
             }
         }
-        found(operator)
+        if operator.coin() { found(operator) } else { start_with_seeds(operator) }
     })
 }
 
@@ -116,8 +138,10 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
     let mut survivors = Vec::from_iter(site.members());
     operator.rng.shuffle(&mut survivors);
     let lost = survivors.split_off(operator.rng.within(1..=survivors.len() as u64 / 2) as usize);
-    if site.program == Program::Raft && operator.rng.below(4) == 0 {
-        site.run(0, &format!("members demote {}", survivors[0].0));
+    let learner =
+        (site.program == Program::Raft && operator.rng.below(4) == 0).then(|| survivors[0].0);
+    if let Some(learner) = learner {
+        site.run(0, &format!("members demote {learner}"));
     }
     // Every node has received the earlier writes after this time.
     let begun = site.world.elapsed();
@@ -127,19 +151,36 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
         site.state().members.remove(&id);
     }
     site.ledger().roll_back(begun);
+    let mut is_first = true;
     let recovered = until_serving(operator, clients, |operator, clients| {
         clients.stop();
         survivors.iter().for_each(|&(_, host)| operator.stop(host));
         let command = |id| format!("recover --data {DATA} --id {id} --nodes {all}");
         let last = |&(id, host): &(Id, HostId)| last_entry(&site, host, &command(id));
         let (id, host) = survivors.iter().copied().max_by_key(last).expect("a survivor");
+        if !std::mem::take(&mut is_first) {
+            // The first attempt may have excluded the other survivors.
+            survivors.retain(|it| it.0 == id);
+            site.state().members.retain(|&other, _| other == id);
+        }
         operator.command(host, &format!("{} --survivors {}", command(id), ids(&site)))?;
         sleep(TTL);
+        let has_old_manual = operator.rng.below(4) == 0;
         for &(id, host) in &survivors {
-            site.machine(host).put(&format!("{DATA}/roster"), None);
-            operator.start(host, &site.listing_line(id));
+            let mut line = site.host(host, |it| it.right_line.clone());
+            if has_old_manual {
+                site.typed(host, format_args!("rm -f {DATA}/roster"));
+                site.machine(host).put(&format!("{DATA}/roster"), None);
+                line = site.listing_line(id);
+            }
+            operator.start(host, &line);
         }
-        survivors.iter().try_for_each(|&(_, host)| operator.await_ready(host))
+        survivors.iter().try_for_each(|&(_, host)| operator.await_ready(host))?;
+        if let Some(learner) = learner.filter(|learner| survivors.iter().any(|it| it.0 == *learner))
+        {
+            operator.command(0, &format!("members add {learner}"))?;
+        }
+        Ok(())
     });
     recovered.and((site.members().len()..3).try_for_each(|_| add(operator)))
 }

@@ -107,6 +107,13 @@ pub(super) const DEFAULT: &[Step] = &[
         needs: &[Build::Suite],
         run: suite::fresh_seeds,
     },
+    Step {
+        name: "operators",
+        summary: "the programs on simulated machines, under an operator who makes mistakes",
+        kind: Kind::Simulated,
+        needs: &[Build::Tests],
+        run: suite::operators,
+    },
 ];
 
 /// The steps that `--full` adds.

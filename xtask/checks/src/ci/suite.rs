@@ -12,13 +12,17 @@ fn run(xtask: PathBuf, args: &str) -> anyhow::Result<()> {
     Ok(step(&format!("cargo xtask {args}"), command(xtask).args(args.split(' ')))?)
 }
 
-/// Runs `xtask` at the lowest priority, and holds back its output until it exits.
 fn run_in_background(builds: &Builds, args: &str) -> anyhow::Result<()> {
+    run_quietly(builds, &format!("cargo xtask {args}"), builds.suite(), args)
+}
+
+/// Runs `program` at the lowest priority, and holds back its output until it exits.
+fn run_quietly(builds: &Builds, what: &str, program: PathBuf, args: &str) -> anyhow::Result<()> {
     let path = builds.target.join("simulated.log");
     let log = File::create(&path).with_context(|| path.display().to_string())?;
     let mut nice = command("nice");
-    nice.args(["-n", "19"]).arg(builds.suite()).args(args.split(' '));
-    let result = step(&format!("cargo xtask {args}"), nice.stderr(log.try_clone()?).stdout(log));
+    nice.args(["-n", "19"]).arg(program).args(args.split(' '));
+    let result = step(what, nice.stderr(log.try_clone()?).stdout(log));
     say!("{}", String::from_utf8_lossy(&fs::read(&path)?).trim_end())?;
     Ok(result?)
 }
@@ -41,6 +45,12 @@ pub(super) fn fresh_seeds(builds: &Builds) -> anyhow::Result<()> {
 /// Returns the first seed for `commit`. A rerun uses the same seeds, so it cannot hide a failure.
 fn first_seed(commit: &str) -> Option<u64> {
     u64::from_str_radix(commit.get(..12)?, 16).ok()
+}
+
+pub(super) fn operators(builds: &Builds) -> anyhow::Result<()> {
+    let args = if builds.is_full { "--seeds 250" } else { "--seeds 25" };
+    let program = builds.programs().join("operators");
+    run_quietly(builds, &format!("cargo xtask operators {args}"), program, args)
 }
 
 /// The tests cover every exhaustive search, so this step checks only the command.

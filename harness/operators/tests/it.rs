@@ -1,0 +1,86 @@
+//! Checks that the simulated operator is reproducible, and that it finds planted bugs.
+
+use std::process::Command;
+
+use cluster::net::Bug;
+use operators::{Plan, Program, Report, run, shrink};
+
+/// The number of seeds within which the operator must find a planted bug.
+const SEEDS: u64 = 10_000;
+
+/// Returns the first plan that fails only if `bug` is planted. To save time, it runs only the plans that contain `step`.
+fn hunt(program: Program, bug: Bug, step: &str) -> (Plan, Report) {
+    machines::World::pin(bug as usize);
+    let attempt = |sound: Plan| {
+        let planted = sound.clone().with_bug(Some(bug));
+        let report = run(&planted);
+        (report.failure.is_some() && run(&sound).failure.is_none()).then_some((planted, report))
+    };
+    let plans = (0..SEEDS).map(|seed| Plan::draw(program, seed));
+    let found = plans.filter(|plan| plan.to_string().contains(step)).find_map(attempt);
+    found.unwrap_or_else(|| panic!("{SEEDS} seeds of {program} miss {bug:?}"))
+}
+
+#[test]
+fn equal_seeds_give_equal_runs() {
+    machines::World::pin(0);
+    for program in Program::ALL {
+        let [first, again, other] = [1, 1, 2].map(|seed| run(&Plan::draw(program, seed)));
+        assert!(first.operations > 0, "{program}: {:?}", first.failure);
+        assert_eq!((first.digest, first.transcript), (again.digest, again.transcript), "{program}");
+        assert_ne!(first.digest, other.digest, "{program}");
+    }
+}
+
+#[test]
+fn failure_shrinks_to_commands() {
+    let (plan, report) = hunt(Program::Raft, Bug::RecoversWithoutForgetting, "Recover");
+    let rule = report.failure.as_ref().map(|it| it.rule);
+    let (_, shrunk) = shrink(plan, report);
+    assert_eq!(shrunk.failure.as_ref().map(|it| it.rule), rule);
+    let count = |text| shrunk.transcript.iter().filter(|(_, line)| line.contains(text)).count();
+    assert_eq!(count("# procedure"), 1, "{:#?}", shrunk.transcript);
+    assert!(count("$ raft recover --data /maps") > 0, "{:#?}", shrunk.transcript);
+}
+
+#[test]
+fn command_prints_the_run_of_a_seed() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_operators"));
+    let output =
+        command.args(["--program", "bully", "--seed", "1", "--logs"]).output().expect("it runs");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{printed}");
+    for expected in ["$ bully run --id 1", "INFO started", "bully seed 1 passes"] {
+        assert!(printed.contains(expected), "{expected} is missing: {printed}");
+    }
+}
+
+#[test]
+fn operator_finds_a_directory_of_an_earlier_cluster() {
+    hunt(Program::Quorum, Bug::NeverNamesClusters, "Recreate");
+}
+
+#[test]
+fn operator_finds_a_second_founding() {
+    hunt(Program::Quorum, Bug::FoundsUnasked, "Swap+SwitchOn");
+}
+
+#[test]
+fn operator_finds_an_unfinished_restore() {
+    hunt(Program::Raft, Bug::RestoresUnmarked, "Restore+Interrupt");
+}
+
+#[test]
+fn operator_finds_a_hidden_voter() {
+    hunt(Program::Raft, Bug::ForgetsUnchecked, "Add+Overlap(Remove)");
+}
+
+#[test]
+fn operator_finds_a_mistyped_address_that_spreads() {
+    hunt(Program::Raft, Bug::SpreadsEditedAddresses, "Restart+Mistype");
+}
+
+#[test]
+fn operator_finds_a_replacement_that_never_joins() {
+    hunt(Program::Raft, Bug::KeepsOldConnections, "Replace");
+}
