@@ -150,7 +150,7 @@ fn replay(args: &Args, program: Program, seed: u64, mut report: Report) -> anyho
             "{failure}\nreplay: cargo xtask operators --program {program} --seed {seed}{plant} --logs\n"
         )?,
         None => {
-            say!("{program} seed {seed} passes; its schedule has the hash {:016x}", report.digest)?
+            say!("{program} seed {seed} passes; its schedule has the hash {:016x}", report.digest)?;
         }
     }
     Ok(report.failure.is_some())

@@ -89,7 +89,8 @@ pub(super) fn replace(operator: &mut Operator) -> Result<(), Stalled> {
             operator.start(host, &site.joining_line(id, host));
             continue;
         }
-        nodes.insert(id, site.address(host));
+        // The list also has the nodes that are still being removed.
+        nodes.extend(health::wanted_roster(&site));
         operator.start(host, &listing(id, nodes));
         match site.program {
             Program::Raft => operator.command(0, &format!("members renew {id}"))?,
