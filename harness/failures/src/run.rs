@@ -1,12 +1,11 @@
 //! Runs one test case against one implementation.
 
 mod manual;
+pub(crate) mod panics;
 mod recovery;
 mod start;
 
-use std::any::Any;
 use std::collections::BTreeSet;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use cluster::sim::TraceEvent;
@@ -98,8 +97,6 @@ pub enum NoRun {
     Start(#[from] NoStart),
 }
 
-/// The start of the reason why a run that panicked is vacuous.
-pub(crate) const PANICKED: &str = "the run panicked";
 /// The time for which a minimal quorum must serve requests, after its repair and the grace period.
 const CORE_SERVES: Duration = Duration::from_secs(1);
 /// The interval at which logs are polled for compaction.
@@ -150,7 +147,7 @@ pub fn run_script(
     trace: bool,
 ) -> Result<Report, NoRun> {
     let case = script.to_case();
-    let play = || {
+    panics::report(implementation, case.seed, || {
         let mut run = Run::begin(implementation, &case, trace)?;
         for (at, action) in &script.steps {
             run.play(*at)?;
@@ -158,25 +155,7 @@ pub fn run_script(
         }
         run.play(case.span)?;
         run.finish(&case)
-    };
-    catch_unwind(AssertUnwindSafe(play))
-        .unwrap_or_else(|panic| Ok(Report::of_panic(implementation, case.seed, &*panic)))
-}
-
-impl Report {
-    fn of_panic(implementation: &Implementation, seed: u64, panic: &(dyn Any + Send)) -> Self {
-        let message = panic
-            .downcast_ref::<String>()
-            .map(String::as_str)
-            .or_else(|| panic.downcast_ref().copied());
-        let what = format!("{PANICKED}: {}", message.unwrap_or("no message"));
-        let claims = implementation.claims;
-        let claim = claims.iter().find(|&&it| it == Guarantee::Availability).or(claims.first());
-        let violations =
-            Vec::from_iter(claim.map(|&guarantee| Violation { guarantee, what: what.clone() }));
-        // This also fails a scenario in which no claim applies.
-        Self { seed, violations, vacuous: Some(what), ..Self::default() }
-    }
+    })
 }
 
 /// A run in progress. The caller begins the run, advances time and injects faults any number of times, and then

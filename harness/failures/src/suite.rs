@@ -17,7 +17,8 @@ use serde::Serialize;
 use crate::checkers::guarantee::{Guarantee, Violation};
 use crate::implementation::{Implementation, NoStart, World};
 use crate::implementations::RIVALS;
-use crate::run::{NoRun, Options, PANICKED, Report, run};
+use crate::run::panics::is_panic;
+use crate::run::{NoRun, Options, Report, run};
 use crate::scenario::Scenario;
 use crate::sometimes::Coverage;
 
@@ -365,9 +366,8 @@ impl Tally {
             totals.calls += report.calls as u64;
             totals.served += report.served as u64;
             totals.faults += u64::from(report.faults);
-            let has_panicked = |why: &str| why.starts_with(PANICKED);
             let is_news = |why: &String| {
-                vacuous.as_ref().is_none_or(|(_, first)| has_panicked(why) && !has_panicked(first))
+                vacuous.as_ref().is_none_or(|(_, first)| is_panic(why) && !is_panic(first))
             };
             if let Some(why) = report.vacuous.filter(is_news) {
                 *vacuous = Some((report.seed, why));
@@ -438,8 +438,7 @@ fn verdict(
         // A violated claim takes precedence over a vacuous run. Without claims, a cell is vacuous only if no run took
         // place, or a run panicked.
         (_, Some((seed, why)))
-            if broken.is_empty()
-                && (claims.is_some() || runs == 0 || why.starts_with(PANICKED)) =>
+            if broken.is_empty() && (claims.is_some() || runs == 0 || is_panic(&why)) =>
         {
             Verdict::Vacuous { seed, why }
         }

@@ -187,7 +187,7 @@ impl Operator {
     }
 }
 
-/// Returns `true` if the arguments `line` name another node. Otherwise a node in a wrong directory has nobody to ask.
+/// Returns `true` if the arguments `line` name another node. Only a peer can detect a wrong directory.
 pub(crate) fn has_peers(line: &str) -> bool {
     line.matches(':').count() > 1
 }

@@ -24,6 +24,10 @@ pub enum Bug {
     /// An unfinished restore leaves no marker.
     RestoresUnmarked,
     /// `members forget` does not check the voters again after it has unlisted the node.
+    #[cfg_attr(
+        not(any(feature = "cli", feature = "mutants")),
+        expect(dead_code, reason = "a bug of a command")
+    )]
     ForgetsUnchecked,
     /// An edited address of a peer changes that peer's address on all nodes.
     SpreadsEditedAddresses,

@@ -104,6 +104,10 @@ pub(crate) type TakeGauges = Box<dyn FnOnce(Option<Vec<(&'static str, u64)>>) + 
 
 /// The facts about a node at one instant. Separate queries could mix the states before and after an election.
 #[cfg(feature = "net")]
+#[cfg_attr(
+    not(feature = "process"),
+    expect(dead_code, reason = "only the health routes read all fields")
+)]
 pub(crate) struct NodeReport {
     pub(crate) state: NodeState,
     /// Empty unless the node is up.
