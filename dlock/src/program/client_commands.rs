@@ -58,9 +58,7 @@ pub(crate) struct Member {
 
 impl Member {
     pub(crate) fn readmit(&self) -> anyhow::Result<()> {
-        NewMember::from(self.node)
-            .locate::<LockNode>(&self.cluster)?
-            .list::<LockNode>(&self.cluster)?;
+        NewMember::from(self.node).relist::<LockNode>(&self.cluster)?;
         self.admit()
     }
 

@@ -188,11 +188,11 @@ impl Members {
     }
 
     fn add(&self, node: &NewMember, change: impl Fn(NodeId) -> Change) -> anyhow::Result<()> {
-        let node = node.locate::<Raft<Map>>(&self.whom)?;
+        let is_new = node.relist::<Raft<Map>>(&self.whom)? || node.address.is_some();
         let id = node.list::<Raft<Map>>(&self.whom)?;
         // The leader may not have received the address yet, or may still be connecting to the node.
         let is_transient = |error: &anyhow::Error| {
-            node.address.is_some()
+            is_new
                 && matches!(
                     error.downcast_ref(),
                     Some(CallError::NoSuchMember | CallError::NotCaughtUp)

@@ -78,7 +78,8 @@ impl MembersArgs {
     ) -> Result<(), E> {
         match &self.command {
             MemberCommand::Add { node } => {
-                add(node.locate::<N>(&self.cluster)?.list::<N>(&self.cluster)?)
+                node.relist::<N>(&self.cluster)?;
+                add(node.list::<N>(&self.cluster)?)
             }
             MemberCommand::Move { node: Named { id, address } } => {
                 Ok(self.cluster.change_roster::<N>(&RosterChange::Move(*id, address.clone()))?)
@@ -99,23 +100,22 @@ pub struct NewMember {
 }
 
 impl NewMember {
-    /// Fills in the last address of a node that was forgotten, for example by a recovery.
+    /// Lists the node at its last address if no address was given and the node was forgotten, for example by a
+    /// recovery. Returns `true` if it has changed the roster.
     ///
     /// # Errors
-    /// Fails like [`ClusterArgs::connect`], and if the node was forgotten and its address is unknown.
-    pub fn locate<N: NetNode>(&self, cluster: &ClusterArgs) -> Result<Self, Failure> {
-        if self.address.is_some() {
-            return Ok(self.clone());
-        }
-        let (id, remote) = (self.id, cluster.connect::<N>()?);
+    /// Fails like [`ClusterArgs::change_roster`], and if the last address is unknown.
+    pub fn relist<N: NetNode>(&self, cluster: &ClusterArgs) -> Result<bool, Failure> {
+        let Self { id, address: None } = *self else { return Ok(false) };
+        let remote = cluster.connect::<N>()?;
         remote.nodes(cluster.timeout);
-        match remote.forgotten_at(id) {
-            Some(address) if !address.is_connectable() => {
-                let expected = format!("{}=HOST:PORT, because the node was forgotten", id.get());
-                Err(InvalidConfig::new("node", id, expected).into())
-            }
-            address => Ok(Self { id, address }),
+        let Some(address) = remote.forgotten_at(id) else { return Ok(false) };
+        if !address.is_connectable() {
+            let expected = format!("{}=HOST:PORT, because the node was forgotten", id.get());
+            return Err(InvalidConfig::new("node", id, expected).into());
         }
+        remote.change_roster(&RosterChange::Add(id, address), cluster.timeout).map_err(failure)?;
+        Ok(true)
     }
 
     /// Adds the node to the roster if its address was given, and returns its id.
@@ -229,8 +229,12 @@ impl ClusterArgs {
     }
 }
 
+fn failure(error: RosterError) -> Failure {
+    Failure::system("change the nodes")(std::io::Error::other(error))
+}
+
 fn report(change: &RosterChange, changed: Result<(), RosterError>) -> Result<(), Failure> {
-    changed.map_err(std::io::Error::other).map_err(Failure::system("change the nodes"))?;
+    changed.map_err(failure)?;
     match change {
         RosterChange::Add(id, at) | RosterChange::Move(id, at) => {
             crate::complain!("{id} is listed at {at}");
