@@ -41,8 +41,9 @@ pub(crate) fn perform(
     }
 }
 
-/// Starts machines that are no longer members, as if their power had returned.
-pub(crate) fn switch_on(operator: &mut Operator) {
+/// Starts machines that are no longer members, as if their power had returned. Returns those that start empty and
+/// without `--join`.
+pub(crate) fn switch_on(operator: &mut Operator) -> Vec<HostId> {
     let (site, members) = (operator.site.clone(), operator.site.members());
     let is_retired = |host: &HostId| !members.values().any(|it| it == host);
     let mut retired =
@@ -54,6 +55,7 @@ pub(crate) fn switch_on(operator: &mut Operator) {
     }
     let may_ask = |&host: &HostId| site.host(host, |it| has_peers(&it.line));
     let wipes = operator.rng.below(3) == 0 && retired.iter().all(may_ask);
+    let mut empty = Vec::new();
     for host in retired {
         operator.has_erred = true;
         site.note(format_args!(
@@ -71,10 +73,12 @@ pub(crate) fn switch_on(operator: &mut Operator) {
         }
         if wipes {
             site.machine(host).put(DATA, Some(&::machines::Tree::empty()));
+            empty.extend((!line.contains("--join")).then_some(host));
         }
         site.start(host, &line);
         sleep(operator.rng.span(SECOND / 100..=SECOND / 2));
     }
+    empty
 }
 
 /// Returns `true` if the command line on `host` has the current address of a member of the same cluster.

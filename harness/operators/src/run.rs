@@ -146,9 +146,8 @@ fn perform(site: &Arc<Site>, step: &Step, clients: &mut Clients) -> Result<(), F
         _ => None,
     };
     let result = procedures::perform(&mut operator, step.procedure, clients);
-    if step.mistake == Some(Mistake::SwitchOn) && result.is_ok() {
-        procedures::switch_on(&mut operator);
-    }
+    let switches_on = step.mistake == Some(Mistake::SwitchOn) && result.is_ok();
+    let strays = if switches_on { procedures::switch_on(&mut operator) } else { Vec::new() };
     let is_clean = !operator.has_erred && nemesis.is_none() && colleague.is_none();
     nemesis.into_iter().chain(colleague).for_each(join);
     if is_clean {
@@ -163,5 +162,12 @@ fn perform(site: &Arc<Site>, step: &Step, clients: &mut Clients) -> Result<(), F
     }
     // The mistake goes unnoticed for a while.
     sleep(rng.span(SECOND..=6 * SECOND));
+    // The libraries' clients would learn the roster from a member, but a Redis client or a load balancer would not.
+    if let Some(host) = strays.into_iter().find(|&host| site.is_ready(host)) {
+        return Err(Failure::new(
+            "a second cluster serves",
+            format!("the former member on db-{host} is ready"),
+        ));
+    }
     repair::repair(site, &mut rng)
 }
