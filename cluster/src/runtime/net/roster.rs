@@ -1,5 +1,6 @@
 //! The replicated list of nodes and their addresses.
 
+pub(crate) mod agreement;
 pub(crate) mod change;
 pub(crate) mod entries;
 pub(crate) mod file;

@@ -75,6 +75,20 @@ impl RosterClient {
         Err(self.failure(&BTreeMap::new()))
     }
 
+    /// Returns the roster of each node that replies in time, with the index of its address.
+    pub(crate) fn fetch_all(mut self) -> BTreeMap<usize, Roster> {
+        let mut outcomes = BTreeMap::new();
+        while outcomes.len() < self.connections.len() {
+            match self.next_event(self.deadline) {
+                Some((index, Event::Roster(roster))) => drop(outcomes.insert(index, Some(roster))),
+                Some((index, Event::Closed(_))) => _ = outcomes.entry(index).or_default(),
+                Some(_) => {}
+                None => break,
+            }
+        }
+        outcomes.into_iter().filter_map(|(index, roster)| Some((index, roster?))).collect()
+    }
+
     /// Sends `change` to the nodes in turn until a reply is final. Returns the roster with the change.
     ///
     /// At most one request is in flight, so that no copy of the request can undo a later change.

@@ -1,5 +1,6 @@
 //! The steps of a server's start that precede its threads: validation, the roster, the listener and the directory.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -22,6 +23,7 @@ use crate::net::identity::lineage;
 use crate::net::limits::Limits;
 use crate::net::logging;
 use crate::net::mutants::Planted;
+use crate::net::roster::agreement;
 use crate::net::roster::change::{RosterChange, RosterError};
 use crate::net::roster::entries::Roster;
 use crate::net::roster::file::RosterFile;
@@ -33,6 +35,8 @@ use crate::{InvalidConfig, Members, NodeId, Settings};
 
 /// The time that a joining node waits for the cluster to list it.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time that a joining node waits for the rosters of further members.
+const CROSS_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The settings of a [`Builder`](crate::net::Builder) that do not depend on the type of the node.
 pub(crate) struct Setup {
@@ -122,7 +126,7 @@ impl Setup {
             // A refused node leaves no trace, so that the directory remains usable under the right id.
             data_dir.iter().try_for_each(|it| it.check_owner(owner))?;
             let roster = cluster.change(&RosterChange::Add(self.here, own)).map_err(join_error)?;
-            file = RosterFile::joined(given, &roster);
+            file.changes = roster.changes();
             (_, members) = self.validate_roster(&*protocol, &file.roster())?;
         }
         let claim = Claim::new(data_dir, self.journal.as_deref(), owner, is_joining)?;
@@ -163,8 +167,25 @@ impl Setup {
         let net = self.net(protocol.pattern(), Initiator::Client);
         let mut cluster = RosterClient::connect(&net, Some(self.here), &self.seeds, JOIN_TIMEOUT)
             .map_err(join_error)?;
-        let roster = cluster.fetch().map_err(join_error)?;
+        let roster =
+            cluster.fetch().and_then(|it| self.cross_check(&net, &it)).map_err(join_error)?;
         Ok((RosterFile::joined(given.clone(), &roster), Some(cluster)))
+    }
+
+    /// Compares the roster `first` with those of the seeds, of the nodes that it lists, and of the nodes that they list.
+    fn cross_check(&self, net: &Arc<NetContext>, first: &Roster) -> Result<Roster, RosterError> {
+        let (mut tried, mut replies) = (BTreeSet::new(), Vec::<(Address, Roster)>::new());
+        for _ in 0..2 {
+            let listed = replies.iter().map(|it| &it.1).chain([first]).flat_map(Roster::nodes);
+            let peers = listed.filter(|it| it.0 != self.here).map(|it| it.1);
+            let new = Vec::from_iter(
+                peers.chain(self.seeds.clone()).filter(|it| tried.insert(it.clone())),
+            );
+            let rosters =
+                RosterClient::connect(net, Some(self.here), &new, CROSS_CHECK_TIMEOUT)?.fetch_all();
+            replies.extend(rosters.into_iter().map(|(index, roster)| (new[index].clone(), roster)));
+        }
+        Ok(agreement::agreed(first, &replies))
     }
 
     /// Returns this node's address and the members.
