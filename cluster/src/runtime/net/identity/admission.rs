@@ -104,7 +104,7 @@ struct State {
     boots: KnownBoots,
     /// The last differing setting of each peer.
     mismatches: BTreeMap<NodeId, (Instant, InvalidConfig)>,
-    has_admitted: bool,
+    has_matched: bool,
     survey: Survey,
 }
 
@@ -200,7 +200,8 @@ impl Admission {
             _ => lock(&self.state).boots.observe(peer, boot)?,
         }
         let mut state = lock(&self.state);
-        state.has_admitted = true;
+        // An empty peer may yet take the lineage of another node.
+        state.has_matched |= !theirs.is_some_and(Declaration::is_undecided);
         state.mismatches.remove(&peer);
         Ok(())
     }
@@ -331,6 +332,11 @@ impl Admission {
         self.disk.iter().for_each(|disk| disk.observe(peer, mark));
     }
 
+    /// Returns `true` if a peer has matched this node, which can then no longer be [outvoted](Self::outvoted).
+    pub(crate) fn has_matched(&self) -> bool {
+        lock(&self.state).has_matched
+    }
+
     /// Returns a mismatched setting if at least `majority` peers currently have mismatches and no peer has ever
     /// matched.
     pub(crate) fn outvoted(&self, majority: usize) -> Option<InvalidConfig> {
@@ -338,6 +344,6 @@ impl Admission {
         let recent =
             state.mismatches.values().filter(|(at, _)| platform::since(*at) < MISMATCH_LASTS);
         let (_, mismatch) = recent.clone().next()?;
-        (!state.has_admitted && recent.count() >= majority).then(|| mismatch.clone())
+        (!state.has_matched && recent.count() >= majority).then(|| mismatch.clone())
     }
 }
