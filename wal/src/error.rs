@@ -30,6 +30,7 @@ pub enum OpenError {
     #[error("no log found, expected an existing log; the disk may have been wiped")]
     Missing,
     /// The directory contains a file that does not belong to a log, so the path is probably wrong. Nothing was changed.
+    /// Hidden files and other files of file managers are ignored.
     #[error("{file} is not a log file, expected only log files in the log's directory")]
     Foreign {
         /// The name of the unexpected file.

@@ -346,3 +346,9 @@ mod tests {
         assert!(read_to_string(&path, 4).is_err());
     }
 }
+
+/// Returns `true` for the names of entries that file systems and file managers create, such as `.DS_Store`.
+pub fn is_clutter(name: &std::ffi::OsStr) -> bool {
+    name.as_encoded_bytes().starts_with(b".")
+        || ["lost+found", "Thumbs.db", "desktop.ini"].iter().any(|it| name == *it)
+}

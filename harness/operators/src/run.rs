@@ -122,6 +122,11 @@ fn keep_copies(site: &Site) {
     for host in site.members().into_values() {
         let copy = site.machine(host).copy(DATA).map(|tree| ("an old copy", tree));
         site.host(host, |it| it.copies.extend(copy));
+        // The file manager that makes the copies leaves its own files behind.
+        let litter = site.machine(host).copy(&format!("{DATA}/identity"));
+        for name in [".DS_Store", "journal/.DS_Store"] {
+            site.machine(host).put(&format!("{DATA}/{name}"), litter.as_ref());
+        }
     }
     sleep(3 * SECOND);
 }

@@ -80,7 +80,9 @@ impl Files for Os {
     type Lock = OsLock;
 
     fn list(&mut self) -> io::Result<Vec<String>> {
-        let files = fs::list(&self.path)?.into_iter().filter(|(_, is_dir)| !is_dir);
+        let files = fs::list(&self.path)?
+            .into_iter()
+            .filter(|(name, is_dir)| !is_dir && !fs::is_clutter(name));
         Ok(files.map(|(name, _)| name.to_string_lossy().into_owned()).collect())
     }
 

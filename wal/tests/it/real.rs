@@ -126,6 +126,15 @@ fn a_rejected_open_creates_no_files() {
 }
 
 #[test]
+fn files_of_file_managers_are_ignored() {
+    let directory = TempDir::new().expect("a directory");
+    for name in [".DS_Store", "._lock", "Thumbs.db"] {
+        fs::write(directory.path().join(name), "hello").expect("a write");
+        Wal::open(directory.path(), small(), |_| {}).expect(name);
+    }
+}
+
+#[test]
 fn all_append_methods_write_the_same_record() {
     let directory = TempDir::new().expect("a directory");
     let (mut wal, ..) = read(directory.path()).expect("the log opens");

@@ -25,7 +25,7 @@ const TREES: &str = "keyspaces";
 pub(super) fn prepare(path: &Path) -> io::Result<()> {
     create_durably(path)?;
     restrict_to_owner(path);
-    if fs::read_dir(path)?.next().is_none() {
+    if platform::fs::list(path)?.iter().all(|(name, _)| platform::fs::is_clutter(name)) {
         return Ok(());
     }
     let lock = File::options().create(true).truncate(false).write(true).open(path.join("lock"))?;

@@ -26,7 +26,6 @@ use crate::runtime::store::{Journal, NODE_LOCK, Store};
 const FILE: &str = "lineage";
 /// An empty file that exists while a restore writes the directory.
 const UNFINISHED: &str = "restoring";
-const CLUTTER: [&str; 3] = ["lost+found", "Thumbs.db", "desktop.ini"];
 /// The read limit for the file, in bytes.
 const LENGTH_MAX: u64 = 64;
 /// The number of records per sync. It bounds the journal's buffer.
@@ -103,10 +102,7 @@ pub(crate) fn check_finished(directory: &Path) -> Result<(), DataDirError> {
 
 fn check_empty(directory: &Path) -> io::Result<()> {
     for (name, _) in fs::list(directory)? {
-        // File systems and file managers create these entries.
-        let is_clutter =
-            name.as_encoded_bytes().starts_with(b".") || CLUTTER.iter().any(|it| name == *it);
-        if name != NODE_LOCK && !is_clutter {
+        if name != NODE_LOCK && !fs::is_clutter(&name) {
             let problem = format!("it contains {name:?}, expected an empty directory");
             return Err(io::Error::new(io::ErrorKind::DirectoryNotEmpty, problem));
         }
