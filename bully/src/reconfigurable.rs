@@ -57,6 +57,11 @@ impl ReconfigurableConfig {
     pub fn joining(config: Config) -> Self {
         Self { config, initial: None }
     }
+
+    /// Returns the settings of the election.
+    pub fn election(&self) -> &Config {
+        &self.config
+    }
 }
 
 impl<N: Inner> Reconfigurable<N> {

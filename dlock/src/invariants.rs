@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use cluster::{Digest, NodeId};
 use raft::LogIndex;
 
-use crate::{FencingToken, LockNode, LockTable, Owner, Resource};
+use crate::machine::Machine as _;
+use crate::service::state::ServiceState;
+use crate::{FencingToken, LockNode, LockTable, Owner, Resource, ServiceNode};
 
 pub use raft::invariants::Violation;
 
@@ -22,6 +24,12 @@ pub use raft::invariants::Violation;
 #[derive(Default)]
 pub struct Monitor {
     raft: raft::invariants::Monitor<LockTable>,
+    tables: Tables,
+}
+
+/// The checks of the lock tables.
+#[derive(Default)]
+struct Tables {
     /// The applied index of each node at its last check.
     looked: BTreeMap<NodeId, LogIndex>,
     /// A summary of the table at each applied index that has been observed.
@@ -47,6 +55,16 @@ pub fn recovers(node: &LockNode, recovered: LockNode) -> Result<(), Violation> {
     raft::invariants::recovers(node.raft(), recovered.into_raft(), LockTable::is_same)
 }
 
+/// Like [`recovers`], for a [`ServiceNode`].
+///
+/// # Errors
+/// Returns the first difference found.
+pub fn service_recovers(node: &ServiceNode, recovered: ServiceNode) -> Result<(), Violation> {
+    raft::invariants::recovers(node.raft(), recovered.into_raft(), |a, b| {
+        a.table().is_same(b.table()) && a.has_same_records(b)
+    })
+}
+
 impl Monitor {
     /// Creates a monitor for a new run.
     pub fn new() -> Self {
@@ -70,11 +88,56 @@ impl Monitor {
     /// Returns the first violation found.
     pub fn observe_node(&mut self, id: NodeId, node: &LockNode) -> Result<(), Violation> {
         self.raft.observe_node(id, node.raft())?;
-        let index = node.raft().applied_index();
-        if self.looked.insert(id, index) != Some(index) {
-            self.look(id, index, node.table())?;
+        self.tables.observe(id, node.raft().applied_index(), node.table()).map(drop)
+    }
+}
+
+/// Like [`Monitor`], for a cluster of [`ServiceNode`]s. It also verifies that the records and sessions of all nodes are
+/// equal, and that the table grants no lock whose record has a holder.
+#[derive(Default)]
+pub struct ServiceMonitor {
+    raft: raft::invariants::Monitor<ServiceState>,
+    tables: Tables,
+    /// The first state that was observed at each applied index, once records are enabled.
+    states: BTreeMap<LogIndex, ServiceState>,
+}
+
+impl ServiceMonitor {
+    /// Checks the invariants on the node that has taken a step.
+    ///
+    /// # Errors
+    /// Returns the first violation found.
+    pub fn observe_node(&mut self, id: NodeId, node: &ServiceNode) -> Result<(), Violation> {
+        self.raft.observe_node(id, node.raft())?;
+        let (index, state) = (node.raft().applied_index(), node.raft().machine());
+        if !self.tables.observe(id, index, node.table())? || !state.has_records() {
+            return Ok(());
+        }
+        if let Some(name) = state.misplaced_lock() {
+            let what = format!("on {id} at {index:?}, the lock {name} disagrees with its record");
+            return Err(Violation { guarantee: "fencing", what });
+        }
+        if !self.states.entry(index).or_insert_with(|| state.clone()).has_same_records(state) {
+            let what = format!("the records or sessions of {id} differ at {index:?}");
+            return Err(Violation { guarantee: "state-machine safety", what });
         }
         Ok(())
+    }
+}
+
+impl Tables {
+    /// Checks the table of the node `id`. Returns `false` if the node has applied nothing since the last check.
+    fn observe(
+        &mut self,
+        id: NodeId,
+        index: LogIndex,
+        table: &LockTable,
+    ) -> Result<bool, Violation> {
+        let is_new = self.looked.insert(id, index) != Some(index);
+        if is_new {
+            self.look(id, index, table)?;
+        }
+        Ok(is_new)
     }
 
     fn look(&mut self, id: NodeId, index: LogIndex, table: &LockTable) -> Result<(), Violation> {

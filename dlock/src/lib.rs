@@ -200,6 +200,9 @@ pub use raft::backup;
 #[cfg(feature = "net")]
 pub use remote::hand_over;
 pub use service::node::ServiceNode;
+// The failure suite sends these requests.
+#[doc(hidden)]
+pub use service::protocol;
 pub use service::restore::RecoverError;
 pub use table::state_machine::TableSnapshot;
 pub use table::{Change, LockTable, Outcome, Output, Query, WaitEnd};

@@ -3,11 +3,12 @@
 mod bridge;
 mod limits;
 pub(crate) mod node;
-pub(crate) mod protocol;
+#[doc(hidden)]
+pub mod protocol;
 mod records;
 pub(crate) mod restore;
 mod sessions;
-mod state;
+pub(crate) mod state;
 mod subscribers;
 #[cfg(all(test, not(cluster_no_simulator)))]
 mod tests;

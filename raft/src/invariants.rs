@@ -16,7 +16,7 @@ use self::configurations::Configured;
 pub use self::configurations::{
     LATEST_CONFIGURATION, ONE_CHANGE_AT_A_TIME, OVERLAPPING_MAJORITIES,
 };
-pub use self::recovered::{RECOVERY, recovers};
+pub use self::recovered::{RECOVERY, recovers, service_recovers};
 pub use self::witnesses::{BOUNDED_WITNESSES, WITNESSES_APART};
 use self::witnesses::{agree, agrees_more};
 use crate::{Entry, LogIndex, Raft, StateMachine, Term};

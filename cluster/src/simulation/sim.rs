@@ -395,6 +395,13 @@ impl<N: Node> Sim<N> {
         Stepped::Node(self.hosts[index].id)
     }
 
+    /// Returns the sender, the receiver and the message that [`step`](Self::step) would deliver first, if it would begin
+    /// with a message. Use this to time a fault to a step of the protocol.
+    pub fn next_message(&self, until: Timestamp) -> Option<(NodeId, NodeId, &N::Message)> {
+        let Event::Message { host, from, body, .. } = self.queue.peek(until)? else { return None };
+        Some((*from, self.hosts[*host].id, body))
+    }
+
     /// Like [`Cluster::poll`], but calls `after` after every step.
     ///
     /// Nodes also run inside [`Cluster::inject`] when they boot or resume, so an observer must inspect them after that

@@ -19,7 +19,7 @@ use super::protocol::{
 use super::state::{ServiceCommand, ServiceState};
 use super::subscribers::Subscribers;
 use crate::node::Core;
-use crate::{Config, Error, Event, LockNode};
+use crate::{Config, Error, Event, LockNode, LockTable};
 
 /// The node that `dlock run` starts. Over TCP, it serves `dlock://` URLs and all clients of a [`LockNode`].
 ///
@@ -39,6 +39,28 @@ pub struct ServiceNode {
 
 /// The reply to a request, or `None` if the reply follows later.
 type Accepted = Result<Option<RecordReply>, Error>;
+
+// Accessors.
+impl ServiceNode {
+    /// Returns the lock table as of this node's applied index.
+    pub fn table(&self) -> &LockTable {
+        self.core.table()
+    }
+
+    /// Returns the underlying Raft node.
+    pub fn raft(&self) -> &Raft<ServiceState> {
+        &self.core.raft
+    }
+
+    pub(crate) fn into_raft(self) -> Raft<ServiceState> {
+        self.core.raft
+    }
+
+    /// Returns the number of client requests on this node that are waiting for a lock in the table.
+    pub fn waiting_requests(&self) -> usize {
+        self.core.waiting_requests()
+    }
+}
 
 impl ServiceNode {
     /// Opens the write-ahead log of `node` for manual recovery, like [`LockNode::survivor`]. Pass the result to

@@ -75,6 +75,12 @@ pub struct RecordWrite {
     pub(crate) holders: Vec<u64>,
 }
 
+impl RecordWrite {
+    pub fn new(name: Resource, expected: u64, bytes: Chunk, holders: Vec<u64>) -> Self {
+        Self { name, expected, bytes, holders }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Lookup {

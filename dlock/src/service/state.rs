@@ -167,6 +167,27 @@ impl ServiceState {
     }
 }
 
+// The invariants.
+impl ServiceState {
+    pub(crate) fn has_records(&self) -> bool {
+        self.is_enabled
+    }
+
+    /// Compares everything except the table.
+    pub(crate) fn has_same_records(&self, other: &Self) -> bool {
+        let Self { table: _, is_enabled, records, sessions, proxies } = self;
+        (is_enabled, records, sessions, proxies)
+            == (&other.is_enabled, &other.records, &other.sessions, &other.proxies)
+    }
+
+    /// Returns a lock in the table that a proxy holds although its record has no holder, or the reverse.
+    pub(crate) fn misplaced_lock(&self) -> Option<&Resource> {
+        let is_proxy = |name| self.proxies.other_owner(&self.table, name).is_none();
+        let mut names = self.table.locks().map(|(name, _)| name);
+        names.find(|name| is_proxy(name) != self.held_until(name).is_some())
+    }
+}
+
 impl StateMachine for ServiceState {
     type Command = ServiceCommand;
     type Output = ServiceOutput;

@@ -80,7 +80,23 @@ pub struct DrillResult {
     pub failure: Option<Failure>,
 }
 
+impl Failure {
+    /// Creates the failure of the run with `seed`.
+    pub fn new(seed: u64, problem: String) -> Self {
+        Self { seed, problem }
+    }
+}
+
 impl DrillResult {
+    /// Creates a result from the number of runs or the first failure.
+    pub fn new(
+        name: &'static str,
+        implementation: &'static str,
+        result: Result<u64, Failure>,
+    ) -> Self {
+        Self { name, implementation, runs: *result.as_ref().unwrap_or(&0), failure: result.err() }
+    }
+
     /// Returns the problem and the command that repeats the run, if the drill failed.
     pub fn failure_message(&self) -> Option<String> {
         let Self { name, implementation, .. } = self;
@@ -131,13 +147,7 @@ impl Drill {
 
     /// Like [`run`](Self::run), but returns the result for the reports.
     pub fn result(&self, seeds: Range<u64>) -> DrillResult {
-        let (Self { name, implementation, .. }, result) = (*self, self.run(seeds));
-        DrillResult {
-            name,
-            implementation,
-            runs: *result.as_ref().unwrap_or(&0),
-            failure: result.err(),
-        }
+        DrillResult::new(self.name, self.implementation, self.run(seeds))
     }
 
     fn run_with(&self, setup: &Setup, mut seeds: Range<u64>) -> Result<u64, Failure> {

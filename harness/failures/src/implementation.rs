@@ -9,6 +9,7 @@ use cluster::{InvalidConfig, NodeId, sim};
 use serde::{Deserialize, Serialize};
 
 use crate::checkers::guarantee::Guarantee;
+use crate::implementations::bully::candidates::CANDIDATES;
 use crate::implementations::quorum::{
     DATACENTRES, FARTHEST, WITH_SIBLINGS, nodes_of_datacentres, replicas_each,
 };
@@ -150,7 +151,7 @@ impl Implementation {
     pub fn seeds(&self) -> u64 {
         match self.name {
             DATACENTRES => 20,
-            "quorum-latest" | DURABLE | WITH_SIBLINGS => 40,
+            "quorum-latest" | CANDIDATES | DURABLE | WITH_SIBLINGS => 40,
             _ => 200,
         }
     }

@@ -13,6 +13,7 @@ pub fn all() -> Vec<Implementation> {
     vec![
         bully::guarded(),
         bully::textbook(),
+        bully::candidates(),
         raft::raft(),
         raft::witnessed(),
         raft::durable(),

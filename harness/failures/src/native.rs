@@ -7,6 +7,7 @@
 
 pub(crate) mod bully;
 pub(crate) mod dlock;
+mod download;
 pub(crate) mod handover;
 pub(crate) mod quorum;
 pub(crate) mod raft;
@@ -84,6 +85,12 @@ impl<Q> Question<Q> {
     pub fn once(self) -> Self {
         Self { repeats: false, ..self }
     }
+
+    /// Converts the request to the type of a node that also serves other requests.
+    fn widen<R: From<Q>>(self) -> Question<R> {
+        let Self { number, request, node, repeats, insists, nags } = self;
+        Question { number, request: request.into(), node, repeats, insists, nags }
+    }
 }
 
 /// The result of a request.
@@ -101,6 +108,14 @@ pub struct Ended<P> {
     pub copies: u32,
     /// The response, or `None` if the outcome is unknown.
     pub response: Option<P>,
+}
+
+impl<P> Ended<P> {
+    /// Converts the response, if there is one.
+    fn and_then<R>(self, convert: impl FnOnce(P) -> Option<R>) -> Ended<R> {
+        let Self { number, node, first_asked, asked, copies, response } = self;
+        Ended { number, node, first_asked, asked, copies, response: response.and_then(convert) }
+    }
 }
 
 fn broken(guarantee: Guarantee, what: String) -> Result<(), Violation> {

@@ -4,12 +4,13 @@ mod manual;
 pub(crate) mod panics;
 mod recovery;
 mod start;
+mod timed;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster::sim::TraceEvent;
-use cluster::{Completion, NodeState, Rng, Timestamp, Unsupported};
+use cluster::{Completion, Rng, Timestamp, Unsupported};
 use serde::Serialize;
 
 use crate::checkers::guarantee::{Guarantee, Violation};
@@ -20,13 +21,14 @@ use crate::implementation::{Implementation, NoStart, Workload, World};
 use crate::nemesis::Nemesis;
 use crate::operations::Answer;
 use crate::scenario::case::{Case, Script};
-use crate::scenario::moves::{Move, Targets};
+use crate::scenario::moves::Move;
 use crate::scenario::{Needs, Scenario};
 use crate::settings::Settings;
 use crate::sometimes::{self, Marks};
-use crate::system::SystemUnderTest;
+use crate::system::{ProtocolStep, SystemUnderTest};
 
 use start::{check_applies, start};
+use timed::Trigger;
 
 pub use crate::scenario::case::Options;
 pub use start::settings;
@@ -99,8 +101,8 @@ pub enum NoRun {
 
 /// The time for which a minimal quorum must serve requests, after its repair and the grace period.
 const CORE_SERVES: Duration = Duration::from_secs(1);
-/// The interval at which logs are polled for compaction.
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// Separates the random stream of the second native client from that of the first.
+const COMPANION_STREAM: u64 = 0xC0A9_A410_0000_0001;
 /// The number of lines of each node's output that are appended to a violation.
 const OUTPUT_LINES: usize = 8;
 
@@ -161,8 +163,8 @@ pub fn run_script(
 /// A run in progress. The caller begins the run, advances time and injects faults any number of times, and then
 /// finishes the run.
 ///
-/// The outcome does not depend on how time is divided into steps, unless the scenario crashes nodes after log
-/// compaction.
+/// The outcome does not depend on how time is divided into steps, unless the protocol triggers faults in the
+/// scenario.
 pub struct Run {
     implementation: Implementation,
     subject: Box<dyn SystemUnderTest>,
@@ -172,8 +174,7 @@ pub struct Run {
     resources: Resources,
     numbers: u64,
     members: Vec<cluster::NodeId>,
-    /// The last observed number of records on each member's disk. Set only if nodes are crashed after log compaction.
-    lengths: Option<Vec<usize>>,
+    trigger: Trigger,
     /// Whether an additional client may depose leaders and remove voters.
     disturbs_leaders: bool,
     /// Whether a step has controlled the clients or the messages.
@@ -226,7 +227,7 @@ impl Run {
         if self.reached.replace(until) == Some(until) {
             return Ok(());
         }
-        self.advance_with_restarts(until)
+        self.advance_with_faults(until)
     }
 
     /// Executes a move immediately.
@@ -327,10 +328,13 @@ impl Run {
             let farthest = implementation.farthest();
             clients.push(Worker::new(case.clients, Box::new(operator), farthest, rng.fork(2)));
         }
-        let restarts_shortened = scenario.is_some_and(|it| it.restarts_shortened);
+
         let asks_natively = scenario.is_some_and(|it| it.asks_natively);
         if asks_natively || (scenario.is_some() && implementation.needs_native_client()) {
             subject.start_native(case.seed);
+        }
+        if asks_natively {
+            subject.start_companion(case.seed ^ COMPANION_STREAM);
         }
         let hands_over = scenario.is_some_and(|it| it.hands_over);
         if hands_over {
@@ -340,7 +344,7 @@ impl Run {
             disturbs_leaders: asks_natively || hands_over,
             was_manual: false,
             settings: Settings::default(),
-            lengths: restarts_shortened.then(|| vec![0; members.len()]),
+            trigger: Trigger::start(scenario, &mut *subject, case.seed),
             implementation: implementation.clone(),
             subject,
             nemesis,
@@ -361,6 +365,11 @@ impl Run {
 
     /// Advances time to `until`, delivering responses and letting clients act.
     fn advance(&mut self, until: Timestamp) {
+        while self.advance_to_step(until).is_some() {}
+    }
+
+    /// Like [`Run::advance`], but stops before a message that may trigger a fault.
+    fn advance_to_step(&mut self, until: Timestamp) -> Option<ProtocolStep> {
         loop {
             let wake = self.clients.iter().filter_map(|client| client.wake()).min();
             let next = wake.map_or(until, |wake| wake.min(until));
@@ -368,41 +377,15 @@ impl Run {
                 self.deliver(completion);
                 continue;
             }
+            if let Some(step) = self.subject.stopped_at() {
+                return Some(step);
+            }
             let now = self.subject.now();
             self.wake_clients(now);
             if now >= until {
-                return;
+                return None;
             }
         }
-    }
-
-    /// Like [`Run::advance`], but for the fault phase. If the scenario requests it, a node that compacts its log is
-    /// crashed and restarted with a probability of 50 %.
-    fn advance_with_restarts(&mut self, until: Timestamp) -> Result<(), Unsupported> {
-        while self.lengths.is_some() && self.subject.now() < until {
-            self.advance(until.min(self.subject.now() + POLL_INTERVAL));
-            for node in self.compacted() {
-                if self.rng.chance(500_000) {
-                    self.execute(&Move::Crash(Targets::Node(node)))?;
-                    self.execute(&Move::Restart(Targets::Node(node)))?;
-                }
-            }
-        }
-        self.advance(until);
-        Ok(())
-    }
-
-    /// Returns the running nodes that have compacted their logs since the last call.
-    fn compacted(&mut self) -> Vec<cluster::NodeId> {
-        let Some(lengths) = &mut self.lengths else { return Vec::new() };
-        let mut compacted = Vec::new();
-        for (&node, length) in self.members.iter().zip(lengths) {
-            let before = std::mem::replace(length, self.subject.durable(node).unwrap_or(0));
-            if *length < before && matches!(self.subject.state(node), NodeState::Up(_)) {
-                compacted.push(node);
-            }
-        }
-        compacted
     }
 
     fn deliver(&mut self, completion: Completion<Answer>) {

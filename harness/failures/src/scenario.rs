@@ -53,6 +53,8 @@ pub struct Scenario {
     pub core_first: bool,
     /// Whether nodes are crashed and restarted right after they compact their logs.
     pub restarts_shortened: bool,
+    /// Whether faults also strike at steps of the protocol, such as the arrival of a rare kind of message.
+    pub(crate) strikes_steps: bool,
     /// Whether a [native client](crate::native) also sends requests.
     pub(crate) asks_natively: bool,
     /// The cluster sizes to choose from. If empty, the default size is used.
@@ -217,6 +219,10 @@ impl Scenario {
 
     const fn restarting_shortened(self) -> Self {
         Self { restarts_shortened: true, ..self }
+    }
+
+    const fn striking_steps(self) -> Self {
+        Self { strikes_steps: true, ..self }
     }
 
     const fn asking_natively(self) -> Self {

@@ -120,6 +120,12 @@ impl<C> Draws<C> {
         self
     }
 
+    /// Converts the configuration.
+    pub(crate) fn map<D>(self, convert: impl FnOnce(C) -> D) -> Draws<D> {
+        let Self { config, settings, rng, breadth, nodes } = self;
+        Draws { config: convert(config), settings, rng, breadth, nodes }
+    }
+
     pub(crate) fn finish(self) -> (C, Settings) {
         (self.config, self.settings)
     }

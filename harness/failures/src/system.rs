@@ -3,6 +3,7 @@
 
 mod in_sim;
 mod in_threads;
+mod steps;
 
 use cluster::sim::{HeldMessage, TraceEvent};
 use cluster::{Cluster, Completion, InvalidConfig, Node, NodeId, Now, Timestamp, Unsupported};
@@ -17,6 +18,7 @@ use crate::sometimes::Marks;
 use crate::view::NodeView;
 pub use in_sim::InSim;
 pub use in_threads::InThreads;
+pub use steps::ProtocolStep;
 
 /// A running cluster under test. The trait is object-safe, so that one list can hold different implementations.
 pub trait SystemUnderTest: Cluster<Request = Op, Response = Answer> {
@@ -111,6 +113,18 @@ pub trait SystemUnderTest: Cluster<Request = Op, Response = Answer> {
     /// effect if the world cannot inspect nodes.
     fn start_native(&mut self, _seed: u64) {}
 
+    /// Starts a [second native client](Pattern::companion) beside the first, if the pattern has one.
+    fn start_companion(&mut self, _seed: u64) {}
+
+    /// Makes `poll` return early before some messages arrive, which are chosen by `seed`. Has no effect outside the
+    /// simulator.
+    fn stop_at_steps(&mut self, _seed: u64) {}
+
+    /// Returns the message before which the last `poll` has stopped, if any.
+    fn stopped_at(&self) -> Option<ProtocolStep> {
+        None
+    }
+
     /// Starts a client that repeatedly requests leadership transfers, in place of the native client. Has no effect
     /// outside the simulator.
     fn start_handovers(&mut self, _seed: u64) {}
@@ -124,10 +138,10 @@ pub trait SystemUnderTest: Cluster<Request = Op, Response = Answer> {
         Ok(Settings::default())
     }
 
-    /// Notifies the native client, if any, that the fault phase has ended and only its final requests remain.
+    /// Notifies the native clients that the fault phase has ended and only their final requests remain.
     fn finish_native(&mut self) {}
 
-    /// Returns `true` if the native client has no requests left.
+    /// Returns `true` if the native clients have no requests left.
     fn is_native_finished(&self) -> bool {
         true
     }
@@ -193,6 +207,11 @@ pub trait Pattern: Send + Sync + 'static {
 
     /// Returns a client that sends pattern-specific requests, if the pattern has such a client.
     fn native() -> Option<Box<dyn NativeClient<Self::Node>>> {
+        None
+    }
+
+    /// Returns a native client for the features that the first one does not use, so that the features interleave.
+    fn companion() -> Option<Box<dyn NativeClient<Self::Node>>> {
         None
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use cluster::Digest;
 
 use super::{Violation, violated};
-use crate::{LogIndex, Raft, StateMachine};
+use crate::{LogIndex, Raft, Service, StateMachine};
 
 /// A node that boots from its own records has the same state as before, except for volatile state.
 pub const RECOVERY: &str = "recovery from the disk";
@@ -62,6 +62,18 @@ pub fn recovers<S: StateMachine>(
         return violated(RECOVERY, what);
     }
     Ok(())
+}
+
+/// Like [`recovers`], for a service whose state machine is in memory.
+///
+/// # Errors
+/// Returns the first difference found.
+pub fn service_recovers<S: StateMachine>(
+    node: &Service<S>,
+    recovered: Service<S>,
+    same: impl FnOnce(&S, &S) -> bool,
+) -> Result<(), Violation> {
+    recovers(node.raft(), recovered.into_raft(), same)
 }
 
 fn expect<S: StateMachine, T: PartialEq + Debug>(

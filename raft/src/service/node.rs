@@ -43,6 +43,10 @@ impl<S: StateMachine> Service<S> {
         &self.core
     }
 
+    pub(crate) fn into_raft(self) -> Raft<S> {
+        self.core
+    }
+
     fn on_request(&mut self, now: Now, id: RequestId, request: Request<S>) -> Result<(), Error> {
         let is_durable = self.driver.is_some();
         let (level, query) = match request {

@@ -179,6 +179,12 @@ impl<N: Node> Queue<N> {
         self.heap.peek().map(|Reverse(key)| key.at())
     }
 
+    /// Returns the next event, if it is due by `until`.
+    pub(super) fn peek(&self, until: Timestamp) -> Option<&Event<N>> {
+        let Reverse(key) = self.heap.peek().filter(|Reverse(key)| key.at() <= until)?;
+        self.slots[key.slot()].as_ref()
+    }
+
     /// Returns all queued events with their due times, in arbitrary order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (Timestamp, &Event<N>)> {
         let event = |key: &Key| self.slots[key.slot()].as_ref().map(|it| (key.at(), it));

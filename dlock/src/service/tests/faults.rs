@@ -122,16 +122,10 @@ fn repair(world: &mut World, nodes: &[NodeId]) {
 
 /// Checks that each node would restart with its current state.
 fn check_recovery(world: &World, nodes: &[NodeId]) {
-    let is_same = |a: &ServiceState, b: &ServiceState| {
-        let ServiceState { table, is_enabled, records, sessions, proxies } = a;
-        table.is_same(&b.table)
-            && (is_enabled, records, sessions, proxies)
-                == (&b.is_enabled, &b.records, &b.sessions, &b.proxies)
-    };
     for (node, recovered) in
         nodes.iter().filter_map(|&id| world.sim.node(id).zip(world.sim.recovered(id)))
     {
-        raft::invariants::recovers(&node.core.raft, recovered.unwrap().core.raft, is_same).unwrap();
+        crate::invariants::service_recovers(node, recovered.unwrap()).unwrap();
     }
 }
 

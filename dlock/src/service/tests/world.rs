@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use cluster::sim::{Options, Sim, Stepped};
 use cluster::{Cluster, Completion, Extended, Fault, Members, NodeId, RequestId, Timestamp};
-use raft::{LogIndex, Part, Snapshot};
 
+use crate::invariants::ServiceMonitor;
 use crate::service::protocol::{
     Lookup, RecordReply, RecordRequest, RecordWrite, ServiceRequest, ServiceResponse, Update,
 };
-use crate::service::state::{ServiceSnapshot, ServiceState};
+use crate::service::state::ServiceState;
 use crate::{AttemptId, Config, Request, Response, ServiceNode};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
@@ -18,9 +18,7 @@ pub(super) const CLIENT: u64 = 7;
 
 pub(super) struct World {
     pub(super) sim: Sim<ServiceNode>,
-    /// The snapshot at each index that a node has applied.
-    states: BTreeMap<LogIndex, Part>,
-    checked: BTreeMap<NodeId, LogIndex>,
+    monitor: ServiceMonitor,
     pub(super) responses: BTreeMap<RequestId, ServiceResponse>,
 }
 
@@ -31,8 +29,8 @@ pub(super) fn simulate<N: cluster::Node<Config = Config>>(seed: u64) -> Sim<N> {
 
 impl World {
     pub(super) fn new(seed: u64) -> Self {
-        let (states, checked, responses) = Default::default();
-        let mut world = Self { sim: simulate(seed), states, checked, responses };
+        let (monitor, responses) = Default::default();
+        let mut world = Self { sim: simulate(seed), monitor, responses };
         world.run_for(SECOND);
         world
     }
@@ -46,18 +44,7 @@ impl World {
     pub(super) fn poll(&mut self, until: Timestamp) -> Option<Completion<ServiceResponse>> {
         self.sim.poll_observed(until, &mut |sim: &Sim<ServiceNode>, step| {
             let Stepped::Node(id) = step else { return };
-            let Some(raft) = sim.node(id).map(|node| &node.core.raft) else { return };
-            let (index, state) = (raft.applied_index(), raft.machine());
-            if self.checked.insert(id, index) == Some(index) {
-                return;
-            }
-            state.table.check().unwrap();
-            for (name, _) in state.table.locks() {
-                let is_proxy = state.proxies.other_owner(&state.table, name).is_none();
-                assert_eq!(is_proxy, state.held_until(name).is_some(), "{name} in {state:?}");
-            }
-            let snapshot = ServiceSnapshot::take(state).read(usize::MAX);
-            assert_eq!(*self.states.entry(index).or_insert_with(|| snapshot.clone()), snapshot);
+            sim.node(id).into_iter().for_each(|node| self.monitor.observe_node(id, node).unwrap());
         })
     }
 

@@ -1,23 +1,55 @@
 //! `bully`, in guarded and textbook mode.
 
+pub(crate) mod candidates;
+
+use std::marker::PhantomData;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ::bully::invariants::{self, Monitor};
-use ::bully::{Answer as BullyAnswer, Bully, Config, Error, Mode, Request, Response};
-use cluster::Node as _;
+use ::bully::{
+    Answer as BullyAnswer, Bully, Config, Error, Mode, Reconfigurable, ReconfigurableConfig,
+    Request, Response,
+};
+use cluster::{InvalidConfig, Members, Node};
 
 use crate::checkers::guarantee::{Guarantee, Violation};
-use crate::implementation::{Implementation, NODE_WORLDS, Workload, majority, start_with};
-use crate::native::{NativeClient, bully::ElectionClient};
+use crate::implementation::{Implementation, NODE_WORLDS, Workload, World, majority, start_with};
+use crate::native::NativeClient;
+use crate::native::bully::{ElectionClient, voters::VoterClient};
 use crate::operations::{Answer, Op, Outcome, Refusal};
 use crate::settings::{self, Draws};
 use crate::sometimes::{CoverageMonitor, Marks, bully as sometimes};
 use crate::system::{Kept, Pattern, Seen};
 use crate::view::NodeView;
 
+pub use candidates::candidates;
+
 /// Returns `bully` in its default guarded mode, with majorities, epochs and leases.
+///
+/// The nodes are [`Reconfigurable`], as in the program. That type delays every message until the disk is synced, so odd
+/// seeds in the simulator run the library's plain node instead.
 pub fn guarded() -> Implementation {
-    with(Config::default()).among_processes::<Elections>(Config::default())
+    let plain = with(Config::default());
+    let start_plain = Arc::clone(&plain.start);
+    Implementation {
+        start: Arc::new(move |setting| match setting.world {
+            World::Sim if !setting.sim.seed.is_multiple_of(2) => start_plain(setting),
+            _ => start_with::<Elections<Reconfigurable>>(founding(
+                Config::default(),
+                setting.nodes,
+            )?)(setting),
+        }),
+        ..plain
+    }
+    .among_processes_each::<Elections<Reconfigurable>>(|nodes| {
+        founding(Config::default(), nodes).expect("the cluster has started")
+    })
+}
+
+/// Returns the configuration of a cluster in which all `nodes` vote.
+fn founding(config: Config, nodes: usize) -> Result<ReconfigurableConfig, InvalidConfig> {
+    Ok(ReconfigurableConfig::new(config, Members::first(nodes)?))
 }
 
 /// Returns guarded `bully` with the given configuration.
@@ -64,28 +96,83 @@ pub fn textbook_with(config: Config) -> Implementation {
     }
 }
 
-/// Adapts the requests, replies and invariants of `bully` to the suite.
-struct Elections;
+/// A node that serves the requests of a [`Bully`].
+pub(crate) trait Electing: Node<Request: From<Request>, Config: Sync> + Send {
+    fn core(&self) -> &Bully;
+    fn request(request: &Self::Request) -> Option<&Request>;
+    fn response(response: Self::Response) -> Option<Response>;
+    fn vary(draws: Draws<Self::Config>) -> Draws<Self::Config>;
+    fn companion() -> Option<Box<dyn NativeClient<Self>>>;
+}
 
-impl Pattern for Elections {
-    type Node = Bully;
+impl Electing for Bully {
+    fn core(&self) -> &Bully {
+        self
+    }
+
+    fn request(request: &Request) -> Option<&Request> {
+        Some(request)
+    }
+
+    fn response(response: Response) -> Option<Response> {
+        Some(response)
+    }
+
+    fn vary(draws: Draws<Config>) -> Draws<Config> {
+        settings::bully::vary(draws)
+    }
+
+    fn companion() -> Option<Box<dyn NativeClient<Self>>> {
+        None
+    }
+}
+
+impl Electing for Reconfigurable {
+    fn core(&self) -> &Bully {
+        self.core()
+    }
+
+    fn request(request: &Self::Request) -> Option<&Request> {
+        request.as_released().ok()
+    }
+
+    fn response(response: Self::Response) -> Option<Response> {
+        response.into_released().ok()
+    }
+
+    fn vary(draws: Draws<ReconfigurableConfig>) -> Draws<ReconfigurableConfig> {
+        let nodes = draws.nodes();
+        let varied = settings::bully::vary(draws.map(|config| config.election().clone()));
+        varied.map(|config| founding(config, nodes).expect("the cluster has started"))
+    }
+
+    fn companion() -> Option<Box<dyn NativeClient<Self>>> {
+        Some(Box::new(VoterClient::default()))
+    }
+}
+
+/// Adapts the requests, replies and invariants of `bully` to the suite.
+struct Elections<N = Bully>(PhantomData<fn() -> N>);
+
+impl<N: Electing> Pattern for Elections<N> {
+    type Node = N;
     type Monitor = CoverageMonitor<Monitor, sometimes::Last>;
 
     const SOMETIMES: &'static [&'static str] = sometimes::CATALOGUE;
 
-    fn request(op: Op) -> Request {
+    fn request(op: Op) -> N::Request {
         match op {
-            Op::Lead => Request::Lead,
+            Op::Lead => Request::Lead.into(),
             _ => unreachable!("an election workload asks for leaders"),
         }
     }
 
-    fn farewell() -> Option<Request> {
-        Some(Request::Resign)
+    fn farewell() -> Option<N::Request> {
+        Some(Request::Resign.into())
     }
 
-    fn answer(response: Response) -> Answer {
-        match response {
+    fn answer(response: N::Response) -> Answer {
+        match N::response(response).expect("only native clients send other requests") {
             Ok(BullyAnswer::Leading { epoch, valid_for: Duration::ZERO }) => {
                 Ok(Outcome::Leading(epoch))
             }
@@ -96,7 +183,7 @@ impl Pattern for Elections {
     }
 
     fn kept((_, node, now): Seen<'_, Self::Node>) -> Vec<Kept> {
-        let lease = node.lease_left(now).map(|left| {
+        let lease = node.core().lease_left(now).map(|left| {
             let left = left.as_millis();
             Kept::new(format!("lease {left} ms"), format!("may lead for {left} ms more"))
         });
@@ -104,25 +191,30 @@ impl Pattern for Elections {
     }
 
     fn view((_, node, now): Seen<'_, Self::Node>) -> NodeView {
+        let node = node.core();
         let deadline = node.deadline().filter(|_| node.elected_epoch().is_none());
         let election_in = deadline.map(|at| at.since(now.monotonic));
         NodeView { log: None, election_in, lease_left: node.lease_left(now) }
     }
 
-    fn vary(draws: Draws<Config>) -> Draws<Config> {
-        settings::bully::vary(draws)
+    fn vary(draws: Draws<N::Config>) -> Draws<N::Config> {
+        N::vary(draws)
     }
 
     fn native() -> Option<Box<dyn NativeClient<Self::Node>>> {
         Some(Box::new(ElectionClient::default()))
     }
 
-    fn asked(request: &Request) -> Option<usize> {
-        Some(sometimes::asked(request))
+    fn companion() -> Option<Box<dyn NativeClient<N>>> {
+        N::companion()
+    }
+
+    fn asked(request: &N::Request) -> Option<usize> {
+        N::request(request).map(sometimes::asked)
     }
 
     fn recovers(node: &Self::Node, recovered: Self::Node) -> Result<(), Violation> {
-        invariants::recovers(node, &recovered)
+        invariants::recovers(node.core(), recovered.core())
             .map_err(|broken| Violation::new(Guarantee::ElectionSafety, broken.what))
     }
 
@@ -139,11 +231,11 @@ impl Pattern for Elections {
         stepped: Seen<'_, Self::Node>,
         all: &mut dyn Iterator<Item = Seen<'_, Self::Node>>,
     ) -> Result<(), Violation> {
-        let (id, ..) = stepped;
+        let (id, node, now) = stepped;
         let (last, marks) = coverage.of(id);
-        sometimes::notice(last, stepped, marks);
-        coverage.monitor.observe(all).map_err(|broken| {
-            super::violation(broken.guarantee, broken.what, Guarantee::ElectionSafety)
-        })
+        sometimes::notice(last, (id, node.core(), now), marks);
+        coverage.monitor.observe(all.map(|(id, node, now)| (id, node.core(), now))).map_err(
+            |broken| super::violation(broken.guarantee, broken.what, Guarantee::ElectionSafety),
+        )
     }
 }

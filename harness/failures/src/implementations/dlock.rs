@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use ::dlock::invariants::{self, Monitor};
+use ::dlock::invariants::{self, ServiceMonitor};
 use ::dlock::{
-    AttemptId, Config, Error, FencingToken, LockInfo, LockNode, Owner, Reply, Request, Resource,
-    Response,
+    AttemptId, Config, Error, FencingToken, LockInfo, Owner, Reply, Request, Resource, ServiceNode,
 };
+use cluster::Node;
 
 use crate::checkers::guarantee::{Guarantee, Violation};
 use crate::implementation::{Implementation, NODE_WORLDS, Workload, majority, start_with};
-use crate::native::{NativeClient, dlock::LockClient};
+use crate::native::NativeClient;
+use crate::native::dlock::{LockClient, records::RecordClient};
 use crate::operations::{Answer, Membership, Op, Outcome, Refusal};
 use crate::settings::{self, Draws};
 use crate::sometimes::{CoverageMonitor, Marks, dlock as sometimes};
@@ -76,13 +77,13 @@ fn owner(owner: u32) -> Owner {
 }
 
 impl Pattern for Locks {
-    type Node = LockNode;
-    type Monitor = CoverageMonitor<Monitor, sometimes::Last>;
+    type Node = ServiceNode;
+    type Monitor = CoverageMonitor<ServiceMonitor, sometimes::Last>;
 
     const SOMETIMES: &'static [&'static str] = sometimes::CATALOGUE;
 
-    fn request(op: Op) -> Request {
-        match op {
+    fn request(op: Op) -> <ServiceNode as Node>::Request {
+        let request = match op {
             Op::Acquire { lock, owner: who, attempt, ttl, wait } => {
                 let (resource, owner) = (resource(lock), owner(who));
                 let (attempt, ttl) = (AttemptId::new(attempt), Some(ttl));
@@ -107,15 +108,16 @@ impl Pattern for Locks {
             Op::Inspect { lock } => Request::Info { resource: resource(lock) },
             Op::Change(Membership::Renewed(node)) => Request::Readmit { node },
             _ => unreachable!("a lock workload asks for locks"),
-        }
+        };
+        request.into()
     }
 
-    fn farewell() -> Option<Request> {
-        Some(Request::HandOver)
+    fn farewell() -> Option<<ServiceNode as Node>::Request> {
+        Some(Request::HandOver.into())
     }
 
-    fn answer(response: Response) -> Answer {
-        match response {
+    fn answer(response: <ServiceNode as Node>::Response) -> Answer {
+        match response.into_released().expect("only native clients send other requests") {
             Ok(Reply::Acquired(grant)) => Ok(Outcome::Acquired {
                 token: grant.token.get(),
                 arrival: grant.arrival.get(),
@@ -171,12 +173,20 @@ impl Pattern for Locks {
         Some(Box::new(LockClient::default()))
     }
 
-    fn asked(request: &Request) -> Option<usize> {
-        Some(sometimes::asked(request))
+    fn companion() -> Option<Box<dyn NativeClient<Self::Node>>> {
+        Some(Box::new(RecordClient::default()))
+    }
+
+    fn asked(request: &<ServiceNode as Node>::Request) -> Option<usize> {
+        request.as_released().ok().map(sometimes::asked)
+    }
+
+    fn notice_gauges(gauges: &[(&'static str, u64)], marks: &mut Marks) {
+        sometimes::notice_gauges(gauges, marks);
     }
 
     fn recovers(node: &Self::Node, recovered: Self::Node) -> Result<(), Violation> {
-        invariants::recovers(node, recovered)
+        invariants::service_recovers(node, recovered)
             .map_err(|broken| Violation::new(Guarantee::StateMachineSafety, broken.what))
     }
 

@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use ::raft::invariants::{self, Monitor};
 use ::raft::{
-    Change, Config, Entry, Error, Image, LogIndex, Raft, ReadLevel, Reply, Request, Response,
-    Sequence, SessionId, StateMachine, Submission,
+    Change, Config, Entry, Error, Image, LogIndex, Raft, ReadLevel, Reply, Request, Sequence,
+    Service, SessionId, StateMachine, Submission,
 };
-use cluster::{Digest, NodeId};
+use cluster::{Digest, Node, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::checkers::guarantee::{Guarantee, Violation};
 use crate::implementation::{Implementation, NODE_WORLDS, Workload, majority, start_with};
-use crate::native::{NativeClient, raft::LogClient};
+use crate::native::{NativeClient, raft::LogClient, watch::WatchClient};
 use crate::operations::{Answer, Membership, Op, Outcome, ReadPath, Refusal, Ticket};
 use crate::settings::{self, Draws};
 use crate::sometimes::{CoverageMonitor, Marks, raft as sometimes};
@@ -106,6 +106,21 @@ pub struct Registers {
     log: Vec<u64>,
 }
 
+impl Registers {
+    /// Returns the digests of all applied writes.
+    pub(crate) fn log(&self) -> &[u64] {
+        &self.log
+    }
+}
+
+/// [`Registers`], in memory or in a durable machine.
+pub(crate) trait RegisterMachine:
+    StateMachine<Command = Command, Query = Query, Answer = Told>
+{
+}
+
+impl<S: StateMachine<Command = Command, Query = Query, Answer = Told>> RegisterMachine for S {}
+
 /// A query on the registers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum Query {
@@ -169,7 +184,7 @@ fn shown(node: &Raft<Registers>, entry: &Entry<Command>) -> Kept {
     Kept { firm, ..Kept::new(term.to_string(), note) }
 }
 
-fn request<S: StateMachine<Command = Command, Query = Query>>(op: Op) -> Request<S> {
+fn request<S: RegisterMachine>(op: Op) -> Request<S> {
     match op {
         Op::Read { key, path } => {
             let level = match path {
@@ -200,8 +215,8 @@ fn request<S: StateMachine<Command = Command, Query = Query>>(op: Op) -> Request
     }
 }
 
-fn answer<S: StateMachine<Answer = Told>>(response: Response<S>) -> Answer {
-    match response {
+fn answer<S: RegisterMachine>(response: <Service<S> as Node>::Response) -> Answer {
+    match response.into_released().expect("only native clients send other requests") {
         Ok(Reply::Written { .. }) => Ok(Outcome::Written),
         Ok(Reply::Answer(Told::Value(value))) => Ok(Outcome::Value(value)),
         Ok(Reply::Answer(Told::Log(log))) => Ok(Outcome::Log(log)),
@@ -221,24 +236,25 @@ fn answer<S: StateMachine<Answer = Told>>(response: Response<S>) -> Answer {
 struct Registry;
 
 impl Pattern for Registry {
-    type Node = Raft<Registers>;
+    type Node = Service<Registers>;
     type Monitor = CoverageMonitor<Monitor<Registers>, sometimes::Last>;
 
     const SOMETIMES: &'static [&'static str] = sometimes::CATALOGUE;
 
-    fn request(op: Op) -> Request<Registers> {
-        request(op)
+    fn request(op: Op) -> <Self::Node as Node>::Request {
+        request(op).into()
     }
 
-    fn farewell() -> Option<Request<Registers>> {
-        Some(Request::Transfer { to: None })
+    fn farewell() -> Option<<Self::Node as Node>::Request> {
+        Some(Request::Transfer { to: None }.into())
     }
 
-    fn answer(response: Response<Registers>) -> Answer {
+    fn answer(response: <Self::Node as Node>::Response) -> Answer {
         answer(response)
     }
 
     fn kept((_, node, now): Seen<'_, Self::Node>) -> Vec<Kept> {
+        let node = node.raft();
         let last = node.last_index().get();
         let entries = (1..=last).rev().map_while(|index| node.entry(LogIndex::new(index)));
         let mut kept: Vec<Kept> =
@@ -251,7 +267,7 @@ impl Pattern for Registry {
     }
 
     fn view((_, node, now): Seen<'_, Self::Node>) -> NodeView {
-        NodeView::of_raft(node, now)
+        NodeView::of_raft(node.raft(), now)
     }
 
     fn vary(draws: Draws<Config<Registers>>) -> Draws<Config<Registers>> {
@@ -262,12 +278,16 @@ impl Pattern for Registry {
         Some(Box::new(LogClient::default()))
     }
 
-    fn asked(request: &Request<Registers>) -> Option<usize> {
-        Some(sometimes::asked(request))
+    fn companion() -> Option<Box<dyn NativeClient<Self::Node>>> {
+        Some(Box::new(WatchClient::default()))
+    }
+
+    fn asked(request: &<Self::Node as Node>::Request) -> Option<usize> {
+        request.as_released().ok().map(sometimes::asked)
     }
 
     fn recovers(node: &Self::Node, recovered: Self::Node) -> Result<(), Violation> {
-        invariants::recovers(node, recovered, |lives, comes_up| lives == comes_up)
+        invariants::service_recovers(node, recovered, |lives, comes_up| lives == comes_up)
             .map_err(|broken| Violation::new(Guarantee::StateMachineSafety, broken.what))
     }
 
@@ -284,14 +304,18 @@ impl Pattern for Registry {
         stepped: Seen<'_, Self::Node>,
         all: &mut dyn Iterator<Item = Seen<'_, Self::Node>>,
     ) -> Result<(), Violation> {
-        let (id, node, _) = stepped;
+        let stepped @ (id, node, _) = core(stepped);
         let (last, marks) = coverage.of(id);
         sometimes::notice(last, stepped, marks);
         coverage.monitor.observe_node(id, node).map_err(|broken| {
             super::violation(broken.guarantee, broken.what, Guarantee::StateMachineSafety)
         })?;
-        check_leases(stepped, all)
+        check_leases(stepped, all.map(core))
     }
+}
+
+fn core<S: StateMachine>((id, node, now): Seen<'_, Service<S>>) -> Seen<'_, Raft<S>> {
+    (id, node.raft(), now)
 }
 
 /// Checks that no other node holds a read lease if the given node does.

@@ -1,13 +1,17 @@
 //! A native `bully` client that requests leadership leases and makes leaders resign.
 
+pub(crate) mod candidates;
+pub(crate) mod voters;
+
 use std::collections::BTreeMap;
 
-use ::bully::{Answer, Bully, Request, Response};
+use ::bully::{Answer, Request};
 use cluster::sim::Sim;
 use cluster::{Cluster, Epoch, NodeId, Rng, Timestamp};
 
 use super::{Ended, NativeClient, Question, broken};
 use crate::checkers::guarantee::{Guarantee, Violation};
+use crate::implementations::bully::Electing;
 
 /// Sends every kind of request to random nodes.
 #[derive(Default)]
@@ -44,8 +48,8 @@ impl ElectionClient {
     }
 }
 
-impl NativeClient<Bully> for ElectionClient {
-    fn next(&mut self, _sim: &Sim<Bully>, rng: &mut Rng) -> Option<Question<Request>> {
+impl<N: Electing> NativeClient<N> for ElectionClient {
+    fn next(&mut self, _sim: &Sim<N>, rng: &mut Rng) -> Option<Question<N::Request>> {
         if self.finishing {
             return None;
         }
@@ -56,11 +60,14 @@ impl NativeClient<Bully> for ElectionClient {
             _ => Request::Resign,
         };
         let insists = rng.chance(500_000);
-        Some(Question { insists, ..Question::new(self.number, request) })
+        Some(Question { insists, ..Question::new(self.number, request.into()) })
     }
 
-    fn heard(&mut self, sim: &Sim<Bully>, end: Ended<Response>) -> Result<(), Violation> {
-        let Ended { node, asked, response: Some(Ok(answer)), .. } = end else { return Ok(()) };
+    fn heard(&mut self, sim: &Sim<N>, end: Ended<N::Response>) -> Result<(), Violation> {
+        let Ended { node, asked, response: Some(Ok(answer)), .. } = end.and_then(N::response)
+        else {
+            return Ok(());
+        };
         let now = sim.now();
         match answer {
             Answer::Leading { epoch, valid_for } => {

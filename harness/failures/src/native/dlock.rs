@@ -1,19 +1,22 @@
 //! A native `dlock` client that uses reentrant holds, shorter renewals, long waits and cancellations.
 
+pub(crate) mod records;
 mod validity;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ::dlock::{
-    AttemptId, Error, FencingToken, Grant, LockInfo, LockNode, LogTime, Owner, Reply, Request,
-    Resource, Response,
+    AttemptId, Error, FencingToken, Grant, LockInfo, LogTime, Owner, Reply, Request, Resource,
+    Response, ServiceNode,
 };
-use cluster::sim::Sim;
-use cluster::{Cluster, NodeId, Rng, Timestamp};
+use cluster::{Cluster, Extended, Node, NodeId, Rng, Timestamp};
 
 use super::{Ended, NativeClient, Question, broken};
 use crate::checkers::guarantee::{Guarantee, Violation};
+
+type Sim = cluster::sim::Sim<ServiceNode>;
+type AnyResponse = <ServiceNode as Node>::Response;
 
 /// The number of owners that contend for the lock.
 const OWNERS: usize = 3;
@@ -318,7 +321,7 @@ impl LockClient {
     }
 
     /// Occasionally returns an operator request: a leadership handover, a removal or a readmission.
-    fn operates(&mut self, sim: &Sim<LockNode>, rng: &mut Rng) -> Option<Request> {
+    fn operates(&mut self, sim: &Sim, rng: &mut Rng) -> Option<Request> {
         if let Some(node) = self.removed {
             let comes_back = self.finishing || rng.chance(20_000);
             return comes_back.then_some(Request::Readmit { node });
@@ -388,8 +391,12 @@ impl LockClient {
     }
 }
 
-impl NativeClient<LockNode> for LockClient {
-    fn next(&mut self, sim: &Sim<LockNode>, rng: &mut Rng) -> Option<Question<Request>> {
+impl NativeClient<ServiceNode> for LockClient {
+    fn next(
+        &mut self,
+        sim: &Sim,
+        rng: &mut Rng,
+    ) -> Option<Question<<ServiceNode as Node>::Request>> {
         self.number += 1;
         let number = self.number;
         let operates =
@@ -398,7 +405,7 @@ impl NativeClient<LockNode> for LockClient {
             let readmits = matches!(request, Request::Readmit { .. });
             let doing = if readmits { Doing::Readmit } else { Doing::Operate };
             self.asked.insert(number, (0, doing));
-            return Some(Question::new(number, request));
+            return Some(Question::new(number, request.into()));
         }
         if self.finishing {
             return None;
@@ -408,10 +415,11 @@ impl NativeClient<LockNode> for LockClient {
         let nags = matches!(request, Request::Acquire { .. });
         self.asked.insert(number, (place, doing));
         self.asked_at.insert(number, validity::log_time(sim));
-        Some(Question { nags, ..Question::new(number, request) })
+        Some(Question { nags, ..Question::new(number, request.into()) })
     }
 
-    fn heard(&mut self, sim: &Sim<LockNode>, end: Ended<Response>) -> Result<(), Violation> {
+    fn heard(&mut self, sim: &Sim, end: Ended<AnyResponse>) -> Result<(), Violation> {
+        let end = end.and_then(|response| response.into_released().ok());
         if let Some(asked_at) = self.asked_at.remove(&end.number) {
             validity::judge(sim, &end, asked_at)?;
         }
@@ -499,14 +507,14 @@ impl NativeClient<LockNode> for LockClient {
         }
     }
 
-    fn may_ask_again(&self, response: &Response) -> bool {
+    fn may_ask_again(&self, response: &AnyResponse) -> bool {
         matches!(
             response,
-            Err(Error::Unknown
+            Extended::Released(Err(Error::Unknown
                 | Error::Overloaded
                 | Error::NotHandedOver
                 | Error::NotReadmitted
-                | Error::NotRemoved)
+                | Error::NotRemoved))
         )
     }
 

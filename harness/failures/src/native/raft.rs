@@ -2,16 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ::raft::{Change, Error, LogIndex, Raft, ReadLevel, Reply, Sequence, SessionId, Submission};
-use cluster::{Cluster, Digest, NodeId, Rng};
+use ::raft::{
+    Change, Error, LogIndex, ReadLevel, Reply, Request, Sequence, Service, SessionId, Submission,
+};
+use cluster::{Cluster, Digest, Extended, Node, NodeId, Rng};
 
 use super::{Ended, NativeClient, Question, broken};
 use crate::checkers::guarantee::{Guarantee, Violation};
-use crate::implementations::raft::{Command, Query, Registers, Told};
+use crate::implementations::raft::{Command, Query, RegisterMachine, Told};
 
-type Request = ::raft::Request<Registers>;
-type Response = ::raft::Response<Registers>;
-type Sim = cluster::sim::Sim<Raft<Registers>>;
+type Sim<S> = cluster::sim::Sim<Service<S>>;
+type Response<S> = <Service<S> as Node>::Response;
 
 /// The register that only this client uses.
 const KEY: u32 = 1_000;
@@ -90,7 +91,7 @@ impl LogClient {
     }
 
     /// Returns a command in the current session, or a request to open a session if there is none.
-    fn submit(&mut self) -> Option<(Asked, Request)> {
+    fn submit<S: RegisterMachine>(&mut self) -> Option<(Asked, Request<S>)> {
         let Some(session) = self.session else {
             let opens = self.asked.values().any(|asked| matches!(asked, Asked::Open));
             return (!opens).then_some((Asked::Open, Request::Open));
@@ -110,14 +111,14 @@ impl LogClient {
     }
 
     /// Returns a request to close the session, if no write is pending.
-    fn close(&mut self) -> Option<(Asked, Request)> {
+    fn close<S: RegisterMachine>(&mut self) -> Option<(Asked, Request<S>)> {
         let is_idle = !self.asked.values().any(|asked| matches!(asked, Asked::Write { .. }));
         let session = self.session.take_if(|_| is_idle)?;
         Some((Asked::Close(session), Request::Close(session)))
     }
 
     /// Returns a command in a closed session.
-    fn submit_late(&mut self) -> Option<(Asked, Request)> {
+    fn submit_late<S: RegisterMachine>(&mut self) -> Option<(Asked, Request<S>)> {
         let session = self.ended.take()?;
         let sequence = Sequence::new(self.number);
         let (value, command) = self.command();
@@ -125,7 +126,7 @@ impl LogClient {
         Some((Asked::Late { value }, Request::Submit(submission)))
     }
 
-    fn read(&self, rng: &mut Rng) -> (Asked, Request) {
+    fn read<S: RegisterMachine>(&self, rng: &mut Rng) -> (Asked, Request<S>) {
         let query = Query::Value(KEY);
         let least = self.written.values().max().copied().unwrap_or_default();
         let levels = [ReadLevel::Index, ReadLevel::Lease, ReadLevel::Follower];
@@ -141,7 +142,7 @@ impl LogClient {
     }
 
     /// Chooses a random set of voters, which may add and remove several nodes at once.
-    fn change(&mut self, sim: &Sim, rng: &mut Rng) -> (Asked, Request) {
+    fn change<S: RegisterMachine>(&mut self, sim: &Sim<S>, rng: &mut Rng) -> (Asked, Request<S>) {
         let mut voters = sim.members().to_vec();
         rng.shuffle(&mut voters);
         voters.truncate(1 + rng.index(voters.len()));
@@ -150,10 +151,15 @@ impl LogClient {
     }
 
     /// Chooses a random request. Used while faults are being injected.
-    fn random_request(&mut self, sim: &Sim, rng: &mut Rng) -> Option<(Asked, Request)> {
+    fn random_request<S: RegisterMachine>(
+        &mut self,
+        sim: &Sim<S>,
+        rng: &mut Rng,
+    ) -> Option<(Asked, Request<S>)> {
         let mut nodes = sim.members().iter().filter_map(|&node| sim.node(node));
         // A removed witness can rejoin only as a witness, so clusters with witnesses are left unchanged.
-        let may_change = nodes.next().is_some_and(|it| it.configuration().witnesses().is_empty());
+        let may_change =
+            nodes.next().is_some_and(|it| it.raft().configuration().witnesses().is_empty());
         Some(match rng.below(200) {
             0..90 => self.submit()?,
             90..120 => {
@@ -253,13 +259,17 @@ impl LogClient {
     }
 }
 
-fn change_to(voters: &[NodeId]) -> (Asked, Request) {
+fn change_to<S: RegisterMachine>(voters: &[NodeId]) -> (Asked, Request<S>) {
     let voters: BTreeSet<NodeId> = voters.iter().copied().collect();
     (Asked::Change { voters: voters.clone() }, Request::Change(Change::Voters(voters)))
 }
 
-impl NativeClient<Raft<Registers>> for LogClient {
-    fn next(&mut self, sim: &Sim, rng: &mut Rng) -> Option<Question<Request>> {
+impl<S: RegisterMachine> NativeClient<Service<S>> for LogClient {
+    fn next(
+        &mut self,
+        sim: &Sim<S>,
+        rng: &mut Rng,
+    ) -> Option<Question<<Service<S> as Node>::Request>> {
         if self.asked.len() >= OPEN_MAX || self.phase != Phase::Faults && !self.asked.is_empty() {
             return None;
         }
@@ -275,12 +285,12 @@ impl NativeClient<Raft<Registers>> for LogClient {
             question = Question { insists: rng.chance(500_000), ..question.once() };
         }
         self.asked.insert(self.number, asked);
-        Some(question)
+        Some(question.widen())
     }
 
-    fn heard(&mut self, _sim: &Sim, end: Ended<Response>) -> Result<(), Violation> {
+    fn heard(&mut self, _sim: &Sim<S>, end: Ended<Response<S>>) -> Result<(), Violation> {
         let Some(asked) = self.asked.remove(&end.number) else { return Ok(()) };
-        let reply = match end.response {
+        let reply = match end.response.and_then(|it| it.into_released().ok()) {
             None => return Ok(()),
             Some(Err(error)) => {
                 self.refused(&asked, end.copies, error);
@@ -352,8 +362,11 @@ impl NativeClient<Raft<Registers>> for LogClient {
         }
     }
 
-    fn may_ask_again(&self, response: &Response) -> bool {
-        matches!(response, Err(Error::Deposed | Error::ChangeInProgress | Error::NotCaughtUp))
+    fn may_ask_again(&self, response: &Response<S>) -> bool {
+        matches!(
+            response,
+            Extended::Released(Err(Error::Deposed | Error::ChangeInProgress | Error::NotCaughtUp))
+        )
     }
 
     fn finish(&mut self) {

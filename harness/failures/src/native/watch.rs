@@ -1,4 +1,5 @@
-//! A native `raft` client that follows the applied commands on changing nodes, and compares them with the state.
+//! A native `raft` client that follows the applied commands on changing nodes, and compares them with the state
+//! and with backups.
 
 use std::collections::BTreeMap;
 
@@ -6,19 +7,20 @@ use ::raft::service::{ServiceReply, ServiceRequest};
 use ::raft::{LogIndex, Service};
 use cluster::{Digest, Extended, Node, Rng};
 
+use super::download::Download;
 use super::{Ended, NativeClient, Question, broken};
 use crate::checkers::guarantee::{Guarantee, Violation};
-use crate::implementations::raft::durable::Machine;
-use crate::implementations::raft::{Query, Told};
+use crate::implementations::raft::{Query, RegisterMachine, Registers, Told};
 
-type Sim = cluster::sim::Sim<Service<Machine>>;
-type Request = <Service<Machine> as Node>::Request;
-type Response = <Service<Machine> as Node>::Response;
+type Sim<S> = cluster::sim::Sim<Service<S>>;
+type Request<S> = <Service<S> as Node>::Request;
+type Response<S> = <Service<S> as Node>::Response;
 
 /// The maximum number of pending requests.
 const OPEN_MAX: usize = 3;
 
-/// Watches from recent and from old indexes. All watches and reads must describe the same sequence of commands.
+/// Watches from recent and from old indexes. All watches, reads and backups must describe the same sequence of
+/// commands.
 #[derive(Default)]
 pub(crate) struct WatchClient {
     number: u64,
@@ -28,6 +30,7 @@ pub(crate) struct WatchClient {
     commands: Vec<u64>,
     /// The number of commands up to each index that a reply has named.
     counts: BTreeMap<LogIndex, usize>,
+    download: Download,
     is_finished: bool,
 }
 
@@ -44,8 +47,9 @@ impl WatchClient {
         let least = self.counts.range(..=upto).next_back().map_or(0, |(_, &count)| count);
         let most = self.counts.range(upto..).next().map_or(usize::MAX, |(_, &count)| count);
         if !(least..=most).contains(&count) || known.iter().zip(commands).any(|(a, b)| a != b) {
-            let what =
-                format!("watches and reads disagree about the commands from {after} to {upto}");
+            let what = format!(
+                "watches, reads and backups disagree about the commands from {after} to {upto}"
+            );
             return broken(Guarantee::ExactlyOnce, what);
         }
         self.commands.extend(commands.iter().skip(known.len()));
@@ -54,10 +58,15 @@ impl WatchClient {
     }
 }
 
-impl NativeClient<Service<Machine>> for WatchClient {
-    fn next(&mut self, _: &Sim, rng: &mut Rng) -> Option<Question<Request>> {
+impl<S: RegisterMachine> NativeClient<Service<S>> for WatchClient {
+    fn next(&mut self, _: &Sim<S>, rng: &mut Rng) -> Option<Question<Request<S>>> {
         if self.is_finished || self.asked.len() >= OPEN_MAX {
             return None;
+        }
+        self.number += 1;
+        let committed = self.counts.keys().next_back().copied().unwrap_or_default();
+        if let Some(question) = self.download.next::<Service<S>>(self.number, committed, rng) {
+            return Some(question);
         }
         let (after, request) = if rng.chance(150_000) {
             (LogIndex::ZERO, ServiceRequest::ReadIndexed(Query::Log))
@@ -66,12 +75,16 @@ impl NativeClient<Service<Machine>> for WatchClient {
             let after = self.counts.keys().nth_back(back).copied().unwrap_or_default();
             (after, ServiceRequest::Watch(after))
         };
-        self.number += 1;
         self.asked.insert(self.number, after);
         Some(Question::new(self.number, Extended::Extension(request)))
     }
 
-    fn heard(&mut self, _: &Sim, end: Ended<Response>) -> Result<(), Violation> {
+    fn heard(&mut self, _: &Sim<S>, end: Ended<Response<S>>) -> Result<(), Violation> {
+        if self.download.awaits(end.number) {
+            let Some(backup) = self.download.heard::<Service<S>>(end)? else { return Ok(()) };
+            let registers = backup.restore(Registers::default())?;
+            return self.learn(LogIndex::ZERO, backup.index, registers.log());
+        }
         let Some(after) = self.asked.remove(&end.number) else { return Ok(()) };
         match end.response.and_then(|response| response.into_released().err()) {
             Some(ServiceReply::Answer(upto, Told::Log(log))) => self.learn(after, upto, &log),

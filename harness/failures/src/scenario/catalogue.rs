@@ -23,6 +23,7 @@ pub(super) const fn nodes(
         survivors: &[],
         core_first: false,
         restarts_shortened: false,
+        strikes_steps: false,
         asks_natively: false,
         sizes: &[],
         begins_at_once: false,
@@ -35,7 +36,7 @@ pub(super) const fn nodes(
     }
 }
 
-const fn voters(
+pub(super) const fn voters(
     name: &'static str,
     summary: &'static str,
     faults_min: u32,
@@ -322,6 +323,7 @@ pub const ALL: &[Scenario] = &[
     .beyond("a node that forgets its promises can make conflicting promises")
     .survived_by(&[
         "bully",
+        "bully-candidates",
         "raft",
         "raft-durable",
         "dlock",
@@ -459,6 +461,7 @@ pub const ALL: &[Scenario] = &[
     rare::LATE_REPLIES,
     rare::REQUEST_BATCHES,
     rare::HIGHEST_HALF_CUT,
+    rare::TIMED_FAULTS,
     nodes("client-crash", "clients crash in the middle of a call", 3, |plan| {
         for turn in 0..6 {
             plan.at(10 + 14 * turn, Move::CrashClient { holding: false });
@@ -501,6 +504,7 @@ pub const ALL: &[Scenario] = &[
     voters("membership-swarm", "voters change during a random mix of faults", 2, swarm::draw)
         .core_first()
         .drawing_settings(),
+    rare::MEMBERSHIP_TIMED,
     procedures::RENEW_LOST_MACHINE,
     locks("lock-holder-crash", "clients crash while holding a lock", |plan| {
         for percent in [20, 45, 70] {

@@ -2,7 +2,7 @@
 
 use cluster::{LinkFault, NodeId};
 
-use super::catalogue::nodes;
+use super::catalogue::{nodes, voters};
 use super::moves::{Move, Split, Targets};
 use super::{Plan, Scenario};
 
@@ -80,6 +80,38 @@ pub(super) const HIGHEST_HALF_CUT: Scenario = nodes(
 )
 .lasting()
 .simulated_for(&["bully"]);
+
+pub(super) const TIMED_FAULTS: Scenario = nodes(
+    "timed-faults",
+    "clients use all features, and faults strike just as rare kinds of message arrive",
+    1,
+    provoke,
+)
+.striking_steps()
+.asking_natively()
+.drawing_settings()
+.simulated_for(EVERY_PATTERN);
+
+pub(super) const MEMBERSHIP_TIMED: Scenario = voters(
+    "membership-timed",
+    "voters change while clients use all features, and faults strike in the middle of the changes",
+    1,
+    provoke,
+)
+.striking_steps()
+.asking_natively()
+.drawing_settings()
+.simulated_for(EVERY_PATTERN);
+
+/// Causes the rare messages of elections and catch-ups. The run adds the timed faults.
+fn provoke(plan: &mut Plan<'_>) {
+    if plan.rng.chance(500_000) {
+        let (delay_ppm, delay_max) = (100_000, plan.millis(1..=200));
+        plan.links(LinkFault { delay_ppm, delay_max, ..LinkFault::default() });
+    }
+    plan.at(15, Move::Crash(Targets::Leader));
+    plan.at(35, Move::Restart(Targets::All));
+}
 
 fn any_node(plan: &mut Plan<'_>) -> NodeId {
     NodeId::new(1 + plan.rng.index(plan.nodes) as u32)

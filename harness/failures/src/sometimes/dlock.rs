@@ -1,11 +1,11 @@
 //! Rare states of a lock service.
 
-use ::dlock::{LockNode, Request};
+use ::dlock::{Request, ServiceNode};
 use cluster::Role;
 
 use crate::system::Seen;
 
-use super::Marks;
+use super::{Marks, gauge};
 
 /// The names of the rare states.
 pub(crate) const CATALOGUE: &[&str] = &[
@@ -34,6 +34,8 @@ pub(crate) const CATALOGUE: &[&str] = &[
     "a client asks: Readmit",
     "a client asks: Remove",
     super::REFUSED_TOKEN,
+    "a node stores a record and a session",
+    "a node has a record, and has installed a snapshot",
 ];
 
 /// Returns the catalogue index for `request`. Every request type has an entry, which forces the suite to send it.
@@ -66,7 +68,7 @@ pub(crate) struct Last {
 }
 
 /// Marks the rare states that the node has reached since `last`, and updates `last`.
-pub(crate) fn notice(last: &mut Last, (_, node, _): Seen<'_, LockNode>, marks: &mut Marks) {
+pub(crate) fn notice(last: &mut Last, (_, node, _): Seen<'_, ServiceNode>, marks: &mut Marks) {
     let (table, raft) = (node.table(), node.raft());
     let now = Last {
         known: true,
@@ -97,4 +99,11 @@ pub(crate) fn notice(last: &mut Last, (_, node, _): Seen<'_, LockNode>, marks: &
     marks.set_if(8, now.held < before.held && now.waiting == 0);
     marks.set_if(9, now.token >= before.token + 3);
     marks.set_if(10, now.token >= 50);
+}
+
+/// Marks the rare states that a node's gauges indicate.
+pub(crate) fn notice_gauges(gauges: &[(&'static str, u64)], marks: &mut Marks) {
+    let has_records = gauge(gauges, "lock records") > 0;
+    marks.set_if(25, has_records && gauge(gauges, "lock sessions") > 0);
+    marks.set_if(26, has_records && gauge(gauges, "snapshots installed") > 0);
 }

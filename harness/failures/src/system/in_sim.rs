@@ -9,6 +9,7 @@ use cluster::{
     Timestamp, Unsupported,
 };
 
+use super::steps::{ProtocolStep, StepSelector};
 use super::{Kept, Pattern, Seen, SystemUnderTest, Variant};
 use crate::checkers::guarantee::{Guarantee, Violation};
 use crate::implementation::Setting;
@@ -25,7 +26,10 @@ pub struct InSim<P: Pattern> {
     pub(crate) variant: Variant<P::Node>,
     sim: Sim<P::Node>,
     watch: Watch<P>,
-    native: Option<Native<P::Node>>,
+    natives: Vec<Native<P::Node>>,
+    selector: Option<StepSelector>,
+    /// The message before which the last poll has stopped.
+    stopped_at: Option<ProtocolStep>,
     /// The arguments that `sim` was built from.
     origin: (<P::Node as Node>::Config, Members, sim::Options),
     latencies: Vec<(NodeId, NodeId, RangeInclusive<Duration>)>,
@@ -59,7 +63,16 @@ impl<P: Pattern> InSim<P> {
         let origin = (config.clone(), members.clone(), setting.sim.clone());
         let sim = Sim::new(config, members, setting.sim.clone())?;
         let variant = Variant::of::<P>();
-        Ok(Self { variant, sim, watch, native: None, origin, latencies: Vec::new() })
+        Ok(Self {
+            variant,
+            sim,
+            watch,
+            natives: Vec::new(),
+            selector: None,
+            stopped_at: None,
+            origin,
+            latencies: Vec::new(),
+        })
     }
 
     pub(crate) fn with(self, variant: Variant<P::Node>) -> Self {
@@ -75,6 +88,28 @@ impl<P: Pattern> InSim<P> {
     ) {
         self.sim.set_latency(one, other, latency.clone());
         self.latencies.push((one, other, latency));
+    }
+
+    /// Runs the simulation until `until`, a completion or a selected message.
+    fn run(&mut self, until: Timestamp) -> Option<Completion<<P::Node as Node>::Response>> {
+        let Self { sim, watch, selector, stopped_at, .. } = self;
+        let Some(selector) = selector else {
+            return sim.poll_observed(until, |sim, step| watch.check_step(sim, step));
+        };
+        loop {
+            if stopped_at.take().is_none()
+                && let Some((from, to, message)) = sim.next_message(until)
+                && selector.selects(message)
+            {
+                *stopped_at = Some(ProtocolStep { from, to });
+                return None;
+            }
+            match sim.step(until) {
+                Stepped::Idle => return None,
+                Stepped::Client => return sim.poll(Timestamp::ZERO),
+                step @ Stepped::Node(_) => watch.check_step(sim, step),
+            }
+        }
     }
 }
 
@@ -174,21 +209,20 @@ impl<P: Pattern> Cluster for InSim<P> {
 
     fn poll(&mut self, until: Timestamp) -> Option<Completion<Answer>> {
         loop {
-            let wake = self.native.as_ref().map(Native::wake).filter(|wake| *wake <= until);
-            let watch = &mut self.watch;
-            let next = wake.unwrap_or(until);
-            let completion = self.sim.poll_observed(next, |sim, step| watch.check_step(sim, step));
-            match (completion, &mut self.native) {
-                (Some(completion), Some(native)) if native.awaits(completion.request) => {
-                    let result = native.answered(&self.sim, completion);
-                    self.watch.note(&self.sim, result);
-                }
-                (Some(completion), _) => return Some(self.variant.translate(completion)),
-                (None, Some(native)) if wake.is_some() => {
+            let wake = self.natives.iter().map(Native::wake).min().filter(|wake| *wake <= until);
+            let Some(completion) = self.run(wake.unwrap_or(until)) else {
+                let wake = wake.filter(|_| self.stopped_at.is_none())?;
+                for native in self.natives.iter_mut().filter(|native| native.wake() == wake) {
                     native.act(&mut self.sim, |request| self.watch.note_asked(request));
                 }
-                (None, _) => return None,
-            }
+                continue;
+            };
+            let Some(native) = self.natives.iter_mut().find(|it| it.awaits(completion.request))
+            else {
+                return Some(self.variant.translate(completion));
+            };
+            let result = native.answered(&self.sim, completion);
+            self.watch.note(&self.sim, result);
         }
     }
 
@@ -208,8 +242,8 @@ impl<P: Pattern> Cluster for InSim<P> {
             }
             _ => {}
         }
-        if let (Fault::Wipe { .. } | Fault::Rot { .. }, Some(native)) = (fault, &mut self.native) {
-            native.note_lost_disk();
+        if let Fault::Wipe { .. } | Fault::Rot { .. } = fault {
+            self.natives.iter_mut().for_each(Native::note_lost_disk);
         }
         self.sim.inject(fault)?;
         // A restarted or resumed node may have taken a step.
@@ -286,12 +320,24 @@ impl<P: Pattern> SystemUnderTest for InSim<P> {
     }
 
     fn start_native(&mut self, seed: u64) {
-        self.native = (self.variant.native)().map(|client| Native::new(client, seed));
+        self.natives = Vec::from_iter((self.variant.native)().map(|it| Native::new(it, seed)));
+    }
+
+    fn start_companion(&mut self, seed: u64) {
+        self.natives.extend(P::companion().map(|client| Native::new(client, seed)));
+    }
+
+    fn stop_at_steps(&mut self, seed: u64) {
+        self.selector = Some(StepSelector::new(seed));
+    }
+
+    fn stopped_at(&self) -> Option<ProtocolStep> {
+        self.stopped_at
     }
 
     fn start_handovers(&mut self, seed: u64) {
         let client = P::farewell().map(|request| Box::new(HandoverClient::new(request)));
-        self.native = client.map(|client| Native::new(client, seed));
+        self.natives = Vec::from_iter(client.map(|client| Native::new(client, seed)));
     }
 
     fn draw_settings(&mut self, seed: u64) -> Result<Settings, InvalidConfig> {
@@ -308,14 +354,14 @@ impl<P: Pattern> SystemUnderTest for InSim<P> {
     }
 
     fn finish_native(&mut self) {
-        if let Some(native) = &mut self.native {
+        for native in &mut self.natives {
             let result = native.finish(&self.sim);
             self.watch.note(&self.sim, result);
         }
     }
 
     fn is_native_finished(&self) -> bool {
-        self.native.as_ref().is_none_or(Native::finished)
+        self.natives.iter().all(Native::finished)
     }
 
     fn start_trace(&mut self) {

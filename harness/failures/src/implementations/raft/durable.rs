@@ -16,7 +16,7 @@ use super::{Command, DRIFT_PPM, Query, Registers, Told};
 use crate::checkers::guarantee::{Guarantee, Violation};
 use crate::implementation::{Implementation, start_with};
 use crate::implementations::violation;
-use crate::native::{NativeClient, watch::WatchClient};
+use crate::native::{NativeClient, raft::LogClient, watch::WatchClient};
 use crate::operations::{Answer, Op};
 use crate::settings::{self, Draws};
 use crate::system::{Pattern, Seen};
@@ -25,7 +25,7 @@ use crate::view::NodeView;
 /// The name of the implementation.
 pub(crate) const DURABLE: &str = "raft-durable";
 
-pub(crate) type Machine = Durable<StoredRegisters>;
+type Machine = Durable<StoredRegisters>;
 
 /// Returns `raft` with a durable machine and a watcher.
 pub fn durable() -> Implementation {
@@ -136,7 +136,7 @@ impl Pattern for Stored {
     }
 
     fn answer(response: <Self::Node as Node>::Response) -> Answer {
-        super::answer(response.into_released().expect("only the watcher sends other requests"))
+        super::answer(response)
     }
 
     fn farewell() -> Option<<Self::Node as Node>::Request> {
@@ -149,6 +149,10 @@ impl Pattern for Stored {
 
     fn native() -> Option<Box<dyn NativeClient<Self::Node>>> {
         Some(Box::new(WatchClient::default()))
+    }
+
+    fn companion() -> Option<Box<dyn NativeClient<Self::Node>>> {
+        Some(Box::new(LogClient::default()))
     }
 
     fn view((_, node, now): Seen<'_, Self::Node>) -> NodeView {
@@ -179,9 +183,6 @@ impl Pattern for Stored {
         if let Some(problem) = node.problem().filter(|it| it.contains("diverged")) {
             return Err(Violation::new(safety, format!("{id} reports that {problem}")));
         }
-        super::check_leases(
-            (id, node.raft(), now),
-            all.map(|(id, node, now)| (id, node.raft(), now)),
-        )
+        super::check_leases((id, node.raft(), now), all.map(super::core))
     }
 }

@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
-use ::dlock::{Error, LockNode, LogTime, Reply, Response};
+use ::dlock::{Error, LogTime, Reply, Response};
 use cluster::Cluster;
-use cluster::sim::Sim;
 
-use super::{broken, resource};
+use super::{Sim, broken, resource};
 use crate::checkers::guarantee::{Guarantee, Violation};
 use crate::native::Ended;
 
 /// Returns the latest log time that any node has applied. A request sent from here on cannot get an earlier timestamp.
-pub(super) fn log_time(sim: &Sim<LockNode>) -> LogTime {
+pub(super) fn log_time(sim: &Sim) -> LogTime {
     let nodes = sim.members().iter().filter_map(|&node| sim.node(node));
     nodes.map(|node| node.table().time()).max().unwrap_or(LogTime::ZERO)
 }
@@ -19,11 +18,7 @@ pub(super) fn log_time(sim: &Sim<LockNode>) -> LogTime {
 /// Checks that a reply reports no more time than the lease had left at `asked`, when its request was first sent.
 ///
 /// The end of a lease never moves back, so the answering leader's table bounds it while the holder is the same.
-pub(super) fn judge(
-    sim: &Sim<LockNode>,
-    end: &Ended<Response>,
-    asked: LogTime,
-) -> Result<(), Violation> {
+pub(super) fn judge(sim: &Sim, end: &Ended<Response>, asked: LogTime) -> Result<(), Violation> {
     let leader = sim.node(end.node).filter(|_| sim.peek(end.node).leads());
     let Some(lock) = leader.and_then(|it| it.table().info(&resource(), asked)) else {
         return Ok(());
