@@ -17,7 +17,7 @@ pub(crate) enum Procedure {
     /// Adds machines, and removes as many.
     Swap,
     Readdress,
-    /// Moves the leadership, or changes the weights or the roles of nodes.
+    /// Moves the leadership, changes the weights or the roles of nodes, or aborts a layout change.
     Rebalance,
     Restore,
     Recover,

@@ -2,6 +2,7 @@
 
 mod machines;
 mod restarts;
+mod roles;
 
 use platform::thread::sleep;
 
@@ -21,7 +22,7 @@ pub(crate) fn perform_online(operator: &mut Operator, procedure: Procedure) -> R
         Procedure::Remove => machines::remove(operator),
         Procedure::Swap => machines::swap(operator),
         Procedure::Readdress => machines::readdress(operator),
-        Procedure::Rebalance => machines::rebalance(operator),
+        Procedure::Rebalance => roles::rebalance(operator),
         Procedure::Restore | Procedure::Recover | Procedure::Recreate => {
             unreachable!("these stop the cluster")
         }

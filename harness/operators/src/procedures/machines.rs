@@ -13,7 +13,7 @@ use crate::site::{DATA, HostId, Id, Site, listing};
 /// leave no majority.
 pub(crate) const ALERT: Duration = Duration::from_secs(3);
 
-fn pick_member(operator: &mut Operator) -> (Id, HostId) {
+pub(super) fn pick_member(operator: &mut Operator) -> (Id, HostId) {
     let members = Vec::from_iter(operator.site.members());
     members[operator.rng.index(members.len())]
 }
@@ -101,22 +101,24 @@ pub(super) fn replace(operator: &mut Operator) -> Result<(), Stalled> {
     lost.into_iter().try_for_each(|(_, host)| operator.await_ready(host))
 }
 
+/// Provides a machine for a further member.
+pub(super) fn new_member(site: &Site) -> (Id, HostId) {
+    let (host, state) = (site.new_host(), &mut *site.state());
+    state.last_id += 1;
+    state.members.insert(state.last_id, host);
+    (state.last_id, host)
+}
+
 /// "Add a machine"
-fn add_machine(operator: &mut Operator) -> Result<(), Stalled> {
-    let (site, host) = (operator.site.clone(), operator.site.new_host());
-    let id = {
-        let state = &mut *site.state();
-        state.last_id += 1;
-        state.members.insert(state.last_id, host);
-        state.last_id
-    };
+pub(super) fn add_machine(operator: &mut Operator) -> Result<(Id, HostId), Stalled> {
+    let (site, (id, host)) = (operator.site.clone(), new_member(&operator.site));
     if site.program == Program::Bully || operator.rng.below(3) > 0 {
         operator.start(host, &site.joining_line(id, host));
     } else {
         operator.start(host, &site.listing_line(id));
         operator.command(0, &format!("members add {id}={}", site.address(host)))?;
     }
-    operator.await_ready(host)
+    operator.await_ready(host).map(|()| (id, host))
 }
 
 fn change_layout(operator: &mut Operator) -> Result<(), Stalled> {
@@ -132,7 +134,10 @@ pub(super) fn add(operator: &mut Operator) -> Result<(), Stalled> {
 }
 
 /// "Remove a machine"
-fn remove_machine(operator: &mut Operator, (id, host): (Id, HostId)) -> Result<(), Stalled> {
+pub(super) fn remove_machine(
+    operator: &mut Operator,
+    (id, host): (Id, HostId),
+) -> Result<(), Stalled> {
     if operator.site.members().len() <= operator.site.members_min() {
         return Ok(());
     }
@@ -153,7 +158,7 @@ pub(super) fn swap(operator: &mut Operator) -> Result<(), Stalled> {
     let mut old = Vec::from_iter(operator.site.members());
     operator.rng.shuffle(&mut old);
     old.truncate(operator.rng.within(1..=2) as usize);
-    old.iter().try_for_each(|_| add_machine(operator))?;
+    old.iter().try_for_each(|_| add_machine(operator).map(drop))?;
     old.into_iter().try_for_each(|member| remove_machine(operator, member))
 }
 
@@ -185,26 +190,4 @@ pub(super) fn readdress(operator: &mut Operator) -> Result<(), Stalled> {
     moved?;
     operator.start(host, &line);
     operator.await_ready(host)
-}
-
-pub(super) fn rebalance(operator: &mut Operator) -> Result<(), Stalled> {
-    let ((id, _), demotes) = (pick_member(operator), operator.coin());
-    match operator.site.program {
-        Program::Raft if demotes => {
-            operator.command(0, &format!("members demote {id}"))?;
-            operator.command(0, &format!("members promote {id}"))?
-        }
-        Program::Raft => operator.command(0, &format!("transfer --to {id}"))?,
-        Program::Dlock => {
-            operator.command(0, &format!("remove {id}"))?;
-            operator.command(0, &format!("readmit {id}"))?
-        }
-        Program::Quorum => {
-            let weight = 100 + operator.rng.below(200);
-            operator.command(0, &format!("layout {}={weight}", ids(&operator.site)))?
-        }
-        // The command fails unless the node leads.
-        Program::Bully => operator.site.run(0, &format!("resign {id}")).output,
-    };
-    Ok(())
 }
