@@ -4,6 +4,7 @@ mod args;
 #[cfg(feature = "backends")]
 mod backends;
 mod drills;
+mod operator;
 mod pages;
 mod progress;
 mod replay;
@@ -62,7 +63,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     }
     match args.seed {
         Some(seed) => replay::replay(args, &selection, seed),
-        None if !args.drill.is_empty() => match drills::print(&drills::run(args, &selection))? {
+        None if !args.drill.is_empty() => match drills::print(&drills::run(args, &selection)?)? {
             (0, _) => {
                 bail!("nothing was run: no such drill exists for these implementations and worlds")
             }

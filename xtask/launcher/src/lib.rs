@@ -5,5 +5,5 @@ mod plan;
 mod shell;
 pub mod test;
 
-pub use plan::{Plan, xtask};
+pub use plan::{Plan, operators, xtask};
 pub use shell::{as_from_a_shell, cargo, root, step};

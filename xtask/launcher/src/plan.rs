@@ -63,11 +63,16 @@ impl<'a> Plan<'a> {
             Self::Checks => {
                 delegate(cargo(&["run", "--package", "checks", "--profile", "xtask"]), 0)
             }
-            // The default profile has debug assertions, which check the invariants of the servers.
-            Self::Operators => delegate(cargo(&["run", "--package", "operators"]), 1),
+            Self::Operators => delegate(operators(), 1),
             Self::Xtask(features) => xtask(features),
         }
     }
+}
+
+/// Returns the cargo command that builds and runs the program `operators`. It uses the default profile, whose debug
+/// assertions check the invariants of the servers.
+pub fn operators() -> Command {
+    cargo(&["run", "--package", "operators"])
 }
 
 /// Builds `xtask` with exactly `features`, and runs it with the arguments of this process.

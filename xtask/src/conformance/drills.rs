@@ -1,20 +1,33 @@
 //! Runs the operator drills as part of `cargo xtask conformance`.
 
 use cluster::command::say;
+use cluster::complain;
 use failures::drills::{self, Drill, DrillResult};
 use failures::suite::Selection;
 
 use super::args::{Args, is_selected};
+use super::operator;
 
 /// Runs the selected drills of the selected implementations and worlds.
-pub(super) fn run(args: &Args, selection: &Selection) -> Vec<DrillResult> {
-    let seeds = args.first_seed..args.first_seed + args.seeds.unwrap_or(drills::SEEDS);
+pub(super) fn run(args: &Args, selection: &Selection) -> anyhow::Result<Vec<DrillResult>> {
+    let seeds = |default| args.first_seed..args.first_seed + args.seeds.unwrap_or(default);
+    let runs = |name: &str| selection.implementations.iter().any(|it| it.name == name);
     let is_selected = |drill: &Drill| {
         is_selected(&args.drill, drill.name)
             && selection.worlds.contains(&drill.world)
-            && selection.implementations.iter().any(|it| it.name == drill.implementation)
+            && runs(drill.implementation)
     };
-    drills::all().into_iter().filter(is_selected).map(|drill| drill.result(seeds.clone())).collect()
+    let selected = drills::all().into_iter().filter(is_selected);
+    let mut results = Vec::from_iter(selected.map(|drill| drill.result(seeds(drills::SEEDS))));
+    // The operator takes minutes to build, which a run of a part of the suite does not justify.
+    let is_whole = args.drill.is_empty() && args.implementation.is_empty() && args.world.is_empty();
+    if is_whole || args.drill.iter().any(|name| name == operator::NAME) {
+        complain!("building and running the simulated operator");
+        for program in operator::PROGRAMS.into_iter().filter(|program| runs(program)) {
+            results.push(operator::run(program, seeds(operator::SEEDS))?);
+        }
+    }
+    Ok(results)
 }
 
 /// Prints `results`. Returns how many drills ran, and how many of them failed.

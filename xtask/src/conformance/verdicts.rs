@@ -25,7 +25,7 @@ pub(super) fn judge(
     let start = Instant::now();
     let cells = runs::all(selection, args)?;
     let has_drills = !args.quick && args.scenario.is_empty() && args.nodes.is_none();
-    let drilled = if has_drills { drills::run(args, selection) } else { Vec::new() };
+    let drilled = if has_drills { drills::run(args, selection)? } else { Vec::new() };
     // Write the files before printing, so that they exist even if stdout is a closed pipe.
     write_files(args, &cells, &drilled)?;
     if let Some(dir) = &args.report {
