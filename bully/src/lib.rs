@@ -173,6 +173,7 @@
 //! # }
 //! ```
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![cfg_attr(cluster_no_simulator, allow(dead_code, reason = "used by the omitted modules"))]
 
 mod candidate;

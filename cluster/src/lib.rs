@@ -72,6 +72,7 @@
 //! The compiler flag `--cfg cluster_no_simulator` omits [`sim`], [`testing`], [`store::conformance`] and the model
 //! checker. [`explore`] then contains only `Explorable`, `Fingerprint` and `Frame`, so protocols compile unchanged.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![cfg_attr(
     cluster_no_simulator,
     allow(dead_code, unreachable_pub, reason = "used by the omitted modules")

@@ -3,6 +3,8 @@
 //! To support another engine, implement [`Backend`], pass it to [`Client::new`](crate::Client::new), and test it with
 //! [`client::suite`](crate::client::suite).
 
+#![allow(clippy::disallowed_methods, reason = "the backends use real engines")]
+
 mod contract;
 mod error;
 #[cfg(feature = "etcd")]

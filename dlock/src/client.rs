@@ -1,6 +1,8 @@
 //! Locks and leader election on a local directory, PostgreSQL, Redis, etcd, Kubernetes or a `dlock` cluster.
 //! Start with [`connect`].
 
+#![allow(clippy::disallowed_methods, reason = "the simulation omits this client")]
+
 mod acquire;
 mod context;
 mod election;

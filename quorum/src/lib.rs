@@ -130,6 +130,7 @@
 //!
 //! [R and W]: Config::with_quorums
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![cfg_attr(cluster_no_simulator, allow(dead_code, reason = "used by the omitted modules"))]
 
 #[cfg(not(cluster_no_simulator))]

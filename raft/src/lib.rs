@@ -160,6 +160,7 @@
 //! 2014). Section and figure numbers refer to the paper unless stated otherwise. "The thesis" is D. Ongaro, *Consensus:
 //! Bridging Theory and Practice* (2014).
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![cfg_attr(cluster_no_simulator, allow(dead_code, reason = "used by the omitted modules"))]
 
 mod config;

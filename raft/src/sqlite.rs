@@ -6,6 +6,8 @@
 //! The database is an ordinary SQLite file in WAL mode, with one additional table, `_raft`. Other programs may read it,
 //! and see the state of the last commit. They must not write to it.
 
+#![allow(clippy::disallowed_methods, reason = "the simulation omits SQLite")]
+
 mod digest;
 mod files;
 

@@ -32,7 +32,7 @@ impl Batches {
             running: 0,
             clients: 0,
             in_store: 0,
-            last_start: Instant::now(),
+            last_start: platform::now(),
         }
     }
 

@@ -3,7 +3,6 @@
 use std::collections::{HashMap, VecDeque};
 use std::future::Future;
 use std::hash::{BuildHasher, RandomState};
-use std::time::Instant;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -31,7 +30,7 @@ pub async fn side_by_side<S, W: Future<Output = Reply>>(
     max: usize,
     mut begin: impl FnMut(&mut S, Command) -> W,
 ) {
-    let begun = Instant::now();
+    let begun = platform::now();
     let mut in_flight = InFlight::default();
     let mut under_way = FuturesUnordered::new();
     let carry_out = |(number, work): (usize, W)| async move { (number, work.await) };
@@ -53,7 +52,7 @@ pub async fn side_by_side<S, W: Future<Output = Reply>>(
         while let Some(reply) = in_flight.next_reply() {
             pipeline.reply(reply);
         }
-        if begun.elapsed() >= TURN_MAX && !pipeline.replies().is_empty() {
+        if platform::since(begun) >= TURN_MAX && !pipeline.replies().is_empty() {
             pipeline.give_way();
         }
     }

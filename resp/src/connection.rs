@@ -142,7 +142,7 @@ impl<S: Store> Connection<S> {
 
     /// Returns `true` if a client that has never logged in has run out of time, or does not read its replies.
     fn has_failed_login(&self) -> bool {
-        let is_over = |at| at <= Instant::now() || self.out.len() > UNAUTHENTICATED_REPLY_MAX;
+        let is_over = |at| at <= platform::now() || self.out.len() > UNAUTHENTICATED_REPLY_MAX;
         self.login_deadline.is_some_and(is_over) && !self.is_logged_in()
     }
 
@@ -189,7 +189,7 @@ impl<S: Store> Connection<S> {
             None => {}
         }
         if let Some(until) = self.lingering {
-            let is_over = until <= Instant::now();
+            let is_over = until <= platform::now();
             return if is_over { Progress::Closed } else { self.read_ahead(piece) };
         }
         if std::mem::take(&mut self.is_held) {
@@ -229,7 +229,7 @@ impl<S: Store> Connection<S> {
         if !self.ends && self.bytes.len() >= BACKLOG_MAX {
             match self.stall {
                 Stall::No => self.stall = Stall::Begun,
-                Stall::Until(until) if until <= Instant::now() => self.refuse_backlog(),
+                Stall::Until(until) if until <= platform::now() => self.refuse_backlog(),
                 Stall::Begun | Stall::Until(_) => {}
             }
             if !self.ends {

@@ -1,8 +1,8 @@
 //! A slab of open connections. Each connection is checked out by at most one thread at a time.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
-use mio::Token;
+use platform::net::Token;
 
 /// A slab of items, indexed by token. An item is either idle (stored in its slot) or busy (checked out by a thread).
 pub(crate) struct Connections<T>(Mutex<Inner<T>>);
@@ -130,7 +130,7 @@ impl<T> Connections<T> {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner<T>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        platform::sync::lock(&self.0)
     }
 }
 

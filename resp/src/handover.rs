@@ -6,8 +6,10 @@
 //! The same delay applies while requests are queued for the store, because further requests would only join the queue.
 
 use std::mem::take;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
+
+use platform::sync::{Condvar, lock};
 
 /// The delay after a small batch. A store that takes longer probably waits for a slow disk or a distant machine.
 const DELAY_BASE: Duration = Duration::from_millis(1);
@@ -41,18 +43,18 @@ impl Handover {
     pub(crate) fn new(delay_max: Duration) -> Self {
         let state = State {
             delay: DELAY_BASE.min(delay_max),
-            takeover_at: Some(Instant::now()),
+            takeover_at: Some(platform::now()),
             has_standby: false,
             needs_standby: false,
             is_store_slow: false,
         };
-        Self { delay_max, state: Mutex::new(state), vacated: Condvar::new() }
+        Self { delay_max, state: Mutex::new(state), vacated: Condvar::default() }
     }
 
     /// Announces a call to the store. If the last call was slower than the delay, a waiting thread takes over at once.
     pub(crate) fn begin_store_call(&self) {
         let mut state = self.state();
-        let now = Instant::now();
+        let now = platform::now();
         if state.is_store_slow && state.takeover_at.is_some_and(|at| at > now) {
             state.takeover_at = Some(now);
             drop(state);
@@ -82,8 +84,8 @@ impl Handover {
         self.take_over(self.state())
     }
 
-    fn take_over(&self, mut state: MutexGuard<'_, State>) -> PollingRole<'_> {
-        while state.takeover_at.is_none_or(|at| at > Instant::now()) {
+    fn take_over<'a>(&'a self, mut state: MutexGuard<'a, State>) -> PollingRole<'a> {
+        while state.takeover_at.is_none_or(|at| at > platform::now()) {
             state = self.wait(state);
         }
         state.takeover_at = None;
@@ -91,23 +93,23 @@ impl Handover {
     }
 
     /// Sleeps until a takeover may be due.
-    fn wait<'a>(&self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
+    fn wait<'a>(&'a self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
         let timeout = match state.takeover_at {
             _ if state.has_standby => None,
-            Some(at) => Some(at.saturating_duration_since(Instant::now())),
+            Some(at) => Some(at.saturating_duration_since(platform::now())),
             None => take(&mut state.needs_standby).then_some(state.delay),
         };
         let Some(timeout) = timeout else {
-            return self.vacated.wait(state).unwrap_or_else(PoisonError::into_inner);
+            return self.vacated.wait(&self.state, state, Duration::MAX);
         };
         state.has_standby = true;
-        state = self.vacated.wait_timeout(state, timeout).unwrap_or_else(PoisonError::into_inner).0;
+        state = self.vacated.wait(&self.state, state, timeout);
         state.has_standby = false;
         state
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 
@@ -115,7 +117,7 @@ impl Drop for PollingRole<'_> {
     fn drop(&mut self) {
         let mut state = self.0.state();
         let delay = state.delay;
-        state.takeover_at = Some(Instant::now() + delay);
+        state.takeover_at = Some(platform::now() + delay);
         state.needs_standby = !delay.is_zero();
         if delay.is_zero() || !state.has_standby {
             drop(state);

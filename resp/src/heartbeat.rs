@@ -27,7 +27,7 @@ impl Heartbeat {
     /// Records progress. This has no effect if the thread is idle or does not belong to a server.
     pub fn beat(&self) {
         if let Some(last) = &mut *self.last() {
-            *last = Instant::now();
+            *last = platform::now();
         }
     }
 
@@ -37,7 +37,7 @@ impl Heartbeat {
     }
 
     pub(crate) fn set_busy(&self) {
-        *self.last() = Some(Instant::now());
+        *self.last() = Some(platform::now());
     }
 
     pub(crate) fn set_idle(&self) {
@@ -45,7 +45,7 @@ impl Heartbeat {
     }
 
     pub(crate) fn is_stalled_for(&self, span: Duration) -> bool {
-        self.last().is_some_and(|last| last.elapsed() >= span)
+        self.last().is_some_and(|last| platform::since(last) >= span)
     }
 
     fn last(&self) -> MutexGuard<'_, Option<Instant>> {

@@ -90,6 +90,8 @@
 //! # Not supported
 //! There are no subscriptions, blocking commands, data types other than strings, or users other than `default`.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod batches;
 mod buffer;
 mod command;

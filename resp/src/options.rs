@@ -1,6 +1,6 @@
 //! Parses the numbers, conditions and expiry times in the arguments of commands.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use crate::Reply;
 
@@ -35,7 +35,7 @@ impl Expiry {
     /// is a timestamp if the name ends with `AT`.
     pub(crate) fn parse(name: &str, count: &[u8], command: &str) -> Result<Self, Reply> {
         let millis = number(count)?.checked_mul(if name.starts_with('P') { 1 } else { 1000 });
-        let now = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
+        let now = || platform::unix_time().as_millis() as i64;
         let expiry = match millis {
             Some(millis) if name.ends_with("AT") => millis.try_into().map(Self::At),
             Some(millis) if millis.checked_add(now()).is_some() => millis.try_into().map(Self::In),

@@ -110,14 +110,14 @@ impl<S> Pipeline<S> {
 
     pub(crate) fn ask(&mut self, command: Command) {
         if self.commands.is_empty() {
-            self.since = Some(Instant::now());
+            self.since = Some(platform::now());
         }
         self.commands.push_back(command);
     }
 
     /// Resets the time at which the client started waiting for the next reply.
     pub(crate) fn restart_wait(&mut self) {
-        self.since = (!self.commands.is_empty()).then(Instant::now);
+        self.since = (!self.commands.is_empty()).then(platform::now);
     }
 
     /// Returns `true` if a command can be taken.
@@ -173,8 +173,8 @@ pub fn together<S>(
     bytes_max: usize,
     carry_out: impl FnMut(&mut Pipeline<()>),
 ) {
-    let begun = Instant::now();
-    together_until(|| begun.elapsed() >= TURN_MAX, pipelines, bytes_max, carry_out);
+    let begun = platform::now();
+    together_until(|| platform::since(begun) >= TURN_MAX, pipelines, bytes_max, carry_out);
 }
 
 fn together_until<S>(

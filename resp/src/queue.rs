@@ -1,8 +1,6 @@
 //! Queues the connections that wait for the store, and assigns them to threads.
 
-use std::time::Instant;
-
-use mio::Token;
+use platform::net::Token;
 
 use crate::Store;
 use crate::batches::Batches;
@@ -67,7 +65,7 @@ impl<S: Store> Queue<S> {
     /// Takes all waiting connections outside the lanes, for the calling thread to serve. Returns `None` if no
     /// batch may start yet.
     pub(crate) fn take(&mut self) -> Option<Vec<Asking<S>>> {
-        let starts = self.batches.try_start(self.asking.len(), Instant::now());
+        let starts = self.batches.try_start(self.asking.len(), platform::now());
         starts.then(|| std::mem::take(&mut self.asking))
     }
 

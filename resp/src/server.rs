@@ -6,13 +6,12 @@ use std::iter::repeat_n;
 use std::net::{SocketAddr, TcpListener};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread::JoinHandle;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use mio::event::Event;
-use mio::{Events, Interest, Poll, Registry, Token, Waker};
-use socket2::{SockRef, TcpKeepalive};
+use platform::net::{self, Event, Listener, Token, Waker};
+use platform::sync::{Condvar, lock};
+use platform::thread::JoinHandle;
 
 use crate::batches::Batches;
 use crate::connection::{Connection, PIECE, Progress};
@@ -29,10 +28,7 @@ const QUIET_MAX: Duration = Duration::from_secs(60);
 const GRACE: Duration = Duration::from_secs(2);
 /// The delay before `accept` is retried after the process has run out of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
-/// The maximum number of events per poll.
-const EVENTS: usize = 1024;
-const LISTENER: Token = Token(usize::MAX);
-const WAKER: Token = Token(usize::MAX - 1);
+const LISTENER: Token = Token(usize::MAX - 1);
 
 /// The connections that a thread has checked out. They are boxed because each request moves them several times.
 type Batch<S> = Vec<(Token, Box<Connection<S>>)>;
@@ -70,7 +66,6 @@ struct Shared<S: Store> {
     lane_asked: Condvar,
     /// Timers: the connections to serve again at a deadline, earliest first. Some may already be closed.
     alarms: Mutex<VecDeque<(Instant, Token)>>,
-    registry: Registry,
     /// Wakes the thread that is polling the sockets.
     waker: Waker,
     closed: AtomicBool,
@@ -78,10 +73,10 @@ struct Shared<S: Store> {
 
 /// The state that a thread needs to poll the sockets.
 struct Poller {
-    poll: Poll,
-    events: Events,
+    poll: net::Poller,
+    events: Vec<Event>,
     /// The listener, or `None` once the server has stopped accepting clients.
-    listener: Option<mio::net::TcpListener>,
+    listener: Option<Listener>,
     /// Whether `accept` failed for lack of file descriptors and must be retried soon.
     accept_failed: bool,
 }
@@ -106,20 +101,27 @@ impl Server {
         limits: Limits,
         security: Security,
     ) -> io::Result<Self> {
-        let addr = listener.local_addr()?;
-        listener.set_nonblocking(true)?;
-        let mut listener = mio::net::TcpListener::from_std(listener);
-        let poll = Poll::new()?;
-        let registry = poll.registry().try_clone()?;
-        registry.register(&mut listener, LISTENER, Interest::READABLE)?;
-        let waker = Waker::new(&registry, WAKER)?;
-        let (listener, events) = (Some(listener), Events::with_capacity(EVENTS));
+        Self::start_on(store, Listener::from_std(listener)?, limits, security)
+    }
+
+    /// Like [`start_with`](Self::start_with), but also works in a simulated process.
+    #[doc(hidden)]
+    pub fn start_on<S: Store>(
+        store: S,
+        mut listener: Listener,
+        limits: Limits,
+        security: Security,
+    ) -> io::Result<Self> {
+        let (addr, (poll, waker)) = (listener.address()?, net::Poller::new()?);
+        poll.register_listener(&mut listener, LISTENER)?;
+        let (listener, events) = (Some(listener), Vec::new());
         let poller = Mutex::new(Poller { poll, events, listener, accept_failed: false });
         let gathering = if S::GATHERS { limits.gathering_max } else { Duration::ZERO };
         let handover = Handover::new(gathering);
         let threads = limits.thread_count();
         let (connections, closed) = (Connections::new(), AtomicBool::new(false));
         let cores = std::thread::available_parallelism().map_or(threads, usize::from);
+        let cores = platform::limit("cores", cores, 1..=4);
         let queue = Mutex::new(Queue::new(Batches::new(threads, cores, gathering)));
         let alarms = Mutex::default();
         let shared = Arc::new(Shared {
@@ -131,9 +133,8 @@ impl Server {
             poller,
             handover,
             queue,
-            lane_asked: Condvar::new(),
+            lane_asked: Condvar::default(),
             alarms,
-            registry,
             waker,
             closed,
         });
@@ -154,10 +155,13 @@ impl Server {
     fn spawn(&mut self, name: String, serve: impl FnOnce() + Send + 'static) -> io::Result<()> {
         let heartbeat = Heartbeat::default();
         self.heartbeats.push(heartbeat.clone());
-        self.threads.push(std::thread::Builder::new().name(name).spawn(move || {
-            heartbeat.install();
-            serve();
-        })?);
+        self.threads.push(platform::thread::spawn(
+            &name,
+            Box::new(move || {
+                heartbeat.install();
+                serve();
+            }),
+        )?);
         Ok(())
     }
 
@@ -189,10 +193,10 @@ impl Server {
     /// in the background.
     pub fn retire(self, patience: Duration) {
         self.control.close();
-        let deadline = Instant::now() + patience;
+        let deadline = platform::now() + patience;
         let over = || self.threads.iter().all(JoinHandle::is_finished);
-        while !over() && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(1));
+        while !over() && platform::now() < deadline {
+            platform::thread::sleep(Duration::from_millis(1));
         }
     }
 }
@@ -212,7 +216,7 @@ impl<S: Store> Control for Shared<S> {
         self.closed.store(true, Ordering::SeqCst);
         self.connections.close();
         // Make the polling thread release the poller. If the wake-up fails, the next client event has the same effect.
-        let _ = self.waker.wake();
+        self.waker.wake();
         // The lane threads check `closed` under this lock, so they cannot miss the notification.
         drop(self.queue());
         self.lane_asked.notify_all();
@@ -270,7 +274,7 @@ impl<S: Store> Shared<S> {
         let max = self.limits.gathering_max;
         let gathers = S::GATHERS && !max.is_zero() && self.connections.busy() > 2;
         let parts = self.alarms().front().map(|(until, _)| *until);
-        let parts = parts.map(|until| until.saturating_duration_since(Instant::now()));
+        let parts = parts.map(|until| until.saturating_duration_since(platform::now()));
         let rests = [poller.accept_failed.then_some(ACCEPT_RETRY), gathers.then_some(max), parts];
         let rest = rests.into_iter().flatten().min();
         self.poll(&mut poller, rest, batch);
@@ -286,10 +290,9 @@ impl<S: Store> Shared<S> {
             // The only possible error is an interruption by a signal.
             return;
         }
-        let has_clients = events.iter().any(|event| event.token() == LISTENER);
+        let has_clients = events.iter().any(|event| event.token == LISTENER);
         // Wake a connection twice if the client has closed its side, so that the EOF is read after the data.
-        let calls =
-            |event: &Event| repeat_n(event.token(), 1 + usize::from(event.is_read_closed()));
+        let calls = |event: &Event| repeat_n(event.token, 1 + usize::from(event.is_read_closed));
         self.connections.wake(events.iter().flat_map(calls).chain(self.overdue()), batch);
         if has_clients || poller.accept_failed {
             poller.accept_failed = !self.accept(poller);
@@ -303,7 +306,7 @@ impl<S: Store> Shared<S> {
         if alarms.is_empty() {
             return Vec::new();
         }
-        let now = Instant::now();
+        let now = platform::now();
         let count = alarms.partition_point(|(until, _)| *until <= now);
         alarms.drain(..count).map(|(_, token)| token).collect()
     }
@@ -314,7 +317,7 @@ impl<S: Store> Shared<S> {
         loop {
             match listener.accept() {
                 // If `admit` fails, the client has disconnected.
-                Ok((stream, _)) => drop(self.admit(stream)),
+                Ok((stream, _)) => drop(self.admit(&poller.poll, stream)),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return true,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 // The process has reached its limit of open files.
@@ -323,16 +326,14 @@ impl<S: Store> Shared<S> {
         }
     }
 
-    fn admit(&self, stream: mio::net::TcpStream) -> io::Result<()> {
-        stream.set_nodelay(true)?;
+    fn admit(&self, poll: &net::Poller, stream: net::Stream) -> io::Result<()> {
         // Without keepalive, a client on a crashed machine would count as connected forever.
-        SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(QUIET_MAX))?;
+        stream.keep_alive(QUIET_MAX)?;
         let mut stream = Some(stream);
         let inserted = self.connections.insert(self.limits.connections_max, |token| {
             let id = self.admitted.fetch_add(1, Ordering::Relaxed) + 1;
             let mut socket = stream.take().expect("called only once");
-            let interest = Interest::READABLE | Interest::WRITABLE;
-            self.registry.register(&mut socket, token, interest)?;
+            poll.register(&mut socket, token)?;
             let login = Login::new(self.security.password.clone());
             let mut connection = Connection::new(self.security.stream(socket)?, id, login);
             if !connection.is_logged_in() {
@@ -388,9 +389,9 @@ impl<S: Store> Shared<S> {
         let (asking_info, mut asking): (Vec<_>, Vec<_>) =
             asking.into_iter().partition(|(_, connection, _)| connection.asks_info());
         self.handover.begin_store_call();
-        let begun = Instant::now();
+        let begun = platform::now();
         self.ask_store(&mut asking);
-        self.handover.record_store_call(served, begun.elapsed());
+        self.handover.record_store_call(served, platform::since(begun));
         // Record this before replying. These clients may send again immediately, and must not count as being served then.
         self.queue().batches.record_executed(served);
         asking.into_iter().for_each(|asking| self.answer(asking, None, batch));
@@ -428,7 +429,7 @@ impl<S: Store> Shared<S> {
                 let ready = |(token, connection)| (token, connection, Progress::Ready);
                 drop(self.enqueue(batch.drain(..).map(ready)));
                 // If the wake-up fails, the queue is served at the next client event.
-                let _ = self.waker.wake();
+                self.waker.wake();
             }
             heartbeat.set_idle();
         }
@@ -445,7 +446,7 @@ impl<S: Store> Shared<S> {
                 queue.close(lane);
                 return None;
             }
-            queue = self.lane_asked.wait(queue).unwrap_or_else(PoisonError::into_inner);
+            queue = self.lane_asked.wait(&self.queue, queue, Duration::MAX);
         }
     }
 
@@ -491,26 +492,26 @@ impl<S: Store> Shared<S> {
     /// Schedules a connection to be served again after `delay`, and returns that time.
     fn set_alarm(&self, token: Token, delay: Duration) -> Instant {
         let mut alarms = self.alarms();
-        let until = Instant::now() + delay;
+        let until = platform::now() + delay;
         let position = alarms.partition_point(|(other, _)| *other <= until);
         alarms.insert(position, (until, token));
         if position == 0 {
             // The current poll may outlast the deadline. If the wake-up fails, the client just gets more time.
-            let _ = self.waker.wake();
+            self.waker.wake();
         }
         until
     }
 
     fn alarms(&self) -> MutexGuard<'_, VecDeque<(Instant, Token)>> {
-        self.alarms.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.alarms)
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue<S>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.queue)
     }
 
     fn poller(&self) -> MutexGuard<'_, Poller> {
-        self.poller.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.poller)
     }
 }
 

@@ -6,7 +6,7 @@ mod tls;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::Shutdown;
 
-use mio::net::TcpStream;
+use platform::net::Stream as TcpStream;
 
 use crate::Security;
 
@@ -35,7 +35,7 @@ impl Stream for TcpStream {
 
     /// `epoll` reports any data that arrives later. (`Shared::poll` handles an EOF that arrived before the read.)
     fn is_drained(&self) -> bool {
-        cfg!(any(target_os = "linux", target_os = "android"))
+        cfg!(any(target_os = "linux", target_os = "android")) && matches!(self, Self::Real(_))
     }
 }
 

@@ -87,6 +87,8 @@
 //! background thread prepares while the current segment fills up. Starting a new segment costs four additional syncs,
 //! once per 32 MiB.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_methods))]
+
 mod background;
 mod compat;
 mod error;

@@ -1,4 +1,4 @@
-//! The clock, threads, files and standard streams of a process, which a simulator can replace.
+//! The clock, threads, files, sockets and standard streams of a process, which a simulator can replace.
 //!
 //! Each function calls the standard library, unless the current thread belongs to a simulated process. It then calls
 //! that process's [`Kernel`](kernel::Kernel). A simulation therefore runs the same build as a real server, including
@@ -6,10 +6,10 @@
 //!
 //! This crate is internal to the workspace. Applications do not need it.
 
-#![allow(clippy::disallowed_methods, reason = "this crate wraps these methods")]
-
 pub mod fs;
 pub mod kernel;
+#[cfg(feature = "net")]
+pub mod net;
 pub mod process;
 pub mod sync;
 pub mod thread;

@@ -184,7 +184,7 @@ pub use transport::frame::PROTOCOL;
 #[cfg(feature = "tls")]
 pub use transport::tls::{Tls, TlsError};
 #[cfg(feature = "cli")]
-pub(crate) use {identity::data_dir::JOINING_FILE, transport::socket::BACKLOG};
+pub(crate) use {identity::data_dir::JOINING_FILE, server::startup::advise};
 
 #[doc(hidden)]
 pub use crate::compat::net::{PassportError, Spoken};

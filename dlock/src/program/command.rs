@@ -6,6 +6,8 @@
 //! ```
 //! If `dlock` is killed before it sends the start signal, the pipe closes and the waiting process exits.
 
+#![allow(clippy::disallowed_methods, reason = "it starts real processes")]
+
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, ErrorKind, PipeWriter, Read, Write};

@@ -4,6 +4,8 @@
 //! This holds even if the processes move to another process group or session. The command itself stays in the process
 //! group of `dlock`, and so keeps its terminal.
 
+#![allow(clippy::disallowed_methods, reason = "it starts real processes")]
+
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::ExitStatusExt;

@@ -1,5 +1,7 @@
 //! The `lock` and `elect` subcommands, which run a command while holding a lock.
 
+#![allow(clippy::disallowed_methods, reason = "it starts real processes")]
+
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitCode, ExitStatus};

@@ -2,6 +2,8 @@
 //!
 //! Processes are looked up in Linux's `/proc`. Without `/proc`, every process appears to have no children.
 
+#![allow(clippy::disallowed_methods, reason = "it inspects real processes")]
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;

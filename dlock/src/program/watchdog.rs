@@ -9,6 +9,8 @@
 //! ```
 //! A process that was orphaned after the last message is found by [`JOB_VARIABLE`] in its environment.
 
+#![allow(clippy::disallowed_methods, reason = "it starts real processes")]
+
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, Write};
 use std::os::unix::process::CommandExt;

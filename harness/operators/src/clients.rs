@@ -118,7 +118,8 @@ fn store_key(key: &str) -> quorum::Key {
     if key.ends_with(['3', '7']) { quorum::Key::cell(key) } else { key.into() }
 }
 
-/// The running applications. One keeps its connection, and one keeps connecting to any machine that runs a node.
+/// The running applications. One keeps its connection, and one keeps connecting to any machine that runs a node. A third
+/// uses the Redis port, if there is one.
 pub(crate) struct Clients {
     site: Arc<Site>,
     names: &'static [&'static str],
@@ -127,7 +128,11 @@ pub(crate) struct Clients {
 
 impl Clients {
     pub(crate) fn new(site: &Arc<Site>) -> Self {
-        Self { names: &["steady", "roaming"], ..Self::none(site) }
+        let names = &["steady", "roaming", "redis"];
+        Self {
+            names: &names[..2 + usize::from(site.options.contains("--redis"))],
+            ..Self::none(site)
+        }
     }
 
     /// Returns an empty set of applications.
@@ -150,6 +155,9 @@ impl Clients {
 }
 
 fn use_cluster(site: &Site, name: &str) -> ! {
+    if name == "redis" {
+        crate::redis::use_port(site);
+    }
     let mut rng = Rng::from_seed(platform::random());
     let mut keys =
         Vec::from_iter(site.ledger().keys().into_iter().filter(|key| key.starts_with(name)));

@@ -28,7 +28,7 @@ struct Write {
 pub(crate) struct Floor(Option<u64>);
 
 impl Ledger {
-    fn fail(&mut self, rule: &'static str, detail: String) {
+    pub(crate) fn fail(&mut self, rule: &'static str, detail: String) {
         self.failure.get_or_insert(Failure::new(rule, detail));
     }
 

@@ -18,6 +18,7 @@ mod operator;
 mod plan;
 mod procedures;
 mod program;
+mod redis;
 mod repair;
 mod run;
 mod site;

@@ -5,6 +5,8 @@ use std::process::ExitCode;
 
 use cluster::Rng;
 
+pub(crate) const REDIS_PORT: u16 = 6379;
+
 /// A program under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 #[non_exhaustive]
@@ -36,7 +38,18 @@ impl Program {
         matches!(self, Self::Raft | Self::Dlock)
     }
 
-    /// Draws the options of `run` that are the same on all nodes. Long timeouts mean few heartbeats to simulate.
+    /// Draws the options of the Redis port. A third of the runs have one.
+    pub(crate) fn draw_redis_options(self, rng: &mut Rng) -> String {
+        let keyspace = ["register", "cell", "cell", "latest"][rng.index(4)];
+        match self {
+            _ if rng.below(3) > 0 => String::new(),
+            Self::Bully | Self::Dlock => String::new(),
+            Self::Raft => format!(" --redis 0.0.0.0:{REDIS_PORT}"),
+            Self::Quorum => format!(" --redis 0.0.0.0:{REDIS_PORT} --redis-keyspace {keyspace}"),
+        }
+    }
+
+    /// Draws the other options of `run` that are the same on all nodes. Long timeouts mean few heartbeats to simulate.
     pub(crate) fn draw_options(self, rng: &mut Rng) -> String {
         let mut optional = |option| if rng.below(3) == 0 { option } else { "" };
         match self {

@@ -98,6 +98,7 @@ impl Outcome {
 impl Site {
     pub(crate) fn new(world: &World, program: Program, rng: &mut Rng) -> Self {
         let (options, uses_names) = (program.draw_options(rng), rng.below(4) == 0);
+        let options = options + &program.draw_redis_options(rng);
         let site = Self {
             world: world.clone(),
             program,

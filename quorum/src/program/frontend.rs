@@ -274,7 +274,7 @@ impl Frontend {
             TypedCommand::Scan(scan) => self.scan(&scan).await,
             TypedCommand::DbSize => self.size().await,
             TypedCommand::Ttl(key, unit) => {
-                Ok(expiry(held(self.get(consistency, key)).await?, SystemTime::now(), unit))
+                Ok(expiry(held(self.get(consistency, key)).await?, platform::wall_clock(), unit))
             }
             TypedCommand::ExpireTime(key, unit) => {
                 Ok(expiry(held(self.get(consistency, key)).await?, SystemTime::UNIX_EPOCH, unit))

@@ -82,7 +82,7 @@ pub(crate) struct Run {
 
 impl Run {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let listener = self.redis.open_with(&self.serving, &self.redis_security)?;
+        let listener = self.redis.listen(&self.serving, &self.redis_security)?;
         let config = self.config();
         let timeout = config.timeout();
         let keyspace = if self.redis_cells { Keyspace::Cell } else { self.redis_keyspace };
@@ -98,7 +98,7 @@ impl Run {
         let serve = |RedisPort { listener, password, tls, .. }| {
             let security = password.iter().fold(Security::default(), Security::with_password);
             let security = tls.into_iter().fold(security, Security::with_tls);
-            resp::Server::start_with(frontend, listener, limits, security)
+            resp::Server::start_on(frontend, listener, limits, security)
         };
         let frontend = listener.map(serve).transpose().context("cannot serve Redis clients")?;
         if let Some(frontend) = &frontend {

@@ -1,5 +1,7 @@
 //! On-disk storage backed by `fjall`, with one directory per node.
 
+#![allow(clippy::disallowed_methods, reason = "the simulation omits `fjall`")]
+
 mod directory;
 mod error;
 #[cfg(test)]

@@ -5,6 +5,8 @@
 //! rows in reverse order, so that the node finds them in the cache. While reads are fast the threads sleep, because
 //! waking them would cost more than it saves.
 
+#![allow(clippy::disallowed_methods, reason = "the simulation omits `fjall`")]
+
 use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};

@@ -1,5 +1,7 @@
 //! Runs a worker on its own thread or, in a simulation, in virtual time.
 
+#![allow(clippy::disallowed_methods, reason = "no program has a durable machine")]
+
 use std::collections::VecDeque;
 use std::io;
 use std::task::Waker;

@@ -6,7 +6,6 @@ pub(crate) mod script;
 mod step;
 mod upgrade;
 
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -114,7 +113,7 @@ fn kind(command: &Command) -> Kind {
 fn with_remaining_timeout(map: &Handle<Map>, since: Instant) -> Handle<Map> {
     // A command such as `KEYS` makes any number of calls, and each of them is progress.
     Heartbeat::current().beat();
-    map.with_timeout(TIMEOUT.saturating_sub(since.elapsed()).max(TIMEOUT_MIN))
+    map.with_timeout(TIMEOUT.saturating_sub(platform::since(since)).max(TIMEOUT_MIN))
 }
 
 impl Access<'_> {
@@ -125,7 +124,7 @@ impl Access<'_> {
 
     /// Returns this access with the current time, for a command that has waited.
     fn refreshed(&self) -> Self {
-        let begun = Instant::now();
+        let begun = platform::now();
         Self { now: self.now + (begun - self.begun).as_millis() as Millis, begun, ..*self }
     }
 
@@ -273,7 +272,7 @@ impl Store for Frontend {
     const GATHERS: bool = true;
 
     fn carry_out(&self, pipeline: &mut Pipeline<()>) {
-        let begun = Instant::now();
+        let begun = platform::now();
         let (map, scripts, since) = (&self.map, &self.scripts, pipeline.since().unwrap_or(begun));
         let now = match self.clock.now(|| with_remaining_timeout(map, since)) {
             Ok(now) => now,
@@ -292,7 +291,7 @@ impl Store for Frontend {
             value_max: self.options.value_max,
             since,
             now,
-            begun: Instant::now(),
+            begun: platform::now(),
             is_upgraded: self.clock.is_upgraded(),
         };
         while let Some(next) = pipeline.first() {
@@ -307,7 +306,7 @@ impl Store for Frontend {
                     }
                 }
             }
-            if begun.elapsed() >= TURN_MAX {
+            if platform::since(begun) >= TURN_MAX {
                 pipeline.give_way();
             }
         }
@@ -364,11 +363,6 @@ fn nodes(status: &Status) -> String {
     let follower =
         |it: &Follower| format!("{}:role=Follower,matched={}\r\n", it.node, it.matched.get());
     std::iter::once(own).chain(leader).chain(followers.iter().map(follower)).collect()
-}
-
-/// Returns a random number.
-fn chance() -> u64 {
-    RandomState::new().hash_one(0)
 }
 
 /// Converts `error` to a Redis error reply. Only a command that fails with `UNKNOWN` may have taken effect or may still

@@ -90,7 +90,7 @@ impl Machine {
 
 impl Run {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let listener = self.redis.open_with(&self.serving, &self.redis_security)?;
+        let listener = self.redis.listen(&self.serving, &self.redis_security)?;
         let map = Map::default();
         let reservations = Arc::clone(&map.reservations);
         let config = self.machine.config(map);
@@ -117,7 +117,7 @@ impl Run {
             let frontend = Frontend::new(here, handle, clock, reservations, options);
             let security = password.iter().fold(Security::default(), Security::with_password);
             let security = tls.into_iter().fold(security, Security::with_tls);
-            resp::Server::start_with(frontend, listener, limits, security)
+            resp::Server::start_on(frontend, listener, limits, security)
         };
         let frontend = listener.map(serve).transpose().context("cannot serve Redis clients")?;
         if let Some(frontend) = &frontend {

@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
 
-use mio::net::TcpStream;
+use platform::net::Stream as TcpStream;
 use rustls::{ServerConfig, ServerConnection};
 
 use super::{Stream, retried};

@@ -1,5 +1,7 @@
 //! The `dev` command, which runs a local cluster in a single terminal.
 
+#![allow(clippy::disallowed_methods, reason = "it starts real processes")]
+
 mod supervisor;
 
 use std::ffi::OsString;

@@ -16,15 +16,15 @@ pub(super) struct Watchdog {
 impl Watchdog {
     pub(super) fn new() -> Self {
         // Ping twice as often as required.
-        let pings = sd_notify::watchdog_enabled().map(|span| (span / 2, Instant::now()));
+        let pings = sd_notify::watchdog_enabled().map(|span| (span / 2, platform::now()));
         Self { pings }
     }
 
     pub(super) fn ping_if_due(&mut self) {
         if let Some((span, last)) = &mut self.pings
-            && last.elapsed() >= *span
+            && platform::since(*last) >= *span
         {
-            *last = Instant::now();
+            *last = platform::now();
             notify(NotifyState::Watchdog);
         }
     }

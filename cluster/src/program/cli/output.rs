@@ -1,5 +1,7 @@
 //! Output that does not block its writers when nothing reads it.
 
+#![allow(clippy::disallowed_methods, reason = "a simulated process prints directly")]
+
 use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};

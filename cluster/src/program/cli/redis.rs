@@ -2,16 +2,18 @@
 
 mod password;
 
+use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use platform::net::{BACKLOG, Listener};
 use socket2::SockRef;
 
 use super::values::listen_address;
 use super::{Failure, Serving};
 use crate::InvalidConfig;
-use crate::runtime::net::{BACKLOG, Tls, front_max};
+use crate::runtime::net::{Tls, advise, front_max};
 
 /// The optional listen address and the connection limit of the Redis frontend.
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -46,9 +48,9 @@ impl RedisSecurity {
 
 /// The listener for Redis clients, with the access control that its server must enforce.
 #[non_exhaustive]
-pub struct RedisPort {
+pub struct RedisPort<L = TcpListener> {
     /// The bound listener.
-    pub listener: TcpListener,
+    pub listener: L,
     /// The password that clients must send.
     pub password: Option<String>,
     /// Returns the TLS configuration for a new connection, and reloads the certificate if its files have changed.
@@ -64,7 +66,7 @@ impl Redis {
     pub fn open(&self, serving: &Serving) -> Result<Option<TcpListener>, Failure> {
         let listen = |address| {
             serving.check_front("redis", address)?;
-            bind(address)
+            bind(address, bind_blocking)
         };
         self.redis.map(listen).transpose()
     }
@@ -80,6 +82,25 @@ impl Redis {
         serving: &Serving,
         security: &RedisSecurity,
     ) -> Result<Option<RedisPort>, Failure> {
+        self.open_by(serving, security, bind_blocking)
+    }
+
+    /// Like [`open_with`](Self::open_with), but also works in a simulated process.
+    #[doc(hidden)]
+    pub fn listen(
+        &self,
+        serving: &Serving,
+        security: &RedisSecurity,
+    ) -> Result<Option<RedisPort<Listener>>, Failure> {
+        self.open_by(serving, security, |address| Listener::bind(&[address]))
+    }
+
+    fn open_by<L>(
+        &self,
+        serving: &Serving,
+        security: &RedisSecurity,
+        listen: fn(SocketAddr) -> io::Result<L>,
+    ) -> Result<Option<RedisPort<L>>, Failure> {
         let Some(address) = self.redis else { return Ok(None) };
         let password = password::load(security.redis_password_file.as_deref())?;
         let files = security.redis_tls_cert.clone().zip(security.redis_tls_key.clone());
@@ -90,7 +111,7 @@ impl Redis {
             checked.map_err(|_| InvalidConfig::new("redis", address, expected))?;
         }
         let tls = tls.map(|config| Box::new(config) as _);
-        Ok(Some(RedisPort { listener: bind(address)?, password, tls }))
+        Ok(Some(RedisPort { listener: bind(address, listen)?, password, tls }))
     }
 
     /// Returns the configured client limit, capped at an eighth of the current open file limit. Call this after
@@ -100,9 +121,14 @@ impl Redis {
     }
 }
 
-fn bind(address: SocketAddr) -> Result<TcpListener, Failure> {
-    let attempt = format!("listen on {address} (--redis)");
-    let listener = TcpListener::bind(address).map_err(Failure::system(attempt))?;
+fn bind<L>(address: SocketAddr, listen: fn(SocketAddr) -> io::Result<L>) -> Result<L, Failure> {
+    listen(address)
+        .map_err(advise)
+        .map_err(Failure::system(format!("listen on {address} (--redis)")))
+}
+
+fn bind_blocking(address: SocketAddr) -> io::Result<TcpListener> {
+    let listener = TcpListener::bind(address)?;
     // All clients reconnect at once after a restart, so enlarge the backlog. On failure, keep the default.
     let _ = SockRef::from(&listener).listen(BACKLOG);
     Ok(listener)

@@ -11,7 +11,6 @@ pub(crate) mod frame;
 pub(crate) mod handshake;
 pub(crate) mod reactor;
 pub(crate) mod reader;
-pub(crate) mod socket;
 pub(crate) mod tagged;
 
 #[cfg_attr(not(feature = "tls"), path = "transport/no_tls.rs")]

@@ -7,6 +7,8 @@
 //! The result does not depend on the number of threads: workers compute the successors of a block in parallel, and a
 //! single thread merges the results in order.
 
+#![allow(clippy::disallowed_methods, reason = "the search runs in real time")]
+
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::hash::{BuildHasherDefault, Hasher};

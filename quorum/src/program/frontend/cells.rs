@@ -1,6 +1,6 @@
 //! Atomic read-modify-write commands, which require the `cell` keyspace (compare-and-set registers).
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorum::{Condition as If, Key, Reply as Answer, Request, StoreError, Value};
 use resp::{Condition, Reply, integer};
@@ -37,7 +37,7 @@ impl Frontend {
         key: Key,
         change: impl Fn(Option<&Value>) -> Result<(Next, Reply), Reply>,
     ) -> Result<Reply, Reply> {
-        let since = Instant::now();
+        let since = platform::now();
         let mut answer = self.ask(consistency.get(key.clone())).await.map_err(failed)?;
         loop {
             let Answer::Value { value, version, .. } = answer else {
@@ -59,7 +59,7 @@ impl Frontend {
             if matches!(answer, Answer::Written { .. }) {
                 return Ok(reply);
             }
-            if since.elapsed() > self.config.timeout() {
+            if platform::since(since) > self.config.timeout() {
                 let what =
                     "TRYAGAIN every attempt conflicted with a concurrent write; nothing was done";
                 return Err(Reply::Error(what.to_owned()));

@@ -5,7 +5,6 @@
 //! different connection.
 
 use std::collections::VecDeque;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quorum::Key;
@@ -34,7 +33,7 @@ impl Cursors {
     pub(super) fn open(&self, previous: u64, after: Key) -> u64 {
         // The number is random, so a cursor from another node or an earlier process is rejected instead of skipping
         // keys.
-        let number = 1 + RandomState::new().hash_one(previous) % NUMBER_MAX;
+        let number = 1 + platform::random() % NUMBER_MAX;
         let mut cursors = self.lock();
         let size = |cursor: &Cursor| cursor.after.as_str().len();
         let mut bytes = after.as_str().len() + cursors.iter().map(size).sum::<usize>();

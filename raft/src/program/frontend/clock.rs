@@ -5,11 +5,12 @@
 //! a majority agrees on. Between comparisons, it advances that time with its monotonic clock.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
-use std::time::{Duration, Instant, SystemTime};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
 
 use cluster::NodeId;
 use cluster::call::{Call, Caller};
+use platform::sync::{lock, receive};
 use raft::{CallError, Handle, Raft, ReadLevel, Reply, Request};
 
 use super::upgrade;
@@ -47,8 +48,8 @@ struct Estimate {
 impl Estimate {
     /// Returns an estimate based only on this node's wall clock.
     fn own() -> Self {
-        let wall = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        Self { wall, at: Instant::now(), offset: 0 }
+        let wall = platform::unix_time();
+        Self { wall, at: platform::now(), offset: 0 }
     }
 
     fn time_at(&self, instant: Instant) -> Millis {
@@ -57,7 +58,7 @@ impl Estimate {
     }
 
     fn now(&self) -> Millis {
-        self.time_at(Instant::now())
+        self.time_at(platform::now())
     }
 }
 
@@ -82,17 +83,20 @@ impl Clock {
         let (estimate, starting, is_upgraded) = Default::default();
         let clock = Arc::new(Self { here, nodes, estimate, starting, is_upgraded });
         let weak = Arc::downgrade(&clock);
-        std::thread::Builder::new().name("clock".into()).spawn(move || {
-            while let Some(clock) = weak.upgrade() {
-                if clock.estimate().is_some() {
-                    clock.check_upgrade(TIMEOUT);
-                    // A failed rewind is retried in the next round.
-                    let _ = clock.refresh(&map.with_timeout(PERIOD));
+        platform::thread::spawn(
+            "clock",
+            Box::new(move || {
+                while let Some(clock) = weak.upgrade() {
+                    if clock.estimate().is_some() {
+                        clock.check_upgrade(TIMEOUT);
+                        // A failed rewind is retried in the next round.
+                        let _ = clock.refresh(&map.with_timeout(PERIOD));
+                    }
+                    drop(clock);
+                    platform::thread::sleep(PERIOD);
                 }
-                drop(clock);
-                std::thread::sleep(PERIOD);
-            }
-        })?;
+            }),
+        )?;
         Ok(clock)
     }
 
@@ -103,7 +107,7 @@ impl Clock {
         }
         // A linearizable read waits until a majority is up and has replayed its log.
         let latest = clocks(map().read(Look::CLOCKS).wait()?);
-        let _starting = self.starting.lock().unwrap_or_else(PoisonError::into_inner);
+        let _starting = lock(&self.starting);
         if let Some(estimate) = *self.estimate() {
             return Ok(estimate.now());
         }
@@ -178,7 +182,7 @@ impl Clock {
     /// Queries the clocks of all voters concurrently. Returns as soon as a majority confirms this node's clock.
     fn read_clocks(&self, latest: Option<Clocks>) -> Readings {
         let (voters, own) = (self.voters(), Estimate::own());
-        let (sender, answers) = mpsc::channel();
+        let (sender, answers) = crossbeam_channel::unbounded();
         let ask = |&node: &NodeId| {
             let call =
                 self.nodes.call(node, Request::ReadAt(ReadLevel::Local, Look::CLOCKS), TIMEOUT);
@@ -189,15 +193,15 @@ impl Clock {
                     _ => None,
                 };
                 // The receiver may have enough answers already.
-                let _ = sender.send((node, clocks, Instant::now()));
+                let _ = sender.send((node, clocks, platform::now()));
             })
         };
         let _calls: Vec<_> = voters.iter().map(ask).collect();
         let offsets = if voters.contains(&self.here) { vec![0] } else { Vec::new() };
         let mut readings = Readings { own, offsets, voters: voters.len(), latest };
         for _ in &voters {
-            let left = TIMEOUT.saturating_sub(own.at.elapsed());
-            let Ok((node, clocks, received)) = answers.recv_timeout(left) else { break };
+            let left = TIMEOUT.saturating_sub(platform::since(own.at));
+            let Ok((node, clocks, received)) = receive(&answers, left) else { break };
             let Some(clocks) = clocks else { continue };
             if readings.latest.is_none_or(|latest| latest.applied <= clocks.applied) {
                 readings.latest = Some(clocks);
@@ -216,7 +220,7 @@ impl Clock {
     }
 
     fn estimate(&self) -> MutexGuard<'_, Option<Estimate>> {
-        self.estimate.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.estimate)
     }
 }
 

@@ -139,7 +139,7 @@ fn execute(access: &Access<'_>, jobs: &[Job], pipeline: &mut Pipeline<()>) {
     if let Some(answers) = turn.wait() {
         return answer(pipeline, answers);
     }
-    let begun = Instant::now();
+    let begun = platform::now();
     match Transaction::new(access).run(jobs.to_vec(), || turn.adopt()) {
         Ok(answers) => answer(pipeline, turn.finish(answers)),
         Err(error) if jobs.len() == 1 && !turn.has_adopted() => {
@@ -149,11 +149,11 @@ fn execute(access: &Access<'_>, jobs: &[Job], pipeline: &mut Pipeline<()>) {
         Err(_) => {
             turn.finish(Vec::new());
             // The aborted batch does not count towards a script's time limit.
-            let since = access.since + begun.elapsed().min(transaction::BATCH_TIMEOUT);
-            let (access, begun) = (&Access { since, ..access.refreshed() }, Instant::now());
+            let since = access.since + platform::since(begun).min(transaction::BATCH_TIMEOUT);
+            let (access, begun) = (&Access { since, ..access.refreshed() }, platform::now());
             for (number, job) in jobs.iter().enumerate() {
                 // The remaining scripts get a new time limit in the next turn.
-                if pipeline.is_full() || number > 0 && begun.elapsed() >= resp::TURN_MAX {
+                if pipeline.is_full() || number > 0 && platform::since(begun) >= resp::TURN_MAX {
                     break;
                 }
                 let answers = Transaction::new(access).run(vec![job.clone()], Vec::new);
@@ -173,11 +173,11 @@ fn answer(pipeline: &mut Pipeline<()>, answers: Vec<Answer>) {
 
 /// Returns the deadline for a script that is about to start.
 fn deadline(access: &Access<'_>) -> Result<Instant, Reply> {
-    if access.since.elapsed() > QUEUED_MAX {
+    if platform::since(access.since) > QUEUED_MAX {
         let what = "TRYAGAIN the script waited too long for other commands; nothing was done";
         return Err(Reply::Error(what.to_owned()));
     }
-    Ok((access.since + TIMEOUT).max(Instant::now() + TIMEOUT_MIN))
+    Ok((access.since + TIMEOUT).max(platform::now() + TIMEOUT_MIN))
 }
 
 fn too_much_data() -> Reply {

@@ -212,7 +212,7 @@ fn typed(command: TypedCommand, max: u32) -> Result<Step, Reply> {
         TypedCommand::Rename(from, to) => write(rename(from, to, When::Always), Shape::Plain),
         TypedCommand::RenameNx(from, to) => write(rename(from, to, When::IfAbsent), Shape::Flag),
         TypedCommand::DbSize => look(Wanted::Count, Shape::Number),
-        TypedCommand::RandomKey => look(Wanted::Any(super::chance()), Shape::Plain),
+        TypedCommand::RandomKey => look(Wanted::Any(platform::random()), Shape::Plain),
         TypedCommand::Flush => write(Write::Flush, Shape::Plain),
         TypedCommand::Exec(transaction) => Step::transaction(&transaction, max),
         _ => Err(Reply::syntax_error()),

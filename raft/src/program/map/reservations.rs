@@ -8,8 +8,10 @@
 //! that misses or ignores a reservation only causes another conflict.
 
 use std::collections::BTreeSet;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
+
+use platform::sync::{Condvar, lock};
 
 use super::touched::stripe;
 use super::{Wanted, Write};
@@ -52,7 +54,7 @@ struct Reservation {
 impl Reservations {
     /// Reserves `keys`. A ticket that is already in the queue keeps its position.
     pub(crate) fn reserve(&self, ticket: Ticket, keys: impl Iterator<Item: AsRef<[u8]>>) {
-        let new = Reservation { ticket, stripes: stripes(keys), until: Instant::now() + LIFETIME };
+        let new = Reservation { ticket, stripes: stripes(keys), until: platform::now() + LIFETIME };
         let mut queue = self.queue();
         match queue.iter_mut().find(|it| it.ticket == ticket) {
             Some(old) => *old = new,
@@ -68,7 +70,7 @@ impl Reservations {
         for next in
             queue[position..].iter_mut().filter(|it| !it.stripes.is_disjoint(&ended.stripes))
         {
-            next.until = Instant::now() + LIFETIME;
+            next.until = platform::now() + LIFETIME;
         }
         self.released.notify_all();
     }
@@ -97,18 +99,17 @@ impl Reservations {
             earlier.filter(|it| !it.stripes.is_disjoint(&stripes)).map(|it| it.ticket).collect();
         for blocker in blockers {
             while let Some(held) = queue.iter().find(|it| it.ticket == blocker)
-                && let Some(left) = held.until.min(deadline).checked_duration_since(Instant::now())
+                && let Some(left) = held.until.min(deadline).checked_duration_since(platform::now())
             {
-                let woken = self.released.wait_timeout(queue, left);
-                queue = woken.unwrap_or_else(PoisonError::into_inner).0;
+                queue = self.released.wait(&self.queue, queue, left);
             }
         }
     }
 
     /// Locks the queue, and removes the lapsed reservations.
     fn queue(&self) -> MutexGuard<'_, Vec<Reservation>> {
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        queue.retain(|it| it.until > Instant::now());
+        let mut queue = lock(&self.queue);
+        queue.retain(|it| it.until > platform::now());
         queue
     }
 }

@@ -1,5 +1,7 @@
 //! Reads the password of the Redis port. Errors name the source of the password, and never its contents.
 
+#![allow(clippy::disallowed_methods, reason = "simulated nodes have no password")]
+
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;

@@ -4,6 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use platform::net::Event;
+
 use super::channel::Channel;
 use crate::net::address::Address;
 use crate::net::node::NetNode;
@@ -11,7 +13,6 @@ use crate::net::roster::entries::Roster;
 use crate::net::transport::connectors::{Connectors, Target};
 use crate::net::transport::context::NetContext;
 use crate::net::transport::reactor::{Handler, LoopContext, LoopWaker};
-use crate::net::transport::socket::Event;
 use crate::net::versions::Versions;
 use crate::{Members, NodeId};
 

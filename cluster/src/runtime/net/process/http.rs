@@ -1,5 +1,7 @@
 //! A minimal HTTP server for the health endpoints. Each connection has its own thread and serves a single request.
 
+#![allow(clippy::disallowed_methods, reason = "a simulated kernel serves HTTP itself")]
+
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -9,10 +11,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use platform::kernel::{Handle, Responder};
+use platform::net::BACKLOG;
 use platform::thread::JoinHandle;
 use socket2::SockRef;
 
-use crate::net::transport::socket::BACKLOG;
 use crate::runtime::{lock, spawn_thread};
 
 /// The timeout for reading a request, and separately for writing the response.

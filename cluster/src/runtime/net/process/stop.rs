@@ -1,5 +1,7 @@
 //! The reasons for a server process to stop: a signal, or the failure of its node.
 
+#![allow(clippy::disallowed_methods, reason = "it inspects real signals")]
+
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mio::Token;
+use platform::net::{Event, Listener, Poller, Stream, Token};
 use rustc_hash::FxHashMap;
 
 use super::reception::{Party, Reception};
@@ -19,7 +19,6 @@ use crate::net::transport::connection::Connection;
 use crate::net::transport::frame;
 use crate::net::transport::reactor::{Drain, LoopContext};
 use crate::net::transport::reader::{Progress, Reader};
-use crate::net::transport::socket::{Event, Listener, Poller, Stream};
 
 const LISTENER: Token = Token(0);
 /// The delay before retrying after `accept` fails.

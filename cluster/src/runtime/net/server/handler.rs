@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use platform::net::Event;
+
 use super::acceptor::Acceptor;
 use super::hosted::Workers;
 use super::state::ServerState;
 use crate::net::roster::entries::Roster;
 use crate::net::transport::connectors::{Connectors, FIRST_TOKEN, Target};
 use crate::net::transport::reactor::{Drain, Handler, LoopContext};
-use crate::net::transport::socket::Event;
 
 /// The event handler that runs on a server's network thread.
 pub(crate) struct ServerHandler {

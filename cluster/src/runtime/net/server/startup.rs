@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use platform::net::Listener;
 use wal::Wal;
 
 use super::hosted::Protocol;
@@ -28,7 +29,6 @@ use crate::net::roster::change::{RosterChange, RosterError};
 use crate::net::roster::entries::Roster;
 use crate::net::roster::file::RosterFile;
 use crate::net::transport::context::NetContext;
-use crate::net::transport::socket::Listener;
 use crate::net::transport::tls::Tls;
 use crate::runtime::jitter;
 use crate::{InvalidConfig, Members, NodeId, Settings};
@@ -265,7 +265,7 @@ impl Claim {
 }
 
 /// Adds the remedy to the error of a failed bind.
-fn advise(error: io::Error) -> io::Error {
+pub(crate) fn advise(error: io::Error) -> io::Error {
     let remedy = match error.kind() {
         io::ErrorKind::AddrNotAvailable => "check the id and its address",
         io::ErrorKind::AddrInUse => "stop the process that uses it",

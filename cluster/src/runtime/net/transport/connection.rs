@@ -4,11 +4,11 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr};
 use std::sync::Mutex;
 
+use platform::net::Stream;
 use serde::Serialize;
 
 use super::budget::Share;
 use super::frame::{self, Kind, Unsendable};
-use super::socket::Stream;
 use super::tls::Session;
 use crate::net::logging;
 use crate::net::refusal::{ConnectionError, Refused};
@@ -291,7 +291,7 @@ mod tests {
             TcpStream::connect(mailbox.local_addr().expect("it is bound")).expect("it listens");
         let (here, _) = mailbox.accept().expect("a connection");
         here.set_nonblocking(true).expect("a socket");
-        (Stream::Real(mio::net::TcpStream::from_std(here)), there)
+        (Stream::from_std(here), there)
     }
 
     /// Includes timeouts below the OS's granularity of a second.

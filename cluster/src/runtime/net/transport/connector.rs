@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use mio::Token;
+use platform::net::{Event, Stream, Token};
 
 use super::connection::Connection;
 use super::context::NetContext;
@@ -27,7 +27,6 @@ use super::frame::{self, Frame, Kind};
 use super::handshake::{self, Extension, Hello, Welcome};
 use super::reactor::LoopContext;
 use super::reader::{Progress, Reader};
-use super::socket::{Event, Stream};
 use crate::net::address::Address;
 use crate::net::logging;
 use crate::net::mutants::{Bug, Planted};

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use mio::Token;
+use platform::net::{Event, Token};
 
 use super::connector::{Connector, ConnectorEvents};
 use super::context::NetContext;
 use super::reactor::{Handler, LoopContext};
-use super::socket::Event;
 use crate::NodeId;
 use crate::net::address::Address;
 use crate::runtime::jitter;

@@ -2,7 +2,8 @@
 
 use std::io;
 
-use super::socket::Stream;
+use platform::net::Stream;
+
 use crate::net::id::ClusterId;
 use crate::net::refusal::{ConnectionError, Refused};
 use crate::{InvalidConfig, NodeId};

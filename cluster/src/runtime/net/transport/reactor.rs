@@ -4,9 +4,9 @@ use std::io;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use platform::net::{Event, Poller, Waker};
 use platform::thread::JoinHandle;
 
-use super::socket::{Event, Poller, Waker};
 use crate::contract::time::after;
 use crate::runtime::{lock, spawn_thread};
 

@@ -9,6 +9,7 @@ use std::io::{self, Read, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use platform::net::Stream;
 use rustls::client::verify_server_name;
 use rustls::pki_types::ServerName;
 use rustls::server::ParsedCertificate;
@@ -16,7 +17,6 @@ use rustls::{AlertDescription, ClientConnection, Connection, Error, ServerConnec
 
 use self::any_name::AnyName;
 use self::credentials::{Credentials, Loaded};
-use super::socket::Stream;
 use crate::net::id::ClusterId;
 use crate::net::refusal::{ConnectionError, Reason, Refused};
 use crate::{InvalidConfig, NodeId};

@@ -1,10 +1,12 @@
 //! The main loop of a process that runs scripts.
 
+#![allow(clippy::disallowed_methods, reason = "it runs in a child process")]
+
 use std::cell::RefCell;
 use std::io;
 use std::os::fd::AsFd;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::anyhow;
 use postcard::ser_flavors::Size;
@@ -67,7 +69,7 @@ struct Interpreter {
 impl Interpreter {
     /// Runs `jobs` in order, until they have used up the time slice or have produced enough data for a log entry.
     fn run(&mut self, jobs: &[Job], value_max: u32) -> mlua::Result<Report> {
-        let begun = Instant::now();
+        let begun = platform::now();
         let (mut results, mut writes, mut bytes) = (Vec::new(), Vec::new(), 0);
         for job in jobs {
             let mut has_discarded_writes = false;
@@ -86,7 +88,7 @@ impl Interpreter {
             bytes += postcard::serialize_with_flavor(&result, Size::default()).unwrap_or(ENTRY);
             results.push(result);
             // Discarded writes stay in the view, where no other script may see them.
-            if has_discarded_writes || bytes >= ENTRY || begun.elapsed() >= TIME_SLICE {
+            if has_discarded_writes || bytes >= ENTRY || platform::since(begun) >= TIME_SLICE {
                 break;
             }
         }

@@ -1,5 +1,7 @@
 //! Orders the batches of one node's threads, and merges batches that wait for the same keys.
 
+#![allow(clippy::disallowed_methods, reason = "the simulation omits scripts")]
+
 use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Instant;
@@ -8,7 +10,7 @@ use bytes::Bytes;
 use resp::{Answer, Reply};
 
 use super::protocol::Job;
-use crate::program::frontend::{TIMEOUT, chance};
+use crate::program::frontend::TIMEOUT;
 use crate::program::map::reservations::{Reservations, Ticket};
 
 /// The batches in progress. Batches that declare a common key take turns instead of conflicting with each other.
@@ -39,7 +41,7 @@ pub(super) struct Turn<'a> {
 impl Queue {
     /// Adds a batch whose clients have been waiting since the instant `since`.
     pub(super) fn join<'a>(&'a self, jobs: &'a [Job], since: Instant) -> Turn<'a> {
-        let ticket = Ticket(chance());
+        let ticket = Ticket(platform::random());
         self.claims.reserve(ticket, claimed(jobs));
         Turn { queue: self, ticket, since, jobs, adopted: Vec::new() }
     }

@@ -14,7 +14,7 @@ use super::convert::{self, Version};
 use super::protocol::{Job, Returned};
 use super::view::View;
 use super::{bit, json};
-use crate::program::frontend::{ENTRY_MAX, chance};
+use crate::program::frontend::ENTRY_MAX;
 
 /// The maximum number of bytes that Lua may allocate for a script.
 pub(super) const MEMORY: usize = 64 << 20;
@@ -32,7 +32,7 @@ impl Prelude {
     /// Compiles the prelude. Also seeds `math.random`, whose state is global to the process.
     pub(super) fn compile() -> mlua::Result<Self> {
         let lua = Lua::new();
-        lua.load("math.randomseed(...)").call::<()>(chance() as i32)?;
+        lua.load("math.randomseed(...)").call::<()>(platform::random() as i32)?;
         let chunk = lua.load(include_str!("prelude.lua")).set_name("=prelude");
         Ok(Self(chunk.into_function()?.dump(false)))
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use raft::CallError;
@@ -10,7 +10,7 @@ use resp::{Answer, Reply};
 
 use super::protocol::{Job, Loaded, Order, Report, Returned, Settings};
 use super::{DATA_MAX, deadline, too_much_data};
-use crate::program::frontend::{Access, ENTRY_MAX, TIMEOUT, chance, failed};
+use crate::program::frontend::{Access, ENTRY_MAX, TIMEOUT, failed};
 use crate::program::map::reservations::Ticket;
 use crate::program::map::{Batch, Look, Millis, Outcome, Wanted, Write};
 
@@ -29,7 +29,7 @@ pub(super) struct Transaction<'a> {
 
 impl<'a> Transaction<'a> {
     pub(super) fn new(access: &'a Access<'a>) -> Self {
-        Self { access, ticket: Ticket(chance()), reserved: Vec::new() }
+        Self { access, ticket: Ticket(platform::random()), reserved: Vec::new() }
     }
 
     /// Executes a non-empty prefix of `jobs`, and returns their answers. Before each attempt, the scripts that `more`
@@ -66,7 +66,7 @@ impl<'a> Transaction<'a> {
                 // The scripts may have taken effect, so they must not run again.
                 Err(error) => return Ok(vec![failed(&error).into(); answers.len()]),
             }
-            if access.since.elapsed() >= TIMEOUT {
+            if platform::since(access.since) >= TIMEOUT {
                 let what = "TRYAGAIN the script's keys were modified during every attempt; nothing was done";
                 return Err(Reply::Error(what.to_owned()));
             }
@@ -148,7 +148,7 @@ impl Attempt<'_> {
             Order::Run(settings, jobs.to_vec(), self.load(declared(jobs).cloned().collect())?);
         let mut worker = scripts.workers.take()?;
         if jobs.len() > 1 {
-            deadline = deadline.min(Instant::now() + BATCH_TIMEOUT);
+            deadline = deadline.min(platform::now() + BATCH_TIMEOUT);
         }
         let (results, writes) = loop {
             match worker.ask(&order, deadline)? {

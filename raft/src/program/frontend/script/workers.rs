@@ -1,5 +1,7 @@
 //! The node's pool of child processes that run scripts.
 
+#![allow(clippy::disallowed_methods, reason = "it starts real processes")]
+
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -76,7 +78,7 @@ impl Worker {
     pub(super) fn ask(&mut self, order: &Order, deadline: Instant) -> Result<Report, Reply> {
         let mut exchange = || {
             self.channel.send(order)?;
-            let left = deadline.checked_duration_since(Instant::now());
+            let left = deadline.checked_duration_since(platform::now());
             let left = left.filter(|left| !left.is_zero()).ok_or(ErrorKind::TimedOut)?;
             self.channel.socket().set_read_timeout(Some(left))?;
             self.channel.receive()

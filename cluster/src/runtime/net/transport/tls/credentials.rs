@@ -1,5 +1,7 @@
 //! Loads certificates and a key from files, and loads them again when the files change.
 
+#![allow(clippy::disallowed_methods, reason = "the simulation omits TLS")]
+
 use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
