@@ -57,7 +57,7 @@ pub(super) fn scripts(_: &Builds) -> anyhow::Result<()> {
 
     step(
         "shellcheck",
-        command("shellcheck").args(["xtask/api/rustdoc", ".ci/install", ".ci/run"]),
+        command("shellcheck").args(["xtask/api/rustdoc", ".ci/coverage", ".ci/install", ".ci/run"]),
     )?;
     Ok(step("actionlint", &mut command(installed("conda/bin/actionlint")?))?)
 }
