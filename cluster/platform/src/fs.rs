@@ -181,6 +181,12 @@ pub fn is_dir(path: &Path) -> bool {
     metadata(path).is_ok_and(|metadata| metadata.is_dir)
 }
 
+/// Returns `true` for the names of entries that file systems and file managers create, such as `.DS_Store`.
+pub fn is_clutter(name: &std::ffi::OsStr) -> bool {
+    name.as_encoded_bytes().starts_with(b".")
+        || ["lost+found", "Thumbs.db", "desktop.ini"].iter().any(|it| name == *it)
+}
+
 /// Returns the entries of `directory`, in any order.
 ///
 /// # Errors
@@ -345,10 +351,4 @@ mod tests {
         assert_eq!(read_to_string(&path, 5).expect("readable"), "other");
         assert!(read_to_string(&path, 4).is_err());
     }
-}
-
-/// Returns `true` for the names of entries that file systems and file managers create, such as `.DS_Store`.
-pub fn is_clutter(name: &std::ffi::OsStr) -> bool {
-    name.as_encoded_bytes().starts_with(b".")
-        || ["lost+found", "Thumbs.db", "desktop.ini"].iter().any(|it| name == *it)
 }

@@ -174,3 +174,17 @@ fn no_scenario_wipes_more_disks_than_raft_tolerates() {
         }
     }
 }
+
+/// The plan of this scenario has at most two faults, so the others were triggered by messages.
+#[test]
+fn timed_faults_strike_repeatedly_in_every_implementation() {
+    let scenario = scenario_named("timed-faults");
+    for implementation in harness::implementations::all() {
+        let faults = |seed| {
+            let options =
+                Options { world: World::Sim, seed, nodes: None, span: SPAN, trace: false };
+            run(&implementation, &scenario, &options).expect("it can be run").faults
+        };
+        assert!((1..=10).any(|seed| faults(seed) >= 6), "{implementation:?}");
+    }
+}

@@ -347,3 +347,27 @@ impl Admission {
         (!state.has_matched && recent.count() >= majority).then(|| mismatch.clone())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::id::Incarnation;
+
+    #[test]
+    fn only_a_peer_with_a_lineage_keeps_a_node_from_being_outvoted() {
+        let settings = vec![("mode", "own".to_owned())];
+        let admission =
+            Admission::new(NodeId::new(1), settings, (None, false), Planted::default(), |_| {});
+        let admit = |peer, mode: &str, ancestry| {
+            let settings = vec![("mode".to_owned(), mode.to_owned())];
+            let theirs = Declaration { settings, own: None, yours: Vec::new(), ancestry };
+            let boot = BootId { incarnation: Incarnation::first(), nonce: 0 };
+            admission.admit(NodeId::new(peer), boot, Some(&theirs), None).is_ok()
+        };
+        assert!(!admit(2, "other", Ancestry::Original) && !admit(3, "other", Ancestry::Original));
+        assert!(admit(4, "own", Ancestry::Undecided { is_joining: false }));
+        assert!(admission.outvoted(2).is_some());
+        assert!(admit(4, "own", Ancestry::Original));
+        assert!(admission.outvoted(2).is_none());
+    }
+}
