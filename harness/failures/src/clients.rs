@@ -89,6 +89,11 @@ pub(crate) trait Generator {
         None
     }
 
+    /// Returns `true` if retries visit the nodes in order. Without hints, a random search may miss the leader.
+    fn retries_in_turn(&self) -> bool {
+        false
+    }
+
     /// Handles a crash of the client, which loses its state.
     fn die(&mut self, _context: &mut Context<'_>) {}
 }
@@ -122,7 +127,7 @@ impl Worker {
         farthest: Duration,
         rng: Rng,
     ) -> Self {
-        let caller = Caller::new(index, farthest);
+        let caller = Caller::new(index, farthest, generator.retries_in_turn());
         let next = Timestamp::ZERO;
         Self {
             generator,

@@ -186,6 +186,11 @@ impl Implementation {
         self.name.starts_with("quorum")
     }
 
+    /// Returns `true` if a node that refuses a request names the leader. A waiting candidate learns no leader.
+    pub(crate) fn names_leader(&self) -> bool {
+        self.name != CANDIDATES
+    }
+
     /// Returns the longest round trip between two nodes, or zero if the nodes are not far apart.
     pub(crate) fn farthest(&self) -> Duration {
         if self.name == DATACENTRES { FARTHEST } else { Duration::ZERO }

@@ -554,7 +554,7 @@ fn clients(implementation: &Implementation, count: u32, rng: &mut Rng) -> Vec<Wo
     let has_sessions = implementation.claims.contains(&Guarantee::ExactlyOnce);
     let client = |index: u32| {
         let generator: Box<dyn Generator> = match implementation.workload {
-            Workload::Elections => Box::new(Elector::default()),
+            Workload::Elections => Box::new(Elector::new(implementation.names_leader())),
             // Every second client uses a session, so that writes with and without sessions interleave.
             Workload::Registers => {
                 Box::new(Reader::new(has_sessions && index.is_multiple_of(2), implementation.reads))

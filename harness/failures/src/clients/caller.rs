@@ -29,6 +29,8 @@ pub(super) struct Caller {
     process: u32,
     /// The longest round trip between two nodes, if they are far apart. It extends the timeouts.
     farthest: Duration,
+    /// Whether a retry goes to the next node, rather than to a random one.
+    retries_in_turn: bool,
     /// The node that served the last call.
     preferred: Option<NodeId>,
     pending: Option<Pending>,
@@ -55,8 +57,8 @@ struct Pending {
 }
 
 impl Caller {
-    pub(super) fn new(process: u32, farthest: Duration) -> Self {
-        Self { process, farthest, preferred: None, pending: None }
+    pub(super) fn new(process: u32, farthest: Duration, retries_in_turn: bool) -> Self {
+        Self { process, farthest, retries_in_turn, preferred: None, pending: None }
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -148,7 +150,12 @@ impl Caller {
             let end = pending.give_up();
             return Some(self.end(pending, now, end));
         }
-        let next = other(context.members, pending.node, rng);
+        let skipped = if self.retries_in_turn {
+            0
+        } else {
+            rng.index(context.members.len().saturating_sub(1))
+        };
+        let next = other(context.members, pending.node, skipped);
         pending.ask(context, next);
         self.pending = Some(pending);
         None
@@ -257,8 +264,7 @@ fn repeatable(op: &Op) -> bool {
     !matches!(op, Op::Write { ticket: None, .. } | Op::Renew { .. } | Op::Release { .. })
 }
 
-fn other(members: &[NodeId], than: NodeId, rng: &mut Rng) -> NodeId {
+fn other(members: &[NodeId], than: NodeId, skipped: usize) -> NodeId {
     let place = members.iter().position(|&member| member == than).unwrap_or(0);
-    let step = 1 + rng.index(members.len().saturating_sub(1));
-    members[(place + step) % members.len()]
+    members[(place + 1 + skipped) % members.len()]
 }

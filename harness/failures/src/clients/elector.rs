@@ -8,9 +8,17 @@ use crate::scenario::manual::ManualOp;
 use super::{Context, Generator, NO_SUCH_OPERATION, Next, Requested};
 
 /// Repeatedly requests that a node act as the leader.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Elector {
+    /// Whether a refusal names the leader.
+    gets_hints: bool,
     finishing: bool,
+}
+
+impl Elector {
+    pub(crate) fn new(gets_hints: bool) -> Self {
+        Self { gets_hints, finishing: false }
+    }
 }
 
 impl Generator for Elector {
@@ -20,6 +28,10 @@ impl Generator for Elector {
 
     fn request(&mut self, _context: &mut Context<'_>, op: ManualOp) -> Requested {
         if op == ManualOp::Lead { Ok(Some(Op::Lead)) } else { NO_SUCH_OPERATION }
+    }
+
+    fn retries_in_turn(&self) -> bool {
+        !self.gets_hints
     }
 
     fn finish(&mut self) {
