@@ -21,7 +21,7 @@ pub enum Error {
     #[error("the node refused the backup: {0}")]
     Refused(String),
     /// The node discarded the export before the download was complete.
-    #[error("the node restarted or the download stalled; start the backup again")]
+    #[error("the node restarted or fell behind, or the download stalled; start the backup again")]
     Interrupted,
     /// The file does not start like a backup.
     #[error("the file is not a backup of raft or dlock")]

@@ -57,7 +57,7 @@ pub enum Reply {
     End,
     /// The export is discarded.
     Closed,
-    /// The node has no such export, because the node has restarted or the export has expired.
+    /// The node has no such export, because the export has expired, or the node has restarted or installed a snapshot.
     Gone,
     /// The node cannot serve the request, for the given reason.
     Refused(String),

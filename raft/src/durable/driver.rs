@@ -322,7 +322,7 @@ impl<S: StateMachine> Driver<S> {
         let is_commit_due =
             |at| at <= now.monotonic || self.exports.is_wanted() || is_compaction_due(core);
         if let Some(bookmark) = self.downloaded.take() {
-            self.install(bookmark, core)?;
+            self.install(bookmark, core, out)?;
         } else if self.commit_at.is_some_and(is_commit_due) {
             self.runner.submit(Job::Commit(Bookmark::of(core).encode()?));
             self.step = Step::Committing;
@@ -406,12 +406,18 @@ impl<S: StateMachine> Driver<S> {
         self.downloaded = None;
     }
 
-    fn install(&mut self, mut bookmark: Bookmark<S::Output>, core: &Raft<S>) -> Result<(), String> {
+    fn install(
+        &mut self,
+        mut bookmark: Bookmark<S::Output>,
+        core: &Raft<S>,
+        out: &mut EffectsOf<Service<S>>,
+    ) -> Result<(), String> {
         self.download = None;
         if bookmark.position.index <= core.replica.applied {
             self.runner.submit(Job::Discard);
         } else {
             bookmark.disk = core.identity().disk;
+            self.exports.close_opened(&mut self.runner, out);
             self.runner.submit(Job::Install(bookmark.encode()?));
             self.step = Step::Installing(bookmark);
         }

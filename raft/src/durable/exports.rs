@@ -216,6 +216,15 @@ impl Exports {
         self.close_if(runner, out, |_, export| now.monotonic.since(export.used_at) > IDLE_MAX);
     }
 
+    /// Closes the snapshots that the machine has opened, because it is about to replace its state.
+    pub(super) fn close_opened<S: StateMachine>(
+        &mut self,
+        runner: &mut Runner<S>,
+        out: &mut Out<S>,
+    ) {
+        self.close_if(runner, out, |_, export| !matches!(export.stage, Stage::Wanted));
+    }
+
     fn close_if<S: StateMachine>(
         &mut self,
         runner: &mut Runner<S>,

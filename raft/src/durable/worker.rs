@@ -133,7 +133,6 @@ impl<S: StateMachine> Worker<S> {
                 Done::Freed
             }
             Job::Install(applied) => {
-                self.exports.clear();
                 self.machine.install(&applied)?;
                 self.applied = applied.index;
                 Done::Installed
