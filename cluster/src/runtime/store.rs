@@ -3,6 +3,7 @@
 mod files;
 #[cfg(feature = "journal")]
 mod journal;
+pub(crate) mod remedy;
 #[cfg(feature = "journal")]
 mod watch;
 

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use platform::fs::{self, Metadata};
 
+use super::remedy::REPLACE;
+
 /// A file or directory that must stay at its path.
 ///
 /// A process can keep writing to a file that was deleted, moved or replaced, and the operating system reports no error.
@@ -46,16 +48,14 @@ impl WatchedFile {
             } else {
                 return Ok(());
             };
-        Err(io::Error::other(format!("{} was {change} while in use", self.path.display())))
+        Err(io::Error::other(format!("{} was {change} while in use{REPLACE}", self.path.display())))
     }
 }
 
 fn named(path: &Path, error: io::Error) -> io::Error {
     let (path, kind) = (path.display(), error.kind());
     let message = match kind {
-        io::ErrorKind::NotFound => format!(
-            "{path} was deleted or moved while in use, so replace the node as after a lost disk"
-        ),
+        io::ErrorKind::NotFound => format!("{path} was deleted or moved while in use{REPLACE}"),
         _ => format!("cannot check {path}: {error}"),
     };
     io::Error::new(kind, message)

@@ -11,7 +11,7 @@ use crate::runtime::encoding;
 use crate::{NodeId, PersistCount};
 
 use super::watch::Watch;
-use super::{OpenError, Opened, Store, StoreError, restrict_to_owner};
+use super::{OpenError, Opened, Store, StoreError, remedy, restrict_to_owner};
 
 /// The first byte of every record; the rest is in [postcard's format](https://postcard.jamesmunns.com).
 const VERSION: u8 = 1;
@@ -128,7 +128,7 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
         mend: &mut dyn FnMut(&[u8]) -> Option<R>,
     ) -> Opened<Self, R> {
         let failed = |source| OpenError::Failed {
-            because: format!("cannot create {}: {source}", path.display()),
+            because: format!("cannot create {}: {source}{}", path.display(), remedy::of(&source)),
         };
         let files = Os::open(path).map_err(failed)?;
         let (mut journal, records) =
@@ -201,8 +201,10 @@ impl<R: Serialize + DeserializeOwned, F: Files> Journal<R, F> {
         }
     }
 
-    fn failed(&mut self, error: impl ToString) -> StoreError {
-        let because = error.to_string();
+    fn failed(&mut self, error: &dyn std::error::Error) -> StoreError {
+        // A deleted directory explains more than the operation that it has made fail.
+        let deletion = self.watch.as_ref().and_then(|it| it.check_now().err());
+        let because = deletion.map_or_else(|| remedy::advised(error), |it| it.to_string());
         self.failure = Some(because.clone());
         StoreError::Failed { because }
     }
@@ -248,7 +250,7 @@ impl<R: Serialize + DeserializeOwned, F: Files> Store<R> for Journal<R, F> {
             appended = self.try_append(&record);
         }
         match (appended, &self.failure) {
-            (Err(error), _) => Err(self.failed(error)),
+            (Err(error), _) => Err(self.failed(&error)),
             (Ok(()), Some(because)) => Err(StoreError::Failed { because: because.clone() }),
             (Ok(()), None) => Ok(()),
         }
@@ -256,7 +258,7 @@ impl<R: Serialize + DeserializeOwned, F: Files> Store<R> for Journal<R, F> {
 
     fn sync(&mut self) -> Result<(), StoreError> {
         self.sound()?;
-        self.sync_and_forget().map_err(|error| self.failed(error))
+        self.sync_and_forget().map_err(|error| self.failed(&*error))
     }
 
     fn forget(&mut self, before: PersistCount) -> Result<(), StoreError> {
@@ -295,13 +297,14 @@ fn none<R>(_: &[u8]) -> Option<R> {
 
 fn refusal(error: wal::OpenError) -> OpenError {
     match error {
-        wal::OpenError::Corrupt(wal::Corrupt { file, offset, problem }) => {
-            OpenError::Corrupt { place: format!("{file} at byte {offset}"), problem }
-        }
+        wal::OpenError::Corrupt(wal::Corrupt { file, offset, problem }) => OpenError::Corrupt {
+            place: format!("{file} at byte {offset}"),
+            problem: problem + remedy::REPLACE,
+        },
         wal::OpenError::Version { ref file, .. } => {
             OpenError::Corrupt { place: file.clone(), problem: error.to_string() }
         }
-        _ => OpenError::Failed { because: error.to_string() },
+        _ => OpenError::Failed { because: remedy::advised(&error) },
     }
 }
 

@@ -59,6 +59,11 @@ impl Watch {
         self.shared.failure.get()
     }
 
+    /// Checks the files that never change, without waiting for the thread.
+    pub(super) fn check_now(&self) -> io::Result<()> {
+        self.shared.permanent.iter().try_for_each(WatchedFile::check)
+    }
+
     pub(super) fn set_segments(&mut self, ids: RangeInclusive<u64>) -> io::Result<()> {
         if self.segments.as_ref() != Some(&ids) {
             self.change_segments(|| ((), ids))?;

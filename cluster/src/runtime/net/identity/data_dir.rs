@@ -9,7 +9,7 @@ use wal::{Files, Os, OsLock};
 
 use crate::NodeId;
 use crate::net::id::{ClusterId, Incarnation};
-use crate::runtime::store::{NODE_FILE as FILE, NODE_LOCK as LOCK, restrict_to_owner};
+use crate::runtime::store::{NODE_FILE as FILE, NODE_LOCK as LOCK, remedy, restrict_to_owner};
 
 /// An empty file that marks a directory in which a node began by joining. The programs delete the file once the
 /// protocol has added the node.
@@ -37,7 +37,7 @@ pub enum DataDirError {
         expected: String,
     },
     /// The node metadata file is malformed.
-    #[error("{} is not a valid node metadata file: {problem}", path.display())]
+    #[error("{} is not a valid node metadata file: {problem}{}", path.display(), remedy::REPLACE)]
     Unreadable {
         /// The path of the file.
         path: PathBuf,
@@ -45,7 +45,7 @@ pub enum DataDirError {
         problem: String,
     },
     /// A file system operation failed.
-    #[error("cannot {attempt} {}: {source}", path.display())]
+    #[error("cannot {attempt} {}: {source}{}", path.display(), remedy::of(source))]
     Failed {
         /// The operation that failed.
         attempt: &'static str,
@@ -121,8 +121,14 @@ impl DataDir {
         };
         if let Some(before) = &before {
             if !own.may_follow(before) {
-                let (found, expected) =
+                let (found, mut expected) =
                     (before.owner(), format!("{}: check the id and the directory", own.owner()));
+                if (&own.cluster, &own.pattern) == (&before.cluster, &before.pattern) {
+                    expected += &format!(
+                        "; to reuse the directory, first run `members forget {}`, and then empty it",
+                        before.node
+                    );
+                }
                 return Err(DataDirError::Foreign { path: self.path.join(FILE), found, expected });
             }
             own.incarnation = before.incarnation.next();
