@@ -322,7 +322,8 @@ pub fn restrict_to_owner(path: &Path) {
     }
 }
 
-fn parent(path: &Path) -> &Path {
+/// Returns the directory that contains `path`, which is `.` for a bare name.
+pub fn parent(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 

@@ -68,36 +68,43 @@ pub struct Skipped {
 /// that node unchanged, and **do not recover from it**, because it lacks acknowledged writes.
 ///
 /// # Errors
-/// After a [`SkipError`], the original journal is either unchanged, or kept next to `path` in the directory that the
-/// error names.
+/// After a [`SkipError`] or a crash, the original journal is either unchanged, or kept next to `path` with the suffix
+/// `.before-INDEX`. Call this function again to complete the work.
 pub fn skip<S: StateMachine>(
     path: impl AsRef<Path>,
     index: LogIndex,
 ) -> Result<Skipped, SkipError> {
+    [path.as_ref(), &path.as_ref().join("journal")]
+        .into_iter()
+        .try_for_each(|it| resume(it, index))?;
     let path = super::journal_in(path.as_ref());
-    let mut found = false;
+    let mut is_changed = false;
     let mend = |bytes: &[u8]| {
         let mended = without(bytes, index);
-        found |= mended.is_some();
+        is_changed |= mended.is_some();
         mended
     };
     let (old, mut records) = Journal::<Record<S::Command>>::open_mending(&path, mend)?;
+    let mut found = false;
     for record in &mut records {
-        if let Record::Entries(entries) | Record::Rest(entries) = record {
-            found |= blank(entries, index);
-        } else if let Record::Checkpoint(checkpoint) = record {
-            found |= blank(&mut checkpoint.entries, index);
-        }
+        let entries = match record {
+            Record::Entries(entries) | Record::Rest(entries) => entries,
+            Record::Checkpoint(checkpoint) => &mut checkpoint.entries,
+            _ => continue,
+        };
+        is_changed |=
+            entries.iter().any(|it| it.index == index && !matches!(it.payload, Payload::Noop));
+        found |= blank(entries, index);
     }
     if !found {
         return Err(SkipError::NoEntry { index });
     }
     let is_in_snapshot = covered(&records) >= index;
-    let (new, backup) = (beside(&path, "new"), beside(&path, &format!("before-{index}")));
-    let moving = |path: &Path| {
-        let path = path.to_owned();
-        |error| SkipError::Io { path, error }
-    };
+    let (new, backup) = siblings(&path, index);
+    if !is_changed && fs::exists(&backup) {
+        sync_parent(&path)?;
+        return Ok(Skipped { backup, is_in_snapshot });
+    }
     match fs::remove_dir_all(&new) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(moving(&new)(error)),
         _ => {}
@@ -106,12 +113,33 @@ pub fn skip<S: StateMachine>(
     records.into_iter().try_for_each(|record| journal.append(record))?;
     Box::new(journal).close()?;
     drop(old);
-    fs::rename(&path, &backup).map_err(moving(&path))?;
-    if let Err(error) = fs::rename(&new, &path) {
-        fs::rename(&backup, &path).map_err(moving(&backup))?;
-        return Err(moving(&new)(error));
-    }
+    fs::rename(&path, &backup).map_err(moving(&backup))?;
+    resume(&path, index)?;
     Ok(Skipped { backup, is_in_snapshot })
+}
+
+/// Moves the new journal to `path`, if the original journal has been moved away.
+fn resume(path: &Path, index: LogIndex) -> Result<(), SkipError> {
+    let (new, backup) = siblings(path, index);
+    if !fs::exists(path) && fs::exists(&backup) && fs::exists(&new) {
+        sync_parent(path)?;
+        fs::rename(&new, path).map_err(moving(&new))?;
+        sync_parent(path)?;
+    }
+    Ok(())
+}
+
+/// Returns the paths of the new journal and of the backup.
+fn siblings(path: &Path, index: LogIndex) -> (PathBuf, PathBuf) {
+    (beside(path, "new"), beside(path, &format!("before-{index}")))
+}
+
+fn sync_parent(path: &Path) -> Result<(), SkipError> {
+    fs::sync_dir(fs::parent(path)).map_err(moving(path))
+}
+
+fn moving(path: &Path) -> impl FnOnce(io::Error) -> SkipError {
+    |error| SkipError::Io { path: path.to_owned(), error }
 }
 
 /// Returns the last index that a complete snapshot covers.
