@@ -3,11 +3,12 @@
 use std::fs;
 use std::path::PathBuf;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, Error, IsCa, KeyPair,
-    date_time_ymd,
+    PKCS_ECDSA_P256_SHA256, PKCS_ED25519, SignatureAlgorithm, date_time_ymd,
 };
 use tempfile::TempDir;
 
@@ -33,12 +34,19 @@ pub struct Authority {
 impl Authority {
     /// Creates an authority with a new key. All such authorities have the same name.
     pub fn new() -> Self {
-        Self::self_signed(CertificateParams::default()).expect("a certificate")
+        Self::self_signed(CertificateParams::default(), &PKCS_ECDSA_P256_SHA256)
+            .expect("a certificate")
     }
 
     /// Creates an authority with the common name `name`.
     pub fn named(name: &str) -> Result<Self, Error> {
-        Self::self_signed(with_name(CertificateParams::default(), name))
+        Self::self_signed(with_name(CertificateParams::default(), name), &PKCS_ECDSA_P256_SHA256)
+    }
+
+    /// Creates an authority whose certificates and handshakes always have the same length, as a simulation requires.
+    pub fn with_fixed_lengths() -> Self {
+        let params = with_serial(CertificateParams::default());
+        Self::self_signed(params, &PKCS_ED25519).expect("a certificate")
     }
 
     /// Returns the authority's own certificate, in PEM format.
@@ -48,7 +56,7 @@ impl Authority {
 
     /// Returns new credentials for `host`.
     pub fn certify(&self, host: &str) -> Result<Credentials, Error> {
-        issue(&self.issuer, &CertificateParams::new([host.to_owned()])?)
+        issue(&self.issuer, &with_serial(CertificateParams::new([host.to_owned()])?))
     }
 
     /// Returns the path of `file` in the temporary directory. The authority's own certificate is `ca.pem`.
@@ -93,9 +101,12 @@ impl Authority {
         self.write(name, credentials);
     }
 
-    fn self_signed(mut params: CertificateParams) -> Result<Self, Error> {
+    fn self_signed(
+        mut params: CertificateParams,
+        algorithm: &'static SignatureAlgorithm,
+    ) -> Result<Self, Error> {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let issuer = Issuer::self_signed(params, KeyPair::generate()?)?;
+        let issuer = Issuer::self_signed(params, KeyPair::generate_for(algorithm)?)?;
         Ok(Self { issuer, directory: OnceLock::new() })
     }
 
@@ -117,7 +128,7 @@ impl Default for Authority {
 }
 
 fn issue(issuer: &Issuer, params: &CertificateParams) -> Result<Credentials, Error> {
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(issuer.key().algorithm())?;
     Ok(Credentials { certificate: params.signed_by(&key, issuer)?.pem(), key: key.serialize_pem() })
 }
 
@@ -127,6 +138,13 @@ fn for_host(host: &str) -> CertificateParams {
 
 fn with_name(mut params: CertificateParams, name: &str) -> CertificateParams {
     params.distinguished_name.push(DnType::CommonName, name);
+    params
+}
+
+/// Sets a unique serial number of a fixed length.
+fn with_serial(mut params: CertificateParams) -> CertificateParams {
+    static NEXT: AtomicU64 = AtomicU64::new(1 << 62);
+    params.serial_number = Some(NEXT.fetch_add(1, Ordering::Relaxed).into());
     params
 }
 

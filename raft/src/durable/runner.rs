@@ -1,15 +1,13 @@
 //! Runs a worker on its own thread or, in a simulation, in virtual time.
 
-#![allow(clippy::disallowed_methods, reason = "no program has a durable machine")]
-
 use std::collections::VecDeque;
 use std::io;
 use std::task::Waker;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use cluster::{NodeId, Rng, Timestamp};
 use crossbeam_channel::{Receiver, Sender, unbounded};
+use platform::thread::JoinHandle;
 
 use super::worker::{Done, Job, Worker};
 use crate::StateMachine;
@@ -52,7 +50,8 @@ impl<S: StateMachine> Runner<S> {
         let ((jobs, queue), (sender, results)) = (unbounded(), unbounded());
         let mut worker = simulated.worker;
         let work = move || {
-            for done in queue.iter().map(|job| worker.run(job)) {
+            while let Ok(job) = platform::sync::receive(&queue, Duration::MAX) {
+                let done = worker.run(job);
                 let has_failed = matches!(done, Done::Failed(_));
                 let is_closed = sender.send(done).is_err();
                 waker.wake_by_ref();
@@ -61,7 +60,7 @@ impl<S: StateMachine> Runner<S> {
                 }
             }
         };
-        let thread = std::thread::Builder::new().name(format!("machine {node}")).spawn(work)?;
+        let thread = platform::thread::spawn(&format!("machine {node}"), Box::new(work))?;
         Ok(Self::Thread(Thread {
             jobs,
             results,

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::net::StartError;
+use cluster::net::{Remote, StartError, Tls};
 use raft::{CallError, Handle};
 
 use super::map::pair::Pair;
 use super::map::{Answer, Batch, Look, Map, Wanted, Write};
 
-/// Reads and writes keys that never expire. Simulated clients use this, because the Redis frontend is not simulated.
+/// Reads and writes keys that never expire. The simulated operator's clients use this.
 pub struct Entries(Handle<Map>);
 
 impl Entries {
@@ -17,8 +17,17 @@ impl Entries {
     ///
     /// # Errors
     /// Fails like [`Handle::connect_to`].
-    pub fn connect_to(cluster: &str, nodes: &str, timeout: Duration) -> Result<Self, StartError> {
-        Ok(Self(Handle::connect_to(cluster, nodes)?.with_timeout(timeout)))
+    pub fn connect_to(
+        cluster: &str,
+        nodes: &str,
+        tls: Option<Tls>,
+        timeout: Duration,
+    ) -> Result<Self, StartError> {
+        let handle = match tls {
+            Some(tls) => Handle::over(Remote::builder_for(cluster, nodes)?.tls(tls).connect()?),
+            None => Handle::connect_to(cluster, nodes)?,
+        };
+        Ok(Self(handle.with_timeout(timeout)))
     }
 
     /// Stores `value` under `key`.

@@ -28,19 +28,26 @@ pub(crate) fn serve() -> anyhow::Result<()> {
     let channel = Channel::new(io::stdout().as_fd().try_clone_to_owned()?.into());
     std::thread::Builder::new().stack_size(STACK).spawn(move || {
         // The node notices the exit, and reports it to the client.
-        let _ = std::panic::catch_unwind(|| run_scripts(channel));
+        let _ = std::panic::catch_unwind(|| run_scripts(channel, TIME_SLICE));
         std::process::exit(1);
     })?;
     io::copy(&mut io::stdin(), &mut io::sink())?;
     Ok(())
 }
 
-fn run_scripts(channel: Channel) -> anyhow::Result<()> {
+/// Runs the scripts that arrive on `channel` on a thread outside the simulation, until the channel is closed. Scripts
+/// take no virtual time, so no time slice ends.
+pub(super) fn serve_simulated(channel: Channel) -> io::Result<()> {
+    let run = move || run_scripts(channel, Duration::MAX);
+    std::thread::Builder::new().stack_size(STACK).spawn(run).map(drop)
+}
+
+fn run_scripts(channel: Channel, time_slice: Duration) -> anyhow::Result<()> {
     let broken = |error: mlua::Error| anyhow!("{error}");
     let view = Rc::new(RefCell::new(View::new(channel)));
     let prelude = Prelude::compile().map_err(broken)?;
     let sandbox = Sandbox::new(&prelude, &view).map_err(broken)?;
-    let mut interpreter = Interpreter { prelude, view: Rc::clone(&view), sandbox };
+    let mut interpreter = Interpreter { prelude, view: Rc::clone(&view), sandbox, time_slice };
     loop {
         let order = view.borrow_mut().channel.receive()?;
         let report = match order {
@@ -64,6 +71,7 @@ struct Interpreter {
     prelude: Prelude,
     view: Rc<RefCell<View>>,
     sandbox: Sandbox,
+    time_slice: Duration,
 }
 
 impl Interpreter {
@@ -88,7 +96,7 @@ impl Interpreter {
             bytes += postcard::serialize_with_flavor(&result, Size::default()).unwrap_or(ENTRY);
             results.push(result);
             // Discarded writes stay in the view, where no other script may see them.
-            if has_discarded_writes || bytes >= ENTRY || platform::since(begun) >= TIME_SLICE {
+            if has_discarded_writes || bytes >= ENTRY || platform::since(begun) >= self.time_slice {
                 break;
             }
         }

@@ -1,10 +1,8 @@
 //! Orders the batches of one node's threads, and merges batches that wait for the same keys.
 
-#![allow(clippy::disallowed_methods, reason = "the simulation omits scripts")]
-
 use std::collections::HashSet;
-use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
-use std::time::Instant;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use resp::{Answer, Reply};
@@ -26,7 +24,7 @@ struct Waiting {
     since: Instant,
     jobs: Vec<Job>,
     /// Receives the answers to the prefix of `jobs` that was executed, which may be empty.
-    answers: mpsc::Sender<Vec<Answer>>,
+    answers: crossbeam_channel::Sender<Vec<Answer>>,
 }
 
 /// A batch's position in the queue, which it leaves on drop.
@@ -55,14 +53,15 @@ impl Turn<'_> {
     /// Waits for the earlier batches. Returns the answers if one of them has executed a non-empty prefix of this batch.
     pub(super) fn wait(&self) -> Option<Vec<Answer>> {
         let Self { queue, ticket, since, jobs, .. } = *self;
-        let (answers, answered) = mpsc::channel();
+        let (answers, answered) = crossbeam_channel::bounded(1);
         queue.waiting().push(Waiting { ticket, since, jobs: jobs.to_vec(), answers });
         queue.claims.wait(Some(ticket), claimed(jobs), since + TIMEOUT);
         if queue.waiting().extract_if(.., |it| it.ticket == ticket).count() > 0 {
             return None;
         }
         let unknown = || Reply::Error("UNKNOWN the thread that ran the script panicked".to_owned());
-        let answers = answered.recv().unwrap_or_else(|_| vec![unknown().into(); jobs.len()]);
+        let answers = platform::sync::receive(&answered, Duration::MAX)
+            .unwrap_or_else(|_| vec![unknown().into(); jobs.len()]);
         Some(answers).filter(|answers| !answers.is_empty())
     }
 

@@ -28,7 +28,7 @@ impl Workers {
     /// Returns an idle worker, or starts a new worker if none is idle.
     pub(super) fn take(&self) -> Result<Worker, Reply> {
         while let Some(mut worker) = self.idle().pop() {
-            if matches!(worker.process.try_wait(), Ok(None)) {
+            if worker.process.as_mut().is_none_or(|it| matches!(it.try_wait(), Ok(None))) {
                 return Ok(worker);
             }
         }
@@ -50,16 +50,21 @@ impl Workers {
 /// A child process that is killed on drop. The child also exits when its standard input is closed, so it does not
 /// outlive a killed node.
 pub(super) struct Worker {
-    process: Child,
+    /// `None` in a simulation, where a thread runs the scripts.
+    process: Option<Child>,
     channel: Channel,
 }
 
 impl Worker {
     fn start() -> io::Result<Self> {
+        let (ours, theirs) = UnixStream::pair()?;
+        if platform::is_simulated() {
+            super::interpreter::serve_simulated(Channel::new(theirs))?;
+            return Ok(Self { process: None, channel: Channel::new(ours) });
+        }
         // On Linux this is the running program even after an upgrade has replaced its file.
         let running = Path::new("/proc/self/exe");
         let program = if running.exists() { running.to_owned() } else { std::env::current_exe()? };
-        let (ours, theirs) = UnixStream::pair()?;
         ours.set_write_timeout(Some(TIMEOUT))?;
         let process = Command::new(program)
             .arg0("raft")
@@ -71,7 +76,7 @@ impl Worker {
             // Deliver Ctrl-C only to the node, which lets running scripts finish.
             .process_group(0)
             .spawn()?;
-        Ok(Self { process, channel: Channel::new(ours) })
+        Ok(Self { process: Some(process), channel: Channel::new(ours) })
     }
 
     /// Sends `order`, and waits for the report until `deadline`. After an error the worker must be dropped.
@@ -80,7 +85,7 @@ impl Worker {
             self.channel.send(order)?;
             let left = deadline.checked_duration_since(platform::now());
             let left = left.filter(|left| !left.is_zero()).ok_or(ErrorKind::TimedOut)?;
-            self.channel.socket().set_read_timeout(Some(left))?;
+            self.channel.socket().set_read_timeout(self.process.as_ref().map(|_| left))?;
             self.channel.receive()
         };
         exchange().map_err(|error: io::Error| match error.kind() {
@@ -97,8 +102,9 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
+        let Some(process) = &mut self.process else { return };
         // Both calls fail only if the process has already exited.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        let _ = process.kill();
+        let _ = process.wait();
     }
 }

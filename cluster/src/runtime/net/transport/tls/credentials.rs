@@ -1,13 +1,11 @@
 //! Loads certificates and a key from files, and loads them again when the files change.
 
-#![allow(clippy::disallowed_methods, reason = "the simulation omits TLS")]
-
-use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use platform::fs::{self, Mode};
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
@@ -118,7 +116,8 @@ impl Credentials {
 
 impl File {
     fn open(path: PathBuf) -> Result<Self, TlsError> {
-        let read_once = if path.is_file() { None } else { Some(read(&path)?) };
+        let is_regular = fs::metadata(&path).is_ok_and(|it| it.len.is_some());
+        let read_once = if is_regular { None } else { Some(read(&path)?) };
         Ok(Self { path, read_once })
     }
 
@@ -127,7 +126,7 @@ impl File {
             return Ok(contents.clone());
         }
         // Opening a named pipe would block.
-        match fs::metadata(&self.path).map_err(|error| problem(&self.path, error))?.is_file() {
+        match fs::metadata(&self.path).map_err(|error| problem(&self.path, error))?.len.is_some() {
             true => read(&self.path),
             false => Err(problem(&self.path, "it is no longer a regular file")),
         }
@@ -137,7 +136,7 @@ impl File {
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     let mut bytes = Vec::new();
     let read = |file: fs::File| file.take(FILE_MAX as u64 + 1).read_to_end(&mut bytes);
-    match fs::File::open(path).and_then(read).map_err(|error| problem(path, error))? {
+    match fs::File::open(path, Mode::Read).and_then(read).map_err(|error| problem(path, error))? {
         0..=FILE_MAX => Ok(bytes),
         _ => Err(problem(path, "it is larger than 1 MiB")),
     }
@@ -209,7 +208,7 @@ fn expiry(verifier: &dyn ClientCertVerifier, chain: &[CertificateDer<'_>]) -> Op
 }
 
 fn warn_of_expiry(certificate: &Path, expiry: Option<u64>) {
-    let left = expiry.map(|expiry| expiry.saturating_sub(UnixTime::now().as_secs()));
+    let left = expiry.map(|expiry| expiry.saturating_sub(platform::unix_time().as_secs()));
     if let Some(left) = left.filter(|left| *left < NOTICE) {
         logging::expiring(certificate, left / DAY);
     }
