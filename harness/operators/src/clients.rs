@@ -1,143 +1,48 @@
 //! The applications that use the cluster, through the libraries' own clients.
 
+mod connection;
+mod elections;
+mod locks;
+mod store;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context;
 use cluster::Rng;
 use machines::{Exit, Process};
 use platform::thread::sleep;
 
+use self::connection::Connection;
+pub(crate) use self::locks::TTL;
 use crate::program::Program;
-use crate::site::{CLUSTER, SECOND, Site};
+use crate::site::{SECOND, Site};
 
-const TIMEOUT: Duration = Duration::from_secs(2);
-/// The longest lease that a client takes.
-pub(crate) const TTL: Duration = SECOND;
 /// The time for reading all keys.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A connection to the cluster.
-enum Connection {
-    Election(bully::Election),
-    Candidates(bully::Election, String),
-    Map(raft::program::Entries),
-    Locks(dlock::Locks),
-    Store(quorum::Store),
-}
-
-impl Connection {
-    fn open(site: &Site, contacts: &str) -> anyhow::Result<Self> {
-        Ok(match site.program {
-            Program::Bully => {
-                let election =
-                    bully::Election::connect_to(CLUSTER, contacts)?.with_timeout(TIMEOUT);
-                match site.options.contains("--candidates") {
-                    true => Self::Candidates(election, contacts.to_owned()),
-                    false => Self::Election(election),
-                }
-            }
-            Program::Raft => {
-                Self::Map(raft::program::Entries::connect_to(CLUSTER, contacts, TIMEOUT)?)
-            }
-            Program::Dlock => Self::Locks(
-                dlock::Locks::connect_to(CLUSTER, contacts, "job")?.with_timeout(TIMEOUT),
-            ),
-            Program::Quorum => {
-                Self::Store(quorum::Store::connect_to(CLUSTER, contacts)?.with_timeout(TIMEOUT))
-            }
-        })
-    }
-
-    /// Writes `key`, or obtains a token, and records the result.
-    fn write(&self, site: &Site, key: &str, rng: &mut Rng) -> anyhow::Result<()> {
-        let floor = site.ledger().floor();
-        match self {
-            Self::Election(election) => {
-                let leader = election.leader().wait()?;
-                site.ledger().grant(floor, leader.epoch.get(), &leader.node.to_string());
-            }
-            Self::Candidates(election, contacts) => {
-                let node = *rng.pick(election.members()).context("no members")?;
-                let candidate =
-                    bully::Candidate::connect_to(CLUSTER, contacts, node)?.with_timeout(TIMEOUT);
-                let guard = candidate.campaign().wait_for(2 * TIMEOUT).context("not elected")??;
-                site.ledger().grant(
-                    floor,
-                    guard.token().get(),
-                    &format!("candidate {:x}", rng.next()),
-                );
-                guard.resign().wait()?;
-            }
-            Self::Locks(locks) => {
-                let lease = locks.acquire("job", Some(TTL), TIMEOUT).wait()?;
-                // An owner that acquires its own lock again keeps its token.
-                site.ledger().grant(floor, lease.token.get(), &locks.owner().to_string());
-                locks.release(&lease).wait()?;
-            }
-            Self::Map(map) => {
-                Self::put(site, key, rng, |value| Ok(map.set(key, value.as_bytes())?))?;
-            }
-            Self::Store(store) => Self::put(site, key, rng, |value| {
-                Ok(store.put(store_key(key), value.as_bytes()).wait().map(drop)?)
-            })?,
-        }
-        Ok(())
-    }
-
-    fn put(
-        site: &Site,
-        key: &str,
-        rng: &mut Rng,
-        put: impl FnOnce(&str) -> anyhow::Result<()>,
-    ) -> anyhow::Result<()> {
-        let value = site.ledger().begin_write(key);
-        // Long values fill journal segments and TCP windows.
-        put(&format!("{value:<width$}", width = 1 << rng.below(13)))?;
-        site.ledger().acknowledge(key, site.world.elapsed());
-        Ok(())
-    }
-
-    /// Reads `key` and checks the result, if the program stores keys.
-    fn read(&self, site: &Site, key: &str) -> anyhow::Result<()> {
-        let parse = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().parse().unwrap_or(0);
-        let found = match self {
-            Self::Map(map) => map.get(key)?.as_deref().map(parse),
-            Self::Store(store) => {
-                store.get(store_key(key)).wait()?.value.as_ref().map(|it| parse(it.as_bytes()))
-            }
-            Self::Election(_) | Self::Candidates(..) | Self::Locks(_) => return Ok(()),
-        };
-        site.ledger().read(key, found);
-        Ok(())
-    }
-}
-
-/// Spreads the keys over the keyspaces that are linearizable.
-fn store_key(key: &str) -> quorum::Key {
-    if key.ends_with(['3', '7']) { quorum::Key::cell(key) } else { key.into() }
-}
-
-/// The running applications. One keeps its connection, and one keeps connecting to any machine that runs a node. A third
-/// uses the Redis port, if there is one.
+/// The running applications. One keeps its connection, and one keeps connecting to any machine that runs a node. Others
+/// use the Redis port, if there is one, and the further keyspaces of `quorum`.
 pub(crate) struct Clients {
     site: Arc<Site>,
-    names: &'static [&'static str],
+    names: Vec<&'static str>,
     processes: Vec<Process>,
 }
 
 impl Clients {
     pub(crate) fn new(site: &Arc<Site>) -> Self {
-        let names = &["steady", "roaming", "redis"];
-        Self {
-            names: &names[..2 + usize::from(site.options.contains("--redis"))],
-            ..Self::none(site)
-        }
+        let has_redis = site.options.contains("--redis");
+        let further: &[_] = match site.program {
+            Program::Raft if has_redis => &["redis", "counter"],
+            Program::Quorum if has_redis => &["redis"],
+            Program::Quorum => &["keyspaces"],
+            _ => &[],
+        };
+        Self { names: [&["steady", "roaming"], further].concat(), ..Self::none(site) }
     }
 
     /// Returns an empty set of applications.
     pub(crate) fn none(site: &Arc<Site>) -> Self {
-        Self { site: Arc::clone(site), names: &[], processes: Vec::new() }
+        Self { site: Arc::clone(site), names: Vec::new(), processes: Vec::new() }
     }
 
     pub(crate) fn stop(&mut self) {
@@ -155,8 +60,11 @@ impl Clients {
 }
 
 fn use_cluster(site: &Site, name: &str) -> ! {
-    if name == "redis" {
-        crate::redis::use_port(site);
+    match name {
+        "redis" => crate::redis::use_port(site),
+        "counter" => crate::redis::count(site),
+        "keyspaces" => store::use_keyspaces(site),
+        _ => {}
     }
     let mut rng = Rng::from_seed(platform::random());
     let mut keys =

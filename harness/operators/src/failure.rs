@@ -16,6 +16,11 @@ impl Failure {
     pub(crate) fn new(rule: &'static str, detail: impl Into<String>) -> Self {
         Self { rule, detail: detail.into() }
     }
+
+    /// Returns the first panic of a process, if there was one.
+    pub(crate) fn of_panic(world: &machines::World) -> Option<Self> {
+        world.first_panic().map(|message| Self::new("a process panicked", message))
+    }
 }
 
 impl fmt::Display for Failure {

@@ -28,7 +28,7 @@ fn strike_once(site: &Site, host: HostId, running: &[HostId], rng: &mut Rng) {
     let (machine, span) = (site.machine(host), rng.span(SECOND / 2..=5 * SECOND));
     let Some(process) = site.host(host, |it| it.process.clone()) else { return };
     let note = |what: &str| site.note(format_args!("# fault: db-{host} {what}"));
-    match rng.below(6) {
+    match rng.below(7) {
         kind @ (0 | 1) => {
             // Counting writes places the crash between two steps of whatever the node is doing.
             process.kill_after_writes(Some(rng.below(40) as u32));
@@ -54,6 +54,12 @@ fn strike_once(site: &Site, host: HostId, running: &[HostId], rng: &mut Rng) {
             process.set_frozen(true);
             sleep(span);
             process.set_frozen(site.host(host, |it| it.is_lost));
+        }
+        5 => {
+            note(&format!("has a full disk for {span:.1?}"));
+            machine.limit_disk(Some(rng.below(4) as u32));
+            sleep(span);
+            machine.limit_disk(None);
         }
         _ => {
             note(&format!("has a stalled disk for {span:.1?}"));

@@ -1,6 +1,7 @@
 //! The record of what clients were told, and the checks of their later results.
 
 use std::collections::BTreeMap;
+use std::fmt::{Debug, Display};
 use std::time::Duration;
 
 use crate::failure::Failure;
@@ -30,6 +31,22 @@ pub(crate) struct Floor(Option<u64>);
 impl Ledger {
     pub(crate) fn fail(&mut self, rule: &'static str, detail: String) {
         self.failure.get_or_insert(Failure::new(rule, detail));
+    }
+
+    /// Checks a result that the application can predict.
+    pub(crate) fn compare<T: PartialEq + Debug>(
+        &mut self,
+        what: impl Display,
+        found: T,
+        expected: T,
+    ) {
+        self.successes += 1;
+        if found != expected {
+            self.fail(
+                "a result is wrong",
+                format!("{what}: found {found:?}, expected {expected:?}"),
+            );
+        }
     }
 
     /// Returns a new value to write to `key`.
@@ -89,6 +106,17 @@ impl Ledger {
 
     pub(crate) fn floor(&self) -> Floor {
         Floor(self.latest.as_ref().map(|it| it.0))
+    }
+
+    /// Checks that nobody has succeeded `holder`, whose lease with `token` is valid now.
+    pub(crate) fn rely(&mut self, token: u64, holder: &str) {
+        if let Some((later, other)) =
+            self.latest.clone().filter(|it| it.0 > token && it.1 != holder)
+        {
+            let detail =
+                format!("{holder} still relies on {token}, but {other} has received {later}");
+            self.fail("two leases overlap", detail);
+        }
     }
 
     /// Checks a fencing token or an epoch. It may equal an earlier one only if it has the same holder.

@@ -9,7 +9,9 @@
 //! has. A run fails if the ledger finds a lost write or a repeated token, if a procedure fails without a mistake or a
 //! fault, if a refusal names no remedy, or if the documented repairs do not make the cluster healthy.
 
+mod certificates;
 mod clients;
+pub mod embedded;
 mod failure;
 mod faults;
 mod health;
@@ -20,6 +22,7 @@ mod procedures;
 mod program;
 mod redis;
 mod repair;
+mod report;
 mod run;
 mod site;
 mod typing;
@@ -27,4 +30,5 @@ mod typing;
 pub use failure::Failure;
 pub use plan::Plan;
 pub use program::Program;
-pub use run::{Report, run, shrink};
+pub use report::Report;
+pub use run::{run, shrink};

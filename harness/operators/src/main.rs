@@ -1,13 +1,13 @@
 //! `cargo xtask operators`: runs seeds of the simulated operator, and prints the failures as commands.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use cluster::command::{fail, say};
 use cluster::net::Bug;
 use operators::{Plan, Program, Report};
@@ -20,9 +20,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask operators")]
 struct Args {
-    /// Run only this program; can be repeated
+    /// Run only this program, or the application that embeds `raft`; can be repeated
     #[arg(long, short)]
-    program: Vec<Program>,
+    program: Vec<Subject>,
     /// The number of seeds per program
     #[arg(long, default_value_t = 50)]
     seeds: u64,
@@ -46,9 +46,43 @@ struct Args {
     plant: Option<Bug>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Subject {
+    Bully,
+    Raft,
+    Dlock,
+    Quorum,
+    Embedded,
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.to_possible_value().ok_or(fmt::Error)?.get_name())
+    }
+}
+
 impl Args {
-    fn plan(&self, program: Program, seed: u64) -> Plan {
-        Plan::draw(program, seed).with_bug(self.plant)
+    /// Returns the operator's plan. The embedded cluster has no operator.
+    fn plan(&self, subject: Subject, seed: u64) -> Option<Plan> {
+        let program = match subject {
+            Subject::Bully => Program::Bully,
+            Subject::Raft => Program::Raft,
+            Subject::Dlock => Program::Dlock,
+            Subject::Quorum => Program::Quorum,
+            Subject::Embedded => return None,
+        };
+        Some(Plan::draw(program, seed).with_bug(self.plant))
+    }
+
+    fn run(&self, subject: Subject, seed: u64) -> Report {
+        self.plan(subject, seed)
+            .map_or_else(|| operators::embedded::run(seed), |it| operators::run(&it))
+    }
+
+    fn selects(&self, subject: Subject) -> bool {
+        let needs_plan = self.plant.is_some() || !self.matching.is_empty();
+        self.program.contains(&subject)
+            || self.program.is_empty() && !(needs_plan && subject == Subject::Embedded)
     }
 }
 
@@ -76,11 +110,9 @@ fn run(args: &Args) -> anyhow::Result<ExitCode> {
         format.with_writer(|| NodeLog).init();
     }
     let mut has_failed = false;
-    for &program in
-        Program::ALL.iter().filter(|it| args.program.is_empty() || args.program.contains(it))
-    {
+    for &program in Subject::value_variants().iter().filter(|&&it| args.selects(it)) {
         has_failed |= match args.seed {
-            Some(seed) => replay(args, program, seed, operators::run(&args.plan(program, seed)))?,
+            Some(seed) => replay(args, program, seed, args.run(program, seed))?,
             None => survey(program, args)?,
         };
     }
@@ -88,7 +120,7 @@ fn run(args: &Args) -> anyhow::Result<ExitCode> {
 }
 
 /// Runs the seeds of `program` on all processors. Returns `true` if one has failed.
-fn survey(program: Program, args: &Args) -> anyhow::Result<bool> {
+fn survey(program: Subject, args: &Args) -> anyhow::Result<bool> {
     let (totals, next, start) = (Mutex::new(Totals::default()), AtomicU64::new(0), Instant::now());
     let work = |processor| {
         machines::World::pin(processor);
@@ -96,11 +128,11 @@ fn survey(program: Program, args: &Args) -> anyhow::Result<bool> {
         for seed in
             offsets.take_while(|&it| it < args.seeds).map(|it| args.first_seed.wrapping_add(it))
         {
-            let plan = args.plan(program, seed);
-            if !plan.to_string().contains(&args.matching) {
+            let plan = args.plan(program, seed).map(|it| it.to_string()).unwrap_or_default();
+            if !plan.contains(&args.matching) {
                 continue;
             }
-            let report = operators::run(&plan);
+            let report = args.run(program, seed);
             let totals = &mut *lock(&totals);
             totals.runs += 1;
             totals.mistakes += report.mistakes;
@@ -129,15 +161,15 @@ fn survey(program: Program, args: &Args) -> anyhow::Result<bool> {
     }
     let (hours, seconds) = (elapsed.as_secs_f64() / 3600.0, start.elapsed().as_secs());
     say!(
-        "{program:<6}  {runs} runs, {mistakes} mistakes, {operations} operations, {hours:.1} h of simulated time, in {seconds} s: {count} failed"
+        "{program:<8}  {runs} runs, {mistakes} mistakes, {operations} operations, {hours:.1} h of simulated time, in {seconds} s: {count} failed"
     )?;
     Ok(count > 0)
 }
 
 /// Prints a run, after shrinking it if it has failed. Returns `true` if it has failed.
-fn replay(args: &Args, program: Program, seed: u64, mut report: Report) -> anyhow::Result<bool> {
-    if report.failure.is_some() {
-        (_, report) = operators::shrink(args.plan(program, seed), report);
+fn replay(args: &Args, program: Subject, seed: u64, mut report: Report) -> anyhow::Result<bool> {
+    if let Some(plan) = args.plan(program, seed).filter(|_| report.failure.is_some()) {
+        (_, report) = operators::shrink(plan, report);
     }
     let mut lines = [report.transcript, report.log].concat();
     lines.sort_by_key(|(time, _)| *time);

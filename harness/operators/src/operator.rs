@@ -85,6 +85,16 @@ impl Operator {
         Err(format!("`{command}` failed"))
     }
 
+    /// May run a command in part or in full, before the caller runs it.
+    pub(crate) fn rehearse(&mut self, host: HostId, command: &str) {
+        if self.slips(Mistake::Interrupt, "the next command is interrupted") {
+            self.interrupted(host, command);
+        }
+        if self.slips(Mistake::Repeat, "the next command is repeated") {
+            self.site.run(host, command);
+        }
+    }
+
     /// Runs a command that is killed, or whose machine fails, after some of its writes.
     fn interrupted(&mut self, host: HostId, command: &str) -> String {
         let (process, machine) = (self.site.begin(host, command), self.site.machine(host));

@@ -19,6 +19,12 @@ pub(crate) enum Procedure {
     Readdress,
     /// Moves the leadership, changes the weights or the roles of nodes, or aborts a layout change.
     Rebalance,
+    /// Replaces a node whose files are damaged.
+    Damage,
+    /// Renews a certificate, and uses the commands that leave the members unchanged.
+    Routine,
+    /// Removes a command from the logs of all nodes.
+    Excise,
     Restore,
     Recover,
     /// Discards the cluster, and creates another one with the same name.
@@ -107,9 +113,11 @@ impl Step {
     fn draw(program: Program, rng: &mut Rng) -> Self {
         use {Mistake::*, Procedure::*};
         let online = [Restart, Add, Remove, Swap, Readdress, Rebalance];
-        let mut procedures = [&online[..], &[Restart, Replace, Replace, Recreate]].concat();
+        let mut procedures =
+            [&online[..], &[Restart, Replace, Replace, Damage, Routine, Recreate]].concat();
         procedures.extend((program != Program::Bully).then_some(Restore));
         procedures.extend(program.has_log().then_some(Recover));
+        procedures.extend((program == Program::Raft).then_some(Excise));
         let procedure = procedures[rng.index(procedures.len())];
 
         let mut mistakes = vec![Repeat, Skip, Interrupt, Mistype, Mistype, OldCommandLine];
@@ -123,7 +131,7 @@ impl Step {
         Self {
             procedure,
             mistake,
-            has_faults: rng.below(3) == 0 && !needs_contact,
+            has_faults: rng.below(3) == 0 && !needs_contact && procedure != Excise,
             seed: rng.next(),
         }
     }

@@ -1,8 +1,10 @@
 //! The procedures of `docs/operations.md` and `docs/backups.md`.
 
+mod damage;
 mod machines;
 mod restarts;
 mod roles;
+mod routine;
 
 use platform::thread::sleep;
 
@@ -23,7 +25,9 @@ pub(crate) fn perform_online(operator: &mut Operator, procedure: Procedure) -> R
         Procedure::Swap => machines::swap(operator),
         Procedure::Readdress => machines::readdress(operator),
         Procedure::Rebalance => roles::rebalance(operator),
-        Procedure::Restore | Procedure::Recover | Procedure::Recreate => {
+        Procedure::Damage => damage::replace_damaged(operator),
+        Procedure::Routine => routine::perform(operator),
+        Procedure::Excise | Procedure::Restore | Procedure::Recover | Procedure::Recreate => {
             unreachable!("these stop the cluster")
         }
     }
@@ -38,6 +42,7 @@ pub(crate) fn perform(
         Procedure::Restore => restarts::restore(operator, clients),
         Procedure::Recover => restarts::recover(operator, clients),
         Procedure::Recreate => restarts::recreate(operator, clients),
+        Procedure::Excise => restarts::excise(operator, clients),
         _ => perform_online(operator, procedure),
     }
 }

@@ -8,7 +8,7 @@ use cluster::Rng;
 pub(crate) const REDIS_PORT: u16 = 6379;
 
 /// A program under test.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "the variants are the names of the programs")]
 pub enum Program {

@@ -3,6 +3,7 @@
 //! After a command with an unknown outcome, the application continues with new keys.
 
 mod connection;
+mod counter;
 mod model;
 
 use std::time::Duration;
@@ -11,8 +12,9 @@ use cluster::Rng;
 use platform::thread::sleep;
 
 use self::connection::{Connection, Frame};
-use self::model::{Call, LIFETIME, Model, Support, status};
-use crate::program::{Program, REDIS_PORT};
+pub(crate) use self::counter::count;
+use self::model::{Call, LIFETIME, Model, Support, refusal, status};
+use crate::program::Program;
 use crate::site::{SECOND, Site};
 
 /// The reason why the application cannot continue.
@@ -41,10 +43,7 @@ pub(crate) fn use_port(site: &Site) -> ! {
     let mut rng = Rng::from_seed(platform::random());
     let mut application = Application { site, support, model: Model::new(&mut rng), rng };
     loop {
-        let running = site.hosts(|host| host.process.is_some());
-        let address =
-            application.rng.pick(&running).map(|&it| (site.machine(it).ip(), REDIS_PORT).into());
-        if let Some(Ok(mut connection)) = address.map(Connection::open) {
+        if let Some(mut connection) = Connection::to_any_node(site, &mut application.rng) {
             match (0..4).try_for_each(|_| application.step(&mut connection)) {
                 Ok(()) | Err(Stop::Refused) => {}
                 Err(Stop::Unknown) => application.model = Model::new(&mut application.rng),
@@ -59,10 +58,13 @@ pub(crate) fn use_port(site: &Site) -> ! {
 
 impl Application<'_> {
     fn step(&mut self, connection: &mut Connection) -> Result<(), Stop> {
-        match self.rng.below(16) {
+        match self.rng.below(20) {
             0 => self.list(connection),
             1 => self.expire(connection),
             2..5 if self.support == Support::All => self.transact(connection),
+            16..19 if self.support == Support::All => self.script(connection),
+            16 if self.support == Support::Plain => self.raise_level(connection),
+            19 => self.identify(connection),
             kind => {
                 let before = self.model.clone();
                 let calls = self.draw(if kind < 10 { 8 } else { 1 });
@@ -125,6 +127,42 @@ impl Application<'_> {
         compare(&commands, &replies, &expected)
     }
 
+    /// Runs commands through a script, which may leave their keys undeclared. A last script writes, and then fails.
+    fn script(&mut self, connection: &mut Connection) -> Result<(), Stop> {
+        const RELAY: &str = "return(redis.pcall(unpack(ARGV)))";
+        let start = match &self.send(connection, &[format!("SCRIPT LOAD {RELAY}")])?[0] {
+            Frame::BulkString(digest) if self.rng.below(2) == 0 => {
+                format!("EVALSHA {}", digest.escape_ascii())
+            }
+            _ => format!("EVAL {RELAY}"),
+        };
+        let key = self.model.any_key(&mut self.rng);
+        let relay = |(command, reply)| (format!("{start} 1 {key} {command}"), reply);
+        let mut calls = Vec::from_iter(self.draw(4).into_iter().map(relay));
+        calls.push((format!("EVAL redis.call('SET',KEYS[1],'x');error('no') 1 {key}"), refusal()));
+        self.check(connection, &calls)
+    }
+
+    /// Chooses a consistency level of `quorum` at which the model still holds.
+    fn raise_level(&mut self, connection: &mut Connection) -> Result<(), Stop> {
+        let level = ["ALL", "QUORUM", "DEFAULT", "3 3"][self.rng.index(4)];
+        let calls = [
+            (format!("CONSISTENCY {level}"), status("OK")),
+            ("CONSISTENCY 0 9".to_owned(), refusal()),
+        ];
+        self.check(connection, &calls)
+    }
+
+    /// Sends the health check of a load balancer.
+    fn identify(&self, connection: &mut Connection) -> Result<(), Stop> {
+        match &self.send(connection, &["INFO".to_owned()])?[0] {
+            Frame::BulkString(text) if String::from_utf8_lossy(text).contains("role:master") => {
+                Ok(())
+            }
+            reply => Err(Stop::Wrong(format!("INFO returned {reply:?}"))),
+        }
+    }
+
     /// Gives a key a short lifetime, and waits until every node must consider it expired.
     fn expire(&mut self, connection: &mut Connection) -> Result<(), Stop> {
         let key = self.model.any_key(&mut self.rng);
@@ -166,6 +204,8 @@ fn scan(cursor: &[u8], pattern: &str) -> String {
 /// Reduces each error to its first word.
 fn simplified(reply: Frame) -> Frame {
     match reply {
+        // A script exceeds its time limit if the node is paused, or waits for its reads.
+        Frame::Error(text) if text.contains("took too long") => Frame::Error("TRYAGAIN".to_owned()),
         Frame::Error(text) => Frame::Error(text.split(' ').take(1).collect()),
         Frame::Array(parts) => Frame::Array(parts.into_iter().map(simplified).collect()),
         reply => reply,

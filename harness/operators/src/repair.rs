@@ -15,12 +15,14 @@ const ROUNDS: usize = 8;
 /// The phrase with which a node asks for an empty directory.
 const EMPTY_IT: &str = "empty it";
 /// The other phrases that name a remedy. The repair corrects all command lines and directories anyway.
-const REMEDIES: [&str; 10] = [
+const REMEDIES: [&str; 12] = [
     "check the addresses to join",
     "check the id and",
     "choose another id",
     "correct the options",
     "create it before the first start",
+    "does not match the key",
+    "enlarge the disk",
     "expected a distinct address for each node",
     "expected each node once",
     "replace the node as after a lost disk",
@@ -86,7 +88,7 @@ fn restart_moved(site: &Site) {
     site.members()
         .into_iter()
         .filter(|it| moved.contains(&it.0))
-        .for_each(|(_, host)| site.stop(host));
+        .for_each(|(_, host)| _ = site.stop(host));
 }
 
 /// Makes the node `id` run on `host` with the right command line, and follows the advice of its last words.
@@ -94,7 +96,7 @@ fn repair_process(site: &Site, id: Id, host: HostId) {
     let (is_right, refusal) =
         site.host(host, |it| (it.is_enabled && it.line == it.right_line, it.refusal.take()));
     let advises = |phrase| is_right && refusal.as_ref().is_some_and(|words| words.contains(phrase));
-    let must_empty = advises(EMPTY_IT);
+    let must_empty = advises(EMPTY_IT) || advises("as after a lost disk");
     let (line, port) = site.host(host, |it| (it.right_line.clone(), it.port));
     let restore = site.host(host, |it| it.restore.clone());
     if advises("run the restore again") && !restore.is_empty() {
@@ -158,7 +160,7 @@ fn repair_members(site: &Site) -> Result<(), Failure> {
         let strays = site.hosts(|it| it.is_enabled && !it.is_lost).into_iter();
         strays
             .filter(|host| !members.values().any(|it| it == host))
-            .for_each(|host| site.stop(host));
+            .for_each(|host| _ = site.stop(host));
     }
     Ok(())
 }

@@ -12,39 +12,14 @@ use crate::clients::{self, Clients};
 use crate::failure::Failure;
 use crate::operator::Operator;
 use crate::plan::{Mistake, Plan, Procedure, Step};
+use crate::report::Report;
 use crate::site::{DATA, GLANCE, SECOND, Site};
 use crate::{faults, health, procedures, repair};
-
-/// The outcome of a run.
-#[derive(Debug, Default)]
-#[non_exhaustive]
-pub struct Report {
-    /// The first violation, if there was one.
-    pub failure: Option<Failure>,
-    /// The operator's commands and the events between them, with their times.
-    pub transcript: Vec<(Duration, String)>,
-    /// The log lines of all processes, if a subscriber passes them to [`machines::log`].
-    pub log: Vec<(Duration, String)>,
-    /// The number of mistakes that the operator made.
-    pub mistakes: usize,
-    /// The number of client operations that succeeded.
-    pub operations: u64,
-    /// The virtual duration.
-    pub elapsed: Duration,
-    /// A hash of the schedule, which is equal for equal runs.
-    pub digest: u64,
-}
 
 /// Executes `plan`.
 pub fn run(plan: &Plan) -> Report {
     let own = plan.clone();
-    match machines::simulate(plan.seed, move |world| control(world, &own)) {
-        Ok(run) => Report { log: run.log, elapsed: run.elapsed, digest: run.digest, ..run.output },
-        Err(stuck) => Report {
-            failure: Some(Failure::new("a thread hangs", stuck.to_string())),
-            ..Report::default()
-        },
-    }
+    Report::of(plan.seed, move |world| control(world, &own))
 }
 
 /// Removes steps, mistakes and faults from `plan` for as long as it breaks the same rule as in `report`.
@@ -92,8 +67,7 @@ fn control(world: &World, plan: &Plan) -> Report {
 
 /// Returns the first panic, or the first wrong result that a client has seen.
 fn evidence(site: &Site) -> Result<(), Failure> {
-    let panic = site.world.first_panic().map(|message| Failure::new("a process panicked", message));
-    panic.or_else(|| site.ledger().failure.clone()).map_or(Ok(()), Err)
+    Failure::of_panic(&site.world).or_else(|| site.ledger().failure.clone()).map_or(Ok(()), Err)
 }
 
 fn operate(site: &Arc<Site>, plan: &Plan, mut rng: Rng) -> Result<(), Failure> {

@@ -6,9 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use cluster::Rng;
+use cluster::net::{NetNode, Remote, RemoteBuilder, Tls, TlsError};
 use machines::{Exit, Machine, Process, Tree, World};
 use platform::sync::lock;
 
+use crate::certificates;
 use crate::ledger::Ledger;
 use crate::program::Program;
 
@@ -18,6 +20,8 @@ pub(crate) const DATA: &str = "/maps";
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 /// The interval at which the operator and the service manager look at processes.
 pub(crate) const GLANCE: Duration = Duration::from_millis(250);
+/// The timeout of the applications' calls.
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const METRICS_PORT: u16 = 9001;
 /// The delay before the service manager restarts a node, as in the manual's systemd unit.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
@@ -79,6 +83,7 @@ pub(crate) struct Site {
     pub(crate) program: Program,
     pub(crate) options: String,
     uses_names: bool,
+    pub(crate) has_tls: bool,
     pub(crate) ledger: Arc<Mutex<Ledger>>,
     state: Mutex<State>,
 }
@@ -98,12 +103,15 @@ impl Outcome {
 impl Site {
     pub(crate) fn new(world: &World, program: Program, rng: &mut Rng) -> Self {
         let (options, uses_names) = (program.draw_options(rng), rng.below(4) == 0);
-        let options = options + &program.draw_redis_options(rng);
+        let (redis, has_tls) = (program.draw_redis_options(rng), rng.below(8) == 0);
+        let options =
+            format!("{options}{redis} {}", if has_tls { certificates::ROLES } else { "" });
         let site = Self {
             world: world.clone(),
             program,
             options,
             uses_names,
+            has_tls,
             ledger: Arc::default(),
             state: Mutex::default(),
         };
@@ -203,16 +211,45 @@ impl Site {
         let fixed = format!(
             "--cluster {CLUSTER} --data {DATA} --metrics-addr 0.0.0.0:{METRICS_PORT} --insecurely"
         );
-        self.spawn(machine, &format!("run {line} {fixed} {}", self.options))
+        let tls = self
+            .tls_options(machine, &format!("n{}.{CLUSTER}", option(line, "--id").unwrap_or("0")));
+        self.spawn(machine, &format!("run {line} {fixed} {} {tls}", self.options))
+    }
+
+    /// Returns the options for the certificate `name`, if the site has TLS.
+    fn tls_options(&self, machine: &Machine, name: &str) -> String {
+        let paths = self.has_tls.then(|| certificates::provide(machine, name));
+        paths.map_or_else(String::new, |[ca, certificate, key]| {
+            format!("--tls-ca {ca} --tls-cert {certificate} --tls-key {key}")
+        })
     }
 
     /// Starts a command that contacts the nodes at `contacts`.
     pub(crate) fn spawn_client(&self, command: &str, contacts: &str) -> Process {
+        self.spawn_as(certificates::ADMIN, command, contacts)
+    }
+
+    /// Like [`spawn_client`](Self::spawn_client), with the certificate of `user`.
+    pub(crate) fn spawn_as(&self, user: &str, command: &str, contacts: &str) -> Process {
+        let tls = self.tls_options(&self.machine(0), user);
         let (name, rest) = command.split_once(' ').unwrap_or((command, ""));
         self.spawn(
             &self.machine(0),
-            &format!("{name} --cluster {CLUSTER} --nodes {contacts} {rest}"),
+            &format!("{name} --cluster {CLUSTER} --nodes {contacts} {tls} {rest}"),
         )
+    }
+
+    /// Connects an application to the nodes at `contacts`.
+    pub(crate) fn connect<N: NetNode>(&self, contacts: &str) -> anyhow::Result<Arc<Remote<N>>> {
+        let builder = Remote::builder_for(CLUSTER, contacts)?;
+        Ok(self.tls()?.into_iter().fold(builder, RemoteBuilder::tls).connect()?)
+    }
+
+    /// Returns the credentials of the applications, if the site has TLS.
+    pub(crate) fn tls(&self) -> Result<Option<Tls>, TlsError> {
+        let paths =
+            self.has_tls.then(|| certificates::provide(&self.machine(0), certificates::WRITER));
+        paths.map(|[ca, certificate, key]| Tls::from_pem_files(ca, certificate, key)).transpose()
     }
 
     /// Types a command. On the machine 0, it contacts the members. On other machines, it works offline.
@@ -262,17 +299,14 @@ impl Site {
         });
     }
 
-    /// Sends `SIGTERM`, and waits for the node to exit.
-    pub(crate) fn stop(&self, host: HostId) {
+    /// Sends `SIGTERM`, and waits for the node to exit. Returns `true` if it has stopped cleanly.
+    pub(crate) fn stop(&self, host: HostId) -> bool {
         self.typed(host, format_args!("systemctl stop {CLUSTER}"));
         let process = self.host(host, |it| {
             it.is_enabled = false;
             it.process.take()
         });
-        if let Some(process) = process {
-            process.terminate();
-            wait(&process);
-        }
+        process.inspect(Process::terminate).is_some_and(|it| wait(&it).is_success())
     }
 
     pub(crate) fn empty(&self, host: HostId) {

@@ -1,8 +1,9 @@
 //! The procedures that stop the whole cluster.
 
+use machines::{Exit, Tree};
 use platform::thread::sleep;
 
-use super::machines::{add, ids, lose};
+use super::machines::{add, ids, lose, pick_member};
 use crate::clients::{self, Clients, TTL};
 use crate::operator::{Operator, Stalled};
 use crate::program::Program;
@@ -90,6 +91,7 @@ pub(super) fn restore(operator: &mut Operator, clients: &mut Clients) -> Result<
     // An interrupted command may have completed the file.
     let saved = operator.essential(0, &format!("backup {BACKUP}"));
     let Some(file) = site.machine(0).copy(BACKUP) else { return saved.map(drop) };
+    verify(operator, &file);
     sleep(SECOND);
     clients.stop();
     site.ledger().roll_back(begun);
@@ -130,6 +132,49 @@ pub(super) fn restore(operator: &mut Operator, clients: &mut Clients) -> Result<
         }
         if operator.coin() { found(operator) } else { start_with_seeds(operator) }
     })
+}
+
+/// Checks that `verify` accepts a backup, and rejects a copy with one wrong bit or without its end.
+fn verify(operator: &mut Operator, file: &Tree) {
+    let (site, (_, host)) = (operator.site.clone(), pick_member(operator));
+    let Tree::File(mut bytes) = file.clone() else { return };
+    let at = operator.rng.index(bytes.len());
+    match operator.coin() {
+        true => bytes[at] ^= 1,
+        false => bytes.truncate(at),
+    }
+    for (copy, is_intact) in [(&Tree::File(bytes), false), (file, true)] {
+        site.machine(host).put(BACKUP, Some(copy));
+        if let Exit::Code(code) = site.run(host, &format!("verify {BACKUP}")).exit {
+            site.ledger().compare("the success of `verify`", code == 0, is_intact);
+        }
+    }
+}
+
+/// "A command that no node can read", for a write that is made for this purpose.
+pub(super) fn excise(operator: &mut Operator, clients: &mut Clients) -> Result<(), Stalled> {
+    let (site, all, members) =
+        (operator.site.clone(), ids(&operator.site), operator.site.members());
+    clients.stop();
+    let begun = site.world.elapsed();
+    clients::probe(&site)?;
+    site.ledger().roll_back(begun);
+    let committed = members.values().filter_map(|&host| site.metric(host, "cluster_committed"));
+    let index = committed.max().ok_or("no node reports its commit index")?;
+    members.values().for_each(|&host| _ = site.stop(host));
+    for (&id, &host) in &members {
+        let command = format!("recover --data {DATA} --id {id} --nodes {all} --skip {index}");
+        operator.rehearse(host, &command);
+        let outcome = site.run(host, &command);
+        if !outcome.is_success() && !outcome.output.contains("there is no entry") {
+            site.ledger().fail("a command cannot be completed", outcome.output);
+        }
+    }
+    members
+        .values()
+        .for_each(|&host| site.start(host, &site.host(host, |it| it.right_line.clone())));
+    clients.start();
+    members.into_values().try_for_each(|host| operator.await_ready(host))
 }
 
 /// "A lost majority"

@@ -4,9 +4,13 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use cluster::Rng;
 use platform::net::{Poller, Stream, Token};
 use redis_protocol::resp2::decode::decode;
 pub(super) use redis_protocol::resp2::types::OwnedFrame as Frame;
+
+use crate::program::REDIS_PORT;
+use crate::site::Site;
 
 /// The time for connecting, or for all replies to a pipeline.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -17,7 +21,12 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn open(address: SocketAddr) -> io::Result<Self> {
+    pub(super) fn to_any_node(site: &Site, rng: &mut Rng) -> Option<Self> {
+        let host = *rng.pick(&site.hosts(|host| host.process.is_some()))?;
+        Self::open((site.machine(host).ip(), REDIS_PORT).into()).ok()
+    }
+
+    fn open(address: SocketAddr) -> io::Result<Self> {
         let mut connection = Self { stream: Stream::connect(address)?, poller: Poller::new()?.0 };
         connection.poller.register(&mut connection.stream, Token(0))?;
         connection.retry(platform::now() + TIMEOUT, |stream| stream.peer())?;
@@ -26,14 +35,25 @@ impl Connection {
 
     /// Sends `commands` as a pipeline, and returns their replies. The words of a command are separated by spaces.
     pub(super) fn call(&mut self, commands: &[String]) -> io::Result<Vec<Frame>> {
+        self.send(commands)?;
+        self.receive(commands.len())
+    }
+
+    pub(super) fn send(&mut self, commands: &[String]) -> io::Result<()> {
         let (deadline, encoded) =
             (platform::now() + TIMEOUT, String::from_iter(commands.iter().map(|it| encode(it))));
         let mut unsent = encoded.as_bytes();
         while !unsent.is_empty() {
             unsent = &unsent[self.retry(deadline, |stream| stream.write(unsent))?..];
         }
+        Ok(())
+    }
+
+    /// Returns the replies to all `count` commands in flight.
+    pub(super) fn receive(&mut self, count: usize) -> io::Result<Vec<Frame>> {
+        let deadline = platform::now() + TIMEOUT;
         let (mut replies, mut received, mut piece) = (Vec::new(), Vec::new(), [0; 4096]);
-        while replies.len() < commands.len() {
+        while replies.len() < count {
             if let Some((reply, length)) =
                 decode(&received).expect("the server sends valid replies")
             {

@@ -50,7 +50,7 @@ fn value(entry: Option<&Entry>) -> Frame {
     entry.map_or(Frame::Null, |it| text(&it.value))
 }
 
-fn refusal() -> Frame {
+pub(super) fn refusal() -> Frame {
     Frame::Error("ERR".to_owned())
 }
 
@@ -166,7 +166,7 @@ impl Model {
     fn edit(&mut self, key: &str, other: &str, new: &str, rng: &mut Rng) -> Call {
         let (old, is_taken) = (self.keys.get(key).cloned(), self.keys.contains_key(other));
         let Entry { value: mut edited, expires } = old.clone().unwrap_or_default();
-        match rng.below(11) {
+        match rng.below(14) {
             0 => (format!("STRLEN {key}"), number(edited.len())),
             1 => (
                 format!("GETRANGE {key} 1 2"),
@@ -200,6 +200,24 @@ impl Model {
                 self.put(format!("MSETNX {key} {new} {other} {new}"), &[key, other], new, false).0,
                 number(1),
             ),
+            11 => {
+                let command = format!("INCRBYFLOAT {key} 0.5");
+                match old.map_or(Ok(0.0), |it| it.value.parse::<f64>()) {
+                    // Only halves have the same digits in binary and in decimal arithmetic.
+                    Ok(value) if value.abs() < 1e9 && (value * 2.0).fract() == 0.0 => {
+                        let sum = (value + 0.5).to_string();
+                        self.set(key, &sum, expires);
+                        (command, text(&sum))
+                    }
+                    Ok(_) => (format!("GET {key}"), text(&edited)),
+                    Err(_) => (command, refusal()),
+                }
+            }
+            12 => (format!("EXPIREAT {key} 1"), number(self.remove(key))),
+            13 => {
+                self.set_expiry(key, true);
+                (format!("GETEX {key} EX {LIFETIME}"), value(old.as_ref()))
+            }
             kind => {
                 let (name, reply) = if kind == 9 {
                     ("RENAME", status("OK"))

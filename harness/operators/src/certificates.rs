@@ -1,0 +1,31 @@
+//! The certificates of a site with TLS.
+
+use std::sync::LazyLock;
+
+use machines::{Machine, Tree};
+use testkit::{Authority, Credentials};
+
+/// The options of `run` that give each of the certificates below its role.
+pub(crate) const ROLES: &str = "--readers dashboard --writers app --admins ops";
+pub(crate) const READER: &str = "dashboard";
+pub(crate) const WRITER: &str = "app";
+pub(crate) const ADMIN: &str = "ops";
+
+static AUTHORITY: LazyLock<Authority> = LazyLock::new(Authority::with_fixed_lengths);
+
+/// Returns the paths of the authority, the certificate and the key for `name`, after putting them on `machine`.
+pub(crate) fn provide(machine: &Machine, name: &str) -> [String; 3] {
+    let paths = ["/ca.pem".to_owned(), format!("/{name}.pem"), format!("/{name}.key")];
+    if machine.copy(&paths[1]).is_none() {
+        machine.put(&paths[0], Some(&Tree::File(AUTHORITY.pem().into())));
+        issue(name).iter().for_each(|(path, file)| machine.put(path, Some(file)));
+    }
+    paths
+}
+
+/// Returns a new certificate and its key, with their paths.
+pub(crate) fn issue(name: &str) -> [(String, Tree); 2] {
+    let Credentials { certificate, key } = AUTHORITY.certify(name).expect("a valid name");
+    [("pem", certificate), ("key", key)]
+        .map(|(suffix, text)| (format!("/{name}.{suffix}"), Tree::File(text.into())))
+}

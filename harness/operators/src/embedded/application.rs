@@ -1,0 +1,207 @@
+//! One life of the application: it starts its nodes, uses them under faults, and shuts them down.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use cluster::call::Call;
+use cluster::store::journals_in;
+use cluster::threads::{Options, Threads};
+use cluster::{
+    Cluster, DiskFault, Events, Fault, LeadershipChanges, LinkFault, Members, Node, NodeId, Rng,
+};
+use platform::thread::sleep;
+use raft::{Client, Config, Event, Group, GroupId, Handle, Service};
+
+use super::clients;
+use super::history::History;
+use super::list::{AnyList, List, StoredList};
+use crate::site::{DATA, SECOND};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    GroupInMemory,
+    Group,
+    Groups,
+    DurableMachine,
+}
+
+/// The choices that are the same in each life.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Settings {
+    kind: Kind,
+    nodes: usize,
+    snapshot_every: u64,
+    /// The limit for batches, bundles and spare records.
+    limit: usize,
+}
+
+impl Settings {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        let kind =
+            [Kind::GroupInMemory, Kind::Group, Kind::Groups, Kind::DurableMachine][rng.index(4)];
+        Self {
+            kind,
+            nodes: [1, 2, 3, 3, 3, 5][rng.index(6)],
+            snapshot_every: 4 << rng.below(5),
+            limit: 1 << rng.below(8),
+        }
+    }
+
+    pub(super) fn is_durable(self) -> bool {
+        self.kind != Kind::GroupInMemory
+    }
+
+    fn configure<S: AnyList>(self, config: Config<S>) -> Config<S> {
+        config
+            .with_election_timeout(SECOND / 2..=SECOND)
+            .with_heartbeat(SECOND / 10)
+            .with_lease(1_000)
+            .with_snapshot_every(self.snapshot_every)
+            .with_lag_max(20)
+    }
+}
+
+pub(super) fn main(settings: Settings, history: &Arc<History>) -> anyhow::Result<()> {
+    let Settings { kind, nodes, limit, .. } = settings;
+    let options = Options { batch_max: limit, ..Options::default() };
+    let builder = Group::builder(List::default())
+        .nodes(nodes)
+        .options(options.clone())
+        .outstanding_max(8 + limit)
+        .config(|it| settings.configure(it));
+    let builder = if settings.is_durable() { builder.directory(DATA) } else { builder };
+    let own = Arc::clone(history);
+    let (shutdown, mut events) = match kind {
+        Kind::GroupInMemory | Kind::Group => {
+            let mut group = builder.start()?;
+            let events = Call::run(follow_events(own, group.events(), |it| (0, it)));
+            let _states =
+                Call::run(follow_states(Arc::clone(history), group.leadership(group.members()[0])));
+            let handle = group.handle();
+            work(history, &[handle], group.cluster())?;
+            (group.shutdown_async(), events)
+        }
+        Kind::Groups => {
+            let builder = builder.groups(GroupId::first(3));
+            let mut groups =
+                builder.share(|it| it.with_bundle_max(limit).with_spare(limit as u64)).start()?;
+            let events = Call::run(follow_events(own, groups.events(), |it| {
+                (it.group.get() as usize, it.body)
+            }));
+            let handles = Vec::from_iter(groups.ids().filter_map(|id| groups.handle(id)));
+            work(history, &handles, groups.cluster())?;
+            (groups.shutdown_async(), events)
+        }
+        Kind::DurableMachine => {
+            let config = settings.configure(Config::durable(|it| {
+                StoredList::open(format!("/lists/{}", it.node).into())
+            }));
+            let mut cluster = Threads::<Service<_>>::start_on(
+                config,
+                Members::first(nodes)?,
+                options,
+                journals_in(DATA),
+            )?;
+            let events = Call::run(follow_events(own, cluster.events(), |it| (0, it)));
+            let client = Client::over(cluster.port());
+            let _watch = Call::run(clients::follow(Arc::clone(history), client.clone()));
+            work(history, std::slice::from_ref(&*client), &mut cluster)?;
+            clients::back_up(history, &client)?;
+            (cluster.shutdown_async(), events)
+        }
+    };
+    Call::run(shutdown).wait();
+    ensure!(events.wait_for(SECOND).is_some(), "the stream of events outlives the nodes");
+    Ok(())
+}
+
+/// Calls the groups during a series of faults, and audits them afterwards.
+fn work<S: AnyList, N: Node>(
+    history: &Arc<History>,
+    handles: &[Handle<S>],
+    cluster: &mut Threads<N>,
+) -> anyhow::Result<()> {
+    let (mut rng, members) = (Rng::from_seed(platform::random()), cluster.members().to_vec());
+    let (mut calls, mut failed) = (Vec::new(), Call::run(cluster.failed()));
+    for _ in 0..4 {
+        let (fault, repairs) = draw_fault(&members, &mut rng);
+        // Journals support no disk faults.
+        if cluster.inject(&fault).is_ok() {
+            history.note(format_args!("fault: {fault:?}"));
+        }
+        for _ in 0..rng.within(4..=20) {
+            // The first group is the busiest, so the old records of the others stay in the shared journal.
+            let group = rng.index(handles.len()).min(rng.index(handles.len()));
+            calls.extend(
+                (0..1 << rng.below(3))
+                    .map(|_| clients::start(history, group, &handles[group], &mut rng)),
+            );
+            sleep(rng.span(Duration::ZERO..=SECOND / 4));
+        }
+        repairs.iter().for_each(|repair| drop(cluster.inject(repair)));
+        members.iter().try_for_each(|&node| cluster.restart(node))?;
+    }
+    calls.into_iter().for_each(Call::wait);
+    if let Some(failure) = failed.wait_for(Duration::ZERO) {
+        bail!("{failure}");
+    }
+    (0..).zip(handles).try_for_each(|(group, handle)| clients::audit(history, group, handle))
+}
+
+/// Returns a fault, and the steps that end it before all nodes are restarted.
+fn draw_fault(members: &[NodeId], rng: &mut Rng) -> (Fault, Vec<Fault>) {
+    let node = members[rng.index(members.len())];
+    let others = Vec::from_iter(members.iter().copied().filter(|&it| it != node));
+    match rng.below(7) {
+        0 => (Fault::Crash { node }, Vec::new()),
+        1 => {
+            (Fault::CrashAfter { node, effects: rng.below(40) as u32 }, vec![Fault::Crash { node }])
+        }
+        2 => (Fault::Pause { node }, vec![Fault::Resume { node }]),
+        3 => (Fault::Partition { groups: vec![vec![node], others] }, vec![Fault::Heal]),
+        4 => (Fault::Cut { from: others, to: vec![node] }, vec![Fault::Heal]),
+        5 => {
+            let [loss_ppm, duplicate_ppm, delay_ppm] = [(); 3].map(|()| rng.below(300_000) as u32);
+            let links = LinkFault { loss_ppm, duplicate_ppm, delay_ppm, delay_max: SECOND / 4 };
+            (Fault::Links(links), vec![Fault::Links(LinkFault::default())])
+        }
+        _ => {
+            let disk = DiskFault {
+                slow: SECOND / 10,
+                stalled: rng.below(2) == 0,
+                full: false,
+                torn: true,
+            };
+            (
+                Fault::Disk { node, disk },
+                vec![Fault::PowerLoss, Fault::Disk { node, disk: DiskFault::default() }],
+            )
+        }
+    }
+}
+
+/// Checks the leaders in `events`. `untag` returns an event's group.
+async fn follow_events<E>(
+    history: Arc<History>,
+    mut events: Events<E>,
+    untag: fn(E) -> (usize, Event),
+) {
+    while let Some(emitted) = events.next().await {
+        match emitted.map(|it| (it.node, untag(it.event))) {
+            Ok(
+                (leader, (group, Event::ElectedLeader { term }))
+                | (_, (group, Event::Follows { leader, term })),
+            ) => history.leader(group, term.get(), leader),
+            Ok(_) | Err(_) => {}
+        }
+    }
+}
+
+async fn follow_states(history: Arc<History>, mut states: LeadershipChanges) {
+    while let Some(state) = states.next().await {
+        if let Some((term, Some(leader))) = state.standing().map(|it| (it.epoch.get(), it.leader)) {
+            history.leader(0, term, leader);
+        }
+    }
+}

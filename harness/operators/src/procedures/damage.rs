@@ -1,0 +1,68 @@
+//! "Damaged files"
+
+use cluster::Rng;
+use machines::Tree;
+
+use super::machines::{add, pick_member};
+use crate::operator::{Operator, Stalled};
+use crate::site::DATA;
+
+/// Damages a file of a stopped node, and starts the node. The repair follows the node's advice.
+pub(super) fn replace_damaged(operator: &mut Operator) -> Result<(), Stalled> {
+    let (site, (_, host)) = (operator.site.clone(), pick_member(operator));
+    if site.members().len() < 3 {
+        return add(operator);
+    }
+    // After a crash, damage at the end of the log would look like an unfinished write.
+    if site.stop(host) {
+        let mut files = Vec::new();
+        site.machine(host)
+            .copy(DATA)
+            .into_iter()
+            .for_each(|it| collect(DATA.to_owned(), it, &mut files));
+        let (path, bytes) = files.swap_remove(operator.rng.index(files.len()));
+        let (what, damaged) = damage(bytes, path.contains("/journal/"), &mut operator.rng);
+        site.note(format_args!("# fault: {path} on db-{host} {what}"));
+        site.machine(host).put(&path, damaged.map(Tree::File).as_ref());
+    }
+    operator.has_erred = true;
+    site.start(host, &site.host(host, |it| it.right_line.clone()));
+    operator.await_ready(host)
+}
+
+/// Adds the files with data in `tree` to `files`. A segment of the log counts three times.
+fn collect(path: String, tree: Tree, files: &mut Vec<(String, Vec<u8>)>) {
+    match tree {
+        Tree::Directory(entries) => entries
+            .into_iter()
+            .for_each(|(name, it)| collect(format!("{path}/{}", name.display()), it, files)),
+        Tree::File(bytes) if bytes.iter().any(|&it| it != 0) && !path.contains("/.") => {
+            let count = if path.contains("/journal/") { 3 } else { 1 };
+            files.extend(std::iter::repeat_n((path, bytes), count));
+        }
+        _ => {}
+    }
+}
+
+/// Returns a description of the damage, and the new contents.
+fn damage(mut bytes: Vec<u8>, is_log: bool, rng: &mut Rng) -> (String, Option<Vec<u8>>) {
+    let used = Vec::from_iter((0..bytes.len()).filter(|&at| bytes[at] != 0));
+    let at = used[rng.index(used.len())];
+    let what = match rng.below(if is_log { 5 } else { 3 }) {
+        0 => {
+            bytes[at] ^= 0x80;
+            format!("has a wrong bit at byte {at}")
+        }
+        1 => {
+            bytes.chunks_mut(512).nth(at / 512).expect("a sector").fill(0);
+            format!("has zeros in the sector of byte {at}")
+        }
+        2 => return ("is emptied".to_owned(), Some(Vec::new())),
+        3 => return ("is deleted".to_owned(), None),
+        _ => {
+            bytes.truncate(at);
+            format!("is truncated to {at} bytes")
+        }
+    };
+    (what, Some(bytes))
+}
