@@ -2,6 +2,8 @@
 
 mod files;
 #[cfg(feature = "journal")]
+mod high_water;
+#[cfg(feature = "journal")]
 mod journal;
 pub(crate) mod remedy;
 #[cfg(feature = "journal")]

@@ -84,15 +84,17 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
         Self::open_at(path.as_ref(), Self::options(), &[], &mut none)
     }
 
-    /// Like [`Journal::open`], but for a server. Uses smaller segments, and also watches the node metadata files in the
-    /// data directory that contains `path`.
+    /// Like [`Journal::open`], but for a server. Uses smaller segments, refuses a log that has lost its end, and also
+    /// watches the node metadata files in the data directory that contains `path`.
     #[cfg(feature = "net")]
     pub(crate) fn open_for_server(path: &Path) -> Opened<Self, R> {
         let node_files = [super::NODE_FILE, super::NODE_LOCK].map(|name| path.with_file_name(name));
         let segment = platform::limit("journal segment", SERVERS_SEGMENT, 16 << 10..=128 << 10);
         let spares = platform::limit("journal spares", SERVERS_SPARES, 0..=3);
         let options = Self::options().segment_bytes(segment as u64).spares_max(spares);
-        Self::open_at(path, options, &node_files, &mut none)
+        let (journal, records) = Self::open_at(path, options, &node_files, &mut none)?;
+        super::high_water::check(path, journal.base)?;
+        Ok((journal, records))
     }
 
     /// Like [`Journal::open`], but requires that the journal already exists.
@@ -227,7 +229,8 @@ impl<R: Serialize + DeserializeOwned, F: Files> Journal<R, F> {
 
     fn sync_and_forget(&mut self) -> Result<(), Box<dyn std::error::Error>> {
         let Self { wal, needed, watch, .. } = self;
-        wal.sync()?;
+        let durable = wal.sync()?;
+        watch.iter().for_each(|it| it.high_water().raise(durable));
         match (needed.take(), watch) {
             (Some(needed), Some(watch)) => {
                 watch.change_segments(|| (wal.compact(needed), wal.needed_segments()))??;
@@ -274,7 +277,14 @@ impl<R: Serialize + DeserializeOwned, F: Files> Store<R> for Journal<R, F> {
 
     fn close(self: Box<Self>) -> Result<(), StoreError> {
         self.sound()?;
-        self.wal.close().map_err(|error| StoreError::Failed { because: error.to_string() })
+        let Self { wal, watch, .. } = *self;
+        let last = wal.last();
+        wal.close().map_err(|error| StoreError::Failed { because: remedy::advised(&error) })?;
+        if let Some(high_water) = watch.as_ref().map(Watch::high_water) {
+            high_water.raise(last);
+            high_water.note();
+        }
+        Ok(())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Detects that the files of a journal were deleted, moved or replaced.
 //!
-//! A separate thread checks the files, so the write path only reads a flag.
+//! A separate thread checks the files and notes the [`HighWater`] mark, so the write path makes no further system call.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,6 +12,7 @@ use std::time::Duration;
 use crossbeam_channel::{RecvTimeoutError, Sender};
 
 use super::files::WatchedFile;
+use super::high_water::HighWater;
 use crate::runtime::lock;
 
 /// The time between two checks.
@@ -32,6 +33,7 @@ struct Shared {
     permanent: Vec<WatchedFile>,
     segments: Mutex<BTreeMap<u64, WatchedFile>>,
     failure: OnceLock<String>,
+    high_water: HighWater,
 }
 
 impl Watch {
@@ -40,10 +42,16 @@ impl Watch {
         let own = [directory.to_owned(), directory.join(wal::LOCK_FILE)];
         let permanent = own.iter().chain(others).map(WatchedFile::new).collect::<Result<_, _>>()?;
         let (segments, failure) = Default::default();
-        let shared = Arc::new(Shared { permanent, segments, failure });
+        let shared = Arc::new(Shared {
+            permanent,
+            segments,
+            failure,
+            high_water: HighWater::open(directory)?,
+        });
         let ((stop, stopped), watched) = (crossbeam_channel::bounded(1), Arc::clone(&shared));
         let watch = move || {
             while platform::sync::receive(&stopped, INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                watched.high_water.note();
                 if let Err(error) = watched.check() {
                     watched.failure.get_or_init(|| error.to_string());
                     return;
@@ -57,6 +65,10 @@ impl Watch {
     /// Returns the error message if a check has failed.
     pub(super) fn failure(&self) -> Option<&String> {
         self.shared.failure.get()
+    }
+
+    pub(super) fn high_water(&self) -> &HighWater {
+        &self.shared.high_water
     }
 
     /// Checks the files that never change, without waiting for the thread.
