@@ -4,14 +4,17 @@ use std::time::Duration;
 
 use anyhow::Context;
 use cluster::NodeId;
+use cluster::call::Caller;
 use cluster::cli::{ClusterArgs, complain, node, print, table};
-use quorum::{Answer, LayoutStatus, Request, Store, StoreError};
+use quorum::{Answer, LayoutStatus, Replica, Request, Store, StoreError};
 
 use crate::layout::{NEEDS_ALL, TRY_AGAIN};
 use crate::program::client_commands::{self, Undecided};
 
 /// The interval between progress reports during a layout change.
 const TOLD_EVERY: Duration = Duration::from_secs(1);
+/// The time that the command waits for the other nodes to confirm a layout.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A list of nodes, each with an optional weight.
 type Holders = [(NodeId, Option<u32>)];
@@ -49,18 +52,16 @@ fn holder(text: &str) -> Result<(NodeId, Option<u32>), String> {
 impl Layout {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let store = client_commands::store(&self.cluster)?;
+        let is_transient = |error: &anyhow::Error| {
+            [TRY_AGAIN, NEEDS_ALL].iter().any(|end| error.to_string().ends_with(end))
+        };
         if self.abort {
-            return abort(&store);
+            return self.cluster.retry(|| abort(&self.cluster, &store), is_transient);
         }
         match self.holders[..] {
             [] => show(&store.layout().wait()?),
             _ if self.preview => show(&accepted(request(&store, &self.holders, true)?)?),
-            _ => {
-                let is_transient = |error: &anyhow::Error| {
-                    [TRY_AGAIN, NEEDS_ALL].iter().any(|end| error.to_string().ends_with(end))
-                };
-                self.cluster.retry(|| change(&store, &self.holders), is_transient)
-            }
+            _ => self.cluster.retry(|| change(&self.cluster, &store, &self.holders), is_transient),
         }
     }
 }
@@ -84,8 +85,9 @@ fn leads_to(status: &LayoutStatus, holders: &Holders) -> bool {
 }
 
 /// Aborts the change in progress by requesting the current layout.
-fn abort(store: &Store) -> anyhow::Result<()> {
+fn abort(cluster: &ClusterArgs, store: &Store) -> anyhow::Result<()> {
     let status = store.layout().wait()?;
+    confirm(cluster, &status)?;
     anyhow::ensure!(status.is_changing, "no change is in progress");
     let current = status.nodes.iter().filter(|holder| holder.holds > 0.0);
     let holders: Vec<_> = current.map(|holder| (holder.node, None)).collect();
@@ -99,7 +101,7 @@ fn abort(store: &Store) -> anyhow::Result<()> {
 }
 
 /// Moves the data to `holders`, and waits until the change is complete.
-fn change(store: &Store, holders: &Holders) -> anyhow::Result<()> {
+fn change(cluster: &ClusterArgs, store: &Store, holders: &Holders) -> anyhow::Result<()> {
     let (mut status, unknown) = match request(store, holders, false) {
         // An earlier command has already started the same change.
         Ok(status) if status.is_changing && leads_to(&status, holders) => (status, None),
@@ -118,12 +120,49 @@ fn change(store: &Store, holders: &Holders) -> anyhow::Result<()> {
         platform::thread::sleep(TOLD_EVERY);
         status = store.layout().wait().context(Undecided)?;
     }
+    confirm(cluster, &status)?;
     show(&status)?;
     match unknown {
         _ if !status.is_changing && leads_to(&status, holders) => Ok(()),
         Some(error) if !has_begun => Err(error).context(Undecided),
         Some(_) | None => anyhow::bail!("the change was aborted"),
     }
+}
+
+/// Checks that the node that has reported no change in `status` has not missed one.
+fn confirm(cluster: &ClusterArgs, status: &LayoutStatus) -> anyhow::Result<()> {
+    let is_later = |it: &LayoutStatus| (it.number, it.is_changing) > (status.number, false);
+    if !status.is_changing
+        && survey(cluster, None, CONFIRM_TIMEOUT).context(Undecided)?.0.iter().any(is_later)
+    {
+        anyhow::bail!("another node knows a later layout{TRY_AGAIN}");
+    }
+    Ok(())
+}
+
+/// Asks each node other than `except` for its layout. Returns the layouts and the errors.
+pub(crate) fn survey(
+    cluster: &ClusterArgs,
+    except: Option<NodeId>,
+    timeout: Duration,
+) -> anyhow::Result<(Vec<LayoutStatus>, Vec<StoreError>)> {
+    let remote = cluster.connect::<Replica>()?;
+    let others = remote.nodes(timeout).into_iter().filter(|(id, _)| Some(*id) != except);
+    let (caller, request) = (Caller::over(remote), Request::layout(None));
+    let calls = Vec::from_iter(others.map(|(id, _)| caller.call(id, request.clone(), timeout)));
+    let (mut layouts, mut errors) = (Vec::new(), Vec::new());
+    for call in calls {
+        let reply = call
+            .wait()
+            .map_err(StoreError::NoAnswer)
+            .and_then(|it| it.map_err(StoreError::Refused));
+        match reply.map(|reply| Answer::decode(&request, reply)) {
+            Ok(Some(Answer::Layout(layout))) => layouts.push(layout),
+            Ok(_) => errors.push(StoreError::Mismatch),
+            Err(error) => errors.push(error),
+        }
+    }
+    Ok((layouts, errors))
 }
 
 fn accepted(status: LayoutStatus) -> anyhow::Result<LayoutStatus> {

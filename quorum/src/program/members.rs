@@ -2,11 +2,10 @@
 
 use anyhow::Context;
 use cluster::NodeId;
-use cluster::call::Caller;
 use cluster::cli::{ClusterArgs, MemberCommand, MembersArgs, complain};
-use quorum::{Answer, LayoutStatus, Replica, Request, StoreError};
+use quorum::{LayoutStatus, Replica};
 
-use crate::program::client_commands;
+use crate::program::{client_commands, layout};
 
 pub(crate) fn run(args: &MembersArgs) -> anyhow::Result<()> {
     let cluster = &args.cluster;
@@ -38,23 +37,7 @@ fn check_unused(cluster: &ClusterArgs, node: NodeId) -> anyhow::Result<()> {
 
 /// Returns the layouts of at least a majority of the nodes other than `except`. A single node may have missed a change.
 fn layouts_of_majority(cluster: &ClusterArgs, except: NodeId) -> anyhow::Result<Vec<LayoutStatus>> {
-    let remote = cluster.connect::<Replica>()?;
-    let others = remote.nodes(cluster.timeout).into_iter().filter(|(id, _)| *id != except);
-    let (caller, request) = (Caller::over(remote), Request::layout(None));
-    let calls =
-        Vec::from_iter(others.map(|(id, _)| caller.call(id, request.clone(), cluster.timeout)));
-    let (mut layouts, mut errors) = (Vec::new(), Vec::new());
-    for call in calls {
-        let reply = call
-            .wait()
-            .map_err(StoreError::NoAnswer)
-            .and_then(|it| it.map_err(StoreError::Refused));
-        match reply.map(|reply| Answer::decode(&request, reply)) {
-            Ok(Some(Answer::Layout(layout))) => layouts.push(layout),
-            Ok(_) => errors.push(StoreError::Mismatch),
-            Err(error) => errors.push(error),
-        }
-    }
+    let (layouts, mut errors) = layout::survey(cluster, Some(except), cluster.timeout)?;
     if layouts.len() > errors.len() {
         return Ok(layouts);
     }

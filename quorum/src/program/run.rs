@@ -60,7 +60,7 @@ pub(crate) struct Run {
     #[arg(long, value_name = "SPAN", default_value = "500ms", value_parser = span)]
     clock_drift_max: Duration,
     /// Enable on-disk storage with about this much memory, in MiB or with a unit (`2GiB`). The data can then exceed
-    /// memory, and the node starts quickly. Once a node has used this option, it cannot start without it
+    /// memory, and the node starts quickly. Once data has moved to this storage, the node cannot start without it
     #[arg(long, value_name = "MIB", value_parser = mebibytes(16..=u32::MAX), alias = "table")]
     disk_storage: Option<u32>,
     /// The maximum combined size of a key and its value, in MiB. At most 14, so that both fit into one message. Must be
