@@ -99,7 +99,7 @@ pub use contract::fault::{ClockFault, Cuts, Damage, DiskFault, Fault, LinkFault,
 pub use contract::id::{InvalidConfig, Members, NodeId, RequestId};
 pub use contract::node::{
     AVAILABLE_PERCENT, Boot, CATCHING_UP, CorruptRecords, DISK_REPLACED, EffectOf, EffectsOf,
-    Input, InputOf, NEEDS_NO_LEADER, Node, Redirect, Standing,
+    Input, InputOf, LAST_INDEX, LAST_TERM, NEEDS_NO_LEADER, Node, Redirect, Standing,
 };
 pub use contract::port::{Port, ReplyTo, Sink};
 pub use contract::rng::Rng;

@@ -16,6 +16,13 @@ use crate::{
 /// While the gauge is non-zero, the node does not count towards a majority and is not ready.
 pub const DISK_REPLACED: &str = "disk replaced";
 
+/// The name of the gauge with the index of the last entry in a node's log.
+pub const LAST_INDEX: &str = "log entries";
+
+/// The name of the gauge with the term of the last entry in a node's log. It is 0 if the log has no commands, as on a
+/// witness. A server uses it to refuse a recovery that has run on a survivor with an older log.
+pub const LAST_TERM: &str = "last term";
+
 /// The name of the gauge that is non-zero while a node follows a leader, but has not caught up since it started.
 ///
 /// While the gauge is non-zero, the node is not ready.

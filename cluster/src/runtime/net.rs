@@ -45,7 +45,8 @@
 //! everywhere.
 //!
 //! A forgotten node that has data receives the roster before it is refused. The nodes that a recovery has
-//! [forgotten](forget_lost) therefore drop each other when they reach a survivor.
+//! [forgotten](forget_lost) therefore drop each other when they reach a survivor. In its first start, a recovered node
+//! asks the lost nodes, and refuses to run if they still have a majority.
 //!
 //! The roster decides only which nodes can be reached. The protocol [learns the new list](Node::on_members_changed),
 //! and decides separately which nodes vote or hold data.
@@ -184,7 +185,10 @@ pub use transport::frame::PROTOCOL;
 #[cfg(feature = "tls")]
 pub use transport::tls::{Tls, TlsError};
 #[cfg(feature = "cli")]
-pub(crate) use {identity::data_dir::JOINING_FILE, server::startup::advise};
+pub(crate) use {
+    identity::data_dir::JOINING_FILE, identity::disk::store_succession,
+    identity::succession::Succession, server::startup::advise,
+};
 
 #[doc(hidden)]
 pub use crate::compat::net::{PassportError, Spoken};

@@ -6,13 +6,21 @@ use dlock::ServiceNode;
 
 pub(crate) fn run(left: &RecoverArgs) -> anyhow::Result<()> {
     let (data, id, members) = left.node()?;
-    let survivor =
-        ServiceNode::survivor(data, id, members).with_context(|| data.display().to_string())?;
+    let open = || {
+        ServiceNode::survivor(data, id, members.clone()).with_context(|| data.display().to_string())
+    };
+    let survivor = open()?;
     let survey = survivor.survey();
     // Reconfigure before printing, so that a closed standard output cannot abort the recovery.
     let gone_on = left.recover(survey.configuration.nodes(), |keep| {
         anyhow::Ok(ServiceNode::recover(survivor, keep)?)
     })?;
+    if gone_on.is_some() {
+        left.record(
+            (survey.last.term.get(), survey.last.index.get()),
+            open()?.survey().term.get(),
+        )?;
+    }
     say!("the log of {id} ends at {:?}", survey.last)?;
     say!("its configuration is {}", survey.configuration)?;
     if let Some(configuration) = gone_on {

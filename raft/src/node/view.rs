@@ -181,7 +181,8 @@ impl<S: StateMachine> Raft<S> {
         let arrived = self.snapshots.incoming.as_ref().map_or(0, |it| it.pieces.bytes());
         vec![
             ("term", self.term.get()),
-            ("log entries", self.last_index().get()),
+            (cluster::LAST_INDEX, self.last_index().get()),
+            (cluster::LAST_TERM, if self.is_witness() { 0 } else { self.last().term.get() }),
             ("entries held", self.log.len() as u64),
             ("committed", self.commit.get()),
             ("applied", self.replica.applied.get()),

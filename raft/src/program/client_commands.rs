@@ -39,7 +39,8 @@ impl Status {
         // Query all nodes concurrently, so that an unresponsive node does not delay the others.
         let asked = nodes.into_iter().map(|(id, at)| (id, at, handle.status(id)));
         let asked: Vec<_> = asked.collect();
-        let mut health = Vec::new();
+        let listed = Vec::from_iter(asked.iter().map(|it| it.0));
+        let (mut health, mut unlisted) = (Vec::new(), None);
         let row = |(id, at, call): (NodeId, Address, Call<raft::Status>)| {
             let mut row: [String; 7] = Default::default();
             row[0] = id.to_string();
@@ -53,6 +54,13 @@ impl Status {
                     row[4] = status.commit.to_string();
                     row[5] = status.applied.to_string();
                     row[6] = format!("{:?}", status.recognition).to_lowercase();
+                    if status.role == Role::Leader {
+                        unlisted = status
+                            .configuration
+                            .nodes()
+                            .into_iter()
+                            .find(|it| !listed.contains(it));
+                    }
                     if status.kind == Kind::Witness {
                         row[6].push_str(", witness");
                     }
@@ -64,6 +72,11 @@ impl Status {
         let rows: Vec<_> = asked.into_iter().map(row).collect();
         let head = ["node", "address", "role", "term", "commit", "applied", "known as"];
         print(table(head, &rows))?;
+        if let Some(node) = unlisted {
+            anyhow::bail!(
+                "the member {node} has no address: use `members add` or `members forget`"
+            );
+        }
         Unhealthy::check(&health).context("no node leads")
     }
 }
@@ -198,7 +211,9 @@ impl Members {
                     Some(CallError::NoSuchMember | CallError::NotCaughtUp)
                 )
         };
-        self.whom.retry(|| self.change(change(id)), is_transient)
+        self.whom
+            .retry(|| self.change(change(id)), is_transient)
+            .inspect_err(|_| node.report_unfinished())
     }
 
     fn change(&self, change: Change) -> anyhow::Result<()> {

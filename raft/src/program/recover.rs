@@ -50,6 +50,12 @@ pub(crate) fn run(Recover { left, skip: skipped }: &Recover) -> anyhow::Result<(
     // Recover before printing anything, so that a failure to print cannot keep the cluster down.
     let gone_on =
         left.recover(survey.configuration.nodes(), |keep| anyhow::Ok(survivor.go_on_with(keep)?));
+    if let Ok(Some(_)) = gone_on {
+        left.record(
+            (survey.last.term.get(), survey.last.index.get()),
+            open()?.survey().term.get(),
+        )?;
+    }
     say!("{} knows term {}", survey.node, survey.term)?;
     say!("its log ends at {:?}", survey.last)?;
     say!("known to be committed: {}", survey.committed)?;

@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use super::{Failure, node};
-use crate::runtime::net::{DataDirError, accept_old_copy, forget_lost, owner_of};
+use crate::runtime::net::{
+    DataDirError, Succession, accept_old_copy, forget_lost, owner_of, store_succession,
+};
 use crate::{InvalidConfig, Members, NodeId};
 
 /// A stopped surviving node, and the nodes that will continue with its data.
@@ -60,6 +62,15 @@ impl RecoverArgs {
         (!survivors.is_empty())
             .then(|| forget_lost(data, &nodes, survivors, || recover(survivors)))
             .transpose()
+    }
+
+    /// Records that [`recover`](Self::recover) has continued, in the term `term`, a log that ended at the term and the
+    /// index `base`. A survivor with a later log then refuses this node.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be written.
+    pub fn record(&self, base: (u64, u64), term: u64) -> Result<(), DataDirError> {
+        store_succession(&self.data, Succession { base, term, survivors: self.survivors.clone() })
     }
 
     /// Returns the nodes that will continue. Empty if the command only shows the current state.

@@ -7,3 +7,4 @@ pub(crate) mod disk;
 pub mod lineage;
 pub(crate) mod marks;
 pub(crate) mod origin;
+pub(crate) mod succession;

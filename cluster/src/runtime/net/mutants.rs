@@ -33,6 +33,12 @@ pub enum Bug {
     SpreadsEditedAddresses,
     /// A connection stays open after its node has moved.
     KeepsOldConnections,
+    /// A survivor follows a recovery that has run on a survivor with an older log.
+    FollowsAnySurvivor,
+    /// A recovered node starts although nodes that it has declared lost are serving.
+    IgnoresRivals,
+    /// A replaced machine takes over the connections of its replacement.
+    AdmitsDoubles,
 }
 
 #[cfg(feature = "mutants")]
@@ -51,6 +57,9 @@ impl Bug {
         Self::ForgetsUnchecked,
         Self::SpreadsEditedAddresses,
         Self::KeepsOldConnections,
+        Self::FollowsAnySurvivor,
+        Self::IgnoresRivals,
+        Self::AdmitsDoubles,
     ];
 }
 

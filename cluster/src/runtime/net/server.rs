@@ -17,6 +17,7 @@ pub(crate) mod peer_transport;
 pub(crate) mod reception;
 #[cfg(feature = "process")]
 pub(crate) mod request_metrics;
+pub(crate) mod rivals;
 pub(crate) mod roles;
 pub(crate) mod roster_keeper;
 pub(crate) mod roster_task;

@@ -33,8 +33,8 @@ pub(crate) trait Transport<N: Node>: Send {
     /// Notes that the node has written a record.
     fn note_write(&mut self) {}
 
-    /// Called after the node has written the records of its boot.
-    fn note_boot(&mut self) {}
+    /// Called with the node's gauges after the node has written the records of its boot.
+    fn note_boot(&mut self, _gauges: &[(&'static str, u64)]) {}
 }
 
 /// A guard that is dropped after the node has handled the accompanying message.

@@ -79,7 +79,7 @@ impl MembersArgs {
         match &self.command {
             MemberCommand::Add { node } => {
                 node.relist::<N>(&self.cluster)?;
-                add(node.list::<N>(&self.cluster)?)
+                add(node.list::<N>(&self.cluster)?).inspect_err(|_| node.report_unfinished())
             }
             MemberCommand::Move { node: Named { id, address } } => {
                 Ok(self.cluster.change_roster::<N>(&RosterChange::Move(*id, address.clone()))?)
@@ -127,6 +127,16 @@ impl NewMember {
             cluster.change_roster::<N>(&RosterChange::Add(self.id, address.clone()))?;
         }
         Ok(self.id)
+    }
+
+    /// Reports on standard error that the effect of [`list`](Self::list) remains, after the protocol's step has failed.
+    pub fn report_unfinished(&self) {
+        if let Self { id, address: Some(_) } = self {
+            crate::complain!(
+                "{id} stays listed: run the command again, or `members forget {}`. The next step failed:",
+                id.get()
+            );
+        }
     }
 }
 

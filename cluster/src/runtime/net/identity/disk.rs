@@ -10,6 +10,7 @@ use super::data_dir::{self, DataDirError, JOINING_FILE};
 use super::lineage::Lineage;
 use super::marks::{Identity, Mark, Verdict};
 use super::origin::{Origin, OriginFile};
+use super::succession::{LogEnd, Succession};
 use crate::NodeId;
 use crate::runtime::jitter;
 use crate::runtime::lock;
@@ -17,10 +18,12 @@ use crate::runtime::store::{OpenError, restrict_to_owner};
 
 const FILE: &str = "identity";
 const ORIGIN_FILE: &str = "origin";
+const SUCCESSION_FILE: &str = "recovered";
 /// The read limit for the identity file, in bytes. Sufficient for the longest history and the largest cluster.
 const LENGTH_MAX: u64 = 1 << 20;
 /// The advice in errors about an old copy.
-const REMEDY: &str = "empty it to replace the node as after a lost disk";
+const REMEDY: &str = "if other nodes have its data, empty it to replace the node as after a lost disk; otherwise \
+    see \"An old copy of a directory\" in the manual";
 
 /// The identity of a running node's disk.
 ///
@@ -35,6 +38,10 @@ pub(crate) struct Disk {
     written: AtomicU64,
     /// The number of those records that only record the start, once the node has booted.
     of_boot: OnceLock<u64>,
+    /// The end of the node's log when the node booted.
+    log_end: OnceLock<LogEnd>,
+    /// The last recovery that has run in this directory.
+    succession: Option<Succession>,
 }
 
 #[derive(Debug)]
@@ -89,6 +96,8 @@ impl Disk {
             deciding: Mutex::default(),
             written: AtomicU64::new(0),
             of_boot: OnceLock::new(),
+            log_end: OnceLock::new(),
+            succession: data_dir::parse(directory, SUCCESSION_FILE, LENGTH_MAX)?,
         })
     }
 
@@ -162,8 +171,31 @@ impl Disk {
         }
     }
 
+    /// Returns the recovery to declare to `peer`, if that node was among its survivors.
+    pub(crate) fn succession_for(&self, peer: NodeId) -> Option<Succession> {
+        let own = self.succession.as_ref().filter(|it| it.survivors.contains(&peer))?;
+        Some(Succession { survivors: Vec::new(), ..*own })
+    }
+
+    /// Checks that the recovery on `peer` loses nothing of this node's log. Returns `None` until the node has booted.
+    pub(crate) fn judge_succession(
+        &self,
+        peer: NodeId,
+        theirs: &Succession,
+    ) -> Option<Result<(), OpenError>> {
+        if !theirs.overrides(*self.log_end.get()?, self.succession.as_ref()) {
+            return Some(Ok(()));
+        }
+        let problem = format!(
+            "the recovery on {peer} would discard entries of this log: stop the survivors, and run \
+             `recover --survivors` on this node only"
+        );
+        Some(Err(OpenError::Corrupt { place: self.directory.display().to_string(), problem }))
+    }
+
     /// Notes that the node has booted. A protocol that wrote nothing may still record its start later.
-    pub(crate) fn note_boot(&self) {
+    pub(crate) fn note_boot(&self, log_end: LogEnd) {
+        self.log_end.get_or_init(|| log_end);
         self.of_boot.get_or_init(|| self.written.load(Ordering::Relaxed).max(1));
     }
 
@@ -219,6 +251,15 @@ pub fn accept_old_copy(directory: impl AsRef<Path>) -> Result<(), DataDirError> 
         Some(_) => data_dir::replace(directory, FILE, &identity.to_string()),
         None => Ok(()),
     }
+}
+
+/// Stores the recovery that has just run in `directory`. A repeated recovery keeps the base of the first one.
+#[cfg(feature = "cli")]
+pub(crate) fn store_succession(directory: &Path, mut new: Succession) -> Result<(), DataDirError> {
+    let earlier =
+        data_dir::parse::<Succession>(directory, SUCCESSION_FILE, LENGTH_MAX).ok().flatten();
+    new.base = earlier.filter(|it| it.term == new.base.0).map_or(new.base, |it| it.base);
+    data_dir::replace(directory, SUCCESSION_FILE, &format!("{new}\n"))
 }
 
 fn read(directory: &Path) -> Result<Option<Identity>, DataDirError> {

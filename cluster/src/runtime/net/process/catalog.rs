@@ -41,6 +41,7 @@ const METRICS: &[(&str, Kind, &str)] = &[
     ("term", Gauge, "The current term"),
     ("log_entries", Gauge, "The index of the last log entry"),
     ("entries_held", Gauge, "Log entries in memory"),
+    ("last_term", Gauge, "The term of the last log entry, or 0 on a witness"),
     ("committed", Gauge, "The commit index"),
     ("applied", Gauge, "The index of the last applied entry"),
     ("catching_up", Gauge, "1 while the node follows a leader, but has not caught up since it started"),

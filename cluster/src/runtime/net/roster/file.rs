@@ -22,6 +22,8 @@ use crate::net::mutants::{Bug, Planted};
 
 const FILE: &str = "roster";
 const LOST_FILE: &str = "lost";
+/// Exists from a recovery until the node has found that the lost nodes do not serve. It names such a node otherwise.
+pub(crate) const RECOVERING_FILE: &str = "recovering";
 /// The read limit in bytes, which is sufficient for the largest roster.
 const LENGTH_MAX: u64 = 1 << 21;
 
@@ -132,7 +134,7 @@ impl RosterFile {
 /// protocol's records. `nodes` must include all nodes that the cluster was founded with.
 ///
 /// The other survivors learn of this when they connect. So does a lost node that returns, which then stops communicating
-/// with the other lost nodes.
+/// with the other lost nodes. If the lost nodes still serve when the node next starts, the node refuses to start.
 ///
 /// # Errors
 /// Fails without effect if the directory is in use or cannot be read, and with the error of `recover`.
@@ -165,13 +167,18 @@ pub fn forget_lost<T, E: From<DataDirError>>(
         true => lost.write_as(directory, LOST_FILE)?,
         false => data_dir::remove(directory, LOST_FILE)?,
     }
-    recover().inspect_err(|_| {
+    let recovered = data_dir::create_marker(directory, RECOVERING_FILE)
+        .map_err(E::from)
+        .and_then(|()| recover());
+    let output = recovered.inspect_err(|_| {
         // The error of `recover` matters more.
         let _ = before.map_or_else(
             || data_dir::remove(directory, LOST_FILE),
             |it| data_dir::replace(directory, LOST_FILE, &it),
         );
-    })
+    })?;
+    data_dir::replace(directory, RECOVERING_FILE, "")?;
+    Ok(output)
 }
 
 impl FromStr for RosterFile {

@@ -19,6 +19,8 @@ use crate::NodeId;
 pub(crate) struct LinkState {
     pub(crate) peer: NodeId,
     pub(crate) is_open: bool,
+    /// Whether the peer's own connection to this node is open.
+    pub(crate) is_calling: bool,
     /// Whether the peer runs a release without rosters.
     pub(crate) is_outdated: bool,
 }
@@ -72,8 +74,10 @@ impl Keeper {
                 ChangeReply::NotYet(why)
             });
         }
-        if !self.is_majority(node, |peer| links.iter().any(|it| it.peer == peer && it.is_open)) {
-            return Err(ChangeReply::NotYet(format!("{here} reaches no majority of the nodes")));
+        if !self.reaches_majority(change, links) {
+            return Err(ChangeReply::NotYet(format!(
+                "{here} reaches no majority of the nodes other than {node}"
+            )));
         }
         let next = change.apply(&self.stored).map_err(ChangeReply::Rejected)?;
         match next.address(here) {
@@ -83,13 +87,29 @@ impl Keeper {
         }
     }
 
+    /// Returns `true` if a majority can store `change`. The changed node counts only if the change cannot cut it off.
+    fn reaches_majority(&self, change: &RosterChange, links: &[LinkState]) -> bool {
+        let is_open = |peer| links.iter().any(|it| it.peer == peer && it.is_open);
+        // A node that runs, but not at its listed address, may be needed to correct that address.
+        let is_astray = |peer| {
+            matches!(change, RosterChange::Move(node, _) if *node == peer)
+                && links.iter().any(|it| it.peer == peer && it.is_calling && !it.is_open)
+        };
+        let is_made = change.apply(&self.stored).is_ok_and(|next| next == self.stored);
+        self.is_majority(Some(change.node()), is_open)
+            || (is_made || is_astray(change.node()))
+                && self.is_majority(None, |it| is_open(it) || is_astray(it))
+    }
+
     /// Returns the reply to a change of `node` that this server has stored. The change must also have reached the
     /// `leader`, if there is one, because the leader decides whether `node` may become a voter.
     pub(crate) fn confirm(&self, node: NodeId, leader: Option<NodeId>) -> ChangeReply {
         let has_stored =
             |peer| self.received.get(&peer).and_then(|it| it.get(node)) == self.stored.get(node);
         match leader.filter(|&it| it != self.here && it != node && !has_stored(it)) {
-            _ if !self.is_majority(node, has_stored) => {
+            _ if !self.is_majority(Some(node), has_stored)
+                && !self.is_majority(None, has_stored) =>
+            {
                 ChangeReply::Pending("no majority has stored the change".to_owned())
             }
             Some(leader) => {
@@ -100,10 +120,10 @@ impl Keeper {
     }
 
     /// Returns `true` if this node and the peers that satisfy `counts` are a majority. The node `changed` is left out,
-    /// because it is usually down.
-    fn is_majority(&self, changed: NodeId, counts: impl Fn(NodeId) -> bool) -> bool {
+    /// if given, because it is usually down.
+    fn is_majority(&self, changed: Option<NodeId>, counts: impl Fn(NodeId) -> bool) -> bool {
         let others =
-            Vec::from_iter(self.stored.nodes().map(|(id, _)| id).filter(|&id| id != changed));
+            Vec::from_iter(self.stored.nodes().map(|(id, _)| id).filter(|&id| Some(id) != changed));
         others.is_empty()
             || 2 * others.iter().filter(|&&id| id == self.here || counts(id)).count() > others.len()
     }

@@ -84,8 +84,15 @@ impl Launch {
         Ok(Self { state, answers, startup, event_loop, roster_tasks })
     }
 
-    pub(crate) fn start(self, workers: Arc<dyn Workers>) -> Result<Running, StartError> {
-        self.start_threads(workers).map_err(StartError::system(ATTEMPT))
+    pub(crate) fn start(mut self, workers: Arc<dyn Workers>) -> Result<Running, StartError> {
+        let rivals =
+            self.startup.rivals.take().inspect(|_| _ = self.state.inbox.control(Control::Pause));
+        let running = self.start_threads(workers).map_err(StartError::system(ATTEMPT))?;
+        if let Some(rivals) = rivals {
+            rivals.finish()?;
+            running.state.inbox.control(Control::Resume);
+        }
+        Ok(running)
     }
 
     fn start_threads(self, workers: Arc<dyn Workers>) -> io::Result<Running> {

@@ -1,7 +1,7 @@
 //! A server's outbound connection to one peer.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use crossbeam_channel::Sender;
 use serde::Serialize;
@@ -28,9 +28,11 @@ pub(crate) struct PeerLink {
     here: NodeId,
     to: NodeId,
     connection: Mutex<Option<Arc<Connection>>>,
+    /// The peer's latest connection to this node.
+    inbound: Mutex<Weak<Connection>>,
     admission: Arc<Admission>,
-    /// Whether the peer of the current connection stores marks.
-    takes_marks: AtomicBool,
+    /// The mark in the welcome of the current connection. A peer without one stores no marks.
+    mark: Mutex<Option<Mark>>,
     /// Whether the peer ran a release without rosters when it was last connected.
     is_outdated: AtomicBool,
     /// This node's durable roster changes. Lock this before `connection`.
@@ -55,8 +57,9 @@ impl PeerLink {
             here,
             to,
             connection: Mutex::default(),
+            inbound: Mutex::default(),
             admission,
-            takes_marks: AtomicBool::new(false),
+            mark: Mutex::default(),
             is_outdated: AtomicBool::new(false),
             changes: Mutex::default(),
             awaits_lineage: AtomicBool::new(false),
@@ -68,6 +71,18 @@ impl PeerLink {
 
     pub(crate) fn is_open(&self) -> bool {
         lock(&self.connection).is_some()
+    }
+
+    pub(crate) fn note_inbound(&self, connection: &Arc<Connection>) {
+        *lock(&self.inbound) = Arc::downgrade(connection);
+    }
+
+    pub(crate) fn is_calling(&self) -> bool {
+        lock(&self.inbound).strong_count() > 0
+    }
+
+    pub(crate) fn mark(&self) -> Option<Mark> {
+        *lock(&self.mark)
     }
 
     pub(crate) fn is_outdated(&self) -> bool {
@@ -115,7 +130,7 @@ impl PeerLink {
     /// Sends a mark of this node's disk. If it is lost, the next mark or the next handshake replaces it.
     pub(crate) fn announce(&self, mark: Mark) {
         if let Some(connection) = &*lock(&self.connection)
-            && self.takes_marks.load(Ordering::Relaxed)
+            && self.mark().is_some()
         {
             let _ = connection.push(Kind::Mark, &mark);
         }
@@ -161,7 +176,7 @@ impl ConnectorEvents for PeerLink {
         self.awaits_lineage.store(is_current, Ordering::Relaxed);
         // The peer has checked its own disk, or it would not have sent a welcome.
         let mark = theirs.and_then(|theirs| theirs.own);
-        self.takes_marks.store(mark.is_some(), Ordering::Relaxed);
+        *lock(&self.mark) = mark;
         mark.into_iter().for_each(|mark| self.admission.observe(self.to, mark));
         Ok(())
     }
@@ -186,6 +201,7 @@ impl ConnectorEvents for PeerLink {
 
     fn closed(&self, _: &Destination, broken: &ConnectionError) {
         *lock(&self.connection) = None;
+        *lock(&self.mark) = None;
         let objects = matches!(
             broken,
             ConnectionError::Refused(Refused { reason: Reason::Stranger | Reason::Address, .. })

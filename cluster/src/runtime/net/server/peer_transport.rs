@@ -45,7 +45,9 @@ impl<N: Node<Message: Serialize>> Transport<N> for PeerTransport<N> {
         self.disk.iter().for_each(|disk| disk.note_write());
     }
 
-    fn note_boot(&mut self) {
-        self.disk.iter().for_each(|disk| disk.note_boot());
+    fn note_boot(&mut self, gauges: &[(&'static str, u64)]) {
+        let gauge = |name| gauges.iter().find(|it| it.0 == name).map_or(0, |it| it.1);
+        let end = (gauge(crate::LAST_TERM), gauge(crate::LAST_INDEX));
+        self.disk.iter().for_each(|disk| disk.note_boot(end));
     }
 }

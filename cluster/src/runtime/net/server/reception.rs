@@ -88,17 +88,23 @@ impl Reception {
                     self.admission.compare_origins(id, theirs.as_ref(), None)?;
                     declaration = self.admission.declare(id).map(Declaration::without_marks);
                 } else {
-                    // An empty node at a former address would displace the node at the listed address. A replacement
-                    // is admitted when this node connects to it.
-                    if let Some(address) =
-                        roster.address(id).filter(|_| is_empty && listed_at < roster.version(id))
+                    // An empty node or a replaced machine at a former address would displace the node at the listed
+                    // address. A replacement is admitted when this node connects to it.
+                    let link = self.peers.latest().link(id);
+                    let current = link.and_then(|link| link.mark());
+                    let is_double = roster.version(id) > 0
+                        && self.admission.is_double(theirs.as_ref(), current);
+                    if let Some(address) = roster
+                        .address(id)
+                        .filter(|_| is_double || is_empty && listed_at < roster.version(id))
                     {
                         let detail = format!(
-                            "{id} is listed at {address}: run it there, or use `members move`"
+                            "{id} is listed at {address}: run it only there, or use `members move`"
                         );
                         return Err(Refused::new(Reason::Stranger, detail).into());
                     }
                     self.admission.admit(id, boot_id, theirs.as_ref(), Some(members))?;
+                    link.inspect(|link| link.note_inbound(connection));
                     declaration = theirs.and_then(|_| self.admission.declare(id));
                 }
                 Party::Peer(id)

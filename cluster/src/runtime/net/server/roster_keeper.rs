@@ -68,6 +68,7 @@ impl RosterKeeper {
         let links = Vec::from_iter(links.map(|(peer, it)| LinkState {
             peer,
             is_open: it.is_open(),
+            is_calling: it.is_calling(),
             is_outdated: it.is_outdated(),
         }));
         let next = self.keeper.propose(change, &links)?;

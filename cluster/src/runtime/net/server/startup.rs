@@ -11,6 +11,7 @@ use platform::net::Listener;
 use wal::Wal;
 
 use super::hosted::Protocol;
+use super::rivals::Rivals;
 use super::roles::Roles;
 use crate::net::address::{self, Address, Resolve};
 use crate::net::client::roster_client::RosterClient;
@@ -23,7 +24,7 @@ use crate::net::identity::disk::Disk;
 use crate::net::identity::lineage;
 use crate::net::limits::Limits;
 use crate::net::logging;
-use crate::net::mutants::Planted;
+use crate::net::mutants::{Bug, Planted};
 use crate::net::roster::agreement;
 use crate::net::roster::change::{RosterChange, RosterError};
 use crate::net::roster::entries::Roster;
@@ -67,6 +68,7 @@ pub(crate) struct Startup {
     pub(crate) file: RosterFile,
     pub(crate) listener: (Listener, SocketAddr),
     pub(crate) claim: Claim,
+    pub(crate) rivals: Option<Rivals>,
     /// The settings that the first handshakes declare.
     pub(crate) declared: Vec<(&'static str, String)>,
 }
@@ -131,11 +133,16 @@ impl Setup {
         }
         let claim = Claim::new(data_dir, self.journal.as_deref(), owner, is_joining)?;
         directory.map(|directory| file.write(directory)).transpose()?;
+        let client = || self.net(protocol.pattern(), Initiator::Client);
+        let rivals = match directory.filter(|_| !self.planted.is(Bug::IgnoresRivals)) {
+            Some(directory) => Rivals::begin(directory, self.here, &file.roster(), client)?,
+            None => None,
+        };
         self.settings = protocol.settings(&members).and(self.settings);
         // Only a founded cluster changes its roster.
         let may_found = claim.is_empty && !file.changes.has_changes();
         let declared = admission::declared(&self.settings, may_found)?;
-        Ok(Startup { setup: self, protocol, members, file, listener, claim, declared })
+        Ok(Startup { setup: self, protocol, members, file, listener, claim, rivals, declared })
     }
 
     pub(crate) fn net(&self, pattern: &'static str, initiator: Initiator) -> Arc<NetContext> {
@@ -159,10 +166,9 @@ impl Setup {
             false => given,
         };
         if stored.is_some() || !joins || (has_data && given.nodes().count() > 1) {
-            return Ok((
-                stored.unwrap_or_default().restarted(self.here, given.clone(), joins),
-                None,
-            ));
+            let mut file = stored.unwrap_or_default().restarted(self.here, given.clone(), joins);
+            self.ask_new_seeds(protocol, &mut file).map_err(join_error)?;
+            return Ok((file, None));
         }
         let net = self.net(protocol.pattern(), Initiator::Client);
         let mut cluster = RosterClient::connect(&net, Some(self.here), &self.seeds, JOIN_TIMEOUT)
@@ -170,6 +176,30 @@ impl Setup {
         let roster =
             cluster.fetch().and_then(|it| self.cross_check(&net, &it)).map_err(join_error)?;
         Ok((RosterFile::joined(given.clone(), &roster), Some(cluster)))
+    }
+
+    /// Lets a node that has joined earlier also try the addresses that an unknown seed lists. The members' options may
+    /// have been edited since, and such edits are not replicated.
+    fn ask_new_seeds(
+        &self,
+        protocol: &dyn Protocol,
+        file: &mut RosterFile,
+    ) -> Result<(), RosterError> {
+        let known = file.roster();
+        let mut seeds = self.seeds.clone();
+        seeds.retain(|seed| known.entries().all(|it| it.1.address != *seed));
+        if seeds.is_empty() {
+            return Ok(());
+        }
+        let net = self.net(protocol.pattern(), Initiator::Client);
+        for roster in RosterClient::connect(&net, Some(self.here), &seeds, CROSS_CHECK_TIMEOUT)?
+            .fetch_all()
+            .values()
+        {
+            let differing = roster.nodes().filter(|it| known.address(it.0) != Some(&it.1));
+            file.edited = file.edited.clone().merged(&Roster::configured(differing));
+        }
+        Ok(())
     }
 
     /// Compares the roster `first` with those of the seeds, of the nodes that it lists, and of the nodes that they list.
@@ -195,7 +225,7 @@ impl Setup {
         roster: &Roster,
     ) -> Result<(Address, Members), InvalidConfig> {
         let Some(own) = roster.get(self.here) else {
-            let named: Vec<_> = roster.members(None)?.iter().map(|node| node.to_string()).collect();
+            let named: Vec<_> = roster.entries().map(|(node, _)| node.to_string()).collect();
             let expected = match self.seeds.is_empty() {
                 true => format!("{} too, which is this node: check the id and the list", self.here),
                 false => format!("an address to advertise for {}, which is this node", self.here),
@@ -227,10 +257,11 @@ impl Setup {
 }
 
 fn join_error(error: RosterError) -> StartError {
+    const REMEDY: &str =
+        "check the addresses to join, or list all nodes instead if no majority is serving";
     let error = match error {
-        RosterError::Unavailable(why) => RosterError::Unavailable(format!(
-            "{why}; check the addresses to join, and that a majority is up"
-        )),
+        RosterError::Unavailable(why) => RosterError::Unavailable(format!("{why}; {REMEDY}")),
+        RosterError::Unknown(why) => RosterError::Unknown(format!("{why}; {REMEDY}")),
         error => error,
     };
     error.at_start("cannot join the cluster")

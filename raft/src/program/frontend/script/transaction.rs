@@ -116,7 +116,8 @@ impl<'a> Transaction<'a> {
 
 impl Drop for Transaction<'_> {
     fn drop(&mut self) {
-        if !self.reserved.is_empty() {
+        // An unwinding thread must not block, so it leaves the reservation to lapse.
+        if !self.reserved.is_empty() && !std::thread::panicking() {
             let _ = self.commit(self.access.now, BTreeMap::new(), Vec::new());
         }
     }
