@@ -198,7 +198,11 @@ impl World {
             }
             platform::thread::sleep(Duration::from_millis(100));
         }
+        // The responders own handles that refer to this world.
+        let responders = std::mem::take(&mut self.0.lock().state.http);
+        drop(responders);
         let mut inner = self.0.lock();
+        inner.state.machines.clear();
         let log = std::mem::take(&mut inner.state.log);
         Ok(Run { output, log, elapsed, switches: inner.switches, digest: inner.digest.finish() })
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::clients;
 use crate::program::Program;
-use crate::site::{HostId, Id, Site, wait};
+use crate::site::{HostId, Id, SECOND, Site, wait};
 
 /// Runs a command that changes nothing through the node on `host`, and returns the rows of its table by node.
 fn table(site: &Site, host: HostId, command: &str) -> BTreeMap<Id, String> {
@@ -38,6 +38,24 @@ fn active_count(site: &Site, id: Id, host: HostId) -> Option<usize> {
             let count = table(site, host, "layout").values().filter(holds).count();
             (site.metric(host, "cluster_layout_changes")? == 0).then_some(count)
         }
+    }
+}
+
+/// Checks that the members do not keep replacing their connections, as they do if two processes use one id.
+pub(crate) fn check_steady(site: &Site) -> Result<(), String> {
+    let count = || {
+        site.members()
+            .into_values()
+            .filter_map(|it| site.metric(it, "cluster_net_refused_replaced"))
+            .sum::<u64>()
+    };
+    let before = count();
+    platform::thread::sleep(4 * SECOND);
+    match count().saturating_sub(before) {
+        replaced if replaced as usize > site.members().len() => {
+            Err(format!("{replaced} connections were replaced"))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -1,7 +1,7 @@
 //! `cargo xtask operators`: runs seeds of the simulated operator, and prints the failures as commands.
 
 use std::collections::BTreeMap;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -15,6 +15,9 @@ use platform::sync::lock;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// The number of seeds per process. A killed simulated process leaks the memory that its reference cycles hold.
+const BLOCK: u64 = 250;
 
 /// Run the programs on simulated machines, under an operator who makes mistakes.
 #[derive(Parser)]
@@ -79,6 +82,13 @@ impl Args {
             .map_or_else(|| operators::embedded::run(seed), |it| operators::run(&it))
     }
 
+    fn matches(&self, subject: Subject, seed: u64) -> bool {
+        self.plan(subject, seed)
+            .map(|it| it.to_string())
+            .unwrap_or_default()
+            .contains(&self.matching)
+    }
+
     fn selects(&self, subject: Subject) -> bool {
         let needs_plan = self.plant.is_some() || !self.matching.is_empty();
         self.program.contains(&subject)
@@ -111,12 +121,38 @@ fn run(args: &Args) -> anyhow::Result<ExitCode> {
     }
     let mut has_failed = false;
     for &program in Subject::value_variants().iter().filter(|&&it| args.selects(it)) {
+        let has_plan =
+            (0..args.seeds).any(|it| args.matches(program, args.first_seed.wrapping_add(it)));
+        anyhow::ensure!(
+            has_plan || args.seeds == 0,
+            "no plan of {program} contains `{}`",
+            args.matching
+        );
         has_failed |= match args.seed {
             Some(seed) => replay(args, program, seed, args.run(program, seed))?,
+            None if args.seeds > BLOCK => survey_in_blocks(program, args)?,
             None => survey(program, args)?,
         };
     }
     Ok(ExitCode::from(u8::from(has_failed)))
+}
+
+/// Like [`survey`], but starts this executable again for each block of seeds.
+fn survey_in_blocks(program: Subject, args: &Args) -> anyhow::Result<bool> {
+    let mut has_failed = false;
+    for offset in (0..args.seeds).step_by(BLOCK as usize) {
+        let (first, count) = (args.first_seed.wrapping_add(offset), BLOCK.min(args.seeds - offset));
+        let mut block = Command::new(std::env::current_exe()?);
+        block.args(format!("--program {program} --first-seed {first} --seeds {count}").split(' '));
+        block
+            .args(["--matching", &args.matching])
+            .args((args.brief || has_failed).then_some("--brief"));
+        block.args(args.plant.map(|bug| format!("--plant={bug:?}")));
+        if (0..count).any(|it| args.matches(program, first.wrapping_add(it))) {
+            has_failed |= !block.status()?.success();
+        }
+    }
+    Ok(has_failed)
 }
 
 /// Runs the seeds of `program` on all processors. Returns `true` if one has failed.
@@ -128,8 +164,7 @@ fn survey(program: Subject, args: &Args) -> anyhow::Result<bool> {
         for seed in
             offsets.take_while(|&it| it < args.seeds).map(|it| args.first_seed.wrapping_add(it))
         {
-            let plan = args.plan(program, seed).map(|it| it.to_string()).unwrap_or_default();
-            if !plan.contains(&args.matching) {
+            if !args.matches(program, seed) {
                 continue;
             }
             let report = args.run(program, seed);
@@ -147,11 +182,6 @@ fn survey(program: Subject, args: &Args) -> anyhow::Result<bool> {
         }
     });
     let Totals { runs, mistakes, operations, elapsed, failures } = totals.into_inner()?;
-    anyhow::ensure!(
-        runs > 0 || args.seeds == 0,
-        "no plan of {program} contains `{}`",
-        args.matching
-    );
     let count = failures.len();
     for (index, (seed, report)) in failures.into_iter().enumerate() {
         match &report.failure {

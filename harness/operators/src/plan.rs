@@ -40,6 +40,8 @@ pub(crate) enum Mistake {
     Mistype,
     OldCommandLine,
     WrongDirectory,
+    /// Runs a step on another machine, or on every machine.
+    WrongMachine,
     /// Switches on machines that were removed or declared lost, after the procedure.
     SwitchOn,
     /// Runs another procedure at the same time.
@@ -124,6 +126,9 @@ impl Step {
         mistakes.extend([WrongDirectory, WrongDirectory, SwitchOn, SwitchOn]);
         if online.contains(&procedure) || procedure == Replace {
             mistakes.extend([Overlap(online[rng.index(online.len())]), Overlap(Remove)]);
+        }
+        if procedure == Recover {
+            mistakes.extend([WrongMachine; 3]);
         }
         let mistake = Some(mistakes[rng.index(mistakes.len())]).filter(|_| rng.below(5) > 0);
         // A node that reaches no survivor cannot learn that its cluster has ended.

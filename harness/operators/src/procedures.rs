@@ -2,6 +2,7 @@
 
 mod damage;
 mod machines;
+mod recovery;
 mod restarts;
 mod roles;
 mod routine;
@@ -40,7 +41,7 @@ pub(crate) fn perform(
 ) -> Result<(), Stalled> {
     match procedure {
         Procedure::Restore => restarts::restore(operator, clients),
-        Procedure::Recover => restarts::recover(operator, clients),
+        Procedure::Recover => recovery::recover(operator, clients),
         Procedure::Recreate => restarts::recreate(operator, clients),
         Procedure::Excise => restarts::excise(operator, clients),
         _ => perform_online(operator, procedure),

@@ -12,8 +12,8 @@ use crate::site::{DATA, HostId, Id, SECOND, Site};
 
 const ROUNDS: usize = 8;
 
-/// The phrase with which a node asks for an empty directory.
-const EMPTY_IT: &str = "empty it";
+/// The phrases with which a node asks for an empty directory.
+const EMPTY_IT: [&str; 3] = ["empty it", "move it away", "as after a lost disk"];
 /// The other phrases that name a remedy. The repair corrects all command lines and directories anyway.
 const REMEDIES: [&str; 12] = [
     "check the addresses to join",
@@ -25,7 +25,7 @@ const REMEDIES: [&str; 12] = [
     "enlarge the disk",
     "expected a distinct address for each node",
     "expected each node once",
-    "replace the node as after a lost disk",
+    "on this node only",
     "run the restore again",
     "stop the process that uses it",
 ];
@@ -33,7 +33,7 @@ const REMEDIES: [&str; 12] = [
 /// Checks that every message with which a node has exited names a remedy.
 pub(crate) fn check_refusals(site: &Site) -> Result<(), Failure> {
     let has_remedy =
-        |words: &&String| words.contains(EMPTY_IT) || REMEDIES.iter().any(|it| words.contains(it));
+        |words: &&String| EMPTY_IT.iter().chain(&REMEDIES).any(|it| words.contains(it));
     match site.state().refusals.iter().find(|words| !has_remedy(words)) {
         Some(words) => Err(Failure::new("a refusal names no remedy", words)),
         None => Ok(()),
@@ -96,7 +96,7 @@ fn repair_process(site: &Site, id: Id, host: HostId) {
     let (is_right, refusal) =
         site.host(host, |it| (it.is_enabled && it.line == it.right_line, it.refusal.take()));
     let advises = |phrase| is_right && refusal.as_ref().is_some_and(|words| words.contains(phrase));
-    let must_empty = advises(EMPTY_IT) || advises("as after a lost disk");
+    let must_empty = EMPTY_IT.into_iter().any(advises);
     let (line, port) = site.host(host, |it| (it.right_line.clone(), it.port));
     let restore = site.host(host, |it| it.restore.clone());
     if advises("run the restore again") && !restore.is_empty() {

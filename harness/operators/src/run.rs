@@ -148,5 +148,9 @@ fn perform(site: &Arc<Site>, step: &Step, clients: &mut Clients) -> Result<(), F
             format!("the former member on db-{host} is ready"),
         ));
     }
+    if switches_on && step.procedure == Procedure::Replace {
+        health::check_steady(site)
+            .map_err(|it| Failure::new("a former member disturbs the cluster", it))?;
+    }
     repair::repair(site, &mut rng)
 }

@@ -33,6 +33,22 @@ fn equal_seeds_give_equal_runs() {
 }
 
 #[test]
+fn runs_with_tls_scripts_or_an_embedded_cluster_are_reproducible() {
+    machines::World::pin(1);
+    let has_both = |report: &Report| {
+        ["--redis", "--admins"].iter().all(|it| report.transcript[0].1.contains(it))
+    };
+    let [first, again] = [(); 2].map(|()| run(&Plan::draw(Program::Raft, 542)));
+    assert!(has_both(&first), "{:?}", first.transcript[0]);
+    assert_eq!(first.digest, again.digest);
+    for seed in 0..8 {
+        let [first, again] = [seed; 2].map(operators::embedded::run);
+        assert!(first.operations > 0, "seed {seed}: {:?}", first.failure);
+        assert_eq!(first.digest, again.digest, "seed {seed}");
+    }
+}
+
+#[test]
 fn failure_shrinks_to_commands() {
     let (plan, report) = hunt(Program::Raft, Bug::RecoversWithoutForgetting, "Recover");
     let rule = report.failure.as_ref().map(|it| it.rule);
@@ -83,4 +99,19 @@ fn operator_finds_a_mistyped_address_that_spreads() {
 #[test]
 fn operator_finds_a_replacement_that_never_joins() {
     hunt(Program::Raft, Bug::KeepsOldConnections, "Replace");
+}
+
+#[test]
+fn operator_finds_a_recovery_on_the_wrong_survivor() {
+    hunt(Program::Raft, Bug::FollowsAnySurvivor, "Recover+WrongMachine");
+}
+
+#[test]
+fn operator_finds_survivors_that_recover_separately() {
+    hunt(Program::Dlock, Bug::IgnoresRivals, "Recover+WrongMachine");
+}
+
+#[test]
+fn operator_finds_a_replaced_machine_that_returns() {
+    hunt(Program::Raft, Bug::AdmitsDoubles, "Replace+SwitchOn");
 }

@@ -23,8 +23,8 @@ pub(super) fn run(args: &Args, selection: &Selection) -> anyhow::Result<Vec<Dril
     let is_whole = args.drill.is_empty() && args.implementation.is_empty() && args.world.is_empty();
     if is_whole || args.drill.iter().any(|name| name == operator::NAME) {
         complain!("building and running the simulated operator");
-        for program in operator::PROGRAMS.into_iter().filter(|program| runs(program)) {
-            results.push(operator::run(program, seeds(operator::SEEDS))?);
+        for (name, programs) in operator::PROGRAMS.into_iter().filter(|it| runs(it.0)) {
+            results.push(operator::run(name, programs, seeds(operator::SEEDS))?);
         }
     }
     Ok(results)

@@ -8,33 +8,42 @@ use failures::drills::{DrillResult, Failure};
 
 /// The name of the drill.
 pub(super) const NAME: &str = "simulated-operator";
-/// The programs, which are named like their main implementations.
-pub(super) const PROGRAMS: [&str; 4] = ["bully", "raft", "dlock", "quorum"];
+/// Each implementation, with the programs that run it.
+pub(super) const PROGRAMS: [(&str, &[&str]); 4] = [
+    ("bully", &["bully"]),
+    ("raft", &["raft", "embedded"]),
+    ("dlock", &["dlock"]),
+    ("quorum", &["quorum"]),
+];
 /// The default number of seeds per program.
 pub(super) const SEEDS: u64 = 25;
 
-pub(super) fn run(program: &'static str, seeds: Range<u64>) -> anyhow::Result<DrillResult> {
+pub(super) fn run(
+    implementation: &'static str,
+    programs: &[&str],
+    seeds: Range<u64>,
+) -> anyhow::Result<DrillResult> {
     let (first, count) = (seeds.start, seeds.end - seeds.start);
-    let args =
-        format!("--quiet -- --brief --program {program} --first-seed {first} --seeds {count}");
+    let args = format!("--quiet -- --brief --first-seed {first} --seeds {count}");
     let mut command = launcher::operators();
     let output = command
         .args(args.split(' '))
+        .args(programs.iter().flat_map(|it| ["--program", it]))
         .stderr(Stdio::inherit())
         .output()
         .context("cannot start cargo")?;
     if output.status.success() {
-        return Ok(DrillResult::new(NAME, program, Ok(count)));
+        return Ok(DrillResult::new(NAME, implementation, Ok(count * programs.len() as u64)));
     }
-    let failure = first_failure(program, &String::from_utf8_lossy(&output.stdout))
+    let failure = first_failure(&String::from_utf8_lossy(&output.stdout))
         .with_context(|| format!("`cargo xtask operators` failed ({})", output.status))?;
-    Ok(DrillResult::new(NAME, program, Err(failure)))
+    Ok(DrillResult::new(NAME, implementation, Err(failure)))
 }
 
 /// Parses the first line of the form `PROGRAM seed SEED: PROBLEM`.
-fn first_failure(program: &str, output: &str) -> Option<Failure> {
-    let (seed, problem) =
-        output.lines().next()?.strip_prefix(program)?.strip_prefix(" seed ")?.split_once(": ")?;
+fn first_failure(output: &str) -> Option<Failure> {
+    let (program, rest) = output.lines().find_map(|line| line.split_once(" seed "))?;
+    let (seed, problem) = rest.split_once(": ")?;
     let problem =
         format!("{problem}\n  steps: cargo xtask operators --program {program} --seed {seed}");
     Some(Failure::new(seed.parse().ok()?, problem))
@@ -46,14 +55,15 @@ mod tests {
 
     #[test]
     fn failure_has_the_lowest_seed_and_its_replay() {
-        let failure =
-            first_failure("raft", "raft seed 7: a write was lost: k\nraft seed 9: more\n")
-                .expect("a failure");
+        let failure = first_failure(
+            "raft  250 runs: 0 failed\nraft seed 7: a write was lost: k\nraft seed 9: more\n",
+        )
+        .expect("a failure");
         assert_eq!(failure.seed, 7);
         assert_eq!(
             failure.problem,
             "a write was lost: k\n  steps: cargo xtask operators --program raft --seed 7"
         );
-        assert_eq!(first_failure("raft", ""), None);
+        assert_eq!(first_failure(""), None);
     }
 }

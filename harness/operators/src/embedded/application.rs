@@ -188,12 +188,13 @@ async fn follow_events<E>(
     untag: fn(E) -> (usize, Event),
 ) {
     while let Some(emitted) = events.next().await {
-        match emitted.map(|it| (it.node, untag(it.event))) {
-            Ok(
-                (leader, (group, Event::ElectedLeader { term }))
-                | (_, (group, Event::Follows { leader, term })),
-            ) => history.leader(group, term.get(), leader),
-            Ok(_) | Err(_) => {}
+        let Ok(emitted) = emitted else { continue };
+        match untag(emitted.event) {
+            (group, Event::ElectedLeader { term }) => {
+                history.leader(group, term.get(), emitted.node);
+            }
+            (group, Event::Follows { leader, term }) => history.leader(group, term.get(), leader),
+            _ => {}
         }
     }
 }

@@ -1,17 +1,25 @@
-//! "Damaged files"
+//! "A damaged log"
 
 use cluster::Rng;
 use machines::Tree;
+use platform::thread::sleep;
 
 use super::machines::{add, pick_member};
 use crate::operator::{Operator, Stalled};
-use crate::site::DATA;
+use crate::site::{DATA, SECOND};
 
 /// Damages a file of a stopped node, and starts the node. The repair follows the node's advice.
 pub(super) fn replace_damaged(operator: &mut Operator) -> Result<(), Stalled> {
     let (site, (_, host)) = (operator.site.clone(), pick_member(operator));
     if site.members().len() < 3 {
         return add(operator);
+    }
+    // While a node is down, the damaged node and one other node have the only copies of new writes.
+    let others = Vec::from_iter(site.members().into_values().filter(|&it| it != host));
+    let stopped = if others.len() == 2 && operator.coin() { &others[..] } else { &[] };
+    for &other in stopped {
+        site.stop(other);
+        sleep(3 * SECOND);
     }
     // After a crash, damage at the end of the log would look like an unfinished write.
     if site.stop(host) {
@@ -26,7 +34,10 @@ pub(super) fn replace_damaged(operator: &mut Operator) -> Result<(), Stalled> {
         site.machine(host).put(&path, damaged.map(Tree::File).as_ref());
     }
     operator.has_erred = true;
-    site.start(host, &site.host(host, |it| it.right_line.clone()));
+    for &host in [host].iter().chain(stopped) {
+        site.start(host, &site.host(host, |it| it.right_line.clone()));
+        sleep(3 * SECOND);
+    }
     operator.await_ready(host)
 }
 
