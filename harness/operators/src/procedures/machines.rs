@@ -182,7 +182,12 @@ pub(super) fn readdress(operator: &mut Operator) -> Result<(), Stalled> {
         site.host(old, |it| it.port += 1);
         old
     };
-    let line = line.replace(&before, &site.address(host));
+    // A colleague may not have started the node yet.
+    let line = if line.is_empty() {
+        site.joining_line(id, host)
+    } else {
+        line.replace(&before, &site.address(host))
+    };
     let moved = operator.command(0, &format!("members move {id}={}", site.address(host)));
     if moved.is_err() {
         site.host(host, |it| it.right_line.clone_from(&line));

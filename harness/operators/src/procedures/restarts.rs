@@ -101,9 +101,12 @@ pub(super) fn restore(operator: &mut Operator, clients: &mut Clients) -> Result<
             found(operator)
         })
         .ok();
-        let restored = (0..10)
-            .map(|_| operator.essential(0, &format!("restore {BACKUP}")))
-            .find(Result::is_ok);
+        let attempt = |_| {
+            // A node that has not started may keep some of the keys unavailable.
+            let restored = operator.essential(0, &format!("restore {BACKUP}"));
+            restored.inspect_err(|_| drop(crate::repair::repair(&site, &mut operator.rng)))
+        };
+        let restored = (0..3).map(attempt).find(Result::is_ok);
         clients.start();
         return restored.map(drop).ok_or_else(|| "the restore keeps failing".to_owned());
     }

@@ -41,6 +41,11 @@ fn try_role(operator: &mut Operator, role: &str) -> Result<(), Stalled> {
         operator.command(0, &format!("members add-{role} {id}={}", site.address(host)))?;
         operator.await_ready(host)?;
         let (_, other) = pick_member(operator);
+        let line = site.host(other, |it| it.right_line.clone());
+        if line.is_empty() {
+            // A colleague has not started that node yet.
+            return Ok(());
+        }
         operator.stop(other);
         sleep(operator.rng.span(SECOND..=3 * SECOND));
         operator.start(other, &site.host(other, |it| it.right_line.clone()));
