@@ -133,7 +133,9 @@ impl<I: ProcessDriver> Cluster<I> {
         let members = Members::first(setting.nodes)?;
         let permit = Permit::wait();
         let broken = |error: io::Error| NoStart::Unborn(error.to_string());
-        let dir = ClusterDir::new().map_err(broken)?;
+        // Nodes that inject their own disk faults need no real disk. External programs may not fit in memory.
+        let dir = if driver.obeys() { ClusterDir::in_memory() } else { ClusterDir::new() };
+        let dir = dir.map_err(broken)?;
         let homes = homes(members.as_slice(), dir.path()).map_err(broken)?;
         let network =
             TestNetwork::new(kind, &homes, setting, driver.takes_relays()).map_err(broken)?;

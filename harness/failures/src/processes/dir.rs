@@ -8,6 +8,8 @@ use tempfile::TempDir;
 
 /// The prefix of the directory names. It is followed by the owner's process id and a random suffix.
 const PREFIX: &str = "hosts-";
+/// A file system in memory on Linux.
+const MEMORY: &str = "/dev/shm";
 
 /// A directory that is removed on drop. Creating the first directory also removes those that dead processes left
 /// behind.
@@ -15,9 +17,18 @@ pub(super) struct ClusterDir(TempDir);
 
 impl ClusterDir {
     pub(super) fn new() -> io::Result<Self> {
+        Self::inside(&std::env::temp_dir())
+    }
+
+    /// Prefers a file system in memory. Other programs can stall the machine's disk for longer than a client waits,
+    /// which would be a fault that no scenario has injected.
+    pub(super) fn in_memory() -> io::Result<Self> {
+        Self::inside(Path::new(MEMORY)).or_else(|_| Self::new())
+    }
+
+    fn inside(parent: &Path) -> io::Result<Self> {
         static SWEPT: Once = Once::new();
-        let parent = std::env::temp_dir();
-        SWEPT.call_once(|| sweep(&parent));
+        SWEPT.call_once(|| [&std::env::temp_dir(), Path::new(MEMORY)].into_iter().for_each(sweep));
         let prefix = format!("{PREFIX}{}-", std::process::id());
         Ok(Self(tempfile::Builder::new().prefix(&prefix).tempdir_in(parent)?))
     }
