@@ -33,6 +33,11 @@ impl Operator {
         Self { site: Arc::clone(site), rng, mistake, has_erred: false }
     }
 
+    /// Returns an operator for a preparatory procedure, in which the same mistake can occur independently.
+    pub(crate) fn preparing(&mut self) -> Self {
+        Self::new(&self.site, self.rng.fork(1), self.mistake)
+    }
+
     pub(crate) fn coin(&mut self) -> bool {
         self.rng.below(2) == 0
     }

@@ -130,6 +130,10 @@ impl Step {
         if procedure == Recover {
             mistakes.extend([WrongMachine; 3]);
         }
+        // These commands write to the data directories, so each moment of an interruption leaves another state.
+        if program.has_log() && [Restore, Recover, Excise].contains(&procedure) {
+            mistakes.extend([Interrupt; 4]);
+        }
         let mistake = Some(mistakes[rng.index(mistakes.len())]).filter(|_| rng.below(5) > 0);
         // A node that reaches no survivor cannot learn that its cluster has ended.
         let needs_contact = mistake == Some(SwitchOn) || procedure == Recover;

@@ -1,5 +1,6 @@
 //! Makes the cluster healthy after a mistake or a fault, with the steps that the manual and the error messages name.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster::Rng;
@@ -119,21 +120,38 @@ fn repair_process(site: &Site, id: Id, host: HostId) {
     }
 }
 
+/// Returns the nodes and the addresses that `hosts` list.
+fn rosters(site: &Site, hosts: impl Iterator<Item = HostId>) -> BTreeSet<(Id, String)> {
+    hosts.flat_map(|host| health::roster(site, host)).collect()
+}
+
+/// Checks that no address in `listed` stems from the command line of another node.
+fn check_announced(site: &Site, listed: &BTreeSet<(Id, String)>) -> Result<(), Failure> {
+    let wanted = health::wanted_roster(site);
+    let is_foreign = |it: &&(Id, String)| {
+        !site.state().announced.contains(*it) && wanted.get(&it.0) != Some(&it.1)
+    };
+    let Some((id, address)) = listed.iter().find(is_foreign) else { return Ok(()) };
+    let detail =
+        format!("n{id} is listed at {address}, which neither that node nor a command has given");
+    Err(Failure::new("a typing error has an effect beyond its command line", detail))
+}
+
+/// Checks that a wrong command line has not changed the addresses that the other nodes use.
+pub(crate) fn check_confined(site: &Site) -> Result<(), Failure> {
+    let members = site.members();
+    let is_right = |host: &HostId| site.host(*host, |it| it.line == it.right_line);
+    let mut listed = rosters(site, members.values().copied().filter(is_right));
+    // `status` also contacts the node with the wrong line, and shows the further ids that this node lists.
+    listed.retain(|(id, _)| members.contains_key(id));
+    check_announced(site, &listed)
+}
+
 /// Brings the roster and the voters or the layout to the wanted state, and then stops all other nodes.
 fn repair_members(site: &Site) -> Result<(), Failure> {
     let (members, wanted) = (site.members(), health::wanted_roster(site));
-    let mut listed = Vec::from_iter(members.values().flat_map(|&host| health::roster(site, host)));
-    listed.sort();
-    listed.dedup();
-    if let Some((id, address)) = listed
-        .iter()
-        .find(|it| !site.state().announced.contains(*it) && wanted.get(&it.0) != Some(&it.1))
-    {
-        let detail = format!(
-            "n{id} is listed at {address}, which neither that node nor a command has given"
-        );
-        return Err(Failure::new("a typing error outlives its command line", detail));
-    }
+    let listed = rosters(site, members.values().copied());
+    check_announced(site, &listed)?;
     let run = |command: String| site.run(0, &format!("members {command}")).is_success();
     for (id, address) in &wanted {
         if listed.iter().any(|it| it.0 == *id && it.1 != *address) {

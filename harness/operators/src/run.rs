@@ -152,5 +152,8 @@ fn perform(site: &Arc<Site>, step: &Step, clients: &mut Clients) -> Result<(), F
         health::check_steady(site)
             .map_err(|it| Failure::new("a former member disturbs the cluster", it))?;
     }
+    if step.mistake == Some(Mistake::Mistype) {
+        repair::check_confined(site)?;
+    }
     repair::repair(site, &mut rng)
 }

@@ -89,7 +89,7 @@ pub(super) fn restore(operator: &mut Operator, clients: &mut Clients) -> Result<
     let (site, begun) = (operator.site.clone(), operator.site.world.elapsed());
     site.machine(0).put(BACKUP, None);
     // An interrupted command may have completed the file.
-    let saved = operator.essential(0, &format!("backup {BACKUP}"));
+    let saved = operator.preparing().essential(0, &format!("backup {BACKUP}"));
     let Some(file) = site.machine(0).copy(BACKUP) else { return saved.map(drop) };
     verify(operator, &file);
     sleep(SECOND);
