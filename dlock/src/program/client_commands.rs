@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use cluster::call::Caller;
-use cluster::cli::{ClusterArgs, Exit, MembersArgs, NewMember, Unhealthy, node, print, say, table};
+use cluster::cli::{
+    ClusterArgs, Exit, MembersArgs, NewMember, Unhealthy, complain, node, print, say, table,
+};
 use cluster::{NodeId, Port};
 use dlock::{Error, LockNode, Request};
 
@@ -37,6 +39,11 @@ impl Status {
                 Err(error) => error.to_string(),
             };
             let gauges = answers.then(|| remote.gauges(id, self.cluster.timeout)).flatten();
+            if health.last() == Some(&Ok(true)) && gauges.as_deref().is_some_and(has_unlisted) {
+                complain!(
+                    "warning: a member has no address, see the log of {id}: use `members add` or `members forget`"
+                );
+            }
             let counts = gauges.into_iter().flatten().find(|(name, _)| name == LockNode::COUNTS);
             let counts = counts.map_or("", |(_, counts)| if counts == 1 { "yes" } else { "no" });
             rows.push([id.to_string(), at.to_string(), said, counts.to_owned()]);
@@ -90,15 +97,18 @@ impl Member {
         let caller = Caller::over(Arc::clone(&remote) as Arc<dyn Port<LockNode>>);
         let attempt = || {
             let gauges = remote.gauges(leader::find(&caller, timeout)?, timeout);
-            let is_unlisted =
-                |(name, count): &(String, u64)| name == "unlisted nodes" && *count > 0;
             match gauges {
-                Some(gauges) if !gauges.iter().any(is_unlisted) => Ok(()),
+                Some(gauges) if !has_unlisted(&gauges) => Ok(()),
                 _ => self.commit(Request::Remove { node: self.node }),
             }
         };
         self.cluster.retry(attempt, is_declined)
     }
+}
+
+/// Returns `true` if a node's gauges show a member that is not on its roster.
+fn has_unlisted(gauges: &[(String, u64)]) -> bool {
+    gauges.iter().any(|(name, count)| name == "unlisted nodes" && *count > 0)
 }
 
 fn is_declined(error: &anyhow::Error) -> bool {

@@ -149,3 +149,23 @@ fn hung_member_does_not_block_its_own_removal() {
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
 }
+
+#[test]
+fn status_warns_of_a_member_without_an_address() {
+    let mut service = Service::new(3);
+    let warnings = |service: &Service| {
+        eventually("no node leads", || {
+            let output = service.command("status", &[]).output().expect("it starts");
+            output.status.success().then(|| String::from_utf8_lossy(&output.stderr).into_owned())
+        })
+    };
+    let nodes = [1, 2, 3].map(|id| service.start(id));
+    eventually("a node does not count", || {
+        (service.says("status", &[]).matches("yes").count() == 3).then_some(())
+    });
+    assert_eq!(warnings(&service), "");
+    drop(nodes);
+    service.count = 2;
+    let _nodes = [1, 2].map(|id| service.start(id));
+    assert!(warnings(&service).contains("a member has no address"));
+}

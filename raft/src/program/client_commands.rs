@@ -73,8 +73,8 @@ impl Status {
         let head = ["node", "address", "role", "term", "commit", "applied", "known as"];
         print(table(head, &rows))?;
         if let Some(node) = unlisted {
-            anyhow::bail!(
-                "the member {node} has no address: use `members add` or `members forget`"
+            cluster::cli::complain!(
+                "warning: the member {node} has no address: use `members add` or `members forget`"
             );
         }
         Unhealthy::check(&health).context("no node leads")
