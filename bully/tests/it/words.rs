@@ -159,8 +159,10 @@ fn leader_yields_only_to_a_higher_node_that_recently_acked() {
     solo.hear(1, Message::Grant { epoch, round });
     assert!(solo.acts());
     let challenge = Message::Challenge { epoch, round: r(5) };
+    let ignored = solo.gauge("messages out of date");
     solo.hear(1, challenge);
     solo.hear(3, challenge);
+    assert_eq!(solo.gauge("messages out of date"), ignored + 2);
     assert!(solo.acts(), "n1 is lower, and n3 has not acknowledged a round");
     let round = heartbeat(&solo.wait(millis(50))).unwrap();
     solo.hear(3, Message::Ack { epoch, round });
@@ -484,4 +486,13 @@ fn candidate_retransmits_pre_vote_and_vote_requests() {
     assert!(solo.acts());
     solo.now = ends;
     assert!(!solo.acts());
+}
+
+#[test]
+fn rejection_names_the_leader_if_the_node_knows_one() {
+    let mut solo = Solo::guarded(1, 3);
+    let rejection = |solo: &mut Solo| solo.ask(Request::Lead).unwrap_err().to_string();
+    assert_eq!(rejection(&mut solo), "this node does not lead; it knows no leader");
+    solo.hear(3, Message::Heartbeat { epoch: e(1), round: r(1) });
+    assert_eq!(rejection(&mut solo), "this node does not lead; n3 does");
 }

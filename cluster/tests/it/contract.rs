@@ -1,5 +1,6 @@
 //! Tests the basic types: members, serialised faults, digests and the random number generator.
 
+use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
@@ -207,6 +208,16 @@ proptest! {
         items.sort_unstable();
         prop_assert_eq!(items, (0..50).collect::<Vec<_>>());
     }
+}
+
+#[test]
+fn shuffle_reaches_every_order() {
+    let shuffled = |seed| {
+        let mut items = [1, 2, 3, 4];
+        Rng::from_seed(seed).shuffle(&mut items);
+        items
+    };
+    assert_eq!(BTreeSet::from_iter((0..1_000).map(shuffled)).len(), 24);
 }
 
 /// The output for a seed must never change. The stream is xoshiro256++ seeded by SplitMix64, with this crate's range

@@ -84,3 +84,45 @@ fn layout_change_can_be_aborted_after_one_of_its_target_nodes_dies() {
     assert_eq!(status.code(), Some(1));
     nodes.expect("get sky", 0, "blue");
 }
+
+#[test]
+fn command_with_several_keys_reports_whether_it_had_a_partial_effect() {
+    let mut nodes = Nodes::serving("--replication 1 --read-quorum 1 --write-quorum 1");
+    (1..=3).for_each(|node| nodes.expect_ready(node, "200"));
+    nodes.kill(3);
+    let [live, lost] = ["+OK", "-CLUSTERDOWN"].map(|reply| {
+        let mut keys = 0..;
+        eventually(&format!("no write returns {reply}"), || {
+            let key = keys.next()?;
+            exchange(nodes.front(1), &format!("SET {key} blue\r\nQUIT\r\n"))?
+                .starts_with(reply)
+                .then_some(key)
+        })
+    });
+    for (command, reply) in [
+        (format!("MSET {lost} red"), "-CLUSTERDOWN "),
+        (format!("MSET {lost} red {live} red"), "-UNKNOWN 1 of 2 keys were set"),
+        (format!("DEL {lost} {live}"), "-CLUSTERDOWN "),
+        (format!("EXISTS {live}"), ":1"),
+        (format!("DEL {live} {lost}"), "-UNKNOWN 1 of 2 keys were deleted"),
+        (format!("EXISTS {live}"), ":0"),
+    ] {
+        nodes.say(1, &[&command], &[reply]);
+    }
+}
+
+#[test]
+fn node_logs_once_that_its_disk_was_replaced_and_once_that_it_counts_again() {
+    let mut nodes = Nodes::serving("");
+    nodes.expect("put --quorum all sky blue", 0, "");
+    (2..=3).for_each(|node| nodes.kill(node));
+    std::fs::remove_dir_all(nodes.data(3)).expect("the directory exists");
+    let steps = [(3, "disk was replaced: excluded from quorums"), (2, "counts in quorums again")];
+    for (node, line) in steps {
+        nodes.start(node);
+        eventually(&format!("n3 does not log {line:?}"), || {
+            nodes.log(3).contains(line).then_some(())
+        });
+    }
+    assert_eq!(steps.map(|(_, line)| nodes.log(3).matches(line).count()), [1, 1]);
+}

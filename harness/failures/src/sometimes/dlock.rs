@@ -36,6 +36,7 @@ pub(crate) const CATALOGUE: &[&str] = &[
     super::REFUSED_TOKEN,
     "a node stores a record and a session",
     "a node has a record, and has installed a snapshot",
+    "a leader writes an entry only to expire a lease or a wait",
 ];
 
 /// Returns the catalogue index for `request`. Every request type has an entry, which forces the suite to send it.
@@ -106,4 +107,5 @@ pub(crate) fn notice_gauges(gauges: &[(&'static str, u64)], marks: &mut Marks) {
     let has_records = gauge(gauges, "lock records") > 0;
     marks.set_if(25, has_records && gauge(gauges, "lock sessions") > 0);
     marks.set_if(26, has_records && gauge(gauges, "snapshots installed") > 0);
+    marks.set_if(27, gauge(gauges, "ticks") > 0);
 }
