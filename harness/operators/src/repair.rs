@@ -128,8 +128,11 @@ fn rosters(site: &Site, hosts: impl Iterator<Item = HostId>) -> BTreeSet<(Id, St
 /// Checks that no address in `listed` stems from the command line of another node.
 fn check_announced(site: &Site, listed: &BTreeSet<(Id, String)>) -> Result<(), Failure> {
     let wanted = health::wanted_roster(site);
+    // `status` also contacts a node that has a wrong command line, and shows the further ids that this node lists.
+    let are_lines_right = site.hosts(|it| it.is_enabled && it.line != it.right_line).is_empty();
     let is_foreign = |it: &&(Id, String)| {
-        !site.state().announced.contains(*it) && wanted.get(&it.0) != Some(&it.1)
+        wanted.get(&it.0).map_or(are_lines_right, |address| *address != it.1)
+            && !site.state().announced.contains(*it)
     };
     let Some((id, address)) = listed.iter().find(is_foreign) else { return Ok(()) };
     let detail =
@@ -139,12 +142,8 @@ fn check_announced(site: &Site, listed: &BTreeSet<(Id, String)>) -> Result<(), F
 
 /// Checks that a wrong command line has not changed the addresses that the other nodes use.
 pub(crate) fn check_confined(site: &Site) -> Result<(), Failure> {
-    let members = site.members();
     let is_right = |host: &HostId| site.host(*host, |it| it.line == it.right_line);
-    let mut listed = rosters(site, members.values().copied().filter(is_right));
-    // `status` also contacts the node with the wrong line, and shows the further ids that this node lists.
-    listed.retain(|(id, _)| members.contains_key(id));
-    check_announced(site, &listed)
+    check_announced(site, &rosters(site, site.members().into_values().filter(is_right)))
 }
 
 /// Brings the roster and the voters or the layout to the wanted state, and then stops all other nodes.
