@@ -280,7 +280,8 @@ impl Node for Bully {
             // Failures are detected only by timeout, because a bond to a leader must last for its full duration.
             Input::Ended { .. } | Input::Timer => {}
             Input::Durable(count) => {
-                if count.0 / FORGETS_EVERY > self.durable.0 / FORGETS_EVERY {
+                let every = platform::limit("kept promises", FORGETS_EVERY as usize, 1..=8) as u64;
+                if count.0 / every > self.durable.0 / every {
                     out.forget(count);
                 }
                 self.durable = self.durable.max(count);

@@ -296,7 +296,7 @@ impl Common {
 
     /// Returns the maximum total size of the entries in one message.
     pub(crate) fn shared_bytes_max(&self) -> usize {
-        BYTES_MAX.min(self.config.entry_bytes_max())
+        platform::limit("shared bytes", BYTES_MAX, 64..=1024).min(self.config.entry_bytes_max())
     }
 
     /// Returns `true` if `stamp` is ahead of the local clock by more than the maximum drift.

@@ -123,7 +123,7 @@ impl<S: StateMachine> Config<S> {
             keep_behind: platform::limit("keep_behind", 10_000, 0..=20) as u64,
             lag_max: 1_000_000,
             kept_bytes_max: 512 << 20,
-            chunk_bytes: platform::limit("chunk_bytes", 256 << 10, 1 << 10..=64 << 10),
+            chunk_bytes: platform::limit("chunk_bytes", 256 << 10, 256..=2048),
             sessions_max: platform::limit("sessions_max", 4096, 4..=64) as u32,
             trusts_disks: false,
             joins: false,

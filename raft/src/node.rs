@@ -510,7 +510,8 @@ impl<S: StateMachine> Raft<S> {
     pub(crate) fn save_entries(&mut self) {
         let Some(fresh) = self.log.unsaved() else { return };
         // Only local proposals can exceed a record. Entries from other nodes arrive in message-sized parts.
-        let is_much = mem::take(&mut self.proposals.unsaved) > RECORD_BYTES;
+        let is_much = mem::take(&mut self.proposals.unsaved)
+            > platform::limit("unsaved bytes", RECORD_BYTES, 0..=256);
         let count = if is_much {
             let parts = in_records::<S>(&self.log, self.log.saved_index().next());
             parts.fold(self.out.persisted(), |_, part| self.out.persist(Record::Entries(part)))

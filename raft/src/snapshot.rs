@@ -238,7 +238,7 @@ impl Pieces {
 
     /// Frees the chunks if the snapshot is large, but keeps the size and digest for its id.
     pub(crate) fn let_go_if_large(&mut self) {
-        if self.bytes > SMALL {
+        if self.bytes > small_max() {
             self.chunks = Vec::new();
         }
     }
@@ -280,8 +280,10 @@ pub(crate) struct Held {
     pub(crate) pieces: Pieces,
 }
 
-/// The size in bytes up to which a snapshot stays in memory even if no follower needs it.
-pub(crate) const SMALL: u64 = 1 << 20;
+/// Returns the size in bytes up to which a snapshot stays in memory even if no follower needs it.
+pub(crate) fn small_max() -> u64 {
+    platform::limit("small snapshot", 1 << 20, 0..=2048) as u64
+}
 
 impl Held {
     pub(crate) fn new(position: Position, pieces: Pieces) -> Arc<Self> {
@@ -290,9 +292,9 @@ impl Held {
 
     /// Returns the form that a node retains: the whole snapshot if it is small, and otherwise only its id.
     pub(crate) fn kept(self: Arc<Self>) -> Arc<Self> {
-        match self.id.bytes {
-            ..=SMALL => self,
-            _ => Arc::new(Self { id: self.id, pieces: Pieces::default() }),
+        match self.id.bytes <= small_max() {
+            true => self,
+            false => Arc::new(Self { id: self.id, pieces: Pieces::default() }),
         }
     }
 

@@ -61,6 +61,7 @@ pub fn is_planted(name: &str) -> bool {
 
 /// Returns `value`, which is a limit on a size or a count. A simulation draws the limit from `small` instead, once per
 /// run and `name`, so that short runs reach it.
+#[inline]
 pub fn limit(name: &'static str, value: usize, small: RangeInclusive<usize>) -> usize {
     kernel::with(|kernel| kernel.limit(name, small)).unwrap_or(value)
 }

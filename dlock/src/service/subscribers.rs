@@ -85,7 +85,13 @@ impl Subscribers {
         let before = self.end;
         self.end.position += topics.len() as u64;
         self.backlog.extend(topics);
-        self.backlog.drain(..self.backlog.len().saturating_sub(BACKLOG));
+        self.backlog.drain(
+            ..self.backlog.len().saturating_sub(platform::limit(
+                "notification backlog",
+                BACKLOG,
+                1..=8,
+            )),
+        );
         let reply = self.reply(Some(before));
         self.pending.drain(..).for_each(|id| respond(id, reply.clone()));
     }

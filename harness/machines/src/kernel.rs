@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
+use cluster::{Digest, Rng};
 use platform::kernel::{
     self, Condition, DirEntry, Fd, Kernel, Metadata, Mode, Responder, Stream, Turn,
 };
@@ -134,10 +135,9 @@ impl Kernel for Calls {
     }
 
     fn limit(&self, name: &'static str, small: RangeInclusive<usize>) -> usize {
-        let State { limits, rng, .. } = &mut self.shared.lock().state;
-        *limits
-            .entry(name)
-            .or_insert_with(|| small.start() + rng.index(small.end() - small.start() + 1))
+        // A limit depends only on the seed and its name, so a new limit changes only the runs that reach it.
+        let mut rng = Rng::from_seed(Digest::of(&(self.shared.seed, name)));
+        small.start() + rng.index(small.end() - small.start() + 1)
     }
 
     fn is_planted(&self, name: &str) -> bool {

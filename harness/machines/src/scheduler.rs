@@ -29,6 +29,7 @@ pub(crate) struct Shared {
     nanos: AtomicU64,
     /// The instant that corresponds to the start of the run.
     pub(crate) origin: Instant,
+    pub(crate) seed: u64,
 }
 
 pub(crate) struct Inner {
@@ -91,7 +92,7 @@ impl Shared {
             digest: Digest::new(),
             switches: 0,
         };
-        Self { inner: Mutex::new(inner), nanos: AtomicU64::new(0), origin: Instant::now() }
+        Self { inner: Mutex::new(inner), nanos: AtomicU64::new(0), origin: Instant::now(), seed }
     }
 
     /// Only the thread whose turn it is takes this lock.

@@ -63,7 +63,6 @@ pub(crate) struct State {
     pub(crate) network: Network,
     pub(crate) opened: BTreeMap<Fd, (Pid, Opened)>,
     pub(crate) http: BTreeMap<Fd, (Pid, SocketAddr, Responder)>,
-    pub(crate) limits: BTreeMap<&'static str, usize>,
     pub(crate) planted: Option<String>,
     pub(crate) rng: Rng,
     /// The panics of live processes.
@@ -78,9 +77,9 @@ pub(crate) fn ip(machine: usize) -> IpAddr {
 
 impl State {
     pub(crate) fn new(rng: &mut Rng) -> Self {
-        let (machines, processes, opened, http, limits, panics, log) = Default::default();
+        let (machines, processes, opened, http, panics, log) = Default::default();
         let (network, rng) = (Network::new(rng.fork(1)), rng.fork(2));
-        Self { machines, processes, network, opened, http, limits, planted: None, rng, panics, log }
+        Self { machines, processes, network, opened, http, planted: None, rng, panics, log }
     }
 
     pub(crate) fn add_machine(&mut self) -> usize {

@@ -23,7 +23,9 @@ impl Hints {
         }
         for node in env.members.others(env.id).collect::<Vec<_>>() {
             if self.is_beyond_window(env, node) {
-                for (key, entry) in self.batch(node, DROPPED) {
+                for (key, entry) in
+                    self.batch(node, platform::limit("dropped hints", DROPPED, 1..=16))
+                {
                     self.forget_hint(env, node, &key, entry.version);
                     env.counts.hints_dropped += 1;
                 }

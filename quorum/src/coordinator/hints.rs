@@ -135,7 +135,7 @@ impl Hints {
         let fits = |&(key, entry): &(&Key, &Entry)| {
             let is_first = bytes == 0;
             bytes += entry.size(key);
-            is_first || bytes <= BATCH_BYTES
+            is_first || bytes <= platform::limit("hint bytes", BATCH_BYTES, 1..=256)
         };
         let batch = hints.iter().take(batch).take_while(fits);
         batch.map(|(key, entry)| (key.clone(), entry.clone())).collect()

@@ -97,7 +97,7 @@ impl Coordinator {
             self.siblings.bytes -= own_size(&own.last);
             self.siblings.by_key.remove(&operation.key);
         } else if self.siblings.by_key.len() > env.config.operations_max().saturating_mul(2)
-            || self.siblings.bytes > OWN_BYTES_MAX
+            || self.siblings.bytes > platform::limit("own siblings", OWN_BYTES_MAX, 0..=1024)
         {
             self.siblings.by_key.retain(|_, own| own.under_way > 0);
             self.siblings.bytes =

@@ -38,8 +38,10 @@ use crate::repair::rebuild::Source;
 use crate::replica::LocalReplica;
 use crate::version::{Incarnation, Key, OpId};
 
-/// The number of keys per probe interval that a node scans to drop the keys that have moved away.
-const TIDIED: usize = 8192;
+/// Returns the number of keys per probe interval that a node scans to drop the keys that have moved away.
+fn tidied_max() -> usize {
+    platform::limit("tidied keys", 8192, 16..=128)
+}
 
 /// The layout role: the progress of a layout change, and the layouts that the peers have reported.
 #[derive(Clone, Debug, Default, Hash)]
@@ -243,10 +245,10 @@ impl LayoutManager {
     /// become stale, and must be gone before a later change moves the keys back.
     fn tidy(&mut self, env: &mut Env, replica: &mut LocalReplica) {
         let Tidying::After(last) = &self.tidying else { return };
-        let some = replica.storage().after(last.as_ref()).take(TIDIED);
+        let some = replica.storage().after(last.as_ref()).take(tidied_max());
         let some: Vec<Key> = some.map(|(key, _)| key).collect();
         let lost: Vec<Key> = some.iter().filter(|key| !env.keeps(key)).cloned().collect();
-        self.tidying = match some.len() < TIDIED {
+        self.tidying = match some.len() < tidied_max() {
             true => Tidying::Done,
             false => Tidying::After(some.last().cloned()),
         };

@@ -17,8 +17,11 @@ use crate::program::in_flight::InFlight;
 use crate::program::keyspace::KeyspaceArg;
 use crate::program::window;
 
-/// The maximum number of keys in flight.
-const TOGETHER: usize = 256;
+/// Returns the maximum number of keys in flight.
+fn keys_in_flight() -> usize {
+    platform::limit("backup window", 256, 2..=32)
+}
+
 /// The maximum number of attempts per request.
 const TRIES: usize = 5;
 
@@ -48,7 +51,7 @@ impl Backup {
     /// Writes the backup to `file`. Returns the number of keys.
     fn write(&self, store: &Store, file: &mut File) -> anyhow::Result<u64> {
         let mut writer = Writer::new(BufWriter::new(file));
-        let window = window::of_store(store).min(TOGETHER);
+        let window = window::of_store(store).min(keys_in_flight());
         for (index, &keyspace) in Keyspace::ALL.iter().enumerate() {
             if self.only.named().is_none_or(|only| only == keyspace) {
                 writer.select(index)?;

@@ -20,8 +20,10 @@ use crate::program::window::Window;
 use cells::Set;
 use cursors::Cursors;
 
-/// The maximum number of keys that one command has in flight.
-const TOGETHER: usize = 64;
+/// Returns the maximum number of keys that one command has in flight.
+fn keys_in_flight() -> usize {
+    platform::limit("command window", 64, 1..=4)
+}
 
 /// Executes Redis commands, with the node in this process as the coordinator. Commands on different keys run
 /// concurrently. One client's commands on the same key run in order.
@@ -337,7 +339,7 @@ impl Frontend {
         let (mut pairs, mut done, mut doubtful, mut failure) = (pairs.into_iter(), 0, false, None);
         while failure.is_none() && pairs.len() > 0 {
             let put = |(key, value)| self.ask(consistency.put(key, value));
-            for call in pairs.by_ref().take(TOGETHER).map(put).collect::<Vec<_>>() {
+            for call in pairs.by_ref().take(keys_in_flight()).map(put).collect::<Vec<_>>() {
                 match call.await {
                     Ok(_) => done += 1,
                     Err(error) => {
@@ -393,7 +395,7 @@ impl Frontend {
     /// Returns the number of keys that one command may read concurrently.
     async fn reads_together(&self) -> usize {
         self.heartbeat.beat();
-        self.window.keys(&self.store, self.here).await.min(TOGETHER)
+        self.window.keys(&self.store, self.here).await.min(keys_in_flight())
     }
 
     /// Starts concurrent reads of all `keys`.

@@ -36,8 +36,12 @@ use crate::version::{Key, OpId, Version};
 const KEYS: usize = 2048;
 /// The number of keys covered by one digest. If the digest differs, the peer lists its keys in that range.
 const PART_KEYS: usize = 64;
-/// The approximate maximum total size of the keys in one message.
-const KEY_BYTES: usize = 1 << 20;
+
+/// Returns the approximate maximum total size of the keys in one message.
+fn key_bytes_max() -> usize {
+    platform::limit("compared bytes", 1 << 20, 128..=1024)
+}
+
 /// The maximum number of keys that a peer scans for one comparison. The peer may hold many keys that the sender lacks.
 const LOOKED_AT: usize = 4 * KEYS;
 /// The approximate maximum number of bytes sent to a stale replica in one step. `SENT_KEYS` limits the number of keys.
@@ -147,13 +151,17 @@ impl AntiEntropy {
         let after = self.after.clone();
         let (mut parts, mut digests) = (Vec::<Part>::new(), BTreeMap::<NodeId, Vec<u64>>::new());
         let mut bytes = 0;
-        let some = replica.storage().after(after.as_ref()).take(KEYS).take_while(|(key, _)| {
-            let has_room = bytes < KEY_BYTES;
-            bytes += key.as_str().len();
-            has_room
-        });
+        let some = replica
+            .storage()
+            .after(after.as_ref())
+            .take(platform::limit("compared keys", KEYS, 8..=64))
+            .take_while(|(key, _)| {
+                let has_room = bytes < key_bytes_max();
+                bytes += key.as_str().len();
+                has_room
+            });
         for (count, (key, found)) in some.enumerate() {
-            if count % PART_KEYS == 0 {
+            if count % platform::limit("keys per digest", PART_KEYS, 1..=16) == 0 {
                 parts.push(Part { upto: key.clone(), tombstones: Vec::new(), differs: false });
             }
             let nth = parts.len() - 1;
@@ -229,7 +237,12 @@ impl AntiEntropy {
                         step.has_more = true;
                         break;
                     }
-                    room = room.saturating_sub(header.row.bytes().max(SENT_BYTES / SENT_KEYS));
+                    room = room.saturating_sub(
+                        header
+                            .row
+                            .bytes()
+                            .max(SENT_BYTES / platform::limit("repaired keys", SENT_KEYS, 1..=16)),
+                    );
                     if key.is_cell() {
                         if step.cells.insert(key.clone()) {
                             cells.push(key);
@@ -330,14 +343,14 @@ impl LocalReplica {
             let before = bytes;
             while let Some((key, found)) = entries.next_if(|(key, _)| key <= upto) {
                 looked_at += 1;
-                if looked_at > LOOKED_AT {
+                if looked_at > platform::limit("keys scanned for digests", LOOKED_AT, 64..=256) {
                     break 'parts;
                 }
                 if env.placement.has(&key, from) {
                     own = own.wrapping_add(digest(&key, found.header, &env.config.planted));
                     is_safe &= found.persisted <= env.durable;
                     // Omitting a key is safe: the sender then resends an entry that this node already has.
-                    if bytes < KEY_BYTES {
+                    if bytes < key_bytes_max() {
                         bytes += key.as_str().len();
                         held.push((key, found.header.version));
                     }

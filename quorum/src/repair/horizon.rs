@@ -111,7 +111,12 @@ impl Horizon {
     pub(super) fn drop_expired(&mut self, env: &mut Env, replica: &mut LocalReplica) {
         self.advance_horizon(env, replica);
         if let Some(horizon) = self.at(env.now) {
-            replica.drop_values(env, replica.storage().expired(horizon, DROPPED));
+            replica.drop_values(
+                env,
+                replica
+                    .storage()
+                    .expired(horizon, platform::limit("expired values", DROPPED, 1..=8)),
+            );
         }
     }
 }

@@ -14,8 +14,12 @@ use crate::version::{Entry, Key, OpId, Version};
 
 /// The maximum number of keys in a page of a listing.
 pub(crate) const PAGE_KEYS: usize = 10_000;
-/// The approximate maximum size of a page, so that a page does not delay the other messages of either node.
-const PAGE_BYTES: usize = 1 << 20;
+
+/// Returns the approximate maximum size of a page, so that a page does not delay the other messages of either node.
+fn page_bytes_max() -> usize {
+    platform::limit("page bytes", 1 << 20, 128..=4096)
+}
+
 /// The maximum number of entries scanned for one page. Most of them may belong to other nodes.
 const LOOKED_AT: usize = 4096;
 /// An upper bound on the size of an entry in a page, excluding the key and the value.
@@ -68,14 +72,16 @@ impl LocalReplica {
         after: Option<&Key>,
         is_wanted: impl Fn(&Key) -> bool,
     ) -> (Vec<(Key, Entry, Version)>, bool) {
-        let bytes_max = PAGE_BYTES.min(env.config.entry_bytes_max());
+        let bytes_max = page_bytes_max().min(env.config.entry_bytes_max());
         let (mut entries, mut bytes, mut passed) = (Vec::new(), 0, None);
         for (looked_at, (key, found)) in self.known_after(after).enumerate() {
             let (is_wanted, promised) = (is_wanted(&key), self.promises.promise(&key));
             let found = found.filter(|_| is_wanted);
             let size = found.as_ref().map_or(key.as_str().len(), |it| it.header.row.bytes())
                 + if promised.is_zero() { HEAD } else { 2 * HEAD };
-            if looked_at == LOOKED_AT || (looked_at > 0 && bytes + size > bytes_max) {
+            if looked_at == platform::limit("keys scanned for a page", LOOKED_AT, 4..=64)
+                || (looked_at > 0 && bytes + size > bytes_max)
+            {
                 entries.extend(passed.map(|key| (key, Entry::NEVER, Version::ZERO)));
                 return (entries, false);
             }
@@ -133,7 +139,7 @@ impl LocalReplica {
                 continue;
             }
             bytes += key.as_str().len();
-            if keys.len() >= max.min(keys_max) || (bytes > PAGE_BYTES && !keys.is_empty()) {
+            if keys.len() >= max.min(keys_max) || (bytes > page_bytes_max() && !keys.is_empty()) {
                 is_last = false;
                 break;
             }

@@ -33,6 +33,8 @@ impl Log {
     /// Grants the budget for one probe round, so that a rewrite progresses without new writes. `needed` is the size of
     /// the live data.
     pub(crate) fn time_passes(&mut self, needed: usize) {
-        self.budget = self.budget.saturating_add(STEP.max(needed / STEPS));
+        self.budget = self
+            .budget
+            .saturating_add(platform::limit("rewrite step", STEP, 64..=4096).max(needed / STEPS));
     }
 }

@@ -63,7 +63,7 @@ impl Memtable {
     /// Loads the slots of `keys` into the CPU cache. Lookups are dominated by cache misses, which overlap in this tight
     /// loop.
     pub(crate) fn prefetch<'a>(&self, mut keys: impl ExactSizeIterator<Item = &'a Key>) {
-        while self.order.len() > CACHED && keys.len() > 1 {
+        while self.order.len() > platform::limit("cached keys", CACHED, 0..=64) && keys.len() > 1 {
             let mut hashes = [0; PREFETCHED];
             let hashes = &mut hashes[..keys.len().min(PREFETCHED)];
             hashes.iter_mut().zip(&mut keys).for_each(|(it, key)| *it = hash(&self.hasher, key));

@@ -137,7 +137,7 @@ impl Compaction {
         rewrite.due = rewrite.due.saturating_add_unsigned(env.log.budget as u64);
         let mut room = match replica.storage().spilled() {
             _ if !writes => 0,
-            None => BATCH,
+            None => platform::limit("rewrite batch", BATCH, 256..=4096),
             // Scale with the input, so that large batches of writes do not outpace the spill.
             Some(_) => SPILL_STEP.max(new.saturating_mul(PACE)),
         };

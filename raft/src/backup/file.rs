@@ -56,7 +56,8 @@ impl<W: Write> Writer<W> {
     }
 
     pub(super) fn write(&mut self, state: &[u8]) -> io::Result<()> {
-        state.chunks(BLOCK_MAX).try_for_each(|data| self.block(data).map(drop))
+        let size = platform::limit("backup block", BLOCK_MAX, 64..=4096);
+        state.chunks(size).try_for_each(|data| self.block(data).map(drop))
     }
 
     /// Writes the final block, and returns its checksum.

@@ -26,7 +26,7 @@ type Recent = BTreeMap<LogIndex, Option<u64>>;
 
 fn insert(recent: &mut Recent, index: LogIndex, digest: Option<u64>) {
     recent.insert(index, digest);
-    if recent.len() > KEPT {
+    if recent.len() > platform::limit("kept digests", KEPT, 1..=8) {
         recent.pop_first();
     }
 }

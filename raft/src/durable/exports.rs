@@ -240,7 +240,7 @@ impl Exports {
             }
             runner.submit(Job::Close(id));
             self.closed.push_front(id);
-            self.closed.truncate(CLOSED_MAX);
+            self.closed.truncate(platform::limit("closed exports", CLOSED_MAX, 1..=4));
             false
         });
     }

@@ -100,7 +100,8 @@ impl<C> From<Entry<C>> for Run<C> {
 pub(crate) fn runs_of<C>(entries: &mut Vec<Entry<C>>) -> impl Iterator<Item = Run<C>> {
     let mut rest = entries.drain(..);
     std::iter::from_fn(move || {
-        let chunk: Arc<[_]> = rest.by_ref().take(RUN_MAX).collect();
+        let chunk: Arc<[_]> =
+            rest.by_ref().take(platform::limit("entries per run", RUN_MAX, 1..=8)).collect();
         (!chunk.is_empty()).then(|| Run::of(chunk))
     })
 }

@@ -41,7 +41,7 @@ pub(crate) fn in_records<S: StateMachine>(
     mut first: LogIndex,
 ) -> impl Iterator<Item = Entries<S::Command>> {
     std::iter::from_fn(move || {
-        let most = log.share(first, RECORD_ENTRIES);
+        let most = log.share(first, platform::limit("entries per record", RECORD_ENTRIES, 1..=8));
         let (count, _, whole) = fitting::<S>(&most, RECORD_BYTES);
         let part = if whole { most } else { log.share(first, count) };
         first = first.plus(count);

@@ -33,8 +33,10 @@ const TIMEOUT_MIN: Duration = Duration::from_millis(150);
 /// The time since its arrival after which a plain write no longer waits for reserved keys.
 const WAIT_MAX: Duration = Duration::from_millis(750);
 
-/// The maximum size of the commands batched into one log entry, in bytes. A single command may be larger.
-const ENTRY: usize = 512 << 10;
+/// Returns the maximum size of the commands batched into one log entry, in bytes. A single command may be larger.
+fn batch_bytes_max() -> usize {
+    platform::limit("entry bytes", 512 << 10, 32..=512)
+}
 
 /// The maximum size of a log entry, in bytes. An entry must fit into a 16 MiB frame between nodes.
 pub(crate) const ENTRY_MAX: usize = 15 << 20;
@@ -316,7 +318,7 @@ impl Store for Frontend {
     fn carry_out_all(&self, pipelines: &mut [&mut Pipeline<()>]) {
         // Only consecutive scripts form a batch.
         pipelines.sort_by_key(|pipeline| pipeline.first().map(kind) == Some(Kind::Script));
-        together(pipelines, ENTRY, |run| self.carry_out(run));
+        together(pipelines, batch_bytes_max(), |run| self.carry_out(run));
     }
 
     /// Reports only this node's local state, because another node might not respond.

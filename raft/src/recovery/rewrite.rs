@@ -52,7 +52,7 @@ pub(crate) fn encode_state<S: StateMachine>(machine: &S) -> Result<Vec<u8>, Unre
     S::Snapshot::check(machine)?;
     let (mut snapshot, mut state) = (S::Snapshot::take(machine), Vec::new());
     loop {
-        match snapshot.read(PART) {
+        match snapshot.read(platform::limit("recovered part", PART, 16..=1024)) {
             Part::Bytes(bytes) => state.extend(bytes),
             Part::Later => platform::thread::sleep(Duration::from_millis(1)),
             Part::End => return Ok(state),

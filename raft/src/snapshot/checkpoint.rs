@@ -22,7 +22,7 @@ use crate::replication::progress::ProgressState;
 use crate::request::Event;
 use crate::snapshot::contents::prefix;
 use crate::snapshot::writing::Writing;
-use crate::snapshot::{Held, SMALL, Snapshot, SnapshotId, Unreadable};
+use crate::snapshot::{Held, Snapshot, SnapshotId, Unreadable, small_max};
 use crate::{Checkpoint, Entry, LogIndex, Position, Record, StateMachine};
 
 /// The number of snapshot bytes after which a flush stops writing. This bounds the work between two inputs.
@@ -30,8 +30,11 @@ const STEP: usize = 1 << 20;
 /// The number of unanswered heartbeats after which the leader stops retaining entries for a follower. A follower that
 /// is still processing data gets extra time.
 const SILENT_MAX: u32 = 20;
-/// The maximum total size of the commands before a snapshot that are retained for slightly lagging followers.
-const BEHIND_BYTES: usize = 16 << 20;
+
+/// Returns the maximum total size of the commands before a snapshot that are retained for slightly lagging followers.
+fn behind_bytes_max() -> usize {
+    platform::limit("bytes kept behind", 16 << 20, 0..=1024)
+}
 
 // Taking and writing snapshots.
 impl<S: StateMachine> Raft<S> {
@@ -68,7 +71,7 @@ impl<S: StateMachine> Raft<S> {
         let covered = self.snapshots.stretches.back().map_or(LogIndex::ZERO, |&(end, _)| end);
         let covered = covered.max(self.snapshot_index());
         let entries = self.replica.applied.since(covered) * size_of::<Entry<S::Command>>();
-        last <= SMALL || self.snapshots.grown.max(entries as u64) >= last
+        last <= small_max() || self.snapshots.grown.max(entries as u64) >= last
     }
 
     /// Takes a snapshot if a follower needs a snapshot and the bytes of the latest snapshot are not in memory.
@@ -153,7 +156,7 @@ impl<S: StateMachine> Raft<S> {
             return;
         }
         let mut done = 0;
-        while done < STEP
+        while done < platform::limit("snapshot step", STEP, 1..=2048)
             && let Some((chunk, last)) = writing.next_chunk(self.config.chunk_bytes)
         {
             let offset = writing.pieces.bytes();
@@ -216,7 +219,7 @@ impl<S: StateMachine> Raft<S> {
         let ends = self.snapshots.stretches.iter().rev();
         for (&(end, size), &(start, _)) in ends.clone().zip(ends.skip(1)) {
             let sum = bytes.saturating_add(size as usize);
-            if end != from || sum > BEHIND_BYTES {
+            if end != from || sum > behind_bytes_max() {
                 break;
             }
             (from, bytes) = (start.max(least), sum);
@@ -225,7 +228,7 @@ impl<S: StateMachine> Raft<S> {
             && let Some(entry) = self.log.get(from)
         {
             bytes = bytes.saturating_add(payload_size::<S>(&entry.payload));
-            if bytes > BEHIND_BYTES {
+            if bytes > behind_bytes_max() {
                 break;
             }
             from = from.prev();

@@ -11,7 +11,7 @@ use platform::fs::{self, File, Mode};
 use quorum::{Key, Keyspace, Request, Store};
 
 use super::format::{Item, Lasting, Reader};
-use super::{TOGETHER, again};
+use super::{again, keys_in_flight};
 use crate::program::client_commands::store;
 use crate::program::in_flight::InFlight;
 use crate::program::keyspace::KeyspaceArg;
@@ -104,7 +104,7 @@ impl Restore {
             progress.advance(position, bytes);
             Ok(())
         };
-        let (mut asked, mut expired) = (InFlight::new(TOGETHER, BYTES_TOGETHER), 0);
+        let (mut asked, mut expired) = (InFlight::new(keys_in_flight(), BYTES_TOGETHER), 0);
         let changed = || format!("{} has changed since it was verified", self.file.display());
         while let Some(item) = backup.next().with_context(changed)? {
             if backup.keys <= self.skip {
@@ -148,7 +148,10 @@ impl Progress {
         self.bytes = self.bytes.saturating_add(bytes);
         let is_due = match self.reported {
             Some(reported) => platform::since(reported) >= REPORT_INTERVAL,
-            None => done >= REPORT_KEYS || self.bytes >= BYTES_TOGETHER,
+            None => {
+                done >= platform::limit("restore report", REPORT_KEYS as usize, 1..=64) as u64
+                    || self.bytes >= BYTES_TOGETHER
+            }
         };
         if is_due && done < self.total {
             complain!("{self}");

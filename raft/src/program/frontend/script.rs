@@ -29,7 +29,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use resp::{Answer, Command, Pipeline, Reply, TypedCommand};
 
-use super::{Access, ENTRY, Kind, TIMEOUT, TIMEOUT_MIN, kind};
+use super::{Access, Kind, TIMEOUT, TIMEOUT_MIN, batch_bytes_max, kind};
 use cache::Cache;
 pub(crate) use interpreter::serve;
 use protocol::{Job, Order, Report};
@@ -99,7 +99,7 @@ impl Scripts {
         let (mut jobs, mut bytes) = (Vec::new(), 0);
         let scripts = pipeline.waiting().take_while(|next| kind(next) == Kind::Script);
         let mut refusal = None;
-        for command in scripts.take(BATCH_MAX) {
+        for command in scripts.take(platform::limit("scripts per batch", BATCH_MAX, 1..=4)) {
             match self.job(command) {
                 Ok(job) => {
                     bytes += job.source.len();
@@ -107,7 +107,7 @@ impl Scripts {
                 }
                 Err(refused) => refusal = Some(refused),
             }
-            if refusal.is_some() || bytes >= ENTRY {
+            if refusal.is_some() || bytes >= batch_bytes_max() {
                 break;
             }
         }

@@ -64,7 +64,11 @@ impl Frozen {
             }
             Next::Deadlines => {
                 // Like the keys, the deadlines are freed incrementally.
-                let left = self.deadlines.len().saturating_sub(DEADLINES);
+                let left = self.deadlines.len().saturating_sub(platform::limit(
+                    "deadlines per step",
+                    DEADLINES,
+                    1..=4,
+                ));
                 self.deadlines.drain(left..).for_each(|deadline| put(bytes, &deadline));
                 if left == 0 {
                     self.next = Next::Touched;

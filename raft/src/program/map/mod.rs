@@ -314,7 +314,8 @@ impl Map {
 
     fn page(&self, part: u64, count: u64) -> Vec<Option<Bytes>> {
         let (mut keys, mut next, mut bytes) = (vec![None], part, 0);
-        while next < PARTS as u64 && (keys.len() as u64) <= count && bytes < PAGE_BYTES {
+        let bytes_max = platform::limit("map page", PAGE_BYTES, 64..=1024);
+        while next < PARTS as u64 && (keys.len() as u64) <= count && bytes < bytes_max {
             keys.extend(self.lasting(next).inspect(|key| bytes += key.len()).map(Some));
             next += 1;
         }
@@ -371,11 +372,15 @@ impl StateMachine for Map {
         self.touched.advance(index.get());
         self.advance(batch.now);
         self.let_go();
-        self.expire(batch.writes.len() + DROPPED_MORE);
+        self.expire(batch.writes.len() + platform::limit("expired keys", DROPPED_MORE, 1..=4));
         let (mut outcomes, mut bytes) = (Vec::with_capacity(batch.writes.len()), 0);
         for write in &batch.writes {
             match write {
-                Write::StopIfFull if bytes > OUTCOMES_MAX => break,
+                Write::StopIfFull
+                    if bytes > platform::limit("outcome bytes", OUTCOMES_MAX, 0..=64) =>
+                {
+                    break;
+                }
                 Write::StopIfFull => {}
                 write => {
                     let mut size = ReplySize::default();

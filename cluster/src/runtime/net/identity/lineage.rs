@@ -117,7 +117,7 @@ fn write_journal<R: Serialize + DeserializeOwned>(
     let (mut journal, _) = Journal::open(path).map_err(io::Error::other)?;
     for (count, record) in (1_usize..).zip(records) {
         journal.append(record).map_err(io::Error::other)?;
-        if count.is_multiple_of(BATCH) {
+        if count.is_multiple_of(platform::limit("restored records", BATCH, 1..=4)) {
             journal.sync().map_err(io::Error::other)?;
         }
     }

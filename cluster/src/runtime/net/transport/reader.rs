@@ -43,7 +43,7 @@ impl Reader {
         room: &mut [u8],
         mut each: impl FnMut(Frame<'_>) -> Result<(), ConnectionError>,
     ) -> Result<Progress, ConnectionError> {
-        for _ in 0..READS_MAX {
+        for _ in 0..platform::limit("reads per turn", READS_MAX, 1..=8) {
             match connection.read(room)? {
                 ReadOutcome::Bytes(count) => self.take(&room[..count], &mut each)?,
                 ReadOutcome::Nothing => return Ok(Progress::Drained),

@@ -14,7 +14,7 @@ use postcard::ser_flavors::Size;
 use super::protocol::{Channel, Job, Order, Report, Returned};
 use super::sandbox::{Prelude, Sandbox};
 use super::view::View;
-use crate::program::frontend::ENTRY;
+use crate::program::frontend::batch_bytes_max;
 
 /// The size of the native stack. A script that overflows it aborts this process.
 const STACK: usize = 8 << 20;
@@ -93,10 +93,14 @@ impl Interpreter {
                 returned.unwrap_or_else(Returned::Error)
             });
             self.clean_up()?;
-            bytes += postcard::serialize_with_flavor(&result, Size::default()).unwrap_or(ENTRY);
+            bytes += postcard::serialize_with_flavor(&result, Size::default())
+                .unwrap_or(batch_bytes_max());
             results.push(result);
             // Discarded writes stay in the view, where no other script may see them.
-            if has_discarded_writes || bytes >= ENTRY || platform::since(begun) >= self.time_slice {
+            if has_discarded_writes
+                || bytes >= batch_bytes_max()
+                || platform::since(begun) >= self.time_slice
+            {
                 break;
             }
         }
