@@ -85,13 +85,8 @@ impl Subscribers {
         let before = self.end;
         self.end.position += topics.len() as u64;
         self.backlog.extend(topics);
-        self.backlog.drain(
-            ..self.backlog.len().saturating_sub(platform::limit(
-                "notification backlog",
-                BACKLOG,
-                1..=8,
-            )),
-        );
+        let kept = platform::limit("notification backlog", BACKLOG, 1..=8);
+        self.backlog.drain(..self.backlog.len().saturating_sub(kept));
         let reply = self.reply(Some(before));
         self.pending.drain(..).for_each(|id| respond(id, reply.clone()));
     }

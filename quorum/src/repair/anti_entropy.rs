@@ -225,6 +225,7 @@ impl AntiEntropy {
             env.counts.late += 1;
             return (Vec::new(), false);
         };
+        let bytes_min = SENT_BYTES / platform::limit("repaired keys", SENT_KEYS, 1..=16);
         let (mut room, mut after) = (SENT_BYTES, self.after.as_ref());
         let mut cells = Vec::new();
         for (nth, part) in step.parts.iter_mut().enumerate() {
@@ -237,12 +238,7 @@ impl AntiEntropy {
                         step.has_more = true;
                         break;
                     }
-                    room = room.saturating_sub(
-                        header
-                            .row
-                            .bytes()
-                            .max(SENT_BYTES / platform::limit("repaired keys", SENT_KEYS, 1..=16)),
-                    );
+                    room = room.saturating_sub(header.row.bytes().max(bytes_min));
                     if key.is_cell() {
                         if step.cells.insert(key.clone()) {
                             cells.push(key);

@@ -336,11 +336,8 @@ impl<S: StateMachine> Driver<S> {
     /// Submits the next batch. It contains only entries that are durable here, so the machine never overtakes the log.
     fn apply(&mut self, core: &Raft<S>) {
         let applied = core.replica.applied;
-        let digest_at = LogIndex::new((applied.get() + 1).next_multiple_of(platform::limit(
-            "digest interval",
-            DIGEST_EVERY as usize,
-            1..=32,
-        ) as u64));
+        let every = platform::limit("digest interval", DIGEST_EVERY as usize, 1..=32) as u64;
+        let digest_at = LogIndex::new((applied.get() + 1).next_multiple_of(every));
         let ready = core.commit.min(core.log.durable()).min(digest_at);
         if ready <= applied {
             return;

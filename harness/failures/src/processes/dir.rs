@@ -21,9 +21,10 @@ impl ClusterDir {
     }
 
     /// Prefers a file system in memory. Other programs can stall the machine's disk for longer than a client waits,
-    /// which would be a fault that no scenario has injected.
+    /// which would be a fault that no scenario has injected. `TMPDIR` overrides this choice.
     pub(super) fn in_memory() -> io::Result<Self> {
-        Self::inside(Path::new(MEMORY)).or_else(|_| Self::new())
+        let parent = std::env::var_os("TMPDIR").unwrap_or_else(|| MEMORY.into());
+        Self::inside(Path::new(&parent)).or_else(|_| Self::new())
     }
 
     fn inside(parent: &Path) -> io::Result<Self> {

@@ -64,11 +64,8 @@ impl Frozen {
             }
             Next::Deadlines => {
                 // Like the keys, the deadlines are freed incrementally.
-                let left = self.deadlines.len().saturating_sub(platform::limit(
-                    "deadlines per step",
-                    DEADLINES,
-                    1..=4,
-                ));
+                let count = platform::limit("deadlines per step", DEADLINES, 1..=4);
+                let left = self.deadlines.len().saturating_sub(count);
                 self.deadlines.drain(left..).for_each(|deadline| put(bytes, &deadline));
                 if left == 0 {
                     self.next = Next::Touched;
