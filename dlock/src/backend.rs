@@ -10,8 +10,10 @@ mod error;
 #[cfg(feature = "etcd")]
 mod etcd;
 mod file;
+mod host;
 #[cfg(feature = "kubernetes-unpinned")]
 mod kubernetes;
+mod memory;
 #[cfg(any(feature = "etcd", feature = "kubernetes-unpinned"))]
 mod multiplexed;
 #[cfg(feature = "net")]
@@ -34,6 +36,7 @@ use std::sync::Arc;
 
 pub use contract::{Backend, Call, Durability, SessionStatus, Stored, Write};
 pub use error::{Error, ErrorKind};
+pub(crate) use host::process_name;
 pub use notifier::Notifier;
 use url::Url;
 
@@ -44,6 +47,7 @@ pub fn open(url: &str) -> Call<Arc<dyn Backend>> {
         let url = url?;
         let backend: Arc<dyn Backend> = match url.scheme.as_str() {
             "file" => Arc::new(file::Files::open(url).await?),
+            "memory" => memory::Memory::open(&url)?,
             #[cfg(feature = "net")]
             "dlock" => Arc::new(native::Native::open(url).await?),
             #[cfg(feature = "etcd")]
@@ -68,7 +72,8 @@ fn unsupported(scheme: &str) -> Error {
         "postgres" | "postgresql" => "postgres",
         "redis" | "rediss" => "redis",
         _ => {
-            let expected = "dlock, etcd, etcds, file, kubernetes, postgres, redis or rediss";
+            let expected =
+                "dlock, etcd, etcds, file, kubernetes, memory, postgres, redis or rediss";
             let message = format!("unsupported URL scheme `{scheme}`; expected {expected}");
             return Error::new(ErrorKind::Unsupported, message);
         }

@@ -1,18 +1,20 @@
 //! Locks and leader election on a local directory, PostgreSQL, Redis, etcd, Kubernetes or a `dlock` cluster.
 //! Start with [`connect`].
 
-#![allow(clippy::disallowed_methods, reason = "the simulation omits this client")]
-
 mod acquire;
 mod context;
 mod election;
+mod exit;
 mod guard;
+mod mutants;
+mod observe;
 mod record;
 mod request;
 mod session;
 mod status;
 mod store;
 pub mod suite;
+mod sweep;
 mod turns;
 
 use std::fmt;
@@ -22,6 +24,8 @@ use std::time::Duration;
 use context::Context;
 pub use election::{Election, Leadership};
 pub use guard::Guard;
+#[cfg(feature = "mutants")]
+pub use mutants::Bug;
 pub use record::{EndReason, Mode, PastHolder};
 pub use request::LockRequest;
 pub use status::{Holder, LockStatus, Watch};
@@ -34,6 +38,7 @@ pub use crate::backend::{Call, Durability, Error, ErrorKind};
 /// | URL | backend | feature |
 /// |---|---|---|
 /// | `file:`, `file:/var/lib/locks` | a directory, by default `~/.local/state/dlock` | built in |
+/// | `memory:`, `memory:NAME` | the memory of this process, for tests | built in |
 /// | `postgres://user:password@host/database` | PostgreSQL | `postgres` |
 /// | `redis://:password@host`, `rediss://…` | Redis | `redis` |
 /// | `etcd://host-1,host-2,host-3`, `etcds://…` | etcd | `etcd` |
@@ -76,7 +81,7 @@ impl Client {
 
     /// Returns a clone whose locks expire `ttl` after their last renewal. The default is 10 s, and the minimum 100 ms.
     pub fn with_ttl(&self, ttl: Duration) -> Self {
-        Self(Context { ttl, session: Arc::default(), ..self.0.clone() })
+        Self(Context { ttl, sessions: Arc::default(), ..self.0.clone() })
     }
 
     /// Returns a clone whose calls retry for `timeout`, in addition to any time in a queue. The default is 5 s.
@@ -92,8 +97,8 @@ impl Client {
 
     /// Returns a clone that keeps `entries` past holders of each lock that it uses. The default is 10.
     ///
-    /// With zero, a released lock occupies no space in the backend. Use zero if the number of lock names is unbounded.
-    /// Expired holds and reservations remain until the lock is used, inspected or [listed](Self::list).
+    /// With zero, a released lock occupies no space in the backend. Otherwise, the backend keeps the histories of about
+    /// 1,000 unused locks, and clients delete the older ones.
     pub fn with_history(&self, entries: u8) -> Self {
         Self(Context { history_max: entries, ..self.0.clone() })
     }
@@ -183,8 +188,8 @@ impl Client {
         Call::run(status::force_release(self.0.clone(), name.into()))
     }
 
-    /// Waits until this client and its clones have no acquisition or release in progress. Call this before the process
-    /// exits, after dropping all guards and calls.
+    /// Waits until this client and its clones have no acquisition or release in progress. Drop all guards and calls
+    /// first.
     pub fn settle(&self) -> cluster::call::Call<()> {
         let attempts = self.0.attempts.clone();
         cluster::call::Call::run(async move { attempts.over().await })

@@ -1,12 +1,13 @@
 //! The interface that a simulator implements.
 
+use std::any::Any;
 use std::cell::OnceCell;
 use std::ffi::OsString;
 use std::net::{Shutdown, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 use std::{fmt, io};
 
@@ -16,6 +17,9 @@ pub type Condition = Box<dyn Fn() -> bool + Send>;
 
 /// Takes the first line of an HTTP request, and returns the whole response.
 pub type Responder = Arc<dyn Fn(&str) -> String + Send + Sync>;
+
+/// The place of one [`Global`](crate::process::Global) in a simulated process.
+pub type Slot = Arc<OnceLock<Box<dyn Any + Send + Sync>>>;
 
 /// The number of an open file, socket or poller.
 pub type Fd = u64;
@@ -38,6 +42,8 @@ pub trait Kernel: Send + Sync {
     /// Runs other threads until `condition` holds or `timeout` has passed. Unwinds if the process is killed.
     fn wait(&self, condition: Condition, timeout: Duration);
 
+    /// Returns this process's slot for the static variable at `address`.
+    fn global(&self, address: usize) -> Slot;
     fn arguments(&self) -> Vec<OsString>;
     fn print(&self, stream: Stream, bytes: &[u8]);
     /// Handles the stop signals from now on. Returns a flag that such a signal sets.

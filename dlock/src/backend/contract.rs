@@ -24,9 +24,15 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns the notifier to which this backend delivers the topics of all clients' writes.
     fn notifier(&self) -> &Notifier;
 
-    /// Returns the interval at which a waiter checks its lock when it receives no notification.
+    /// Returns the interval at which a watch checks its lock when it receives no notification.
     fn poll_interval(&self) -> Duration {
         Duration::from_millis(500)
+    }
+
+    /// Returns the interval at which the first waiter reads its lock when it receives no notification. Independently
+    /// of this interval, a waiter checks the session ahead of it when that session is due to expire.
+    fn queue_poll_interval(&self) -> Duration {
+        self.poll_interval()
     }
 
     /// Returns `false` if notifications do not reach other clients. Waiters then poll more often while their wait is
@@ -38,6 +44,12 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns `false` if a write can change only one record. Requests for several locks then fail.
     fn supports_transactions(&self) -> bool {
         true
+    }
+
+    /// Fails if the client lacks a permission that it needs to renew a lease, to release a lock or to replace a dead
+    /// holder. The client calls this before it opens its first session.
+    fn check_permissions(&self) -> Call<()> {
+        Call::ready(Ok(()))
     }
 
     /// Returns one record for each name, in order. A missing record is [`Stored::default`].
@@ -68,7 +80,7 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Prolongs the holds of a session for [foreign clients](Stored::foreign_holder), which cannot see sessions.
     ///
-    /// This call is part of every renewal. `names` lists the records that the session holds or awaits.
+    /// This call is part of every renewal. `names` lists the records that the session holds or is taking.
     fn renew_holds(&self, _session: u64, _names: Vec<String>) -> Call<()> {
         Call::ready(Ok(()))
     }
@@ -95,6 +107,8 @@ pub enum Durability {
     BestEffort,
     /// Locks and tokens survive crashes, restarts and failovers, because a majority of the nodes stores every write.
     Majority,
+    /// Locks cover only one process, and tokens start again with it.
+    Process,
 }
 
 /// A record with its version.
@@ -132,12 +146,16 @@ pub struct Write {
     /// The sessions and timers that hold or reserve the lock after this write. A backend needs them only to exclude
     /// clients that do not use records.
     pub holders: Vec<u64>,
+    /// Topics of this write, each with the session that awaits it. A backend may deliver such a topic only to the
+    /// client that opened the session.
+    pub recipients: Vec<(u64, u64)>,
 }
 
 impl Write {
     /// Creates a write for a record without holders.
     pub fn new(name: String, expected: u64, bytes: Vec<u8>) -> Self {
-        Self { name, expected, expects_foreign_holder: false, bytes, holders: Vec::new() }
+        let (holders, recipients) = Default::default();
+        Self { name, expected, expects_foreign_holder: false, bytes, holders, recipients }
     }
 }
 
@@ -150,11 +168,13 @@ pub struct SessionStatus {
     /// `false` if the engine knows that the client's connection has closed. The session's waiters then leave their
     /// queues. Its holders keep their locks until it expires.
     pub is_connected: bool,
+    /// `true` if the engine has proof that the client's process has ended. The session's holders then lose their locks.
+    pub has_exited: bool,
 }
 
 impl SessionStatus {
-    /// Creates a status from its fields.
+    /// Creates the status of a client that may still be running.
     pub fn new(remaining: Duration, is_connected: bool) -> Self {
-        Self { remaining, is_connected }
+        Self { remaining, is_connected, has_exited: false }
     }
 }

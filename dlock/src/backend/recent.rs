@@ -21,7 +21,7 @@ impl<K, V> Default for Recent<K, V> {
 
 impl<K: Hash + Eq, V> Recent<K, V> {
     pub(crate) fn insert(&mut self, key: K, value: V) {
-        if self.newer.len() >= GENERATION {
+        if self.newer.len() >= platform::limit("recent entries", GENERATION, 16..=64) {
             self.older = std::mem::take(&mut self.newer);
         }
         self.newer.insert(key, value);

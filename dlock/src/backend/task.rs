@@ -1,24 +1,25 @@
 //! Timeouts and retries that need no async runtime.
 
 use std::future::{pending, poll_fn};
-use std::hash::{BuildHasher, RandomState};
 use std::pin::pin;
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use cluster::call::TimerThread;
+use platform::process::Global;
+pub(crate) use platform::random as random_id;
+pub(crate) use platform::sync::lock as locked;
 
 use super::error::Error;
 
 /// The time after which the built-in backends abandon a single request.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-static TIMER: LazyLock<TimerThread> = LazyLock::new(TimerThread::start);
+static TIMER: Global<TimerThread> = Global::new(TimerThread::start);
 
 /// Returns the instant `span` from now, but at most a century from now.
 pub(crate) fn after(span: Duration) -> Instant {
-    Instant::now() + span.min(Duration::from_secs(100 * 365 * 86_400))
+    platform::now() + span.min(Duration::from_secs(100 * 365 * 86_400))
 }
 
 /// Runs `future` until `deadline`, and returns `None` if it has not completed by then.
@@ -28,9 +29,11 @@ pub(crate) async fn timeout_at<T>(deadline: Instant, future: impl Future<Output 
     let (mut future, mut alarm) = (pin!(future), None);
     poll_fn(|context| match future.as_mut().poll(context) {
         Poll::Ready(output) => Poll::Ready(Some(output)),
-        Poll::Pending if Instant::now() >= deadline => Poll::Ready(None),
+        Poll::Pending if platform::now() >= deadline => Poll::Ready(None),
         Poll::Pending => {
-            alarm.get_or_insert_with(|| TIMER.wake_at(deadline, context.waker().clone()));
+            alarm.get_or_insert_with(|| {
+                TIMER.with(|it| it.wake_at(deadline, context.waker().clone()))
+            });
             Poll::Pending
         }
     })
@@ -59,13 +62,4 @@ pub(crate) async fn retry<T, F: Future<Output = Result<T, Error>>>(
         }
     };
     timeout_at(deadline, attempts).await.unwrap_or_else(|| Err(last.unwrap_or_else(Error::timeout)))
-}
-
-pub(crate) fn random_id() -> u64 {
-    RandomState::new().hash_one(std::process::id())
-}
-
-/// Locks `mutex`, ignoring poisoning.
-pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -9,8 +9,9 @@ use cluster::call::spawn;
 
 use super::context::Context;
 use super::record::{EndReason, Record};
-use super::request::check_length;
-use super::session::{Session, revoked};
+use super::request::{LockRequest, check_length};
+use super::session::{Session, released, revoked};
+use super::{exit, sweep};
 use crate::FencingToken;
 use crate::backend::task::{after, retry};
 use crate::backend::{Call, Error};
@@ -45,10 +46,11 @@ impl Ticket {
     /// A request without a `token` was never returned to the caller, so it leaves no history and no reservation.
     async fn withdraw(&self, token: FencingToken) -> Result<bool, Error> {
         // The entries of a lost session must expire, so that their lock delays apply.
-        self.session.id().await.inspect_err(|_| {
+        self.session.id().await.inspect_err(|loss| {
+            self.session.set_hold(self.id, Err(loss.clone()));
             self.session.leave(self.id, false);
         })?;
-        self.session.set_hold(self.id, Err(Error::lost("it was released")));
+        self.session.set_hold(self.id, Err(released()));
         let mut attempts = 0;
         let withdrawn = retry(after(self.context.timeout), || {
             attempts += 1;
@@ -69,8 +71,12 @@ impl Ticket {
             // If this fails, the session expires.
             let _ = self.context.store.backend.close_session(session).await;
         }
+        let (was_held, records) = withdrawn?;
+        if was_held {
+            sweep::after_release(&self.context, &records);
+        }
         // An attempt whose reply was lost may have removed the entries.
-        withdrawn.map(|(was_held, _)| was_held || attempts > 1)
+        Ok(was_held || attempts > 1)
     }
 }
 
@@ -80,24 +86,29 @@ impl Ticket {
 /// [`check`](Guard::check) before each step, and async code should stop when [`lost`](Guard::lost) completes. Neither
 /// protects against a paused process or a suspended machine, so also pass the [`token`](Guard::token) to the resource.
 ///
-/// Dropping the guard starts the release without blocking. Before the process exits, call
-/// [`release`](Guard::release) or [`Client::settle`](crate::Client::settle). Otherwise the lock may stay held until its
-/// lease expires.
+/// Dropping the guard starts the release without blocking. On Unix, a thread that ends waits up to a second for the
+/// releases that it has started, so a return from `main` hands the lock over. On Windows, call
+/// [`release`](Guard::release) or [`Client::settle`](crate::Client::settle) before the process exits.
 #[must_use = "the lock is released when its guard is dropped"]
 pub struct Guard {
     pub(super) ticket: Arc<Ticket>,
     pub(super) token: FencingToken,
-    /// Whether the backend may have entries of this request.
-    pub(super) needs_release: bool,
+    /// The id of the session, while the backend may have entries of this request.
+    pub(super) session: Option<u64>,
 }
 
 impl Guard {
     /// Registers a request that holds nothing yet.
-    pub(super) fn pending(context: &Context, names: &Arc<[String]>) -> Self {
-        let (id, session) = context.register(names);
-        let (context, names) = (context.clone(), Arc::clone(names));
+    pub(super) fn pending(context: &Context, request: &LockRequest) -> Self {
+        let (id, session) = context.register(request);
+        let (context, names) = (context.clone(), Arc::clone(&request.names));
         let ticket = Ticket { id, session, context, names, unconfirmed: AtomicUsize::new(0) };
-        Self { ticket: Arc::new(ticket), token: FencingToken::ZERO, needs_release: false }
+        Self { ticket: Arc::new(ticket), token: FencingToken::ZERO, session: None }
+    }
+
+    /// Returns the id of the session that keeps the lock alive.
+    pub(crate) fn session(&self) -> u64 {
+        self.session.expect("a granted request has a session")
     }
 
     /// Returns the fencing token, which is greater than that of every earlier grant of the same lock.
@@ -140,7 +151,7 @@ impl Guard {
             let (_in_progress, mut guard) = (in_progress, self);
             let validity = guard.check();
             let was_held = guard.ticket.withdraw(guard.token).await;
-            guard.needs_release = false;
+            guard.session = None;
             validity.and(was_held)?.then_some(()).ok_or_else(revoked)
         })
     }
@@ -167,11 +178,11 @@ pub(super) fn publish(ticket: Arc<Ticket>, value: String) -> Call<()> {
 impl Drop for Guard {
     fn drop(&mut self) {
         let (ticket, token) = (Arc::clone(&self.ticket), self.token);
-        if !self.needs_release {
+        if self.session.is_none() {
             ticket.session.leave(ticket.id, false);
             return;
         }
-        let in_progress = ticket.context.attempts.begin();
+        let in_progress = (ticket.context.attempts.begin(), exit::delay());
         spawn(async move {
             // After a failure, the session removes the entries or expires with them.
             let _ = ticket.withdraw(token).await;

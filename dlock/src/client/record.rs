@@ -1,13 +1,16 @@
 //! The stored state of one lock, and the rules for granting it. This module performs no I/O.
 //!
-//! A record is stored as the byte [`FORMAT`] followed by its `postcard` encoding.
+//! A record is stored as the byte [`FORMAT`] followed by its `postcard` encoding. If holders have
+//! [delay timers](Entry::delay_timer), a list of their tickets and timers follows. The release 7e28fff ignores that
+//! list, and drops it when it writes the record.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::mutants::Bug;
 use crate::FencingToken;
 use crate::backend::{Error, ErrorKind, Stored};
 
@@ -21,6 +24,9 @@ const ENTRY_TEXT_MAX: usize = 64 << 10;
 const HISTORY_TEXT_MAX: usize = 32 << 10;
 /// Stands for the version of the write that stores the record, which is unknown until the write succeeds.
 const THIS_VERSION: FencingToken = FencingToken::ZERO;
+
+/// A topic, and the session that awaits it.
+type Recipient = (u64, u64);
 
 /// Specifies who else may hold a lock at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,6 +88,10 @@ pub(super) struct Entry {
     pub(super) lock_delay: Duration,
     /// The number of history entries to keep when this hold ends.
     pub(super) history_max: u8,
+    /// The session that outlasts a holder's own session by the lock delay. Without it, the delay starts when a client
+    /// notices the expiry.
+    #[serde(skip)]
+    pub(super) delay_timer: Option<u64>,
 }
 
 impl Entry {
@@ -106,14 +116,14 @@ pub(super) struct Record {
     pub(super) foreign_holder: Option<String>,
     /// The topics of the evicted holders and waiters, which are notified when this record is written.
     #[serde(skip)]
-    revoked: Vec<u64>,
+    revoked: Vec<Recipient>,
 }
 
 impl Record {
     pub(super) fn decode(name: &str, stored: &Stored) -> Result<Self, Error> {
         let record = match stored.bytes.split_first() {
             None => Some(Self::default()),
-            Some((&FORMAT, body)) => postcard::from_bytes(body).ok(),
+            Some((&FORMAT, body)) => Self::decode_body(body).ok(),
             Some(_) => None,
         };
         let mut record = record.ok_or_else(|| {
@@ -125,6 +135,17 @@ impl Record {
         Ok(record)
     }
 
+    fn decode_body(body: &[u8]) -> postcard::Result<Self> {
+        let (mut record, rest): (Self, _) = postcard::take_from_bytes(body)?;
+        if !rest.is_empty() {
+            let timers: BTreeMap<u64, u64> = postcard::from_bytes(rest)?;
+            for holder in record.entries.iter_mut().filter(|entry| entry.token().is_some()) {
+                holder.delay_timer = timers.get(&holder.ticket).copied();
+            }
+        }
+        Ok(record)
+    }
+
     /// Returns the stored form, which is empty if the record can be deleted.
     pub(super) fn encode(&self) -> Vec<u8> {
         if self.is_empty() {
@@ -132,10 +153,21 @@ impl Record {
         }
         let mut bytes = Vec::with_capacity(64 * (self.entries.len() + self.history.len()));
         bytes.push(FORMAT);
-        postcard::to_extend(self, bytes).expect("a record can be encoded in memory")
+        let timers =
+            BTreeMap::from_iter(self.holders().filter_map(|it| Some((it.ticket, it.delay_timer?))));
+        let encoded = match timers.is_empty() {
+            true => postcard::to_extend(self, bytes),
+            false => postcard::to_extend(&(self, timers), bytes),
+        };
+        encoded.expect("a record can be encoded in memory")
     }
 
-    fn is_empty(&self) -> bool {
+    /// Returns `true` if the lock is held, awaited or reserved.
+    pub(super) fn is_used(&self) -> bool {
+        !self.entries.is_empty() || self.foreign_holder.is_some()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty() && self.history.is_empty()
     }
 
@@ -184,7 +216,7 @@ impl Record {
             return false;
         }
         let mut permits = BTreeSet::new();
-        let (mut limit, mut is_earlier) = (u32::MAX, true);
+        let (mut limit, mut is_earlier) = (u32::MAX, !Bug::OvertakesWaiters.is_planted());
         for other in &self.entries {
             if other.ticket == request.ticket && other.stage != Stage::Reserved {
                 is_earlier = false;
@@ -199,12 +231,19 @@ impl Record {
                 }
             }
         }
+        let limit = limit.saturating_add(Bug::AdmitsExtraPermit.is_planted().into());
         permits.len() < limit as usize && self.has_room_for(request.ticket)
     }
 
     /// Makes `request` a holder. Its token is the version of the write that stores this record.
-    pub(super) fn grant(&mut self, request: &Entry, min_hold: Option<u64>) {
-        let holder = Entry { stage: Stage::Held(THIS_VERSION), min_hold, ..request.clone() };
+    pub(super) fn grant(
+        &mut self,
+        request: &Entry,
+        min_hold: Option<u64>,
+        delay_timer: Option<u64>,
+    ) {
+        let holder =
+            Entry { stage: Stage::Held(THIS_VERSION), min_hold, delay_timer, ..request.clone() };
         let position = self.take(request.ticket).map_or(self.entries.len(), |(at, _)| at);
         self.entries.insert(position, holder);
     }
@@ -215,12 +254,18 @@ impl Record {
         let Some((_, mut entry)) = self.take(ticket) else { return };
         let Some(token) = entry.token() else {
             // An evicted waiter may have reconnected, and must then queue again.
-            return self.revoked.extend((reason == EndReason::Expired).then_some(ticket));
+            return self
+                .revoked
+                .extend((reason == EndReason::Expired).then_some((ticket, entry.session)));
         };
         if reason == EndReason::Forced {
             entry.min_hold = None;
-            self.revoked.push(entry.session);
+            self.revoked.push((entry.session, entry.session));
         }
+        if Bug::ReleaseEndsMinimumHold.is_planted() {
+            entry.min_hold = None;
+        }
+        entry.delay_timer = None;
         for session in entry.min_hold.into_iter().chain(delay) {
             self.entries.push(Entry { session, stage: Stage::Reserved, ..entry.clone() });
         }
@@ -240,16 +285,39 @@ impl Record {
         Some((position, self.entries.remove(position)))
     }
 
-    /// Returns the topics to notify when this record replaces `previous`.
+    /// Returns each waiter with the entries whose expiry it must notice. The first waiter monitors the holders and
+    /// reservations, and every other waiter only its predecessor. The cost per waiter is therefore constant.
+    pub(super) fn monitored(&self) -> impl Iterator<Item = (&Entry, &Entry)> {
+        let occupants = || self.entries.iter().filter(|entry| entry.stage != Stage::Waiting);
+        let first =
+            self.waiters().take(1).flat_map(move |first| occupants().map(move |it| (first, it)));
+        first.chain(self.waiters().skip(1).zip(self.waiters()))
+    }
+
+    /// Returns the clients to notify when this record replaces `previous`: the waiters that can now take the lock or
+    /// must monitor another session, and the evicted requests.
     ///
-    /// Only waiters that can now take the lock are woken. An uncontended lock without a value sends no notification,
-    /// because PostgreSQL serializes the commits of transactions that notify.
-    pub(super) fn topics(&self, name: &str, previous: &Self) -> Vec<u64> {
+    /// An uncontended lock sends no notification, because PostgreSQL serializes the commits of transactions that notify.
+    pub(super) fn recipients(&self, previous: &Self) -> Vec<Recipient> {
         let admitted = self.waiters().take_while(|waiter| self.admits(waiter));
-        let woken = admitted.filter(|waiter| !previous.admits(waiter)).map(|waiter| waiter.ticket);
+        let known =
+            BTreeSet::from_iter(previous.monitored().map(|(it, ahead)| (it.ticket, ahead.session)));
+        let reassigned = self.monitored().filter(|(waiter, ahead)| {
+            !known.contains(&(waiter.ticket, ahead.session))
+                && previous.entry(waiter.ticket).is_some()
+                && !Bug::LeavesQueueSilently.is_planted()
+        });
+        let woken =
+            admitted.filter(|waiter| !previous.admits(waiter)).chain(reassigned.map(|it| it.0));
+        let all =
+            woken.map(|waiter| (waiter.ticket, waiter.session)).chain(self.revoked.iter().copied());
+        BTreeSet::from_iter(all).into_iter().collect()
+    }
+
+    /// Returns `true` if the watchers are notified when this record replaces `previous`. They poll a lock without a value.
+    pub(super) fn wakes_watchers(&self, previous: &Self) -> bool {
         let has_value = self.holders().chain(previous.holders()).any(|it| it.value.is_some());
-        let watchers = (has_value && self.holders().ne(previous.holders())).then(|| topic_of(name));
-        woken.chain(watchers).chain(self.revoked.iter().copied()).collect()
+        has_value && self.holders().ne(previous.holders())
     }
 }
 

@@ -8,8 +8,8 @@ use super::record::Mode;
 use crate::backend::Error;
 
 const TEXT_MAX: usize = 1_024;
-const NAMES_MAX: usize = 64;
-const SPAN_MAX: Duration = Duration::from_secs(365 * 86_400);
+pub(super) const NAMES_MAX: usize = 64;
+pub(super) const SPAN_MAX: Duration = Duration::from_secs(365 * 86_400);
 
 /// A request for [`Client::acquire`](crate::Client::acquire).
 ///
@@ -75,7 +75,7 @@ impl LockRequest {
         Self { min_hold, ..self }
     }
 
-    /// Excludes others for `lock_delay` after this hold is found expired or is released by force. The delay lets the
+    /// Excludes others for `lock_delay` after this hold expires or is released by force. The delay lets the
     /// holder's last requests drain from a resource that cannot check fencing tokens.
     pub fn with_lock_delay(self, lock_delay: Duration) -> Self {
         Self { lock_delay, ..self }

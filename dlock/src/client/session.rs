@@ -4,14 +4,17 @@
 //! lost. The renewal removes *orphans* as well: entries of this session that no request uses. An orphan appears if a
 //! release fails, if an abandoned write arrives late, or if a failover loses a release or a grant.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, Mutex};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use cluster::call::spawn;
 
+use super::mutants::Bug;
+use super::observe;
 use super::record::{EndReason, Entry, Record, Stage};
-use super::store::{PAGE, Store};
+use super::request::SPAN_MAX;
+use super::store::{Store, page_size};
 use crate::backend::task::{locked, retry, timeout_at};
 use crate::backend::{Error, ErrorKind, Notifier};
 
@@ -21,6 +24,10 @@ const OPENED: u64 = 0;
 pub(super) struct Session {
     pub(super) store: Arc<Store>,
     ttl: Duration,
+    /// The lock delay of all requests.
+    lock_delay: Duration,
+    /// A second session, which is renewed with this one and lasts longer by the lock delay. It is never closed.
+    delay_timer: OnceLock<u64>,
     state: Mutex<State>,
     changes: Notifier,
 }
@@ -32,7 +39,7 @@ struct State {
     /// The reason why the session has ended.
     end: Option<Error>,
     /// The requests that have not ended, by ticket.
-    requests: HashMap<u64, Request>,
+    requests: BTreeMap<u64, Request>,
     /// The locks in which an orphan may appear at any time. If there are any, the session accepts no new requests,
     /// which bounds this set.
     suspects: BTreeSet<String>,
@@ -42,6 +49,8 @@ struct Request {
     names: Arc<[String]>,
     /// `None` while the request waits, and an error once the hold has ended.
     hold: Option<Result<(), Error>>,
+    /// Whether the request has tried to store a grant.
+    may_hold: bool,
 }
 
 impl State {
@@ -49,7 +58,7 @@ impl State {
     fn lease(&self) -> Option<Result<(u64, Instant), Error>> {
         match (&self.end, self.lease) {
             (Some(error), _) => Some(Err(error.clone())),
-            (None, Some((_, until))) if Instant::now() >= until => {
+            (None, Some((_, until))) if platform::now() >= until => {
                 Some(Err(Error::lost("the lease was not renewed in time")))
             }
             (None, lease) => lease.map(Ok),
@@ -68,8 +77,9 @@ impl State {
 }
 
 impl Session {
-    pub(super) fn new(store: Arc<Store>, ttl: Duration) -> Arc<Self> {
-        Arc::new(Self { store, ttl, state: Mutex::default(), changes: Notifier::default() })
+    pub(super) fn new(store: Arc<Store>, ttl: Duration, lock_delay: Duration) -> Arc<Self> {
+        let (delay_timer, state, changes) = Default::default();
+        Arc::new(Self { store, ttl, lock_delay, delay_timer, state, changes })
     }
 
     /// Opens the session, and renews it in the background until it is idle or lost.
@@ -78,10 +88,15 @@ impl Session {
             if let Err(error) = self.run().await {
                 let tickets: Vec<_> = {
                     let mut state = locked(&self.state);
-                    state.end = Some(error);
+                    state.end = Some(error.clone());
                     state.requests.keys().copied().collect()
                 };
-                tickets.into_iter().chain([OPENED]).for_each(|topic| self.changes.notify(topic));
+                for ticket in tickets {
+                    self.set_hold(ticket, Err(error.clone()));
+                    // A waiter must queue again with a new session.
+                    self.store.backend.notifier().notify(ticket);
+                }
+                self.changes.notify(OPENED);
             }
         });
     }
@@ -91,7 +106,9 @@ impl Session {
         let mut state = locked(&self.state);
         let is_usable = state.suspects.is_empty() && !matches!(state.lease(), Some(Err(_)));
         if is_usable {
-            state.requests.insert(ticket, Request { names: Arc::clone(names), hold: None });
+            state
+                .requests
+                .insert(ticket, Request { names: Arc::clone(names), hold: None, may_hold: false });
         }
         is_usable
     }
@@ -101,6 +118,7 @@ impl Session {
     /// Returns the session's id if the session has ended with this request. Closing it then disposes of its orphans.
     pub(super) fn leave(&self, ticket: u64, may_leave_orphan: bool) -> Option<u64> {
         let mut state = locked(&self.state);
+        let may_leave_orphan = may_leave_orphan && !Bug::KeepsOrphans.is_planted();
         let request = state.requests.remove(&ticket).filter(|_| may_leave_orphan)?;
         state.suspects.extend(request.names.iter().cloned());
         state.lease.filter(|_| state.requests.is_empty()).map(|(id, _)| id)
@@ -111,14 +129,32 @@ impl Session {
         Ok(self.changes.until(OPENED, || locked(&self.state).lease()).await?.0)
     }
 
+    pub(super) fn delay_timer(&self) -> Option<u64> {
+        self.delay_timer.get().copied()
+    }
+
+    /// Records that a request is about to store a grant.
+    pub(super) fn expect_grant(&self, ticket: u64) {
+        locked(&self.state).requests.entry(ticket).and_modify(|request| request.may_hold = true);
+    }
+
     /// Records that a request holds its locks, or the reason why it no longer does. The first reason is final.
     pub(super) fn set_hold(&self, ticket: u64, hold: Result<(), Error>) {
-        if let Some(request) = locked(&self.state).requests.get_mut(&ticket)
-            && !matches!(request.hold, Some(Err(_)))
-        {
-            request.hold = Some(hold);
-        }
+        let (was_held, names) = match locked(&self.state).requests.get_mut(&ticket) {
+            None | Some(Request { hold: Some(Err(_)), .. }) => return,
+            Some(request) => {
+                (request.hold.replace(hold.clone()).is_some(), Arc::clone(&request.names))
+            }
+        };
+        // Notify the holder first, because a log subscriber may block.
         self.changes.notify(ticket);
+        match hold {
+            Ok(()) => observe::hold_started(),
+            Err(end) if was_held => {
+                observe::hold_ended(&names, Some(&end).filter(|&it| *it != released()))
+            }
+            Err(_) => {}
+        }
     }
 
     /// Returns the instant until which a request may rely on its locks.
@@ -127,7 +163,7 @@ impl Session {
         let hold = state.requests.get(&ticket).and_then(|request| request.hold.clone());
         match hold.zip(state.lease()) {
             Some((hold, lease)) => hold.and(lease).map(|(_, until)| until),
-            None => Err(Error::lost("it was released")),
+            None => Err(released()),
         }
     }
 
@@ -138,9 +174,13 @@ impl Session {
 
     async fn run(&self) -> Result<(), Error> {
         let backend = &self.store.backend;
+        self.store.check_permissions().await?;
         let mut reconnections = backend.notifier().reconnections();
-        let mut sent = Instant::now();
+        let mut sent = platform::now();
         let id = backend.open_session(self.ttl).await?;
+        if !self.lock_delay.is_zero() && self.ttl + self.lock_delay <= SPAN_MAX {
+            let _ = self.delay_timer.set(backend.open_session(self.ttl + self.lock_delay).await?);
+        }
         let mut notified = backend.notifier().listen(id);
         loop {
             // The last tenth of the TTL allows for clock drift, and gives the holder time to stop.
@@ -156,11 +196,20 @@ impl Session {
             let seen = std::mem::replace(&mut reconnections, backend.notifier().reconnections());
             // Giving up would lose every lock, so retry after any kind of error.
             let transient = |error| Error::new(ErrorKind::Unavailable, error);
-            let renew = || async { self.renew(id, seen != reconnections).await.map_err(transient) };
+            let renew = || async {
+                self.renew(id, seen != reconnections)
+                    .await
+                    .inspect_err(observe::renewal_failed)
+                    .map_err(transient)
+            };
             let renewal = retry(valid_until, renew).await;
             sent = renewal
                 .map_err(|error| Error::lost(format_args!("cannot renew the lease: {error}")))?
                 .ok_or_else(|| Error::lost("the lease has expired"))?;
+            observe::renewed(platform::since(sent));
+            if Bug::CountsLeaseFromReply.is_planted() {
+                sent = platform::now();
+            }
         }
     }
 
@@ -176,22 +225,26 @@ impl Session {
     fn end_if_idle(&self) -> bool {
         let mut state = locked(&self.state);
         if state.requests.is_empty() {
-            state.end = Some(Error::lost("it was released"));
+            state.end = Some(released());
         }
         state.requests.is_empty()
     }
 
     /// Renews the session and verifies its entries. Returns the start of the new TTL, or `None` if the session has ended.
     async fn renew(&self, id: u64, has_reconnected: bool) -> Result<Option<Instant>, Error> {
-        let sent = Instant::now();
+        let sent = platform::now();
         if !self.store.backend.renew_session(id, self.ttl).await? {
             return Ok(None);
         }
-        // Waiters are included, because a grant may be stored before this session learns of it.
-        self.store.backend.renew_holds(id, self.requested_names()).await?;
+        if let Some(timer) = self.delay_timer().filter(|_| !Bug::NeverRenewsDelay.is_planted())
+            && !self.store.backend.renew_session(timer, self.ttl + self.lock_delay).await?
+        {
+            return Ok(None);
+        }
+        self.store.backend.renew_holds(id, self.possibly_held()).await?;
         let expected = self.expected_holders(has_reconnected);
         let names: Vec<_> = expected.keys().cloned().collect();
-        for page in names.chunks(PAGE) {
+        for page in names.chunks(page_size()) {
             for (name, stored) in page.iter().zip(self.store.read_stored(page).await?) {
                 // An unreadable record must not end the session's other locks.
                 let record = Record::decode(name, &stored).unwrap_or_default();
@@ -204,9 +257,10 @@ impl Session {
         Ok(Some(sent))
     }
 
-    fn requested_names(&self) -> Vec<String> {
+    /// Includes the grants in progress, because a grant may be stored before this session learns of it.
+    fn possibly_held(&self) -> Vec<String> {
         let state = locked(&self.state);
-        let names = state.requests.values().flat_map(|request| request.names.iter());
+        let names = state.requests.values().filter(|it| it.may_hold).flat_map(|it| it.names.iter());
         BTreeSet::from_iter(names).into_iter().cloned().collect()
     }
 
@@ -217,8 +271,11 @@ impl Session {
         let suspects = state.suspects.iter().cloned().chain(recent);
         let mut expected: BTreeMap<_, _> = suspects.map(|name| (name, Vec::new())).collect();
         for (&ticket, request) in state.requests.iter().filter(|(_, it)| it.hold.is_some()) {
-            for name in request.names.iter() {
+            for name in request.names.iter().filter(|_| !Bug::SkipsVerification.is_planted()) {
                 expected.entry(name.clone()).or_default().push(ticket);
+                if Bug::VerifiesFirstLockOnly.is_planted() {
+                    break;
+                }
             }
         }
         expected
@@ -232,13 +289,18 @@ impl Session {
         drop(state);
         if !orphans.is_empty() {
             let (store, name, deadline) =
-                (Arc::clone(&self.store), name.to_owned(), Instant::now() + self.ttl);
+                (Arc::clone(&self.store), name.to_owned(), platform::now() + self.ttl);
             spawn(async move {
                 // If the backend is unavailable for a whole TTL, the orphans expire with the session.
                 let _ = retry(deadline, || store.evict(&name, &orphans, EndReason::Released)).await;
             });
         }
     }
+}
+
+/// Returns the error for a hold that its holder has ended.
+pub(super) fn released() -> Error {
+    Error::lost("it was released")
 }
 
 /// Returns the error for a hold that is missing from its record.

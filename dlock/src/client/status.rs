@@ -9,7 +9,7 @@ use std::{pin::Pin, task};
 use super::context::Context;
 use super::record::{EndReason, Entry, Mode, PastHolder, Record, Stage, topic_of};
 use super::request::check_name;
-use super::store::{PAGE, Store};
+use super::store::page_size;
 use crate::FencingToken;
 use crate::backend::task::{after, locked, retry, timeout_at};
 use crate::backend::{Call, Error, ErrorKind};
@@ -71,16 +71,9 @@ impl LockStatus {
     }
 }
 
-/// Reads records, and removes their expired entries.
-async fn current(store: &Store, names: &[String]) -> Result<Vec<Record>, Error> {
-    let mut records = store.read(names).await?;
-    while store.expire(names, &mut records, None).await?.is_none() {}
-    Ok(records)
-}
-
 async fn record_of(context: &Context, name: &String) -> Result<Record, Error> {
     check_name(name)?;
-    let read = || current(&context.store, slice::from_ref(name));
+    let read = || context.store.current(slice::from_ref(name));
     Ok(retry(after(context.timeout), read).await?.remove(0))
 }
 
@@ -92,12 +85,12 @@ pub(super) async fn list(context: Context) -> Result<Vec<LockStatus>, Error> {
     let Context { store, timeout, .. } = context;
     let (mut locks, mut cursor) = (Vec::new(), String::new());
     loop {
-        let names = retry(after(timeout), || store.backend.names(cursor.clone(), PAGE)).await?;
+        let names =
+            retry(after(timeout), || store.backend.names(cursor.clone(), page_size())).await?;
         let Some(last) = names.last() else { return Ok(locks) };
         cursor.clone_from(last);
-        let records = retry(after(timeout), || current(&store, &names)).await?;
-        let is_used = |it: &Record| !it.entries.is_empty() || it.foreign_holder.is_some();
-        let in_use = names.iter().zip(records).filter(|(_, record)| is_used(record));
+        let records = retry(after(timeout), || store.current(&names)).await?;
+        let in_use = names.iter().zip(records).filter(|(_, record)| record.is_used());
         locks.extend(in_use.map(|(name, record)| LockStatus::of(name, record)));
     }
 }

@@ -2,36 +2,59 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::record::{EndReason, Entry, Record, Stage};
+use super::mutants::Bug;
+use super::record::{EndReason, Entry, Record, Stage, topic_of};
 use super::turns::Turns;
 use crate::backend::recent::Recent;
 use crate::backend::task::{after, locked, random_id, sleep};
-use crate::backend::{Backend, Error, ErrorKind, Stored, Write};
+use crate::backend::{Backend, Error, ErrorKind, SessionStatus, Stored, Write};
 
-/// The maximum number of records in one request.
-pub(super) const PAGE: usize = 500;
 /// The time for which a new waiter relies on the client's previous check of the same sessions.
 pub(super) const CHECK_LIFETIME: Duration = Duration::from_millis(250);
+
+/// Returns the maximum number of records in one request.
+pub(super) fn page_size() -> usize {
+    platform::limit("records per request", 500, 2..=8)
+}
 
 pub(super) struct Store {
     pub(super) backend: Arc<dyn Backend>,
     /// The records that this client wrote most recently, each with the number of reconnections before the write. They
     /// save a read before the next write.
     cache: Mutex<Recent<String, (Record, u64)>>,
-    /// The sessions of the latest check that found no dead entry, and the time at which to check them again.
-    alive: Mutex<Option<(BTreeSet<u64>, Instant)>>,
-    turns: Turns,
+    /// The sessions that were recently alive, each with the time at which to check it again.
+    alive: Mutex<Recent<u64, Instant>>,
+    pub(super) turns: Turns,
+    has_permissions: AtomicBool,
 }
 
 impl Store {
     pub(super) fn new(backend: Arc<dyn Backend>) -> Self {
-        Self { backend, cache: Mutex::default(), alive: Mutex::default(), turns: Turns::default() }
+        let (cache, alive, turns, has_permissions) = Default::default();
+        Self { backend, cache, alive, turns, has_permissions }
     }
 
-    pub(super) async fn read(&self, names: &[String]) -> Result<Vec<Record>, Error> {
+    /// Checks the client's permissions, unless an earlier check has succeeded.
+    pub(super) async fn check_permissions(&self) -> Result<(), Error> {
+        if !self.has_permissions.load(Ordering::Relaxed) {
+            self.backend.check_permissions().await?;
+            self.has_permissions.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Reads records, and removes their expired entries.
+    pub(super) async fn current(&self, names: &[String]) -> Result<Vec<Record>, Error> {
+        let mut records = self.read(names).await?;
+        while self.expire(names, &mut records, None).await?.is_none() {}
+        Ok(records)
+    }
+
+    async fn read(&self, names: &[String]) -> Result<Vec<Record>, Error> {
         let stored = self.read_stored(names).await?;
         names.iter().zip(&stored).map(|(name, stored)| Record::decode(name, stored)).collect()
     }
@@ -72,7 +95,7 @@ impl Store {
     }
 
     /// Replaces `current` with `edited`. Returns `false` after a conflict.
-    async fn write(
+    pub(super) async fn write(
         &self,
         names: &[String],
         current: &[Record],
@@ -81,14 +104,17 @@ impl Store {
         let (mut writes, mut topics) = (Vec::new(), Vec::new());
         for ((name, old), new) in names.iter().zip(current).zip(&*edited) {
             let holders = new.entries.iter().filter(|entry| entry.stage != Stage::Waiting);
+            let recipients = new.recipients(old);
+            topics.extend(recipients.iter().map(|(topic, _)| topic));
+            topics.extend(new.wakes_watchers(old).then(|| topic_of(name)));
             writes.push(Write {
                 name: name.clone(),
                 expected: old.version,
                 expects_foreign_holder: old.foreign_holder.is_some(),
                 bytes: new.encode(),
                 holders: holders.map(|entry| entry.session).collect(),
+                recipients,
             });
-            topics.extend(new.topics(name, old));
         }
         let reconnections = self.backend.notifier().reconnections();
         let Some(version) = self.backend.write(writes, topics).await? else {
@@ -115,13 +141,30 @@ impl Store {
         locked(&self.cache).keys().cloned().collect()
     }
 
-    /// Returns the time until `records` need [`expire`](Self::expire), if a recent call has checked all their sessions.
-    pub(super) fn next_check(&self, records: &[Record]) -> Option<Duration> {
+    async fn statuses(&self, ids: BTreeSet<u64>) -> Result<Statuses, Error> {
+        let statuses = match ids.len() {
+            0 => Vec::new(),
+            count => exactly(count, self.backend.sessions(ids.iter().copied().collect()).await?)?,
+        };
+        Ok(Statuses(ids.into_iter().zip(statuses).collect()))
+    }
+
+    /// Returns the time until the first of `entries` can expire, or `None` if one of them is dead.
+    pub(super) async fn check(&self, entries: &[Entry]) -> Result<Option<Duration>, Error> {
+        let statuses = self.statuses(entries.iter().map(|entry| entry.session).collect()).await?;
+        if entries.iter().any(|entry| statuses.is_dead(entry, true)) {
+            return Ok(None);
+        }
+        let (expiry, mut alive) = (statuses.soonest_expiry(), locked(&self.alive));
+        statuses.0.into_keys().for_each(|id| alive.insert(id, after(expiry.min(CHECK_LIFETIME))));
+        Ok(Some(expiry))
+    }
+
+    /// Returns the time until `entries` need a [`check`](Self::check), if recent checks have covered all of them.
+    pub(super) fn next_check(&self, entries: &[Entry]) -> Option<Duration> {
         let alive = locked(&self.alive);
-        let (ids, until) = alive.as_ref()?;
-        let mut entries = records.iter().flat_map(|record| &record.entries);
-        let is_covered = entries.all(|entry| ids.contains(&entry.session));
-        until.checked_duration_since(Instant::now()).filter(|_| is_covered)
+        let soonest = entries.iter().map(|entry| alive.get(&entry.session)).min()??;
+        soonest.checked_duration_since(platform::now())
     }
 
     /// Removes expired entries and disconnected waiters from `records` and from the backend. If the caller's session
@@ -135,32 +178,23 @@ impl Store {
         own: Option<u64>,
     ) -> Result<Option<Duration>, Error> {
         let entries = records.iter().flat_map(|record| &record.entries);
-        let ids: BTreeSet<_> = entries.map(|entry| entry.session).collect();
-        if ids.is_empty() {
-            return Ok(Some(Duration::MAX));
-        }
-        let statuses = self.backend.sessions(ids.iter().copied().collect()).await?;
-        let statuses = exactly(ids.len(), statuses)?;
-        let soonest = statuses.iter().flatten().map(|status| status.remaining).min();
-        let statuses: BTreeMap<_, _> = ids.iter().copied().zip(statuses).collect();
-        let own = own.and_then(|id| *statuses.get(&id)?);
+        let statuses = self.statuses(entries.map(|entry| entry.session).collect()).await?;
+        let own = own.and_then(|id| *statuses.0.get(&id)?);
         let may_evict = own.is_none_or(|status| status.is_connected);
-        let is_dead = |entry: &&Entry| {
-            statuses[&entry.session].is_none_or(|status| {
-                !status.is_connected && entry.stage == Stage::Waiting && may_evict
-            })
-        };
         let mut is_unchanged = true;
         for (name, record) in names.iter().zip(records) {
-            let dead: Vec<_> = record.entries.iter().filter(is_dead).cloned().collect();
+            let dead: Vec<_> = record
+                .entries
+                .iter()
+                .filter(|it| statuses.is_dead(it, may_evict))
+                .cloned()
+                .collect();
             if !dead.is_empty() {
                 *record = self.evict(name, &dead, EndReason::Expired).await?;
                 is_unchanged = false;
             }
         }
-        let soonest = soonest.filter(|_| is_unchanged);
-        *locked(&self.alive) = soonest.map(|span| (ids, after(span.min(CHECK_LIFETIME))));
-        Ok(soonest)
+        Ok(is_unchanged.then(|| statuses.soonest_expiry()))
     }
 
     /// Removes those of `victims` that are still in the same stage, and starts the lock delays of the holders among them.
@@ -173,6 +207,9 @@ impl Store {
         let mut delays = Vec::new();
         for victim in victims {
             delays.push(match victim.token() {
+                Some(_) if reason == EndReason::Expired && victim.delay_timer.is_some() => {
+                    victim.delay_timer
+                }
                 Some(_) if reason != EndReason::Released && !victim.lock_delay.is_zero() => {
                     Some(self.backend.start_timer(victim.lock_delay).await?)
                 }
@@ -190,6 +227,24 @@ impl Store {
             }
         };
         Ok(self.update(slice::from_ref(name), edit).await?.1.remove(0))
+    }
+}
+
+/// The statuses of the sessions of some entries.
+struct Statuses(BTreeMap<u64, Option<SessionStatus>>);
+
+impl Statuses {
+    fn is_dead(&self, entry: &Entry, evicts_disconnected: bool) -> bool {
+        self.0[&entry.session].is_none_or(|status| match entry.stage {
+            Stage::Waiting => !status.is_connected && evicts_disconnected,
+            Stage::Held(_) if Bug::EvictsDisconnectedHolders.is_planted() => !status.is_connected,
+            Stage::Held(_) => status.has_exited,
+            Stage::Reserved => false,
+        })
+    }
+
+    fn soonest_expiry(&self) -> Duration {
+        self.0.values().flatten().map(|status| status.remaining).min().unwrap_or(Duration::MAX)
     }
 }
 

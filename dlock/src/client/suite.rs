@@ -1,5 +1,7 @@
 //! Tests for implementations of [`Backend`].
 
+#![allow(clippy::disallowed_methods, reason = "the tests use real engines")]
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -42,6 +44,7 @@ pub fn run(mut connect: impl FnMut() -> Arc<dyn Backend>) {
         Suite::several_locks_are_acquired_together,
         Suite::minimum_hold_outlasts_the_holder,
         Suite::lock_delay_follows_only_a_loss,
+        Suite::lock_delay_runs_without_a_waiter,
         Suite::forced_release_reaches_the_holder,
         Suite::observer_follows_the_leader,
     ] {
@@ -92,8 +95,7 @@ impl Suite {
     /// Acquires a lock in a session of its own, and then ends that session.
     fn expired_holder(&self, request: LockRequest) -> Guard {
         let guard = ok(self.a.with_ttl(LONG).acquire(request));
-        let session = Arc::clone(&guard.ticket.session);
-        ok(self.backends[0].close_session(ok(Call::run(async move { session.id().await }))));
+        ok(self.backends[0].close_session(guard.session()));
         guard
     }
 
@@ -265,6 +267,15 @@ impl Suite {
         self.assert_busy(self.exclusive());
         let status = ok(self.b.inspect(&self.name));
         assert_eq!((status.is_reserved, status.history[0].reason), (true, EndReason::Expired));
+    }
+
+    fn lock_delay_runs_without_a_waiter(&self) {
+        let request = self.exclusive().with_lock_delay(SHORT);
+        let guard = ok(self.a.with_ttl(5 * SHORT).acquire(request));
+        let timer = guard.ticket.session.delay_timer().expect("the session has a lock delay");
+        ok(self.backends[0].close_session(guard.session()));
+        eventually(|| ok(self.backends[1].sessions(vec![timer])) == [None]);
+        assert!(ok(self.b.try_lock(&self.name)).is_some());
     }
 
     fn forced_release_reaches_the_holder(&self) {

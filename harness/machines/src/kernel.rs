@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use cluster::{Digest, Rng};
 use platform::kernel::{
-    self, Condition, DirEntry, Fd, Kernel, Metadata, Mode, Responder, Stream, Turn,
+    self, Condition, DirEntry, Fd, Kernel, Metadata, Mode, Responder, Slot, Stream, Turn,
 };
 
 use crate::disk::Inode;
@@ -150,6 +150,10 @@ impl Kernel for Calls {
 
     fn wait(&self, condition: Condition, timeout: Duration) {
         self.shared.wait(self.pid, condition, timeout);
+    }
+
+    fn global(&self, address: usize) -> Slot {
+        Arc::clone(self.shared.lock().state.processes[self.pid].globals.entry(address).or_default())
     }
 
     fn arguments(&self) -> Vec<OsString> {

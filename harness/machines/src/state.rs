@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use cluster::Rng;
-use platform::kernel::{Fd, Responder};
+use platform::kernel::{Fd, Responder, Slot};
 
 use crate::disk::{Disk, Inode};
 use crate::network::Network;
@@ -37,6 +37,7 @@ pub(crate) struct MachineState {
 pub(crate) struct ProcessState {
     pub(crate) machine: usize,
     pub(crate) arguments: Vec<OsString>,
+    pub(crate) globals: BTreeMap<usize, Slot>,
     pub(crate) exit: Option<Exit>,
     pub(crate) has_exited: Arc<AtomicBool>,
     pub(crate) is_frozen: bool,

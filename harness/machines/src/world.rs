@@ -309,6 +309,11 @@ impl Process {
             Some(flag) => flag.store(true, Ordering::Relaxed),
             None => self.kill(),
         }
+        self.wake();
+    }
+
+    /// Lets the waiting threads of the process notice a change that another process has made to shared memory.
+    pub fn wake(&self) {
         self.0.shared.lock().wake_satisfied(self.0.pid);
     }
 

@@ -16,6 +16,7 @@ mod failure;
 mod faults;
 mod health;
 mod ledger;
+pub mod lock_client;
 mod operator;
 mod plan;
 mod procedures;

@@ -9,7 +9,6 @@ use std::{fmt, io};
 
 use clap::{Parser, ValueEnum};
 use cluster::command::{fail, say};
-use cluster::net::Bug;
 use operators::{Plan, Program, Report};
 use platform::sync::lock;
 
@@ -23,7 +22,7 @@ const BLOCK: u64 = 250;
 #[derive(Parser)]
 #[command(bin_name = "cargo xtask operators")]
 struct Args {
-    /// Run only this program, or the application that embeds `raft`; can be repeated
+    /// Run only this program, the application that embeds `raft`, or the lock client; can be repeated
     #[arg(long, short)]
     program: Vec<Subject>,
     /// The number of seeds per program
@@ -44,9 +43,27 @@ struct Args {
     /// Print each failure on one line, without shrinking it
     #[arg(long, conflicts_with = "seed")]
     brief: bool,
-    /// Plant this bug in the servers, such as `FoundsUnasked`
+    /// Plant this bug in the servers or the lock client, such as `FoundsUnasked`
     #[arg(long, value_parser = bug)]
     plant: Option<Bug>,
+    /// Also plant each bug of the lock client, and fail unless a seed catches it
+    #[arg(long, conflicts_with_all = ["seed", "plant"])]
+    catch: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Bug {
+    Server(cluster::net::Bug),
+    LockClient(dlock::client::Bug),
+}
+
+impl fmt::Debug for Bug {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Server(bug) => bug.fmt(f),
+            Self::LockClient(bug) => bug.fmt(f),
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -56,6 +73,7 @@ enum Subject {
     Dlock,
     Quorum,
     Embedded,
+    LockClient,
 }
 
 impl fmt::Display for Subject {
@@ -65,21 +83,26 @@ impl fmt::Display for Subject {
 }
 
 impl Args {
-    /// Returns the operator's plan. The embedded cluster has no operator.
+    /// Returns the operator's plan. Only the programs have an operator.
     fn plan(&self, subject: Subject, seed: u64) -> Option<Plan> {
         let program = match subject {
             Subject::Bully => Program::Bully,
             Subject::Raft => Program::Raft,
             Subject::Dlock => Program::Dlock,
             Subject::Quorum => Program::Quorum,
-            Subject::Embedded => return None,
+            Subject::Embedded | Subject::LockClient => return None,
         };
-        Some(Plan::draw(program, seed).with_bug(self.plant))
+        let bug = if let Some(Bug::Server(bug)) = self.plant { Some(bug) } else { None };
+        Some(Plan::draw(program, seed).with_bug(bug))
     }
 
     fn run(&self, subject: Subject, seed: u64) -> Report {
-        self.plan(subject, seed)
-            .map_or_else(|| operators::embedded::run(seed), |it| operators::run(&it))
+        match (self.plan(subject, seed), subject, self.plant) {
+            (Some(plan), ..) => operators::run(&plan),
+            (None, Subject::Embedded, _) => operators::embedded::run(seed),
+            (None, _, Some(Bug::LockClient(bug))) => operators::lock_client::run(seed, Some(bug)),
+            (None, ..) => operators::lock_client::run(seed, None),
+        }
     }
 
     fn matches(&self, subject: Subject, seed: u64) -> bool {
@@ -90,15 +113,22 @@ impl Args {
     }
 
     fn selects(&self, subject: Subject) -> bool {
-        let needs_plan = self.plant.is_some() || !self.matching.is_empty();
-        self.program.contains(&subject)
-            || self.program.is_empty() && !(needs_plan && subject == Subject::Embedded)
+        match self.plant {
+            _ if !self.program.is_empty() => self.program.contains(&subject),
+            Some(Bug::LockClient(_)) => subject == Subject::LockClient,
+            None if self.matching.is_empty() => true,
+            _ => self.plan(subject, 0).is_some(),
+        }
     }
 }
 
 fn bug(name: &str) -> Result<Bug, String> {
-    let found = Bug::ALL.iter().find(|bug| format!("{bug:?}").eq_ignore_ascii_case(name));
-    found.copied().ok_or_else(|| format!("expected one of {:?}", Bug::ALL))
+    let of_servers = cluster::net::Bug::ALL.iter().copied().map(Bug::Server);
+    let all = Vec::from_iter(
+        of_servers.chain(dlock::client::Bug::ALL.iter().copied().map(Bug::LockClient)),
+    );
+    let found = all.iter().find(|bug| format!("{bug:?}").eq_ignore_ascii_case(name));
+    found.copied().ok_or_else(|| format!("expected one of {all:?}"))
 }
 
 #[derive(Default)]
@@ -134,7 +164,22 @@ fn run(args: &Args) -> anyhow::Result<ExitCode> {
             None => survey(program, args)?,
         };
     }
+    has_failed |= args.catch && misses_planted_bugs()?;
     Ok(ExitCode::from(u8::from(has_failed)))
+}
+
+/// Searches for each planted bug of the lock client. Returns `true` if one escapes.
+fn misses_planted_bugs() -> anyhow::Result<bool> {
+    machines::World::pin(0);
+    for &bug in dlock::client::Bug::ALL {
+        let run = |seed| Some((seed, operators::lock_client::run(seed, Some(bug)).failure?));
+        let Some((seed, failure)) = (0..=BLOCK).find_map(run) else {
+            say!("lock-client seed {BLOCK}: no run up to this one catches {bug:?}")?;
+            return Ok(true);
+        };
+        say!("lock-client  run {seed} catches {bug:?}: {}", failure.rule)?;
+    }
+    Ok(false)
 }
 
 /// Like [`survey`], but starts this executable again for each block of seeds.
@@ -191,7 +236,7 @@ fn survey(program: Subject, args: &Args) -> anyhow::Result<bool> {
     }
     let (hours, seconds) = (elapsed.as_secs_f64() / 3600.0, start.elapsed().as_secs());
     say!(
-        "{program:<8}  {runs} runs, {mistakes} mistakes, {operations} operations, {hours:.1} h of simulated time, in {seconds} s: {count} failed"
+        "{program:<11}  {runs} runs, {mistakes} mistakes, {operations} operations, {hours:.1} h of simulated time, in {seconds} s: {count} failed"
     )?;
     Ok(count > 0)
 }

@@ -49,6 +49,20 @@ fn runs_with_tls_scripts_or_an_embedded_cluster_are_reproducible() {
 }
 
 #[test]
+fn runs_of_the_lock_client_are_reproducible() {
+    machines::World::pin(0);
+    for seed in 0..8 {
+        let [first, again] = [seed; 2].map(|seed| operators::lock_client::run(seed, None));
+        assert!(first.operations > 0, "seed {seed}: {:?}", first.failure);
+        assert_eq!(
+            (first.digest, first.transcript),
+            (again.digest, again.transcript),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
 fn failure_shrinks_to_commands() {
     let (plan, report) = hunt(Program::Raft, Bug::RecoversWithoutForgetting, "Recover");
     let rule = report.failure.as_ref().map(|it| it.rule);

@@ -193,7 +193,7 @@ fn implementation_names() -> Vec<&'static str> {
 fn drill_names() -> Vec<&'static str> {
     let mut names: Vec<_> = drills::all().iter().map(|drill| drill.name).collect();
     names.extend(drills::NEED_TLS);
-    names.push(super::operator::NAME);
+    names.extend(super::operator::DRILLS.map(|(name, ..)| name));
     names.sort_unstable();
     names.dedup();
     names

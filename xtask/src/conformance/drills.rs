@@ -21,10 +21,10 @@ pub(super) fn run(args: &Args, selection: &Selection) -> anyhow::Result<Vec<Dril
     let mut results = Vec::from_iter(selected.map(|drill| drill.result(seeds(drills::SEEDS))));
     // The operator takes minutes to build, which a run of a part of the suite does not justify.
     let is_whole = args.drill.is_empty() && args.implementation.is_empty() && args.world.is_empty();
-    if is_whole || args.drill.iter().any(|name| name == operator::NAME) {
-        complain!("building and running the simulated operator");
-        for (name, programs) in operator::PROGRAMS.into_iter().filter(|it| runs(it.0)) {
-            results.push(operator::run(name, programs, seeds(operator::SEEDS))?);
+    for (name, implementation, programs) in operator::DRILLS.into_iter().filter(|it| runs(it.1)) {
+        if is_whole || args.drill.iter().any(|it| it == name) {
+            complain!("building and running the drill {name} of {implementation}");
+            results.push(operator::run(name, implementation, programs, seeds(operator::SEEDS))?);
         }
     }
     Ok(results)
@@ -37,6 +37,11 @@ pub(super) fn print(results: &[DrillResult]) -> anyhow::Result<(usize, usize)> {
         if let Some(message) = result.failure_message() {
             failed += 1;
             say!("FAILED: drill {name} of {implementation}: {message}")?;
+        } else if *name == operator::LOCK_CLIENT {
+            say!(
+                "lock client, {} runs: all passed, and every planted bug was caught",
+                result.runs
+            )?;
         }
     }
     if failed == 0 && !results.is_empty() {

@@ -1,4 +1,5 @@
-//! Runs the simulated operator as a drill. It needs the four programs, so it is a separate executable.
+//! Runs the simulated operator and the simulated lock client as drills. They need the four programs, so they are in
+//! a separate executable.
 
 use std::ops::Range;
 use std::process::Stdio;
@@ -6,19 +7,21 @@ use std::process::Stdio;
 use anyhow::Context;
 use failures::drills::{DrillResult, Failure};
 
-/// The name of the drill.
-pub(super) const NAME: &str = "simulated-operator";
-/// Each implementation, with the programs that run it.
-pub(super) const PROGRAMS: [(&str, &[&str]); 4] = [
-    ("bully", &["bully"]),
-    ("raft", &["raft", "embedded"]),
-    ("dlock", &["dlock"]),
-    ("quorum", &["quorum"]),
+const OPERATOR: &str = "simulated-operator";
+pub(super) const LOCK_CLIENT: &str = "lock-client";
+/// The name of each drill, its implementation, and the subjects of `cargo xtask operators` that it runs.
+pub(super) const DRILLS: [(&str, &str, &[&str]); 5] = [
+    (OPERATOR, "bully", &["bully"]),
+    (OPERATOR, "raft", &["raft", "embedded"]),
+    (OPERATOR, "dlock", &["dlock"]),
+    (OPERATOR, "quorum", &["quorum"]),
+    (LOCK_CLIENT, "dlock", &[LOCK_CLIENT]),
 ];
 /// The default number of seeds per program.
 pub(super) const SEEDS: u64 = 25;
 
 pub(super) fn run(
+    name: &'static str,
     implementation: &'static str,
     programs: &[&str],
     seeds: Range<u64>,
@@ -29,15 +32,16 @@ pub(super) fn run(
     let output = command
         .args(args.split(' '))
         .args(programs.iter().flat_map(|it| ["--program", it]))
+        .args((name == LOCK_CLIENT).then_some("--catch"))
         .stderr(Stdio::inherit())
         .output()
         .context("cannot start cargo")?;
     if output.status.success() {
-        return Ok(DrillResult::new(NAME, implementation, Ok(count * programs.len() as u64)));
+        return Ok(DrillResult::new(name, implementation, Ok(count * programs.len() as u64)));
     }
     let failure = first_failure(&String::from_utf8_lossy(&output.stdout))
         .with_context(|| format!("`cargo xtask operators` failed ({})", output.status))?;
-    Ok(DrillResult::new(NAME, implementation, Err(failure)))
+    Ok(DrillResult::new(name, implementation, Err(failure)))
 }
 
 /// Parses the first line of the form `PROGRAM seed SEED: PROBLEM`.

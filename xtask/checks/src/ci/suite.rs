@@ -48,7 +48,7 @@ fn first_seed(commit: &str) -> Option<u64> {
 }
 
 pub(super) fn operators(builds: &Builds) -> anyhow::Result<()> {
-    let args = if builds.is_full { "--seeds 250" } else { "--seeds 25" };
+    let args = if builds.is_full { "--catch --seeds 250" } else { "--catch --seeds 25" };
     let program = builds.programs().join("operators");
     run_quietly(builds, &format!("cargo xtask operators {args}"), program, args)
 }
