@@ -6,6 +6,9 @@
 #![allow(clippy::disallowed_methods, reason = "the backends use real engines")]
 
 mod contract;
+#[cfg(any(feature = "etcd", feature = "postgres", feature = "redis"))]
+mod dialer;
+pub(crate) mod engine;
 mod error;
 #[cfg(feature = "etcd")]
 mod etcd;
@@ -19,6 +22,7 @@ mod multiplexed;
 #[cfg(feature = "net")]
 mod native;
 mod notifier;
+mod options;
 #[cfg(feature = "engine-io")]
 mod pool;
 #[cfg(feature = "postgres")]
@@ -28,55 +32,84 @@ mod redis;
 
 pub(crate) mod recent;
 pub(crate) mod task;
-#[cfg(any(feature = "etcd", feature = "postgres", feature = "redis"))]
+#[cfg(feature = "engine-io")]
 mod tls;
 mod url;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use contract::{Backend, Call, Durability, SessionStatus, Stored, Write};
+use engine::Engine;
 pub use error::{Error, ErrorKind};
 pub(crate) use host::process_name;
 pub use notifier::Notifier;
+pub use options::ConnectOptions;
 use url::Url;
+
+/// The pause between two attempts to connect.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Opens the backend that `url` selects. See [`connect`](crate::connect) for the URLs and the errors.
 pub fn open(url: &str) -> Call<Arc<dyn Backend>> {
-    let url = Url::parse(url);
+    let engine = open_engine(url, ConnectOptions::new());
+    Call::run(async move { Ok(engine.await? as Arc<dyn Backend>) })
+}
+
+pub(crate) fn open_engine(url: &str, options: ConnectOptions) -> Call<Arc<dyn Engine>> {
+    let (url, deadline) = (Url::parse(url), task::after(options.timeout.unwrap_or_default()));
     Call::run(async move {
-        let url = url?;
-        let backend: Arc<dyn Backend> = match url.scheme.as_str() {
-            "file" => Arc::new(file::Files::open(url).await?),
-            "memory" => memory::Memory::open(&url)?,
-            #[cfg(feature = "net")]
-            "dlock" => Arc::new(native::Native::open(url).await?),
-            #[cfg(feature = "etcd")]
-            "etcd" | "etcds" => Arc::new(etcd::Etcd::open(url).await?),
-            #[cfg(feature = "kubernetes-unpinned")]
-            "kubernetes" => Arc::new(kubernetes::Kubernetes::open(url).await?),
-            #[cfg(feature = "postgres")]
-            "postgres" | "postgresql" => Arc::new(postgres::Postgres::open(url).await?),
-            #[cfg(feature = "redis")]
-            "redis" | "rediss" => Arc::new(redis::Redis::open(url).await?),
-            scheme => return Err(unsupported(scheme)),
-        };
-        Ok(backend)
+        // The deadline does not cancel an attempt, which the URL or a credential plugin may give more time.
+        loop {
+            match attempt(url.clone()?, &options).await {
+                Err(error) if error.is_transient() && task::after(RETRY_DELAY) < deadline => {}
+                result => return result,
+            }
+            task::sleep(RETRY_DELAY).await;
+        }
     })
 }
 
-fn unsupported(scheme: &str) -> Error {
-    let feature = match scheme {
-        "dlock" => "net",
-        "etcd" | "etcds" => "etcd",
-        "kubernetes" => "kubernetes",
-        "postgres" | "postgresql" => "postgres",
-        "redis" | "rediss" => "redis",
-        _ => {
-            let expected =
-                "dlock, etcd, etcds, file, kubernetes, memory, postgres, redis or rediss";
-            let message = format!("unsupported URL scheme `{scheme}`; expected {expected}");
-            return Error::new(ErrorKind::Unsupported, message);
+async fn attempt(url: Url, options: &ConnectOptions) -> Result<Arc<dyn Engine>, Error> {
+    let backend = backend_of(&url.scheme)?;
+    if options.password.is_some() && !matches!(backend, "etcd" | "postgres" | "redis") {
+        return Err(Error::invalid(format_args!("a {}: URL has no password", url.scheme)));
+    }
+    Ok(match backend {
+        "file" => Arc::new(file::Files::open(url, options).await?),
+        "memory" => memory::Memory::open(&url)?,
+        #[cfg(feature = "net")]
+        "net" => Arc::new(native::Native::open(url, options).await?),
+        #[cfg(feature = "etcd")]
+        "etcd" => Arc::new(etcd::Etcd::open(url, options).await?),
+        #[cfg(feature = "kubernetes-unpinned")]
+        "kubernetes" => Arc::new(kubernetes::Kubernetes::open(url).await?),
+        #[cfg(feature = "postgres")]
+        "postgres" => Arc::new(postgres::Postgres::open(url, options).await?),
+        #[cfg(feature = "redis")]
+        "redis" => Arc::new(redis::Redis::open(url, options).await?),
+        feature => {
+            let message = format!("dlock was built without the `{feature}` feature");
+            return Err(Error::new(ErrorKind::Unsupported, message));
         }
-    };
-    Error::new(ErrorKind::Unsupported, format!("dlock was built without the `{feature}` feature"))
+    })
+}
+
+/// Returns the backend for a URL scheme. An optional backend has the name of its feature.
+fn backend_of(scheme: &str) -> Result<&'static str, Error> {
+    Ok(match scheme.split_once('+').unwrap_or((scheme, "")) {
+        ("dlock", "") => "net",
+        ("etcd" | "etcds", "") => "etcd",
+        ("file", "") => "file",
+        ("kubernetes", "") => "kubernetes",
+        ("memory", "") => "memory",
+        // SQLAlchemy appends the name of its driver.
+        ("postgres" | "postgresql", _) => "postgres",
+        ("redis" | "rediss" | "valkey" | "valkeys", "" | "cluster" | "sentinel") => "redis",
+        _ => {
+            let expected = "dlock, etcd, etcds, file, kubernetes, memory, postgres, redis, rediss, redis+cluster or redis+sentinel";
+            let message = format!("unsupported URL scheme `{scheme}`; expected {expected}");
+            return Err(Error::new(ErrorKind::Unsupported, message));
+        }
+    })
 }

@@ -31,7 +31,7 @@ pub use request::LockRequest;
 pub use status::{Holder, LockStatus, Watch};
 
 use crate::backend::{self, Backend};
-pub use crate::backend::{Call, Durability, Error, ErrorKind};
+pub use crate::backend::{Call, ConnectOptions, Durability, Error, ErrorKind};
 
 /// Connects to the backend that `url` selects.
 ///
@@ -40,14 +40,14 @@ pub use crate::backend::{Call, Durability, Error, ErrorKind};
 /// | `file:`, `file:/var/lib/locks` | a directory, by default `~/.local/state/dlock` | built in |
 /// | `memory:`, `memory:NAME` | the memory of this process, for tests | built in |
 /// | `postgres://user:password@host/database` | PostgreSQL | `postgres` |
-/// | `redis://:password@host`, `rediss://…` | Redis | `redis` |
+/// | `redis://:password@host`, `rediss://…`, `redis+sentinel://…`, `redis+cluster://…` | Redis or Valkey | `redis` |
 /// | `etcd://host-1,host-2,host-3`, `etcds://…` | etcd | `etcd` |
 /// | `kubernetes:`, `kubernetes:?namespace=prod` | Kubernetes Leases | `kubernetes` |
 /// | `dlock://host-1:7001,host-2:7001,host-3:7001/prod` | a `dlock` cluster | `net` |
 ///
 /// # Errors
 /// Fails if the URL is invalid or needs a disabled feature, or if the backend is unreachable or refuses the client.
-/// Once connected, the client replaces lost connections by itself.
+/// Once connected, the client replaces lost connections by itself. [`ConnectOptions`] can retry the first one.
 ///
 /// # Examples
 /// ```
@@ -61,8 +61,18 @@ pub use crate::backend::{Call, Durability, Error, ErrorKind};
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub fn connect(url: &str) -> Call<Client> {
-    let backend = backend::open(url);
-    Call::run(async move { backend.await.map(Client::new) })
+    ConnectOptions::new().connect(url)
+}
+
+impl ConnectOptions {
+    /// Like [`connect`], but with these options.
+    pub fn connect(&self, url: &str) -> Call<Client> {
+        let (engine, timeout) = (backend::open_engine(url, self.clone()), self.timeout);
+        Call::run(async move {
+            let client = Client::new(engine.await?);
+            Ok(timeout.map(|timeout| client.with_timeout(timeout)).unwrap_or(client))
+        })
+    }
 }
 
 /// A client for locks and elections. Created by [`connect`].

@@ -153,9 +153,9 @@
 #![cfg_attr(cluster_no_simulator, allow(dead_code, reason = "used by the omitted modules"))]
 
 mod attempts;
-#[cfg(all(feature = "client", unix))]
+#[cfg(all(feature = "client", any(unix, windows)))]
 pub mod backend;
-#[cfg(all(feature = "client", unix))]
+#[cfg(all(feature = "client", any(unix, windows)))]
 pub mod client;
 mod clock;
 mod compat;
@@ -182,7 +182,7 @@ pub mod program;
 #[cfg(feature = "cli")]
 extern crate self as dlock;
 
-#[cfg(all(feature = "client", unix))]
+#[cfg(all(feature = "client", any(unix, windows)))]
 pub use client::{Client, LockRequest, connect};
 /// The node interface and its runtimes, re-exported so that users need no separate dependency on `cluster`.
 pub use cluster;

@@ -4,6 +4,7 @@
 mod backup;
 mod client_commands;
 mod command;
+mod doctor;
 mod hold;
 mod inspect;
 mod job;
@@ -59,6 +60,8 @@ enum Command {
     Inspect(inspect::OneLock),
     /// Take a lock away from its holders, which may still be running
     ForceRelease(inspect::OneLock),
+    /// Check the permissions, durability, eviction, pooling and TLS of a backend, without changing it
+    Doctor(target::Target),
     /// Add, move or remove machines while the cluster runs
     Members(MembersArgs),
     /// Make a node a voter, if it is new or its disk was replaced or wiped
@@ -175,6 +178,7 @@ impl Command {
             Self::Locks(target) => inspect::list(&target)?,
             Self::Inspect(lock) => lock.inspect()?,
             Self::ForceRelease(lock) => lock.force_release()?,
+            Self::Doctor(target) => doctor::run(&target)?,
             Self::Members(args) => client_commands::members(&args)?,
             Self::Readmit(readmit) => readmit.readmit()?,
             Self::Remove(remove) => remove.remove()?,

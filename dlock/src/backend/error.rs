@@ -9,6 +9,8 @@ use std::sync::Arc;
 pub struct Error {
     kind: ErrorKind,
     message: Arc<str>,
+    /// Whether a healthy engine has asked for a retry, so that a new connection would not help.
+    pub(super) keeps_connection: bool,
 }
 
 /// The category of an [`Error`].
@@ -34,7 +36,7 @@ pub enum ErrorKind {
 impl Error {
     /// Creates an error from its category and message.
     pub fn new(kind: ErrorKind, message: impl Display) -> Self {
-        Self { kind, message: message.to_string().into() }
+        Self { kind, message: message.to_string().into(), keeps_connection: false }
     }
 
     /// Returns the category of the error.
@@ -48,6 +50,21 @@ impl Error {
 
     pub(crate) fn lost(reason: impl Display) -> Self {
         Self::new(ErrorKind::Lost, format_args!("the lock is no longer held: {reason}"))
+    }
+
+    /// Creates a transient error after which the connection stays in use.
+    #[cfg(any(feature = "kubernetes-unpinned", feature = "postgres", feature = "redis"))]
+    pub(super) fn try_again(message: impl Display) -> Self {
+        Self { keeps_connection: true, ..Self::new(ErrorKind::Unavailable, message) }
+    }
+
+    /// Appends `remedy` to the message of a refusal.
+    #[cfg(feature = "engine-io")]
+    pub(super) fn if_denied(self, remedy: &str) -> Self {
+        match self.kind {
+            ErrorKind::Denied => Self::new(self.kind, format_args!("{self}; {remedy}")),
+            _ => self,
+        }
     }
 
     pub(crate) fn timeout() -> Self {

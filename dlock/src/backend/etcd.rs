@@ -6,6 +6,7 @@
 //! | `session/ID` | nothing; the key is attached to a lease, and the session ends when the key is deleted |
 //! | `topics` | the topics of the latest write, as little-endian numbers; every client watches this key |
 
+mod doctor;
 mod members;
 mod sessions;
 
@@ -16,9 +17,11 @@ use etcd_client::{Client, Compare, CompareOp, GetOptions, KeyValue, Txn, TxnOp, 
 use futures_util::future::try_join_all;
 
 use super::contract::{Backend, Call, Durability, SessionStatus, Stored, Write};
+use super::engine::{Engine, Finding};
 use super::error::{Error, ErrorKind};
 use super::multiplexed::Multiplexed;
 use super::notifier::Notifier;
+use super::options::ConnectOptions;
 use super::pool::{Background, Pool, subscribe};
 use super::task::random_id;
 use super::url::Url;
@@ -38,8 +41,8 @@ pub(super) struct Etcd {
 }
 
 impl Etcd {
-    pub(super) async fn open(url: Url) -> Result<Self, Error> {
-        let members = Arc::new(Members::parse(url)?);
+    pub(super) async fn open(url: Url, options: &ConnectOptions) -> Result<Self, Error> {
+        let members = Arc::new(Members::parse(url, options)?);
         let shared = Multiplexed::new(&members);
         let [writes, reads] = [256, 64].map(|size| Pool::new(&shared, &members.notifier, size));
         let subscription =
@@ -56,6 +59,14 @@ impl Etcd {
     }
 }
 
+impl Engine for Etcd {
+    fn diagnose(&self) -> Call<Vec<Finding>> {
+        let members = Arc::clone(&self.members);
+        self.reads
+            .run(|client| async move { doctor::diagnose(&members, Client::clone(&client)).await })
+    }
+}
+
 impl Backend for Etcd {
     fn durability(&self) -> Durability {
         Durability::Majority
@@ -63,6 +74,24 @@ impl Backend for Etcd {
 
     fn notifier(&self) -> &Notifier {
         &self.members.notifier
+    }
+
+    fn check_permissions(&self) -> Call<()> {
+        // etcd checks the permissions for both branches, and a transaction without conditions takes the first.
+        let keys = [self.record("probe"), self.session(0), self.members.key("topics")];
+        let txn = Txn::new().or_else(keys.map(|key| TxnOp::put(key, "", None)));
+        let remedy = format!(
+            "run `etcdctl role grant-permission ROLE readwrite --prefix {}`",
+            self.members.key("")
+        );
+        self.reads.run(|client| async move {
+            client
+                .kv_client()
+                .txn(txn)
+                .await
+                .map(drop)
+                .map_err(|error| failure(error).if_denied(&remedy))
+        })
     }
 
     fn read(&self, names: Vec<String>) -> Call<Vec<Stored>> {

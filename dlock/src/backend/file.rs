@@ -1,27 +1,33 @@
 //! The `file:` backend: a directory that the processes of one machine share.
 //!
-//! A worker thread executes requests in batches. It holds an exclusive `flock` on the directory during a batch, and
+//! A worker thread executes requests in batches. It locks the directory during a batch, and
 //! makes the batch's writes durable with one sync before it replies.
 
+mod doctor;
+mod mailbox;
+#[cfg_attr(unix, path = "file/unix.rs")]
+#[cfg_attr(windows, path = "file/windows.rs")]
 mod os;
 mod records;
 mod sessions;
 
-use std::fs::{DirBuilder, File};
-use std::os::unix::fs::DirBuilderExt;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 use std::{io, iter, thread};
 
+use mailbox::Mailbox;
 use records::{BATCH_MAX, Records};
-use sessions::Sessions;
+use sessions::{Owner, Sessions};
 
 use super::contract::{Backend, Call, Durability, SessionStatus, Stored, Write};
+use super::engine::{Engine, Finding};
 use super::error::{Error, ErrorKind};
 use super::notifier::Notifier;
-use super::task::{REQUEST_TIMEOUT, after, locked, timeout_at};
+use super::options::ConnectOptions;
+use super::task::{REQUEST_TIMEOUT, after, locked, random_id, timeout_at};
 use super::url::{Url, decode};
 
 /// A worker that has been busy for this long pauses for [`YIELD`], because `flock` is not fair.
@@ -36,19 +42,39 @@ pub(super) struct Files {
     path: Arc<Path>,
     jobs: mpsc::Sender<Job>,
     notifier: Notifier,
+    mailbox: Option<Arc<Mailbox>>,
 }
 
 impl Files {
-    pub(super) async fn open(url: Url) -> Result<Self, Error> {
+    pub(super) async fn open(url: Url, options: &ConnectOptions) -> Result<Self, Error> {
         let path = path_of(&url)?;
-        let (jobs, inbox) = mpsc::channel();
-        let directory = Directory::create(&path).map_err(|error| failure(&path, &error))?;
-        let worker = thread::Builder::new().name("dlock-file".to_owned());
-        worker.spawn(move || directory.serve(&inbox)).map_err(|error| failure(&path, &error))?;
-        let files = Self { path: path.into(), jobs, notifier: Notifier::default() };
-        // An empty request reports an unreadable or corrupt directory now.
-        files.run(|_| Ok(())).await?;
+        let files = Self::start(&path, options).map_err(|error| failure(&path, &error))?;
+        if !options.creates_nothing || files.is_set_up() {
+            // An empty request reports an unreadable or corrupt directory now.
+            files.run(|_| Ok(())).await?;
+        }
         Ok(files)
+    }
+
+    fn start(path: &Path, options: &ConnectOptions) -> io::Result<Self> {
+        let path: Arc<Path> = std::path::absolute(path)?.into();
+        if !options.creates_nothing {
+            os::create_directory(&path)?;
+        }
+        let owner = Owner { mailbox: random_id(), works_alone: !options.runs_jobs };
+        let (records, sessions) = (Records::new(&path), Sessions::new(&path, owner));
+        let directory = Directory { path: path.to_path_buf(), records, sessions };
+        let ((jobs, inbox), notifier) = (mpsc::channel(), Notifier::default());
+        thread::Builder::new()
+            .name("dlock-file".to_owned())
+            .spawn(move || directory.serve(&inbox))?;
+        let mailbox = Mailbox::open(owner.mailbox, notifier.clone()).ok().map(Arc::new);
+        Ok(Self { path, jobs, notifier, mailbox })
+    }
+
+    /// Returns the directory, or its closest ancestor that exists.
+    fn existing(&self) -> &Path {
+        self.path.ancestors().find(|it| it.exists()).unwrap_or(&self.path)
     }
 
     fn run<T: Send + 'static>(
@@ -104,6 +130,16 @@ impl<T> Default for Slot<T> {
     }
 }
 
+impl Engine for Files {
+    fn is_set_up(&self) -> bool {
+        !matches!(self.path.join("records").try_exists(), Ok(false))
+    }
+
+    fn diagnose(&self) -> Call<Vec<Finding>> {
+        Call::ready(Ok(doctor::diagnose(&self.path, self.existing())))
+    }
+}
+
 impl Backend for Files {
     fn durability(&self) -> Durability {
         Durability::Local
@@ -114,11 +150,21 @@ impl Backend for Files {
     }
 
     fn notifies_other_clients(&self) -> bool {
-        false
+        self.mailbox.is_some()
     }
 
     fn poll_interval(&self) -> Duration {
         Duration::from_millis(25)
+    }
+
+    fn queue_poll_interval(&self) -> Duration {
+        self.poll_interval() * if self.mailbox.is_some() { 4 } else { 1 }
+    }
+
+    fn check_permissions(&self) -> Call<()> {
+        Call::ready(
+            os::check_writable(self.existing()).map_err(|error| failure(&self.path, &error)),
+        )
     }
 
     fn read(&self, names: Vec<String>) -> Call<Vec<Stored>> {
@@ -126,7 +172,22 @@ impl Backend for Files {
     }
 
     fn write(&self, writes: Vec<Write>, topics: Vec<u64>) -> Call<Option<u64>> {
-        self.notifier.notify_after(self.run(|it| Ok(it.records.write(writes))), topics)
+        let written = self.run(|it| {
+            let recipients = Vec::from_iter(writes.iter().flat_map(|it| &it.recipients).copied());
+            let address = |(topic, session)| Some((it.sessions.mailbox_of(session)?, topic));
+            Ok(it.records.write(writes).map(|version| {
+                (version, Vec::from_iter(recipients.into_iter().filter_map(address)))
+            }))
+        });
+        let mailbox = self.mailbox.clone();
+        let sent = Call::run(async move {
+            let Some((version, letters)) = written.await? else { return Ok(None) };
+            if let Some(mailbox) = mailbox {
+                letters.into_iter().for_each(|(address, topic)| mailbox.send(address, topic));
+            }
+            Ok(Some(version))
+        });
+        self.notifier.notify_after(sent, topics)
     }
 
     fn names(&self, after: String, limit: usize) -> Call<Vec<String>> {
@@ -161,15 +222,6 @@ struct Directory {
 }
 
 impl Directory {
-    fn create(path: &Path) -> io::Result<Self> {
-        let path = std::path::absolute(path)?;
-        let missing = path.ancestors().take_while(|it| !it.exists()).count();
-        // A new directory is private. An existing directory keeps its permissions, so that users can share it.
-        DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
-        path.ancestors().skip(1).take(missing).try_for_each(|it| File::open(it)?.sync_all())?;
-        Ok(Self { records: Records::new(&path), sessions: Sessions::new(&path), path })
-    }
-
     fn serve(mut self, inbox: &mpsc::Receiver<Job>) {
         let mut busy = Duration::ZERO;
         for first in inbox {
@@ -193,8 +245,7 @@ impl Directory {
 
     /// Locks the directory, and reads the writes of other processes. Closing the returned file unlocks the directory.
     fn begin(&mut self) -> io::Result<File> {
-        let lock = File::open(&self.path)?;
-        os::lock(&lock)?;
+        let lock = os::lock_directory(&self.path)?;
         self.records.catch_up()?;
         Ok(lock)
     }
@@ -212,6 +263,9 @@ fn path_of(url: &Url) -> Result<PathBuf, Error> {
         }
         None => &url.location,
     };
+    // Windows writes a drive as `file:///C:/locks`.
+    let has_drive = |path: &&str| cfg!(windows) && path.get(1..2) == Some(":");
+    let path = path.strip_prefix('/').filter(has_drive).unwrap_or(path);
     // The default ignores `XDG_STATE_HOME`, which often differs between a shell and a cron job.
     let path = PathBuf::from(decode(if path.is_empty() { "~/.local/state/dlock" } else { path })?);
     match (path.strip_prefix("~"), std::env::home_dir()) {
@@ -229,5 +283,12 @@ fn failure(path: &Path, error: &io::Error) -> Error {
         io::ErrorKind::PermissionDenied => ErrorKind::Denied,
         _ => ErrorKind::Engine,
     };
-    Error::new(kind, format_args!("cannot use the lock directory {}: {error}", path.display()))
+    let remedy = match kind {
+        ErrorKind::Denied => "; all its users must be able to write and replace its files",
+        _ => "",
+    };
+    Error::new(
+        kind,
+        format_args!("cannot use the lock directory {}: {error}{remedy}", path.display()),
+    )
 }

@@ -7,6 +7,7 @@ mod api;
 mod config;
 mod lease;
 mod records;
+mod server;
 mod sessions;
 mod watch;
 
@@ -15,22 +16,20 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use super::contract::{Backend, Call, Durability, SessionStatus, Stored, Write};
+use super::engine::{Engine, Finding};
 use super::error::{Error, ErrorKind};
 use super::multiplexed::Multiplexed;
 use super::notifier::Notifier;
 use super::pool::{Background, Pool, on_runtime, subscribe};
 use super::url::Url;
-use api::{Leases, Server};
-use records::Records;
-use sessions::Sessions;
+use api::Leases;
+use server::Server;
 
 /// The number of concurrent requests in each pool.
 const CONCURRENCY: usize = 16;
 
 pub(super) struct Kubernetes {
-    notifier: Notifier,
-    records: Arc<Records>,
-    sessions: Arc<Sessions>,
+    server: Arc<Server>,
     /// The number of sessions and timers that this client has opened.
     opened: AtomicUsize,
     writes: Arc<Pool<Multiplexed<Server>>>,
@@ -41,22 +40,11 @@ pub(super) struct Kubernetes {
 
 impl Kubernetes {
     pub(super) async fn open(url: Url) -> Result<Self, Error> {
-        let server = Arc::new(Server::new(on_runtime(config::load(url)).await?));
+        let server = Arc::new(on_runtime(Server::new(url)).await?);
         let (shared, notifier) = (Multiplexed::new(&server), server.notifier.clone());
         let [writes, reads] = [(); 2].map(|()| Pool::new(&shared, &notifier, CONCURRENCY));
-        let subscription = subscribe(server, notifier.clone(), watch::listen).await?;
-        let sessions = Arc::new(Sessions::default());
-        let records = Arc::new(Records::new(&sessions));
-        let opened = AtomicUsize::new(0);
-        let backend = Self {
-            notifier,
-            records,
-            sessions,
-            opened,
-            writes,
-            reads,
-            _subscription: subscription,
-        };
+        let subscription = subscribe(Arc::clone(&server), notifier, watch::listen).await?;
+        let backend = Self { server, opened: 0.into(), writes, reads, _subscription: subscription };
         backend.clean_up().await;
         Ok(backend)
     }
@@ -94,13 +82,43 @@ impl Kubernetes {
     }
 }
 
+impl Engine for Kubernetes {
+    fn diagnose(&self) -> Call<Vec<Finding>> {
+        let config = &self.server.config;
+        let is_verified = (config.cluster_url.scheme_str() == Some("https"))
+            .then_some(!config.accept_invalid_certs);
+        Call::ready(Ok(vec![
+            Finding::good(
+                "durability",
+                format_args!(
+                    "the API server stores the locks in the namespace {}",
+                    config.default_namespace
+                ),
+            ),
+            Finding::of_tls(
+                is_verified,
+                "use an https:// server with its certificate-authority in the kubeconfig",
+            ),
+        ]))
+    }
+}
+
 impl Backend for Kubernetes {
     fn durability(&self) -> Durability {
         Durability::Majority
     }
 
     fn notifier(&self) -> &Notifier {
-        &self.notifier
+        &self.server.notifier
+    }
+
+    /// A watch resumes without a gap, so polling covers only clients that send no notification.
+    fn queue_poll_interval(&self) -> Duration {
+        Duration::from_secs(30)
+    }
+
+    fn check_permissions(&self) -> Call<()> {
+        self.reads.run(|leases| async move { sessions::check_permissions(&leases).await })
     }
 
     fn supports_transactions(&self) -> bool {
@@ -108,7 +126,7 @@ impl Backend for Kubernetes {
     }
 
     fn read(&self, names: Vec<String>) -> Call<Vec<Stored>> {
-        let records = Arc::clone(&self.records);
+        let records = Arc::clone(&self.server.records);
         self.for_each(names, |leases, name| async move { records.read(&leases, &name).await })
     }
 
@@ -117,7 +135,7 @@ impl Backend for Kubernetes {
             let message = "Kubernetes cannot change several Leases atomically";
             return Call::ready(Err(Error::new(ErrorKind::Unsupported, message)));
         };
-        let records = Arc::clone(&self.records);
+        let records = Arc::clone(&self.server.records);
         self.writes.run(|leases| async move { records.write(&leases, &write, &topics).await })
     }
 
@@ -146,7 +164,7 @@ impl Backend for Kubernetes {
         {
             cluster::call::spawn(self.clean_up());
         }
-        let sessions = Arc::clone(&self.sessions);
+        let sessions = Arc::clone(&self.server.sessions);
         self.reads.run(move |leases| async move { sessions.open(&leases, ttl).await })
     }
 
@@ -156,7 +174,7 @@ impl Backend for Kubernetes {
 
     fn renew_holds(&self, session: u64, mut names: Vec<String>) -> Call<()> {
         names.retain(|name| records::is_lease_name(name));
-        let records = Arc::clone(&self.records);
+        let records = Arc::clone(&self.server.records);
         let renewed = self.for_each(names, move |leases, name| async move {
             records.renew(&leases, &name, session).await
         });

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use platform::process::Global;
 
 use super::contract::{Backend, Call, Durability, SessionStatus, Stored, Write};
+use super::engine::{Engine, Finding};
 use super::error::Error;
 use super::notifier::Notifier;
 use super::task::{after, locked, random_id, sleep};
@@ -61,6 +62,13 @@ impl State {
     fn status(&self, id: u64) -> Option<SessionStatus> {
         let remaining = self.sessions.get(&id)?.checked_duration_since(platform::now())?;
         Some(SessionStatus::new(remaining, true))
+    }
+}
+
+impl Engine for Memory {
+    fn diagnose(&self) -> Call<Vec<Finding>> {
+        let fact = "locks cover only one process";
+        Call::ready(Ok(vec![Finding::warning("durability", fact, "use this URL only in tests")]))
     }
 }
 

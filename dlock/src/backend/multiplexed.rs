@@ -42,6 +42,10 @@ impl<C: Connector<Connection: Sync>> Connector for Multiplexed<C> {
         result.inspect_err(|_| self.reset_if(|current| Arc::ptr_eq(current, &attempt)))
     }
 
+    fn is_current(&self, connection: &Self::Connection) -> bool {
+        self.inner.is_current(connection)
+    }
+
     fn discard(&self, failed: Self::Connection) {
         self.reset_if(|current| matches!(current.get(), Some(Ok(it)) if Arc::ptr_eq(it, &failed)));
     }

@@ -9,8 +9,10 @@ mod port;
 use std::time::Duration;
 
 use super::contract::{Backend, Call, Durability, SessionStatus, Stored, Write};
+use super::engine::{Engine, Finding};
 use super::error::Error;
 use super::notifier::Notifier;
+use super::options::ConnectOptions;
 use super::task::{random_id, sleep};
 use super::url::Url;
 use crate::service::protocol::{Cursor, Lookup, RecordReply, RecordRequest, RecordWrite, Update};
@@ -25,17 +27,29 @@ pub(super) struct Native {
     client: u64,
     notifier: Notifier,
     /// Dropping the backend cancels this task, which closes the connections.
-    _listener: cluster::call::Call<()>,
+    listener: Option<cluster::call::Call<()>>,
+    has_tls: bool,
 }
 
 impl Native {
-    pub(super) async fn open(url: Url) -> Result<Self, Error> {
+    pub(super) async fn open(url: Url, options: &ConnectOptions) -> Result<Self, Error> {
+        let has_tls = url.get("sslcert").is_some();
         let link = Link::new(address::connect(url)?);
         let (client, notifier) = (random_id(), Notifier::default());
+        if options.creates_nothing && !link.is_enabled().await? {
+            link.probe().await?;
+            return Ok(Self { link, client, notifier, listener: None, has_tls });
+        }
         link.enable().await?;
         let (cursor, _) = poll(&link, client, None).await?;
         let listener = listen(link.clone(), client, cursor, notifier.clone());
-        Ok(Self { link, client, notifier, _listener: cluster::call::Call::run(listener) })
+        Ok(Self {
+            link,
+            client,
+            notifier,
+            listener: Some(cluster::call::Call::run(listener)),
+            has_tls,
+        })
     }
 
     fn open_for(&self, client: Option<u64>, ttl: Duration) -> Call<u64> {
@@ -70,6 +84,33 @@ async fn listen(link: Link, client: u64, mut cursor: Cursor, notifier: Notifier)
     }
 }
 
+impl Engine for Native {
+    fn is_set_up(&self) -> bool {
+        self.listener.is_some()
+    }
+
+    fn diagnose(&self) -> Call<Vec<Finding>> {
+        let tls = Finding::of_tls(
+            self.has_tls.then_some(true),
+            "give the nodes certificates, and add sslrootcert, sslcert and sslkey",
+        );
+        let link = self.link.clone();
+        Call::run(async move {
+            let (replies, size) = (link.probe().await?.len(), link.size());
+            let fact = format!("{replies} of {size} nodes reply");
+            let durability = match replies == size && size >= 3 {
+                true => Finding::good("durability", fact),
+                false => Finding::warning(
+                    "durability",
+                    fact,
+                    "keep three or more nodes running, see `dlock status`",
+                ),
+            };
+            Ok(vec![durability, tls])
+        })
+    }
+}
+
 impl Backend for Native {
     fn durability(&self) -> Durability {
         Durability::Majority
@@ -77,6 +118,15 @@ impl Backend for Native {
 
     fn notifier(&self) -> &Notifier {
         &self.notifier
+    }
+
+    fn check_permissions(&self) -> Call<()> {
+        // One role covers all updates, and no session has this id.
+        if self.has_tls && self.is_set_up() {
+            self.close_session(u64::MAX)
+        } else {
+            Call::ready(Ok(()))
+        }
     }
 
     fn read(&self, names: Vec<String>) -> Call<Vec<Stored>> {

@@ -6,10 +6,10 @@
 use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinHandle, unconstrained};
 use tokio::time::{sleep, timeout};
 
@@ -21,7 +21,7 @@ use super::task::{REQUEST_TIMEOUT, locked};
 /// The interval at which a subscription checks its connection.
 #[cfg(any(feature = "postgres", feature = "redis"))]
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(5);
-const RESUBSCRIBE_DELAY: Duration = Duration::from_millis(250);
+pub(super) const RESUBSCRIBE_DELAY: Duration = Duration::from_millis(250);
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     let mut builder = Builder::new_multi_thread();
@@ -36,6 +36,11 @@ pub(super) trait Connector: Display + Send + Sync + 'static {
     /// Opens a connection, with a timeout for each host.
     fn connect(&self) -> impl Future<Output = Result<Self::Connection, Error>> + Send;
 
+    /// Returns `false` if an idle connection is known to lead to a deposed server, or to have stale credentials.
+    fn is_current(&self, _connection: &Self::Connection) -> bool {
+        true
+    }
+
     /// Disposes of a connection whose request has failed or timed out.
     fn discard(&self, _connection: Self::Connection) {}
 }
@@ -45,7 +50,8 @@ pub(super) struct Pool<C: Connector> {
     connector: Arc<C>,
     notifier: Notifier,
     permits: Arc<Semaphore>,
-    idle: Mutex<Vec<C::Connection>>,
+    /// The idle connections, each with the time of its last use.
+    idle: Mutex<Vec<(C::Connection, Instant)>>,
     has_failed: AtomicBool,
 }
 
@@ -71,26 +77,61 @@ impl<C: Connector> Pool<C> {
     {
         let pool = Arc::clone(self);
         Call::run(async move {
-            let permit = unconstrained(Arc::clone(&pool.permits).acquire_owned()).await;
-            on_runtime(async move {
-                let _permit = permit;
-                let result = async {
-                    let connection = pool.take().await?;
-                    let result = in_time(request(connection.clone())).await;
-                    pool.put_back(connection, result.as_ref().is_err_and(Error::is_transient));
-                    result
-                };
-                result.await.map_err(|error| from_engine(&pool.connector, &error))
-            })
-            .await
+            let permit = pool.reserve().await;
+            pool.execute(permit, request).await
         })
+    }
+
+    /// Waits until a connection is idle or may be opened.
+    pub(super) async fn reserve(&self) -> OwnedSemaphorePermit {
+        let permit = unconstrained(Arc::clone(&self.permits).acquire_owned()).await;
+        permit.expect("the semaphore is never closed")
+    }
+
+    pub(super) async fn execute<T, F>(
+        self: Arc<Self>,
+        permit: OwnedSemaphorePermit,
+        request: impl FnOnce(C::Connection) -> F + Send + 'static,
+    ) -> Result<T, Error>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send,
+    {
+        on_runtime(async move {
+            let _permit = permit;
+            let result = async {
+                let connection = self.take().await?;
+                let result = in_time(request(connection.clone())).await;
+                self.put_back(
+                    connection,
+                    result.as_ref().is_err_and(|it| it.is_transient() && !it.keeps_connection),
+                );
+                result
+            };
+            result.await.map_err(|error| from_engine(&self.connector, &error))
+        })
+        .await
+    }
+
+    /// Closes the connections that have been idle for `span`.
+    #[cfg(feature = "postgres")]
+    pub(super) fn shrink(&self, span: Duration) {
+        locked(&self.idle).retain(|(_, used)| used.elapsed() < span);
     }
 
     async fn take(&self) -> Result<C::Connection, Error> {
         let idle = locked(&self.idle).pop();
         match idle {
-            Some(connection) => Ok(connection),
-            None => self.connector.connect().await,
+            Some((connection, _)) if self.connector.is_current(&connection) => Ok(connection),
+            Some((connection, _)) => {
+                self.put_back(connection, true);
+                Err(Error::new(
+                    ErrorKind::Unavailable,
+                    "the server or the credentials have changed",
+                ))
+            }
+            // This future is large and rarely needed.
+            None => Box::pin(self.connector.connect()).await,
         }
     }
 
@@ -101,7 +142,7 @@ impl<C: Connector> Pool<C> {
             locked(&self.idle).clear();
             return self.connector.discard(connection);
         }
-        locked(&self.idle).push(connection);
+        locked(&self.idle).push((connection, Instant::now()));
         if had_failed {
             self.notifier.reconnected();
         }
@@ -126,6 +167,10 @@ impl Drop for Background {
 /// Subscribes to an engine's notifications, and subscribes again whenever the connection fails.
 ///
 /// `start` subscribes, and returns a future that delivers notifications until the connection fails.
+#[cfg_attr(
+    feature = "postgres",
+    allow(dead_code, reason = "PostgreSQL listens on a connection of its pool")
+)]
 pub(super) async fn subscribe<C, S, D>(
     connector: Arc<C>,
     notifier: Notifier,
@@ -164,12 +209,6 @@ pub(super) async fn in_time<T>(
     request: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
     timeout(REQUEST_TIMEOUT, request).await.unwrap_or_else(|_| Err(Error::timeout()))
-}
-
-/// Selects a TLS provider for the process, unless it has one. Some client crates panic if the choice is ambiguous.
-#[cfg(any(feature = "etcd", feature = "kubernetes-unpinned", feature = "redis"))]
-pub(super) fn select_tls_provider() {
-    let _ = rustls::crypto::ring::default_provider().install_default();
 }
 
 fn from_engine(engine: &dyn Display, error: &Error) -> Error {

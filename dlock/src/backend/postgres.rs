@@ -1,22 +1,33 @@
 //! The `postgres://` backend, and a fencing check for your own transactions.
 //!
 //! Every request is one unnamed statement in its own transaction. A paused client therefore holds no lock in the
-//! database, and requests work through PgBouncer in transaction mode.
+//! database, and requests work through PgBouncer in transaction mode. Each statement names its schema and sets the
+//! options that it needs, so the state of a connection cannot change its result.
 
+mod connections;
+mod doctor;
+mod parameters;
 mod server;
+mod tables;
 mod tls;
+mod writer;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use server::{Connection, Server, failure};
-use tokio_postgres::types::{FromSqlOwned, Type};
+use connections::{Connections, Lane};
+use server::{Server, column, failure};
+use tables::{Tables, Wish};
+use tokio_postgres::types::Type;
 use tokio_postgres::{Row, Transaction};
+use writer::{DURABLY, Writer};
 
 use super::contract::{Backend, Call, Durability, SessionStatus, Stored, Write};
-use super::error::{Error, ErrorKind};
+use super::engine::{Engine, Finding};
+use super::error::Error;
 use super::notifier::Notifier;
-use super::pool::{Background, Pool, subscribe};
+use super::options::ConnectOptions;
+use super::pool::Background;
 use super::url::Url;
 use crate::FencingToken;
 
@@ -24,7 +35,7 @@ use crate::FencingToken;
 ///
 /// [`connect`](crate::connect) runs it if they are missing. Run it in a migration if the application's role may not
 /// create tables, or to use [`fence`] with locks from another backend.
-pub const SCHEMA: &str = include_str!("postgres/schema.sql");
+pub const SCHEMA: &str = tables::SCHEMA;
 
 /// Aborts `transaction` if a greater token has already been used for `resource`.
 ///
@@ -32,7 +43,7 @@ pub const SCHEMA: &str = include_str!("postgres/schema.sql");
 /// own call waits until this transaction ends. With another driver, run `SELECT dlock_fence($1, $2)`.
 ///
 /// # Errors
-/// Fails with [`ErrorKind::Lost`] if the token is stale (SQLSTATE `LK001`), and otherwise if the statement fails.
+/// Fails with [`Lost`](super::ErrorKind::Lost) if the token is stale (SQLSTATE `LK001`), and otherwise if the statement fails.
 ///
 /// # Examples
 /// ```no_run
@@ -56,66 +67,64 @@ pub async fn fence(
     rows.map(drop).map_err(failure)
 }
 
-const READ: &str = "
-    SELECT coalesce(version, 0), coalesce(bytes, '')
-    FROM unnest($1) WITH ORDINALITY AS wanted (name, place) LEFT JOIN dlock_records USING (name)
-    ORDER BY place";
-const OPEN: &str = "
-    WITH swept AS (
-        DELETE FROM dlock_sessions
-        WHERE id IN (SELECT id FROM dlock_sessions WHERE expires < now() LIMIT 100 FOR UPDATE SKIP LOCKED))
-    INSERT INTO dlock_sessions VALUES ($1, clock_timestamp() + make_interval(secs => $2), $3)
-    RETURNING dlock_commit_durably()";
-const RENEW: &str = "
-    UPDATE dlock_sessions SET expires = clock_timestamp() + make_interval(secs => $2), listener = $3
-    WHERE id = $1 AND expires > clock_timestamp()
-    RETURNING dlock_commit_durably()";
-/// A session has ended only once its row is deleted, because a renewal may be about to commit.
-const STATUS: &str = "
-    WITH expired AS (
-        DELETE FROM dlock_sessions WHERE id = ANY ($1) AND expires <= clock_timestamp()
-        RETURNING id, dlock_commit_durably())
-    SELECT extract(epoch FROM expires - clock_timestamp())::float8,
-        coalesce(listener, 0) = 0 OR EXISTS (SELECT FROM pg_stat_get_activity(listener))
-    FROM unnest($1) WITH ORDINALITY AS wanted (id, place)
-    LEFT JOIN dlock_sessions AS stored ON stored.id = wanted.id AND stored.id NOT IN (SELECT id FROM expired)
-    ORDER BY place";
+const NOW: &str = "pg_catalog.clock_timestamp()";
 
 pub(super) struct Postgres {
-    server: Arc<Server>,
-    writes: Arc<Pool<Server>>,
-    /// The connections for reads and sessions, so that renewals do not queue behind writes.
-    reads: Arc<Pool<Server>>,
-    subscription: Option<Background>,
+    connections: Connections,
+    tables: Arc<Tables>,
+    writer: Arc<Writer>,
+    _maintenance: Background,
 }
 
 impl Postgres {
-    pub(super) async fn open(mut url: Url) -> Result<Self, Error> {
-        let is_pooled = url.take_flag("pgbouncer")?;
-        let server = Arc::new(Server::parse(url)?);
-        let [writes, reads] = [4, 2].map(|size| Pool::new(&server, &server.notifier, size));
-        writes.run(install).await?;
-        let listen = subscribe(Arc::clone(&server), server.notifier.clone(), Server::listen);
-        let subscription = if is_pooled { None } else { Some(listen.await?) };
-        Ok(Self { server, writes, reads, subscription })
+    pub(super) async fn open(mut url: Url, options: &ConnectOptions) -> Result<Self, Error> {
+        let sets_search_path = url.get("options").is_some_and(|it| it.contains("search_path"));
+        let addresses = parameters::resolve(&mut url)?;
+        // Supabase marks the URLs of its pooler with `supa`.
+        let is_pooled = url.take_flag("pgbouncer")? | url.take("supa").is_some();
+        let wish = Wish { schema: url.take("schema"), sets_search_path };
+        let connections = Connections::new(Server::new(url, addresses, options)?, is_pooled);
+        let creates_nothing = options.creates_nothing;
+        let tables = connections.run(Lane::Writes, move |connection| async move {
+            let tables = Tables::find(&connection, &wish).await?;
+            if tables.exist || creates_nothing {
+                Ok(tables)
+            } else {
+                tables.create(&connection, &wish).await
+            }
+        });
+        let tables = Arc::new(tables.await?);
+        Ok(Self {
+            writer: Arc::new(Writer::new(&tables)),
+            _maintenance: connections.maintain(),
+            connections,
+            tables,
+        })
     }
 
-    /// Runs `OPEN` or `RENEW`, and returns `true` if it wrote a row.
-    fn stamp(&self, sql: &'static str, id: u64, ttl: Duration) -> Call<bool> {
-        let (id, seconds, listener) = (id.cast_signed(), ttl.as_secs_f64(), self.server.listener());
-        self.reads.run(move |connection| async move {
+    /// Runs a statement that opens or renews a session, and returns `true` if it wrote a row.
+    fn stamp(&self, sql: String, id: u64, ttl: Duration) -> Call<bool> {
+        let listener = Arc::clone(&self.connections.listener);
+        self.connections.run(Lane::Others, move |connection| async move {
+            let (id, seconds, process) = (id.cast_signed(), ttl.as_secs_f64(), listener.process());
             let rows = connection
-                .query(sql, &[(&id, Type::INT8), (&seconds, Type::FLOAT8), (&listener, Type::INT4)])
+                .query(&sql, &[(&id, Type::INT8), (&seconds, Type::FLOAT8), (&process, Type::INT4)])
                 .await?;
             Ok(!rows.is_empty())
         })
     }
 }
 
-async fn install(connection: Arc<Connection>) -> Result<(), Error> {
-    let installed =
-        connection.query("SELECT WHERE to_regproc('dlock_fence') IS NOT NULL", &[]).await?;
-    if installed.is_empty() { connection.execute(SCHEMA).await } else { Ok(()) }
+impl Engine for Postgres {
+    fn is_set_up(&self) -> bool {
+        self.tables.exist
+    }
+
+    fn diagnose(&self) -> Call<Vec<Finding>> {
+        let (listener, tables) = (Arc::clone(&self.connections.listener), Arc::clone(&self.tables));
+        self.connections
+            .run(Lane::Others, |it| async move { doctor::diagnose(&it, &listener, &tables).await })
+    }
 }
 
 impl Backend for Postgres {
@@ -124,84 +133,103 @@ impl Backend for Postgres {
     }
 
     fn notifier(&self) -> &Notifier {
-        &self.server.notifier
+        &self.connections.listener.server.notifier
     }
 
     fn notifies_other_clients(&self) -> bool {
-        self.subscription.is_some()
+        !self.connections.listener.is_pooled
     }
 
     fn poll_interval(&self) -> Duration {
-        Duration::from_millis(if self.subscription.is_some() { 500 } else { 100 })
+        Duration::from_millis(if self.notifies_other_clients() { 500 } else { 100 })
+    }
+
+    fn check_permissions(&self) -> Call<()> {
+        let tables = Arc::clone(&self.tables);
+        self.connections.run(Lane::Others, |it| async move { tables.check_permissions(&it).await })
     }
 
     fn read(&self, names: Vec<String>) -> Call<Vec<Stored>> {
-        self.reads.run(|connection| async move {
-            let rows = connection.query(READ, &[(&names, Type::TEXT_ARRAY)]).await?;
-            let stored =
-                |row| Ok(Stored::new(column::<i64>(row, 0)?.cast_unsigned(), column(row, 1)?));
-            rows.iter().map(stored).collect()
+        let (tables, writer) = (&self.tables, Arc::clone(&self.writer));
+        let sql = format!("
+            SELECT coalesce(version, 0), coalesce(bytes, '')
+            FROM unnest($1) WITH ORDINALITY AS wanted (name, place) LEFT JOIN {tables}.dlock_records USING (name)
+            ORDER BY place");
+        self.connections.run(Lane::Others, |connection| async move {
+            let rows = connection.query(&sql, &[(&names, Type::TEXT_ARRAY)]).await?;
+            rows.iter()
+                .map(|row| Ok(Stored::new(writer.observe(column(row, 0)?), column(row, 1)?)))
+                .collect()
         })
     }
 
     fn write(&self, writes: Vec<Write>, topics: Vec<u64>) -> Call<Option<u64>> {
-        let (names, expected, contents): (Vec<_>, Vec<_>, Vec<_>) =
-            writes.into_iter().map(|it| (it.name, it.expected.cast_signed(), it.bytes)).collect();
-        let payloads: Vec<_> = topics.iter().map(u64::to_string).collect();
-        let written = self.writes.run(|connection| async move {
-            let arguments = [
-                (&names as _, Type::TEXT_ARRAY),
-                (&expected as _, Type::INT8_ARRAY),
-                (&contents as _, Type::BYTEA_ARRAY),
-                (&payloads as _, Type::TEXT_ARRAY),
-            ];
-            let rows = connection.query("SELECT dlock_write($1, $2, $3, $4)", &arguments).await?;
-            let row = rows
-                .first()
-                .ok_or_else(|| Error::new(ErrorKind::Engine, "dlock_write returned no row"))?;
-            Ok(column::<Option<i64>>(row, 0)?.map(i64::cast_unsigned))
-        });
-        match self.subscription {
-            Some(_) => written,
-            None => self.notifier().notify_after(written, topics),
+        let (writer, payloads) =
+            (Arc::clone(&self.writer), Vec::from_iter(topics.iter().map(u64::to_string)));
+        let written = self
+            .connections
+            .run(Lane::Writes, |it| async move { writer.write(&it, writes, &payloads).await });
+        if self.notifies_other_clients() {
+            written
+        } else {
+            self.notifier().notify_after(written, topics)
         }
     }
 
     fn names(&self, after: String, limit: usize) -> Call<Vec<String>> {
-        let sql = "SELECT name FROM dlock_records WHERE name > $1 ORDER BY name LIMIT $2";
+        let sql = format!(
+            "SELECT name FROM {}.dlock_records WHERE name > $1 ORDER BY name LIMIT $2",
+            self.tables
+        );
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
-        self.reads.run(move |connection| async move {
-            let rows = connection.query(sql, &[(&after, Type::TEXT), (&limit, Type::INT8)]).await?;
+        self.connections.run(Lane::Others, move |connection| async move {
+            let rows =
+                connection.query(&sql, &[(&after, Type::TEXT), (&limit, Type::INT8)]).await?;
             rows.iter().map(|row| column(row, 0)).collect()
         })
     }
 
     fn open_session(&self, ttl: Duration) -> Call<u64> {
-        let id = super::task::random_id();
-        let opened = self.stamp(OPEN, id, ttl);
+        let (tables, id) = (&self.tables, super::task::random_id());
+        let sql = format!("
+            WITH swept AS (
+                DELETE FROM {tables}.dlock_sessions WHERE id IN (
+                    SELECT id FROM {tables}.dlock_sessions WHERE expires < pg_catalog.now() LIMIT 100 FOR UPDATE SKIP LOCKED))
+            INSERT INTO {tables}.dlock_sessions VALUES ($1, {NOW} + make_interval(secs => $2), $3)
+            RETURNING {DURABLY}");
+        let opened = self.stamp(sql, id, ttl);
         Call::run(async move { opened.await.map(|_| id) })
     }
 
     fn renew_session(&self, id: u64, ttl: Duration) -> Call<bool> {
-        self.stamp(RENEW, id, ttl)
+        let tables = &self.tables;
+        let sql = format!("
+            UPDATE {tables}.dlock_sessions SET expires = {NOW} + make_interval(secs => $2), listener = $3
+            WHERE id = $1 AND expires > {NOW}
+            RETURNING {DURABLY}");
+        self.stamp(sql, id, ttl)
     }
 
     fn close_session(&self, id: u64) -> Call<()> {
-        self.writes.run(move |connection| async move {
-            let sql = "DELETE FROM dlock_sessions WHERE id = $1";
-            connection.query(sql, &[(&id.cast_signed(), Type::INT8)]).await.map(drop)
+        let sql = format!("DELETE FROM {}.dlock_sessions WHERE id = $1", self.tables);
+        self.connections.run(Lane::Writes, move |connection| async move {
+            connection.query(&sql, &[(&id.cast_signed(), Type::INT8)]).await.map(drop)
         })
     }
 
     fn sessions(&self, ids: Vec<u64>) -> Call<Vec<Option<SessionStatus>>> {
-        let ids: Vec<_> = ids.into_iter().map(u64::cast_signed).collect();
-        self.reads.run(|connection| async move {
-            connection
-                .query(STATUS, &[(&ids, Type::INT8_ARRAY)])
-                .await?
-                .iter()
-                .map(status)
-                .collect()
+        let (tables, ids) = (&self.tables, Vec::from_iter(ids.into_iter().map(u64::cast_signed)));
+        // A session has ended only once its row is deleted, because a renewal may be about to commit.
+        let sql = format!("
+            WITH expired AS (
+                DELETE FROM {tables}.dlock_sessions WHERE id = ANY ($1) AND expires <= {NOW} RETURNING id, {DURABLY})
+            SELECT extract(epoch FROM expires - {NOW})::float8,
+                coalesce(listener, 0) = 0 OR EXISTS (SELECT FROM pg_stat_get_activity(listener))
+            FROM unnest($1) WITH ORDINALITY AS wanted (id, place)
+            LEFT JOIN {tables}.dlock_sessions AS stored ON stored.id = wanted.id AND stored.id NOT IN (SELECT id FROM expired)
+            ORDER BY place");
+        self.connections.run(Lane::Others, |connection| async move {
+            connection.query(&sql, &[(&ids, Type::INT8_ARRAY)]).await?.iter().map(status).collect()
         })
     }
 }
@@ -210,8 +238,4 @@ fn status(row: &Row) -> Result<Option<SessionStatus>, Error> {
     let Some(seconds) = column(row, 0)? else { return Ok(None) };
     let remaining = Duration::try_from_secs_f64(seconds).unwrap_or_default();
     Ok(Some(SessionStatus::new(remaining, column(row, 1)?)))
-}
-
-fn column<T: FromSqlOwned>(row: &Row, index: usize) -> Result<T, Error> {
-    row.try_get(index).map_err(|error| Error::new(ErrorKind::Engine, error))
 }

@@ -1,21 +1,29 @@
-//! Splits a backend URL. The engines' client crates parse the hosts and credentials.
+//! Splits a backend URL. The crate `url` does not fit, because it rejects lists of hosts and normalizes paths.
+
+use percent_encoding::percent_decode_str;
 
 use super::error::Error;
 
 /// A URL. It may contain a password, so it implements neither `Debug` nor `Display`.
+#[derive(Clone)]
 pub(super) struct Url {
     /// The scheme in lower case.
     pub(super) scheme: String,
     /// The text between the scheme's colon and the query.
     pub(super) location: String,
-    /// The `key=value` pairs of the query, still percent-encoded.
-    pub(super) query: Vec<String>,
+    /// The decoded parameters.
+    pub(super) query: Vec<(String, String)>,
 }
 
 impl Url {
     pub(super) fn parse(text: &str) -> Result<Self, Error> {
-        let is_scheme = |text: &str| !text.is_empty() && text.chars().all(char::is_alphanumeric);
+        let is_scheme = |text: &str| {
+            !text.is_empty() && text.chars().all(|it| it.is_alphanumeric() || "+_".contains(it))
+        };
         let text = text.trim_start_matches('\u{feff}').trim();
+        // `docker run --env-file` keeps the quotes around a value.
+        let unquoted = ['"', '\''].iter().find_map(|&it| text.strip_prefix(it)?.strip_suffix(it));
+        let text = unquoted.unwrap_or(text).trim_start_matches("jdbc:");
         let Some((scheme, rest)) = text.split_once(':').filter(|(scheme, _)| is_scheme(scheme))
         else {
             return Err(Error::invalid(
@@ -31,17 +39,25 @@ impl Url {
             ));
         }
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let query = query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
+            match pair.split_once('=') {
+                Some((key, value)) => Ok((decode(key)?, decode(value)?)),
+                None => Err(Error::invalid(
+                    "a parameter in the URL has no `=`; in a value, write & as %26",
+                )),
+            }
+        });
         Ok(Self {
             scheme: scheme.to_lowercase(),
             location: location.to_owned(),
-            query: query.split('&').filter(|pair| !pair.is_empty()).map(str::to_owned).collect(),
+            query: query.collect::<Result<_, _>>()?,
         })
     }
 
     /// Fails if a parameter has not been taken.
     pub(super) fn refuse_other_parameters(&self) -> Result<(), Error> {
-        match self.query.first().and_then(|pair| pair.split('=').next()) {
-            Some(key) => {
+        match self.query.first() {
+            Some((key, _)) => {
                 Err(Error::invalid(format_args!("a {}: URL has no parameter `{key}`", self.scheme)))
             }
             None => Ok(()),
@@ -49,39 +65,71 @@ impl Url {
     }
 }
 
+/// The decoded parts of `//USER:PASSWORD@HOST,HOST/PATH`. A missing part is empty.
+#[allow(dead_code, reason = "used only by optional backends")]
+pub(super) struct Parts {
+    pub(super) user: String,
+    pub(super) password: String,
+    /// Each host with its port, if it has one.
+    pub(super) hosts: Vec<(String, Option<u16>)>,
+    pub(super) path: String,
+}
+
 #[allow(dead_code, reason = "used only by optional backends")]
 impl Url {
-    /// Returns the credentials with their `@`, the hosts of a comma-separated list, and the path.
-    pub(super) fn parts(&self) -> Result<(&str, impl Iterator<Item = &str>, &str), Error> {
+    pub(super) fn parts(&self) -> Result<Parts, Error> {
         let Some(rest) = self.location.strip_prefix("//") else {
             return Err(Error::invalid(format_args!("the URL must start with {}://", self.scheme)));
         };
-        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let (credentials, hosts) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
-        Ok((credentials, hosts.trim_end_matches([',', ' ']).split(',').map(str::trim), path))
+        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let (credentials, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
+        let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
+        let hosts = hosts.trim_end_matches([',', ' ']).split(',').map(|it| {
+            let (host, port) = split_port(it.trim())?;
+            Ok((decode(host)?, port))
+        });
+        Ok(Parts {
+            user: decode(user)?,
+            password: decode(password)?,
+            hosts: hosts.collect::<Result<_, _>>()?,
+            path: decode(path)?,
+        })
     }
 
-    /// Returns one URL for each host.
-    pub(super) fn split_hosts(&self) -> Result<Vec<Self>, Error> {
-        let (credentials, hosts, path) = self.parts()?;
-        let url = |host| Self {
-            scheme: self.scheme.clone(),
-            location: format!("//{credentials}{host}{path}"),
-            query: self.query.clone(),
-        };
-        Ok(hosts.map(url).collect())
+    pub(super) fn get(&self, key: &str) -> Option<&str> {
+        self.query.iter().rfind(|it| it.0 == key).map(|it| it.1.as_str())
     }
 
-    /// Removes the parameter `key`, and returns its decoded value.
-    pub(super) fn take(&mut self, key: &str) -> Result<Option<String>, Error> {
-        let prefix = format!("{key}=");
-        let pair = self.query.extract_if(.., |pair| pair.starts_with(&prefix)).last();
-        pair.map(|pair| decode(&pair[prefix.len()..])).transpose()
+    /// Adds a parameter, unless it is present or `value` is empty.
+    pub(super) fn set_default(&mut self, key: &str, value: &str) {
+        if self.get(key).is_none() && !value.is_empty() {
+            self.query.push((key.to_owned(), value.to_owned()));
+        }
+    }
+
+    /// Accepts `alias` as another name of the parameter `key`.
+    pub(super) fn rename(&mut self, alias: &str, key: &str) {
+        self.take(alias).inspect(|value| self.set_default(key, value));
+    }
+
+    /// Removes the parameters in a list that is separated by spaces.
+    pub(super) fn ignore(&mut self, keys: &str) {
+        self.query.retain(|(key, _)| !keys.split_whitespace().any(|it| it == key));
+    }
+
+    /// Removes the parameter `key`, and returns all its values.
+    pub(super) fn take_all(&mut self, key: &str) -> Vec<String> {
+        self.query.extract_if(.., |it| it.0 == key).map(|it| it.1).collect()
+    }
+
+    /// Removes the parameter `key`, and returns its last value.
+    pub(super) fn take(&mut self, key: &str) -> Option<String> {
+        self.take_all(key).pop()
     }
 
     /// Removes the Boolean parameter `key`, and returns its value, which is `false` by default.
     pub(super) fn take_flag(&mut self, key: &str) -> Result<bool, Error> {
-        match self.take(key)?.map(|value| value.to_lowercase()).as_deref() {
+        match self.take(key).map(|value| value.to_lowercase()).as_deref() {
             Some("true" | "1" | "yes" | "on") => Ok(true),
             Some("false" | "0" | "no" | "off") | None => Ok(false),
             Some(other) => {
@@ -90,31 +138,26 @@ impl Url {
         }
     }
 
-    /// Returns the URL with its password and its remaining parameters. An `@` in a parameter is escaped, because
-    /// `tokio-postgres` would read the rest as a host name.
-    pub(super) fn expose(&self) -> String {
-        let separator = if self.query.is_empty() { "" } else { "?" };
-        format!(
-            "{}:{}{separator}{}",
-            self.scheme,
-            self.location,
-            self.query.join("&").replace('@', "%40")
-        )
+    pub(super) fn take_number<T: std::str::FromStr>(
+        &mut self,
+        key: &str,
+    ) -> Result<Option<T>, Error> {
+        let invalid =
+            |text| Error::invalid(format_args!("{key} must be a whole number, not {text:?}"));
+        self.take(key).map(|text| text.trim().parse().map_err(|_| invalid(text))).transpose()
     }
+}
+
+/// Splits `HOST`, `HOST:PORT` or `[IPV6]:PORT`. The error quotes nothing, because a mistyped URL may have a password there.
+pub(super) fn split_port(text: &str) -> Result<(&str, Option<u16>), Error> {
+    let (host, port) = text.rsplit_once(':').filter(|_| !text.ends_with(']')).unwrap_or((text, ""));
+    let port = (!port.is_empty()).then(|| port.parse()).transpose();
+    let port = port.map_err(|_| Error::invalid("a port in the URL is not a number up to 65535"))?;
+    Ok((host.trim_matches(['[', ']']), port))
 }
 
 /// Decodes percent escapes. A `%` that starts no escape stands for itself.
 pub(super) fn decode(text: &str) -> Result<String, Error> {
-    let mut parts = text.split('%');
-    let mut bytes = Vec::from(parts.next().unwrap_or_default());
-    for part in parts {
-        let digits = part.get(..2).filter(|digits| !digits.starts_with('+'));
-        let (byte, rest) = match digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(byte) => (byte, &part[2..]),
-            None => (b'%', part),
-        };
-        bytes.push(byte);
-        bytes.extend(rest.as_bytes());
-    }
-    String::from_utf8(bytes).map_err(|_| Error::invalid("a percent escape in the URL is not UTF-8"))
+    let decoded = percent_decode_str(text).decode_utf8();
+    decoded.map(Into::into).map_err(|_| Error::invalid("a percent escape in the URL is not UTF-8"))
 }

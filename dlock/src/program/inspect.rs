@@ -9,7 +9,7 @@ use crate::program::target::{Service, Target};
 const COLUMNS: [&str; 5] = ["lock", "owner", "token", "state", "value"];
 
 pub(crate) fn list(target: &Target) -> anyhow::Result<()> {
-    print(match target.connect(None)? {
+    print(match target.existing()? {
         Service::Cluster(locks) => {
             let rows: Vec<_> = locks.list().wait()?.iter().map(cluster_row).collect();
             table(["lock", "owner", "token", "ttl", "remaining", "waiters"], &rows)

@@ -19,7 +19,7 @@ use nix::unistd::{Pid, getpgid, getpgrp};
 use rustix::process::{WaitOptions, wait};
 
 use crate::program::signals::Caught;
-use crate::program::watchdog::{JOB_VARIABLE, Orders, Watchdog};
+use crate::program::watchdog::{JOB_VARIABLE, LocalLease, Orders, Watchdog};
 use crate::program::{command, tree};
 
 /// A running job. If it is dropped before the job has ended, the watchdog kills the job.
@@ -45,11 +45,13 @@ enum Sent {
 }
 
 impl Job {
-    /// Starts `command` with `variables` in its environment.
+    /// Starts `command` with `variables` in its environment. See [`poll`](Self::poll) for `kill_at`.
     pub(crate) fn start(
         command: &[OsString],
         variables: &[(&str, &str)],
         grace: Duration,
+        lease: Option<LocalLease>,
+        kill_at: Option<Instant>,
     ) -> anyhow::Result<Self> {
         if let Err(error) = tree::adopt_orphans() {
             complain!("dlock: processes that outlive their parent may outlive the lock: {error}");
@@ -58,11 +60,11 @@ impl Job {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let id = format!("{}-{}", Pid::this(), now.as_nanos());
         let mut watchdog =
-            Watchdog::start(&id).context("cannot start a watchdog for the command")?;
+            Watchdog::start(&id, lease).context("cannot start a watchdog for the command")?;
         let variables = [variables, &[(JOB_VARIABLE, &id)]].concat();
         let (command, start_signal) =
             command::start(command, &variables).context("cannot start the command")?;
-        watchdog.order(Orders { roots: vec![command], until: None });
+        watchdog.order(Orders { roots: vec![command], until: kill_at });
         start_signal.give().context("cannot start the command")?;
         Ok(Self {
             command,
@@ -121,8 +123,10 @@ impl Job {
 
     /// Sends SIGKILL to the whole job, without a grace period.
     pub(crate) fn kill(&mut self) {
-        self.sent = Sent::Kill;
-        tree::kill_all(&self.roots());
+        let processes = tree::kill_all(&self.roots());
+        if std::mem::replace(&mut self.sent, Sent::Kill) != Sent::Kill {
+            tree::report_unkillable(processes);
+        }
     }
 
     /// Sends SIGTERM halfway through the grace period, unless it was already sent, and SIGKILL at the end.
@@ -155,7 +159,7 @@ impl Job {
     }
 
     /// Reaps every child that has exited, whether or not it belongs to the job: PID 1 inherits all orphans.
-    fn reap(&mut self) -> io::Result<()> {
+    pub(crate) fn reap(&mut self) -> io::Result<()> {
         loop {
             // Use `rustix`, because `nix` loses the status of a child that was killed by a real-time signal.
             let (id, status) = match wait(WaitOptions::NOHANG) {

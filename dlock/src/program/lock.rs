@@ -11,15 +11,19 @@ use anyhow::Context;
 use cluster::call::Call;
 use cluster::cli::{complain, span, span_or_zero};
 use dlock::LockRequest;
+use dlock::client::Durability;
 
 use crate::program::FAILED;
 use crate::program::hold::{Hold, Release};
 use crate::program::job::Job;
-use crate::program::signals::{GLANCE, Signals};
+use crate::program::signals::Signals;
 use crate::program::target::{Service, Target, needs_backend};
+use crate::program::watchdog::LocalLease;
 
 /// The exit code if the lock was lost while the command was running.
 const LOST: u8 = 76;
+/// The interval at which the lease and the processes of the job are checked.
+const GLANCE: Duration = Duration::from_millis(20);
 
 /// Run a command while holding a lock, and exit with the command's exit code.
 ///
@@ -78,6 +82,9 @@ pub(crate) struct Exec {
     /// Text to publish with the lock, such as this machine's address
     #[arg(long, value_name = "TEXT")]
     value: Option<String>,
+    /// Number of past holders that `dlock inspect` shows. With 0, a released lock leaves nothing behind [default: 10]
+    #[arg(long, value_name = "N")]
+    history: Option<u8>,
     /// The name of the lock
     resource: String,
     /// The command to run, and its arguments
@@ -112,8 +119,12 @@ impl Lock {
             let _ = signals.wait_for(client.settle());
         }
         let hold = acquired.with_context(|| format!("cannot lock {resource}"))?;
-        let ended = self.run_while(&hold, &mut signals);
+        let ended = self.run_while(&hold, self.local_lease(&service, &hold), &mut signals);
         let (release, code) = (hold.release(), ended?);
+        if let Service::Backend(client) = &service {
+            // The release may have started to delete old histories.
+            let _ = signals.wait_for(client.settle());
+        }
         match release {
             Release::Confirmed => {}
             Release::Failed(error) => complain!("dlock: cannot release {resource}: {error}"),
@@ -130,7 +141,9 @@ impl Lock {
         let (resource, ttl) = (self.exec.resource.as_str(), self.exec.ttl);
         match (service, self.backend_option()) {
             (Service::Backend(client), _) => {
-                let guard = client.with_ttl(ttl).acquire(self.request());
+                let client = client.with_ttl(ttl);
+                let client = self.exec.history.map(|it| client.with_history(it)).unwrap_or(client);
+                let guard = client.acquire(self.request());
                 Call::run(async move { Ok(Hold::Backend(guard.await?)) })
             }
             (Service::Cluster(_), Some(option)) => Call::ready(Err(needs_backend(option).into())),
@@ -143,6 +156,13 @@ impl Lock {
                 Call::run(async move { Ok(Hold::Cluster(locks.keep(lease.await?, ttl))) })
             }
         }
+    }
+
+    fn local_lease(&self, service: &Service, hold: &Hold) -> Option<LocalLease> {
+        let (Service::Backend(client), Hold::Backend(guard)) = (service, hold) else { return None };
+        let lease =
+            || LocalLease { url: self.exec.target.url().to_owned(), session: guard.session() };
+        (client.durability() == Durability::Local).then(lease)
     }
 
     fn request(&self) -> LockRequest {
@@ -165,6 +185,7 @@ impl Lock {
             ("--permits", self.permits.is_some()),
             ("--min-hold", !self.exec.min_hold.is_zero()),
             ("--lock-delay", !self.exec.lock_delay.is_zero()),
+            ("--history", self.exec.history.is_some()),
             ("--value", self.exec.value.is_some()),
         ];
         options.into_iter().find_map(|(name, is_used)| is_used.then_some(name))
@@ -172,14 +193,21 @@ impl Lock {
 
     /// Runs the job until all its processes have exited. Returns the exit code of the command, or [`LOST`] if the job was
     /// killed because the lock was lost.
-    fn run_while(&self, hold: &Hold, signals: &mut Signals) -> anyhow::Result<u8> {
+    fn run_while(
+        &self,
+        hold: &Hold,
+        local: Option<LocalLease>,
+        signals: &mut Signals,
+    ) -> anyhow::Result<u8> {
         // A signal that arrived together with the grant cancels the command before it starts.
         if let Some(signal) = signals.next() {
             return Ok(killed_by(signal));
         }
         let token = hold.token().get().to_string();
         let variables = [("DLOCK_RESOURCE", self.exec.resource.as_str()), ("DLOCK_TOKEN", &token)];
-        let mut job = Job::start(&self.exec.command, &variables, self.exec.grace)?;
+        let kill_at =
+            self.end_when_lost.then(|| hold.valid_until().unwrap_or_else(|_| Instant::now()));
+        let mut job = Job::start(&self.exec.command, &variables, self.exec.grace, local, kill_at)?;
         let (mut was_lost, mut is_killed) = (false, false);
         loop {
             let lease = hold.valid_until();
@@ -194,8 +222,9 @@ impl Lock {
             if let Some(status) = job.poll(kill_at).context("cannot wait for the command")? {
                 return Ok(if is_killed { LOST } else { code_of(status) });
             }
+            signals.sleep(Some(GLANCE));
+            job.reap().context("cannot wait for the command")?;
             signals.pending().for_each(|caught| job.pass_on(caught));
-            std::thread::sleep(GLANCE);
         }
     }
 
@@ -203,7 +232,14 @@ impl Lock {
     fn report_loss(&self, was_lost: &mut bool, loss: Option<anyhow::Error>) {
         let resource = &self.exec.resource;
         match (std::mem::replace(was_lost, loss.is_some()), loss) {
-            (false, Some(reason)) => complain!("dlock: {resource} is lost: {reason}"),
+            (false, Some(reason)) if self.end_when_lost => {
+                complain!("dlock: {resource} is lost: {reason}")
+            }
+            (false, Some(reason)) => {
+                complain!(
+                    "dlock: {resource} is lost: {reason}; the job keeps running, which --end-when-lost prevents"
+                );
+            }
             (true, None) => complain!("dlock: {resource} is not lost: no other owner has held it"),
             (false, None) | (true, Some(_)) => {}
         }

@@ -1,7 +1,11 @@
 //! Catches signals, which either cancel the wait for the lock or are forwarded to the command.
 
-use std::io;
+use std::io::{self, Read};
+use std::os::unix::net::UnixStream;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
 use cluster::call::Call;
 use cluster::net::process::is_ignored;
@@ -10,11 +14,8 @@ use signal_hook::consts::{
     SIGALRM, SIGCHLD, SIGHUP, SIGINT, SIGIO, SIGPROF, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2,
     SIGVTALRM, SIGXCPU, SIGXFSZ,
 };
-use signal_hook::iterator::SignalsInfo;
+use signal_hook::iterator::backend::SignalDelivery;
 use signal_hook::iterator::exfiltrator::WithOrigin;
-
-/// The polling interval for the command's status and for signals.
-pub(crate) const GLANCE: std::time::Duration = std::time::Duration::from_millis(20);
 
 /// The catchable signals that terminate a process by default.
 ///
@@ -26,7 +27,20 @@ const ENDING: [i32; 12] = [
 ];
 
 /// Receives the signals that would otherwise terminate this process.
-pub(crate) struct Signals(SignalsInfo<WithOrigin>);
+pub(crate) struct Signals {
+    delivery: SignalDelivery<UnixStream, WithOrigin>,
+    waker: Waker,
+}
+
+/// The socket through which signal handlers and completed calls end a [`sleep`](Signals::sleep).
+struct Wakeup(UnixStream);
+
+impl Wake for Wakeup {
+    fn wake(self: Arc<Self>) {
+        // A full socket also ends the sleep.
+        let _ = io::Write::write(&mut &self.0, b"!");
+    }
+}
 
 impl Signals {
     /// Installs the signal handlers.
@@ -35,34 +49,46 @@ impl Signals {
     /// a wait queue entry behind. Signals that are already ignored, for example under `nohup` or in a background job,
     /// stay ignored, so the command ignores them too.
     pub(crate) fn catch() -> io::Result<Self> {
-        let signals = SignalsInfo::new(ENDING.into_iter().filter(|&signal| !is_ignored(signal)))?;
+        let (reader, writer) = UnixStream::pair()?;
+        writer.set_nonblocking(true)?;
+        let caught = ENDING.into_iter().filter(|&signal| !is_ignored(signal));
+        let delivery =
+            SignalDelivery::with_pipe(reader, writer.try_clone()?, WithOrigin::default(), caught)?;
         // While SIGCHLD is ignored, the system discards the exit status of children. Any handler undoes that.
-        signal_hook::flag::register(SIGCHLD, Arc::default())?;
+        signal_hook::low_level::pipe::register(SIGCHLD, writer.try_clone()?)?;
         // Clear the inherited signal mask, which the command would inherit too.
         SigSet::empty().thread_set_mask()?;
-        Ok(Self(signals))
+        Ok(Self { delivery, waker: Arc::new(Wakeup(writer)).into() })
+    }
+
+    /// Waits for at most `timeout`, unless a signal has arrived or a child has exited since the last call of
+    /// [`pending`](Self::pending) or [`next`](Self::next). It may return early.
+    pub(crate) fn sleep(&self, timeout: Option<Duration>) {
+        let mut reader = self.delivery.get_read();
+        let _ = reader.set_read_timeout(timeout).and_then(|()| reader.read(&mut [0]));
     }
 
     /// Waits for the result of `call`. If a signal arrives first, drops the call and returns the signal as the error.
     pub(crate) fn wait_for<T>(&mut self, mut call: Call<T>) -> Result<T, i32> {
         loop {
-            if let Some(result) = call.wait_for(GLANCE) {
-                return Ok(result);
-            }
             if let Some(signal) = self.next() {
                 return Err(signal);
+            }
+            match Pin::new(&mut call).poll(&mut Context::from_waker(&self.waker)) {
+                Poll::Ready(result) => return Ok(result),
+                Poll::Pending => self.sleep(None),
             }
         }
     }
 
     /// Returns the next pending signal, if any.
     pub(crate) fn next(&mut self) -> Option<i32> {
-        self.0.pending().next().map(|origin| origin.signal)
+        self.delivery.pending().next().map(|origin| origin.signal)
     }
 
     /// Returns the signals that have arrived since the last call.
     pub(crate) fn pending(&mut self) -> impl Iterator<Item = Caught> {
-        self.0.pending().filter_map(|origin| {
+        self.delivery.pending().filter_map(|origin| {
             let signal = Signal::try_from(origin.signal).ok()?;
             Some(Caught { signal, is_from_kernel: origin.process.is_none() })
         })

@@ -1,9 +1,11 @@
 //! The options that select where locks are stored: a backend URL, a `dlock` cluster, or this machine.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::cli::{ClusterArgs, Peers, complain, span};
-use dlock::client::{Error, ErrorKind};
+use dlock::backend::engine::Engine;
+use dlock::client::{ConnectOptions, Durability, Error, ErrorKind};
 use dlock::{Client, Locks};
 
 #[derive(clap::Args)]
@@ -39,20 +41,54 @@ impl Service {
 }
 
 impl Target {
+    /// Connects in order to run a job.
     pub(crate) fn connect(&self, owner: Option<&str>) -> anyhow::Result<Service> {
+        self.service(owner, true)
+    }
+
+    /// Connects without creating a directory or tables, which would belong to the wrong user.
+    pub(crate) fn existing(&self) -> anyhow::Result<Service> {
+        self.service(None, false)
+    }
+
+    fn service(&self, owner: Option<&str>, runs_job: bool) -> anyhow::Result<Service> {
         if let Some(peers) = self.peers.clone() {
             let caller = ClusterArgs { peers, timeout: self.timeout }.caller()?;
             let locks = Locks::new(caller, owner.unwrap_or("dlock"));
             return Ok(Service::Cluster(locks.with_timeout(self.timeout)));
         }
-        let url = self.url.as_deref().map_or_else(default_url, Ok)?;
-        let client = dlock::connect(url).wait()?.with_timeout(self.timeout);
+        let engine = self.engine(runs_job)?;
+        let client = match engine.is_set_up() || runs_job {
+            true => Client::new(engine).with_timeout(self.timeout),
+            // An unused engine has no locks.
+            false => dlock::connect("memory:").wait()?,
+        };
         Ok(Service::Backend(owner.map(|owner| client.with_owner(owner)).unwrap_or(client)))
+    }
+
+    pub(crate) fn url(&self) -> &str {
+        self.url.as_deref().unwrap_or("file:")
+    }
+
+    pub(crate) fn engine(&self, runs_job: bool) -> Result<Arc<dyn Engine>, Error> {
+        if self.peers.is_some() {
+            return Err(needs_backend("this command"));
+        }
+        if self.url.is_none() {
+            check_default_url()?;
+        }
+        let mut options = ConnectOptions::new().with_timeout(self.timeout);
+        (options.runs_jobs, options.creates_nothing) = (runs_job, !runs_job);
+        let engine = dlock::backend::open_engine(self.url(), options).wait()?;
+        if engine.durability() == Durability::Process {
+            return Err(Error::invalid("memory: excludes no other process; use file: instead"));
+        }
+        Ok(engine)
     }
 
     /// Connects to a backend, for a `feature` that `Locks` lacks.
     pub(crate) fn backend(&self, feature: &str) -> anyhow::Result<Client> {
-        match self.connect(None)? {
+        match self.existing()? {
             Service::Cluster(_) => Err(needs_backend(feature).into()),
             Service::Backend(client) => Ok(client),
         }
@@ -66,7 +102,7 @@ pub(crate) fn needs_backend(feature: &str) -> Error {
     )
 }
 
-fn default_url<'a>() -> Result<&'a str, Error> {
+fn check_default_url() -> Result<(), Error> {
     // An empty variable usually comes from a missing secret. A local lock would then let every machine run the job.
     for name in ["DLOCK_URL", "COORD_CLUSTER", "COORD_NODES"] {
         if std::env::var_os(name).is_some() {
@@ -74,5 +110,5 @@ fn default_url<'a>() -> Result<&'a str, Error> {
         }
     }
     complain!("dlock: without --url, a lock covers only this machine and this user");
-    Ok("file:")
+    Ok(())
 }

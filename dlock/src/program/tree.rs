@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
+use cluster::cli::complain;
+use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -69,6 +71,29 @@ pub(crate) fn send(id: Pid, signal: Signal) {
     let _ = kill(id, signal);
 }
 
+/// Reports those of `processes` that still run because this user may not signal them. Returns `true` if there are any.
+pub(crate) fn report_unkillable(processes: impl IntoIterator<Item = Pid>) -> bool {
+    let is_protected = |&id: &Pid| kill(id, None) == Err(Errno::EPERM) && is_running(id);
+    let ids = Vec::from_iter(processes.into_iter().filter(is_protected).map(|id| id.to_string()));
+    if !ids.is_empty() {
+        let ids = ids.join(" ");
+        complain!(
+            "dlock: the job is still running, because dlock may not signal it; run `sudo kill -9 {ids}`, and start dlock as the job's user"
+        );
+    }
+    !ids.is_empty()
+}
+
+/// Returns `false` if the process has exited. Without `/proc`, it must also have been reaped.
+pub(crate) fn is_running(id: Pid) -> bool {
+    let is_zombie = || {
+        has_proc()
+            && status_of(id, "State:").is_some_and(|it| it.starts_with('Z'))
+            && status_of(id, "Threads:").is_some_and(|it| it == "1")
+    };
+    kill(id, None) != Err(Errno::ESRCH) && !is_zombie()
+}
+
 /// Parses a process id. Rejects zero and negative numbers, which denote process groups.
 pub(crate) fn parse(id: &str) -> Option<Pid> {
     id.parse().ok().filter(|&id| id > 0).map(Pid::from_raw)
@@ -89,7 +114,7 @@ fn walk(roots: &[Pid], visit: impl Fn(Pid)) -> Vec<Pid> {
 
 /// Returns `true` if `/proc` belongs to this PID namespace. Ids from another namespace would denote the wrong
 /// processes.
-fn has_proc() -> bool {
+pub(crate) fn has_proc() -> bool {
     fs::read_link("/proc/self").is_ok_and(|link| link.to_str().and_then(parse) == Some(Pid::this()))
 }
 
@@ -99,7 +124,11 @@ fn processes() -> impl Iterator<Item = Pid> {
 }
 
 fn parent_of(id: Pid) -> Option<Pid> {
+    parse(&status_of(id, "PPid:")?)
+}
+
+fn status_of(id: Pid, field: &str) -> Option<String> {
     let status = fs::read(format!("/proc/{id}/status")).ok()?;
     let status = String::from_utf8_lossy(&status);
-    parse(status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim())
+    Some(status.lines().find_map(|line| line.strip_prefix(field))?.trim().to_owned())
 }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!  dlock ──── starts ────▶ the job
-//!    │ pipe: the job's topmost processes, and how long the lease lasts
+//!    │ pipe: the job's topmost processes, and the end of the lease
 //!    ▼
 //!  watchdog ── kills the job when the pipe closes or the lease runs out
 //! ```
@@ -20,13 +20,47 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use cluster::cli::complain;
+use dlock::client::{ConnectOptions, Error};
 use nix::unistd::Pid;
+use rustix::time::{ClockId, clock_gettime};
 
 use crate::program::signals::Signals;
 use crate::program::tree;
 
 /// The environment variable that holds the id of a job.
 pub(crate) const JOB_VARIABLE: &str = "DLOCK_JOB";
+/// The environment variable that passes a [`LocalLease`] to the watchdog.
+const LEASE_VARIABLE: &str = "DLOCK_WATCHDOG_LEASE";
+/// The time for which the watchdog waits until the killed processes have exited.
+const EXIT_MAX: Duration = Duration::from_secs(10);
+
+/// A lease in a directory. If `dlock` dies, the watchdog ends it after the job, so the next holder need not wait.
+pub(crate) struct LocalLease {
+    pub(crate) url: String,
+    pub(crate) session: u64,
+}
+
+impl LocalLease {
+    fn from_environment() -> Option<Self> {
+        let value = std::env::var(LEASE_VARIABLE).ok()?;
+        let (session, url) = value.split_once(' ')?;
+        Some(Self { url: url.to_owned(), session: session.parse().ok()? })
+    }
+
+    fn end_after(&self, processes: &BTreeSet<Pid>) -> Result<(), Error> {
+        let started = Instant::now();
+        while processes.iter().copied().any(tree::is_running) {
+            if started.elapsed() > EXIT_MAX {
+                return Ok(());
+            }
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        let mut options = ConnectOptions::new();
+        options.creates_nothing = true;
+        let engine = dlock::backend::open_engine(&self.url, options).wait()?;
+        if engine.is_set_up() { engine.close_session(self.session).wait() } else { Ok(()) }
+    }
+}
 
 /// The process trees that the watchdog must kill, and the deadline for killing them.
 #[derive(Clone, PartialEq, Eq)]
@@ -37,24 +71,36 @@ pub(crate) struct Orders {
 }
 
 impl Orders {
-    /// Encodes the orders as a line: the remaining milliseconds (or `-`), followed by the process ids.
+    /// Encodes the orders as a line: the deadline (or `-`), followed by the process ids.
+    ///
+    /// The deadline is in milliseconds of [`uptime`], because the watchdog may read the line late.
     fn line(&self) -> String {
-        let left = self.until.map(|until| until.saturating_duration_since(Instant::now()));
-        let left = left.map_or_else(|| "-".to_owned(), |left| left.as_millis().to_string());
-        self.roots.iter().fold(left, |line, id| format!("{line} {id}")) + "\n"
+        let until =
+            self.until.map(|until| uptime() + until.saturating_duration_since(Instant::now()));
+        let until = until.map_or_else(|| "-".to_owned(), |until| until.as_millis().to_string());
+        self.roots.iter().fold(until, |line, id| format!("{line} {id}")) + "\n"
     }
 
     fn parse(line: &str) -> Option<Self> {
         let mut words = line.split(' ');
-        let left = words.next()?.parse().ok().map(Duration::from_millis);
+        let until = words.next()?.parse().ok().map(Duration::from_millis);
         let roots = words.map(tree::parse).collect::<Option<_>>()?;
-        Some(Self { roots, until: left.map(|left| Instant::now() + left) })
+        Some(Self {
+            roots,
+            until: until.map(|until| Instant::now() + until.saturating_sub(uptime())),
+        })
     }
+}
+
+/// Reads the monotonic clock that both processes share.
+fn uptime() -> Duration {
+    clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default()
 }
 
 /// A handle to the watchdog process. Dropping the handle makes the watchdog kill the job, and waits until it has.
 pub(crate) struct Watchdog {
     job: String,
+    lease: Option<LocalLease>,
     /// `None` once the process has been reaped.
     process: Option<Child>,
     orders: Option<Orders>,
@@ -62,8 +108,13 @@ pub(crate) struct Watchdog {
 
 impl Watchdog {
     /// Starts the watchdog for the job with the given id. Must be called before the job starts.
-    pub(crate) fn start(job: &str) -> io::Result<Self> {
-        Ok(Self { job: job.to_owned(), process: Some(spawn(job)?), orders: None })
+    pub(crate) fn start(job: &str, lease: Option<LocalLease>) -> io::Result<Self> {
+        Ok(Self {
+            job: job.to_owned(),
+            process: Some(spawn(job, lease.as_ref())?),
+            lease,
+            orders: None,
+        })
     }
 
     pub(crate) fn id(&self) -> Option<Pid> {
@@ -88,7 +139,7 @@ impl Watchdog {
 
     fn replace(&mut self, orders: &Orders) -> io::Result<()> {
         self.dismiss();
-        self.process = Some(spawn(&self.job)?);
+        self.process = Some(spawn(&self.job, self.lease.as_ref())?);
         self.send(orders)
     }
 
@@ -118,10 +169,14 @@ impl Drop for Watchdog {
     }
 }
 
-fn spawn(job: &str) -> io::Result<Child> {
+fn spawn(job: &str, lease: Option<&LocalLease>) -> io::Result<Child> {
     // Keep `dlock` out of the process name and command line, so that `pkill -9 dlock` does not kill the watchdog too.
     let mut command = Command::new(this_program()?);
     command.arg0("lock-watchdog").args(["watchdog", job]);
+    command.env(
+        LEASE_VARIABLE,
+        lease.map(|it| format!("{} {}", it.session, it.url)).unwrap_or_default(),
+    );
     // Signals from the terminal are meant for `dlock` and the command.
     command.stdin(Stdio::piped()).stdout(Stdio::null()).process_group(0).spawn()
 }
@@ -160,11 +215,16 @@ pub(crate) fn run(job: Option<&str>) -> anyhow::Result<()> {
             killed.extend(tree::kill_all(&left));
         }
     }
-    if why == RecvTimeoutError::Disconnected {
-        // If `dlock` was only stopped, it reports the lost lock itself when it resumes.
-        complain!("dlock: the lock holder died, so its command was killed");
+    // If `dlock` was only stopped, it reports the lost lock itself when it resumes.
+    if tree::report_unkillable(killed.clone()) || why != RecvTimeoutError::Disconnected {
+        return Ok(());
     }
-    Ok(())
+    complain!("dlock: the lock holder died, so its command was killed");
+    // Without `/proc`, descendants of the command may have survived.
+    match LocalLease::from_environment().filter(|_| tree::has_proc()) {
+        Some(lease) => Ok(lease.end_after(&killed)?),
+        None => Ok(()),
+    }
 }
 
 /// Waits until the job must be killed, and returns its root processes and the reason. Returns `None` if `dlock` exited

@@ -10,8 +10,8 @@ use engines::{Etcd, Port, or_skip};
 use etcd_client::{Permission, PermissionType};
 use testkit::{LONG, eventually};
 
-use crate::support::{HOUR, connect, fails, ok, open};
-use crate::{processes, scheduler, server};
+use crate::support::{HOUR, connect, fails, ok, open, reports};
+use crate::{mixed, processes, scheduler, server};
 
 /// The tests crash only processes, so they need no `fsync`.
 fn start(size: usize, options: &str) -> Option<Etcd> {
@@ -34,6 +34,13 @@ fn passes_the_suite() {
     suite::run(|| open(&url));
     processes::client_clocks_do_not_affect_leases(&url);
     server::notifications_survive_a_crash(&url, || etcd.members[0].restart().unwrap());
+}
+
+#[test]
+fn excludes_clients_of_the_previous_release() {
+    let Some(program) = mixed::program() else { return };
+    let Some(etcd) = start(1, "") else { return };
+    mixed::clients_exclude_each_other(&program, &etcd.url());
 }
 
 #[test]
@@ -142,13 +149,17 @@ fn hosts_and_certificates_are_checked() {
 fn user_needs_a_password_and_only_its_prefix() {
     let Some(mut etcd) = start(1, "--bcrypt-cost 4") else { return };
     administer(&etcd, async |admin| {
-        for name in ["root", "app"] {
+        for name in ["root", "app", "reader"] {
             admin.user_add(name, "secret@", None).await.unwrap();
             admin.role_add(name).await.unwrap();
             admin.user_grant_role(name, name).await.unwrap();
         }
         let prefix = Permission::new(PermissionType::Readwrite, "dlock/").with_prefix();
         admin.role_grant_permission("app", prefix).await.unwrap();
+        admin
+            .role_grant_permission("reader", Permission::read("dlock/").with_prefix())
+            .await
+            .unwrap();
         admin.auth_enable().await.unwrap();
     });
     let url = etcd.url().replace("//", "//app:secret%40@");
@@ -158,6 +169,12 @@ fn user_needs_a_password_and_only_its_prefix() {
     etcd.members[0].restart().unwrap();
     assert_eq!(ok(client.list())[0].holders[0].token, guard.token());
     ok(guard.release());
+    reports("doctor", &url, 0, &["ok       permissions", "run three members", "--auto-compaction"]);
+    let reader = url.replace("app:", "reader:");
+    fails(connect(&reader).lock("a"), Denied, "grant-permission");
+    let options = dlock::client::ConnectOptions::new()
+        .with_password(|| async { Ok::<_, String>("secret@".into()) });
+    assert_eq!(ok(ok(options.connect(&url.replace(":secret%40", ""))).list()), []);
     fails(dlock::connect(&url.replace("%40", "")), Denied, "password");
     fails(dlock::connect(&etcd.url()), Denied, "user name");
     fails(dlock::connect(&format!("{url}?prefix=other/")), Denied, "permission");

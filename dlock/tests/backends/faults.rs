@@ -26,6 +26,8 @@ pub(crate) struct Faulty {
     delayed: Mutex<Option<Vec<Write>>>,
     /// An earlier version of a record, which writes may give in place of the later version.
     reused_version: Mutex<Option<(u64, u64)>>,
+    /// Drops the notifications to other clients.
+    is_silent: AtomicBool,
     renewals: AtomicU64,
     writes: AtomicU64,
     last_session: Arc<AtomicU64>,
@@ -40,6 +42,7 @@ impl Faulty {
             delays_write: false.into(),
             delayed: Mutex::default(),
             reused_version: Mutex::default(),
+            is_silent: false.into(),
             renewals: 0.into(),
             writes: 0.into(),
             last_session: Arc::default(),
@@ -99,6 +102,10 @@ impl Backend for Faulty {
 
     fn write(&self, mut writes: Vec<Write>, topics: Vec<u64>) -> Call<Option<u64>> {
         self.writes.fetch_add(1, SeqCst);
+        writes
+            .iter_mut()
+            .filter(|_| self.is_silent.load(SeqCst))
+            .for_each(|it| it.recipients.clear());
         if let Some((earlier, later)) = *self.reused_version.lock().unwrap() {
             writes
                 .iter_mut()
@@ -118,6 +125,10 @@ impl Backend for Faulty {
 
     fn open_session(&self, ttl: Duration) -> Call<u64> {
         let (opened, last) = (self.send(|it| it.open_session(ttl)), self.last_session.clone());
+        // A longer session measures a lock delay.
+        if ttl > HOUR {
+            return opened;
+        }
         Call::run(async move { opened.await.inspect(|&id| last.store(id, SeqCst)) })
     }
 
@@ -214,10 +225,36 @@ fn lock_is_released_when_its_thread_panics() {
     ok(ok(other.lock("a")).release());
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn directory_notifies_a_waiter_of_another_client() {
+    let (_directory, _, client, other) = setup();
+    let (holder, waiter) = (ok(other.lock("a")), client.lock("a"));
+    await_waiters(&other, "a", 1);
+    ok(holder.release());
+    ok(ok(waiter).release());
+}
+
+#[test]
+fn thread_completes_its_releases_before_it_ends() {
+    let (faulty, client) = Faulty::connect("memory:exit");
+    // A busy machine may outlast the thread's wait.
+    eventually("no release completes", || {
+        let (guard, own) = (ok(client.lock("a")), faulty.clone());
+        let holder = std::thread::spawn(move || {
+            own.is_down.store(true, SeqCst);
+            drop(guard);
+            own.is_down.store(false, SeqCst);
+        });
+        holder.join().unwrap();
+        ok(client.inspect("a")).holders.is_empty().then_some(())
+    });
+}
+
 #[test]
 fn waiter_acquires_the_lock_without_a_notification() {
-    // The `file:` backend delivers no notifications to other clients.
-    let (_directory, _, client, other) = setup();
+    let (_directory, faulty, client, other) = setup();
+    faulty.is_silent.store(true, SeqCst);
     let (holder, waiter) = (ok(client.lock("a")), other.lock("a"));
     await_waiters(&client, "a", 1);
     ok(holder.release());

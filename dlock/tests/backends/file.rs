@@ -2,14 +2,17 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 
 use dlock::backend::{Stored, Write};
 use dlock::client::{ErrorKind, suite};
 use dlock::{Client, FencingToken, LockRequest};
 use rustix::fs::{FlockOperation, flock};
+use testkit::{Process, eventually};
 
-use crate::support::{connect, directory, fails, ok, open};
-use crate::{processes, scheduler};
+use crate::processes::{child, try_lock_in};
+use crate::support::{connect, directory, fails, ok, open, reports};
+use crate::{mixed, processes, scheduler};
 
 fn cycle(client: &Client, request: LockRequest) -> FencingToken {
     let guard = ok(client.acquire(request));
@@ -24,6 +27,13 @@ fn passes_the_suite() {
     suite::run(|| open(&url));
     processes::killed_waiter_leaves_the_queue(&url);
     processes::client_clocks_do_not_affect_leases(&url);
+}
+
+#[test]
+fn excludes_clients_of_the_previous_release() {
+    let Some(program) = mixed::program() else { return };
+    let (_directory, url) = directory();
+    mixed::clients_exclude_each_other(&program, &url);
 }
 
 #[test]
@@ -118,4 +128,43 @@ fn thousands_of_locks_share_one_session() {
     drop(guards);
     client.settle().wait();
     assert_eq!(ok(client.list()), []);
+}
+
+/// The holder's TTL is an hour.
+#[test]
+fn killed_holder_is_replaced_before_its_lease_expires() {
+    let (_directory, url) = directory();
+    let (client, holder) =
+        (connect(&url), Process::spawn(child(&[], "processes::holder_process", &url)).unwrap());
+    let first = eventually("the child holds nothing", || ok(client.inspect("held")).holders.pop());
+    assert!(ok(client.try_lock("held")).is_none());
+    let next = client.lock("held");
+    drop(holder);
+    assert!(ok(next).token() > first.token);
+}
+
+#[test]
+fn lease_holds_in_another_time_namespace() {
+    let unshare = ["unshare", "--map-root-user", "--time", "--fork", "--monotonic=86400"];
+    if !Command::new(unshare[0])
+        .args(&unshare[1..])
+        .arg("true")
+        .status()
+        .is_ok_and(|it| it.success())
+    {
+        return println!("skipped: this user cannot create a time namespace");
+    }
+    let (_directory, url) = directory();
+    assert!(try_lock_in(child(&[], "processes::try_lock_process", &url)));
+    assert!(!try_lock_in(child(&unshare, "processes::try_lock_process", &url)));
+}
+
+#[test]
+fn commands_that_read_create_nothing() {
+    let (directory, url) = directory();
+    for url in [format!("{url}/missing"), url] {
+        reports("locks", &url, 0, &[]);
+        reports("doctor", &url, 0, &["ok       permissions", "durability"]);
+    }
+    assert_eq!(fs::read_dir(&directory).unwrap().count(), 0);
 }

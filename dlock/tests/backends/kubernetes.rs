@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use testkit::{LONG, eventually};
 
 use crate::processes::{child, try_lock_in};
-use crate::support::{await_waiters, connect, fails, ok, open};
-use crate::{processes, scheduler, server};
+use crate::support::{await_waiters, connect, fails, ok, open, reports};
+use crate::{mixed, processes, scheduler, server};
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default";
@@ -62,6 +62,8 @@ fn passes_the_suite() {
     suite::run(|| open(&url));
     processes::client_clocks_do_not_affect_leases(&url);
     abandoned_sessions_are_deleted(&cluster, &url);
+    holder_notices_a_deleted_lease(&cluster, &url);
+    foreign_lease_without_managed_fields_expires(&cluster, &url);
     configuration_errors_are_named(&cluster, &url);
     failed_token_refresh_reveals_no_secret(&cluster);
     long_queue_fits_into_a_lease(&url);
@@ -69,12 +71,61 @@ fn passes_the_suite() {
     pod_uses_its_service_account(&cluster);
     lease_is_shared_with_client_go(&cluster, &url);
     server::notifications_survive_a_crash(&url, || cluster.server.restart().unwrap());
+    role_with_too_few_verbs_never_leads(&cluster, &url);
+}
+
+#[test]
+fn excludes_clients_of_the_previous_release() {
+    let Some(program) = mixed::program() else { return };
+    let Some((_cluster, url)) = start() else { return };
+    mixed::clients_exclude_each_other(&program, &url);
 }
 
 #[test]
 fn jobs_run_exactly_once() {
     let Some((mut cluster, url)) = start() else { return };
     scheduler::jobs_run_exactly_once(&url, || cluster.server.restart().unwrap());
+}
+
+/// No renewal is due during this test, so only the watch can report the deletion.
+fn holder_notices_a_deleted_lease(cluster: &Kubernetes, url: &str) {
+    for (name, waiters) in [("alone", 0), ("awaited", 1), ("session", 0)] {
+        let (guard, other) = (ok(connect(url).lock(name)), connect(url));
+        let _waiter = (waiters > 0).then(|| other.lock(name));
+        await_waiters(&other, name, waiters);
+        let session = spec(cluster, name).unwrap()["holderIdentity"].take();
+        let lease = if name == "session" { session.as_str().unwrap() } else { name };
+        cluster.request("DELETE", &format!("{LEASES}/{lease}"), "").unwrap();
+        assert!(guard.lost().wait_for(LONG).is_some(), "{name}");
+    }
+}
+
+fn foreign_lease_without_managed_fields_expires(cluster: &Kubernetes, url: &str) {
+    let empty =
+        cluster.request("POST", LEASES, &json!({"metadata": {"name": "empty"}}).to_string());
+    let mut lease: Value = serde_json::from_str(&empty.unwrap()).unwrap();
+    lease["spec"] = json!({"holderIdentity": "go", "leaseDurationSeconds": 2, "renewTime": "2020-01-01T00:00:00.000000Z"});
+    let held = cluster.request("PUT", &format!("{LEASES}/empty"), &lease.to_string()).unwrap();
+    assert!(!held.contains("managedFields"), "{held}");
+    assert!(ok(connect(url).try_lock("empty")).is_none());
+    eventually("the Lease never expires", || ok(connect(url).try_lock("empty")).map(drop));
+}
+
+fn role_with_too_few_verbs_never_leads(cluster: &Kubernetes, url: &str) {
+    reports("doctor", url, 0, &["ok       permissions", "ok       TLS"]);
+    for (missing, other) in [("delete", "patch"), ("patch", "delete")] {
+        let verbs = ["get", "list", "watch", "create", "update", other];
+        let rule =
+            json!({"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": verbs});
+        let role = json!({"metadata": {"name": "dlock"}, "rules": [rule]});
+        cluster.request("PUT", &format!("{RBAC}/roles/dlock"), &role.to_string()).unwrap();
+        let text = format!("cannot {missing}");
+        eventually(&text, || {
+            open(url).check_permissions().wait().err().filter(|it| it.to_string().contains(&text))
+        });
+        fails(connect(url).lock("verbs"), Denied, &text);
+        reports("doctor", url, 77, &[&text, "needs the verbs"]);
+    }
 }
 
 fn abandoned_sessions_are_deleted(cluster: &Kubernetes, url: &str) {

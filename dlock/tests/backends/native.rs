@@ -13,8 +13,8 @@ use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 use testkit::{Authority, LONG, eventually};
 
-use crate::support::{HOUR, connect, fails, ok, open};
-use crate::{processes, scheduler, server};
+use crate::support::{HOUR, connect, fails, ok, open, reports};
+use crate::{mixed, processes, scheduler, server};
 
 /// The ports and data directories of a cluster. The port of a stopped node stays open, as if its machine hung.
 struct Site {
@@ -76,9 +76,19 @@ fn passes_the_suite() {
     let mut servers = site.start_all();
     assert_eq!(connect(&site.url).durability(), Durability::Majority);
     suite::run(|| open(&site.url));
+    reports("doctor", &site.url, 0, &["3 of 3 nodes", "not encrypted"]);
     processes::killed_waiter_leaves_the_queue(&site.url);
     processes::client_clocks_do_not_affect_leases(&site.url);
     server::notifications_survive_a_crash(&site.url, || kill_leader(&mut servers));
+}
+
+#[test]
+fn excludes_clients_of_the_previous_release() {
+    let Some(program) = mixed::program() else { return };
+    let site = Site::new(3);
+    let _servers = site.start_all();
+    open(&site.url);
+    mixed::clients_exclude_each_other(&program, &site.url);
 }
 
 #[test]

@@ -8,12 +8,13 @@ use engines::{Postgres, or_skip};
 use testkit::LONG;
 
 use crate::support::{HOUR, connect, fails, ok, open};
-use crate::{processes, scheduler, server};
+use crate::{mixed, processes, scheduler, server};
 
-/// The backend must override `synchronous_commit`. The tests crash only processes, so they need no `fsync`.
-fn start() -> Option<Postgres> {
+/// The backend must override `synchronous_commit` and `client_min_messages`.
+/// The tests crash only processes, so they need no `fsync`.
+pub(crate) fn start() -> Option<Postgres> {
     or_skip(Postgres::start(
-        "--shared_buffers=8MB --fsync=off --synchronous_commit=off --wal_writer_delay=10s",
+        "--shared_buffers=8MB --fsync=off --synchronous_commit=off --wal_writer_delay=10s --client_min_messages=error",
     ))
 }
 
@@ -37,6 +38,13 @@ fn passes_the_suite_through_pgbouncer() {
     let Some(postgres) = start() else { return };
     let Some((_pgbouncer, url)) = or_skip(postgres.pgbouncer()) else { return };
     suite::run(|| open(&format!("{url}?pgbouncer=true")));
+}
+
+#[test]
+fn excludes_clients_of_the_previous_release() {
+    let Some(program) = mixed::program() else { return };
+    let Some(postgres) = start() else { return };
+    mixed::clients_exclude_each_other(&program, &postgres.url());
 }
 
 #[test]

@@ -3,7 +3,10 @@
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
+use dlock::LockRequest;
+use dlock::client::ErrorKind;
 use engines::{FAKETIME, Process, or_skip};
 
 use crate::support::{await_waiters, connect, ok};
@@ -41,9 +44,37 @@ fn waiter_process() {
 #[test]
 fn try_lock_process() {
     let Some(url) = child_url() else { return };
-    let guard = ok(connect(&url).try_lock("child"));
-    report(guard.is_some());
+    // On `file:`, only a lock delay keeps the lock beyond the exit.
+    let request = LockRequest::exclusive("child").with_lock_delay(Duration::from_nanos(1));
+    let guard = connect(&url).acquire(request.with_wait(Duration::ZERO)).wait();
+    assert!(guard.as_ref().err().is_none_or(|error| error.kind() == ErrorKind::Busy), "{guard:?}");
+    report(guard.is_ok());
     std::mem::forget(guard);
+}
+
+#[test]
+fn holder_process() {
+    let Some(url) = child_url() else { return };
+    ok(connect(&url).lock("held")).lost().wait();
+}
+
+/// Reports `connected`, or the error.
+#[test]
+fn connect_process() {
+    let Some(url) = child_url() else { return };
+    report(
+        dlock::connect(&url).wait().map_or_else(|error| error.to_string(), |_| "connected".into()),
+    );
+}
+
+/// Asserts that [`connect_process`] reports `text` in an environment with `variables`.
+#[cfg(any(feature = "postgres", feature = "kubernetes"))]
+#[track_caller]
+pub(crate) fn connecting_says(url: &str, variables: &[(&str, &str)], text: &str) {
+    let output =
+        child(&[], "processes::connect_process", url).envs(variables.iter().copied()).output();
+    let said = String::from_utf8(output.unwrap().stderr).unwrap();
+    assert!(said.contains(text) && !said.contains("secret"), "{url} with {variables:?}: {said}");
 }
 
 /// Runs [`try_lock_process`] to completion, and returns its result.

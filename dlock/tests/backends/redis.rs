@@ -6,11 +6,11 @@ use dlock::client::{Durability, ErrorKind, suite};
 use engines::{Port, Redis, or_skip};
 use testkit::LONG;
 
-use crate::support::{connect, fails, ok, open};
-use crate::{processes, scheduler, server};
+use crate::support::{connect, fails, ok, open, reports};
+use crate::{mixed, processes, scheduler, server};
 
 /// Starts a server that keeps its data only in memory.
-fn volatile(options: &str) -> Option<Redis> {
+pub(crate) fn volatile(options: &str) -> Option<Redis> {
     or_skip(Redis::start(&format!("--appendonly no {options}")))
 }
 
@@ -22,6 +22,13 @@ fn passes_the_suite() {
     processes::killed_waiter_leaves_the_queue(&url);
     processes::client_clocks_do_not_affect_leases(&url);
     server::notifications_survive_a_crash(&url, || redis.server.restart().unwrap());
+}
+
+#[test]
+fn excludes_clients_of_the_previous_release() {
+    let Some(program) = mixed::program() else { return };
+    let Some(redis) = volatile("") else { return };
+    mixed::clients_exclude_each_other(&program, &redis.url());
 }
 
 #[test]
@@ -90,6 +97,7 @@ fn eviction_needs_consent() {
         return;
     };
     fails(dlock::connect(&redis.url()), ErrorKind::Unsupported, "noeviction");
+    reports("doctor", &redis.url(), 77, &["error    eviction", "appendfsync always"]);
     let _guard = ok(connect(&format!("{}?allow_eviction=true", redis.url())).lock("a"));
 }
 
@@ -129,6 +137,8 @@ fn passwords_and_certificates_are_checked() {
     let url = format!("rediss://:secret%40@localhost:{port}?{files}");
     let _guard = ok(connect(&url).lock("a"));
     assert!(ok(connect(&redis.url()).try_lock("a")).is_none());
+    let unverified = url.replace(&format!("sslrootcert={home}/ca.crt"), "ssl_cert_reqs=CERT_NONE");
+    assert!(ok(connect(&unverified.replace("rediss:", "valkeys:")).try_lock("a")).is_none());
     assert!(ok(connect(&format!("{url}&prefix=other:")).try_lock("a")).is_some());
     for (right, wrong, kind, text) in [
         ("%40", "", ErrorKind::Denied, "WRONGPASS"),
@@ -140,4 +150,40 @@ fn passwords_and_certificates_are_checked() {
     ] {
         fails(dlock::connect(&url.replace(right, wrong)), kind, text);
     }
+}
+
+#[test]
+fn eviction_that_is_enabled_later_frees_no_lock() {
+    let Some(redis) = volatile("") else { return };
+    let client = connect(&redis.url());
+    let _guard = ok(client.lock("a"));
+    assert!(ok(client.try_lock("a")).is_none());
+    redis.run("CONFIG SET maxmemory 100mb maxmemory-policy volatile-lru").unwrap();
+    redis.run(&format!("DEL {}", redis.run("KEYS dlock:session:*").unwrap())).unwrap();
+    fails(client.try_lock("a"), ErrorKind::Unsupported, "noeviction");
+    redis.run("CLIENT KILL TYPE normal").unwrap();
+    fails(client.lock("b"), ErrorKind::Unsupported, "noeviction");
+}
+
+#[test]
+fn missing_permission_is_named_before_the_first_grant() {
+    let Some(redis) = volatile("") else { return };
+    let url = redis.url().replace("//:", "//app:");
+    let permit =
+        |rules: &str| redis.run(&format!("ACL SETUSER app reset on >secret@ {rules}")).unwrap();
+    permit("~* &* +@all -@dangerous");
+    fails(dlock::connect(&url), ErrorKind::Denied, "allow_eviction=true");
+    let rules = "~dlock:* &dlock:* +@all -@dangerous +info";
+    for missing in ["-pexpire", "-del", "-publish", "-pttl", "resetchannels", "resetkeys"] {
+        permit(&format!("{rules} {missing}"));
+        let connected = dlock::connect(&url);
+        fails(
+            dlock::client::Call::run(async { connected.await?.lock("a").await }),
+            ErrorKind::Denied,
+            rules,
+        );
+    }
+    assert_eq!(redis.run("DBSIZE").unwrap().trim(), "0");
+    permit(rules);
+    ok(ok(connect(&url).lock("a")).release());
 }

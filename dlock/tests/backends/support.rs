@@ -52,3 +52,28 @@ pub(crate) fn directory() -> (TempDir, String) {
     let url = format!("file:{}", directory.path().display());
     (directory, url)
 }
+
+/// Acquires and releases a lock, and returns its token.
+#[track_caller]
+pub(crate) fn cycle(client: &Client, name: &str) -> u64 {
+    let guard = ok(client.lock(name));
+    let token = guard.token().get();
+    ok(guard.release());
+    token
+}
+
+/// Asserts that a subcommand of the program exits with `code` and prints all `texts`. Does nothing without the program.
+#[track_caller]
+pub(crate) fn reports(command: &str, url: &str, code: i32, texts: &[&str]) {
+    let Some(program) = option_env!("CARGO_BIN_EXE_dlock").filter(|_| cfg!(feature = "cli")) else {
+        return;
+    };
+    let output =
+        std::process::Command::new(program).args([command, "--url", url]).output().unwrap();
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(code), "{said}");
+    assert!(
+        texts.iter().all(|text| said.contains(text)) && !said.contains("secret"),
+        "{texts:?} in {said}"
+    );
+}

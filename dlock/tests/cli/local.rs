@@ -1,9 +1,13 @@
 //! Tests of the commands without a server.
 
+use std::fs;
+use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
-use testkit::{Process, ProcessExt, eventually};
+use testkit::{Process, ProcessExt, Signal, eventually};
 
 use crate::DLOCK;
 
@@ -101,4 +105,72 @@ fn deposed_leader_is_killed_and_the_next_candidate_takes_over() {
     assert!(next.child().wait().expect("it ends").success());
     let history = home.run("inspect sky", 0);
     assert!(history.contains("forced") && history.contains("released"), "{history}");
+}
+
+/// Starts `command`, whose job is `cat`, and waits until the job runs. Returns the input of the job.
+fn start_job(command: &mut Command) -> (Process, std::process::ChildStdin) {
+    let mut process = Process::start(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
+    let mut input = process.child().stdin.take().expect("it is piped");
+    let echo = testkit::listen(process.child().stdout.take().expect("it is piped"));
+    input.write_all(b"running\n").expect("the pipe is open");
+    eventually("the job does not run", || {
+        echo.lock().expect("not poisoned").contains("running").then_some(())
+    });
+    (process, input)
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn killed_holder_hands_over_once_its_job_has_ended() {
+    let home = Home::new();
+    let (mut holder, mut input) = start_job(&mut home.command("lock --ttl 1h sky -- cat"));
+    holder.signal(Signal::KILL);
+    holder.wait();
+    home.run("lock --wait 1m --history 0 sky -- true", 0);
+    eventually("the job still runs", || input.write_all(b"\n").err());
+    assert!(!home.run("inspect sky", 0).contains("sky"));
+}
+
+fn can_act_as_others() -> bool {
+    let can = rustix::process::geteuid().is_root() && cfg!(target_os = "linux");
+    if !can {
+        cluster::complain!("skipped: acting as other users needs root on Linux");
+    }
+    can
+}
+
+#[test]
+fn job_that_cannot_be_killed_is_reported_and_keeps_the_lease() {
+    if !can_act_as_others() {
+        return;
+    }
+    let (home, mut command) = (Home::new(), Command::new("setpriv"));
+    command
+        .args(["--bounding-set", "-kill", "--inh-caps", "-kill", DLOCK])
+        .env("HOME", home.0.path());
+    command.args("elect --url file: --ttl 1h sky -- setpriv --reuid 60001 cat".split(' '));
+    let (mut holder, _input) = start_job(command.stderr(Stdio::piped()));
+    let said = testkit::listen(holder.child().stderr.take().expect("it is piped"));
+    holder.signal(Signal::KILL);
+    let says = |text| said.lock().expect("not poisoned").contains(text);
+    eventually("the job is not reported", || says("still running").then_some(()));
+    home.run("lock --wait 0s sky -- true", 75);
+    assert!(!says("was killed"));
+}
+
+#[test]
+fn users_share_a_sticky_directory() {
+    if !can_act_as_others() {
+        return;
+    }
+    let Home(directory) = Home::new();
+    fs::set_permissions(&directory, fs::Permissions::from_mode(0o1777)).expect("it exists");
+    // Other users may be unable to reach the build directory.
+    output(Command::new("cp").arg(DLOCK).arg(directory.path()), 0);
+    for user in [60_001, 60_002, 60_001] {
+        let mut command = Command::new(directory.path().join("dlock"));
+        // Each user must get past the expired timer of the previous one.
+        command.args("lock --url file:. --min-hold 1ms sky -- true".split(' '));
+        output(command.current_dir(&directory).uid(user), 0);
+    }
 }

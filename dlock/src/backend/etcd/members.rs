@@ -2,18 +2,20 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use etcd_client::{Certificate, Client, ConnectOptions, Identity, TlsOptions};
-use futures_util::future::select_ok;
 use tonic::Code;
 
+use crate::backend::dialer::{Address, Dialer};
 use crate::backend::error::{Error, ErrorKind, with_causes};
 use crate::backend::notifier::Notifier;
-use crate::backend::pool::{Connector, in_time, select_tls_provider};
+use crate::backend::options;
+use crate::backend::pool::{Connector, in_time};
 use crate::backend::task::REQUEST_TIMEOUT;
-use crate::backend::tls::TlsFiles;
-use crate::backend::url::{Url, decode};
+use crate::backend::tls::files::TlsFiles;
+use crate::backend::url::{Parts, Url};
 
 const DEFAULT_PORT: u16 = 2379;
 /// By default, etcd closes a connection that sends pings more often than every 5 s.
@@ -21,37 +23,34 @@ const PING_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Members {
     pub(super) notifier: Notifier,
-    /// The host and port of each member.
-    addresses: Vec<String>,
-    options: ConnectOptions,
+    pub(super) addresses: Vec<Address>,
+    pub(super) tls: Option<TlsFiles>,
+    /// The index of the member to try first.
+    next: AtomicUsize,
+    dialer: Dialer,
+    user: String,
+    password: String,
     prefix: String,
 }
 
 impl Members {
-    pub(super) fn parse(mut url: Url) -> Result<Self, Error> {
-        let prefix = url.take("prefix")?.unwrap_or_else(|| "dlock/".to_owned());
-        // Without a leader, a member refuses requests and ends watches, so that the client moves to another member.
-        let mut options = ConnectOptions::new()
-            .with_require_leader(true)
-            .with_connect_timeout(REQUEST_TIMEOUT)
-            .with_keep_alive(PING_INTERVAL, REQUEST_TIMEOUT)
-            .with_keep_alive_while_idle(false);
-        if url.scheme == "etcds" {
-            options = options.with_tls(tls_options(TlsFiles::take(&mut url)?));
-        }
+    pub(super) fn parse(mut url: Url, options: &options::ConnectOptions) -> Result<Self, Error> {
+        let prefix = url.take("prefix").unwrap_or_else(|| "dlock/".to_owned());
+        let tls = (url.scheme == "etcds").then(|| TlsFiles::take(&mut url)).transpose()?;
+        let dialer = Dialer::take(&mut url, options)?;
         url.refuse_other_parameters()?;
-        let (credentials, hosts, path) = url.parts()?;
-        if !matches!(path, "" | "/") {
+        if url.location.trim_matches('/').contains('/') {
             return Err(Error::invalid(
                 "an etcd URL has no path; write etcd://HOST:PORT,HOST:PORT?prefix=PREFIX",
             ));
         }
-        if let Some(credentials) = credentials.strip_suffix('@') {
-            let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
-            options = options.with_user(decode(user)?, decode(password)?);
+        let Parts { user, password, hosts, .. } = url.parts()?;
+        if user.is_empty() && (!password.is_empty() || options.password.is_some()) {
+            return Err(Error::invalid("a password for etcd needs a user in the URL"));
         }
-        let addresses = hosts.map(address).collect::<Result<_, _>>()?;
-        Ok(Self { notifier: Notifier::default(), addresses, options, prefix })
+        let (addresses, (notifier, next)) =
+            (Address::list(hosts, DEFAULT_PORT)?, Default::default());
+        Ok(Self { notifier, addresses, tls, next, dialer, user, password, prefix })
     }
 
     pub(super) fn key(&self, name: impl fmt::Display) -> String {
@@ -82,9 +81,20 @@ impl Members {
         })
     }
 
-    async fn connect_to(&self, address: &str) -> Result<Client, Error> {
-        let options = Some(self.options.clone());
-        let mut client = Client::connect([address], options).await.map_err(failure)?;
+    async fn connect_to(&self, address: &Address, password: &str) -> Result<Client, Error> {
+        // Without a leader, a member refuses requests and ends watches, so that the client moves to another member.
+        let mut options = ConnectOptions::new()
+            .with_require_leader(true)
+            .with_keep_alive(PING_INTERVAL, REQUEST_TIMEOUT)
+            .with_keep_alive_while_idle(false);
+        if let Some(files) = &self.tls {
+            options = options.with_tls(tls_options(files));
+        }
+        if !self.user.is_empty() {
+            options = options.with_user(&self.user, password);
+        }
+        let mut client =
+            Client::connect([address.to_string()], Some(options)).await.map_err(failure)?;
         // A linearizable read shows that the member reaches a majority, and that the user may access the prefix.
         client.get(self.key("topics"), None).await.map_err(failure)?;
         Ok(client)
@@ -94,40 +104,39 @@ impl Members {
 impl Connector for Members {
     type Connection = Client;
 
-    /// Uses the member that replies first. The client crate's own load balancer keeps using a member that hangs.
+    /// Uses the next member that replies. The client crate's own load balancer keeps using a member that hangs.
     async fn connect(&self) -> Result<Client, Error> {
-        let attempts = self.addresses.iter().map(|it| Box::pin(in_time(self.connect_to(it))));
-        Ok(select_ok(Vec::from_iter(attempts)).await?.0)
+        let password = self.dialer.password().await?.unwrap_or_else(|| self.password.clone());
+        let (last, first) = self
+            .addresses
+            .split_at(self.next.fetch_add(1, Ordering::Relaxed) % self.addresses.len());
+        let attempts =
+            Vec::from_iter(first.iter().chain(last).map(|it| self.connect_to(it, &password)));
+        self.dialer.dial(attempts).await
     }
 }
 
 impl fmt::Display for Members {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "etcd at {}", self.addresses.join(","))
+        write!(
+            f,
+            "etcd at {}",
+            Vec::from_iter(self.addresses.iter().map(Address::to_string)).join(",")
+        )
     }
 }
 
-/// Adds the default port to `host`. The errors do not quote it, because a mistyped URL may have a password there.
-fn address(host: &str) -> Result<String, Error> {
-    let (name, port) = match host.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')) {
-        Some((name, port)) => (name, port.parse().ok()),
-        None => (host, Some(DEFAULT_PORT)),
-    };
-    match port {
-        _ if name.is_empty() => Err(Error::invalid("a host in the etcd URL is empty")),
-        Some(port) => Ok(format!("{name}:{port}")),
-        None => Err(Error::invalid("a port in the etcd URL is not a number up to 65535")),
-    }
-}
-
-fn tls_options(TlsFiles { roots, identity }: TlsFiles) -> TlsOptions {
-    select_tls_provider();
+fn tls_options(TlsFiles { roots, identity }: &TlsFiles) -> TlsOptions {
     let options = match roots {
-        Some(roots) => TlsOptions::new().ca_certificate(Certificate::from_pem(roots.text)),
+        Some(roots) => {
+            TlsOptions::new().ca_certificate(Certificate::from_pem(&roots.current().text))
+        }
         None => TlsOptions::new().with_native_roots(),
     };
     match identity {
-        Some((chain, key)) => options.identity(Identity::from_pem(chain.text, key.text)),
+        Some((chain, key)) => {
+            options.identity(Identity::from_pem(&chain.current().text, &key.current().text))
+        }
         None => options,
     }
 }

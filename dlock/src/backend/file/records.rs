@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read, Write as _};
 use std::ops::Bound;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -21,11 +20,13 @@ pub(super) const BATCH_MAX: usize = 256;
 const MAGIC: &[u8] = b"dlock records 1\n";
 /// The file is compacted when it exceeds twice the size of its first frame by this many bytes.
 const SLACK: usize = 1 << 20;
+/// The number of bytes by which a user who may not replace the file can let it grow.
+const OVERDUE_MAX: usize = 64 << 20;
 
 /// The latest version, and the changed records.
-type Batch = (u64, Vec<Change>);
+type Batch<'a> = (u64, Vec<Change<'a>>);
 /// A record's name, version and contents.
-type Change = (String, u64, Vec<u8>);
+type Change<'a> = (&'a str, u64, &'a [u8]);
 
 #[derive(Default)]
 pub(super) struct Records {
@@ -38,7 +39,9 @@ pub(super) struct Records {
     has_foreign_tail: bool,
     version: u64,
     records: BTreeMap<String, Stored>,
-    uncommitted: Vec<Change>,
+    uncommitted: Vec<(String, u64, Vec<u8>)>,
+    /// The length at which to retry a compaction that was not permitted.
+    retry_at: usize,
 }
 
 impl Records {
@@ -61,18 +64,17 @@ impl Records {
         }
         self.version += 1;
         for Write { name, bytes, .. } in writes {
-            let change = (name, self.version, bytes);
-            self.apply(change.clone());
-            self.uncommitted.push(change);
+            self.apply((&name, self.version, &bytes));
+            self.uncommitted.push((name, self.version, bytes));
         }
         Some(self.version)
     }
 
-    fn apply(&mut self, (name, version, bytes): Change) {
+    fn apply(&mut self, (name, version, bytes): Change<'_>) {
         if bytes.is_empty() {
-            self.records.remove(&name);
+            self.records.remove(name);
         } else {
-            self.records.insert(name, Stored::new(version, bytes));
+            self.records.insert(name.to_owned(), Stored::new(version, bytes.to_vec()));
         }
     }
 
@@ -82,10 +84,21 @@ impl Records {
         if changes.is_empty() {
             return Ok(());
         }
-        let Some(mut file) = self.file.take().filter(|_| self.length < self.compact_at) else {
-            return self.rewrite();
-        };
-        let frame = encode(&(self.version, changes));
+        let Some(mut file) = self.file.take() else { return self.rewrite() };
+        if self.length >= self.compact_at.max(self.retry_at) {
+            match self.rewrite() {
+                // In a sticky directory, the log grows until its owner takes a lock.
+                Err(error)
+                    if error.kind() == io::ErrorKind::PermissionDenied
+                        && self.length < self.compact_at + OVERDUE_MAX =>
+                {
+                    self.retry_at = self.length + SLACK;
+                }
+                rewritten => return rewritten,
+            }
+        }
+        let changes = changes.iter().map(|(name, version, bytes)| (&**name, *version, &**bytes));
+        let frame = encode(&(self.version, changes.collect()));
         // Only the last frame may be torn by a power loss, and its writer may have died before it synced the frame.
         if std::mem::take(&mut self.has_foreign_tail) {
             file.sync_data()?;
@@ -101,20 +114,20 @@ impl Records {
     /// Replays the frames that other processes have appended.
     pub(super) fn catch_up(&mut self) -> io::Result<()> {
         let path = self.directory.join("records");
-        let (inode, length) = match fs::metadata(&path) {
+        let length = match fs::metadata(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && self.version == 0 => {
                 return self.rewrite();
             }
-            metadata => metadata.map(|it| (it.ino(), it.len()))?,
+            metadata => metadata?.len(),
         };
         let mut file = match self.file.take() {
-            Some(file) if file.metadata()?.ino() == inode => file,
+            Some(file) if os::is_same(&file, &path)? => file,
             _ => {
-                self.length = 0;
+                (self.length, self.retry_at) = (0, 0);
                 self.records.clear();
                 let file = File::options().read(true).append(true).open(&path)?;
                 // The process that created the file may have died before it synced the directory.
-                File::open(&self.directory)?.sync_all()?;
+                os::sync_directory(&self.directory)?;
                 file
             }
         };
@@ -163,30 +176,33 @@ impl Records {
 
     /// Atomically replaces the log with a single frame.
     fn rewrite(&mut self) -> io::Result<()> {
-        let all =
-            self.records.iter().map(|(name, it)| (name.clone(), it.version, it.bytes.clone()));
+        let all = self.records.iter().map(|(name, it)| (&**name, it.version, &*it.bytes));
         let bytes = [MAGIC, &encode(&(self.version, all.collect()))].concat();
         let temporary = self.directory.join("records.new");
-        os::remove_if_present(&temporary)?;
+        if temporary.exists() {
+            fs::remove_file(&temporary)?;
+        }
         let mut file = os::create(&self.directory, "records.new")?;
         file.write_all(&bytes)?;
         file.sync_all()?;
-        fs::rename(temporary, self.directory.join("records"))?;
-        File::open(&self.directory)?.sync_all()?;
+        fs::rename(&temporary, self.directory.join("records"))
+            .inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+        os::sync_directory(&self.directory)?;
+        self.retry_at = 0;
         (self.file, self.length, self.compact_at) =
             (Some(file), bytes.len(), 2 * bytes.len() + SLACK);
         Ok(())
     }
 }
 
-fn encode(batch: &Batch) -> Vec<u8> {
+fn encode(batch: &Batch<'_>) -> Vec<u8> {
     let body = postcard::to_allocvec(batch).expect("a batch can be encoded in memory");
     let length = (body.len() as u64).to_le_bytes();
     [&length[..], &checksum(&length), &checksum(&body), &body].concat()
 }
 
 /// Returns the frame at the start of `bytes` and the bytes after it, if the frame is intact.
-fn decode(bytes: &[u8]) -> Option<(Batch, &[u8])> {
+fn decode(bytes: &[u8]) -> Option<(Batch<'_>, &[u8])> {
     let (length, rest) = bytes.split_first_chunk()?;
     let (expected, rest) = rest.strip_prefix(&checksum(length))?.split_first_chunk()?;
     let (body, rest) = rest.split_at_checked(u64::from_le_bytes(*length).try_into().ok()?)?;

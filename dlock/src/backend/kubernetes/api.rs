@@ -1,7 +1,8 @@
 //! Sends requests for Leases to the API server, and classifies errors.
 
 use std::fmt;
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::header::DATE;
 use http::{Response, StatusCode};
@@ -12,94 +13,128 @@ use kube::api::{
     DeleteParams, GetParams, ListParams, Patch, PatchParams, PostParams, Preconditions,
 };
 use kube::client::{AuthError, Body};
-use kube::core::{ObjectList, Request, Status, request};
-use kube::{Client, Config, Resource};
+use kube::core::response::StatusDetails;
+use kube::core::{ObjectList, ObjectMeta, Request, Status, request};
+use kube::{Client, Resource};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
 
-use super::lease::Observed;
+use super::lease::{Observed, labelled};
 use crate::backend::error::{Error, ErrorKind, with_causes};
-use crate::backend::notifier::Notifier;
-use crate::backend::pool::{Connector, in_time, select_tls_provider};
+use crate::backend::pool::in_time;
 
 /// The name under which the API server records this backend's changes.
 const MANAGER: &str = "dlock";
-/// The credential plugins of cloud providers take several seconds.
-const PLUGIN_TIMEOUT: Duration = Duration::from_secs(20);
+const ROLE: &str =
+    "the role needs the verbs get, list, watch, create, update, patch and delete for Leases";
 
-pub(super) struct Server {
-    pub(super) notifier: Notifier,
-    config: Config,
-}
-
-impl Server {
-    pub(super) fn new(config: Config) -> Self {
-        select_tls_provider();
-        Self { notifier: Notifier::default(), config }
-    }
-}
-
-impl Connector for Server {
-    type Connection = Leases;
-
-    async fn connect(&self) -> Result<Leases, Error> {
-        let config = self.config.clone();
-        let path = Lease::url_path(&(), Some(&config.default_namespace));
-        // Creating a client can run a credential plugin, which must not block the renewals of other clients.
-        let client = tokio::task::spawn_blocking(|| Client::try_from(config).map_err(failure));
-        let client = timeout(PLUGIN_TIMEOUT, client).await.map_err(|_| {
-            Error::new(ErrorKind::Unavailable, "the credential plugin did not finish in time")
-        })?;
-        let client = client.map_err(|panic| Error::new(ErrorKind::Engine, panic))??;
-        Ok(Leases { client, requests: Request::new(path) })
-    }
-}
-
-impl fmt::Display for Server {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let url = &self.config.cluster_url;
-        let (host, port) = (url.host().unwrap_or_default(), url.port_u16().unwrap_or(443));
-        write!(f, "Kubernetes at {host}:{port}")
-    }
-}
-
-/// The Leases of one namespace. A method returns `None` or `false` if its Lease is missing or has changed.
+/// The Leases of one namespace.
+///
+/// A method returns `None` or `false` if its Lease is missing or has changed. A gateway can answer in place of the API
+/// server, so a response counts only if it names that Lease.
 #[derive(Clone)]
 pub(super) struct Leases {
     pub(super) client: Client,
     requests: Request,
+    credentials: Arc<Credentials>,
+}
+
+#[derive(Default)]
+struct Credentials {
+    have_worked: AtomicBool,
+    are_refused: AtomicBool,
+}
+
+/// The reply to a deletion: the Lease if it has finalizers, and otherwise a status.
+#[derive(Deserialize)]
+struct Deleted {
+    details: Option<StatusDetails>,
+    metadata: ObjectMeta,
 }
 
 impl Leases {
+    pub(super) fn new(client: Client) -> Self {
+        let requests = Request::new(Lease::url_path(&(), Some(client.default_namespace())));
+        Self { client, requests, credentials: Arc::default() }
+    }
+
+    /// Returns `true` if the client needs new credentials.
+    pub(super) fn is_refused(&self) -> bool {
+        self.credentials.are_refused.load(Ordering::Relaxed)
+    }
+
     pub(super) async fn get(&self, name: &str) -> Result<Option<Observed>, Error> {
-        self.observe(self.requests.get(name, &GetParams::default())).await
+        self.observe(name, self.requests.get(name, &GetParams::default())).await
+    }
+
+    /// Like [`get`](Self::get), but makes the server record the renewals of a held Lease, so that it can expire.
+    ///
+    /// The server keeps no managed fields for an object that was created empty or was stripped of them. It starts again
+    /// when a client applies a field, here the label `kind`.
+    pub(super) async fn get_timed(
+        &self,
+        name: &str,
+        kind: &str,
+    ) -> Result<Option<Observed>, Error> {
+        let found = self.get(name).await?;
+        let Some(untimed) = found.as_ref().filter(|it| it.renewed().is_none() && it.seconds() > 0)
+        else {
+            return Ok(found);
+        };
+        let mut label = labelled(name.to_owned(), kind);
+        label.metadata.uid.clone_from(&untimed.lease.metadata.uid);
+        // An observer may lack the permission.
+        Ok(self.patch(name, Patch::Apply(&label)).await.ok().flatten().or(found))
     }
 
     /// Creates a Lease, unless it exists.
     pub(super) async fn create(&self, lease: &Lease) -> Result<Option<Observed>, Error> {
-        self.observe(self.requests.create(&as_manager(), encode(lease))).await
+        self.observe(name(lease), self.requests.create(&as_manager(), encode(lease))).await
     }
 
     /// Replaces a Lease if it still has the UID and the resource version in `lease`.
     pub(super) async fn replace(&self, mut lease: Lease) -> Result<Option<Observed>, Error> {
         // The server then uses its own copy, and need not parse ours.
         lease.metadata.managed_fields = None;
-        self.observe(self.requests.replace(name(&lease), &as_manager(), encode(&lease))).await
+        self.observe(
+            name(&lease),
+            self.requests.replace(name(&lease), &as_manager(), encode(&lease)),
+        )
+        .await
     }
 
-    pub(super) async fn merge(&self, name: &str, patch: &Lease) -> Result<bool, Error> {
-        let params = PatchParams { field_manager: Some(MANAGER.into()), ..PatchParams::default() };
-        Ok(self.observe(self.requests.patch(name, &params, &Patch::Merge(patch))).await?.is_some())
+    pub(super) async fn patch(
+        &self,
+        name: &str,
+        patch: Patch<&Lease>,
+    ) -> Result<Option<Observed>, Error> {
+        self.observe(name, self.requests.patch(name, &PatchParams::apply(MANAGER), &patch)).await
     }
 
     /// Deletes a Lease if it still has the resource version in `lease`, or unconditionally if that is `None`.
     pub(super) async fn delete(&self, lease: &Lease) -> Result<bool, Error> {
-        let resource_version = lease.metadata.resource_version.clone();
+        let (name, resource_version) = (name(lease), lease.metadata.resource_version.clone());
         let params =
             DeleteParams::default().preconditions(Preconditions { resource_version, uid: None });
-        let response =
-            self.send::<serde::de::IgnoredAny>(self.requests.delete(name(lease), &params));
-        Ok(response.await?.is_some())
+        let Some((Deleted { details, metadata }, _)) =
+            self.send(name, self.requests.delete(name, &params)).await?
+        else {
+            return Ok(false);
+        };
+        confirm(name, details.map(|it| it.name).or(metadata.name).as_deref()).and(Ok(true))
+    }
+
+    /// Tries every verb on a Lease that does not exist, without creating it.
+    pub(super) async fn rehearse(&self, lease: &Lease) -> Result<(), Error> {
+        let (name, dry_run) = (name(lease), PostParams { dry_run: true, ..as_manager() });
+        let create = self.observe(name, self.requests.create(&dry_run, encode(lease)));
+        let update = self.observe(name, self.requests.replace(name, &dry_run, encode(lease)));
+        // One request at a time needs only one connection.
+        create.await?;
+        update.await?;
+        self.get(name).await?;
+        self.patch(name, Patch::Merge(lease)).await?;
+        self.delete(lease).await.map(drop)
     }
 
     /// Returns one page of the Leases that match a label selector, and the API server's time.
@@ -109,27 +144,44 @@ impl Leases {
         params: ListParams,
     ) -> Result<(ObjectList<Lease>, Timestamp), Error> {
         let request = self.requests.list(&params.labels(selector));
-        let page = in_time(self.send(request)).await?;
+        let page = in_time(self.send("", request)).await?;
         page.ok_or_else(|| Error::new(ErrorKind::Unsupported, "the server has no API for Leases"))
     }
 
-    async fn observe(&self, request: Built) -> Result<Option<Observed>, Error> {
-        Ok(self.send(request).await?.map(|(lease, now)| Observed { lease, now }))
+    async fn observe(&self, name: &str, request: Built) -> Result<Option<Observed>, Error> {
+        let Some((lease, now)) = self.send::<Lease>(name, request).await? else { return Ok(None) };
+        confirm(name, lease.metadata.name.as_deref()).and(Ok(Some(Observed { lease, now })))
     }
 
+    /// Sends a request. If credentials stop working, the error is transient, and the retry loads them again.
     async fn exchange(&self, request: http::Request<Vec<u8>>) -> Result<Response<Body>, Error> {
-        self.client.send(request.map(Body::from)).await.map_err(failure)
+        let Credentials { have_worked, are_refused } = &*self.credentials;
+        let result = match self.client.valid_until().is_some_and(|until| until <= Timestamp::now())
+        {
+            true => Err(Error::new(ErrorKind::Denied, "the client certificate has expired")),
+            false => self.client.send(request.map(Body::from)).await.map_err(failure),
+        };
+        let refusal = match result {
+            Ok(response) if response.status() == StatusCode::UNAUTHORIZED => {
+                refusal(401, response.status())
+            }
+            Err(error) if error.kind() == ErrorKind::Denied => error,
+            result => return result.inspect(|_| have_worked.store(true, Ordering::Relaxed)),
+        };
+        are_refused.store(true, Ordering::Relaxed);
+        Err(if have_worked.load(Ordering::Relaxed) {
+            Error::new(ErrorKind::Unavailable, refusal)
+        } else {
+            refusal
+        })
     }
 
-    /// Returns the body of the response, and its `Date` header.
+    /// Sends a request for the Lease `name`. Returns the body of the response, and its `Date` header.
     async fn send<T: DeserializeOwned>(
         &self,
+        name: &str,
         request: Built,
     ) -> Result<Option<(T, Timestamp)>, Error> {
-        if self.client.valid_until().is_some_and(|until| until <= Timestamp::now()) {
-            // The retry uses a new client, which asks the credential plugin for a new certificate.
-            return Err(Error::new(ErrorKind::Unavailable, "the client certificate has expired"));
-        }
         let request = request.map_err(Error::invalid)?;
         let mut response = self.exchange(request.clone()).await?;
         if response.status() == StatusCode::FORBIDDEN {
@@ -145,30 +197,39 @@ impl Leases {
         let (head, body) = response.into_parts();
         let body = body.collect_bytes().await.map_err(failure)?;
         if !head.status.is_success() {
-            // A proxy may reply without a status object.
-            let Ok(status) = serde_json::from_slice::<Status>(&body) else {
-                return Err(refusal(head.status.as_u16(), head.status));
-            };
-            let is_namespace = status.details.is_some_and(|it| it.kind == "namespaces");
-            return match head.status.as_u16() {
-                404 if is_namespace => Err(Error::invalid(status.message)),
-                404 | 409 => Ok(None),
-                code => Err(refusal(code, status.message)),
+            let Status { details, message, .. } = serde_json::from_slice(&body).unwrap_or_default();
+            return match (head.status.as_u16(), details) {
+                (404, Some(it)) if it.kind == "namespaces" => Err(Error::invalid(message)),
+                (404 | 409, Some(it)) if it.group == Lease::group(&()) && it.name == name => {
+                    Ok(None)
+                }
+                (code, _) => {
+                    Err(refusal(code, format!("{}: {message}", head.status).trim_end_matches(": ")))
+                }
             };
         }
         let date =
             head.headers.get(DATE).and_then(|it| DateTimeParser::new().parse_timestamp(it).ok());
-        match (serde_json::from_slice(&body), date) {
-            (Ok(body), Some(date)) => Ok(Some((body, date))),
-            (Ok(_), None) => Err(Error::new(ErrorKind::Engine, "a response has no Date header")),
-            (Err(error), _) => {
-                Err(Error::new(ErrorKind::Engine, format_args!("a response is malformed: {error}")))
-            }
-        }
+        let problem = match (serde_json::from_slice(&body), date) {
+            (Ok(body), Some(date)) => return Ok(Some((body, date))),
+            (Ok(_), None) => "has no Date header".to_owned(),
+            (Err(error), _) => format!("is malformed: {error}"),
+        };
+        Err(Error::new(ErrorKind::Unavailable, format_args!("a response {problem}")))
     }
 }
 
 type Built = Result<http::Request<Vec<u8>>, request::Error>;
+
+fn confirm(expected: &str, named: Option<&str>) -> Result<(), Error> {
+    match named == Some(expected) {
+        true => Ok(()),
+        false => Err(Error::new(
+            ErrorKind::Unavailable,
+            format_args!("a response is not about the Lease {expected}"),
+        )),
+    }
+}
 
 fn name(lease: &Lease) -> &str {
     lease.metadata.name.as_deref().unwrap_or_default()
@@ -184,9 +245,11 @@ fn encode(lease: &Lease) -> Vec<u8> {
 
 fn refusal(code: u16, message: impl fmt::Display) -> Error {
     let kind = match code {
-        401 | 403 => ErrorKind::Denied,
+        401 => ErrorKind::Denied,
+        403 => return Error::new(ErrorKind::Denied, message).if_denied(ROLE),
         // 410 means that a listing took too long.
-        408 | 410 | 429 | 500.. => ErrorKind::Unavailable,
+        410 | 429 => return Error::try_again(message),
+        300..=399 | 404 | 408 | 409 | 500.. => ErrorKind::Unavailable,
         _ => ErrorKind::Engine,
     };
     Error::new(kind, message)
@@ -202,7 +265,7 @@ pub(super) fn failure(error: kube::Error) -> Error {
         Api(status) => refusal(status.code, status.message),
         // The next three errors can quote the output of a credential plugin, or the password of a proxy.
         Auth(_) => Error::new(ErrorKind::Denied, NO_CREDENTIALS),
-        // The retry uses a new client, which runs the plugin again.
+        // The retry runs the plugin again.
         Service(cause) if cause.is::<AuthError>() => {
             Error::new(ErrorKind::Unavailable, NO_CREDENTIALS)
         }

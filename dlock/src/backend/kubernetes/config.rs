@@ -3,6 +3,7 @@
 use std::env;
 use std::error::Error as _;
 
+use hyper_util::client::proxy::matcher::Matcher;
 use kube::Config;
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 
@@ -14,8 +15,8 @@ use crate::backend::url::Url;
 ///
 /// `Config::infer` would skip a broken source, and could then take locks in another cluster.
 pub(super) async fn load(mut url: Url) -> Result<Config, Error> {
-    let (path, context) = (url.take("kubeconfig")?, url.take("context")?);
-    let namespace = url.take("namespace")?;
+    let (path, context) = (url.take("kubeconfig"), url.take("context"));
+    let namespace = url.take("namespace");
     url.refuse_other_parameters()?;
     if !url.location.trim_matches('/').is_empty() {
         return Err(Error::invalid(
@@ -31,7 +32,11 @@ pub(super) async fn load(mut url: Url) -> Result<Config, Error> {
     } else {
         let file = path.map_or_else(Kubeconfig::read, Kubeconfig::read_from).map_err(invalid)?;
         let options = KubeConfigOptions { context, ..KubeConfigOptions::default() };
-        Config::from_custom_kubeconfig(file, &options).await.map_err(invalid)?
+        let has_own_proxy = own_proxy(&file, &options).is_some_and(|proxy| !proxy.is_empty());
+        let mut config = Config::from_custom_kubeconfig(file, &options).await.map_err(invalid)?;
+        // `kube` applies `HTTPS_PROXY` without its exceptions.
+        config.proxy_url.take_if(|_| !has_own_proxy && is_exempt(&config.cluster_url));
+        config
     };
     let namespace = namespace.unwrap_or(config.default_namespace).trim().to_owned();
     if !is_dns_label(&namespace) {
@@ -40,6 +45,32 @@ pub(super) async fn load(mut url: Url) -> Result<Config, Error> {
     config.default_namespace = namespace;
     config.default_retry = false; // the client retries
     Ok(config)
+}
+
+fn own_proxy<'a>(file: &'a Kubeconfig, options: &KubeConfigOptions) -> Option<&'a String> {
+    let name = options.context.as_ref().or(file.current_context.as_ref())?;
+    let context = file.contexts.iter().find(|it| it.name == *name)?.context.as_ref()?;
+    file.clusters.iter().find(|it| it.name == context.cluster)?.cluster.as_ref()?.proxy_url.as_ref()
+}
+
+/// Returns `true` if `NO_PROXY` lists `server`.
+fn is_exempt(server: &http::Uri) -> bool {
+    let list =
+        ["NO_PROXY", "no_proxy"].into_iter().flat_map(env::var).find(|list| !list.is_empty());
+    // Unlike the matcher, `kubectl` accepts a port, and `*.` before a domain.
+    let port = format!(":{}", server.port_u16().unwrap_or(443));
+    let entries = list.iter().flat_map(|list| list.split(',')).map(str::trim);
+    let entries =
+        Vec::from_iter(entries.map(|it| {
+            it.trim_end_matches(&port).trim_start_matches("*.").trim_matches(['[', ']'])
+        }));
+    entries.contains(&"*")
+        || Matcher::builder()
+            .all("http://proxy")
+            .no(entries.join(","))
+            .build()
+            .intercept(server)
+            .is_none()
 }
 
 fn invalid(error: KubeconfigError) -> Error {

@@ -8,6 +8,8 @@ use k8s_openapi::jiff::Timestamp;
 
 /// The label that tells locks from sessions.
 pub(super) const KIND: &str = "dlock/kind";
+/// The label that selects the clients whose watches receive a Lease: one client's id, or nothing for all clients.
+pub(super) const AUDIENCE: &str = "dlock/topics";
 
 /// A Lease, with the API server's time when it was returned.
 ///
@@ -42,6 +44,11 @@ impl Observed {
         let renewed = self.renewed().unwrap_or(self.now).as_second() + 1;
         let seconds = renewed + i64::from(self.seconds()) - self.now.as_second();
         u64::try_from(seconds).ok().filter(|&seconds| seconds > 0).map(Duration::from_secs)
+    }
+
+    /// Returns `true` if only a finalizer keeps the Lease.
+    pub(super) fn is_deleted(&self) -> bool {
+        self.lease.metadata.deletion_timestamp.is_some()
     }
 
     pub(super) fn annotation(&self, key: &str) -> Option<&str> {

@@ -6,7 +6,7 @@
 //! | `dlock/record` | the record in Base64 |
 //! | `dlock/version` | the resource version that the write replaced, which renewals and other programs leave unchanged |
 //! | `dlock/holders` | the sessions that hold or reserve the lock |
-//! | `dlock/topics` | the topics of the write; if there are any, the Lease also has a label with this key |
+//! | `dlock/topics` | the topics of the write |
 //!
 //! While the record has holders, `spec` names the first of their sessions, which excludes client-go. Any other
 //! identity in an unexpired `spec` is a foreign holder.
@@ -19,7 +19,7 @@ use kube::ResourceExt;
 use kube::api::ListParams;
 
 use super::api::Leases;
-use super::lease::{KIND, Observed, annotation, is_dns_label, labelled, local_time};
+use super::lease::{AUDIENCE, KIND, Observed, annotation, is_dns_label, labelled, local_time};
 use super::sessions::{self, Sessions};
 use crate::backend::contract::{Stored, Write};
 use crate::backend::error::{Error, ErrorKind};
@@ -31,7 +31,7 @@ const NAME: &str = "dlock/name";
 const RECORD: &str = "dlock/record";
 const VERSION: &str = "dlock/version";
 const HOLDERS: &str = "dlock/holders";
-pub(super) const TOPICS: &str = "dlock/topics";
+const TOPICS: &str = "dlock/topics";
 const LEASE_NAME_MAX: usize = 253;
 const PAGE: u32 = 500;
 
@@ -39,11 +39,29 @@ pub(super) struct Records {
     sessions: Arc<Sessions>,
     /// The Leases that were seen last, by lock name. They save a read before the next write.
     cache: Mutex<Recent<String, Option<Observed>>>,
+    /// The versions of the records that this client has deleted.
+    deleted: Mutex<Recent<Option<String>, ()>>,
 }
 
 impl Records {
     pub(super) fn new(sessions: &Arc<Sessions>) -> Self {
-        Self { sessions: Arc::clone(sessions), cache: Mutex::default() }
+        Self { sessions: Arc::clone(sessions), cache: Mutex::default(), deleted: Mutex::default() }
+    }
+
+    /// Returns the sessions that must check their locks, because `lease` was deleted or has left this client's watch.
+    pub(super) fn affected_by_removal(&self, lease: &Lease) -> Vec<u64> {
+        match locked(&self.deleted).get(&written_version(lease)) {
+            Some(()) => Vec::new(),
+            None => decode_ids(annotation(&lease.metadata, HOLDERS)),
+        }
+    }
+
+    /// Stores `topics`, and keeps the Lease in the watches of its holders, so that they see its deletion.
+    fn address(&self, lease: &mut Lease, holders: &[u64], topics: &[u64]) {
+        let is_private = topics.is_empty() && holders.iter().all(|&id| self.sessions.is_own(id));
+        let audience = if is_private { self.sessions.client.clone() } else { String::new() };
+        lease.labels_mut().insert(AUDIENCE.to_owned(), audience);
+        lease.annotations_mut().insert(TOPICS.to_owned(), encode_ids(topics));
     }
 
     pub(super) async fn read(&self, leases: &Leases, name: &str) -> Result<Stored, Error> {
@@ -97,21 +115,20 @@ impl Records {
         let version = version.ok_or_else(|| {
             Error::new(ErrorKind::Unsupported, "the server's resource versions are not numbers")
         })?;
-        if write.bytes.is_empty() && !write.expects_foreign_holder {
+        // A finalizer would keep a deleted Lease with its old record.
+        if write.bytes.is_empty() && !write.expects_foreign_holder && lease.finalizers().is_empty()
+        {
+            locked(&self.deleted).insert(written_version(&lease), ());
             self.remember(&write.name, None);
             return Ok(leases.delete(&lease).await?.then_some(version));
         }
         lease.labels_mut().insert(KIND.to_owned(), LABEL.to_owned());
-        match topics {
-            [] => lease.labels_mut().remove(TOPICS),
-            _ => lease.labels_mut().insert(TOPICS.to_owned(), String::new()),
-        };
+        self.address(&mut lease, &write.holders, topics);
         for (key, value) in [
             (NAME, write.name.clone()),
             (RECORD, BASE64_STANDARD.encode(&write.bytes)),
             (VERSION, if write.bytes.is_empty() { 0 } else { version }.to_string()),
             (HOLDERS, encode_ids(&write.holders)),
-            (TOPICS, encode_ids(topics)),
         ] {
             lease.annotations_mut().insert(key.to_owned(), value);
         }
@@ -130,24 +147,34 @@ impl Records {
         session: u64,
     ) -> Result<(), Error> {
         let renew_time = |lease: &Lease| lease.spec.as_ref().and_then(|it| it.renew_time.clone());
+        let is_held = |it: &Observed| {
+            decode_ids(it.annotation(HOLDERS)).contains(&session) && foreign_holder(it).is_none()
+        };
+        let cached = locked(&self.cache).get(name).cloned().flatten().filter(is_held);
+        if let Some(cached) = cached
+            && self.prolong(leases, name, cached).await?
+        {
+            return Ok(());
+        }
         let mut previous = None;
-        while let Some(current) = self.get(leases, name).await? {
-            let holders = decode_ids(current.annotation(HOLDERS));
+        while let Some(current) = self.get(leases, name).await?.filter(is_held) {
             // Every write renews `spec`, so the write that caused a conflict has usually done so.
-            let is_renewed =
-                previous.is_some_and(|previous| previous != renew_time(&current.lease));
-            if is_renewed || !holders.contains(&session) || foreign_holder(&current).is_some() {
-                break;
-            }
-            let mut lease = current.lease;
-            previous = Some(renew_time(&lease));
-            lease.labels_mut().remove(TOPICS);
-            self.declare_holders(leases, &mut lease, &holders).await?;
-            if self.remember(name, leases.replace(lease).await?).is_some() {
+            let time = renew_time(&current.lease);
+            if previous.replace(time.clone()).is_some_and(|it| it != time)
+                || self.prolong(leases, name, current).await?
+            {
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Renews `spec`. Returns `false` if the Lease has changed.
+    async fn prolong(&self, leases: &Leases, name: &str, current: Observed) -> Result<bool, Error> {
+        let (holders, mut lease) = (decode_ids(current.annotation(HOLDERS)), current.lease);
+        self.declare_holders(leases, &mut lease, &holders).await?;
+        self.address(&mut lease, &holders, &[]);
+        Ok(self.remember(name, leases.replace(lease).await?).is_some())
     }
 
     /// Makes `spec` exclude client-go for the longest TTL among `holders`, or frees it if there are none.
@@ -182,7 +209,7 @@ impl Records {
     }
 
     async fn get(&self, leases: &Leases, name: &str) -> Result<Option<Observed>, Error> {
-        Ok(self.remember(name, leases.get(&lease_name(name)).await?))
+        Ok(self.remember(name, leases.get_timed(&lease_name(name), LABEL).await?))
     }
 
     fn remember(&self, name: &str, lease: Option<Observed>) -> Option<Observed> {
@@ -201,6 +228,10 @@ pub(super) async fn names(
     let names = page.iter().filter_map(|lease| annotation(&lease.metadata, NAME));
     let names = names.map(str::to_owned).collect();
     Ok((names, page.metadata.continue_.filter(|cursor| !cursor.is_empty())))
+}
+
+fn written_version(lease: &Lease) -> Option<String> {
+    annotation(&lease.metadata, VERSION).map(str::to_owned)
 }
 
 pub(super) fn topics(lease: &Lease) -> Vec<u64> {

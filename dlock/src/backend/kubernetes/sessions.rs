@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
-use kube::api::ListParams;
+use kube::ResourceExt;
+use kube::api::{ListParams, Patch};
 
 use super::api::Leases;
-use super::lease::{KIND, Observed, labelled, local_time};
+use super::lease::{AUDIENCE, KIND, Observed, labelled, local_time};
 use crate::backend::contract::SessionStatus;
 use crate::backend::error::{Error, ErrorKind};
+use crate::backend::process_name;
 use crate::backend::recent::Recent;
 use crate::backend::task::{locked, random_id};
 
@@ -27,21 +29,37 @@ pub(super) fn lease_name(id: u64) -> String {
     format!("{PREFIX}{id:016x}")
 }
 
-/// The TTLs of recently used sessions, in seconds.
-#[derive(Default)]
-pub(super) struct Sessions(Mutex<Recent<u64, i32>>);
+/// Returns the id of the session that the Lease `name` stores.
+pub(super) fn id_of(name: &str) -> Option<u64> {
+    u64::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok()
+}
+
+pub(super) struct Sessions {
+    /// The id of this client in the label [`AUDIENCE`].
+    pub(super) client: String,
+    /// The TTLs of recently used sessions in seconds, and whether this client opened them.
+    known: Mutex<Recent<u64, (i32, bool)>>,
+}
 
 impl Sessions {
+    pub(super) fn new() -> Self {
+        Self { client: format!("{:016x}", random_id()), known: Mutex::default() }
+    }
+
+    pub(super) fn is_own(&self, id: u64) -> bool {
+        locked(&self.known).get(&id).is_some_and(|&(_, is_own)| is_own)
+    }
+
     pub(super) async fn open(&self, leases: &Leases, ttl: Duration) -> Result<u64, Error> {
         let (id, seconds) = (random_id(), ttl.as_secs_f64().ceil() as i32);
-        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let spec = LeaseSpec {
-            holder_identity: Some(format!("{host}-{}", std::process::id())),
+            holder_identity: Some(process_name()),
             lease_duration_seconds: Some(seconds),
             renew_time: Some(local_time()),
             ..LeaseSpec::default()
         };
-        let lease = Lease { spec: Some(spec), ..labelled(lease_name(id), LABEL) };
+        let mut lease = Lease { spec: Some(spec), ..labelled(lease_name(id), LABEL) };
+        lease.labels_mut().insert(AUDIENCE.to_owned(), self.client.clone());
         let Some(created) = leases.create(&lease).await? else {
             return Err(Error::new(ErrorKind::Unavailable, "the session's id is in use"));
         };
@@ -50,17 +68,20 @@ impl Sessions {
                 "the server does not record managedFields, so sessions would never expire";
             return Err(Error::new(ErrorKind::Unsupported, message));
         }
-        locked(&self.0).insert(id, seconds);
+        locked(&self.known).insert(id, (seconds, true));
         Ok(id)
     }
 
     /// Returns the TTL of a session in seconds. It may be zero if the session has ended.
     pub(super) async fn seconds(&self, leases: &Leases, id: u64) -> Result<i32, Error> {
-        if let Some(&seconds) = locked(&self.0).get(&id) {
+        if let Some(&(seconds, _)) = locked(&self.known).get(&id) {
             return Ok(seconds);
         }
-        let seconds = leases.get(&lease_name(id)).await?.map_or(0, |session| session.seconds());
-        locked(&self.0).insert(id, seconds);
+        let describe =
+            |it: Observed| (it.seconds(), it.lease.labels().get(AUDIENCE) == Some(&self.client));
+        let (seconds, is_own) =
+            leases.get(&lease_name(id)).await?.map(describe).unwrap_or_default();
+        locked(&self.known).insert(id, (seconds, is_own));
         Ok(seconds)
     }
 }
@@ -68,7 +89,15 @@ impl Sessions {
 pub(super) async fn renew(leases: &Leases, id: u64) -> Result<bool, Error> {
     let spec = LeaseSpec { renew_time: Some(local_time()), ..LeaseSpec::default() };
     // Unlike an update, a patch never creates a Lease.
-    leases.merge(&lease_name(id), &Lease { spec: Some(spec), ..Lease::default() }).await
+    let patch = Lease { spec: Some(spec), ..Lease::default() };
+    Ok(leases
+        .patch(&lease_name(id), Patch::Merge(&patch))
+        .await?
+        .is_some_and(|it| !it.is_deleted()))
+}
+
+pub(super) async fn check_permissions(leases: &Leases) -> Result<(), Error> {
+    leases.rehearse(&labelled(lease_name(random_id()), LABEL)).await
 }
 
 pub(super) async fn close(leases: &Leases, id: u64) -> Result<(), Error> {
@@ -77,7 +106,7 @@ pub(super) async fn close(leases: &Leases, id: u64) -> Result<(), Error> {
 
 /// Returns the status of a session, and ends the session if it has expired.
 pub(super) async fn status(leases: &Leases, id: u64) -> Result<Option<SessionStatus>, Error> {
-    while let Some(session) = leases.get(&lease_name(id)).await? {
+    while let Some(session) = leases.get_timed(&lease_name(id), LABEL).await? {
         if let Some(remaining) = session.remaining() {
             // The API server does not tie objects to connections.
             return Ok(Some(SessionStatus::new(remaining, true)));

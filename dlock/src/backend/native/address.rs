@@ -14,7 +14,7 @@ const DEFAULT_CLUSTER: &str = "dev";
 
 /// Starts connecting to the nodes in the background.
 pub(super) fn connect(mut url: Url) -> Result<Arc<Remote<ServiceNode>>, Error> {
-    let files = [url.take("sslrootcert")?, url.take("sslcert")?, url.take("sslkey")?];
+    let files = ["sslrootcert", "sslcert", "sslkey"].map(|key| url.take(key));
     url.refuse_other_parameters()?;
     let Some(location) = url.location.strip_prefix("//") else {
         return Err(Error::invalid("the URL must start with dlock://"));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cluster::call::{Attempt, CallError, Caller, Operation, Prepared, RetryDecision};
 use cluster::net::Remote;
-use cluster::{Extended, TooLong};
+use cluster::{Extended, NodeId, TooLong};
 
 use super::port::ServicePort;
 use crate::ServiceNode;
@@ -42,16 +42,32 @@ impl Link {
         self.caller.start(None, REQUEST_TIMEOUT, Exchange { request, decode })
     }
 
+    /// Returns `true` if a client has enabled records in the cluster.
+    pub(super) async fn is_enabled(&self) -> Result<bool, Error> {
+        match self.send(RecordRequest::Enable { probed: BTreeSet::new() }, done).await {
+            Ok(()) => Ok(true),
+            Err(error) if error == refused(&Refusal::NotEnabled) => Ok(false),
+            Err(error) => self.check_releases().and(Err(error)),
+        }
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.caller.members().len()
+    }
+
     /// Enables records in the cluster, unless they are enabled.
     ///
     /// A node of an earlier release cannot follow the log afterwards, so this fails if it reaches such a node.
     pub(super) async fn enable(&self) -> Result<(), Error> {
-        let mut probed = BTreeSet::new();
-        match self.send(RecordRequest::Enable { probed: probed.clone() }, done).await {
-            Ok(()) => return Ok(()),
-            Err(error) if error == refused(&Refusal::NotEnabled) => {}
-            Err(error) => return self.check_releases().and(Err(error)),
+        if self.is_enabled().await? {
+            return Ok(());
         }
+        self.send(RecordRequest::Enable { probed: self.probe().await? }, done).await
+    }
+
+    /// Returns the nodes that reply. Fails if one runs an earlier release.
+    pub(super) async fn probe(&self) -> Result<BTreeSet<NodeId>, Error> {
+        let mut probed = BTreeSet::new();
         let probes = self.caller.members().iter().map(|&node| {
             let probe = Extended::Extension(RecordRequest::Probe);
             (node, self.caller.call(node, probe, REQUEST_TIMEOUT))
@@ -60,8 +76,7 @@ impl Link {
         for (node, probe) in probes {
             probed.extend(probe.await.is_ok().then_some(node));
         }
-        self.check_releases()?;
-        self.send(RecordRequest::Enable { probed }, done).await
+        self.check_releases().and(Ok(probed))
     }
 
     fn check_releases(&self) -> Result<(), Error> {

@@ -1,87 +1,108 @@
-//! Connects to a PostgreSQL primary, listens for notifications, and classifies errors.
+//! Connects to a PostgreSQL primary, and classifies errors.
 
 use std::error::Error as _;
 use std::future::poll_fn;
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fmt, io};
 
-use tokio::sync::Notify;
-use tokio::time::timeout;
-use tokio_postgres::config::{Host, TargetSessionAttrs};
-use tokio_postgres::types::{ToSql, Type};
+use tokio::sync::watch;
+use tokio_postgres::config::{SslMode, TargetSessionAttrs};
+use tokio_postgres::types::{FromSqlOwned, ToSql, Type};
 use tokio_postgres::{AsyncMessage, Client, Config, Row};
-use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::tls;
+use super::parameters::{stored_password, user_file};
+use super::tls::Encryption;
+use crate::backend::dialer::{Address, Dialer};
 use crate::backend::error::{Error, ErrorKind};
 use crate::backend::notifier::Notifier;
-use crate::backend::pool::{Background, Connector, HEARTBEAT, in_time};
+use crate::backend::options::ConnectOptions;
+use crate::backend::pool::{Background, Connector, in_time};
 use crate::backend::url::Url;
+
+/// The parameters that `tokio-postgres` interprets.
+const PASSED_ON: &str = "user password dbname options application_name channel_binding sslnegotiation load_balance_hosts \
+    tcp_user_timeout keepalives keepalives_idle keepalives_interval keepalives_retries";
 
 pub(super) struct Server {
     pub(super) notifier: Notifier,
+    pub(super) encryption: Encryption,
     /// One configuration for each host. With a list of hosts, `tokio-postgres` would wait indefinitely for a host that
     /// accepts the connection and then hangs.
-    hosts: Vec<Config>,
+    hosts: Vec<(Address, Config)>,
     /// The index of the host to try first.
     preferred: AtomicUsize,
-    tls: MakeRustlsConnect,
-    listener: AtomicI32,
+    dialer: Dialer,
+    password_file: Option<PathBuf>,
 }
 
 impl Server {
-    pub(super) fn parse(mut url: Url) -> Result<Self, Error> {
-        let (ssl_mode, tls) = tls::configure(&mut url)?;
-        let parse = |url: Url| {
-            let mut config: Config =
-                url.expose().parse().map_err(|error| Error::invalid(describe(&error)))?;
-            if config.get_hosts().is_empty() && config.get_hostaddrs().is_empty() {
-                return Err(Error::invalid("the PostgreSQL URL has no host"));
-            }
-            if let (None, Ok(password)) = (config.get_password(), std::env::var("PGPASSWORD")) {
-                config.password(password);
-            }
-            if config.get_application_name().is_none() {
-                config.application_name("dlock");
-            }
-            config.ssl_mode(ssl_mode).target_session_attrs(TargetSessionAttrs::ReadWrite);
-            Ok(config)
+    /// Takes a URL whose parameters are [resolved](super::parameters::resolve).
+    pub(super) fn new(
+        mut url: Url,
+        addresses: Vec<Address>,
+        options: &ConnectOptions,
+    ) -> Result<Self, Error> {
+        let (encryption, dialer) = (Encryption::take(&mut url)?, Dialer::take(&mut url, options)?);
+        let password_file =
+            url.take("passfile").map(PathBuf::from).or_else(|| user_file(".pgpass", "pgpass.conf"));
+        let quoted = |key| {
+            Some(format!("{key}='{}' ", url.take(key)?.replace('\\', "\\\\").replace('\'', "\\'")))
         };
+        let shared = String::from_iter(PASSED_ON.split(' ').filter_map(quoted)).parse::<Config>();
+        let shared = shared.map_err(|error| Error::invalid(describe(&error)))?;
+        let ips = url.take_all("hostaddr").join(",");
+        url.refuse_other_parameters()?;
+        let mut hosts = Vec::new();
+        for (address, ip) in addresses.into_iter().zip(ips.split(',').cycle()) {
+            let mut config = shared.clone();
+            config
+                .host(&address.host)
+                .port(address.port)
+                .target_session_attrs(TargetSessionAttrs::ReadWrite);
+            // As in libpq, a Unix socket needs no TLS.
+            config.ssl_mode(if address.host.starts_with('/') && ip.is_empty() {
+                SslMode::Disable
+            } else {
+                encryption.mode
+            });
+            if !ip.is_empty() {
+                config.hostaddr(ip.parse().map_err(|_| {
+                    Error::invalid(format_args!("hostaddr {ip:?} is not an IP address"))
+                })?);
+            }
+            hosts.push((address, config));
+        }
         Ok(Self {
             notifier: Notifier::default(),
-            hosts: url.split_hosts()?.into_iter().map(parse).collect::<Result<_, _>>()?,
-            preferred: AtomicUsize::new(0),
-            tls,
-            listener: AtomicI32::new(0),
+            encryption,
+            hosts,
+            preferred: 0.into(),
+            dialer,
+            password_file,
         })
     }
 
-    /// Returns the server's process id for the listening connection, or zero if there is no such connection.
-    pub(super) fn listener(&self) -> i32 {
-        self.listener.load(Ordering::SeqCst)
+    pub(super) fn is_local(&self) -> bool {
+        self.hosts.iter().all(|(address, _)| address.host.starts_with('/'))
     }
 
-    /// Starts listening, and returns a future that completes when the connection fails.
-    pub(super) async fn listen(self: Arc<Self>) -> Result<impl Future<Output = ()>, Error> {
-        let connection = self.connect().await?;
-        in_time(connection.execute("LISTEN dlock")).await?;
-        let rows = in_time(connection.query("SELECT pg_backend_pid()", &[])).await?;
-        self.listener
-            .store(rows.first().and_then(|row| row.try_get(0).ok()).unwrap_or(0), Ordering::SeqCst);
-        Ok(async move {
-            while timeout(HEARTBEAT, connection.closed.notified()).await.is_err()
-                && in_time(connection.execute("")).await.is_ok()
-            {}
-            self.listener.store(0, Ordering::SeqCst);
-        })
-    }
-
-    async fn connect_to(&self, host: usize) -> Result<Arc<Connection>, Error> {
+    async fn connect_to(
+        &self,
+        host: usize,
+        password: Option<String>,
+    ) -> Result<Arc<Connection>, Error> {
+        let (address, mut config) = self.hosts[host].clone();
+        let file = self.password_file.as_ref().filter(|_| config.get_password().is_none());
+        if let Some(password) = password
+            .or_else(|| stored_password(file?, &address, config.get_dbname(), config.get_user()))
+        {
+            config.password(password);
+        }
         let (client, mut socket) =
-            self.hosts[host].connect(self.tls.clone()).await.map_err(failure)?;
-        let (notifier, closed) = (self.notifier.clone(), Arc::new(Notify::new()));
-        let on_close = Arc::clone(&closed);
+            config.connect(self.encryption.connector()?).await.map_err(failure)?;
+        let (notifier, (is_open, closed)) = (self.notifier.clone(), watch::channel(()));
         let driver = Background::spawn(async move {
             while let Some(Ok(message)) = poll_fn(|context| socket.poll_message(context)).await {
                 match message {
@@ -96,7 +117,7 @@ impl Server {
                     _ => {}
                 }
             }
-            on_close.notify_one();
+            drop(is_open);
         });
         Ok(Arc::new(Connection { host, client, closed, _driver: driver }))
     }
@@ -107,27 +128,22 @@ impl Connector for Server {
 
     async fn connect(&self) -> Result<Arc<Connection>, Error> {
         let (first, count) = (self.preferred.load(Ordering::SeqCst), self.hosts.len());
-        let mut failure = None;
-        for host in (first..count).chain(0..first) {
-            match in_time(self.connect_to(host)).await {
-                Ok(connection) => {
-                    self.preferred.store(host, Ordering::SeqCst);
-                    return Ok(connection);
-                }
-                // The result is final only if every host has refused the client.
-                Err(error) => failure = failure.filter(Error::is_transient).or(Some(error)),
-            }
-        }
-        Err(failure.unwrap_or_else(Error::timeout))
+        let password = self.dialer.password().await?;
+        let attempts = Vec::from_iter(
+            (first..count).chain(0..first).map(|it| self.connect_to(it, password.clone())),
+        );
+        let connection = self.dialer.dial(attempts).await?;
+        self.preferred.store(connection.host, Ordering::SeqCst);
+        Ok(connection)
     }
 
     /// Cancels the statement. A blocked server process ignores its closed socket, so retries would otherwise use up the
     /// server's connections.
     fn discard(&self, connection: Arc<Connection>) {
         self.preferred.store((connection.host + 1) % self.hosts.len(), Ordering::SeqCst);
-        let tls = self.tls.clone();
+        let tls = self.encryption.connector();
         tokio::spawn(in_time(async move {
-            connection.client.cancel_token().cancel_query(tls).await.map_err(failure)
+            connection.client.cancel_token().cancel_query(tls?).await.map_err(failure)
         }));
     }
 }
@@ -135,21 +151,15 @@ impl Connector for Server {
 impl fmt::Display for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("PostgreSQL at")?;
-        self.hosts.iter().try_for_each(|config| {
-            let port = config.get_ports().first().unwrap_or(&5432);
-            match config.get_hosts().first() {
-                Some(Host::Tcp(host)) => write!(f, " {host}:{port}"),
-                Some(Host::Unix(path)) => write!(f, " {}", path.display()),
-                None => write!(f, " {:?}:{port}", config.get_hostaddrs()),
-            }
-        })
+        self.hosts.iter().try_for_each(|(address, _)| write!(f, " {address}"))
     }
 }
 
 pub(super) struct Connection {
     host: usize,
     client: Client,
-    closed: Arc<Notify>,
+    /// A channel without messages, which closes with the connection.
+    pub(super) closed: watch::Receiver<()>,
     _driver: Background,
 }
 
@@ -162,9 +172,26 @@ impl Connection {
         self.client.query_typed(sql, arguments).await.map_err(failure)
     }
 
+    /// Returns the first column of the first row.
+    pub(super) async fn value<T: FromSqlOwned>(
+        &self,
+        sql: &str,
+        arguments: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Result<T, Error> {
+        let rows = self.query(sql, arguments).await?;
+        column(
+            rows.first().ok_or_else(|| Error::new(ErrorKind::Engine, "a query returned no row"))?,
+            0,
+        )
+    }
+
     pub(super) async fn execute(&self, sql: &str) -> Result<(), Error> {
         self.client.batch_execute(sql).await.map_err(failure)
     }
+}
+
+pub(super) fn column<T: FromSqlOwned>(row: &Row, index: usize) -> Result<T, Error> {
+    row.try_get(index).map_err(|error| Error::new(ErrorKind::Engine, error))
 }
 
 pub(super) fn failure(error: tokio_postgres::Error) -> Error {
@@ -172,8 +199,10 @@ pub(super) fn failure(error: tokio_postgres::Error) -> Error {
     let kind = match error.code().map(|state| state.code()) {
         Some("LK001") => ErrorKind::Lost,
         Some("28000" | "28P01" | "42501") => ErrorKind::Denied,
-        // A concurrent insert under snapshot isolation, a read-only server, and a lock timeout.
-        Some("23505" | "25006" | "55P03") => ErrorKind::Unavailable,
+        // Concurrent writes under snapshot isolation, a deadlock, and a lock timeout.
+        Some("23505" | "40001" | "40P01" | "55P03") => return Error::try_again(describe(&error)),
+        // A read-only server.
+        Some("25006") => ErrorKind::Unavailable,
         // The classes for connections, rollbacks, exhausted resources and shutdowns.
         Some(code) if matches!(code.get(..2), Some("08" | "40" | "53" | "57")) => {
             ErrorKind::Unavailable

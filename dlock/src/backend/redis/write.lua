@@ -1,7 +1,8 @@
 -- Writes records if they all have their expected versions. Returns the new version, or nil.
--- KEYS: the greatest version of any deleted record, the index of names, and the records.
--- ARGV: the channel, the topics, and then the name, expected version and contents of each record.
-local count, previous = #KEYS - 2, 0
+-- KEYS: the greatest version of any deleted record, the index of names, the records, and the sessions to notify.
+-- ARGV: the common channel and its topics; the name, expected version and contents of each record; the topic of each
+-- session; and the number of records.
+local count, previous = tonumber(ARGV[#ARGV]), 0
 for i = 1, count do
     local expected = ARGV[3 * i + 1]
     if (redis.call('HGET', KEYS[i + 2], 'version') or '0') ~= expected then
@@ -27,5 +28,11 @@ for i = 1, count do
 end
 if ARGV[2] ~= '' then
     redis.call('PUBLISH', ARGV[1], ARGV[2])
+end
+for i = count + 3, #KEYS do
+    local channel = redis.call('GET', KEYS[i])
+    if channel then
+        redis.call('PUBLISH', channel, ARGV[2 * count + i])
+    end
 end
 return version

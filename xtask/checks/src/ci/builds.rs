@@ -65,7 +65,14 @@ impl Builds {
                 for name in PATTERNS {
                     build.args(["--package", name, "--features", &format!("{name}/cli")]);
                 }
-                unoptimised(&mut build).current_dir(self.export(commit)?);
+                let source = self.export(commit)?;
+                if source.join("dlock/src/backend").exists() {
+                    build.args([
+                        "--features",
+                        "dlock/postgres,dlock/redis,dlock/etcd,dlock/kubernetes",
+                    ]);
+                }
+                unoptimised(&mut build).current_dir(source);
                 build
             }
             Build::Tests => {

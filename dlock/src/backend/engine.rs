@@ -1,0 +1,62 @@
+//! What the built-in backends provide beyond the `Backend` trait, for the `dlock` program.
+
+#![cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the program asks"))]
+
+use std::fmt::Display;
+
+use super::contract::{Backend, Call};
+
+pub(crate) trait Engine: Backend {
+    /// Returns `false` if no client has used the engine, and the options forbade its setup. The backend then supports
+    /// only [`diagnose`](Self::diagnose) and [`check_permissions`](Backend::check_permissions).
+    fn is_set_up(&self) -> bool {
+        true
+    }
+
+    /// Examines the engine's configuration without changing it.
+    fn diagnose(&self) -> Call<Vec<Finding>>;
+}
+
+/// One line in the report of `dlock doctor`.
+#[derive(Clone)]
+pub(crate) struct Finding {
+    pub(crate) topic: &'static str,
+    pub(crate) severity: Severity,
+    /// The fact, followed by a remedy unless the fact is good.
+    pub(crate) text: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Severity {
+    Good,
+    /// Locks work, but a guarantee is weaker than it could be.
+    Warning,
+    /// Clients cannot take locks.
+    Error,
+}
+
+impl Finding {
+    pub(crate) fn good(topic: &'static str, fact: impl Display) -> Self {
+        Self { topic, severity: Severity::Good, text: fact.to_string() }
+    }
+
+    pub(crate) fn warning(topic: &'static str, fact: impl Display, remedy: impl Display) -> Self {
+        Self { topic, severity: Severity::Warning, text: format!("{fact}; {remedy}") }
+    }
+
+    /// `error` must name its remedy.
+    pub(crate) fn error(topic: &'static str, error: impl Display) -> Self {
+        Self { topic, severity: Severity::Error, text: error.to_string() }
+    }
+
+    /// `is_verified` is `None` for a connection without TLS.
+    pub(crate) fn of_tls(is_verified: Option<bool>, remedy: &str) -> Self {
+        match is_verified {
+            Some(true) => Self::good("TLS", "the client verifies the server's certificate"),
+            Some(false) => {
+                Self::warning("TLS", "the client does not verify the server's identity", remedy)
+            }
+            None => Self::warning("TLS", "the connection is not encrypted", remedy),
+        }
+    }
+}
