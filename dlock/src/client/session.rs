@@ -151,7 +151,7 @@ impl Session {
         match hold {
             Ok(()) => observe::hold_started(),
             Err(end) if was_held => {
-                observe::hold_ended(&names, Some(&end).filter(|&it| *it != released()))
+                observe::hold_ended(&names, Some(&end).filter(|&it| *it != released()));
             }
             Err(_) => {}
         }

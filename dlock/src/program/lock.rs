@@ -233,7 +233,7 @@ impl Lock {
         let resource = &self.exec.resource;
         match (std::mem::replace(was_lost, loss.is_some()), loss) {
             (false, Some(reason)) if self.end_when_lost => {
-                complain!("dlock: {resource} is lost: {reason}")
+                complain!("dlock: {resource} is lost: {reason}");
             }
             (false, Some(reason)) => {
                 complain!(

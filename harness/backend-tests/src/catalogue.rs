@@ -10,7 +10,7 @@ use failures::checkers::guarantee::Guarantee::{
 use failures::implementation::{Implementation, NoStart, World};
 
 use crate::deployment::Deployment;
-use crate::engine::{Start, directory, etcd, native, standby};
+use crate::engine::{Start, directory, discovered, etcd, native, standby};
 use crate::network::CLIENTS;
 
 /// The guarantees that the runs check. Each backend claims a prefix of this list.
@@ -28,6 +28,8 @@ const JUDGED: &[Guarantee] = &[
 pub(crate) enum Topology {
     Serverless,
     AsynchronousStandby,
+    /// An asynchronous standby that the engine promotes and announces by itself.
+    DiscoveredStandby,
     SynchronousStandby,
     Majority,
     /// A majority behind a server that keeps sending some requests to an unresponsive member.
@@ -36,13 +38,17 @@ pub(crate) enum Topology {
 
 impl Topology {
     pub(crate) fn has_standby(self) -> bool {
-        matches!(self, Self::AsynchronousStandby | Self::SynchronousStandby)
+        self.is_asynchronous() || self == Self::SynchronousStandby
+    }
+
+    pub(crate) fn is_asynchronous(self) -> bool {
+        matches!(self, Self::AsynchronousStandby | Self::DiscoveredStandby)
     }
 
     /// Returns the guarantees that are claimed and those that are not, for a run with or without a failover.
     pub(crate) fn claims(self, fails_over: bool) -> (&'static [Guarantee], &'static [Guarantee]) {
         let first_unclaimed = match self {
-            Self::AsynchronousStandby if fails_over => LeaseExclusion,
+            _ if fails_over && self.is_asynchronous() => LeaseExclusion,
             // A deposed primary cannot commit, but it still answers inspections.
             Self::SynchronousStandby if fails_over => Linearizability,
             // A paused client cannot notice that its lease has ended.
@@ -74,11 +80,26 @@ const POSTGRES: Backend = Backend {
     topology: Topology::SynchronousStandby,
     servers: 2,
     programs: Postgres::PROGRAMS,
-    start: |relays| standby::postgres(relays, true),
+    start: |relays| standby::postgres(relays, standby::Setup::Synchronous),
 };
 
+const SENTINEL: Backend = Backend {
+    name: "dlock-redis-sentinel",
+    url: "redis+sentinel://",
+    feature: "`redis`",
+    setup: "a replica, three Sentinels",
+    topology: Topology::DiscoveredStandby,
+    servers: 2,
+    programs: Redis::PROGRAMS,
+    start: discovered::sentinel,
+};
+
+/// The first seven backends.
+#[deprecated(note = "use `BACKENDS`, which is complete")]
+pub const ALL: [Backend; 7] = *BACKENDS.first_chunk().expect("the list only grows");
+
 /// All backends, in the order in which reports list them.
-pub const ALL: [Backend; 7] = [
+pub const BACKENDS: &[Backend] = &[
     Backend {
         name: "dlock-file",
         url: "file:",
@@ -94,7 +115,7 @@ pub const ALL: [Backend; 7] = [
         name: "dlock-postgres-async",
         setup: "an asynchronous standby",
         topology: Topology::AsynchronousStandby,
-        start: |relays| standby::postgres(relays, false),
+        start: |relays| standby::postgres(relays, standby::Setup::Asynchronous),
         ..POSTGRES
     },
     Backend {
@@ -136,6 +157,21 @@ pub const ALL: [Backend; 7] = [
         servers: native::NODES,
         programs: &[],
         start: native::start,
+    },
+    Backend {
+        name: "dlock-pgbouncer",
+        setup: "PgBouncer, a synchronous standby",
+        programs: Postgres::WITH_PGBOUNCER,
+        start: |relays| standby::postgres(relays, standby::Setup::Pooled),
+        ..POSTGRES
+    },
+    SENTINEL,
+    Backend {
+        name: "dlock-redis-cluster",
+        url: "redis+cluster://",
+        setup: "three primaries, a replica",
+        start: discovered::cluster,
+        ..SENTINEL
     },
 ];
 

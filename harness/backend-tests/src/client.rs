@@ -1,8 +1,10 @@
 //! A client process, which executes the suite's operations through the public API of [`dlock::Client`].
 //!
-//! Requests and replies are lines of JSON, each with the number of its request.
+//! Requests and replies are lines of JSON, each with the number of its request. Beside them, the process runs the workload
+//! of `lock-tasks` on other locks.
 
 use std::collections::HashMap;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -11,7 +13,10 @@ use cluster::command::{complain, say};
 use dlock::LockRequest;
 use dlock::client::{Error, ErrorKind, Guard};
 use failures::operations::{Answer, Op, Outcome, Refusal};
+use lock_tasks::Application;
 use serde::{Deserialize, Serialize};
+
+use crate::journal::JournalFile;
 
 const CONNECT_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -123,14 +128,18 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Serves requests concurrently until standard input ends.
-pub(crate) fn serve(url: &str) -> anyhow::Result<()> {
-    let client = loop {
-        match dlock::connect(url).wait() {
+pub(crate) fn serve(url: &str, journal: &Path) -> anyhow::Result<()> {
+    let backend = loop {
+        match dlock::backend::open(url).wait() {
             Err(error) if error.kind() == ErrorKind::Unavailable => complain!("{error}"),
             connected => break connected?,
         }
         thread::sleep(CONNECT_INTERVAL);
     };
+    let (client, journal) = (dlock::Client::new(backend.clone()), JournalFile::open(journal)?);
+    let mut application =
+        Application::start(&std::process::id().to_string(), backend, Arc::new(journal));
+    thread::spawn(move || application.run(2, Duration::MAX));
     let locks = Arc::new(Locks { client, by_ttl: Mutex::default(), guards: Mutex::default() });
     for line in io::stdin().lines() {
         let (number, request): (u64, Request) = serde_json::from_str(&line?)?;

@@ -1,10 +1,11 @@
 //! An engine and its client processes, as a [`Cluster`].
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use anyhow::{Context, Result, bail};
@@ -13,13 +14,17 @@ use cluster::{
     RequestId, Role, Standing, Timestamp, Unsupported,
 };
 use engines::Process;
+use failures::checkers::guarantee::Violation;
 use failures::operations::{Answer, Op};
 use failures::processes::Relays;
 use failures::system::SystemUnderTest;
+use tempfile::NamedTempFile;
+use testkit::ProcessExt;
 
 use crate::child::{Child, Host, Task};
 use crate::client::{Reply, Request};
 use crate::engine::{Engine, Start};
+use crate::journal;
 use crate::network::{CLIENTS, host, node};
 
 /// The clients and the servers are all members, so faults can target both. Only the clients accept requests.
@@ -29,6 +34,11 @@ pub(crate) struct Deployment {
     relays: Relays,
     members: Members,
     logs: Vec<PathBuf>,
+    journal: NamedTempFile,
+    /// The process ids of the clients whose leases ended when they were killed, with the times.
+    deaths: Vec<(u32, Duration)>,
+    /// The verdict on the journal, until the run continues.
+    violations: OnceCell<Vec<Violation>>,
     cuts: Cuts,
     paused: BTreeSet<NodeId>,
     start: Instant,
@@ -41,7 +51,13 @@ impl Deployment {
     pub(crate) fn start(engine: Start, hosts: usize, seed: u64) -> Result<Self> {
         let mut relays = Relays::empty(hosts, seed);
         let engine = engine(&mut relays)?;
-        let client = |index| Child::new(Task::Client { url: engine.url(&mut relays, index)? });
+        let journal = NamedTempFile::new()?;
+        let client = |index| {
+            Child::new(Task::Client {
+                url: engine.url(&mut relays, index)?,
+                journal: journal.path().into(),
+            })
+        };
         let (sender, completions) = channel();
         let mut deployment = Self {
             clients: (0..CLIENTS).map(client).collect::<Result<_>>()?,
@@ -49,6 +65,9 @@ impl Deployment {
             relays,
             members: Members::first(hosts)?,
             logs: Vec::new(),
+            journal,
+            deaths: Vec::new(),
+            violations: OnceCell::new(),
             cuts: Cuts::none(hosts),
             paused: BTreeSet::new(),
             start: Instant::now(),
@@ -107,7 +126,12 @@ impl Deployment {
 
     fn apply(&mut self, fault: &Fault) -> Result<()> {
         match *fault {
-            Fault::Crash { node } => self.signal(node, Process::kill)?,
+            Fault::Crash { node } => {
+                let id = self.host(node)?.process().map(|process| process.id());
+                let is_local = self.engine.servers().is_empty();
+                self.deaths.extend(id.filter(|_| is_local).map(|id| (id, journal::now())));
+                self.signal(node, Process::kill)?;
+            }
             Fault::Restart { node } => self.restart(node)?,
             Fault::Pause { node } => {
                 let _gate = self.engine.pause_gate()?;
@@ -152,6 +176,7 @@ impl Cluster for Deployment {
     }
 
     fn poll(&mut self, until: Timestamp) -> Option<Completion<Answer>> {
+        self.violations.take();
         self.completions.recv_timeout(until.since(self.now())).ok()
     }
 
@@ -177,6 +202,10 @@ impl Cluster for Deployment {
 }
 
 impl SystemUnderTest for Deployment {
+    fn violations(&self) -> &[Violation] {
+        self.violations.get_or_init(|| journal::judge(self.journal.path(), &self.deaths))
+    }
+
     fn said(&self) -> Vec<(NodeId, String)> {
         let logs = self.logs.iter().map(|log| fs::read_to_string(log).unwrap_or_default());
         self.members().iter().copied().zip(logs).collect()

@@ -1,6 +1,7 @@
 //! The servers behind each backend.
 
 pub(crate) mod directory;
+pub(crate) mod discovered;
 pub(crate) mod etcd;
 pub(crate) mod native;
 pub(crate) mod standby;

@@ -15,6 +15,7 @@ mod child;
 mod client;
 mod deployment;
 mod engine;
+mod journal;
 mod network;
 mod run;
 mod scripts;
@@ -22,7 +23,8 @@ pub mod table;
 mod verdict;
 mod worker;
 
-pub use catalogue::{ALL, Backend};
+#[allow(deprecated, reason = "kept for backward compatibility")]
+pub use catalogue::{ALL, BACKENDS, Backend};
 pub use engines::required;
 pub use scripts::scenarios;
 pub use verdict::judge;
@@ -31,7 +33,7 @@ pub use verdict::judge;
 pub fn become_child() {
     let Some(task) = child::task() else { return };
     let served = task.and_then(|task| match task {
-        child::Task::Client { url } => client::serve(&url),
+        child::Task::Client { url, journal } => client::serve(&url, &journal),
         child::Task::Node { index, peers } => engine::native::serve(index, &peers),
     });
     let served = served.inspect_err(|error| cluster::command::complain!("{error:#}"));

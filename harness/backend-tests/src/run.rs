@@ -120,7 +120,14 @@ impl<'a> Run<'a> {
             Fault::Crash { node } => {
                 self.crashed.insert(node);
                 for worker in self.workers.iter_mut().filter(|it| it.node == node) {
-                    worker.abandon(self.subject.now(), &mut self.history);
+                    let now = self.subject.now();
+                    // A directory ends the leases of a process that has died.
+                    if let Some(hold) =
+                        worker.held.as_mut().filter(|_| self.topology == Topology::Serverless)
+                    {
+                        hold.lease_until = hold.lease_until.min(now);
+                    }
+                    worker.abandon(now, &mut self.history);
                 }
             }
             Fault::Restart { node } => drop(self.crashed.remove(&node)),

@@ -30,6 +30,7 @@ pub(crate) struct Script {
     pub(crate) scenario: &'static str,
     pub(crate) group: Group,
     pub(crate) needs_servers: bool,
+    pub(crate) cuts_clients: bool,
     /// The guarantees that a run must violate unless they are claimed. Otherwise its faults have missed their target.
     pub(crate) refutes: &'static [Guarantee],
     pub(crate) steps: fn(&mut Run<'_>) -> Step,
@@ -41,7 +42,11 @@ impl Script {
             Group::Failover => &[Guarantee::LeaseExclusion, Guarantee::FencedMutualExclusion],
             Group::Holder | Group::Outage => &[],
         };
-        Self { scenario, group, needs_servers: true, refutes, steps }
+        Self { scenario, group, needs_servers: true, cuts_clients: false, refutes, steps }
+    }
+
+    const fn cutting_clients(self) -> Self {
+        Self { cuts_clients: true, ..self }
     }
 
     const fn even_without_servers(self) -> Self {
@@ -57,9 +62,9 @@ pub(crate) const SCRIPTS: [Script; 7] = [
         ..Script::new("lock-holder-pause", Group::Holder, pause_holder).even_without_servers()
     },
     Script::new("lock-holder-crash", Group::Holder, crash_holder).even_without_servers(),
-    Script::new("majority-partition", Group::Holder, isolate_holder),
+    Script::new("majority-partition", Group::Holder, isolate_holder).cutting_clients(),
     Script::new("leader-crash", Group::Failover, crash_leader),
-    Script::new("minority-partition", Group::Failover, isolate_leader),
+    Script::new("minority-partition", Group::Failover, isolate_leader).cutting_clients(),
 ];
 
 /// Returns the scenarios that apply to backends.
@@ -170,7 +175,7 @@ fn hold(run: &mut Run<'_>, behavior: Behavior) -> Step<usize> {
 
 /// Requests a new lock while the leader cannot replicate. Only an asynchronous primary is expected to grant it.
 fn request_unreplicated(run: &mut Run<'_>) -> Step<usize> {
-    if run.topology == Topology::AsynchronousStandby {
+    if run.topology.is_asynchronous() {
         return hold(run, Behavior::Pin);
     }
     let worker = run.spawn(HOLDER, new_lock(), Behavior::Pin);

@@ -3,7 +3,7 @@
 use failures::checkers::guarantee::Guarantee;
 use failures::suite::{Cell, Verdict};
 
-use crate::catalogue::{ALL, Backend};
+use crate::catalogue::{BACKENDS, Backend};
 use crate::scripts::{Group, SCRIPTS, Script};
 
 /// The first two lines of the table.
@@ -21,7 +21,7 @@ pub fn rows(cells: &[Cell]) -> Vec<String> {
             holder?, outage?, failover?
         ))
     };
-    ALL.iter().filter_map(row).collect()
+    BACKENDS.iter().filter_map(row).collect()
 }
 
 /// Describes the worst finding in a group of scenarios, whether or not it violates a claim.

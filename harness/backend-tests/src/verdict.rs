@@ -85,6 +85,10 @@ impl Runner {
         if script.needs_servers && topology == Topology::Serverless {
             return (Verdict::CannotTake { why: "it has no server".to_owned() }, Totals::default());
         }
+        if script.cuts_clients && topology == Topology::DiscoveredStandby {
+            let why = "its clients learn addresses that bypass the relays".to_owned();
+            return (Verdict::CannotTake { why }, Totals::default());
+        }
         let setting = Setting::new(World::Net, self.implementation.nodes, seed);
         let subject =
             match self.idle.take().map_or_else(|| (self.implementation.start)(&setting), Ok) {
@@ -97,7 +101,12 @@ impl Runner {
         let mut run = Run::new(subject, topology, seed);
         let (stop, faults, history) =
             (run.execute(script.steps).err(), run.faults, run.into_history());
-        let (violations, undecided) = checkers::judge(&history, &self.implementation);
+        let (mut violations, undecided) = checkers::judge(&history, &self.implementation);
+        for violation in subject.violations() {
+            if violations.iter().all(|it| it.guarantee != violation.guarantee) {
+                violations.push(violation.clone());
+            }
+        }
         let mut verdict =
             verdict(script, topology, seed, violations, stop.or(undecided.map(Stop::Vacuous)));
         match &mut verdict {

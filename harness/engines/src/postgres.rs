@@ -26,6 +26,9 @@ impl Postgres {
     /// The required programs.
     pub const PROGRAMS: &[Program] = &[tool("postgres")];
 
+    /// The programs that [`pgbouncer`](Self::pgbouncer) requires.
+    pub const WITH_PGBOUNCER: &[Program] = &[tool("postgres"), PGBOUNCER];
+
     /// Starts a primary. An example of `options` is `--fsync=off`.
     pub fn start(options: &str) -> Result<Self> {
         Self::create(
@@ -107,7 +110,7 @@ impl Postgres {
         let config = format!(
             "[databases]\npostgres = host=127.0.0.1 port={upstream} user=app password=secret@\n\
             [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\n\
-            pool_mode = transaction\ndefault_pool_size = 2\n"
+            pool_mode = transaction\ndefault_pool_size = 2\nserver_login_retry = 1\n"
         );
         fs::write(pooler.home().join("pgbouncer.ini"), config)?;
         pooler.avoid_root()?;

@@ -2,31 +2,33 @@
 //!
 //! ```text
 //!  tasks ─▶ dlock::Client ─▶ link ── delays, losses, pauses and kills ──▶ engine (`memory:`)
-//!    └─▶ holds ─▶ rules
+//!    └─▶ journal ─▶ rules
 //! ```
 //! The faults stop after a minute. Every request must then complete while the clients keep their sessions open, so an entry
 //! that a client has left behind fails the run.
 
 mod engine;
-mod holds;
+mod journal;
 mod link;
-mod rules;
-mod tasks;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::Rng;
 use dlock::client::Bug;
+use lock_tasks::{Application, Journal};
 use machines::World;
+use platform::sync::lock;
 
-use self::engine::{Engine, Faults};
-use self::holds::Holds;
+use self::engine::{Engine, Faults, Port};
+use self::journal::SharedJournal;
+use self::link::Link;
 use crate::failure::Failure;
 use crate::report::Report;
 use crate::site::SECOND;
 
 const PROCESSES: usize = 3;
+const TASKS: usize = 3;
 /// The time for which tasks start new requests and faults strike.
 const BUSY: Duration = Duration::from_secs(60);
 /// The time within which the remaining requests must complete.
@@ -37,26 +39,46 @@ pub fn run(seed: u64, bug: Option<Bug>) -> Report {
     Report::of(seed, move |world| {
         bug.inspect(|bug| world.plant(&format!("{bug:?}")));
         let mut rng = Rng::from_seed(seed);
-        let (holds, faults) = (Arc::new(Holds::new(world)), Faults::draw(&mut rng));
-        holds.note(format_args!("{faults:?}"));
-        let ended = supervise(world, &holds, Engine::new(world, &holds, faults, rng));
-        let (history, report) = holds.finish();
-        let verdict = rules::check(&history, faults.is_reliable()).and(ended);
-        Report { failure: Failure::of_panic(world).or(report.failure).or(verdict.err()), ..report }
+        let (journal, faults) = (Arc::new(SharedJournal::new(world)), Faults::draw(&mut rng));
+        journal.note(format_args!("{faults:?}"));
+        let ended = supervise(world, &journal, Engine::new(world, &journal, faults, rng));
+        let history = std::mem::take(&mut *lock(&journal.history));
+        let breach = history.check(faults.is_reliable()).into_iter().next();
+        let breach = breach.map(|it| Failure::new(it.rule.headline(), it.detail));
+        Report {
+            failure: Failure::of_panic(world).or(breach).or(ended.err()),
+            transcript: std::mem::take(&mut lock(&journal.transcript)),
+            operations: history.grants() as u64,
+            ..Report::default()
+        }
     })
 }
 
-fn supervise(world: &World, holds: &Arc<Holds>, mut engine: Engine) -> Result<(), Failure> {
+/// Runs a client process until it is killed.
+fn main(port: Port, journal: &Arc<SharedJournal>) -> u8 {
+    let (process, link) = (port.process, Arc::new(Link::new(port)));
+    let mut application = Application::start(&format!("p{process}"), link.clone(), journal.clone());
+    let receiver = platform::thread::spawn("link", Box::new(move || link.receive()));
+    application.run(TASKS, BUSY);
+    lock(&journal.done).insert(process);
+    u8::from(receiver.expect("a thread can be started").join().is_err())
+}
+
+fn supervise(
+    world: &World,
+    journal: &Arc<SharedJournal>,
+    mut engine: Engine,
+) -> Result<(), Failure> {
     while world.elapsed() < BUSY + DRAIN_MAX {
         if world.elapsed() >= BUSY {
             engine.stop_faults();
         }
         while engine.running().count() < PROCESSES {
-            let holds = Arc::clone(holds);
-            engine.spawn(move |port| tasks::main(port, &holds, BUSY));
+            let journal = Arc::clone(journal);
+            engine.spawn(move |port| main(port, &journal));
         }
         engine.serve(SECOND);
-        if engine.running().all(|process| holds.is_done(process)) {
+        if engine.running().all(|process| lock(&journal.done).contains(&process)) {
             return Ok(());
         }
     }

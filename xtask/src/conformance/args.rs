@@ -15,7 +15,7 @@ pub(super) const FIRST_ROUND: u64 = 50;
 /// The maximum size of a scenario file or a `--mutants` file.
 pub(super) const MEBIBYTES_MAX: u64 = 4;
 /// The names of the backends of `dlock::connect`. They are available with the `backends` feature.
-pub(super) const BACKENDS: [&str; 7] = [
+pub(super) const BACKENDS: [&str; 10] = [
     "dlock-file",
     "dlock-postgres",
     "dlock-postgres-async",
@@ -23,6 +23,9 @@ pub(super) const BACKENDS: [&str; 7] = [
     "dlock-etcd",
     "dlock-kubernetes",
     "dlock-cluster",
+    "dlock-pgbouncer",
+    "dlock-redis-sentinel",
+    "dlock-redis-cluster",
 ];
 
 /// Run implementations through the failure scenarios and report which guarantees hold.

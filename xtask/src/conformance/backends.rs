@@ -84,7 +84,8 @@ fn scenarios(args: &Args) -> anyhow::Result<Vec<Scenario>> {
 /// Returns the selected backends whose engines are installed. Prints a notice for each of the others.
 fn installed(args: &Args) -> anyhow::Result<Vec<Backend>> {
     let mut installed = Vec::new();
-    for backend in backends::ALL.into_iter().filter(|it| is_selected(&args.implementation, it.name))
+    for backend in
+        backends::BACKENDS.iter().copied().filter(|it| is_selected(&args.implementation, it.name))
     {
         match backend.check_installed() {
             Ok(()) => installed.push(backend),
@@ -118,7 +119,7 @@ fn write_table(rows: &[String]) -> anyhow::Result<ExitCode> {
 
 fn check_table(rows: &[String]) -> anyhow::Result<ExitCode> {
     let [_, documented, _] = read_page()?;
-    if documented.lines().count() == backends::ALL.len()
+    if documented.lines().count() == backends::BACKENDS.len()
         && rows.iter().all(|row| documented.contains(row))
     {
         return Ok(ExitCode::SUCCESS);
@@ -131,6 +132,9 @@ fn check_table(rows: &[String]) -> anyhow::Result<ExitCode> {
 mod tests {
     #[test]
     fn command_line_accepts_every_backend() {
-        assert_eq!(backends::ALL.map(|it| it.name), super::super::args::BACKENDS);
+        assert_eq!(
+            Vec::from_iter(backends::BACKENDS.iter().map(|it| it.name)),
+            super::super::args::BACKENDS
+        );
     }
 }

@@ -42,7 +42,7 @@ impl Sentinels {
             match requests.next().await {
                 Some(Ok(answer)) => answers.push(answer),
                 Some(Err(error)) => {
-                    failure = failure.filter(|it: &Error| !it.is_transient()).or(Some(error))
+                    failure = failure.filter(|it: &Error| !it.is_transient()).or(Some(error));
                 }
                 // A minority may have missed a failover.
                 None => {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::Result;
 use cluster::Cuts;
-use engines::{Postgres, Redis};
+use engines::{Postgres, Redis, Server};
 use failures::processes::{Relays, Route};
 
 use super::Engine;
@@ -16,8 +16,18 @@ use crate::network::{CLIENTS, host, to_servers};
 const PRIMARY: usize = 0;
 const STANDBY: usize = 1;
 
+/// A setup of PostgreSQL.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Setup {
+    Asynchronous,
+    Synchronous,
+    /// Synchronous, with PgBouncer in front of each server.
+    Pooled,
+}
+
 enum Servers {
-    Postgres([Postgres; 2]),
+    /// The servers, and their poolers if they have any.
+    Postgres([Postgres; 2], Vec<Server>),
     Redis([Redis; 2]),
 }
 
@@ -34,7 +44,7 @@ impl Pair {
     }
 }
 
-pub(crate) fn postgres(relays: &mut Relays, is_synchronous: bool) -> Result<Box<dyn Engine>> {
+pub(crate) fn postgres(relays: &mut Relays, setup: Setup) -> Result<Box<dyn Engine>> {
     // The page cache survives the crash of a process, so `fsync` would only slow down the recovery.
     let primary = Postgres::start(
         "--fsync=off --ssl=off --shared_buffers=8MB --wal_retrieve_retry_interval=200ms",
@@ -49,10 +59,14 @@ pub(crate) fn postgres(relays: &mut Relays, is_synchronous: bool) -> Result<Box<
     primary.query(dlock::backend::postgres::SCHEMA)?;
     let relay = to_servers(relays, host(STANDBY), &[primary.server.address()])?[PRIMARY];
     let standby = primary.standby_via(relay)?;
-    if is_synchronous {
+    if setup != Setup::Asynchronous {
         primary.make_synchronous()?;
     }
-    Ok(Pair::boxed(Servers::Postgres([primary, standby])))
+    let poolers = match setup {
+        Setup::Pooled => vec![primary.pgbouncer()?.0, standby.pgbouncer()?.0],
+        _ => Vec::new(),
+    };
+    Ok(Pair::boxed(Servers::Postgres([primary, standby], poolers)))
 }
 
 pub(crate) fn redis(relays: &mut Relays) -> Result<Box<dyn Engine>> {
@@ -65,14 +79,20 @@ pub(crate) fn redis(relays: &mut Relays) -> Result<Box<dyn Engine>> {
 impl Engine for Pair {
     fn servers(&mut self) -> Vec<&mut dyn Host> {
         match &mut self.servers {
-            Servers::Postgres([primary, standby]) => vec![&mut primary.server, &mut standby.server],
+            Servers::Postgres([primary, standby], _) => {
+                vec![&mut primary.server, &mut standby.server]
+            }
             Servers::Redis([primary, replica]) => vec![&mut primary.server, &mut replica.server],
         }
     }
 
     fn url(&self, relays: &mut Relays, client: usize) -> Result<String> {
         match &self.servers {
-            Servers::Postgres(both) => {
+            Servers::Postgres(_, poolers) if !poolers.is_empty() => {
+                let targets = Vec::from_iter(poolers.iter().map(Server::address));
+                Ok(Postgres::url_of(&to_servers(relays, client, &targets)?) + "?pgbouncer=true")
+            }
+            Servers::Postgres(both, _) => {
                 let targets = both.each_ref().map(|it| it.server.address());
                 Ok(Postgres::url_of(&to_servers(relays, client, &targets)?))
             }
@@ -100,7 +120,7 @@ impl Engine for Pair {
         });
         if self.leader == PRIMARY && is_reachable == [false, true] {
             match &self.servers {
-                Servers::Postgres([_, standby]) => standby.promote()?,
+                Servers::Postgres([_, standby], _) => standby.promote()?,
                 Servers::Redis([_, replica]) => replica.promote()?,
             }
             self.leader = STANDBY;

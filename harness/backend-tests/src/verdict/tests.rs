@@ -88,7 +88,7 @@ impl SystemUnderTest for Service {}
 
 /// Returns the violated claims, or the reason why the run proves nothing.
 fn run(scenario: &str, topology: Topology, service: Service) -> Result<Vec<Guarantee>, String> {
-    let mut implementation = crate::ALL[0].implementation();
+    let mut implementation = crate::BACKENDS[0].implementation();
     implementation.start = Arc::new(move |_| Ok(Box::new(service.clone())));
     let script = SCRIPTS.iter().find(|it| it.scenario == scenario).unwrap();
     match (Runner { implementation, topology, seed: 1, idle: None }).cell(script).verdict {

@@ -7,9 +7,10 @@ use std::time::Duration;
 use cluster::Rng;
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use dlock::backend::{Backend, Error, ErrorKind, Notifier};
+use lock_tasks::Journal;
 use machines::{Process, World};
 
-use super::holds::Holds;
+use super::journal::SharedJournal;
 use crate::site::SECOND;
 
 /// The time after which a request without a reply fails, as on the real backends.
@@ -70,7 +71,7 @@ pub(super) struct Engine {
     /// The process that opened each session.
     pub(super) owners: BTreeMap<u64, usize>,
     world: World,
-    holds: Arc<Holds>,
+    journal: Arc<SharedJournal>,
     faults: Faults,
     is_faulty: bool,
     rng: Rng,
@@ -81,11 +82,27 @@ pub(super) struct Engine {
 }
 
 impl Engine {
-    pub(super) fn new(world: &World, holds: &Arc<Holds>, faults: Faults, rng: Rng) -> Self {
+    pub(super) fn new(
+        world: &World,
+        journal: &Arc<SharedJournal>,
+        faults: Faults,
+        rng: Rng,
+    ) -> Self {
         let store = dlock::backend::open("memory:").wait().expect("the URL is valid");
-        let (world, holds, requests) = (world.clone(), Arc::clone(holds), unbounded());
+        let (world, journal, requests) = (world.clone(), Arc::clone(journal), unbounded());
         let (owners, peers, agenda) = Default::default();
-        Self { store, owners, world, holds, faults, is_faulty: true, rng, peers, requests, agenda }
+        Self {
+            store,
+            owners,
+            world,
+            journal,
+            faults,
+            is_faulty: true,
+            rng,
+            peers,
+            requests,
+            agenda,
+        }
     }
 
     pub(super) fn spawn(&mut self, main: impl FnOnce(Port) -> u8 + Send + 'static) {
@@ -182,14 +199,14 @@ impl Engine {
         let (process, span) =
             (self.peers[index].process.clone(), self.rng.span(Duration::ZERO..=FAULT_MAX));
         if self.strikes(self.faults.kill) {
-            self.holds.note(format_args!("p{index} is killed"));
+            self.journal.note(format_args!("p{index} is killed"));
             process.kill();
         } else if self.strikes(self.faults.pause) {
-            self.holds.note(format_args!("p{index} is paused for {span:.1?}"));
+            self.journal.note(format_args!("p{index} is paused for {span:.1?}"));
             process.set_frozen(true);
             self.schedule(span, move |_| process.set_frozen(false));
         } else if self.strikes(self.faults.outage) && self.is_connected(index) {
-            self.holds.note(format_args!("p{index} is cut off for {span:.1?}"));
+            self.journal.note(format_args!("p{index} is cut off for {span:.1?}"));
             self.peers[index].is_cut = true;
             self.schedule(span, move |engine| {
                 engine.peers[index].is_cut = false;
