@@ -199,7 +199,9 @@ fn hints(Trial { program, whom: cluster, .. }: &Trial) -> Vec<String> {
     // The options end with the node list, and a URL names the development cluster by default.
     let url = format!("--url dlock://{}", cluster.rsplit(' ').next().unwrap_or_default());
     vec![
-        format!("{program} lock {url} sky -- sh -c 'echo token $DLOCK_TOKEN; sleep 10'"),
+        format!(
+            "{program} lock --end-when-lost {url} sky -- sh -c 'echo token $DLOCK_TOKEN; sleep 10'"
+        ),
         format!("{program} locks {url}"),
         format!("{program} status {cluster}"),
     ]

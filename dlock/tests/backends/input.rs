@@ -57,3 +57,16 @@ fn requests_beyond_the_limits_are_refused() {
     fails(client.with_ttl(Duration::MAX).lock("a"), Invalid, "TTL");
     fails(client.with_owner(&long).lock("a"), Invalid, "owner");
 }
+
+/// A second provider would make `rustls` panic in a program that has chosen its own.
+#[cfg(all(feature = "etcd", feature = "kubernetes", feature = "postgres", feature = "redis"))]
+#[test]
+fn backends_enable_no_provider_of_rustls() {
+    let line = "tree --offline -p dlock --features etcd,kubernetes,net,postgres,redis -e normal -i rustls --depth 0 --format {f}";
+    let output = std::process::Command::new(env!("CARGO")).args(line.split(' ')).output().unwrap();
+    let features = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        features.contains("tls12") && !features.contains("ring") && !features.contains("aws"),
+        "{output:?}"
+    );
+}

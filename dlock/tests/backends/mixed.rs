@@ -44,7 +44,9 @@ pub(crate) fn clients_exclude_each_other(program: &Path, url: &str) {
         for (history, delay) in [(10, Duration::from_secs(1)), (0, Duration::ZERO)] {
             scope.spawn(move || new(history, delay));
             scope.spawn(|| {
-                (0..ROUNDS).map(|_| old("5m")).for_each(|it| assert!(it.status.success(), "{it:?}"))
+                (0..ROUNDS)
+                    .map(|_| old("5m"))
+                    .for_each(|it| assert!(it.status.success(), "{it:?}"));
             });
         }
     });

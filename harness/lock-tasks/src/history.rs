@@ -88,7 +88,7 @@ impl History {
         match event.0 {
             Fact::Hold(hold) => drop(self.holds.insert((hold.granted, hold.owner.clone()), hold)),
             Fact::Force(force) => {
-                drop(self.forces.insert((force.started, force.name.clone()), force))
+                drop(self.forces.insert((force.started, force.name.clone()), force));
             }
             Fact::Breach(breach) => self.breaches.push(breach),
         }

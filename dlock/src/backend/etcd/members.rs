@@ -15,6 +15,7 @@ use crate::backend::options;
 use crate::backend::pool::{Connector, in_time};
 use crate::backend::task::REQUEST_TIMEOUT;
 use crate::backend::tls::files::TlsFiles;
+use crate::backend::tls::install_provider;
 use crate::backend::url::{Parts, Url};
 
 const DEFAULT_PORT: u16 = 2379;
@@ -127,6 +128,7 @@ impl fmt::Display for Members {
 }
 
 fn tls_options(TlsFiles { roots, identity }: &TlsFiles) -> TlsOptions {
+    install_provider();
     let options = match roots {
         Some(roots) => {
             TlsOptions::new().ca_certificate(Certificate::from_pem(&roots.current().text))

@@ -32,8 +32,7 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) async fn new(url: Url) -> Result<Self, Error> {
-        // `kube` uses the provider of the process, and panics if the features of `rustls` do not select one.
-        let _ = Arc::unwrap_or_clone(tls::provider()).install_default();
+        tls::install_provider();
         let config = config::load(url.clone()).await?;
         let sessions = Arc::new(Sessions::new());
         let records = Arc::new(Records::new(&sessions));

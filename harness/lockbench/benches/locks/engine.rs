@@ -41,6 +41,10 @@ impl Engine {
             .with([locker::DLOCK, bare])
     }
 
+    pub(crate) fn server<T: Any>(&self) -> Option<&T> {
+        self.servers[0].downcast_ref()
+    }
+
     fn with(mut self, subjects: impl IntoIterator<Item = Subject>) -> Self {
         self.subjects.extend(subjects.into_iter().map(|subject| (subject, self.url.clone())));
         self

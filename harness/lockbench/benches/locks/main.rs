@@ -8,6 +8,7 @@
 mod bare;
 #[path = "../../../benches/common/mod.rs"]
 mod common;
+mod crowds;
 mod engine;
 mod held;
 mod locker;
@@ -24,7 +25,7 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-const TABLES: [&str; 2] = ["rates", "held"];
+const TABLES: [&str; 3] = ["rates", "crowds", "held"];
 
 fn main() -> Result<()> {
     if let Some(served) = engine::serve_if_node() {
@@ -41,6 +42,7 @@ fn main() -> Result<()> {
     let runtime = tokio::runtime::Runtime::new()?;
     let (mut rates, mut held) =
         (rates::Report::new(is_smoke_test), held::Report::new(is_smoke_test));
+    let mut crowds = crowds::Report::new(is_smoke_test);
     for (name, start) in ENGINES.into_iter().filter(|(name, _)| common::is_selected(name, &engines))
     {
         let Some(engine): Option<Engine> = engines::or_skip(start()) else { continue };
@@ -48,11 +50,16 @@ fn main() -> Result<()> {
         if common::is_selected("rates", &tables) {
             runtime.block_on(rates.measure(name, &engine))?;
         }
+        if common::is_selected("crowds", &tables) {
+            let client = dlock::Client::new(runtime.block_on(locker::open(&engine.url))?);
+            crowds.measure(name, &engine, &client)?;
+        }
         if common::is_selected("held", &tables) {
             runtime.block_on(held.measure(name, &engine))?;
         }
     }
     rates.print();
+    crowds.print();
     held.print();
     Ok(())
 }

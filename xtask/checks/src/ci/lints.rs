@@ -27,6 +27,9 @@ pub(super) fn features(_: &Builds) -> anyhow::Result<()> {
     run_clippy("-p xtask --no-default-features", &[])?;
     run_clippy("-p raft --no-default-features", &[])?;
     run_clippy("-p cluster --no-default-features --features net", &[])?;
+    for backend in ["etcd", "kubernetes", "postgres", "redis"] {
+        run_clippy(&format!("-p dlock --features {backend}"), &[])?;
+    }
     let libraries = format!("-p cluster -p {}", PATTERNS.join(" -p "));
     run_clippy(&libraries, &["--cfg=cluster_no_simulator"])?;
     run_clippy("--workspace --exclude rivals --lib --bins", &[])?;
