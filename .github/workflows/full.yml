@@ -18,7 +18,7 @@ jobs:
           - name: lints
             only: format,clippy,features,scripts,dependencies,docs,api
           - name: platforms
-            only: oldest-rust,macos,playground
+            only: oldest-rust,macos,playground,windows
           - name: tests
             only: test
           - name: conformance

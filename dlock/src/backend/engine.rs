@@ -13,6 +13,11 @@ pub(crate) trait Engine: Backend {
         true
     }
 
+    /// Cancels the requests that would keep running on the engine after this process has exited.
+    fn cancel_requests(&self) -> Call<()> {
+        Call::ready(Ok(()))
+    }
+
     /// Examines the engine's configuration without changing it.
     fn diagnose(&self) -> Call<Vec<Finding>>;
 }

@@ -80,17 +80,9 @@ impl Backend for Etcd {
         // etcd checks the permissions for both branches, and a transaction without conditions takes the first.
         let keys = [self.record("probe"), self.session(0), self.members.key("topics")];
         let txn = Txn::new().or_else(keys.map(|key| TxnOp::put(key, "", None)));
-        let remedy = format!(
-            "run `etcdctl role grant-permission ROLE readwrite --prefix {}`",
-            self.members.key("")
-        );
+        let members = Arc::clone(&self.members);
         self.reads.run(|client| async move {
-            client
-                .kv_client()
-                .txn(txn)
-                .await
-                .map(drop)
-                .map_err(|error| failure(error).if_denied(&remedy))
+            client.kv_client().txn(txn).await.map(drop).map_err(|it| members.explain(it))
         })
     }
 

@@ -27,7 +27,7 @@ use super::engine::{Engine, Finding};
 use super::error::Error;
 use super::notifier::Notifier;
 use super::options::ConnectOptions;
-use super::pool::Background;
+use super::pool::{Background, on_runtime};
 use super::url::Url;
 use crate::FencingToken;
 
@@ -118,6 +118,11 @@ impl Postgres {
 impl Engine for Postgres {
     fn is_set_up(&self) -> bool {
         self.tables.exist
+    }
+
+    fn cancel_requests(&self) -> Call<()> {
+        let server = Arc::clone(&self.connections.listener.server);
+        Call::run(on_runtime(async move { server.cancel_all().await }))
     }
 
     fn diagnose(&self) -> Call<Vec<Finding>> {

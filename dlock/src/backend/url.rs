@@ -39,6 +39,10 @@ impl Url {
             ));
         }
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let mut before_password = query.match_indices("password=").map(|(at, _)| &query[..at]);
+        if before_password.any(|text| text.ends_with([';', '?', ',', ' '])) {
+            return Err(Error::invalid("the URL is ambiguous; separate its parameters with &"));
+        }
         let query = query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
             match pair.split_once('=') {
                 Some((key, value)) => Ok((decode(key)?, decode(value)?)),
@@ -57,6 +61,14 @@ impl Url {
     /// Fails if a parameter has not been taken.
     pub(super) fn refuse_other_parameters(&self) -> Result<(), Error> {
         match self.query.first() {
+            Some((key, _))
+                if key.starts_with("ssl") && matches!(&*self.scheme, "etcd" | "redis") =>
+            {
+                Err(Error::invalid(format_args!(
+                    "`{key}` needs a URL that starts with {}s://",
+                    self.scheme
+                )))
+            }
             Some((key, _)) => {
                 Err(Error::invalid(format_args!("a {}: URL has no parameter `{key}`", self.scheme)))
             }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -28,14 +28,16 @@ pub(super) struct Store {
     cache: Mutex<Recent<String, (Record, u64)>>,
     /// The sessions that were recently alive, each with the time at which to check it again.
     alive: Mutex<Recent<u64, Instant>>,
-    pub(super) turns: Turns,
+    turns: Turns,
+    /// The number of requests for a sweep that no completed sweep has served.
+    pub(super) sweeps_due: AtomicUsize,
     has_permissions: AtomicBool,
 }
 
 impl Store {
     pub(super) fn new(backend: Arc<dyn Backend>) -> Self {
-        let (cache, alive, turns, has_permissions) = Default::default();
-        Self { backend, cache, alive, turns, has_permissions }
+        let (cache, alive, turns, sweeps_due, has_permissions) = Default::default();
+        Self { backend, cache, alive, turns, sweeps_due, has_permissions }
     }
 
     /// Checks the client's permissions, unless an earlier check has succeeded.

@@ -2,6 +2,8 @@
 //!
 //! A process may live for only one lock, so chance decides when it sweeps.
 
+use std::sync::atomic::Ordering::SeqCst;
+
 use cluster::call::spawn;
 
 use super::context::Context;
@@ -19,19 +21,23 @@ fn kept() -> usize {
 /// Sweeps in the background after some of the releases that leave a new record behind.
 pub(super) fn after_release(context: &Context, records: &[Record]) {
     let new = records.iter().filter(|it| !it.is_empty() && it.history.len() <= 1).count();
-    if new > 0 && random_id() % (kept() as u64 / 4) < new as u64 {
+    let is_due = new > 0 && random_id() % (kept() as u64 / 4) < new as u64;
+    if is_due && context.store.sweeps_due.fetch_add(1, SeqCst) == 0 {
         let (store, in_progress) = (context.store.clone(), context.attempts.begin());
         spawn(async move {
-            // After a failure, a later sweep deletes the records.
-            let _ = sweep(&store).await;
+            // One more sweep serves all requests that arrive in the meantime.
+            let mut served = 1;
+            while served > 0 {
+                // After a failure, a later sweep deletes the records.
+                let _ = sweep(&store).await;
+                served = store.sweeps_due.fetch_sub(served, SeqCst) - served;
+            }
             drop(in_progress);
         });
     }
 }
 
 async fn sweep(store: &Store) -> Result<(), Error> {
-    // No lock has an empty name, so this turn serializes only the sweeps.
-    let _turn = store.turns.wait("").await;
     let (mut unused, mut cursor) = (Vec::new(), String::new());
     while unused.len() < 2 * kept() {
         let names = store.backend.names(cursor, page_size()).await?;

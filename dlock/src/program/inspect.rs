@@ -42,7 +42,12 @@ impl OneLock {
     }
 
     pub(crate) fn force_release(&self) -> anyhow::Result<()> {
-        let evicted = self.target.backend("force-release")?.force_release(&self.name).wait()?;
+        let client = self.target.backend("force-release")?;
+        let was_reserved = client.inspect(&self.name).wait()?.is_reserved;
+        let evicted = client.force_release(&self.name).wait()?;
+        if was_reserved {
+            say!("ended the minimum hold time or the lock delay of {:?}", self.name)?;
+        }
         if evicted.is_empty() {
             say!("{:?} has no holder", self.name)?;
         }

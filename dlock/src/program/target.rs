@@ -1,5 +1,6 @@
 //! The options that select where locks are stored: a backend URL, a `dlock` cluster, or this machine.
 
+use std::cell::OnceCell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +24,16 @@ pub(crate) struct Target {
     /// Request timeout, including retries
     #[arg(long, value_name = "SPAN", default_value = "5s", value_parser = span)]
     timeout: Duration,
+    #[arg(skip)]
+    opened: OnceCell<Arc<dyn Engine>>,
+}
+
+impl Drop for Target {
+    fn drop(&mut self) {
+        if let Some(engine) = self.opened.get() {
+            engine.cancel_requests().wait_for(Duration::from_secs(1));
+        }
+    }
 }
 
 pub(crate) enum Service {
@@ -83,7 +94,7 @@ impl Target {
         if engine.durability() == Durability::Process {
             return Err(Error::invalid("memory: excludes no other process; use file: instead"));
         }
-        Ok(engine)
+        Ok(Arc::clone(self.opened.get_or_init(|| engine)))
     }
 
     /// Connects to a backend, for a `feature` that `Locks` lacks.

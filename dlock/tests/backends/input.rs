@@ -15,6 +15,7 @@ fn invalid_urls_are_refused_without_quoting_a_password() {
         ("mysql://app:secret@127.0.0.1", Unsupported, "`mysql`"),
         ("postgres://app:my@secret@127.0.0.1/db", Invalid, "%40"),
         ("redis://:my?secret@127.0.0.1", Invalid, "%3F"),
+        ("postgres://127.0.0.1:1/db?user=app;password=secret", Invalid, "&"),
         ("file://server/locks", Invalid, "no host"),
         ("file:locks?password=secret", Invalid, "`password`"),
         ("file:%ff", Invalid, "UTF-8"),

@@ -31,3 +31,4 @@ mod scheduler;
 #[cfg(any(feature = "engine-io", feature = "tls"))]
 mod server;
 mod support;
+mod windows;

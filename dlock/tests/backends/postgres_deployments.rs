@@ -46,7 +46,9 @@ fn roles_share_one_set_of_tables_or_are_refused() {
     ok(guard.release());
     cycle(&client, "a");
 
+    postgres.query("SELECT first.dlock_fence('a', 1)").unwrap();
     postgres.query(SCHEMA).unwrap();
+    reports("doctor", &sharing, 0, &["2 schemas have", "UPDATE on \"first\".dlock_fences"]);
     fails(dlock::connect(&first), Invalid, r#"["first", "public"]"#);
     let _guard = ok(connect(&sharing).lock("a"));
     assert!(
@@ -125,4 +127,19 @@ fn silent_hosts_do_not_delay_a_reconnection() {
     let before = guard.check().unwrap();
     postgres.query(&format!("SELECT pg_terminate_backend(pid) {CLIENTS}")).unwrap();
     eventually("the lease is not renewed", || (guard.check().unwrap() > before).then_some(()));
+}
+
+#[test]
+fn failed_command_leaves_no_statement_behind_and_the_doctor_names_the_cause() {
+    let Some(mut postgres) = start() else { return };
+    let url = postgres.url();
+    drop(connect(&url));
+    postgres.query("DROP SEQUENCE dlock_versions").unwrap();
+    reports("doctor", &url, 77, &["lacks dlock_versions", "schema.sql"]);
+    postgres.query(SCHEMA).unwrap();
+    postgres.query("ALTER SYSTEM SET synchronous_standby_names = 'absent'").unwrap();
+    postgres.query("CHECKPOINT").and_then(|_| postgres.server.restart()).unwrap();
+    reports("doctor", &url, 77, &["no synchronous standby"]);
+    reports("lock --wait 0s --timeout 1s a -- true", &url, 69, &[]);
+    postgres.await_row(&format!("SELECT 1 {CLIENTS} HAVING count(*) = 0")).unwrap();
 }

@@ -173,7 +173,7 @@ fn missing_permission_is_named_before_the_first_grant() {
         |rules: &str| redis.run(&format!("ACL SETUSER app reset on >secret@ {rules}")).unwrap();
     permit("~* &* +@all -@dangerous");
     fails(dlock::connect(&url), ErrorKind::Denied, "allow_eviction=true");
-    let rules = "~dlock:* &dlock:* +@all -@dangerous +info";
+    let rules = "~dlock:* resetchannels &dlock:* +@all -@dangerous +info";
     for missing in ["-pexpire", "-del", "-publish", "-pttl", "resetchannels", "resetkeys"] {
         permit(&format!("{rules} {missing}"));
         let connected = dlock::connect(&url);
@@ -186,4 +186,8 @@ fn missing_permission_is_named_before_the_first_grant() {
     assert_eq!(redis.run("DBSIZE").unwrap().trim(), "0");
     permit(rules);
     ok(ok(connect(&url).lock("a")).release());
+    redis.run("CONFIG SET maxmemory 1").unwrap();
+    reports("doctor", &url, 77, &["raise maxmemory"]);
+    redis.run("ACL SETUSER default nopass").unwrap();
+    fails(dlock::connect(&url.replace(":secret%40", "")), ErrorKind::Denied, "WRONGPASS");
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dlock::client::ErrorKind::{Denied, Engine, Invalid, Unavailable};
+use dlock::client::ErrorKind::{Denied, Invalid, Unavailable};
 use dlock::client::suite;
 use engines::{Redis, or_skip};
 
@@ -50,13 +50,14 @@ fn clients_follow_the_sentinels() {
         let hosts = sentinels.each_ref().map(|it| it.server.address().to_string()).join(",");
         let url = format!("redis+sentinel://:secret%40@{hosts}/main?sentinel_password=secret%40");
         for (right, wrong, kind, text) in [
-            ("/main", "/other", Engine, "other"),
+            ("/main", "/other", Invalid, "other"),
             ("/main", "", Invalid, "NAME"),
             ("?sentinel_password=secret%40", "", Denied, "sentinel_password"),
             ("+sentinel", "", Invalid, "redis+sentinel"),
         ] {
             fails(dlock::connect(&url.replace(right, wrong)), kind, text);
         }
+        fails(dlock::connect(&sentinels[0].url()), Invalid, "redis+sentinel");
         sentinels.iter().for_each(|it| it.await_reply("INFO", "slaves=1,sentinels=3").unwrap());
         sentinels[0].server.pause();
         lock_survives(&url, &replica, || match is_planned {

@@ -68,8 +68,11 @@ pub(crate) fn reports(command: &str, url: &str, code: i32, texts: &[&str]) {
     let Some(program) = option_env!("CARGO_BIN_EXE_dlock").filter(|_| cfg!(feature = "cli")) else {
         return;
     };
-    let output =
-        std::process::Command::new(program).args([command, "--url", url]).output().unwrap();
+    let output = std::process::Command::new(program)
+        .args(command.split(' '))
+        .env("DLOCK_URL", url)
+        .output()
+        .unwrap();
     let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert_eq!(output.status.code(), Some(code), "{said}");
     assert!(

@@ -56,6 +56,7 @@ fn lock_needs_no_flags_and_states_its_scope() {
     assert!(token.trim().parse::<u64>().expect("only a token") > 1);
     home.run("lock --min-hold 1h sky -- false", 1);
     assert!(home.run("lock --wait 0s sky -- true", 75).contains("minimum hold time"));
+    assert!(home.run("force-release sky", 0).contains("ended the minimum hold time"));
 }
 
 #[test]

@@ -58,6 +58,18 @@ impl Members {
         format!("{}{name}", self.prefix)
     }
 
+    /// Classifies `error`, and adds the remedy for a missing permission.
+    pub(super) fn explain(&self, error: etcd_client::Error) -> Error {
+        let remedy =
+            format!("run `etcdctl role grant-permission ROLE readwrite --prefix {}`", self.prefix);
+        match &error {
+            etcd_client::Error::GRpcStatus(it) if it.code() == Code::PermissionDenied => {
+                failure(error).if_denied(&remedy)
+            }
+            _ => failure(error),
+        }
+    }
+
     /// Starts a watch, and returns a future that delivers notifications until the connection fails.
     pub(super) async fn listen(self: Arc<Self>) -> Result<impl Future<Output = ()>, Error> {
         let mut client = self.connect().await?;
@@ -97,7 +109,7 @@ impl Members {
         let mut client =
             Client::connect([address.to_string()], Some(options)).await.map_err(failure)?;
         // A linearizable read shows that the member reaches a majority, and that the user may access the prefix.
-        client.get(self.key("topics"), None).await.map_err(failure)?;
+        client.get(self.key("topics"), None).await.map_err(|error| self.explain(error))?;
         Ok(client)
     }
 }

@@ -5,7 +5,7 @@ use tokio_postgres::types::Type;
 
 use super::connections::Listener;
 use super::server::Connection;
-use super::tables::Tables;
+use super::tables::{IS_RECORDS, Tables};
 use crate::backend::engine::Finding;
 use crate::backend::error::Error;
 use crate::backend::pool::Connector;
@@ -17,6 +17,7 @@ pub(super) async fn diagnose(
 ) -> Result<Vec<Finding>, Error> {
     Ok(vec![
         storage(connection, tables).await?,
+        fencing(connection, tables).await?,
         durability(connection).await?,
         Finding::good("eviction", "PostgreSQL never evicts rows"),
         pooling(connection, listener).await?,
@@ -30,12 +31,20 @@ async fn storage(connection: &Connection, tables: &Tables) -> Result<Finding, Er
         SELECT string_agg(relname, ', ') FROM pg_class LEFT JOIN pg_sequence ON seqrelid = oid
         WHERE relnamespace = to_regnamespace(quote_ident($1)) AND relname IN ('dlock_records', 'dlock_sessions', 'dlock_versions')
             AND (relpersistence <> 'p' OR row_security_active(oid) OR seqcache > 1)";
+    let sets: i64 =
+        connection.value(&format!("SELECT count(*) FROM pg_class WHERE {IS_RECORDS}"), &[]).await?;
     Ok(match connection.value::<Option<String>>(sql, &[(&tables.schema, Type::TEXT)]).await? {
         Some(names) => {
             let fact = format!(
                 "{names}: UNLOGGED, row security or a sequence cache can give a lock two holders"
             );
             Finding::warning("tables", fact, "restore the definitions in dlock's schema.sql")
+        }
+        None if sets > 1 => {
+            let fact = format!(
+                "{sets} schemas have lock tables, and only the clients of {tables} exclude this one"
+            );
+            Finding::warning("tables", fact, "drop the others unless they serve other applications")
         }
         None if tables.exist => {
             Finding::good("tables", format_args!("the locks are in the schema {tables}"))
@@ -47,8 +56,36 @@ async fn storage(connection: &Connection, tables: &Tables) -> Result<Finding, Er
     })
 }
 
+async fn fencing(connection: &Connection, tables: &Tables) -> Result<Finding, Error> {
+    let sql = "
+        SELECT bool_and(has_table_privilege(oid, privilege)) FROM pg_class, unnest('{SELECT,INSERT,UPDATE}'::text[]) AS privilege
+        WHERE relnamespace = to_regnamespace(quote_ident($1)) AND relname = 'dlock_fences'";
+    let fact =
+        "dlock_fence fails, and tokens of deleted records can repeat after logical replication";
+    Ok(match connection.value(sql, &[(&tables.schema, Type::TEXT)]).await? {
+        Some(false) => Finding::warning(
+            "fencing",
+            fact,
+            format_args!("grant SELECT, INSERT and UPDATE on {tables}.dlock_fences"),
+        ),
+        None if tables.exist => {
+            Finding::warning("fencing", fact, "run dlock's schema.sql to create dlock_fences")
+        }
+        _ => Finding::good("fencing", format_args!("the role may call {tables}.dlock_fence")),
+    })
+}
+
 async fn durability(connection: &Connection) -> Result<Finding, Error> {
-    Ok(if !connection.value("SELECT current_setting('fsync')::bool", &[]).await? {
+    // An ordinary role sees the standbys, but not their states.
+    let lacks_standby = "
+        SELECT current_setting('synchronous_standby_names') <> ''
+            AND NOT EXISTS (SELECT FROM pg_stat_replication WHERE sync_state IS DISTINCT FROM 'async')";
+    Ok(if connection.value(lacks_standby, &[]).await? {
+        Finding::error(
+            "durability",
+            "no synchronous standby is connected; start it, or clear synchronous_standby_names",
+        )
+    } else if !connection.value("SELECT current_setting('fsync')::bool", &[]).await? {
         Finding::warning("durability", "a power loss can repeat tokens", "set fsync = on")
     } else if connection
         .value("SELECT current_setting('synchronous_standby_names') = ''", &[])

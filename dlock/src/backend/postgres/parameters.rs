@@ -33,15 +33,17 @@ const ALIASES: [(&str, &str); 6] = [
 const IGNORED: &str = "async_fallback client_encoding connection_limit gssdelegation gsslib krbsrvname \
     max_connection_lifetime max_idle_connection_lifetime pool pool_max_conns pool_min_conns pool_timeout \
     prepareThreshold prepared_statement_cache_size prepared_statements socket_timeout sslcompression sslpassword \
+    charset loginTimeout reWriteBatchedInserts serverVersion socketTimeout stringtype targetServerType tcpKeepAlive \
     statement_cache_size target_session_attrs timezone uselibpqcompat workaround";
 /// The security settings that this client lacks, each with the values that require nothing.
-const UNSUPPORTED: [(&str, &[&str]); 7] = [
+const UNSUPPORTED: [(&str, &[&str]); 8] = [
     ("gssencmode", &["disable", "prefer"]),
     ("require_auth", &[]),
     ("requirepeer", &[]),
     ("sslcertmode", &["allow"]),
     ("sslcrl", &[]),
     ("sslcrldir", &[]),
+    ("sslfactory", &[]),
     ("sslidentity", &[]),
 ];
 

@@ -79,3 +79,10 @@ BEGIN
     END IF;
 END
 $$;
+
+-- A caller may have any search_path.
+DO $$
+BEGIN
+    EXECUTE format('ALTER FUNCTION dlock_fence(text, bigint) SET search_path = %I, pg_temp', current_schema());
+END
+$$;

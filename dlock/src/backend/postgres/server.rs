@@ -3,10 +3,11 @@
 use std::error::Error as _;
 use std::future::poll_fn;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, Weak};
 use std::{fmt, io};
 
+use futures_util::future::try_join_all;
 use tokio::sync::watch;
 use tokio_postgres::config::{SslMode, TargetSessionAttrs};
 use tokio_postgres::types::{FromSqlOwned, ToSql, Type};
@@ -19,6 +20,7 @@ use crate::backend::error::{Error, ErrorKind};
 use crate::backend::notifier::Notifier;
 use crate::backend::options::ConnectOptions;
 use crate::backend::pool::{Background, Connector, in_time};
+use crate::backend::task::locked;
 use crate::backend::url::Url;
 
 /// The parameters that `tokio-postgres` interprets.
@@ -35,6 +37,7 @@ pub(super) struct Server {
     preferred: AtomicUsize,
     dialer: Dialer,
     password_file: Option<PathBuf>,
+    open: Mutex<Vec<Weak<Connection>>>,
 }
 
 impl Server {
@@ -81,6 +84,7 @@ impl Server {
             preferred: 0.into(),
             dialer,
             password_file,
+            open: Mutex::default(),
         })
     }
 
@@ -119,7 +123,29 @@ impl Server {
             }
             drop(is_open);
         });
-        Ok(Arc::new(Connection { host, client, closed, _driver: driver }))
+        let connection =
+            Arc::new(Connection { host, client, is_busy: false.into(), closed, _driver: driver });
+        let mut open = locked(&self.open);
+        open.retain(|it| it.strong_count() > 0);
+        open.push(Arc::downgrade(&connection));
+        Ok(connection)
+    }
+
+    /// Cancels all statements that have no reply.
+    pub(super) async fn cancel_all(&self) -> Result<(), Error> {
+        let open = Vec::from_iter(locked(&self.open).iter().filter_map(Weak::upgrade));
+        let busy = open.into_iter().filter(|it| it.is_busy.load(Ordering::Relaxed));
+        try_join_all(Vec::from_iter(busy.map(|it| self.cancel(it)))).await.map(drop)
+    }
+
+    fn cancel(
+        &self,
+        connection: Arc<Connection>,
+    ) -> impl Future<Output = Result<(), Error>> + use<> {
+        let tls = self.encryption.connector();
+        in_time(async move {
+            connection.client.cancel_token().cancel_query(tls?).await.map_err(failure)
+        })
     }
 }
 
@@ -141,10 +167,7 @@ impl Connector for Server {
     /// server's connections.
     fn discard(&self, connection: Arc<Connection>) {
         self.preferred.store((connection.host + 1) % self.hosts.len(), Ordering::SeqCst);
-        let tls = self.encryption.connector();
-        tokio::spawn(in_time(async move {
-            connection.client.cancel_token().cancel_query(tls?).await.map_err(failure)
-        }));
+        tokio::spawn(self.cancel(connection));
     }
 }
 
@@ -158,6 +181,7 @@ impl fmt::Display for Server {
 pub(super) struct Connection {
     host: usize,
     client: Client,
+    is_busy: AtomicBool,
     /// A channel without messages, which closes with the connection.
     pub(super) closed: watch::Receiver<()>,
     _driver: Background,
@@ -169,7 +193,7 @@ impl Connection {
         sql: &str,
         arguments: &[(&(dyn ToSql + Sync), Type)],
     ) -> Result<Vec<Row>, Error> {
-        self.client.query_typed(sql, arguments).await.map_err(failure)
+        self.track(self.client.query_typed(sql, arguments)).await
     }
 
     /// Returns the first column of the first row.
@@ -186,7 +210,17 @@ impl Connection {
     }
 
     pub(super) async fn execute(&self, sql: &str) -> Result<(), Error> {
-        self.client.batch_execute(sql).await.map_err(failure)
+        self.track(self.client.batch_execute(sql)).await
+    }
+
+    async fn track<T>(
+        &self,
+        statement: impl Future<Output = Result<T, tokio_postgres::Error>>,
+    ) -> Result<T, Error> {
+        self.is_busy.store(true, Ordering::Relaxed);
+        let result = statement.await;
+        self.is_busy.store(false, Ordering::Relaxed);
+        result.map_err(failure)
     }
 }
 
@@ -201,6 +235,8 @@ pub(super) fn failure(error: tokio_postgres::Error) -> Error {
         Some("28000" | "28P01" | "42501") => ErrorKind::Denied,
         // Concurrent writes under snapshot isolation, a deadlock, and a lock timeout.
         Some("23505" | "40001" | "40P01" | "55P03") => return Error::try_again(describe(&error)),
+        // A missing schema.
+        Some("3F000") => ErrorKind::Invalid,
         // A read-only server.
         Some("25006") => ErrorKind::Unavailable,
         // The classes for connections, rollbacks, exhausted resources and shutdowns.
@@ -209,7 +245,8 @@ pub(super) fn failure(error: tokio_postgres::Error) -> Error {
         }
         Some(_) => ErrorKind::Engine,
         None if io.and_then(io::Error::get_ref).is_some_and(|it| it.is::<rustls::Error>()) => {
-            ErrorKind::Denied
+            let remedy = "sslrootcert must name the server's authority, and the host must match its certificate";
+            return Error::new(ErrorKind::Denied, describe(&error)).if_denied(remedy);
         }
         None if io.is_some() || error.source().is_none() => ErrorKind::Unavailable,
         // The handshake failed on this side, for example because the URL has no password.

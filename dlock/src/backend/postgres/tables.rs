@@ -9,7 +9,7 @@ use crate::backend::error::{Error, ErrorKind};
 
 pub(super) const SCHEMA: &str = include_str!("schema.sql");
 
-const IS_RECORDS: &str =
+pub(super) const IS_RECORDS: &str =
     "relname = 'dlock_records' AND relkind IN ('r', 'p') AND relpersistence <> 't'";
 /// Lists the statements that would grant the missing privileges in the schema `$1`.
 const MISSING: &str = "
@@ -24,6 +24,12 @@ const MISSING: &str = "
     SELECT format('GRANT EXECUTE ON FUNCTION %I.%I TO %I;', $1, proname, current_user) FROM pg_proc
     WHERE pronamespace = quote_ident($1)::regnamespace AND proname IN ('dlock_write', 'dlock_commit_durably')
         AND NOT has_function_privilege(oid, 'EXECUTE')";
+/// Lists the objects that locks need and the schema `$1` lacks.
+const DROPPED: &str = "
+    SELECT string_agg(name, ', ') FROM (
+        SELECT unnest('{dlock_sessions,dlock_versions,dlock_write,dlock_commit_durably}'::name[]) AS name
+        EXCEPT SELECT relname FROM pg_class WHERE relnamespace = quote_ident($1)::regnamespace
+        EXCEPT SELECT proname FROM pg_proc WHERE pronamespace = quote_ident($1)::regnamespace) AS dropped";
 const CREATION_REMEDY: &str =
     "grant CREATE on the schema, or run dlock's schema.sql in a migration";
 
@@ -98,6 +104,14 @@ impl Tables {
                 "the role may not create dlock's tables in the schema {self}; {CREATION_REMEDY}"
             );
             return Err(Error::new(ErrorKind::Denied, message));
+        }
+        if let Some(names) =
+            connection.value::<Option<String>>(DROPPED, &schema).await?.filter(|_| self.exist)
+        {
+            let message = format!(
+                "the schema {self} lacks {names}; stop all clients, and run dlock's schema.sql there"
+            );
+            return Err(Error::new(ErrorKind::Engine, message));
         }
         let rows = connection.query(MISSING, &schema).await?;
         let grants = rows.iter().map(|row| column(row, 0)).collect::<Result<Vec<String>, _>>()?;

@@ -59,10 +59,11 @@ impl Writer {
         let (names, expected, contents): (Vec<_>, Vec<_>, Vec<_>) =
             writes.into_iter().map(|it| (it.name, it.expected.cast_signed(), it.bytes)).collect();
         let (tables, highest) = (&self.tables, self.highest.load(Relaxed));
-        // The function's body does not name its schema.
+        // The function's body does not name its schema. Without a timeout, a blocked grant could outlive its client.
         let sql = format!("
             SELECT {tables}.dlock_write($1, $2, $3, $4)
-            WHERE coalesce(pg_sequence_last_value($5::regclass), 0) >= $6 AND pg_catalog.set_config('search_path', $7, true) || {DURABLY} <> ''");
+            WHERE coalesce(pg_sequence_last_value($5::regclass), 0) >= $6 AND pg_catalog.set_config('lock_timeout', '2s', true)
+                || pg_catalog.set_config('search_path', $7, true) || {DURABLY} <> ''");
         let (sequence, path) = (format!("{tables}.dlock_versions"), format!("{tables}, pg_temp"));
         let arguments = [
             (&names as _, Type::TEXT_ARRAY),

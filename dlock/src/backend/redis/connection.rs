@@ -20,7 +20,7 @@ use crate::backend::pool::Background;
 use crate::backend::tls::client::Tls;
 
 /// The errors after which the same server may soon accept the request.
-const BUSY: [&str; 7] = ["ASK", "BUSY", "LOADING", "MISCONF", "NOREPLICAS", "OOM", "TRYAGAIN"];
+const BUSY: [&str; 5] = ["BUSY", "LOADING", "MISCONF", "NOREPLICAS", "OOM"];
 /// The errors after which another server may be the primary.
 const DEPOSED: [&str; 5] = ["CLUSTERDOWN", "MASTERDOWN", "MOVED", "READONLY", "UNBLOCKED"];
 
@@ -111,6 +111,17 @@ pub(super) fn failure(error: RedisError) -> Error {
     };
     // The causes of a failed handshake, and the permissions of a script, appear only as text.
     let mentions = |words: &[&str]| words.iter().any(|it| text.to_lowercase().contains(it));
+    if has_code(&["ASK", "TRYAGAIN"]) {
+        return Error::try_again(
+            "the slot of the locks is migrating; wait for the resharding, or run `redis-cli --cluster fix`",
+        );
+    }
+    if mentions(&["unknown command"]) && mentions(&["evalsha"]) {
+        return Error::invalid("the server runs no scripts; for a Sentinel, use redis+sentinel://");
+    }
+    if mentions(&["db index is out of range", "no such master", "cluster support disabled"]) {
+        return Error::invalid(text);
+    }
     if has_code(&BUSY) {
         return Error::try_again(text);
     }

@@ -9,31 +9,48 @@ pub(super) async fn diagnose(server: &Server, connection: &Connection) -> Vec<Fi
     let is_verified = server.settings.tls.as_ref().map(|tls| tls.check == Check::Name);
     vec![
         durability(connection).await,
-        failover(connection, server.settings.replicas).await,
+        failover(connection, server.settings.replicas.into()).await,
         eviction(server, connection).await,
         Finding::of_tls(is_verified, "use rediss://, with sslrootcert for a private authority"),
     ]
 }
 
 /// Returns a number from `INFO`, unless the user may not read it.
-async fn info(connection: &Connection, field: &str) -> Option<u16> {
+async fn info(connection: &Connection, field: &str) -> Option<u64> {
     let info: String = connection.query("INFO").await.ok()?;
     info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.parse().ok())
 }
 
 async fn durability(connection: &Connection) -> Finding {
-    let policy = connection.query::<(String, String)>(("CONFIG", "GET", "appendfsync")).await.ok();
-    let fact = match (info(connection, "aof_enabled").await, policy) {
-        (Some(1), Some((_, policy))) if policy == "always" => {
-            return Finding::good("durability", "every write is synced");
+    let setting =
+        |name| async move { connection.query::<(String, String)>(("CONFIG", "GET", name)).await };
+    let remedy =
+        "run Redis with appendonly yes, appendfsync always and no-appendfsync-on-rewrite no";
+    for (name, safe) in
+        [("appendonly", "yes"), ("appendfsync", "always"), ("no-appendfsync-on-rewrite", "no")]
+    {
+        match setting(name).await {
+            Ok((_, value)) if value == safe => {}
+            Ok(_) => {
+                return Finding::warning(
+                    "durability",
+                    "a crash can give a lock two holders",
+                    remedy,
+                );
+            }
+            Err(_) => {
+                return Finding::warning(
+                    "durability",
+                    "this user may not read the settings",
+                    remedy,
+                );
+            }
         }
-        (Some(0), _) | (Some(_), Some(_)) => "a crash can give a lock two holders",
-        _ => "this user may not read the settings",
-    };
-    Finding::warning("durability", fact, "run Redis with appendonly yes and appendfsync always")
+    }
+    Finding::good("durability", "every write is synced")
 }
 
-async fn failover(connection: &Connection, awaited: u16) -> Finding {
+async fn failover(connection: &Connection, awaited: u64) -> Finding {
     match info(connection, "connected_slaves").await {
         None => Finding::warning(
             "failover",
@@ -53,14 +70,21 @@ async fn failover(connection: &Connection, awaited: u16) -> Finding {
         Some(count) => Finding::warning(
             "failover",
             "a lagging replica can take over and give a lock two holders",
-            format_args!("add replicas={count} to the URL"),
+            format_args!(
+                "add replicas={count} to the URL, if locks may stop while a replica is missing"
+            ),
         ),
     }
 }
 
 async fn eviction(server: &Server, connection: &Connection) -> Finding {
+    let (used, limit) =
+        (info(connection, "used_memory").await, info(connection, "maxmemory").await);
     match (server.refuse_eviction(connection).await, may_evict(connection).await) {
         (Err(error), _) => Finding::error("eviction", error),
+        (Ok(()), Ok(false)) if limit > Some(0) && used >= limit => {
+            Finding::error("eviction", "the server is full; raise maxmemory, or delete keys")
+        }
         (Ok(()), Ok(false)) => Finding::good("eviction", "the server never evicts keys"),
         (Ok(()), _) => Finding::warning(
             "eviction",

@@ -114,7 +114,7 @@ impl Server {
         match error.code() {
             None | Some("NOAUTH") => failure(error),
             _ => failure(error).if_denied(&format!(
-                "the user needs the rules ~{all} &{all} +@all -@dangerous +info"
+                "the user needs the rules ~{all} resetchannels &{all} +@all -@dangerous +info"
             )),
         }
     }

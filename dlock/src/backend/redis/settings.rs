@@ -94,7 +94,8 @@ impl Settings {
 fn take_login(url: &mut Url, prefix: &str) -> RedisConnectionInfo {
     let mut login = RedisConnectionInfo::default().set_skip_set_lib_name();
     if let Some(user) = url.take(&format!("{prefix}username")) {
-        login = login.set_username(user);
+        // The client crate sends no name without a password.
+        login = if user == "default" { login } else { login.set_password("") }.set_username(user);
     }
     if let Some(password) = url.take(&format!("{prefix}password")) {
         login = login.set_password(password);

@@ -2,16 +2,17 @@
 
 use std::path::PathBuf;
 use std::process::Command;
-use std::{env, iter};
+use std::{env, fs, iter};
 
 use launcher::step;
 
-use super::builds::{Builds, command, installed};
+use super::builds::{Builds, command, installed, unoptimised};
 use crate::metadata::{list, metadata, text};
 
 /// The oldest Rust for the crates that do not depend on `quorum`.
 const OLDEST: &str = env!("CARGO_PKG_RUST_VERSION");
-/// The oldest Rust for the whole workspace. Its installation includes the targets for macOS and for browsers.
+/// The oldest Rust for the whole workspace. Its installation includes the targets for macOS and for browsers,
+/// and the source of the standard library.
 const OLDEST_FOR_ALL: &str = "1.90";
 
 /// Returns a command for `program`, in an environment whose Rust is `version`.
@@ -53,6 +54,30 @@ pub(super) fn macos(builds: &Builds) -> anyhow::Result<()> {
     // A check links nothing, so the dependencies' C code is not compiled. That would need Apple's SDK.
     check.env("TARGET_CC", "true").env("TARGET_AR", "true");
     Ok(step(&format!("cargo check for macOS with Rust {OLDEST_FOR_ALL}"), &mut check)?)
+}
+
+pub(super) fn windows(builds: &Builds) -> anyhow::Result<()> {
+    const TARGET: &str = "x86_64-pc-windows-gnu";
+    let mut build = with_rust(builds, OLDEST_FOR_ALL, "cargo".into())?;
+    build.args(["build", "--quiet", "--locked", "--package", "windows-client", "--target", TARGET]);
+    build.args(["--features", "dlock/etcd,dlock/kubernetes,dlock/net,dlock/postgres,dlock/redis"]);
+    // conda-forge has no standard library for this target.
+    build.arg("-Zbuild-std").env("RUSTC_BOOTSTRAP", "1");
+    step("cargo build for Windows", unoptimised(&mut build))?;
+
+    // Wine 8 lacks the library from which Rust takes random numbers, but has an equivalent function.
+    let directory = builds.target.join(format!("rust-{OLDEST_FOR_ALL}/{TARGET}/debug"));
+    fs::write(directory.join("random.def"), "EXPORTS\nProcessPrng = advapi32.SystemFunction036\n")?;
+    let mut link = command("x86_64-w64-mingw32-gcc");
+    link.args(["-shared", "-o", "bcryptprimitives.dll", "random.def"]).current_dir(&directory);
+    step("bcryptprimitives.dll", &mut link)?;
+
+    let mut test = builds.cargo_test();
+    test.args(["--tests", "windows_client"]).env("WINEPREFIX", builds.target.join("wine"));
+    Ok(step(
+        "the lock client under Wine",
+        test.env("WINDOWS_CLIENT", directory.join("windows-client.exe")),
+    )?)
 }
 
 pub(super) fn playground(builds: &Builds) -> anyhow::Result<()> {

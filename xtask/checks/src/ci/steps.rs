@@ -175,6 +175,13 @@ pub(super) const FULL: &[Step] = &[
         run: platforms::playground,
     },
     Step {
+        name: "windows",
+        summary: "the lock client for Windows, under Wine",
+        kind: Kind::RealTime,
+        needs: &[Build::Tests],
+        run: platforms::windows,
+    },
+    Step {
         name: "packages",
         summary: "an installation from the packages",
         kind: Kind::RealTime,
