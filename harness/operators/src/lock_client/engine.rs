@@ -129,13 +129,22 @@ impl Engine {
         self.is_faulty = false;
     }
 
+    /// Lists the awaited locks. The client needs a process of its own, because it can start a timer thread.
     pub(super) fn describe_locks(&self) -> String {
-        let locks = dlock::Client::new(Arc::clone(&self.store)).list().wait().unwrap_or_default();
-        let awaited = locks.into_iter().filter(|lock| !lock.waiters.is_empty());
-        Vec::from_iter(
-            awaited.map(|it| format!("{:?} await {} behind {:?}", it.waiters, it.name, it.holders)),
-        )
-        .join("; ")
+        let client = dlock::Client::new(Arc::clone(&self.store));
+        let process = self.world.add_machine().spawn(&["list"], move || {
+            for lock in client.list().wait().iter().flatten().filter(|it| !it.waiters.is_empty()) {
+                cluster::complain!(
+                    "{:?} await {} behind {:?}",
+                    lock.waiters,
+                    lock.name,
+                    lock.holders
+                );
+            }
+            0
+        });
+        process.wait(SECOND);
+        process.output().trim().replace('\n', "; ")
     }
 
     /// Executes the steps that are due within `span`.
