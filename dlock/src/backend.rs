@@ -4,6 +4,16 @@
 //! [`client::suite`](crate::client::suite).
 
 #![allow(clippy::disallowed_methods, reason = "the backends use real engines")]
+#![cfg_attr(
+    not(all(
+        feature = "cli",
+        feature = "etcd",
+        feature = "kubernetes",
+        feature = "postgres",
+        feature = "redis"
+    )),
+    allow(dead_code, reason = "the program and each backend use a part of the shared code")
+)]
 
 mod contract;
 #[cfg(any(feature = "etcd", feature = "postgres", feature = "redis"))]

@@ -1,7 +1,5 @@
 //! What the built-in backends provide beyond the `Backend` trait, for the `dlock` program.
 
-#![cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the program asks"))]
-
 use std::fmt::Display;
 
 use super::contract::{Backend, Call};

@@ -53,13 +53,11 @@ impl Error {
     }
 
     /// Creates a transient error after which the connection stays in use.
-    #[cfg(any(feature = "kubernetes-unpinned", feature = "postgres", feature = "redis"))]
     pub(super) fn try_again(message: impl Display) -> Self {
         Self { keeps_connection: true, ..Self::new(ErrorKind::Unavailable, message) }
     }
 
     /// Appends `remedy` to the message of a refusal.
-    #[cfg(feature = "engine-io")]
     pub(super) fn if_denied(self, remedy: &str) -> Self {
         match self.kind {
             ErrorKind::Denied => Self::new(self.kind, format_args!("{self}; {remedy}")),
@@ -77,7 +75,6 @@ impl Error {
 }
 
 /// Returns the messages of `error` and its causes, without repetitions.
-#[cfg(any(feature = "etcd", feature = "kubernetes-unpinned"))]
 pub(super) fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();
     for cause in std::iter::successors(error.source(), |cause| cause.source()) {

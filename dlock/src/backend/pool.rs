@@ -19,7 +19,6 @@ use super::notifier::Notifier;
 use super::task::{REQUEST_TIMEOUT, locked};
 
 /// The interval at which a subscription checks its connection.
-#[cfg(any(feature = "postgres", feature = "redis"))]
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(5);
 pub(super) const RESUBSCRIBE_DELAY: Duration = Duration::from_millis(250);
 
@@ -114,7 +113,6 @@ impl<C: Connector> Pool<C> {
     }
 
     /// Closes the connections that have been idle for `span`.
-    #[cfg(feature = "postgres")]
     pub(super) fn shrink(&self, span: Duration) {
         locked(&self.idle).retain(|(_, used)| used.elapsed() < span);
     }
@@ -167,10 +165,6 @@ impl Drop for Background {
 /// Subscribes to an engine's notifications, and subscribes again whenever the connection fails.
 ///
 /// `start` subscribes, and returns a future that delivers notifications until the connection fails.
-#[cfg_attr(
-    feature = "postgres",
-    allow(dead_code, reason = "PostgreSQL listens on a connection of its pool")
-)]
 pub(super) async fn subscribe<C, S, D>(
     connector: Arc<C>,
     notifier: Notifier,

@@ -78,7 +78,6 @@ impl Url {
 }
 
 /// The decoded parts of `//USER:PASSWORD@HOST,HOST/PATH`. A missing part is empty.
-#[allow(dead_code, reason = "used only by optional backends")]
 pub(super) struct Parts {
     pub(super) user: String,
     pub(super) password: String,
@@ -87,7 +86,6 @@ pub(super) struct Parts {
     pub(super) path: String,
 }
 
-#[allow(dead_code, reason = "used only by optional backends")]
 impl Url {
     pub(super) fn parts(&self) -> Result<Parts, Error> {
         let Some(rest) = self.location.strip_prefix("//") else {

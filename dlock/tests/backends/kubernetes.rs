@@ -104,7 +104,7 @@ fn foreign_lease_without_managed_fields_expires(cluster: &Kubernetes, url: &str)
     let empty =
         cluster.request("POST", LEASES, &json!({"metadata": {"name": "empty"}}).to_string());
     let mut lease: Value = serde_json::from_str(&empty.unwrap()).unwrap();
-    lease["spec"] = json!({"holderIdentity": "go", "leaseDurationSeconds": 2, "renewTime": "2020-01-01T00:00:00.000000Z"});
+    lease["spec"] = json!({"holderIdentity": "go", "leaseDurationSeconds": 5, "renewTime": "2020-01-01T00:00:00.000000Z"});
     let held = cluster.request("PUT", &format!("{LEASES}/empty"), &lease.to_string()).unwrap();
     assert!(!held.contains("managedFields"), "{held}");
     assert!(ok(connect(url).try_lock("empty")).is_none());

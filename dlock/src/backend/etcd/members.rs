@@ -2,10 +2,10 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use etcd_client::{Certificate, Client, ConnectOptions, Identity, TlsOptions};
+use futures_util::future::select_ok;
 use tonic::Code;
 
 use crate::backend::dialer::{Address, Dialer};
@@ -26,8 +26,6 @@ pub(super) struct Members {
     pub(super) notifier: Notifier,
     pub(super) addresses: Vec<Address>,
     pub(super) tls: Option<TlsFiles>,
-    /// The index of the member to try first.
-    next: AtomicUsize,
     dialer: Dialer,
     user: String,
     password: String,
@@ -49,9 +47,8 @@ impl Members {
         if user.is_empty() && (!password.is_empty() || options.password.is_some()) {
             return Err(Error::invalid("a password for etcd needs a user in the URL"));
         }
-        let (addresses, (notifier, next)) =
-            (Address::list(hosts, DEFAULT_PORT)?, Default::default());
-        Ok(Self { notifier, addresses, tls, next, dialer, user, password, prefix })
+        let (addresses, notifier) = (Address::list(hosts, DEFAULT_PORT)?, Notifier::default());
+        Ok(Self { notifier, addresses, tls, dialer, user, password, prefix })
     }
 
     pub(super) fn key(&self, name: impl fmt::Display) -> String {
@@ -117,15 +114,11 @@ impl Members {
 impl Connector for Members {
     type Connection = Client;
 
-    /// Uses the next member that replies. The client crate's own load balancer keeps using a member that hangs.
+    /// Uses the member that replies first. The client crate's own load balancer keeps using a member that hangs.
     async fn connect(&self) -> Result<Client, Error> {
         let password = self.dialer.password().await?.unwrap_or_else(|| self.password.clone());
-        let (last, first) = self
-            .addresses
-            .split_at(self.next.fetch_add(1, Ordering::Relaxed) % self.addresses.len());
-        let attempts =
-            Vec::from_iter(first.iter().chain(last).map(|it| self.connect_to(it, &password)));
-        self.dialer.dial(attempts).await
+        let dial = |it| Box::pin(self.dialer.dial(vec![self.connect_to(it, &password)]));
+        Ok(select_ok(Vec::from_iter(self.addresses.iter().map(dial))).await?.0)
     }
 }
 

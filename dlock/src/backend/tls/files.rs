@@ -29,7 +29,6 @@ pub(crate) struct PemFile<T> {
 }
 
 /// The contents of a PEM file with at least one item.
-#[allow(dead_code, reason = "each client crate takes either the text or the items")]
 pub(crate) struct Pem<T> {
     pub(crate) text: Vec<u8>,
     pub(crate) items: Vec<T>,

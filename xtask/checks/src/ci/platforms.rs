@@ -58,10 +58,19 @@ pub(super) fn macos(builds: &Builds) -> anyhow::Result<()> {
 
 pub(super) fn windows(builds: &Builds) -> anyhow::Result<()> {
     const TARGET: &str = "x86_64-pc-windows-gnu";
+    // conda-forge has no standard library for this target. Cargo builds all of it except these two objects.
+    let libraries = installed(&format!("rust-{OLDEST_FOR_ALL}/lib/rustlib"))?;
+    for object in ["rsbegin", "rsend"] {
+        let mut compile = with_rust(builds, OLDEST_FOR_ALL, "rustc".into())?;
+        compile.arg(libraries.join(format!("src/rust/library/rtstartup/{object}.rs")));
+        compile
+            .args(["--target", TARGET, "--emit=obj", "--out-dir"])
+            .arg(libraries.join(TARGET).join("lib"));
+        step(object, compile.env("RUSTC_BOOTSTRAP", "1"))?;
+    }
     let mut build = with_rust(builds, OLDEST_FOR_ALL, "cargo".into())?;
     build.args(["build", "--quiet", "--locked", "--package", "windows-client", "--target", TARGET]);
     build.args(["--features", "dlock/etcd,dlock/kubernetes,dlock/net,dlock/postgres,dlock/redis"]);
-    // conda-forge has no standard library for this target.
     build.arg("-Zbuild-std").env("RUSTC_BOOTSTRAP", "1");
     step("cargo build for Windows", unoptimised(&mut build))?;
 
