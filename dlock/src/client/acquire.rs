@@ -178,11 +178,12 @@ impl Acquisition<'_> {
         entry: &Entry,
         min_hold: Option<u64>,
     ) -> Step {
-        if records.iter().all(|record| record.admits(entry)) {
+        let is_admitted = records.iter().all(|record| record.admits(entry));
+        ticket.session.expect_grant(ticket.id, is_admitted);
+        if is_admitted {
             if min_hold.is_none() && !self.request.min_hold.is_zero() {
                 return Step::NeedsTimer;
             }
-            ticket.session.expect_grant(ticket.id);
             let delay_timer = ticket.session.delay_timer();
             records.iter_mut().for_each(|record| record.grant(entry, min_hold, delay_timer));
             return Step::Granted;

@@ -49,7 +49,7 @@ struct Request {
     names: Arc<[String]>,
     /// `None` while the request waits, and an error once the hold has ended.
     hold: Option<Result<(), Error>>,
-    /// Whether the request has tried to store a grant.
+    /// Whether the request has stored a grant, or is trying to.
     may_hold: bool,
 }
 
@@ -133,9 +133,12 @@ impl Session {
         self.delay_timer.get().copied()
     }
 
-    /// Records that a request is about to store a grant.
-    pub(super) fn expect_grant(&self, ticket: u64) {
-        locked(&self.state).requests.entry(ticket).and_modify(|request| request.may_hold = true);
+    /// Records whether a request is about to store a grant.
+    pub(super) fn expect_grant(&self, ticket: u64, may_hold: bool) {
+        locked(&self.state)
+            .requests
+            .entry(ticket)
+            .and_modify(|request| request.may_hold = may_hold);
     }
 
     /// Records that a request holds its locks, or the reason why it no longer does. The first reason is final.

@@ -29,6 +29,8 @@ pub(crate) struct Faulty {
     /// Drops the notifications to other clients.
     is_silent: AtomicBool,
     renewals: AtomicU64,
+    /// The locks of the latest renewal.
+    renewed: Mutex<Option<Vec<String>>>,
     writes: AtomicU64,
     last_session: Arc<AtomicU64>,
 }
@@ -43,6 +45,7 @@ impl Faulty {
             delayed: Mutex::default(),
             reused_version: Mutex::default(),
             is_silent: false.into(),
+            renewed: Mutex::default(),
             renewals: 0.into(),
             writes: 0.into(),
             last_session: Arc::default(),
@@ -135,6 +138,11 @@ impl Backend for Faulty {
     fn renew_session(&self, id: u64, ttl: Duration) -> Call<bool> {
         self.renewals.fetch_add(1, SeqCst);
         self.reply(self.send(|it| it.renew_session(id, ttl)))
+    }
+
+    fn renew_holds(&self, session: u64, names: Vec<String>) -> Call<()> {
+        *self.renewed.lock().unwrap() = Some(names.clone());
+        self.send(|it| it.renew_holds(session, names))
     }
 
     fn close_session(&self, id: u64) -> Call<()> {
@@ -342,6 +350,18 @@ fn contending_tasks_need_three_writes_each() {
     let tasks: Vec<_> = (0..100).map(|_| cycle(client.lock("a"))).collect();
     tasks.into_iter().for_each(ok);
     assert!(faulty.writes.load(SeqCst) <= 300, "{:?} writes", faulty.writes);
+}
+
+#[test]
+fn renewal_skips_the_locks_that_are_only_awaited() {
+    let (_directory, faulty, client, other) = setup();
+    let _requests = (ok(client.lock("held")), ok(other.lock("awaited")), client.lock("awaited"));
+    await_waiters(&other, "awaited", 1);
+    faulty.renew_now();
+    assert_eq!(
+        eventually("nothing is renewed", || faulty.renewed.lock().unwrap().take()),
+        ["held"]
+    );
 }
 
 #[test]
