@@ -60,7 +60,7 @@ enum Command {
     Inspect(inspect::OneLock),
     /// Take a lock away from its holders, which may still be running
     ForceRelease(inspect::OneLock),
-    /// Check the permissions, durability, eviction, pooling and TLS of a backend, without changing it
+    /// Check the permissions, durability, eviction, pooling and TLS of a backend, without taking a lock
     Doctor(target::Target),
     /// Add, move or remove machines while the cluster runs
     Members(MembersArgs),

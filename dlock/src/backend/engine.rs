@@ -1,4 +1,4 @@
-//! What the built-in backends provide beyond the `Backend` trait, for the `dlock` program.
+//! The operations of the built-in backends that only the `dlock` program uses.
 
 use std::fmt::Display;
 

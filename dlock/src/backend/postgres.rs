@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use connections::{Connections, Lane};
 use server::{Server, column, failure};
-use tables::{Tables, Wish};
+use tables::{SchemaHint, Tables};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Row, Transaction};
 use writer::{DURABLY, Writer};
@@ -82,15 +82,15 @@ impl Postgres {
         let addresses = parameters::resolve(&mut url)?;
         // Supabase marks the URLs of its pooler with `supa`.
         let is_pooled = url.take_flag("pgbouncer")? | url.take("supa").is_some();
-        let wish = Wish { schema: url.take("schema"), sets_search_path };
+        let hint = SchemaHint { schema: url.take("schema"), sets_search_path };
         let connections = Connections::new(Server::new(url, addresses, options)?, is_pooled);
         let creates_nothing = options.creates_nothing;
         let tables = connections.run(Lane::Writes, move |connection| async move {
-            let tables = Tables::find(&connection, &wish).await?;
+            let tables = Tables::find(&connection, &hint).await?;
             if tables.exist || creates_nothing {
                 Ok(tables)
             } else {
-                tables.create(&connection, &wish).await
+                tables.create(&connection, &hint).await
             }
         });
         let tables = Arc::new(tables.await?);

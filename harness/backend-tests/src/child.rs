@@ -19,7 +19,7 @@ static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Task {
-    Client { url: String, journal: PathBuf },
+    Client { url: String, recording: PathBuf },
     Node { index: usize, peers: Vec<SocketAddr> },
 }
 

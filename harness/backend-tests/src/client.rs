@@ -16,7 +16,7 @@ use failures::operations::{Answer, Op, Outcome, Refusal};
 use lock_tasks::Application;
 use serde::{Deserialize, Serialize};
 
-use crate::journal::JournalFile;
+use crate::recorder::FileRecorder;
 
 const CONNECT_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -128,7 +128,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Serves requests concurrently until standard input ends.
-pub(crate) fn serve(url: &str, journal: &Path) -> anyhow::Result<()> {
+pub(crate) fn serve(url: &str, recording: &Path) -> anyhow::Result<()> {
     let backend = loop {
         match dlock::backend::open(url).wait() {
             Err(error) if error.kind() == ErrorKind::Unavailable => complain!("{error}"),
@@ -136,9 +136,9 @@ pub(crate) fn serve(url: &str, journal: &Path) -> anyhow::Result<()> {
         }
         thread::sleep(CONNECT_INTERVAL);
     };
-    let (client, journal) = (dlock::Client::new(backend.clone()), JournalFile::open(journal)?);
+    let (client, recording) = (dlock::Client::new(backend.clone()), FileRecorder::open(recording)?);
     let mut application =
-        Application::start(&std::process::id().to_string(), backend, Arc::new(journal));
+        Application::start(&std::process::id().to_string(), backend, Arc::new(recording));
     thread::spawn(move || application.run(2, Duration::MAX));
     let locks = Arc::new(Locks { client, by_ttl: Mutex::default(), guards: Mutex::default() });
     for line in io::stdin().lines() {

@@ -24,8 +24,8 @@ use testkit::ProcessExt;
 use crate::child::{Child, Host, Task};
 use crate::client::{Reply, Request};
 use crate::engine::{Engine, Start};
-use crate::journal;
 use crate::network::{CLIENTS, host, node};
+use crate::recorder;
 
 /// The clients and the servers are all members, so faults can target both. Only the clients accept requests.
 pub(crate) struct Deployment {
@@ -34,10 +34,10 @@ pub(crate) struct Deployment {
     relays: Relays,
     members: Members,
     logs: Vec<PathBuf>,
-    journal: NamedTempFile,
+    recording: NamedTempFile,
     /// The process ids of the clients whose leases ended when they were killed, with the times.
     deaths: Vec<(u32, Duration)>,
-    /// The verdict on the journal, until the run continues.
+    /// The verdict on the recording, until the run continues.
     violations: OnceCell<Vec<Violation>>,
     cuts: Cuts,
     paused: BTreeSet<NodeId>,
@@ -51,11 +51,11 @@ impl Deployment {
     pub(crate) fn start(engine: Start, hosts: usize, seed: u64) -> Result<Self> {
         let mut relays = Relays::empty(hosts, seed);
         let engine = engine(&mut relays)?;
-        let journal = NamedTempFile::new()?;
+        let recording = NamedTempFile::new()?;
         let client = |index| {
             Child::new(Task::Client {
                 url: engine.url(&mut relays, index)?,
-                journal: journal.path().into(),
+                recording: recording.path().into(),
             })
         };
         let (sender, completions) = channel();
@@ -65,7 +65,7 @@ impl Deployment {
             relays,
             members: Members::first(hosts)?,
             logs: Vec::new(),
-            journal,
+            recording,
             deaths: Vec::new(),
             violations: OnceCell::new(),
             cuts: Cuts::none(hosts),
@@ -129,7 +129,7 @@ impl Deployment {
             Fault::Crash { node } => {
                 let id = self.host(node)?.process().map(|process| process.id());
                 let is_local = self.engine.servers().is_empty();
-                self.deaths.extend(id.filter(|_| is_local).map(|id| (id, journal::now())));
+                self.deaths.extend(id.filter(|_| is_local).map(|id| (id, recorder::now())));
                 self.signal(node, Process::kill)?;
             }
             Fault::Restart { node } => self.restart(node)?,
@@ -203,7 +203,7 @@ impl Cluster for Deployment {
 
 impl SystemUnderTest for Deployment {
     fn violations(&self) -> &[Violation] {
-        self.violations.get_or_init(|| journal::judge(self.journal.path(), &self.deaths))
+        self.violations.get_or_init(|| recorder::judge(self.recording.path(), &self.deaths))
     }
 
     fn said(&self) -> Vec<(NodeId, String)> {

@@ -15,8 +15,8 @@ mod child;
 mod client;
 mod deployment;
 mod engine;
-mod journal;
 mod network;
+mod recorder;
 mod run;
 mod scripts;
 pub mod table;
@@ -33,7 +33,7 @@ pub use verdict::judge;
 pub fn become_child() {
     let Some(task) = child::task() else { return };
     let served = task.and_then(|task| match task {
-        child::Task::Client { url, journal } => client::serve(&url, &journal),
+        child::Task::Client { url, recording } => client::serve(&url, &recording),
         child::Task::Node { index, peers } => engine::native::serve(index, &peers),
     });
     let served = served.inspect_err(|error| cluster::command::complain!("{error:#}"));

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::rules::{self, Breach};
 
 /// The destination of the events of all processes.
-pub trait Journal: Send + Sync {
+pub trait Recorder: Send + Sync {
     /// Reads a clock that all processes share.
     fn now(&self) -> Duration;
 

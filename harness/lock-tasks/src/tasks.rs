@@ -9,7 +9,7 @@ use dlock::client::{Call, Error, ErrorKind, Guard, Mode};
 use dlock::{Client, FencingToken, LockRequest};
 use platform::thread::{sleep, spawn};
 
-use crate::history::{Event, Fact, Force, Hold, Journal, Terms};
+use crate::history::{Event, Fact, Force, Hold, Recorder, Terms};
 use crate::rules::{Breach, Rule};
 
 const NAMES: [&str; 4] = ["a", "b", "leader", "permits"];
@@ -27,7 +27,7 @@ pub struct Application {
 
 impl Application {
     /// Creates a client with random settings. The name `process` must be unique in the run, and contain no dot.
-    pub fn start(process: &str, backend: Arc<dyn Backend>, journal: Arc<dyn Journal>) -> Self {
+    pub fn start(process: &str, backend: Arc<dyn Backend>, recorder: Arc<dyn Recorder>) -> Self {
         let (mut rng, has_transactions) =
             (Rng::from_seed(platform::random()), backend.supports_transactions());
         let ttl = rng.span(SECOND..=5 * SECOND);
@@ -37,11 +37,11 @@ impl Application {
             .with_timeout(rng.span(SECOND / 2..=4 * SECOND));
         let keeper = Call::run(client.election(process).run(|_| std::future::pending()));
         let template =
-            Task { client, owner: process.to_owned(), ttl, has_transactions, journal, rng };
+            Task { client, owner: process.to_owned(), ttl, has_transactions, recorder, rng };
         Self { _background: [keeper, Call::run(template.clone().observe())], template }
     }
 
-    /// Runs `tasks` threads that start requests until the journal's time `busy`, and waits until they have ended.
+    /// Runs `tasks` threads that start requests until the recorder's time `busy`, and waits until they have ended.
     ///
     /// # Panics
     /// Panics if a thread cannot be started.
@@ -69,7 +69,7 @@ struct Task {
     owner: String,
     ttl: Duration,
     has_transactions: bool,
-    journal: Arc<dyn Journal>,
+    recorder: Arc<dyn Recorder>,
     rng: Rng,
 }
 
@@ -89,7 +89,7 @@ impl Task {
     }
 
     fn run(mut self, busy: Duration) {
-        while self.journal.now() < busy {
+        while self.recorder.now() < busy {
             let result = match self.rng.below(24) {
                 0 => self.force(),
                 1 => self.client.list().wait().map(drop),
@@ -107,13 +107,13 @@ impl Task {
     }
 
     fn fail(&self, rule: Rule, detail: impl std::fmt::Display) {
-        self.journal
+        self.recorder
             .record(Event(Fact::Breach(Breach::new(rule, format!("{}: {detail}", self.owner)))));
     }
 
     fn expect_transient(&self, result: Result<(), Error>) {
         let Err(error) = result else { return };
-        self.journal.note(format_args!("{}: {error}", self.owner));
+        self.recorder.note(format_args!("{}: {error}", self.owner));
         if !matches!(error.kind(), ErrorKind::Busy | ErrorKind::Lost | ErrorKind::Unavailable) {
             self.fail(Rule::Errors, error);
         }
@@ -157,18 +157,18 @@ impl Task {
         terms: Terms,
         acquire: impl FnOnce(&Self) -> Call<Guard>,
     ) -> Result<(), Error> {
-        let (asked, call) = (self.journal.now(), acquire(self));
+        let (asked, call) = (self.recorder.now(), acquire(self));
         let Some(guard) = self.finish_or_cancel(call).transpose()? else { return Ok(()) };
         let (mut hold, mut lost) = (self.granted(terms, asked, guard.token()), guard.lost());
         // A pause may have ended the lease before the time of the grant was read.
         guard.check()?;
         let worked = self.work(&guard, &mut hold);
         // After an eviction from one lock, dropping the guard still releases the others.
-        hold.released = Some(self.journal.now())
+        hold.released = Some(self.recorder.now())
             .filter(|&now| now < hold.valid_until)
             .or(worked.is_ok().then_some(hold.valid_until));
         hold.is_lost = worked.is_err();
-        self.journal.record(Event(Fact::Hold(hold)));
+        self.recorder.record(Event(Fact::Hold(hold)));
         // A pause can use up one wait.
         if let Err(loss) = &worked
             && (0..5).find_map(|_| lost.wait_for(SECOND)).is_none()
@@ -176,7 +176,7 @@ impl Task {
             self.fail(Rule::Notice, loss);
         }
         worked?;
-        self.journal.note(format_args!("{} releases token {}", self.owner, guard.token().get()));
+        self.recorder.note(format_args!("{} releases token {}", self.owner, guard.token().get()));
         match self.rng.below(2) {
             0 => self.finish_or_cancel(guard.release()).unwrap_or(Ok(())),
             _ => Ok(()),
@@ -184,8 +184,8 @@ impl Task {
     }
 
     fn granted(&self, terms: Terms, asked: Duration, token: FencingToken) -> Hold {
-        let (granted, owner, token) = (self.journal.now(), self.owner.clone(), token.get());
-        self.journal.note(format_args!("{owner} gets token {token} for {terms:.1?}"));
+        let (granted, owner, token) = (self.recorder.now(), self.owner.clone(), token.get());
+        self.recorder.note(format_args!("{owner} gets token {token} for {terms:.1?}"));
         Hold {
             owner,
             terms,
@@ -201,14 +201,14 @@ impl Task {
     /// Keeps the lock for a while, and records each validity that the guard reports.
     fn work(&mut self, guard: &Guard, hold: &mut Hold) -> Result<(), Error> {
         let longest = if self.rng.below(6) == 0 { 3 * self.ttl } else { STEP };
-        let end = self.journal.now() + self.rng.span(Duration::ZERO..=longest);
+        let end = self.recorder.now() + self.rng.span(Duration::ZERO..=longest);
         let _publication =
             (self.rng.below(4) == 0).then(|| guard.publish(format!("{} is ready", self.owner)));
         loop {
             hold.valid_until =
-                self.journal.now() + guard.check()?.saturating_duration_since(platform::now());
-            self.journal.record(Event(Fact::Hold(hold.clone())));
-            match end.saturating_sub(self.journal.now()) {
+                self.recorder.now() + guard.check()?.saturating_duration_since(platform::now());
+            self.recorder.record(Event(Fact::Hold(hold.clone())));
+            match end.saturating_sub(self.recorder.now()) {
                 Duration::ZERO => return Ok(()),
                 left => sleep(left.min(STEP)),
             }
@@ -224,13 +224,13 @@ impl Task {
     }
 
     fn lead_once(&self) -> Result<(), Error> {
-        let (task, asked) = (self.clone(), self.journal.now());
+        let (task, asked) = (self.clone(), self.recorder.now());
         let run = self.election().run(move |leadership| {
             let hold = task.granted(task.exclusive(&["leader"]), asked, leadership.token());
-            let (journal, value) = (Arc::clone(&task.journal), format!("{} leads", task.owner));
+            let (recorder, value) = (Arc::clone(&task.recorder), format!("{} leads", task.owner));
             // `run` polls this future only while the leadership is valid.
             async move {
-                journal.record(Event(Fact::Hold(hold)));
+                recorder.record(Event(Fact::Hold(hold)));
                 leadership.publish(value).await
             }
         });
@@ -238,16 +238,16 @@ impl Task {
     }
 
     fn force(&mut self) -> Result<(), Error> {
-        let (name, started) = (NAMES[self.rng.index(NAMES.len())], self.journal.now());
-        self.journal.note(format_args!("{} releases {name} by force", self.owner));
+        let (name, started) = (NAMES[self.rng.index(NAMES.len())], self.recorder.now());
+        self.recorder.note(format_args!("{} releases {name} by force", self.owner));
         let force =
             Force { name: name.to_owned(), started, returned: Duration::MAX, victims: None };
-        self.journal.record(Event(Fact::Force(force.clone())));
+        self.recorder.record(Event(Fact::Force(force.clone())));
         let result = self.client.force_release(name).wait();
         let victims =
             result.as_ref().ok().map(|holders| holders.iter().map(|it| it.token.get()).collect());
-        self.journal.record(Event(Fact::Force(Force {
-            returned: self.journal.now(),
+        self.recorder.record(Event(Fact::Force(Force {
+            returned: self.recorder.now(),
             victims,
             ..force
         })));

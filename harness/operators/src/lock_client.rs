@@ -2,27 +2,27 @@
 //!
 //! ```text
 //!  tasks ─▶ dlock::Client ─▶ link ── delays, losses, pauses and kills ──▶ engine (`memory:`)
-//!    └─▶ journal ─▶ rules
+//!    └─▶ recorder ─▶ rules
 //! ```
 //! The faults stop after a minute. Every request must then complete while the clients keep their sessions open, so an entry
 //! that a client has left behind fails the run.
 
 mod engine;
-mod journal;
 mod link;
+mod recorder;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::Rng;
 use dlock::client::Bug;
-use lock_tasks::{Application, Journal};
+use lock_tasks::{Application, Recorder};
 use machines::World;
 use platform::sync::lock;
 
 use self::engine::{Engine, Faults, Port};
-use self::journal::SharedJournal;
 use self::link::Link;
+use self::recorder::SharedRecorder;
 use crate::failure::Failure;
 use crate::report::Report;
 use crate::site::SECOND;
@@ -39,15 +39,15 @@ pub fn run(seed: u64, bug: Option<Bug>) -> Report {
     Report::of(seed, move |world| {
         bug.inspect(|bug| world.plant(&format!("{bug:?}")));
         let mut rng = Rng::from_seed(seed);
-        let (journal, faults) = (Arc::new(SharedJournal::new(world)), Faults::draw(&mut rng));
-        journal.note(format_args!("{faults:?}"));
-        let ended = supervise(world, &journal, Engine::new(world, &journal, faults, rng));
-        let history = std::mem::take(&mut *lock(&journal.history));
+        let (recorder, faults) = (Arc::new(SharedRecorder::new(world)), Faults::draw(&mut rng));
+        recorder.note(format_args!("{faults:?}"));
+        let ended = supervise(world, &recorder, Engine::new(world, &recorder, faults, rng));
+        let history = std::mem::take(&mut *lock(&recorder.history));
         let breach = history.check(faults.is_reliable()).into_iter().next();
         let breach = breach.map(|it| Failure::new(it.rule.headline(), it.detail));
         Report {
             failure: Failure::of_panic(world).or(breach).or(ended.err()),
-            transcript: std::mem::take(&mut lock(&journal.transcript)),
+            transcript: std::mem::take(&mut lock(&recorder.transcript)),
             operations: history.grants() as u64,
             ..Report::default()
         }
@@ -55,18 +55,19 @@ pub fn run(seed: u64, bug: Option<Bug>) -> Report {
 }
 
 /// Runs a client process until it is killed.
-fn main(port: Port, journal: &Arc<SharedJournal>) -> u8 {
+fn main(port: Port, recorder: &Arc<SharedRecorder>) -> u8 {
     let (process, link) = (port.process, Arc::new(Link::new(port)));
-    let mut application = Application::start(&format!("p{process}"), link.clone(), journal.clone());
+    let mut application =
+        Application::start(&format!("p{process}"), link.clone(), recorder.clone());
     let receiver = platform::thread::spawn("link", Box::new(move || link.receive()));
     application.run(TASKS, BUSY);
-    lock(&journal.done).insert(process);
+    lock(&recorder.done).insert(process);
     u8::from(receiver.expect("a thread can be started").join().is_err())
 }
 
 fn supervise(
     world: &World,
-    journal: &Arc<SharedJournal>,
+    recorder: &Arc<SharedRecorder>,
     mut engine: Engine,
 ) -> Result<(), Failure> {
     while world.elapsed() < BUSY + DRAIN_MAX {
@@ -74,11 +75,11 @@ fn supervise(
             engine.stop_faults();
         }
         while engine.running().count() < PROCESSES {
-            let journal = Arc::clone(journal);
-            engine.spawn(move |port| main(port, &journal));
+            let recorder = Arc::clone(recorder);
+            engine.spawn(move |port| main(port, &recorder));
         }
         engine.serve(SECOND);
-        if engine.running().all(|process| lock(&journal.done).contains(&process)) {
+        if engine.running().all(|process| lock(&recorder.done).contains(&process)) {
             return Ok(());
         }
     }

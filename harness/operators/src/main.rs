@@ -173,7 +173,9 @@ fn misses_planted_bugs() -> anyhow::Result<bool> {
     machines::World::pin(0);
     for &bug in dlock::client::Bug::ALL {
         let run = |seed| Some((seed, operators::lock_client::run(seed, Some(bug)).failure?));
-        let Some((seed, failure)) = (0..=BLOCK).find_map(run) else {
+        let is_caused =
+            |&(seed, _): &(u64, _)| operators::lock_client::run(seed, None).failure.is_none();
+        let Some((seed, failure)) = (0..=BLOCK).filter_map(run).find(is_caused) else {
             say!("lock-client seed {BLOCK}: no run up to this one catches {bug:?}")?;
             return Ok(true);
         };

@@ -33,8 +33,8 @@ const DROPPED: &str = "
 const CREATION_REMEDY: &str =
     "grant CREATE on the schema, or run dlock's schema.sql in a migration";
 
-/// What the URL says about the schema.
-pub(super) struct Wish {
+/// The parameters of the URL that select a schema.
+pub(super) struct SchemaHint {
     pub(super) schema: Option<String>,
     pub(super) sets_search_path: bool,
 }
@@ -54,7 +54,7 @@ struct Candidate {
 
 impl Tables {
     /// Returns the existing tables, or the place for new ones.
-    pub(super) async fn find(connection: &Connection, wish: &Wish) -> Result<Self, Error> {
+    pub(super) async fn find(connection: &Connection, hint: &SchemaHint) -> Result<Self, Error> {
         let sql = format!("
             SELECT nspname::text, pg_table_is_visible(pg_class.oid), rolsuper OR rolname = current_user OR relowner = datdba
             FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace JOIN pg_roles ON pg_roles.oid = relowner
@@ -70,17 +70,21 @@ impl Tables {
         let rows = connection.query(&sql, &[]).await?;
         let found = rows.iter().map(candidate).collect::<Result<Vec<_>, Error>>()?;
         if !found.is_empty() {
-            return Ok(Self { schema: choose(&found, wish)?.schema.clone(), exist: true });
+            return Ok(Self { schema: choose(&found, hint)?.schema.clone(), exist: true });
         }
         let sql = "SELECT coalesce($1, current_schema()::text, 'public')";
         Ok(Self {
-            schema: connection.value(sql, &[(&wish.schema, Type::TEXT)]).await?,
+            schema: connection.value(sql, &[(&hint.schema, Type::TEXT)]).await?,
             exist: false,
         })
     }
 
     /// Creates the tables, unless another client has just created them in any schema.
-    pub(super) async fn create(&self, connection: &Connection, wish: &Wish) -> Result<Self, Error> {
+    pub(super) async fn create(
+        &self,
+        connection: &Connection,
+        hint: &SchemaHint,
+    ) -> Result<Self, Error> {
         self.check_permissions(connection).await?;
         let sql = format!("
             SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
@@ -90,7 +94,7 @@ impl Tables {
             DO $$ BEGIN IF EXISTS (SELECT FROM pg_class WHERE {IS_RECORDS}) THEN RAISE duplicate_table; END IF; END $$;
             {SCHEMA}");
         let created = connection.execute(&sql).await;
-        let tables = Self::find(connection, wish).await?;
+        let tables = Self::find(connection, hint).await?;
         if tables.exist { Ok(tables) } else { created.and(Ok(tables)) }
     }
 
@@ -131,11 +135,11 @@ impl fmt::Display for Tables {
     }
 }
 
-fn choose<'a>(found: &'a [Candidate], wish: &Wish) -> Result<&'a Candidate, Error> {
+fn choose<'a>(found: &'a [Candidate], hint: &SchemaHint) -> Result<&'a Candidate, Error> {
     let is_named = |it: &&Candidate| {
-        wish.schema
+        hint.schema
             .as_ref()
-            .map_or(wish.sets_search_path && it.is_visible, |name| *name == it.schema)
+            .map_or(hint.sets_search_path && it.is_visible, |name| *name == it.schema)
     };
     match (found.iter().find(is_named), found) {
         (Some(named), _) => Ok(named),

@@ -25,7 +25,7 @@ use x509_cert::{Certificate, Version};
 static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> =
     LazyLock::new(|| store_of(rustls_native_certs::load_native_certs().certs));
 
-/// What the client requires of the server's certificate.
+/// The level of verification for the server's certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Check {
     Nothing,

@@ -7,10 +7,10 @@ use std::time::Duration;
 use cluster::Rng;
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use dlock::backend::{Backend, Error, ErrorKind, Notifier};
-use lock_tasks::Journal;
+use lock_tasks::Recorder;
 use machines::{Process, World};
 
-use super::journal::SharedJournal;
+use super::recorder::SharedRecorder;
 use crate::site::SECOND;
 
 /// The time after which a request without a reply fails, as on the real backends.
@@ -71,7 +71,7 @@ pub(super) struct Engine {
     /// The process that opened each session.
     pub(super) owners: BTreeMap<u64, usize>,
     world: World,
-    journal: Arc<SharedJournal>,
+    recorder: Arc<SharedRecorder>,
     faults: Faults,
     is_faulty: bool,
     rng: Rng,
@@ -84,18 +84,18 @@ pub(super) struct Engine {
 impl Engine {
     pub(super) fn new(
         world: &World,
-        journal: &Arc<SharedJournal>,
+        recorder: &Arc<SharedRecorder>,
         faults: Faults,
         rng: Rng,
     ) -> Self {
         let store = dlock::backend::open("memory:").wait().expect("the URL is valid");
-        let (world, journal, requests) = (world.clone(), Arc::clone(journal), unbounded());
+        let (world, recorder, requests) = (world.clone(), Arc::clone(recorder), unbounded());
         let (owners, peers, agenda) = Default::default();
         Self {
             store,
             owners,
             world,
-            journal,
+            recorder,
             faults,
             is_faulty: true,
             rng,
@@ -208,14 +208,14 @@ impl Engine {
         let (process, span) =
             (self.peers[index].process.clone(), self.rng.span(Duration::ZERO..=FAULT_MAX));
         if self.strikes(self.faults.kill) {
-            self.journal.note(format_args!("p{index} is killed"));
+            self.recorder.note(format_args!("p{index} is killed"));
             process.kill();
         } else if self.strikes(self.faults.pause) {
-            self.journal.note(format_args!("p{index} is paused for {span:.1?}"));
+            self.recorder.note(format_args!("p{index} is paused for {span:.1?}"));
             process.set_frozen(true);
             self.schedule(span, move |_| process.set_frozen(false));
         } else if self.strikes(self.faults.outage) && self.is_connected(index) {
-            self.journal.note(format_args!("p{index} is cut off for {span:.1?}"));
+            self.recorder.note(format_args!("p{index} is cut off for {span:.1?}"));
             self.peers[index].is_cut = true;
             self.schedule(span, move |engine| {
                 engine.peers[index].is_cut = false;

@@ -6,18 +6,18 @@ use std::path::Path;
 use std::time::Duration;
 
 use failures::checkers::guarantee::{Guarantee, Violation};
-use lock_tasks::{Breach, Event, History, Journal, Rule};
+use lock_tasks::{Breach, Event, History, Recorder, Rule};
 use rustix::time::{ClockId, clock_gettime};
 
-pub(crate) struct JournalFile(File);
+pub(crate) struct FileRecorder(File);
 
-impl JournalFile {
+impl FileRecorder {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         File::options().append(true).open(path).map(Self)
     }
 }
 
-impl Journal for JournalFile {
+impl Recorder for FileRecorder {
     fn now(&self) -> Duration {
         now()
     }
@@ -25,7 +25,7 @@ impl Journal for JournalFile {
     fn record(&self, event: Event) {
         // The leading break ends the line of a process that was killed while it wrote.
         let line = format!("\n{}", serde_json::json!(event));
-        (&self.0).write_all(line.as_bytes()).expect("the journal is writable");
+        (&self.0).write_all(line.as_bytes()).expect("the recording is writable");
     }
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn now() -> Duration {
     clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default()
 }
 
-/// Returns the violations in a journal. `deaths` lists the process ids whose leases ended with them, and the times.
+/// Returns the violations in a recording. `deaths` lists the process ids whose leases ended with them, and the times.
 pub(crate) fn judge(path: &Path, deaths: &[(u32, Duration)]) -> Vec<Violation> {
     let (text, mut history) = (fs::read_to_string(path).unwrap_or_default(), History::default());
     text.lines()

@@ -5,11 +5,11 @@ use std::fmt;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use lock_tasks::{Event, History, Journal};
+use lock_tasks::{Event, History, Recorder};
 use machines::World;
 use platform::sync::lock;
 
-pub(super) struct SharedJournal {
+pub(super) struct SharedRecorder {
     world: World,
     pub(super) history: Mutex<History>,
     pub(super) transcript: Mutex<Vec<(Duration, String)>>,
@@ -17,14 +17,14 @@ pub(super) struct SharedJournal {
     pub(super) done: Mutex<BTreeSet<usize>>,
 }
 
-impl SharedJournal {
+impl SharedRecorder {
     pub(super) fn new(world: &World) -> Self {
         let (history, transcript, done) = Default::default();
         Self { world: world.clone(), history, transcript, done }
     }
 }
 
-impl Journal for SharedJournal {
+impl Recorder for SharedRecorder {
     fn now(&self) -> Duration {
         self.world.elapsed()
     }
