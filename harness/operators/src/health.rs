@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::clients;
 use crate::program::Program;
-use crate::site::{HostId, Id, SECOND, Site, wait};
+use crate::site::{GLANCE, HostId, Id, SECOND, Site, wait};
 
 /// Runs a command that changes nothing through the node on `host`, and returns the rows of its table by node.
 fn table(site: &Site, host: HostId, command: &str) -> BTreeMap<Id, String> {
@@ -59,11 +59,23 @@ pub(crate) fn check_steady(site: &Site) -> Result<(), String> {
     }
 }
 
+/// A node with a waiting candidate is not ready until its election ends, and the applications keep campaigning.
+fn is_ready_between_elections(site: &Site, host: HostId) -> bool {
+    let deadline = site.world.elapsed() + SECOND;
+    while !site.is_ready(host) {
+        if !site.options.contains("--candidates") || site.world.elapsed() > deadline {
+            return false;
+        }
+        platform::thread::sleep(GLANCE);
+    }
+    true
+}
+
 /// Returns the first difference from the wanted cluster.
 pub(crate) fn check(site: &Arc<Site>) -> Result<(), String> {
     let (members, wanted) = (site.members(), wanted_roster(site));
     for &host in members.values() {
-        if !site.is_ready(host) {
+        if !is_ready_between_elections(site, host) {
             return Err(format!("the node on db-{host} is not ready"));
         }
     }

@@ -9,7 +9,7 @@ use platform::thread::sleep;
 use crate::failure::Failure;
 use crate::health;
 use crate::program::Program;
-use crate::site::{DATA, HostId, Id, SECOND, Site};
+use crate::site::{DATA, HostId, Id, SECOND, Site, option};
 
 const ROUNDS: usize = 8;
 
@@ -75,6 +75,7 @@ pub(crate) fn repair(site: &Arc<Site>, rng: &mut Rng) -> Result<(), Failure> {
         if round == ROUNDS / 2 {
             restart_moved(site);
         }
+        members.iter().for_each(|(&id, &host)| forget_mistyped_voter(site, id, host));
         members.iter().for_each(|(&id, &host)| repair_process(site, id, host));
         sleep(3 * SECOND);
         repair_members(site)?;
@@ -90,6 +91,17 @@ fn restart_moved(site: &Site) {
         .into_iter()
         .filter(|it| moved.contains(&it.0))
         .for_each(|(_, host)| _ = site.stop(host));
+}
+
+/// Forgets the node on `host` while it still runs, if it has joined under another id than `id` and the majority needs it.
+fn forget_mistyped_voter(site: &Site, id: Id, host: HostId) {
+    let line = site.host(host, |it| it.line.clone());
+    if let Some(wrong) = option(&line, "--id").filter(|it| *it != id.to_string())
+        && line.contains("--join")
+        && site.metric(host, "cluster_voters") == Some(2)
+    {
+        site.run(0, &format!("members forget {wrong}"));
+    }
 }
 
 /// Makes the node `id` run on `host` with the right command line, and follows the advice of its last words.
@@ -155,7 +167,6 @@ fn repair_members(site: &Site) -> Result<(), Failure> {
     for (id, address) in &wanted {
         if listed.iter().any(|it| it.0 == *id && it.1 != *address) {
             run(format!("move {id}={address}"));
-            site.state().moved.insert(*id);
         }
     }
     for (id, address) in &wanted {

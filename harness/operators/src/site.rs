@@ -69,7 +69,7 @@ pub(crate) struct State {
     pub(crate) announced: BTreeSet<(Id, String)>,
     /// The ids that a restore has made voters, and that may have been mistyped.
     pub(crate) restored_voters: BTreeSet<Id>,
-    /// The nodes whose address a repair has corrected.
+    /// The nodes that a command has moved.
     pub(crate) moved: BTreeSet<Id>,
     /// Every message with which a node has exited.
     pub(crate) refusals: BTreeSet<String>,
@@ -261,6 +261,9 @@ impl Site {
         }
         self.typed(host, format_args!("{} {command}", self.program));
         self.state().announced.extend(command.split(' ').filter_map(entry));
+        self.state()
+            .moved
+            .extend(command.strip_prefix("members move ").and_then(entry).map(|it| it.0));
         let voters = option(command, "--voters").into_iter().flat_map(|ids| ids.split(','));
         self.state().restored_voters.extend(voters.filter_map(|id| id.parse::<Id>().ok()));
         match host {
@@ -395,7 +398,7 @@ fn last_line(output: &str) -> &str {
     output.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default()
 }
 
-fn option<'a>(line: &'a str, name: &str) -> Option<&'a str> {
+pub(crate) fn option<'a>(line: &'a str, name: &str) -> Option<&'a str> {
     line.split(' ').skip_while(|word| *word != name).nth(1)
 }
 

@@ -106,6 +106,12 @@ impl RosterClient {
                 is_doubtful |= matches!(reply, ChangeReply::Pending(_));
                 match reply {
                     ChangeReply::Done(roster) => return Ok(roster),
+                    // One server's configuration may lack the node, so each other server gets a turn.
+                    ChangeReply::Rejected(why)
+                        if why == change.unknown_node() && delays.get(&index) != Some(&why) =>
+                    {
+                        delays.insert(index, why)
+                    }
                     ChangeReply::Rejected(why) => break RosterError::Rejected(why),
                     ChangeReply::Denied => break RosterError::Refused(Access::Admin.denial()),
                     ChangeReply::Pending(why) | ChangeReply::NotYet(why) => {

@@ -125,7 +125,8 @@ impl DataDir {
                     (before.owner(), format!("{}: check the id and the directory", own.owner()));
                 if (&own.cluster, &own.pattern) == (&before.cluster, &before.pattern) {
                     expected += &format!(
-                        "; to reuse the directory, first run `members forget {}`, and then empty it",
+                        "; to reuse the directory, first run `members forget {0}`, with {0} running if the majority needs \
+                         it, and then empty it",
                         before.node
                     );
                 }

@@ -26,10 +26,15 @@ impl RosterChange {
         }
     }
 
+    /// Returns the reason that a server gives if it does not list the node.
+    pub(crate) fn unknown_node(&self) -> String {
+        format!("{} is not a node of this cluster", self.node())
+    }
+
     /// Returns `roster` with this change, or the reason why the change is invalid.
     pub(crate) fn apply(&self, roster: &Roster) -> Result<Roster, String> {
         let id = self.node();
-        let unknown = || format!("{id} is not a node of this cluster");
+        let unknown = || self.unknown_node();
         let mut next = roster.clone();
         match (self, roster.address(id)) {
             (Self::Add(_, address), Some(known)) if address != known => {
