@@ -98,8 +98,8 @@ pub use contract::extended::Extended;
 pub use contract::fault::{ClockFault, Cuts, Damage, DiskFault, Fault, LinkFault, Unsupported};
 pub use contract::id::{InvalidConfig, Members, NodeId, RequestId};
 pub use contract::node::{
-    AVAILABLE_PERCENT, Boot, CATCHING_UP, CorruptRecords, DISK_REPLACED, EffectOf, EffectsOf,
-    Input, InputOf, LAST_INDEX, LAST_TERM, NEEDS_NO_LEADER, Node, Redirect, Standing,
+    AVAILABLE_PERCENT, Boot, CATCHING_UP, CorruptRecords, DISK_REPLACED, DIVERGED, EffectOf,
+    EffectsOf, Input, InputOf, LAST_INDEX, LAST_TERM, NEEDS_NO_LEADER, Node, Redirect, Standing,
 };
 pub use contract::port::{Port, ReplyTo, Sink};
 pub use contract::rng::Rng;

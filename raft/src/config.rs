@@ -84,6 +84,7 @@ pub struct Config<S> {
     pub(crate) chunk_bytes: usize,
     pub(crate) sessions_max: u32,
     pub(crate) trusts_disks: bool,
+    pub(crate) fixes_stamps: bool,
     /// Whether the node joins an existing cluster, and so must not bootstrap one.
     pub(crate) joins: bool,
     pub(crate) planted: Planted,
@@ -126,6 +127,7 @@ impl<S: StateMachine> Config<S> {
             chunk_bytes: platform::limit("chunk_bytes", 256 << 10, 256..=2048),
             sessions_max: platform::limit("sessions_max", 4096, 4..=64) as u32,
             trusts_disks: false,
+            fixes_stamps: false,
             joins: false,
             planted: Planted::default(),
         }

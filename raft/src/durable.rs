@@ -18,15 +18,22 @@
 //! 3. A follower installs a downloaded snapshot in the machine first, and in the log second. If it crashes in between,
 //!    the next boot completes the second step.
 
+mod audits;
 mod bookmark;
+mod comparison;
 mod digests;
 mod download;
 pub(crate) mod driver;
+#[doc(hidden)]
+pub mod engine;
 mod exports;
+pub(crate) mod failure;
 mod machine;
 pub(crate) mod message;
+mod pool;
 mod restore;
 mod runner;
+mod stamping;
 mod worker;
 
 use std::sync::Arc;
@@ -35,7 +42,8 @@ use cluster::NodeId;
 
 use crate::{Config, LogIndex, Part, Snapshot, StateMachine, Unreadable};
 
-pub use machine::{AppliedState, DurableMachine, MachineError};
+pub use failure::MachineError;
+pub use machine::{AppliedState, DurableMachine};
 
 /// The [kind](crate::backup::Manifest::kind) of a durable machine's backups.
 pub const BACKUP_KIND: &str = "durable raft";
@@ -91,6 +99,13 @@ impl<M: DurableMachine> Config<Durable<M>> {
             .with_kept_bytes_max(64 << 20)
             .with_chunk_bytes(1 << 20)
     }
+
+    /// Replaces each stamp with [`Stamp::fixed`](engine::Stamp::fixed), so that `raft-test` can predict the outputs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_fixed_stamps(self) -> Self {
+        Self { fixes_stamps: true, ..self }
+    }
 }
 
 impl<M: DurableMachine> Clone for Durable<M> {
@@ -105,6 +120,8 @@ impl<M: DurableMachine> StateMachine for Durable<M> {
     type Query = M::Query;
     type Answer = M::Answer;
     type Snapshot = Marker;
+
+    const IS_DURABLE: bool = true;
 
     fn apply(&mut self, _: LogIndex, _: &M::Command) -> M::Output {
         unreachable!("a `Service` applies commands on the machine's thread")

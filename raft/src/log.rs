@@ -4,6 +4,7 @@ pub(crate) mod deferred_free;
 pub(crate) mod entries;
 pub(crate) mod entry;
 pub(crate) mod size;
+pub(crate) mod stamp;
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -39,6 +39,10 @@ pub trait StateMachine: Clone + Send + 'static {
     /// serializable and small enough to clone.
     type Snapshot: Snapshot<Self>;
 
+    /// Only [`Durable`](crate::Durable) sets this constant.
+    #[doc(hidden)]
+    const IS_DURABLE: bool = false;
+
     /// Executes the committed command at `index`.
     ///
     /// This method is called once per command, in ascending index order. Skipped indexes hold no command.

@@ -10,6 +10,7 @@ mod client;
 mod node;
 mod port;
 mod protocol;
+mod timed_port;
 mod watch;
 mod watchers;
 

@@ -28,6 +28,11 @@ pub const LAST_TERM: &str = "last term";
 /// While the gauge is non-zero, the node is not ready.
 pub const CATCHING_UP: &str = "catching up";
 
+/// The name of the gauge that is non-zero while a node's state differs from the one on which a majority agrees.
+///
+/// While the gauge is non-zero, the node is not ready.
+pub const DIVERGED: &str = "diverged";
+
 /// The name of the gauge that is non-zero while a node has no use for a leader, because no client asks it for one.
 ///
 /// While the gauge is non-zero, a node without a leader is ready if it reaches a majority.

@@ -4,6 +4,7 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
+use std::time::Instant;
 
 use crate::{NoAnswer, Node, NodeId};
 
@@ -57,6 +58,11 @@ pub trait Sink<P>: Send + Sync {
     /// This method usually runs on the node's thread, so it must not block. Store the outcome, wake another thread and
     /// return.
     fn complete(self: Arc<Self>, tag: u64, outcome: Result<P, NoAnswer>);
+
+    /// Returns the time after which nobody waits for the outcome, if there is one.
+    fn deadline(&self) -> Option<Instant> {
+        None
+    }
 }
 
 /// Lets a thread wait on a channel for a single outcome, or for several outcomes in any order.
@@ -81,6 +87,11 @@ impl<P> ReplyTo<P> {
         Self { sink: Some(sink), tag }
     }
 
+    /// Returns the [deadline](Sink::deadline) of the sink.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.sink.as_ref()?.deadline()
+    }
+
     /// Delivers `outcome` to the sink.
     pub fn complete(mut self, outcome: Result<P, NoAnswer>) {
         self.tell(outcome);
@@ -95,7 +106,7 @@ impl<P> ReplyTo<P> {
     }
 
     /// Converts this handle to another response type by wrapping the sink with `adapt`.
-    pub(crate) fn through<Q>(
+    pub fn through<Q>(
         mut self,
         adapt: impl FnOnce(Arc<dyn Sink<P>>) -> Arc<dyn Sink<Q>>,
     ) -> ReplyTo<Q> {
@@ -118,6 +129,10 @@ struct Adapter<Q, P> {
 impl<Q, P> Sink<Q> for Adapter<Q, P> {
     fn complete(self: Arc<Self>, tag: u64, outcome: Result<Q, NoAnswer>) {
         Arc::clone(&self.sink).complete(tag, outcome.and_then(self.convert));
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        self.sink.deadline()
     }
 }
 

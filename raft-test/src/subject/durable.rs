@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use raft::durable::engine::Stamp;
 use raft::durable::{AppliedState, MachineError};
 use raft::{Config, Durable, DurableMachine, LogIndex};
 use tempfile::TempDir;
@@ -82,7 +83,12 @@ impl<M: DurableMachine> Subject<Durable<M>> for OnDisk<M> {
             fs::create_dir_all(&path)?;
             open(&path)
         });
-        simulation::run(config.with_chunk_bytes(8 << 10), script.seed, &script.steps, log)
+        simulation::run(
+            config.with_chunk_bytes(8 << 10).with_fixed_stamps(),
+            script.seed,
+            &script.steps,
+            log,
+        )
     }
 }
 
@@ -98,7 +104,12 @@ struct Opened<M> {
 impl<M: DurableMachine> Opened<M> {
     fn apply(&mut self, batch: &Batch<'_, M::Command>) -> Result<Vec<M::Output>> {
         let Some(&(last, _)) = batch.last() else { return Ok(Vec::new()) };
-        let outputs = self.machine.apply(batch).map_err(failed("`apply`"))?;
+        let stamp = |&(index, command)| (Stamp::fixed(index), command);
+        let outputs = match self.machine.engine() {
+            Some(engine) => engine.apply_stamped(&Vec::from_iter(batch.iter().map(stamp))),
+            None => self.machine.apply(batch),
+        };
+        let outputs = outputs.map_err(failed("`apply`"))?;
         if outputs.len() != batch.len() {
             let detail =
                 format!("`apply` returned {} outputs, expected {}.", outputs.len(), batch.len());
@@ -155,6 +166,9 @@ impl<M> Running<'_, M> {
 
 impl<M: DurableMachine> Replica<Durable<M>> for Running<'_, M> {
     fn apply(&mut self, batch: &Batch<'_, M::Command>) -> Result<Vec<M::Output>> {
+        if self.restarts_late() {
+            self.disturb_now(batch)?;
+        }
         let size = if self.disturbance == Disturbance::Batch { usize::MAX } else { 1 };
         let mut outputs = Vec::new();
         for part in batch.chunks(size) {
@@ -173,6 +187,18 @@ impl<M: DurableMachine> Replica<Durable<M>> for Running<'_, M> {
     }
 
     fn disturb(&mut self, upcoming: &Batch<'_, M::Command>) -> Result<()> {
+        if self.restarts_late() { Ok(()) } else { self.disturb_now(upcoming) }
+    }
+}
+
+impl<M: DurableMachine> Running<'_, M> {
+    /// SQLite keeps commands without a commit, so no query may come between a restart and the repeated commands.
+    fn restarts_late(&mut self) -> bool {
+        matches!(self.disturbance, Disturbance::Reopen | Disturbance::Kill)
+            && self.current().machine.engine().is_some()
+    }
+
+    fn disturb_now(&mut self, upcoming: &Batch<'_, M::Command>) -> Result<()> {
         use Disturbance as D;
         let subject = self.subject;
         let mut current = self.current.take().expect("no disturbance has failed");

@@ -1,5 +1,7 @@
 //! Checks of the machine on SQLite.
 
+use std::time::UNIX_EPOCH;
+
 use raft::sqlite::rusqlite::{Connection, Result};
 use raft::sqlite::{Sqlite, SqliteMachine};
 use raft::{Durable, LogIndex};
@@ -7,8 +9,8 @@ use raft_test::{Check, FailureKind};
 
 use crate::assert_finds;
 
-/// Accounts whose balances a constraint keeps from becoming negative. Each row has a note, which is this SQL expression.
-struct Accounts(&'static str);
+/// Accounts whose balances a constraint keeps from becoming negative. Each row has a note, whose SQL expression this function returns.
+struct Accounts(fn() -> String);
 
 impl SqliteMachine for Accounts {
     type Command = (u8, i64);
@@ -21,7 +23,7 @@ impl SqliteMachine for Accounts {
     }
 
     fn apply(&self, db: &Connection, _: LogIndex, &(id, amount): &(u8, i64)) -> Result<i64> {
-        db.execute(&format!("INSERT OR IGNORE INTO account VALUES (?, 0, {})", self.0), [id])?;
+        db.execute(&format!("INSERT OR IGNORE INTO account VALUES (?, 0, {})", self.0()), [id])?;
         db.execute("UPDATE account SET balance = balance + ? WHERE id = ?", (amount, id))?;
         self.query(db, &id)
     }
@@ -31,20 +33,20 @@ impl SqliteMachine for Accounts {
     }
 }
 
-fn accounts(note: &'static str) -> Check<Durable<Sqlite<Accounts>>> {
+fn accounts(note: fn() -> String) -> Check<Durable<Sqlite<Accounts>>> {
     let commands = (0..8_u8, -9..9_i64);
-    Check::durable(move |path| Sqlite::open(path.join("db"), Accounts(note)), commands)
+    Check::durable(move |path| Sqlite::open_concurrent(path.join("db"), Accounts(note)), commands)
         .queries(0..8_u8)
         .seeds(0..1)
 }
 
 #[test]
 fn correct_machine_passes() {
-    assert!(accounts("zeroblob(3000)").run().installs > 0);
+    assert!(accounts(|| "randomblob(3000) || CURRENT_TIMESTAMP".into()).run().installs > 0);
 }
 
 #[test]
 fn digest_reveals_a_timestamp_that_no_query_returns() {
-    let check = accounts("CURRENT_TIMESTAMP").steps(12);
+    let check = accounts(|| UNIX_EPOCH.elapsed().unwrap().as_secs().to_string()).steps(12);
     assert_finds(check, FailureKind::Nondeterminism, 1, "The state that follows");
 }

@@ -99,11 +99,14 @@ impl Reader<Box<dyn Read>> {
     /// # Errors
     /// Fails like [`Reader::new`].
     pub fn open(path: impl AsRef<Path>, kind: &str) -> Result<Self, Error> {
-        match path.as_ref() == Path::new("-") {
-            true => Self::new(Box::new(io::stdin()), kind),
-            false => {
-                Self::new(Box::new(platform::fs::File::open(path.as_ref(), Mode::Read)?), kind)
-            }
+        Self::open_as(path.as_ref(), &[kind])
+    }
+
+    /// Like [`open`](Self::open), but accepts each of `kinds`.
+    pub(crate) fn open_as(path: &Path, kinds: &[&str]) -> Result<Self, Error> {
+        match path == Path::new("-") {
+            true => Self::new_as(Box::new(io::stdin()), kinds),
+            false => Self::new_as(Box::new(platform::fs::File::open(path, Mode::Read)?), kinds),
         }
     }
 }
@@ -114,6 +117,10 @@ impl<R: Read> Reader<R> {
     /// # Errors
     /// Fails if the input does not start with an intact manifest of the given [kind](Manifest::kind).
     pub fn new(from: R, kind: &str) -> Result<Self, Error> {
+        Self::new_as(from, &[kind])
+    }
+
+    fn new_as(from: R, kinds: &[&str]) -> Result<Self, Error> {
         let mut blocks = Blocks { from, digest: Digest::new(), offset: 0 };
         match blocks.array::<{ MAGIC.len() }>() {
             Ok(magic) if magic == MAGIC => {}
@@ -127,8 +134,8 @@ impl<R: Read> Reader<R> {
         let invalid = Error::Damaged { offset: blocks.offset, problem: "the manifest is invalid" };
         let (manifest, checksum) = blocks.next()?;
         let manifest: Manifest = decode(&manifest).map_err(|_| invalid)?;
-        if manifest.kind != kind {
-            return Err(Error::Kind { found: manifest.kind, expected: kind.to_owned() });
+        if !kinds.contains(&&*manifest.kind) {
+            return Err(Error::Kind { found: manifest.kind, expected: kinds[0].to_owned() });
         }
         let summary = Summary { manifest, bytes: 0, checksum };
         Ok(Self { blocks, summary, block: Cursor::default(), is_complete: false })

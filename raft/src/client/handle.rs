@@ -582,6 +582,10 @@ impl<S: StateMachine, T: Send + 'static> Operation<Raft<S>> for ClientRequest<S,
         may_repeat.then(|| SILENCE_MIN * (1 << silent.min(DOUBLINGS_MAX)))
     }
 
+    fn may_run_long(&self) -> bool {
+        S::IS_DURABLE && self.request.kind() == Kind::Read
+    }
+
     fn has_effect(&self) -> bool {
         match self.request.kind() {
             Kind::Write => true,

@@ -14,6 +14,8 @@ use crate::{DiskId, Kind, Position, Raft, StateMachine};
 
 /// The first byte of an encoded bookmark. The fields follow in postcard format.
 const VERSION: u8 = 1;
+/// Replaces [`VERSION`] once the commands are stamped.
+const STAMPED_VERSION: u8 = 2;
 
 /// The contents of [`AppliedState::metadata`].
 #[derive(Serialize, Deserialize)]
@@ -26,6 +28,8 @@ pub(super) struct Bookmark<O> {
     snapshot: Chunk,
     sessions: Sessions<O>,
     skipped: Skipped,
+    #[serde(skip)]
+    pub(super) is_stamped: bool,
 }
 
 impl<O: Clone + Serialize + DeserializeOwned> Bookmark<O> {
@@ -46,12 +50,14 @@ impl<O: Clone + Serialize + DeserializeOwned> Bookmark<O> {
             snapshot: snapshot.into(),
             sessions,
             skipped: core.replica.skipped.clone(),
+            is_stamped: core.replica.is_stamped,
         }
     }
 
     /// Encodes the bookmark. Fails if the result could not be decoded, because the node could then not restart.
     pub(super) fn encode(&self) -> Result<AppliedState, String> {
-        let encoded = postcard::to_extend(self, vec![VERSION]);
+        let version = if self.is_stamped { STAMPED_VERSION } else { VERSION };
+        let encoded = postcard::to_extend(self, vec![version]);
         let metadata = encoded.map_err(|error| format!("cannot encode an output: {error}"))?;
         Self::decode(&metadata)?;
         Ok(AppliedState::new(self.position.index, metadata))
@@ -60,10 +66,16 @@ impl<O: Clone + Serialize + DeserializeOwned> Bookmark<O> {
     pub(super) fn decode(metadata: &[u8]) -> Result<Self, String> {
         let output = std::any::type_name::<O>();
         match metadata {
-            [VERSION, fields @ ..] => decode(fields).map_err(|error| {
-                format!("cannot decode the client sessions, which contain `{output}`: {}", error.0)
-            }),
-            [version, ..] => Err(format!("metadata of version {version}, expected {VERSION}")),
+            [version @ (VERSION | STAMPED_VERSION), fields @ ..] => match decode(fields) {
+                Ok(fields) => Ok(Self { is_stamped: *version == STAMPED_VERSION, ..fields }),
+                Err(error) => Err(format!(
+                    "cannot decode the client sessions, which contain `{output}`: {}",
+                    error.0
+                )),
+            },
+            [version, ..] => {
+                Err(format!("metadata of version {version}, expected at most {STAMPED_VERSION}"))
+            }
             [] => Err("the machine's metadata is empty".to_owned()),
         }
     }
@@ -94,7 +106,7 @@ impl<O: Clone + Serialize + DeserializeOwned> Bookmark<O> {
                 return Err(format!("the machine's metadata at {index} is damaged"));
             }
         }
-        core.snapshots.incoming = None;
+        (core.snapshots.incoming, core.replica.is_stamped) = (None, self.is_stamped);
         (core.replica.sessions, core.replica.skipped) = (self.sessions, self.skipped);
         Ok(())
     }

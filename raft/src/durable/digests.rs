@@ -37,6 +37,14 @@ impl Digests {
         self.own.last_key_value().map(|(&index, &digest)| (index, digest))
     }
 
+    pub(super) fn own(&self, index: LogIndex) -> Option<u64> {
+        *self.own.get(&index)?
+    }
+
+    pub(super) fn of(&self, peer: NodeId, index: LogIndex) -> Option<u64> {
+        *self.peers.get(&peer)?.recent.get(&index)?
+    }
+
     /// Records a digest of this node. Returns `true` if it reveals a new divergence.
     pub(super) fn record_own(&mut self, index: LogIndex, digest: Option<u64>) -> bool {
         insert(&mut self.own, index, digest);

@@ -1,15 +1,20 @@
 //! Decides what a node's durable machine does next, and passes the results to the Raft core.
 
+use std::sync::Arc;
 use std::task::Waker;
+use std::time::Duration;
 
 use cluster::{EffectsOf, NodeId, Now, RequestId, Rng, Timestamp};
 
 use super::bookmark::Bookmark;
-use super::digests::Digests;
+use super::comparison::Comparison;
 use super::download::Download;
+use super::engine::{Deadline, Readers, Stamp};
 use super::exports::Exports;
-use super::message::{Body, MachineMessage};
+use super::failure::{MachineError, guarded};
+use super::message::{Body, MachineMessage, SUPPORTS_STAMPS};
 use super::runner::Runner;
+use super::stamping::Stamping;
 use super::worker::{Done, Job, Worker};
 use super::{Open, Opening};
 use crate::log::size::fitting;
@@ -17,12 +22,10 @@ use crate::mutants::Bug;
 use crate::observe::on_machine_problem;
 use crate::replication::apply::Sessions;
 use crate::service::ServiceReply;
-use crate::{Entry, Error, Install, Kind, LogIndex, Raft, Service, StateMachine, backup};
+use crate::{Entry, Error, Install, Kind, LogIndex, Raft, Request, Service, StateMachine, backup};
 
 /// All nodes compute a digest at the multiples of this index. It also limits the size of a batch.
 const DIGEST_EVERY: u64 = 1024;
-/// The interval between two announcements of the current digest, in maximum election timeouts.
-const ANNOUNCE_EVERY: u32 = 4;
 /// The time after which a job counts as stalled, as a multiple of the timeout for the log's disk.
 const STALL_FACTOR: u32 = 4;
 
@@ -32,7 +35,11 @@ pub(crate) type Answered<S> = (RequestId, Result<(LogIndex, <S as StateMachine>:
 
 /// Methods that return a `String` as their error do so only if the node must stop.
 pub(crate) struct Driver<S: StateMachine> {
+    /// Declared before the runner, which waits for its threads when it is dropped.
+    lifetime: Lifetime,
+    readers: Option<Arc<dyn Readers<S::Query, S::Answer>>>,
     runner: Runner<S>,
+    stamping: Option<Stamping<S>>,
     /// Invariant: while this is `Idle`, the machine and the core have the same applied index.
     step: Step<S>,
     /// The sessions as of the last entry that was passed to the machine. They decide which commands it skips.
@@ -51,9 +58,18 @@ pub(crate) struct Driver<S: StateMachine> {
     installs: u32,
     /// Whether one job has been running for too long.
     is_stalled: bool,
-    digests: Digests,
-    announce_at: Timestamp,
+    comparison: Comparison,
     rng: Rng,
+}
+
+/// Interrupts the queries and audits when it is dropped.
+#[derive(Default)]
+struct Lifetime(Deadline);
+
+impl Drop for Lifetime {
+    fn drop(&mut self) {
+        self.0.stop();
+    }
 }
 
 /// The job in progress that changes the machine's state. There is at most one.
@@ -62,6 +78,8 @@ enum Step<S: StateMachine> {
     /// Holds the size of the batch in memory.
     Applying(usize),
     Committing,
+    /// Committing before the first stamped command.
+    Switching,
     Installing(Bookmark<S::Output>),
 }
 
@@ -102,21 +120,26 @@ impl<S: StateMachine> Driver<S> {
             }
             bookmark.resume(core)?;
         }
-        let worker = Worker::new(machine, committed, core.config.chunk_bytes);
+        let stamping = machine.engine().map(|engine| Stamping::new(engine.needs_stamp()));
+        let (has_engine, readers) =
+            (stamping.is_some(), machine.engine().and_then(|engine| engine.readers()));
+        let worker = Worker::new(machine, committed, core);
         Ok(Self {
+            lifetime: Lifetime::default(),
+            readers,
+            stamping,
             runner: Runner::simulated(worker, now.monotonic, core.rng.fork(0)),
             step: Step::Idle,
             sessions: core.replica.sessions.without_outputs(),
             committed,
             commit_at: None,
-            exports: Exports::default(),
+            exports: Exports::new(has_engine),
             is_offered_state: false,
             download: None,
             downloaded: None,
             installs: 0,
             is_stalled: false,
-            digests: Digests::default(),
-            announce_at: now.monotonic,
+            comparison: Comparison::new(has_engine),
             rng: core.rng.fork(1),
         })
     }
@@ -163,13 +186,26 @@ impl<S: StateMachine> Driver<S> {
             }
             Body::Gone { id } => self.restart_download(now, id, core),
             Body::Digest { disk, index, digest } => {
+                let supports_stamps = index.get() & SUPPORTS_STAMPS != 0;
+                let index = LogIndex::new(index.get() & !SUPPORTS_STAMPS);
+                if let Some(stamping) = &mut self.stamping {
+                    stamping.note(from, supports_stamps);
+                }
                 // A command that is slow on every node causes no transfer, because busy machines send no digests.
-                if self.is_stalled && core.is_leader() && index >= core.replica.applied {
+                let is_behind = self.is_stalled && index >= core.replica.applied;
+                if core.is_leader() && (is_behind || self.comparison.audits.is_outvoted()) {
                     // If the peer cannot become the leader, another peer's digest follows.
                     let _ = core.transfer(now, None, Some(from));
                 }
                 if core.configuration().contains(from)
-                    && self.digests.record(from, disk, index, digest)
+                    && self.comparison.on_digest(from, supports_stamps, (disk, index, digest))
+                {
+                    self.report_problem(core);
+                }
+            }
+            Body::Audit { disk, index, hash } => {
+                if core.configuration().contains(from)
+                    && self.comparison.on_audit(from, (disk, index, hash), core)
                 {
                     self.report_problem(core);
                 }
@@ -177,8 +213,39 @@ impl<S: StateMachine> Driver<S> {
         }
     }
 
-    pub(crate) fn query(&mut self, request: RequestId, query: S::Query) {
-        self.runner.submit(Job::Query(request, query));
+    /// Adds the leader's time to a write, if the machine uses it.
+    pub(crate) fn stamp(
+        &mut self,
+        now: Now,
+        request: Request<S>,
+        core: &Raft<S>,
+    ) -> Result<Request<S>, Error> {
+        match self.stamping.as_ref().filter(|_| core.is_leader()) {
+            Some(stamping) => stamping.stamp(now, request, core, &mut self.rng),
+            None => Ok(request),
+        }
+    }
+
+    /// Runs a query whose read index `core` has applied.
+    pub(crate) fn query(
+        &mut self,
+        request: RequestId,
+        query: S::Query,
+        is_indexed: bool,
+        timeout: Option<Duration>,
+        core: &Raft<S>,
+    ) {
+        let (deadline, mut index) = (self.lifetime.0.after(timeout), core.replica.applied);
+        let is_visible = core.replica.is_stamped && !matches!(self.step, Step::Switching);
+        let Some(readers) = self.readers.clone().filter(|_| is_visible) else {
+            return self.runner.submit(Job::Query(request, query, deadline));
+        };
+        self.runner.submit_task(Box::new(move || {
+            Done::of_query(request, &deadline, || {
+                let answer = readers.query(&query, is_indexed.then_some(&mut index), &deadline)?;
+                Ok((index, answer))
+            })
+        }));
     }
 
     /// Handles a backup request. `Begin` must have passed a read barrier.
@@ -234,15 +301,27 @@ impl<S: StateMachine> Driver<S> {
                 Done::Answered(request, answer) => {
                     let answer = answer.map_err(|error| {
                         on_machine_problem(core.id, &format!("a query failed: {error}"));
+                        self.runner.submit(Job::Check);
                         Error::QueryPanicked
                     });
                     answers.push((request, answer));
                 }
+                // The call has timed out, unless the clocks differ. In that case, the client retries.
+                Done::Expired(request) => {
+                    answers.push((request, Err(Error::NotLeader { leader: core.leader })))
+                }
                 Done::Digest(index, digest) => {
-                    if self.digests.record_own(index, digest) {
+                    if self.comparison.on_own_digest(index, digest, core, out) {
                         self.report_problem(core);
                     }
-                    announce(index, digest, core, out);
+                }
+                Done::AuditPrepared(export, index, audit) => {
+                    let deadline = self.lifetime.0.clone();
+                    let task = move || Done::Audited(export, index, guarded(|| audit?(&deadline)));
+                    self.runner.submit_task(Box::new(task));
+                }
+                Done::Audited(export, index, hash) => {
+                    self.on_audited(now, export, (index, hash), core, out)
                 }
                 Done::Read(id, part) => self.exports.on_part(id, part, core, out),
                 Done::Received(id) => self.download(id).into_iter().for_each(Download::stored),
@@ -252,7 +331,7 @@ impl<S: StateMachine> Driver<S> {
                         self.downloaded = Some(Bookmark::decode(&bookmark)?);
                     }
                 }
-                Done::Freed => {}
+                Done::Nothing => {}
                 Done::Failed(why) => return Err(why),
             }
         }
@@ -263,6 +342,33 @@ impl<S: StateMachine> Driver<S> {
             self.report_problem(core);
         }
         Ok(answers)
+    }
+
+    fn on_audited(
+        &mut self,
+        now: Now,
+        export: Option<u64>,
+        (index, mut hash): (LogIndex, Result<Option<u64>, MachineError>),
+        core: &Raft<S>,
+        out: &mut Out<S>,
+    ) {
+        if let Err(error) = &hash {
+            on_machine_problem(core.id, &format!("an audit failed: {error}"));
+            self.runner.submit(Job::Check);
+        }
+        if let Some(export) = export {
+            if self.comparison.audits.is_outvoted() {
+                hash = Err("this node's state differs from that of the majority".into());
+            }
+            self.exports.on_audit(export, hash.map(drop), core, out);
+        } else if self.comparison.on_own_audit(
+            now.monotonic,
+            (index, hash.ok().flatten()),
+            core,
+            out,
+        ) {
+            self.report_problem(core);
+        }
     }
 
     fn finish_step(&mut self, now: Now, core: &mut Raft<S>) -> Result<(), String> {
@@ -276,7 +382,7 @@ impl<S: StateMachine> Driver<S> {
                     core.begin_snapshot();
                 }
             }
-            Step::Committing => {
+            Step::Committing | Step::Switching => {
                 (self.committed, self.commit_at) = (core.replica.applied, None);
                 if is_compaction_due(core) {
                     core.begin_snapshot();
@@ -286,7 +392,7 @@ impl<S: StateMachine> Driver<S> {
                 bookmark.resume(core)?;
                 (self.committed, self.commit_at) = (core.replica.applied, None);
                 self.sessions = core.replica.sessions.without_outputs();
-                self.digests = Digests::default();
+                self.comparison.reset();
                 self.installs += 1;
                 self.report_problem(core);
             }
@@ -311,6 +417,9 @@ impl<S: StateMachine> Driver<S> {
         if core.is_witness() {
             return Ok(());
         }
+        self.runner
+            .dispatch(now.monotonic)
+            .map_err(|it| format!("cannot start a thread for queries: {it}"))?;
         let lags = core.replica.applied < core.commit;
         core.replica.backlog = lags.then(|| core.replica.backlog.unwrap_or(0));
         self.exports.expire(now, &mut self.runner, out);
@@ -318,7 +427,9 @@ impl<S: StateMachine> Driver<S> {
         if !matches!(self.step, Step::Idle) {
             return Ok(());
         }
-        self.announce_if_due(now, core, out);
+        if !self.is_stalled {
+            self.comparison.tick(now.monotonic, core, &mut self.runner, out);
+        }
         let is_commit_due =
             |at| at <= now.monotonic || self.exports.is_wanted() || is_compaction_due(core);
         if let Some(bookmark) = self.downloaded.take() {
@@ -328,21 +439,37 @@ impl<S: StateMachine> Driver<S> {
             self.step = Step::Committing;
         } else {
             self.exports.open(now, core, &mut self.runner, out)?;
-            self.apply(core);
+            self.apply(now, core)?;
         }
         Ok(())
     }
 
     /// Submits the next batch. It contains only entries that are durable here, so the machine never overtakes the log.
-    fn apply(&mut self, core: &Raft<S>) {
+    fn apply(&mut self, now: Now, core: &mut Raft<S>) -> Result<(), String> {
         let applied = core.replica.applied;
         let every = platform::limit("digest interval", DIGEST_EVERY as usize, 1..=32) as u64;
         let digest_at = LogIndex::new((applied.get() + 1).next_multiple_of(every));
         let ready = core.commit.min(core.log.durable()).min(digest_at);
         if ready <= applied {
-            return;
+            return Ok(());
         }
-        let all = core.log.share(applied.next(), ready.since(applied));
+        if let Some(stamp) = core.log.get(applied.next()).and_then(Stamp::of) {
+            if !std::mem::replace(&mut core.replica.is_stamped, true) {
+                self.runner.submit(Job::Commit(Bookmark::of(core).encode()?));
+                self.step = Step::Switching;
+                return Ok(());
+            }
+            if self.comparison.audits.is_new_period(stamp) {
+                self.comparison.enter_period(now.monotonic, stamp, &mut self.runner);
+            }
+        }
+        // The first stamped command begins a period too.
+        let is_in_period = |entry: &&Entry<_>| {
+            Stamp::of(entry).is_none_or(|it| !self.comparison.audits.is_new_period(it))
+        };
+        let count =
+            core.log.slice(applied.next(), ready.since(applied)).take_while(is_in_period).count();
+        let all = core.log.share(applied.next(), count);
         let (count, bytes, _) = fitting::<S>(&all, core.config.append_bytes_max);
         let (entries, upto) = (core.log.share(applied.next(), count), applied.plus(count));
         let skipped =
@@ -352,21 +479,7 @@ impl<S: StateMachine> Driver<S> {
             self.runner.submit(Job::Digest);
         }
         self.step = Step::Applying(bytes + count * size_of::<Entry<S::Command>>());
-    }
-
-    /// Announces the digest at the current index. Idle replicas are at the same index, so they can compare it.
-    fn announce_if_due(&mut self, now: Now, core: &Raft<S>, out: &mut Out<S>) {
-        if now.monotonic < self.announce_at || self.is_stalled {
-            return;
-        }
-        self.announce_at = now.monotonic + *core.config.election_timeout.end() * ANNOUNCE_EVERY;
-        self.digests.retain(|peer| core.configuration().contains(peer));
-        match self.digests.latest() {
-            Some((index, digest)) if index == core.replica.applied => {
-                announce(index, digest, core, out);
-            }
-            _ => self.runner.submit(Job::Digest),
-        }
+        Ok(())
     }
 }
 
@@ -437,14 +550,16 @@ impl<S: StateMachine> Driver<S> {
         let overtaken = "the leader compacts its log faster than this node downloads snapshots; raise `kept_bytes_max` \
             and `lag_max`, or reduce the write load";
         let other = self.is_stalled.then_some(stalled).or((self.installs > 2).then_some(overtaken));
-        self.digests.problem().or(other.map(str::to_owned))
+        self.comparison.problem().or(other.map(str::to_owned))
     }
 
-    pub(crate) fn gauges(&self) -> [(&'static str, u64); 3] {
+    pub(crate) fn gauges(&self, core: &Raft<S>) -> [(&'static str, u64); 5] {
         [
             ("machine committed", self.committed.get()),
             ("machine bytes downloaded", self.download.as_ref().map_or(0, |it| it.offset)),
-            ("diverged peers", self.digests.diverged().count() as u64),
+            ("diverged peers", self.comparison.diverged_peers() as u64),
+            (cluster::DIVERGED, self.comparison.audits.is_outvoted().into()),
+            ("stamped", core.replica.is_stamped.into()),
         ]
     }
 }
@@ -454,16 +569,4 @@ fn is_compaction_due<S: StateMachine>(core: &Raft<S>) -> bool {
     core.snapshots.writing.is_none()
         && (entries >= core.config.snapshot_every
             || core.snapshots.grown >= core.config.snapshot_bytes)
-}
-
-fn announce<S: StateMachine>(
-    index: LogIndex,
-    digest: Option<u64>,
-    core: &Raft<S>,
-    out: &mut Out<S>,
-) {
-    let is_peer = |&node: &NodeId| node != core.id && core.configuration().contains(node);
-    for peer in core.members.iter().filter(is_peer) {
-        out.send_now(peer, Body::Digest { disk: core.identity().disk, index, digest }.wrap());
-    }
 }

@@ -21,17 +21,19 @@ const BACKUPS_MAX: usize = 4;
 /// The number of closed snapshots whose ids are remembered.
 const CLOSED_MAX: usize = 64;
 
-#[derive(Default)]
 pub(super) struct Exports {
     open: BTreeMap<u64, Export>,
     /// The ids of the latest closed snapshots. A delayed request with such an id must not replace a newer snapshot.
     closed: VecDeque<u64>,
+    /// Whether the machine audits each snapshot.
+    has_audits: bool,
 }
 
 struct Export {
     receiver: Receiver,
     stage: Stage,
     used_at: Timestamp,
+    awaits_audit: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,6 +50,8 @@ enum Stage {
     Reading,
     /// The latest part, which is kept for retransmission.
     Ready(Part),
+    /// The last part, which waits for the audit so that a damaged state never arrives complete.
+    Held(Part),
     Failed(String),
 }
 
@@ -79,7 +83,7 @@ impl Exports {
         let is_new = !self.open.contains_key(&id) && !self.closed.contains(&id);
         if offset == 0 && is_new && !core.is_witness() {
             self.close_if(runner, out, |_, export| export.receiver == receiver);
-            self.open.insert(id, Export { receiver, stage: Stage::Wanted, used_at: now.monotonic });
+            self.open.insert(id, self.wanted(receiver, now));
         }
         let fetched = self.fetch(now, id, offset, runner);
         deliver(receiver, id, fetched, core, out);
@@ -99,7 +103,7 @@ impl Exports {
             return respond(request, Reply::Refused(why), out);
         }
         let receiver = Receiver::Client(Some(request));
-        self.open.insert(id, Export { receiver, stage: Stage::Wanted, used_at: now.monotonic });
+        self.open.insert(id, self.wanted(receiver, now));
     }
 
     /// Handles a backup client's request for a part. If the part is not ready, the first such request waits for it.
@@ -129,7 +133,7 @@ impl Exports {
         let Some(export) = self.open.get_mut(&id) else { return Fetched::Gone };
         export.used_at = now.monotonic;
         match &export.stage {
-            Stage::Wanted | Stage::Reading => Fetched::Pending,
+            Stage::Wanted | Stage::Reading | Stage::Held(_) => Fetched::Pending,
             Stage::Failed(why) => Fetched::Failed(why.clone()),
             Stage::Ready(part) if offset == part.offset => Fetched::Part(part.clone()),
             // A delayed copy of an earlier request.
@@ -147,6 +151,19 @@ impl Exports {
 
 // The life cycle of a snapshot.
 impl Exports {
+    pub(super) fn new(has_audits: bool) -> Self {
+        Self { open: BTreeMap::new(), closed: VecDeque::new(), has_audits }
+    }
+
+    fn wanted(&self, receiver: Receiver, now: Now) -> Export {
+        Export {
+            receiver,
+            stage: Stage::Wanted,
+            used_at: now.monotonic,
+            awaits_audit: self.has_audits,
+        }
+    }
+
     pub(super) fn is_wanted(&self) -> bool {
         self.open.values().any(|export| matches!(export.stage, Stage::Wanted))
     }
@@ -173,6 +190,9 @@ impl Exports {
             };
             export.stage = Stage::Reading;
             runner.submit(Job::Export { id, header });
+            if export.awaits_audit {
+                runner.submit(Job::Audit(Some(id)));
+            }
         }
         Ok(())
     }
@@ -188,6 +208,10 @@ impl Exports {
         let Some(export) = self.open.get_mut(&id) else { return };
         let fetched;
         (export.stage, fetched) = match part {
+            _ if matches!(export.stage, Stage::Failed(_)) => return,
+            Ok(part) if part.checksum.is_some() && export.awaits_audit => {
+                (Stage::Held(part), Fetched::Pending)
+            }
             Ok(part) => (Stage::Ready(part.clone()), Fetched::Part(part)),
             Err(error) => {
                 let why = format!("cannot read a snapshot: {error}");
@@ -196,6 +220,24 @@ impl Exports {
             }
         };
         deliver(export.take_receiver(), id, fetched, core, out);
+    }
+
+    /// Releases the last part of a snapshot, or fails the snapshot.
+    pub(super) fn on_audit<S: StateMachine>(
+        &mut self,
+        id: u64,
+        result: Result<(), MachineError>,
+        core: &Raft<S>,
+        out: &mut Out<S>,
+    ) {
+        let Some(export) = self.open.get_mut(&id) else { return };
+        export.awaits_audit = false;
+        let part = match (result, &export.stage) {
+            (Err(error), _) => Err(error),
+            (Ok(()), Stage::Held(part)) => Ok(part.clone()),
+            (Ok(()), _) => return,
+        };
+        self.on_part(id, part, core, out);
     }
 
     pub(super) fn close<S: StateMachine>(

@@ -7,11 +7,10 @@ use std::io::Read;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::engine::Engine;
+use super::failure::MachineError;
 use crate::LogIndex;
 use crate::machine::encoded_size;
-
-/// A failure of a machine's storage.
-pub type MachineError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A deterministic state machine that stores its state itself, usually in a database.
 ///
@@ -84,6 +83,15 @@ pub trait DurableMachine: Send + 'static {
         Self: Sized,
     {
         encoded_size(command)
+    }
+
+    /// Only the machine on SQLite and its test doubles implement this method.
+    #[doc(hidden)]
+    #[allow(clippy::type_complexity, reason = "the four types of the machine")]
+    fn engine(
+        &mut self,
+    ) -> Option<&mut dyn Engine<Self::Command, Self::Output, Self::Query, Self::Answer>> {
+        None
     }
 }
 

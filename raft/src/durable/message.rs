@@ -19,7 +19,13 @@ pub(super) enum Body {
     Gone { id: u64 },
     /// The digest of the sender's machine at `index`, which also shows that the machine is responsive. There is no response.
     Digest { disk: DiskId, index: LogIndex, digest: Option<u64> },
+    /// The hash of the sender's whole state at `index`. It is sent only after the first stamped command.
+    Audit { disk: DiskId, index: LogIndex, hash: Option<u64> },
 }
+
+/// The bit of a digest's index that a node sets if it supports stamps. Such a node also hashes other columns than
+/// 7e28fff, which accepts the message but never reaches the index.
+pub(super) const SUPPORTS_STAMPS: u64 = 1 << 63;
 
 /// A part of a snapshot stream. Between nodes, the stream consists of the length of a bookmark (eight bytes,
 /// little-endian), the bookmark, and the machine's snapshot.
@@ -42,7 +48,9 @@ impl MachineMessage {
     pub(crate) fn size(&self) -> usize {
         match &self.0 {
             Body::Part { part, .. } => size_of::<Self>() + part.chunk.len(),
-            Body::Fetch { .. } | Body::Gone { .. } | Body::Digest { .. } => size_of::<Self>(),
+            Body::Fetch { .. } | Body::Gone { .. } | Body::Digest { .. } | Body::Audit { .. } => {
+                size_of::<Self>()
+            }
         }
     }
 }

@@ -9,12 +9,13 @@ use cluster::{NodeId, Rng, Timestamp};
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use platform::thread::JoinHandle;
 
+use super::pool::{Pool, SLOW, Task};
 use super::worker::{Done, Job, Worker};
 use crate::StateMachine;
 
 pub(super) enum Runner<S: StateMachine> {
     Simulated(Box<Simulated<S>>),
-    Thread(Thread<S>),
+    Thread(Box<Thread<S>>),
 }
 
 /// Executes each job immediately, and delays its result. A crash can therefore come between a job and its result.
@@ -27,6 +28,8 @@ pub(super) struct Simulated<S: StateMachine> {
 
 /// Fields are dropped in order, so the thread sees closed channels before it is joined.
 pub(super) struct Thread<S: StateMachine> {
+    pool: Pool<Done<S>>,
+    dispatch_at: Option<Timestamp>,
     jobs: Sender<Job<S>>,
     results: Receiver<Done<S>>,
     _joined: Joined,
@@ -48,7 +51,8 @@ impl<S: StateMachine> Runner<S> {
     pub(super) fn into_thread(self, node: NodeId, waker: Waker) -> io::Result<Self> {
         let Self::Simulated(simulated) = self else { return Ok(self) };
         let ((jobs, queue), (sender, results)) = (unbounded(), unbounded());
-        let mut worker = simulated.worker;
+        let (mut worker, pool) =
+            (simulated.worker, Pool::new(format!("reader {node}"), waker.clone()));
         let work = move || {
             while let Ok(job) = platform::sync::receive(&queue, Duration::MAX) {
                 let done = worker.run(job);
@@ -61,13 +65,15 @@ impl<S: StateMachine> Runner<S> {
             }
         };
         let thread = platform::thread::spawn(&format!("machine {node}"), Box::new(work))?;
-        Ok(Self::Thread(Thread {
+        Ok(Self::Thread(Box::new(Thread {
+            pool,
+            dispatch_at: None,
             jobs,
             results,
             _joined: Joined(Some(thread)),
             pending: 0,
             progress_at: simulated.now,
-        }))
+        })))
     }
 
     pub(super) fn submit(&mut self, job: Job<S>) {
@@ -79,6 +85,22 @@ impl<S: StateMachine> Runner<S> {
                 let _ = thread.jobs.send(job);
             }
         }
+    }
+
+    /// Runs `task` concurrently with the worker, after the next [`dispatch`](Self::dispatch).
+    pub(super) fn submit_task(&mut self, task: Task<Done<S>>) {
+        match self {
+            Self::Simulated(simulated) => simulated.results.push_back((simulated.now, task())),
+            Self::Thread(thread) => thread.pool.submit(task),
+        }
+    }
+
+    pub(super) fn dispatch(&mut self, now: Timestamp) -> io::Result<()> {
+        if let Self::Thread(thread) = self {
+            let next = thread.dispatch_at.filter(|&at| at > now).unwrap_or(now + SLOW);
+            thread.dispatch_at = thread.pool.dispatch()?.then_some(next);
+        }
+        Ok(())
     }
 
     /// Returns the next result, if it is ready.
@@ -95,7 +117,7 @@ impl<S: StateMachine> Runner<S> {
                 if done.is_some() || thread.pending == 0 {
                     thread.progress_at = now;
                 }
-                done
+                done.or_else(|| thread.pool.poll())
             }
         }
     }
@@ -108,18 +130,18 @@ impl<S: StateMachine> Runner<S> {
         }
     }
 
-    /// Returns the time at which the next simulated result is ready.
+    /// Returns the time at which the node must poll and dispatch without being woken.
     pub(super) fn deadline(&self) -> Option<Timestamp> {
         match self {
             Self::Simulated(simulated) => simulated.results.front().map(|(due, _)| *due),
-            Self::Thread(_) => None,
+            Self::Thread(thread) => thread.dispatch_at,
         }
     }
 }
 
 impl<S: StateMachine> Simulated<S> {
     fn submit(&mut self, job: Job<S>) {
-        if matches!(self.results.back(), Some((_, Done::Failed(_)))) {
+        if self.results.iter().any(|(_, done)| matches!(done, Done::Failed(_))) {
             return;
         }
         let is_slow = matches!(job, Job::Install(_)) || self.rng.chance(10_000);

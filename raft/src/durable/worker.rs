@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::io::{Cursor, Read};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use cluster::RequestId;
 use xxhash_rust::xxh3::Xxh3;
 
+use super::engine::{Audit, Deadline, Stamp};
+use super::failure::{CommandFailure, guarded};
 use super::message::Part;
 use super::{AppliedState, Machine, MachineError};
-use crate::{Entries, LogIndex, StateMachine};
+use crate::{Entries, LogIndex, Raft, StateMachine};
 
 /// Jobs are executed in the order in which they are submitted.
 pub(super) enum Job<S: StateMachine> {
@@ -20,8 +21,12 @@ pub(super) enum Job<S: StateMachine> {
         skipped: Vec<LogIndex>,
     },
     Commit(AppliedState),
-    Query(RequestId, S::Query),
+    Query(RequestId, S::Query, Deadline),
     Digest,
+    /// Prepare an audit, for the export with this id or for a comparison.
+    Audit(Option<u64>),
+    /// Fail if the storage is damaged.
+    Check,
     /// Open a stream of `header` and a snapshot, and read its first part.
     Export {
         id: u64,
@@ -47,17 +52,37 @@ pub(super) enum Done<S: StateMachine> {
     Committed,
     /// The answer to a query, with the index of the state that it reflects.
     Answered(RequestId, Result<(LogIndex, S::Answer), MachineError>),
+    /// A query has not ended before its deadline.
+    Expired(RequestId),
     Digest(LogIndex, Option<u64>),
+    AuditPrepared(Option<u64>, LogIndex, Result<Audit, MachineError>),
+    Audited(Option<u64>, LogIndex, Result<Option<u64>, MachineError>),
     Read(u64, Result<Part, MachineError>),
     /// A part other than the last one is stored.
     Received(u64),
     /// The last part is stored. Holds the stream's bookmark, or `None` if the checksum is wrong.
     Downloaded(u64, Option<Vec<u8>>),
     Installed,
-    /// An export was closed, or a download was discarded.
-    Freed,
+    /// The job has no result.
+    Nothing,
     /// The machine has failed, and must not be used again.
     Failed(String),
+}
+
+impl<S: StateMachine> Done<S> {
+    /// Runs `query`, unless its deadline has passed.
+    pub(super) fn of_query(
+        request: RequestId,
+        deadline: &Deadline,
+        query: impl FnOnce() -> Result<(LogIndex, S::Answer), MachineError>,
+    ) -> Self {
+        match (!deadline.has_passed()).then(|| guarded(query)) {
+            Some(answer) if answer.is_ok() || !deadline.has_passed() => {
+                Self::Answered(request, answer)
+            }
+            _ => Self::Expired(request),
+        }
+    }
 }
 
 /// A machine, with the snapshots that it is sending and receiving.
@@ -68,6 +93,9 @@ pub(super) struct Worker<S: StateMachine> {
     applied: LogIndex,
     import: Import,
     chunk_bytes: usize,
+    fixes_stamps: bool,
+    /// The last index of the log at boot. The commands up to it are applied one by one, so that a failure names one.
+    replay_end: LogIndex,
 }
 
 struct Export {
@@ -94,8 +122,16 @@ pub(super) fn header(applied: &AppliedState) -> Vec<u8> {
 }
 
 impl<S: StateMachine> Worker<S> {
-    pub(super) fn new(machine: Machine<S>, applied: LogIndex, chunk_bytes: usize) -> Self {
-        Self { exports: BTreeMap::new(), machine, applied, import: Import::default(), chunk_bytes }
+    pub(super) fn new(machine: Machine<S>, applied: LogIndex, core: &Raft<S>) -> Self {
+        Self {
+            exports: BTreeMap::new(),
+            machine,
+            applied,
+            import: Import::default(),
+            chunk_bytes: core.config.chunk_bytes,
+            fixes_stamps: core.config.fixes_stamps,
+            replay_end: core.log.last_index(),
+        }
     }
 
     /// Executes `job`, and returns its result.
@@ -108,29 +144,40 @@ impl<S: StateMachine> Worker<S> {
     fn try_run(&mut self, job: Job<S>) -> Result<Done<S>, MachineError> {
         Ok(match job {
             Job::Apply { entries, upto, skipped } => {
-                let outputs = self.apply(&entries, &skipped)?;
                 self.applied = upto;
-                Done::Applied { upto, outputs }
+                self.apply(&entries, &skipped)
+                    .map_or_else(Done::Failed, |outputs| Done::Applied { upto, outputs })
             }
             Job::Commit(applied) => {
                 self.machine.commit(&applied)?;
                 Done::Committed
             }
-            Job::Query(request, query) => {
-                let answer = guarded(|| self.machine.query(&query));
-                Done::Answered(request, answer.map(|answer| (self.applied, answer)))
+            Job::Query(request, query, deadline) => Done::of_query(request, &deadline, || {
+                let answer = match self.machine.engine() {
+                    Some(engine) => engine.query_until(&query, &deadline),
+                    None => self.machine.query(&query),
+                };
+                Ok((self.applied, answer?))
+            }),
+            Job::Audit(export) => {
+                let engine = self.machine.engine().ok_or("it has no audits")?;
+                Done::AuditPrepared(export, self.applied, engine.audit())
+            }
+            Job::Check => {
+                self.machine.engine().map_or(Ok(()), |engine| engine.check())?;
+                Done::Nothing
             }
             Job::Digest => Done::Digest(self.applied, self.machine.digest(self.applied)?),
             Job::Export { id, header } => Done::Read(id, guarded(|| self.export(id, header))),
             Job::Read(id) => Done::Read(id, guarded(|| self.read(id))),
             Job::Close(id) => {
                 self.exports.remove(&id);
-                Done::Freed
+                Done::Nothing
             }
             Job::Receive(id, part) => self.receive(id, &part)?,
             Job::Discard => {
                 self.machine.receive(0, &[])?;
-                Done::Freed
+                Done::Nothing
             }
             Job::Install(applied) => {
                 self.machine.install(&applied)?;
@@ -140,20 +187,33 @@ impl<S: StateMachine> Worker<S> {
         })
     }
 
+    /// Either all commands of `entries` are stamped, or none is.
     fn apply(
         &mut self,
         entries: &Entries<S::Command>,
         skipped: &[LogIndex],
-    ) -> Result<Vec<S::Output>, MachineError> {
-        let batch: Vec<_> = entries
-            .iter()
-            .filter(|entry| skipped.binary_search(&entry.index).is_err())
-            .filter_map(|entry| Some((entry.index, entry.payload.command()?)))
-            .collect();
-        let outputs = if batch.is_empty() { Vec::new() } else { self.machine.apply(&batch)? };
-        if outputs.len() != batch.len() {
-            let (outputs, commands) = (outputs.len(), batch.len());
-            return Err(format!("it returned {outputs} outputs for {commands} commands").into());
+    ) -> Result<Vec<S::Output>, String> {
+        let (mut plain, mut stamped) = (Vec::new(), Vec::new());
+        for entry in entries.iter().filter(|entry| skipped.binary_search(&entry.index).is_err()) {
+            let Some(command) = entry.payload.command() else { continue };
+            match Stamp::of(entry) {
+                Some(_) if self.fixes_stamps => stamped.push((Stamp::fixed(entry.index), command)),
+                Some(stamp) => stamped.push((stamp, command)),
+                None => plain.push((entry.index, command)),
+            }
+        }
+        let mut outputs = run_batch(
+            &stamped,
+            |it| it.index,
+            || match self.machine.engine() {
+                Some(engine) => engine.apply_stamped(&stamped),
+                None => {
+                    Err("the log belongs to `Sqlite`, which another machine cannot wrap".into())
+                }
+            },
+        )?;
+        for batch in plain.chunk_by(|(index, _), _| *index > self.replay_end) {
+            outputs.extend(run_batch(batch, |index| *index, || self.machine.apply(batch))?);
         }
         Ok(outputs)
     }
@@ -206,11 +266,30 @@ impl Import {
     }
 }
 
-/// Runs `work`, and converts a panic into an error.
-fn guarded<T>(work: impl FnOnce() -> Result<T, MachineError>) -> Result<T, MachineError> {
-    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-        Err(format!("it panicked: {}", text.unwrap_or("no message")).into())
+/// Calls `apply`, unless `batch` is empty. An error names the commands that may have caused it.
+fn run_batch<K, C, O>(
+    batch: &[(K, C)],
+    index: fn(&K) -> LogIndex,
+    apply: impl FnOnce() -> Result<Vec<O>, MachineError>,
+) -> Result<Vec<O>, String> {
+    let (Some((first, _)), Some((last, _))) = (batch.first(), batch.last()) else {
+        return Ok(Vec::new());
+    };
+    let error = match guarded(apply) {
+        Ok(outputs) if outputs.len() == batch.len() => return Ok(outputs),
+        Ok(outputs) => {
+            format!("it returned {} outputs for {} commands", outputs.len(), batch.len()).into()
+        }
+        Err(error) => error,
+    };
+    let (first, last) = (index(first), index(last));
+    Err(if error.is::<CommandFailure>() {
+        format!("the state machine failed {error}")
+    } else if first == last {
+        format!("the state machine failed {}", CommandFailure(first, error))
+    } else {
+        format!(
+            "the state machine failed between {first} and {last}: {error}; after a restart, the node names the command"
+        )
     })
 }

@@ -3,15 +3,15 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use cluster::encoding;
-use serde::{Deserialize, Deserializer, Serialize};
+use cluster::{Extended, encoding};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::membership::configuration::Configuration;
 use crate::{DiskId, LogIndex, Position, SessionId, Submission, Term};
 
 /// A log entry. The log, messages and disk records share entries through [`Entries`](crate::Entries).
 #[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(bound(deserialize = "C: Deserialize<'de>"))]
+#[serde(bound(serialize = "C: Serialize", deserialize = "C: Deserialize<'de>"))]
 pub struct Entry<C> {
     /// The term of the leader that created the entry.
     pub term: Term,
@@ -19,7 +19,7 @@ pub struct Entry<C> {
     #[serde(deserialize_with = "read_index")]
     pub index: LogIndex,
     /// The contents of the entry.
-    #[serde(deserialize_with = "read_payload")]
+    #[serde(serialize_with = "write_payload", deserialize_with = "read_payload")]
     pub payload: Payload<C>,
 }
 
@@ -32,10 +32,25 @@ fn read_index<'de, D: Deserializer<'de>>(from: D) -> Result<LogIndex, D::Error> 
     LogIndex::deserialize(from).inspect(|&index| READING.set(index))
 }
 
+/// Encodes a [stamped](super::stamp) submission as an extension, so that earlier releases refuse it.
+fn write_payload<S: Serializer, C: Serialize>(
+    payload: &Payload<C>,
+    to: S,
+) -> Result<S::Ok, S::Error> {
+    match payload {
+        Payload::Submit(stamped) if stamped.millis().is_some() => {
+            Extended::<(), _>::Extension(stamped).serialize(to)
+        }
+        _ => payload.serialize(to),
+    }
+}
+
 fn read_payload<'de, D: Deserializer<'de>, C: Deserialize<'de>>(
     from: D,
 ) -> Result<Payload<C>, D::Error> {
-    Payload::deserialize(from).inspect_err(|_| {
+    let payload =
+        Extended::deserialize(from).map(|it| it.into_released().unwrap_or_else(Payload::Submit));
+    payload.inspect_err(|_| {
         let (index, kind) = (READING.get(), std::any::type_name::<C>());
         encoding::explain(format!(
             "this program cannot decode the command at {index}, a `{kind}`. Another build, earlier or later, probably \

@@ -66,7 +66,7 @@ impl Command {
                 })
                 .with_context(|| format!("{} was not written", file.display()))?
             }
-            Self::Verify { file } => Reader::open(&file, KIND)
+            Self::Verify { file } => Reader::open_as(&file, &[KIND, crate::durable::BACKUP_KIND])
                 .and_then(Reader::verify)
                 .with_context(|| file.display().to_string())?,
             Self::Restore(restore) => return restore.run(),

@@ -30,6 +30,8 @@ pub(crate) struct Replica<S: StateMachine> {
     pub(crate) skipped: Skipped,
     /// Whether `machine` stands for a durable machine. Its driver then decides when to apply and when to compact.
     pub(crate) is_external: bool,
+    /// Whether all commands after `applied` are [stamped](crate::log::stamp).
+    pub(crate) is_stamped: bool,
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -41,6 +43,7 @@ impl<S: StateMachine> Replica<S> {
             sessions: Sessions::new(),
             skipped: Skipped::default(),
             is_external: false,
+            is_stamped: false,
         }
     }
 
@@ -222,11 +225,14 @@ impl<O: Clone> Sessions<O> {
     /// Checks whether the command at `index` is a duplicate. Also marks the session as used, and discards the outputs
     /// that the client has received.
     pub(crate) fn look<C>(&mut self, index: LogIndex, submission: &Submission<C>) -> Known<O> {
+        if submission.is_sessionless() {
+            return Known::New;
+        }
         let Some(session) = self.open.get_mut(&submission.session) else { return Known::Ended };
         session.used = index;
-        if submission.unanswered > session.unanswered {
-            session.unanswered = submission.unanswered;
-            session.outputs = session.outputs.split_off(&submission.unanswered);
+        if submission.answered_below() > session.unanswered {
+            session.unanswered = submission.answered_below();
+            session.outputs = session.outputs.split_off(&session.unanswered);
         }
         match session.outputs.get(&submission.sequence) {
             Some((first, output)) => Known::Applied(*first, output.clone()),

@@ -9,6 +9,7 @@ use std::time::Duration;
 use cluster::call::{self, Attempt, Caller, ConnectionErrors, Operation, Prepared, RetryDecision};
 use cluster::{Extended, Node, NodeId, Port, TooLong};
 
+use super::timed_port::TimedPort;
 use super::{Service, ServiceReply, ServiceRequest, Watch};
 use crate::{Call, CallError, Error, Handle, LogIndex, StateMachine, backup};
 
@@ -28,6 +29,7 @@ impl<S: StateMachine> Client<S> {
     /// # Panics
     /// Panics if the operating system cannot start a thread.
     pub fn over(port: Arc<dyn Port<Service<S>>>) -> Self {
+        let port = if S::IS_DURABLE { TimedPort::wrap(port) } else { port };
         let handle = Handle::over(Service::core_port(Arc::clone(&port)));
         let (nearest, timeout) = (port.nearest(), Handle::<S>::TIMEOUT);
         Self { handle, caller: Caller::over(port), nearest, timeout }
@@ -135,6 +137,10 @@ impl<S: StateMachine> Operation<Service<S>> for Lookup<S> {
 
     fn silence_max(&self, silent: u32) -> Option<Duration> {
         Some(super::watch::POLL * (3 << silent.min(3)))
+    }
+
+    fn may_run_long(&self) -> bool {
+        S::IS_DURABLE && matches!(self.0, ServiceRequest::ReadIndexed(_))
     }
 
     fn has_effect(&self) -> bool {

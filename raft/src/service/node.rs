@@ -32,7 +32,7 @@ pub struct Service<S: StateMachine> {
 
 enum Read<Q> {
     /// The query is `None` while the machine runs it.
-    Query { query: Option<Q>, is_indexed: bool },
+    Query { query: Option<Q>, is_indexed: bool, until: Option<Timestamp> },
     /// The start of a backup of a durable machine.
     Backup,
 }
@@ -53,12 +53,20 @@ impl<S: StateMachine> Service<S> {
             Request::Read(query) if is_durable => (ReadLevel::Index, query),
             Request::ReadLocal(query) if is_durable => (ReadLevel::Local, query),
             Request::ReadAt(level, query) if is_durable => (level, query),
-            body => {
+            mut body => {
+                if let Some(driver) = &mut self.driver {
+                    body = driver.stamp(now, body, &self.core)?;
+                }
                 self.core.on_input(now, Input::Request { id, body });
                 return Ok(());
             }
         };
-        self.read(now, id, level, Read::Query { query: Some(query), is_indexed: false })
+        self.read(
+            now,
+            id,
+            level,
+            Read::Query { query: Some(query), is_indexed: false, until: None },
+        )
     }
 
     fn on_service_request(
@@ -71,8 +79,12 @@ impl<S: StateMachine> Service<S> {
         match (request, &mut self.driver) {
             (ServiceRequest::Watch(after), _) => self.watchers.add(now, id, after, &self.core)?,
             (ServiceRequest::ReadIndexed(query), _) => {
-                let read = Read::Query { query: Some(query), is_indexed: true };
+                let read = Read::Query { query: Some(query), is_indexed: true, until: None };
                 self.read(now, id, ReadLevel::Index, read)?;
+            }
+            (ServiceRequest::TimedRead { level, is_indexed, timeout, query }, _) => {
+                let until = Some(now.monotonic + timeout);
+                self.read(now, id, level, Read::Query { query: Some(query), is_indexed, until })?;
             }
             (ServiceRequest::Backup(backup::Request::Begin), Some(_)) => {
                 self.read(now, id, ReadLevel::Index, Read::Backup)?;
@@ -143,8 +155,11 @@ impl<S: StateMachine> Service<S> {
 
     fn on_readable(&mut self, now: Now, id: RequestId, out: &mut EffectsOf<Self>) {
         match (self.reads.get_mut(&id), &mut self.driver) {
-            (Some(Read::Query { query, .. }), Some(driver)) => {
-                query.take().into_iter().for_each(|query| driver.query(id, query));
+            (Some(Read::Query { query, is_indexed, until }), Some(driver)) => {
+                let timeout = until.map(|until| until.since(now.monotonic));
+                if let Some(query) = query.take() {
+                    driver.query(id, query, *is_indexed, timeout, &self.core);
+                }
             }
             (Some(Read::Query { query: Some(query), .. }), None) => {
                 let answer = self.core.query(query).map(|it| (self.core.applied_index(), it));
@@ -269,7 +284,7 @@ impl<S: StateMachine> Node for Service<S> {
 
     fn gauges(&self) -> Vec<(&'static str, u64)> {
         let mut gauges = self.core.gauges();
-        gauges.extend(self.driver.iter().flat_map(Driver::gauges));
+        gauges.extend(self.driver.iter().flat_map(|driver| driver.gauges(&self.core)));
         gauges
     }
 
@@ -288,7 +303,11 @@ impl<S: StateMachine> Node for Service<S> {
     fn access(request: &Self::Request) -> Access {
         match request.as_released() {
             Ok(request) => Raft::access(request),
-            Err(ServiceRequest::Watch(_) | ServiceRequest::ReadIndexed(_)) => Access::Read,
+            Err(
+                ServiceRequest::Watch(_)
+                | ServiceRequest::ReadIndexed(_)
+                | ServiceRequest::TimedRead { .. },
+            ) => Access::Read,
             Err(ServiceRequest::Backup(_)) => Access::Admin,
         }
     }

@@ -1,9 +1,11 @@
 //! The requests and replies that a service adds to those of the Raft core.
 
+use std::time::Duration;
+
 use cluster::Extended;
 use serde::{Deserialize, Serialize};
 
-use crate::{LogIndex, backup};
+use crate::{LogIndex, ReadLevel, backup};
 
 /// A request that only a [`Service`](crate::Service) handles, for the query type `Q`. It fails with an ordinary
 /// [`Error`](crate::Error).
@@ -17,6 +19,9 @@ pub enum ServiceRequest<Q> {
     ReadIndexed(Q),
     /// Perform a step of a backup.
     Backup(backup::Request),
+    /// Perform a read that the node may abandon after `timeout`.
+    #[doc(hidden)]
+    TimedRead { level: ReadLevel, is_indexed: bool, timeout: Duration, query: Q },
 }
 
 /// The reply to a [`ServiceRequest`], for the command type `C` and the answer type `A`.

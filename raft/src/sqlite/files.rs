@@ -7,12 +7,14 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Cursor, Read};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use rusqlite::Connection;
 
+use super::connection::pragma;
 use crate::durable::MachineError;
 
 /// The suffix of a database that is being received.
@@ -26,11 +28,18 @@ const WAL_HEADER: u64 = 32;
 const FRAME_HEADER: u64 = 24;
 /// The number of received bytes between syncs. One sync of the whole file would stall the node's own log.
 const SYNC_EVERY: u64 = 32 << 20;
+/// The suffixes of a database's files, in the order in which they are deleted.
+const PARTS: [&str; 3] = ["-wal", "-shm", ""];
+/// The size of SQLite's log from which a commit waits for the readers, and the time for which it waits.
+const WAL_MAX: u64 = 64 << 20;
+const READER_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// The files of one database.
 pub(super) struct Files {
     path: PathBuf,
     incoming: Option<Incoming>,
+    /// The files of the open database, with their inodes.
+    inodes: Vec<(PathBuf, u64)>,
 }
 
 struct Incoming {
@@ -42,7 +51,11 @@ struct Incoming {
 impl Files {
     pub(super) fn new(path: &Path) -> Self {
         // SQLite names its log after the target of a symbolic link.
-        Self { path: path.canonicalize().unwrap_or_else(|_| path.to_owned()), incoming: None }
+        Self {
+            path: path.canonicalize().unwrap_or_else(|_| path.to_owned()),
+            incoming: None,
+            inodes: Vec::new(),
+        }
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -50,10 +63,14 @@ impl Files {
     }
 
     /// Opens or creates the database file. Completes a pending replacement first, and deletes a partial download.
-    pub(super) fn open(&self) -> io::Result<File> {
+    ///
+    /// Closing the file releases all of this process's locks on it, so each connection keeps a reference.
+    pub(super) fn open(&self) -> io::Result<Arc<File>> {
         let ready = suffixed(&self.path, READY);
         if ready.try_exists()? {
+            let old = PARTS.map(|it| OpenOptions::new().write(true).open(suffixed(&self.path, it)));
             remove_database(&self.path)?;
+            invalidate(old)?;
             // The old log must never reappear next to the new file.
             self.sync_directory()?;
             fs::rename(ready, &self.path)?;
@@ -61,7 +78,44 @@ impl Files {
         remove_database(&suffixed(&self.path, INCOMING))?;
         let file = open_private(&self.path)?;
         self.sync_directory()?;
-        Ok(file)
+        Ok(Arc::new(file))
+    }
+
+    /// Records the files that SQLite has opened.
+    pub(super) fn remember(&mut self) -> io::Result<()> {
+        let paths = PARTS.iter().rev().map(|it| suffixed(&self.path, it));
+        self.inodes = paths
+            .map(|path| path.metadata().map(|it| (path, it.ino())))
+            .collect::<io::Result<_>>()?;
+        Ok(())
+    }
+
+    /// Fails if a file was deleted or replaced. SQLite would keep using it until the process exits.
+    pub(super) fn check(&self) -> Result<(), MachineError> {
+        for (path, inode) in &self.inodes {
+            if path.metadata().map_or_else(
+                |error| error.kind() == io::ErrorKind::NotFound,
+                |it| it.ino() != *inode,
+            ) {
+                return Err(format!(
+                    "{} was deleted or replaced while the node was running",
+                    path.display()
+                )
+                .into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets SQLite reuse a large log. Overlapping queries would otherwise make it grow forever.
+    pub(super) fn shorten_log(&self, db: &Connection) -> Result<(), MachineError> {
+        if suffixed(&self.path, "-wal").metadata()?.len() > WAL_MAX {
+            let usual = pragma(db, "busy_timeout")?;
+            db.busy_timeout(READER_TIMEOUT)?;
+            pragma(db, "main.wal_checkpoint(RESTART)")?;
+            db.busy_timeout(Duration::from_millis(usual.cast_unsigned()))?;
+        }
+        Ok(())
     }
 
     /// Returns a snapshot of the database that `db` and `file` have open. `db` must not be in a transaction.
@@ -151,6 +205,18 @@ fn checkpoint(db: &Connection, mode: &str) -> Result<Option<u64>, MachineError> 
     Ok((moved < frames).then_some(frames.cast_unsigned()))
 }
 
+/// Overwrites the headers of a deleted database, so that a program that still has it open gets an error instead of old
+/// rows. The header of the shared memory comes last, because it makes readers discard their caches.
+fn invalidate([wal, memory, database]: [io::Result<File>; 3]) -> io::Result<()> {
+    for file in [database, wal, memory].into_iter().flatten() {
+        if file.metadata()?.nlink() > 0 {
+            break;
+        }
+        file.write_all_at(&[0; 96], 0)?;
+    }
+    Ok(())
+}
+
 /// Reads the database file while a read transaction is open.
 struct Pinned {
     _pin: Connection,
@@ -177,10 +243,8 @@ fn open_private(path: &Path) -> io::Result<File> {
 }
 
 fn remove_database(path: &Path) -> io::Result<()> {
-    ["-wal", "-shm", ""].iter().try_for_each(|suffix| {
-        match fs::remove_file(suffixed(path, suffix)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed,
-        }
+    PARTS.iter().try_for_each(|suffix| match fs::remove_file(suffixed(path, suffix)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
     })
 }

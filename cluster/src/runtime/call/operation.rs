@@ -49,6 +49,12 @@ pub trait Operation<N: Node>: Send + 'static {
     fn has_effect(&self) -> bool {
         true
     }
+
+    /// Returns `true` if a node may work on the request for long. The call still tries other nodes, but if it returns to
+    /// a node that has not responded yet, it keeps waiting instead of sending the request again.
+    fn may_run_long(&self) -> bool {
+        false
+    }
 }
 
 /// The next step of a call.

@@ -33,6 +33,10 @@ struct State<N: Node, O: Operation<N>> {
     /// The number of attempts so far. `sent` is the time of the last attempt.
     attempts: u64,
     sent: Instant,
+    /// The attempt that the call waits for.
+    current: u64,
+    /// The earlier attempts of a long-running request that have no outcome yet.
+    running: Vec<(NodeId, u64)>,
     /// The number of attempts that timed out.
     silent: u32,
     /// Whether an attempt may have taken effect, or may still take effect.
@@ -85,6 +89,8 @@ impl<N: Node> Caller<N> {
             retry: RetryState::new(self.members(), first, deadline),
             attempts: 0,
             sent: begun,
+            current: 0,
+            running: Vec::new(),
             silent: 0,
             doubtful: false,
             lacks_leader: false,
@@ -134,11 +140,16 @@ impl<N: Node, O: Operation<N>> PendingCall<N, O> {
     /// Sends the request if the operation is ready.
     fn ask(self: &Arc<Self>, state: &mut State<N, O>, now: Instant) -> Next<N> {
         state.sent = now;
+        if let Some(place) = state.running.iter().position(|it| it.0 == state.retry.node()) {
+            (state.stage, state.current) = (Stage::Asked, state.running.swap_remove(place).1);
+            return self.set_alarm(state, Next::Nothing);
+        }
         let attempt = self.last_attempt(state);
         match state.operation.prepare(attempt, &|| Waker::from(Arc::clone(self))) {
             Prepared::Send(request) => {
                 state.stage = Stage::Asked;
                 state.attempts += 1;
+                state.current = state.attempts;
                 let next = Next::Send(state.retry.node(), request, state.attempts);
                 self.set_alarm(state, next)
             }
@@ -174,8 +185,9 @@ impl<N: Node, O: Operation<N>> PendingCall<N, O> {
         attempt: u64,
         outcome: Result<N::Response, NoAnswer>,
     ) -> Next<N> {
+        state.running.retain(|it| it.1 != attempt);
         let is_late = match state.stage {
-            Stage::Asked => attempt != state.attempts,
+            Stage::Asked => attempt != state.current,
             Stage::Waiting | Stage::Resting { .. } => true,
             Stage::Over => return Next::Nothing,
         };
@@ -274,6 +286,9 @@ impl<N: Node, O: Operation<N>> PendingCall<N, O> {
             Stage::Resting { until } if now >= until => self.ask(state, now),
             Stage::Asked if state.silence_ends().is_some_and(|at| now >= at) => {
                 state.silent += 1;
+                if state.operation.may_run_long() {
+                    state.running.push((state.retry.node(), state.current));
+                }
                 state.doubtful |= state.operation.has_effect();
                 state.retry.pass_over(self.members());
                 self.ask(state, now)
@@ -336,6 +351,10 @@ impl<N: Node, O: Operation<N>> State<N, O> {
 impl<N: Node, O: Operation<N>> Sink<N::Response> for PendingCall<N, O> {
     fn complete(self: Arc<Self>, attempt: u64, outcome: Result<N::Response, NoAnswer>) {
         self.advance(|call, state| call.on_outcome(state, attempt, outcome));
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        Some(self.deadline)
     }
 }
 

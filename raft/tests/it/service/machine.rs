@@ -26,6 +26,9 @@ impl SqliteMachine for Sql {
     type Answer = i64;
 
     fn setup(&self, db: &Connection) -> Result<()> {
+        if self.is_full {
+            db.execute_batch("PRAGMA max_page_count = 100")?;
+        }
         db.execute_batch("CREATE TABLE IF NOT EXISTS t (id INTEGER PRIMARY KEY, v NOT NULL)")
     }
 
@@ -33,9 +36,7 @@ impl SqliteMachine for Sql {
         let _open = self.gate.read();
         db.execute_batch(command)?;
         if self.is_full && command == NEEDS_SPACE {
-            db.execute_batch(
-                "PRAGMA max_page_count = 1; INSERT INTO t (v) VALUES (zeroblob(1000000))",
-            )?;
+            db.execute_batch("INSERT INTO t (v) VALUES (zeroblob(1000000))")?;
         }
         self.query(db, &COUNT.into())
     }

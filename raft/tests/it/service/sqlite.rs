@@ -1,4 +1,4 @@
-//! The SQLite machine without a node.
+//! The files of the SQLite machine, and its unstamped commands.
 
 use std::fs;
 use std::io::Read;
@@ -58,7 +58,8 @@ fn command_cannot_end_the_shared_transaction() {
         let mut machine = open(&directory, "a");
         assert_eq!(machine.applied().unwrap(), Some(at(1)));
         assert_eq!(apply(&mut machine, INSERT).unwrap(), Ok(2));
-        assert!(apply(&mut machine, sql).is_err(), "{sql}");
+        assert!(apply(&mut machine, sql).unwrap().is_err(), "{sql}");
+        assert_eq!(number(&mut machine, COUNT), 2, "{sql}");
     }
 }
 
@@ -142,12 +143,7 @@ fn unusable_database_is_refused_with_its_path() {
         "not a database, but long enough for a header".repeat(9),
     )
     .unwrap();
-    let db = raft::sqlite::rusqlite::Connection::open(directory.path().join("deferred")).unwrap();
-    db.execute_batch("CREATE TABLE child (id REFERENCES t deferrable initially deferred)").unwrap();
-    drop(db);
-    for (name, cause) in
-        [("text", "not a database"), ("deferred", "`child`"), ("no/such", "No such file")]
-    {
+    for (name, cause) in [("text", "not a database"), ("no/such", "No such file")] {
         let error =
             Sqlite::open(directory.path().join(name), Sql::default()).err().unwrap().to_string();
         assert!(error.contains(name) && error.contains(cause), "{error}");

@@ -70,6 +70,8 @@ const METRICS: &[(&str, Kind, &str)] = &[
     // raft with a durable machine
     ("machine_committed", Gauge, "The index of a durable machine's last commit"),
     ("machine_bytes_downloaded", Gauge, "Bytes received of the snapshot that a durable machine is downloading"),
+    ("diverged", Gauge, "1 if a majority agrees on another state than this node's"),
+    ("stamped", Gauge, "1 once the commands of an SQLite machine carry the leader's time and follow the current rules"),
     ("diverged_peers", Gauge, "Peers whose durable machine had a different digest than this node's"),
     // dlock
     ("locks", Gauge, "Locks that are held"),

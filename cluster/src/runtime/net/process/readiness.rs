@@ -2,7 +2,8 @@
 
 use crate::runtime::threads::mailbox::NodeReport;
 use crate::{
-    AVAILABLE_PERCENT, CATCHING_UP, DISK_REPLACED, NEEDS_NO_LEADER, NodeId, NodeState, Role,
+    AVAILABLE_PERCENT, CATCHING_UP, DISK_REPLACED, DIVERGED, NEEDS_NO_LEADER, NodeId, NodeState,
+    Role,
 };
 
 /// Returns `true` if the node `here` takes part in its cluster. It is connected to `peers`, and its list has the given
@@ -26,5 +27,5 @@ pub(super) fn is_ready(
                 && peers.len() + 1 >= majority
         }
     };
-    takes_part && !is_set(DISK_REPLACED) && !is_set(CATCHING_UP)
+    takes_part && !is_set(DISK_REPLACED) && !is_set(CATCHING_UP) && !is_set(DIVERGED)
 }

@@ -1,0 +1,218 @@
+//! The client of the ready-made machine.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use cluster::NodeId;
+use cluster::call::Call;
+use platform::sync::lock;
+use serde::de::DeserializeOwned;
+
+use super::errors::{Error, Rejected};
+use super::readers::{Concurrent, Shared};
+use super::rows::Executed;
+use super::sql::{Sql, SqlCommand};
+use super::statement::{Params, Statement};
+use super::storage::Sqlite;
+use crate::durable::engine::{Deadline, Readers};
+use crate::{Client, Config, Durable, ReadLevel};
+
+/// The time for which a local query may occupy the caller's thread. A longer query starts again on the node's threads.
+const INLINE_MAX: Duration = Duration::from_micros(100);
+/// The default timeout of a migration and of a vacuum.
+const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(600);
+
+type Machine = Durable<Sqlite<Sql>>;
+
+/// One node's copy of a replicated database.
+#[derive(Clone, Debug)]
+pub struct Replica {
+    path: PathBuf,
+    /// The database, while a node has it open.
+    open: Arc<Mutex<Weak<Shared>>>,
+}
+
+impl Replica {
+    /// Describes the database file at `path`. Put it into the node's data directory.
+    pub fn new(path: impl Into<PathBuf>) -> Self {
+        Self { path: path.into(), open: Arc::default() }
+    }
+
+    /// Returns the settings with which a [`Service`](crate::Service) opens or creates the database.
+    pub fn config(&self) -> Config<Machine> {
+        let Self { path, open } = self.clone();
+        Config::durable(move |_| {
+            Sqlite::open_concurrent(&path, Sql)
+                .inspect(|it| *lock(&open) = Arc::downgrade(&it.shared))
+        })
+    }
+
+    /// Returns a client for the cluster of `server`, which was started with [`config`](Self::config).
+    ///
+    /// # Errors
+    /// Fails if the operating system has run out of threads or file descriptors.
+    #[cfg(feature = "net")]
+    pub fn database(
+        &self,
+        server: &cluster::net::Server<crate::Service<Machine>>,
+    ) -> Result<Database, cluster::net::StartError> {
+        Ok(Database {
+            local: Some((server.id(), self.clone())),
+            ..Database::new(Client::over(server.port()?))
+        })
+    }
+
+    /// Runs a short query on the current thread.
+    fn try_query(&self, statement: &Statement) -> Option<Result<Executed, Rejected>> {
+        let readers = Concurrent { machine: Arc::new(Sql), shared: lock(&self.open).upgrade()? };
+        readers.query(statement, None, &Deadline::default().after(Some(INLINE_MAX))).ok()
+    }
+}
+
+/// A client of a replicated database. Clones are cheap.
+///
+/// Each method sends its request at once, and returns a [`Call`]. Block on it with `wait()`, or `.await` it in any
+/// runtime. A write takes effect once, even if the client has to resend it. All methods fail with an [`Error`].
+#[derive(Clone)]
+pub struct Database {
+    client: Client<Machine>,
+    level: ReadLevel,
+    maintenance_timeout: Duration,
+    local: Option<(NodeId, Replica)>,
+}
+
+impl Database {
+    /// Creates a client for nodes in other processes. Next to a node, use `Replica::database`.
+    pub fn new(client: Client<Machine>) -> Self {
+        Self {
+            client,
+            level: ReadLevel::Index,
+            maintenance_timeout: MAINTENANCE_TIMEOUT,
+            local: None,
+        }
+    }
+
+    /// Returns the underlying client, for backups, watches and changes of the members.
+    pub fn client(&self) -> &Client<Machine> {
+        &self.client
+    }
+
+    /// Returns a clone whose calls have the given timeout. The default is 10 s, and 10 min for a migration or a vacuum.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self {
+            client: self.client.with_timeout(timeout),
+            maintenance_timeout: timeout,
+            ..self.clone()
+        }
+    }
+
+    /// Returns a clone whose queries have the consistency of `level`. By default, queries are linearizable.
+    #[must_use]
+    pub fn with_level(&self, level: ReadLevel) -> Self {
+        Self { level, ..self.clone() }
+    }
+
+    /// Executes one statement.
+    pub fn execute(&self, sql: &str, params: impl Params) -> Call<Result<Executed, Error>> {
+        let call = self.client.write(SqlCommand::Transaction(vec![Statement::new(sql, params)]));
+        Call::run(async move { Ok(call.await??.pop().unwrap_or_default()) })
+    }
+
+    /// Executes `statements` in order, and returns one result for each. If one fails, none has an effect.
+    pub fn transaction(
+        &self,
+        statements: impl IntoIterator<Item = Statement>,
+    ) -> Call<Result<Vec<Executed>, Error>> {
+        let call = self.client.write(SqlCommand::Transaction(statements.into_iter().collect()));
+        Call::run(async move { Ok(call.await??) })
+    }
+
+    /// Returns the rows of a read-only statement. [`Executed::rows`] describes the conversion.
+    pub fn query<T: DeserializeOwned + Send + 'static>(
+        &self,
+        sql: &str,
+        params: impl Params,
+    ) -> Call<Result<Vec<T>, Error>> {
+        self.read(Statement::new(sql, params), Ok)
+    }
+
+    /// Like [`query`](Self::query), for a statement that returns at most one row.
+    pub fn query_optional<T: DeserializeOwned + Send + 'static>(
+        &self,
+        sql: &str,
+        params: impl Params,
+    ) -> Call<Result<Option<T>, Error>> {
+        self.read(Statement::new(sql, params), |rows| {
+            (!rows.is_empty()).then(|| only(rows)).transpose()
+        })
+    }
+
+    /// Like [`query`](Self::query), for a statement that returns exactly one row.
+    pub fn query_one<T: DeserializeOwned + Send + 'static>(
+        &self,
+        sql: &str,
+        params: impl Params,
+    ) -> Call<Result<T, Error>> {
+        self.read(Statement::new(sql, params), only)
+    }
+
+    fn read<T: DeserializeOwned + 'static, R: Send + 'static>(
+        &self,
+        statement: Statement,
+        select: fn(Vec<T>) -> Result<R, Error>,
+    ) -> Call<Result<R, Error>> {
+        let convert = move |answer: Result<Executed, Rejected>| select(answer?.rows()?);
+        let call = match self.local.as_ref().filter(|_| self.level == ReadLevel::Local) {
+            Some((node, replica)) => match replica.try_query(&statement) {
+                Some(answer) => return Call::ready(convert(answer)),
+                None => self.client.read_from(*node, self.level, statement),
+            },
+            None => self.client.read_at(self.level, statement),
+        };
+        Call::run(async move { convert(call.await?) })
+    }
+
+    /// Runs those of `scripts` that the cluster has not run yet, each as one [migration](super::CommandKind::Migration).
+    ///
+    /// The scripts are numbered from 1. Every process may call this method at its start, also with an older, shorter
+    /// list. A script that differs from the one that has run under its number is rejected.
+    pub fn migrate(&self, scripts: &[impl AsRef<str>]) -> Call<Result<(), Error>> {
+        let client = self.client.with_timeout(self.maintenance_timeout);
+        let scripts = Vec::from_iter(scripts.iter().map(|it| it.as_ref().to_owned()));
+        Call::run(async move {
+            for (number, script) in (1..).zip(scripts) {
+                let result = client.write(SqlCommand::Migration(number, script)).await?;
+                result.map_err(|it| Rejected {
+                    message: format!("migration {number}: {it}"),
+                    ..it
+                })?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Rebuilds the database file on every node, which returns free pages to the file system. Writes wait meanwhile.
+    pub fn vacuum(&self) -> Call<Result<(), Error>> {
+        let call = self.client.with_timeout(self.maintenance_timeout).write(SqlCommand::Vacuum);
+        Call::run(async move { Ok(call.await?.map(drop)?) })
+    }
+}
+
+fn only<T>(rows: Vec<T>) -> Result<T, Error> {
+    let miscounted = |rows: Vec<T>| {
+        Error::Row(format!("the query has returned {} rows, expected 1", rows.len()))
+    };
+    <[T; 1]>::try_from(rows).map(|[row]| row).map_err(miscounted)
+}
+
+impl fmt::Debug for Database {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Database")
+            .field("level", &self.level)
+            .field("local", &self.local)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,173 @@
+//! The connections for queries and audits.
+
+use std::fs::File;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, OnceLock};
+
+use platform::sync::lock;
+use rusqlite::Connection;
+use rusqlite::hooks::{AuthContext, Authorization};
+
+use super::connection::{self, STEPS, hook, own, roll_back};
+use super::errors::{Rejected, classify, is_damage, refusal};
+use super::machine::SqliteMachine;
+use super::{digest, ledger, rules};
+use crate::LogIndex;
+use crate::durable::MachineError;
+use crate::durable::engine::{Audit, Deadline, Readers};
+
+/// The state of the hooks during a query.
+struct Running {
+    deadline: Deadline,
+    refusal: Option<String>,
+}
+
+/// A connection that can run queries under their rules.
+pub(super) struct QueryConnection {
+    pub(super) db: Connection,
+    /// See [`Files::open`](super::files::Files::open).
+    pub(super) file: Arc<File>,
+    running: Arc<Mutex<Option<Running>>>,
+}
+
+impl QueryConnection {
+    pub(super) fn new(mut db: Connection, file: &Arc<File>) -> Self {
+        let running = Arc::<Mutex<Option<Running>>>::default();
+        let [for_rules, for_steps] = [&running; 2].map(Arc::clone);
+        let authorize = move |context: AuthContext<'_>| match &mut *lock(&for_rules) {
+            Some(running) => rules::for_query(context).unwrap_or_else(|why| {
+                running.refusal = Some(why);
+                Authorization::Deny
+            }),
+            None => Authorization::Allow,
+        };
+        let interrupts =
+            move || lock(&for_steps).as_ref().is_some_and(|it| it.deadline.has_passed());
+        hook!(db.authorizer(Some(authorize)));
+        hook!(db.progress_handler(STEPS, Some(interrupts)));
+        Self { db, file: Arc::clone(file), running }
+    }
+
+    /// Runs `query` on one state of the database, and undoes its changes. That can end an enclosing transaction.
+    pub(super) fn run<T>(
+        &self,
+        deadline: &Deadline,
+        query: impl FnOnce(&Connection) -> rusqlite::Result<T>,
+    ) -> rusqlite::Result<T> {
+        let is_nested = !self.db.is_autocommit();
+        own!(self.db, "SAVEPOINT {0}")?.raw_execute()?;
+        *lock(&self.running) = Some(Running { deadline: deadline.clone(), refusal: None });
+        let result = catch_unwind(AssertUnwindSafe(|| query(&self.db)));
+        let refused = lock(&self.running).take().and_then(|it| it.refusal);
+        let undo = || {
+            own!(self.db, "ROLLBACK TO {0}")?
+                .raw_execute()
+                .and_then(|_| own!(self.db, "RELEASE {0}")?.raw_execute())
+        };
+        if !is_nested || undo().is_err() {
+            roll_back(&self.db)?;
+        }
+        result
+            .unwrap_or_else(|panic| resume_unwind(panic))
+            .map_err(|error| refused.map_or(error, refusal))
+    }
+}
+
+/// What the threads that read one database share.
+pub(super) struct Shared {
+    path: PathBuf,
+    /// Locked while a connection is opened, and while the file is replaced.
+    pub(super) current: Mutex<Current>,
+    /// The first evidence that the file is damaged.
+    pub(super) damage: OnceLock<String>,
+}
+
+pub(super) struct Current {
+    pub(super) idle: Vec<QueryConnection>,
+    pub(super) file: Arc<File>,
+}
+
+impl Shared {
+    pub(super) fn new(path: PathBuf, file: Arc<File>) -> Self {
+        Self {
+            path,
+            current: Mutex::new(Current { idle: Vec::new(), file }),
+            damage: OnceLock::new(),
+        }
+    }
+
+    /// Records `error` if it shows damage.
+    pub(super) fn note(&self, error: rusqlite::Error) -> MachineError {
+        if is_damage(&error) {
+            let _ = self.damage.set(error.to_string());
+        }
+        error.into()
+    }
+
+    fn open(&self, machine: &impl SqliteMachine) -> rusqlite::Result<Connection> {
+        connection::set_up(connection::open(&self.path, true)?, machine, true)
+    }
+
+    /// Begins a read transaction, and returns the task that checks and optionally hashes its state.
+    pub(super) fn audit(
+        self: &Arc<Self>,
+        machine: &impl SqliteMachine,
+        hashes: bool,
+    ) -> rusqlite::Result<Audit> {
+        // A `setup` that writes fails here. Only tables with its collations need it.
+        let db = classify(self.open(machine))?.or_else(|_| connection::open(&self.path, true))?;
+        let reader = QueryConnection::new(db, &lock(&self.current).file);
+        reader.db.execute_batch("PRAGMA ignore_check_constraints = ON; BEGIN")?;
+        ledger::last_index(&reader.db)?;
+        let shared = Arc::clone(self);
+        Ok(Box::new(move |deadline| {
+            let hash = reader.run(deadline, |db| {
+                digest::check_structure(db)?;
+                hashes.then(|| digest::complete(db)).transpose()
+            });
+            let is_current = Arc::ptr_eq(&reader.file, &lock(&shared.current).file);
+            if is_current { hash.map_err(|error| shared.note(error)) } else { Ok(None) }
+        }))
+    }
+}
+
+/// Runs the queries of `M` on read-only connections.
+pub(super) struct Concurrent<M> {
+    pub(super) machine: Arc<M>,
+    pub(super) shared: Arc<Shared>,
+}
+
+impl<M: SqliteMachine + Sync> Readers<M::Query, Result<M::Answer, Rejected>> for Concurrent<M> {
+    fn query(
+        &self,
+        query: &M::Query,
+        mut index: Option<&mut LogIndex>,
+        deadline: &Deadline,
+    ) -> Result<Result<M::Answer, Rejected>, MachineError> {
+        let Self { machine, shared } = self;
+        let mut current = lock(&shared.current);
+        loop {
+            let reader = match current.idle.pop() {
+                Some(reader) => reader,
+                None => QueryConnection::new(
+                    shared.open(&**machine).map_err(|it| shared.note(it))?,
+                    &current.file,
+                ),
+            };
+            drop(current);
+            let answer = reader.run(deadline, |db| {
+                if let Some(index) = &mut index {
+                    **index = ledger::last_index(db)?.max(**index);
+                }
+                machine.query(db, query)
+            });
+            current = lock(&shared.current);
+            // Otherwise, a snapshot has replaced the file during the query.
+            if Arc::ptr_eq(&reader.file, &current.file) {
+                current.idle.push(reader);
+                return classify(answer).map_err(|error| shared.note(error));
+            }
+        }
+    }
+}

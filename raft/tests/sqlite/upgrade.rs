@@ -1,0 +1,136 @@
+//! The change of the rules in a simulated rolling upgrade.
+
+use std::io::Read;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use cluster::sim::{Options, Sim};
+use cluster::{Cluster, Fault, Members, NodeId};
+use raft::durable::engine::Engine;
+use raft::durable::{AppliedState, MachineError};
+use raft::sqlite::Sqlite;
+use raft::{Config, Durable, DurableMachine, Error, LogIndex, Reply, Request, Service};
+
+use crate::machine::{MIGRATION, Output, Scripts, directory};
+
+/// Without its engine, a machine sends and applies the same as one of 7e28fff, and stops at a stamped command.
+struct Versioned {
+    inner: Sqlite<Scripts>,
+    is_upgraded: bool,
+}
+
+impl DurableMachine for Versioned {
+    type Command = String;
+    type Output = Output;
+    type Query = String;
+    type Answer = Output;
+
+    fn applied(&mut self) -> Result<Option<AppliedState>, MachineError> {
+        self.inner.applied()
+    }
+
+    fn apply(&mut self, batch: &[(LogIndex, &String)]) -> Result<Vec<Output>, MachineError> {
+        self.inner.apply(batch)
+    }
+
+    fn commit(&mut self, applied: &AppliedState) -> Result<(), MachineError> {
+        self.inner.commit(applied)
+    }
+
+    fn query(&mut self, query: &String) -> Result<Output, MachineError> {
+        self.inner.query(query)
+    }
+
+    fn snapshot(&mut self) -> Result<Box<dyn Read + Send>, MachineError> {
+        self.inner.snapshot()
+    }
+
+    fn receive(&mut self, offset: u64, bytes: &[u8]) -> Result<(), MachineError> {
+        self.inner.receive(offset, bytes)
+    }
+
+    fn install(&mut self, applied: &AppliedState) -> Result<(), MachineError> {
+        self.inner.install(applied)
+    }
+
+    fn engine(&mut self) -> Option<&mut dyn Engine<String, Output, String, Output>> {
+        self.inner.engine().filter(|_| self.is_upgraded)
+    }
+}
+
+type Nodes = Sim<Service<Durable<Versioned>>>;
+
+const SETTLE: Duration = Duration::from_secs(3);
+/// Only the earlier rules accept this command.
+const LAX: &str = "PRAGMA cache_size = 10; INSERT INTO t VALUES (1)";
+
+fn settle(sim: &mut Nodes, faults: &[Fault]) {
+    faults.iter().for_each(|fault| sim.inject(fault).unwrap());
+    sim.poll(sim.now() + SETTLE);
+}
+
+fn ask(
+    sim: &mut Nodes,
+    node: NodeId,
+    request: Request<Durable<Versioned>>,
+) -> Result<Output, Error> {
+    sim.submit(node, request.into());
+    match sim.poll(sim.now() + SETTLE).unwrap().outcome.unwrap().into_released().unwrap()? {
+        Reply::Written { output, .. } | Reply::Answer(output) => Ok(output),
+        reply => panic!("{reply:?}"),
+    }
+}
+
+fn write(sim: &mut Nodes, script: &str) -> Result<Output, Error> {
+    let leader = *sim.members().iter().find(|&&node| sim.peek(node).leads()).unwrap();
+    ask(sim, leader, Request::Write(script.into()))
+}
+
+#[test]
+fn rules_change_once_the_last_node_is_upgraded_and_never_change_back() {
+    for seed in 0..8 {
+        let (root, upgraded) = (directory(), Arc::new(AtomicU32::new(0)));
+        let count = Arc::clone(&upgraded);
+        let config = Config::durable(move |opening| {
+            let inner =
+                Sqlite::open_concurrent(root.path().join(opening.node.to_string()), Scripts(""))?;
+            Ok(Versioned {
+                inner,
+                is_upgraded: opening.node.get() <= count.load(Ordering::Relaxed),
+            })
+        });
+        let sim = &mut Sim::new(config, Members::first(3).unwrap(), Options::seeded(seed)).unwrap();
+        let nodes = [1, 2, 3].map(NodeId::new);
+        settle(sim, &[]);
+        write(sim, "CREATE TABLE t (v)").unwrap().unwrap();
+        for node in nodes {
+            settle(sim, &[Fault::Crash { node }]);
+            write(sim, LAX).unwrap().unwrap();
+            if node == nodes[2] {
+                assert_eq!(
+                    write(sim, &format!("{MIGRATION} DELETE FROM t")),
+                    Err(Error::ChangeInProgress)
+                );
+            }
+            upgraded.fetch_add(1, Ordering::Relaxed);
+            settle(sim, &[Fault::Restart { node }]);
+        }
+        assert!(write(sim, LAX).unwrap().is_err(), "seed {seed}");
+        // The next leader has not heard from n3.
+        settle(
+            sim,
+            &[
+                Fault::PowerLoss,
+                Fault::Restart { node: nodes[0] },
+                Fault::Restart { node: nodes[1] },
+            ],
+        );
+        let drawn = write(sim, "INSERT INTO t VALUES (random()) RETURNING v").unwrap().unwrap();
+        settle(sim, &[Fault::Restart { node: nodes[2] }]);
+        for node in nodes {
+            let rows = ask(sim, node, Request::ReadLocal("SELECT * FROM t".into()));
+            assert_eq!(rows, Ok(Ok(format!("1;1;1;{drawn}"))), "seed {seed}");
+        }
+    }
+}
