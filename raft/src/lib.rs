@@ -251,6 +251,7 @@ struct Readme;
 /// Runs the manual's examples as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/raft.md")]
-#[cfg_attr(feature = "sqlite", doc = include_str!("../../docs/durable.md"))]
+#[doc = include_str!("../../docs/durable.md")]
+#[cfg_attr(feature = "sqlite", doc = include_str!("../../docs/sqlite.md"))]
 #[doc = include_str!("../../docs/async.md")]
 struct Manual;

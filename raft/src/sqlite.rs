@@ -40,5 +40,5 @@ pub use self::errors::{Error, Rejected};
 pub use self::machine::{CommandKind, SqliteMachine};
 pub use self::rows::Executed;
 pub use self::sql::{Sql, SqlCommand};
-pub use self::statement::{Params, Statement};
+pub use self::statement::{Param, Params, Statement};
 pub use self::storage::Sqlite;

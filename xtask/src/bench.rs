@@ -18,7 +18,7 @@ pub(crate) struct Args {
     /// Most benchmarks also accept a filter when run directly: `cargo bench --package harness --bench net -- puts`
     #[arg(default_value = "", hide_default_value = true)]
     name: String,
-    /// Also measure the reference implementations: other Raft and lock libraries, etcd, Garage and Redis.
+    /// Also measure the reference implementations: other Raft and lock libraries, etcd, Garage, hiqlite and Redis.
     #[arg(long)]
     rivals: bool,
 }
@@ -56,6 +56,14 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
             command.extend(["--features", "rivals"]);
         }
         step(&format!("benchmark {bench}"), &mut cargo(&command))?;
+        if bench == "durable" {
+            let mut rates =
+                cargo(&["run", "--release", "--manifest-path", "harness/sqlbench/Cargo.toml"]);
+            step(
+                "benchmark of SQL statements",
+                rates.args(args.rivals.then_some("--features=rivals")),
+            )?;
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -120,11 +120,11 @@ impl CommandConnection {
                 running.reject(format!("a command cannot use the row id {row} in `{table}`, because SQLite would choose later ids at random"));
             }
         };
-        hook!(db.authorizer(Some(authorize)));
-        hook!(db.progress_handler(STEPS, Some(count)));
-        hook!(db.commit_hook(Some(veto)));
-        hook!(db.rollback_hook(Some(note_rollback)));
-        hook!(db.update_hook(Some(check_row)));
+        hook!(db, authorizer(Some(authorize)));
+        hook!(db, progress_handler(STEPS, Some(count)));
+        hook!(db, commit_hook(Some(veto)));
+        hook!(db, rollback_hook(Some(note_rollback)));
+        hook!(db, update_hook(Some(check_row)));
         let (schema, has_foreign_keys) = (Schema::read(&db)?, pragma(&db, "foreign_keys")? == 1);
         Ok(Self {
             db,
@@ -198,5 +198,12 @@ impl CommandConnection {
                 .try_for_each(|function| self.schema.check_clock(&self.db, function))
         };
         Ok(Setback::of(check())?.map(|()| output))
+    }
+}
+
+impl Drop for CommandConnection {
+    /// With `rusqlite` 0.44, closing a connection frees the hook before the final rollback calls it.
+    fn drop(&mut self) {
+        hook!(self.db, rollback_hook(None::<fn()>));
     }
 }

@@ -31,7 +31,7 @@ pub(super) use own;
 
 /// Installs a hook. Later versions of `rusqlite` need a mutable connection, and fail only for a borrowed handle.
 macro_rules! hook {
-    ($db:ident.$hook:ident($($argument:expr),*)) => {{
+    ($db:expr, $hook:ident($($argument:expr),*)) => {{
         let db: &mut rusqlite::Connection = &mut $db;
         let _installed = db.$hook($($argument),*);
     }};
@@ -57,7 +57,8 @@ pub(super) fn set_up(
     is_reader: bool,
 ) -> Result<Connection> {
     hook!(
-        db.authorizer(Some(move |context: AuthContext<'_>| rules::for_setup(context, is_reader)))
+        db,
+        authorizer(Some(move |context: AuthContext<'_>| rules::for_setup(context, is_reader)))
     );
     machine.setup(&db)?;
     if !is_reader {

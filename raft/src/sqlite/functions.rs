@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex};
 
 use platform::sync::lock;
 use rusqlite::functions::{Context, FunctionFlags};
-use rusqlite::types::{ToSqlOutput, ValueRef};
-use rusqlite::{Connection, Result, params_from_iter};
+use rusqlite::types::{Value, ValueRef};
+use rusqlite::{Connection, Result};
 use siphasher::sip::SipHasher24;
 
 use super::errors::refusal;
 use super::rules::differs;
-use super::statement::Value;
+use super::statement::bind;
 use crate::durable::engine::Stamp;
 
 /// The time functions, each with its number of arguments and the positions of its time values.
@@ -88,11 +88,15 @@ impl Inputs {
         arguments: &[ValueRef<'_>],
     ) -> Result<T> {
         let builtins = self.builtins.take().map_or_else(Connection::open_in_memory, Ok)?;
-        let arguments = params_from_iter(arguments.iter().copied().map(ToSqlOutput::Borrowed));
-        self.builtins
-            .insert(builtins)
-            .prepare_cached(&format!("SELECT {expression}"))?
-            .query_row(arguments, |row| row.get(0))
+        let mut select =
+            self.builtins.insert(builtins).prepare_cached(&format!("SELECT {expression}"))?;
+        bind(&mut select, arguments.iter().copied())?;
+        match select.raw_query().next()?.expect("the statement has one row") {
+            row if matches!(row.get_ref(0)?, text @ ValueRef::Text(_) if text.as_str().is_err()) => {
+                Err(refusal("a command cannot use a time format that is not valid UTF-8"))
+            }
+            row => row.get(0),
+        }
     }
 
     fn call(&mut self, name: &str, arguments: &[ValueRef<'_>]) -> Result<Value> {
@@ -171,7 +175,7 @@ pub(super) fn replace(db: &Connection) -> Result<Arc<Mutex<Inputs>>> {
         "randomblob",
         1,
         volatile(),
-        Box::new(|it, context| Ok(Value::Blob(it.blob(context.get_raw(0))?.into()))),
+        Box::new(|it, context| Ok(Value::Blob(it.blob(context.get_raw(0))?))),
     )?;
     for (name, count, places) in TIME {
         add(

@@ -44,8 +44,8 @@ impl QueryConnection {
         };
         let interrupts =
             move || lock(&for_steps).as_ref().is_some_and(|it| it.deadline.has_passed());
-        hook!(db.authorizer(Some(authorize)));
-        hook!(db.progress_handler(STEPS, Some(interrupts)));
+        hook!(db, authorizer(Some(authorize)));
+        hook!(db, progress_handler(STEPS, Some(interrupts)));
         Self { db, file: Arc::clone(file), running }
     }
 

@@ -2,7 +2,7 @@
 
 #[allow(unused_imports, reason = "later versions of `rusqlite` need it for `Batch`")]
 use fallible_iterator::FallibleIterator;
-use rusqlite::{Connection, OptionalExtension, Result, params_from_iter};
+use rusqlite::{Connection, OptionalExtension, Result};
 use serde::{Deserialize, Serialize};
 
 use super::errors::{classify, refusal};
@@ -79,9 +79,9 @@ impl SqliteMachine for Sql {
 /// Runs `statement`, and subtracts the size of its rows from `room`.
 fn run(db: &Connection, statement: &Statement, room: &mut usize) -> Result<Executed> {
     check_single(db, &statement.sql)?;
-    let params = statement.params().map_err(|it| refusal(it.message))?;
     let (mut prepared, mut result) = (db.prepare_cached(&statement.sql)?, Executed::default());
-    let mut rows = prepared.query(params_from_iter(params))?;
+    statement.bind(&mut prepared)?;
+    let mut rows = prepared.raw_query();
     while let Some(row) = rows.next()? {
         if result.columns.is_empty() {
             result.columns = row.as_ref().column_names().into_iter().map(str::to_owned).collect();

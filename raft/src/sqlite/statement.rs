@@ -2,11 +2,10 @@
 
 use std::fmt;
 
-use rusqlite::ToSql;
-use rusqlite::types::{FromSql, FromSqlResult, ToSqlOutput, ValueRef};
+use rusqlite::types::{Null, ValueRef};
 use serde::{Deserialize, Serialize};
 
-use super::errors::Rejected;
+use super::errors::refusal;
 use crate::Chunk;
 
 /// One SQL statement with the values of its parameters.
@@ -24,10 +23,8 @@ impl Statement {
         params.for_each(&mut |param| {
             let Ok(converted) = &mut values else { return };
             let number = converted.len() + 1;
-            match param.to_sql() {
-                Ok(ToSqlOutput::Borrowed(value)) => converted.push(value.into()),
-                Ok(ToSqlOutput::Owned(value)) => converted.push(ValueRef::from(&value).into()),
-                Ok(_) => values = Err(format!("parameter {number} is not a plain value")),
+            match param.value() {
+                Ok(value) => converted.push(value.into()),
                 Err(error) => values = Err(format!("parameter {number}: {error}")),
             }
         });
@@ -39,51 +36,117 @@ impl Statement {
         &self.sql
     }
 
-    pub(super) fn params(&self) -> Result<&[Value], Rejected> {
-        self.params.as_deref().map_err(Rejected::new)
+    /// Binds the parameters of `prepared`, which has the text of this statement.
+    pub(super) fn bind(&self, prepared: &mut rusqlite::Statement<'_>) -> rusqlite::Result<()> {
+        bind(prepared, self.params.as_ref().map_err(refusal)?.iter().map(Value::as_ref))
     }
 }
 
-/// The values for the parameters of a statement, in order: `()`, or a tuple, array, slice or vector of [`ToSql`] values.
-pub trait Params {
-    /// Passes each value to `visit`.
-    fn for_each(&self, visit: &mut dyn FnMut(&dyn ToSql));
+/// Binds all parameters of `prepared`. Text that is not valid UTF-8 becomes a blob.
+pub(super) fn bind<'a>(
+    prepared: &mut rusqlite::Statement<'_>,
+    values: impl ExactSizeIterator<Item = ValueRef<'a>>,
+) -> rusqlite::Result<()> {
+    let (found, expected) = (values.len(), prepared.parameter_count());
+    if found != expected {
+        return Err(refusal(format!("{found} parameters were given, expected {expected}")));
+    }
+    (1_usize..).zip(values).try_for_each(|(place, value)| match (value, value.as_str()) {
+        (_, Ok(text)) => prepared.raw_bind_parameter(place, text),
+        (ValueRef::Null, _) => prepared.raw_bind_parameter(place, Null),
+        (ValueRef::Integer(integer), _) => prepared.raw_bind_parameter(place, integer),
+        (ValueRef::Real(real), _) => prepared.raw_bind_parameter(place, real),
+        (ValueRef::Text(bytes) | ValueRef::Blob(bytes), _) => {
+            prepared.raw_bind_parameter(place, bytes)
+        }
+    })
 }
 
-impl<T: ToSql> Params for [T] {
-    fn for_each(&self, visit: &mut dyn FnMut(&dyn ToSql)) {
+/// The value for one parameter: a number, a `bool`, text, bytes, or an `Option` of these.
+// The corresponding trait of `rusqlite` differs between the supported versions.
+pub trait Param {
+    /// Returns the SQL value.
+    ///
+    /// # Errors
+    /// Returns a message if there is none, for example for `u64::MAX`.
+    fn value(&self) -> Result<ValueRef<'_>, String>;
+}
+
+macro_rules! params {
+    ($($kind:ty),* => |$it:ident| $value:expr) => {$(
+        impl Param for $kind {
+            fn value(&self) -> Result<ValueRef<'_>, String> {
+                let $it = self;
+                Ok($value)
+            }
+        }
+    )*};
+}
+params!(bool, i8, i16, i32, i64, u8, u16, u32 => |it| ValueRef::Integer((*it).into()));
+params!(isize, u64, usize => |it| ValueRef::Integer((*it).try_into().map_err(|_| format!("{it} exceeds SQLite's integers"))?));
+params!(f32, f64 => |it| ValueRef::Real((*it).into()));
+params!(str, String => |it| ValueRef::Text(it.as_bytes()));
+params!([u8], Vec<u8> => |it| ValueRef::Blob(it));
+params!(rusqlite::types::Value => |it| it.into());
+
+impl<const N: usize> Param for [u8; N] {
+    fn value(&self) -> Result<ValueRef<'_>, String> {
+        Ok(ValueRef::Blob(self))
+    }
+}
+
+impl<T: Param> Param for Option<T> {
+    fn value(&self) -> Result<ValueRef<'_>, String> {
+        self.as_ref().map_or(Ok(ValueRef::Null), T::value)
+    }
+}
+
+impl<T: Param + ?Sized> Param for &T {
+    fn value(&self) -> Result<ValueRef<'_>, String> {
+        T::value(self)
+    }
+}
+
+/// The values for the parameters of a statement, in order: `()`, or a tuple, array, slice or vector of [`Param`] values.
+pub trait Params {
+    /// Passes each value to `visit`.
+    fn for_each(&self, visit: &mut dyn FnMut(&dyn Param));
+}
+
+impl<T: Param> Params for [T] {
+    fn for_each(&self, visit: &mut dyn FnMut(&dyn Param)) {
         self.iter().for_each(|it| visit(it));
     }
 }
 
-impl<T: ToSql, const N: usize> Params for [T; N] {
-    fn for_each(&self, visit: &mut dyn FnMut(&dyn ToSql)) {
+impl<T: Param, const N: usize> Params for [T; N] {
+    fn for_each(&self, visit: &mut dyn FnMut(&dyn Param)) {
         self[..].for_each(visit);
     }
 }
 
-impl<T: ToSql> Params for Vec<T> {
-    fn for_each(&self, visit: &mut dyn FnMut(&dyn ToSql)) {
+impl<T: Param> Params for Vec<T> {
+    fn for_each(&self, visit: &mut dyn FnMut(&dyn Param)) {
         self[..].for_each(visit);
     }
 }
 
 impl<P: Params + ?Sized> Params for &P {
-    fn for_each(&self, visit: &mut dyn FnMut(&dyn ToSql)) {
+    fn for_each(&self, visit: &mut dyn FnMut(&dyn Param)) {
         P::for_each(self, visit);
     }
 }
 
 impl Params for () {
-    fn for_each(&self, _: &mut dyn FnMut(&dyn ToSql)) {}
+    fn for_each(&self, _: &mut dyn FnMut(&dyn Param)) {}
 }
 
 macro_rules! tuples {
     () => {};
     ($first:ident $($rest:ident)*) => {
-        impl<$first: ToSql, $($rest: ToSql),*> Params for ($first, $($rest),*) {
+        impl<$first: Param, $($rest: Param),*> Params for ($first, $($rest),*) {
             #[allow(non_snake_case, reason = "the values are named after their types")]
-            fn for_each(&self, visit: &mut dyn FnMut(&dyn ToSql)) {
+            fn for_each(&self, visit: &mut dyn FnMut(&dyn Param)) {
                 let ($first, $($rest),*) = self;
                 visit($first);
                 $(visit($rest);)*
@@ -136,17 +199,5 @@ impl From<ValueRef<'_>> for Value {
             ValueRef::Text(text) => Self::Text(text.into()),
             ValueRef::Blob(blob) => Self::Blob(blob.into()),
         }
-    }
-}
-
-impl ToSql for Value {
-    fn to_sql(&self) -> rusqlite::Result<ToSqlOutput<'_>> {
-        Ok(ToSqlOutput::Borrowed(self.as_ref()))
-    }
-}
-
-impl FromSql for Value {
-    fn column_result(value: ValueRef<'_>) -> FromSqlResult<Self> {
-        Ok(value.into())
     }
 }

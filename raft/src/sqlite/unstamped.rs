@@ -41,7 +41,7 @@ impl Unstamped {
         ledger::create(&db)?;
         let may_commit = Arc::<AtomicBool>::default();
         let flag = Arc::clone(&may_commit);
-        hook!(db.commit_hook(Some(move || !flag.load(Ordering::Relaxed))));
+        hook!(db, commit_hook(Some(move || !flag.load(Ordering::Relaxed))));
         Ok(Self { connection: QueryConnection::new(db, file), pending: Vec::new(), may_commit })
     }
 

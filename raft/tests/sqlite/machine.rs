@@ -3,6 +3,8 @@
 use std::io::Read;
 use std::path::PathBuf;
 
+#[allow(unused_imports, reason = "later versions of `rusqlite` need it for `Batch`")]
+use fallible_iterator::FallibleIterator;
 use raft::durable::engine::{Deadline, Stamp};
 use raft::durable::{AppliedState, MachineError};
 use raft::sqlite::rusqlite::types::ValueRef;

@@ -34,6 +34,8 @@ pub(super) struct Settings {
     snapshot_every: u64,
     /// The limit for batches, bundles and spare records.
     limit: usize,
+    /// Whether a durable machine behaves like the one on SQLite.
+    has_engine: bool,
 }
 
 impl Settings {
@@ -45,6 +47,7 @@ impl Settings {
             nodes: [1, 2, 3, 3, 3, 5][rng.index(6)],
             snapshot_every: 4 << rng.below(5),
             limit: 1 << rng.below(8),
+            has_engine: rng.below(3) > 0,
         }
     }
 
@@ -94,8 +97,8 @@ pub(super) fn main(settings: Settings, history: &Arc<History>) -> anyhow::Result
             (groups.shutdown_async(), events)
         }
         Kind::DurableMachine => {
-            let config = settings.configure(Config::durable(|it| {
-                StoredList::open(format!("/lists/{}", it.node).into())
+            let config = settings.configure(Config::durable(move |it| {
+                StoredList::open(format!("/lists/{}", it.node).into(), settings.has_engine)
             }));
             let mut cluster = Threads::<Service<_>>::start_on(
                 config,

@@ -2,9 +2,13 @@
 
 use std::io::{self, Cursor, Read};
 use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use cluster::Digest;
 use platform::fs::{self, File, Mode};
+use platform::sync::lock;
+use raft::durable::engine::{Audit, Deadline, Engine, Readers, Stamp};
 use raft::durable::{AppliedState, MachineError};
 use raft::{DurableMachine, Image, LogIndex, StateMachine};
 use serde::{Deserialize, Serialize};
@@ -43,10 +47,16 @@ pub(super) struct StoredList {
     list: List,
     applied: Option<AppliedState>,
     received: Vec<u8>,
+    /// Set if the list uses stamps, concurrent queries and audits, as SQLite does.
+    published: Option<Arc<Published>>,
 }
 
+/// The state that queries on other threads see, with its index.
+#[derive(Default)]
+struct Published(Mutex<(LogIndex, Vec<u64>)>);
+
 impl StoredList {
-    pub(super) fn open(directory: PathBuf) -> Result<Self, MachineError> {
+    pub(super) fn open(directory: PathBuf, has_engine: bool) -> Result<Self, MachineError> {
         fs::create_dir_all(&directory)?;
         // A killed process may have left its last commit unsynced.
         fs::sync_dir(&directory)?;
@@ -59,7 +69,21 @@ impl StoredList {
                 (list, Some(AppliedState::new(index, metadata)))
             }
         };
-        Ok(Self { directory, list, applied, received: Vec::new() })
+        let opened = Self {
+            directory,
+            list,
+            applied,
+            received: Vec::new(),
+            published: has_engine.then(Arc::default),
+        };
+        opened.publish(opened.applied.as_ref().map_or(LogIndex::ZERO, |it| it.index));
+        Ok(opened)
+    }
+
+    fn publish(&self, index: LogIndex) {
+        if let Some(published) = &self.published {
+            *lock(&published.0) = (index, self.list.0.clone());
+        }
     }
 }
 
@@ -84,6 +108,7 @@ impl DurableMachine for StoredList {
         file.sync()?;
         fs::rename(&draft, &self.directory.join("list"))?;
         self.applied = Some(applied.clone());
+        self.publish(applied.index);
         Ok(fs::sync_dir(&self.directory)?)
     }
 
@@ -109,4 +134,59 @@ impl DurableMachine for StoredList {
     fn digest(&mut self, _: LogIndex) -> Result<Option<u64>, MachineError> {
         Ok(Some(Digest::of(&self.list.0)))
     }
+
+    fn engine(&mut self) -> Option<&mut dyn Engine<u64, usize, (), Vec<u64>>> {
+        self.published.is_some().then_some(self)
+    }
+}
+
+impl Engine<u64, usize, (), Vec<u64>> for StoredList {
+    fn apply_stamped(&mut self, batch: &[(Stamp, &u64)]) -> Result<Vec<usize>, MachineError> {
+        let outputs = self.apply(&Vec::from_iter(batch.iter().map(|it| (it.0.index, it.1))));
+        self.publish(batch[batch.len() - 1].0.index);
+        outputs
+    }
+
+    fn needs_stamp(&self) -> fn(&u64) -> bool {
+        |_| true
+    }
+
+    fn query_until(&mut self, (): &(), _: &Deadline) -> Result<Vec<u64>, MachineError> {
+        self.query(&())
+    }
+
+    fn readers(&self) -> Option<Arc<dyn Readers<(), Vec<u64>>>> {
+        Some(self.published.clone()?)
+    }
+
+    fn audit(&mut self) -> Result<Audit, MachineError> {
+        let hash = Digest::of(&self.list.0);
+        Ok(Box::new(move |_| {
+            work();
+            Ok(Some(hash))
+        }))
+    }
+
+    fn check(&mut self) -> Result<(), MachineError> {
+        Ok(())
+    }
+}
+
+impl Readers<(), Vec<u64>> for Published {
+    fn query(
+        &self,
+        (): &(),
+        index: Option<&mut LogIndex>,
+        _: &Deadline,
+    ) -> Result<Vec<u64>, MachineError> {
+        work();
+        let (last, list) = lock(&self.0).clone();
+        index.into_iter().for_each(|index| *index = last.max(*index));
+        Ok(list)
+    }
+}
+
+/// Takes between 10 µs and 80 ms.
+fn work() {
+    platform::thread::sleep(Duration::from_micros(10 << (platform::random() % 14)));
 }

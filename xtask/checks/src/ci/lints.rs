@@ -7,8 +7,11 @@ use crate::rust_versions;
 
 /// The playground's JavaScript that has type annotations.
 const PANELS: &str = "harness/teaching/src/play/page/panels";
+/// Selects the benchmark that has its own workspace.
+const SQLBENCH: &str = "--manifest-path=harness/sqlbench/Cargo.toml";
 
 pub(super) fn format(_: &Builds) -> anyhow::Result<()> {
+    step("rustfmt of sqlbench", &mut cargo(&["fmt", "--check", SQLBENCH]))?;
     Ok(step("rustfmt", &mut cargo(&["fmt", "--all", "--check"]))?)
 }
 
@@ -24,6 +27,7 @@ pub(super) fn clippy(_: &Builds) -> anyhow::Result<()> {
 }
 
 pub(super) fn features(_: &Builds) -> anyhow::Result<()> {
+    run_clippy(&format!("{SQLBENCH} --all-features"), &[])?;
     run_clippy("-p xtask --no-default-features", &[])?;
     run_clippy("-p raft --no-default-features", &[])?;
     run_clippy("-p cluster --no-default-features --features net", &[])?;

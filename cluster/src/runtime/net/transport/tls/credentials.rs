@@ -155,6 +155,10 @@ fn load(files: &[File; 3], contents: &[Vec<u8>; 3], is_mutual: bool) -> Result<L
     let chain = pem::certificates(&contents[1]).map_err(|error| problem(own, error))?;
     let key = pem::key(&contents[2]).map_err(|error| problem(key_file, error))?;
     let roots = Arc::new(roots);
+    #[allow(
+        deprecated,
+        reason = "later versions of `rustls` prefer a provider with post-quantum algorithms"
+    )]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier =
         WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
