@@ -28,7 +28,8 @@ pub trait Engine<C, O, Q, A> {
     /// Prepares an audit of the current state, in which all unstamped commands are committed.
     fn audit(&mut self) -> Result<Audit, MachineError>;
 
-    /// Fails if the storage is known to be damaged or deleted, which stops the node.
+    /// Fails if the storage is known to be damaged or deleted, which stops the node. The node calls this method about
+    /// once per second, so it may also do small chores.
     fn check(&mut self) -> Result<(), MachineError>;
 }
 
@@ -44,6 +45,7 @@ pub trait Readers<Q, A>: Send + Sync {
 }
 
 /// Reads a whole state on another thread. Fails if the state is damaged, and otherwise returns its hash, if it has one.
+/// The hash of an empty state is zero.
 pub type Audit = Box<dyn FnOnce(&Deadline) -> Result<Option<u64>, MachineError> + Send>;
 
 /// The inputs of a command that are equal on all nodes.

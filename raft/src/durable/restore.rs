@@ -81,7 +81,12 @@ impl<M: DurableMachine> Config<Durable<M>> {
         path: impl AsRef<Path>,
         voters: &[(NodeId, impl AsRef<Path>)],
     ) -> Result<(), Error> {
-        let backup = Reader::open(path, super::BACKUP_KIND)?;
+        let open = || Reader::open(&path, super::BACKUP_KIND);
+        // A pipe can be read only once.
+        if path.as_ref().is_file() {
+            open()?.verify()?;
+        }
+        let backup = open()?;
         self.found((backup.manifest().position, backup), voters)
     }
 
@@ -95,7 +100,14 @@ impl<M: DurableMachine> Config<Durable<M>> {
         let ((first, directory), others) = voters.split_first().expect("members are never empty");
         let lineage = cluster::net::lineage::Lineage::random();
         let restore = Restore::new(lineage.get(), platform::wall_clock());
-        let store = |records| lineage.create_directory(directory, records);
+        let store = |records| {
+            lineage.create_directory(directory, records)?;
+            let mut machine = self.machine.0(Opening { node: *first, is_new: true })?;
+            match machine.engine().map_or(Ok(None), |it| it.audit()?(&Default::default()))? {
+                Some(0) | None => Ok::<_, MachineError>(()),
+                Some(_) => Err("the database of the first voter already has rows".into()),
+            }
+        };
         restore.first_from_snapshot(self, &members, *first, snapshot, store)?;
         others.iter().try_for_each(|(node, directory)| {
             lineage.create_directory(directory, restore.other(self, *node)).map_err(failed)

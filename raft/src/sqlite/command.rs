@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use platform::sync::lock;
@@ -25,6 +25,8 @@ use crate::durable::failure::guarded;
 pub(super) enum Setback {
     Rejected(Rejected),
     OutOfSteps,
+    /// The result may depend on the earlier commands of this connection.
+    NeedsNewConnection,
     /// SQLite has returned `SQLITE_FULL`, although no system call has reported a full disk.
     OutOfPages,
 }
@@ -78,12 +80,14 @@ pub(super) struct CommandConnection {
     pub(super) db: Connection,
     /// See [`Files::open`](super::files::Files::open).
     pub(super) file: Arc<File>,
+    pub(super) path: PathBuf,
     pub(super) schema: Schema,
     /// Whether a further command could behave differently than on a new connection.
     pub(super) is_spent: bool,
     running: Arc<Mutex<Option<Running>>>,
     inputs: Arc<Mutex<Inputs>>,
     has_foreign_keys: bool,
+    is_new: bool,
 }
 
 impl CommandConnection {
@@ -95,7 +99,6 @@ impl CommandConnection {
         let db = connection::open(path, false)?;
         let inputs = functions::replace(&db)?;
         let mut db = connection::set_up(db, machine, false)?;
-        db.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
         // The log makes commands durable. Only the node's commits are synced.
         db.execute_batch("PRAGMA synchronous = NORMAL")?;
         let running = Arc::<Mutex<Option<Running>>>::default();
@@ -126,11 +129,18 @@ impl CommandConnection {
         hook!(db, rollback_hook(Some(note_rollback)));
         hook!(db, update_hook(Some(check_row)));
         let (schema, has_foreign_keys) = (Schema::read(&db)?, pragma(&db, "foreign_keys")? == 1);
+        db.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, !schema.has_false_shadow)?;
+        if schema.has_pure_time() {
+            // The authorizer must see the tables of every statement.
+            db.set_prepared_statement_cache_capacity(0);
+        }
         Ok(Self {
             db,
             file: Arc::clone(file),
             schema,
             is_spent: false,
+            is_new: true,
+            path: path.to_owned(),
             running,
             inputs,
             has_foreign_keys,
@@ -166,6 +176,12 @@ impl CommandConnection {
         }
         self.is_spent |= rules.taints
             || rules.defines && pragma(&self.db, "schema_version")? != self.schema.version;
+        let counts_cursors =
+            self.schema.virtual_tables.iter().any(|it| rules.self_named.contains(it));
+        self.is_spent |= counts_cursors;
+        if !std::mem::take(&mut self.is_new) && counts_cursors {
+            return Ok(Err(Setback::NeedsNewConnection));
+        }
         let output = match (setback, result) {
             (Some(setback), _) | (None, Ok(Ok(Err(setback)))) => return Ok(Err(setback)),
             (None, Ok(Ok(Ok(_)))) if is_rolled_back => {
@@ -191,11 +207,11 @@ impl CommandConnection {
                 && self.has_foreign_keys
                 && (self.is_spent || self.db.total_changes() != changes)
             {
-                check_foreign_keys(&self.db)?;
+                check_foreign_keys(&self.db, &self.path)?;
             }
-            clock_readers
-                .iter()
-                .try_for_each(|function| self.schema.check_clock(&self.db, function))
+            // A command that changes the schema may have renamed the tables.
+            let is_used = |table: &str| self.is_spent || rules.tables.contains(table);
+            clock_readers.iter().try_for_each(|function| self.schema.check_clock(function, is_used))
         };
         Ok(Setback::of(check())?.map(|()| output))
     }

@@ -1,7 +1,7 @@
 //! The client of the ready-made machine.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -10,12 +10,14 @@ use cluster::call::Call;
 use platform::sync::lock;
 use serde::de::DeserializeOwned;
 
-use super::errors::{Error, Rejected};
+use super::errors::{Error, Rejected, classify};
 use super::readers::{Concurrent, Shared};
 use super::rows::Executed;
 use super::sql::{Sql, SqlCommand};
 use super::statement::{Params, Statement};
 use super::storage::Sqlite;
+use super::{connection, ledger};
+use crate::durable::MachineError;
 use crate::durable::engine::{Deadline, Readers};
 use crate::{Client, Config, Durable, ReadLevel};
 
@@ -44,6 +46,7 @@ impl Replica {
     pub fn config(&self) -> Config<Machine> {
         let Self { path, open } = self.clone();
         Config::durable(move |_| {
+            refuse_foreign(&path)?;
             Sqlite::open_concurrent(&path, Sql)
                 .inspect(|it| *lock(&open) = Arc::downgrade(&it.shared))
         })
@@ -68,6 +71,21 @@ impl Replica {
     fn try_query(&self, statement: &Statement) -> Option<Result<Executed, Rejected>> {
         let readers = Concurrent { machine: Arc::new(Sql), shared: lock(&self.open).upgrade()? };
         readers.query(statement, None, &Deadline::default().after(Some(INLINE_MAX))).ok()
+    }
+}
+
+/// Fails if the file has tables that no node has created. Opening the machine reports all other problems.
+fn refuse_foreign(path: &Path) -> Result<(), MachineError> {
+    let is_foreign = connection::open(path, true).and_then(|db| {
+        let has_tables =
+            db.prepare("SELECT 1 FROM sqlite_schema WHERE name <> '_raft'")?.exists([])?;
+        Ok(has_tables && !matches!(classify(ledger::applied(&db))?, Ok(Some(_))))
+    });
+    match is_foreign {
+        Ok(true) => Err(format!(
+            "{} is a database that no node has created: give the replica a new path in its data directory, and pass this \
+             file to `import` if the cluster should start with it", path.display()).into()),
+        Ok(false) | Err(_) => Ok(()),
     }
 }
 

@@ -13,25 +13,21 @@ use crate::LogIndex;
 /// The number of bytes after which a sample's scan stops. Each value counts with eight additional bytes.
 const SCAN_BYTES: usize = 64 << 10;
 
+/// Lists the tables with the application's data. The layout of a full-text index can depend on when it was committed, so
+/// only the table with its content qualifies.
+const TABLES: &str = "
+    SELECT name, rootpage = 0 FROM main.sqlite_schema
+    WHERE type = 'table' AND name <> '_raft' AND name NOT GLOB 'sqlite_stat*' AND name NOT IN (
+        SELECT name || column1 FROM main.sqlite_schema, (VALUES ('_config'), ('_data'), ('_docsize'), ('_idx'),
+            ('_segdir'), ('_segments'), ('_stat'), ('_node'), ('_parent'), ('_rowid'))
+        WHERE type = 'table' AND rootpage = 0)";
+
 struct Table {
     name: String,
-    kind: String,
-    is_without_rowid: bool,
+    is_virtual: bool,
 }
 
 impl Table {
-    /// Returns `true` for the tables with the application's data. The layout of a full-text index can depend on when it
-    /// was committed, so only the tables with its content qualify.
-    fn has_data(&self) -> bool {
-        match &*self.kind {
-            "table" => {
-                self.name == "sqlite_sequence"
-                    || self.name != "_raft" && !self.name.starts_with("sqlite_")
-            }
-            kind => kind == "shadow" && self.name.ends_with("_content"),
-        }
-    }
-
     /// Returns a statement that reads the stored columns from the table itself.
     fn select(&self, db: &Connection) -> Result<String> {
         const VIRTUAL: u8 = 2;
@@ -42,31 +38,27 @@ impl Table {
         Ok(format!("SELECT {} FROM main.{} NOT INDEXED", columns.join(", "), quoted(&self.name)))
     }
 
-    /// Returns the order in which the rows are stored, or its reverse.
-    fn order(&self, db: &Connection, is_reversed: bool) -> Result<String> {
-        let direction =
-            |is_descending: bool| if is_descending == is_reversed { "ASC" } else { "DESC" };
-        if !self.is_without_rowid {
-            return Ok(format!("_rowid_ {}", direction(false)));
-        }
+    /// Returns each part of the key and whether it is descending. The result is empty for a table with row ids.
+    fn key(&self, db: &Connection) -> Result<Vec<(String, bool)>> {
         let part = |row: &Row<'_>| {
-            Ok(format!(
-                "{} COLLATE {} {}",
-                name(row, "name")?,
-                name(row, "coll")?,
-                direction(row.get("desc")?)
-            ))
+            Ok((format!("{} COLLATE {}", name(row, "name")?, name(row, "coll")?), row.get("desc")?))
         };
-        let key = |row: &Row<'_>| row.get::<_, bool>("key")?.then(|| part(row)).transpose();
-        Ok(list(db, &format!("index_xinfo({})", quoted(&self.name)), key)?.join(", "))
+        list(db, &format!("index_xinfo({})", quoted(&self.name)), |row| {
+            row.get::<_, bool>("key")?.then(|| part(row)).transpose()
+        })
     }
 
     fn sample(&self, db: &Connection, index: LogIndex) -> Result<u64> {
-        let select = self.select(db)?;
+        let (select, mut key) = (self.select(db)?, self.key(db)?);
+        let has_row_ids = key.is_empty();
+        key.extend(has_row_ids.then(|| ("_rowid_".to_owned(), false)));
         let end = |is_reversed| {
+            let order = key.iter().map(|(part, is_descending)| {
+                format!("{part} {}", if *is_descending == is_reversed { "ASC" } else { "DESC" })
+            });
             self.scan(
                 db,
-                &format!("{select} ORDER BY {}", self.order(db, is_reversed)?),
+                &format!("{select} ORDER BY {}", Vec::from_iter(order).join(", ")),
                 [],
                 SCAN_BYTES,
             )
@@ -75,7 +67,7 @@ impl Table {
         if !is_complete {
             hash = hash.wrapping_add(end(true)?.0);
         }
-        if !is_complete && !self.is_without_rowid {
+        if !is_complete && has_row_ids {
             let (table, fraction) =
                 (quoted(&self.name), xxh3_64(&index.get().to_le_bytes()) as f64 / u64::MAX as f64);
             let sql = format!(
@@ -89,8 +81,8 @@ impl Table {
 
     /// Returns a statement that reads everything that the table stores itself.
     fn select_all(&self, db: &Connection) -> Result<Option<String>> {
-        if self.kind != "virtual" {
-            return self.has_data().then(|| self.select(db)).transpose();
+        if !self.is_virtual {
+            return self.select(db).map(Some);
         }
         let table = quoted(&self.name);
         let has_part = |suffix| {
@@ -162,22 +154,16 @@ pub(super) fn quoted(name: &str) -> String {
 }
 
 fn sum_of_tables(db: &Connection, hash: impl Fn(&Table) -> Result<u64>) -> Result<u64> {
-    let table = |row: &Row<'_>| {
-        Ok(Some(Table {
-            name: row.get("name")?,
-            kind: row.get("type")?,
-            is_without_rowid: row.get("wr")?,
-        }))
-    };
-    let tables = list(db, "table_list", table)?;
-    tables
-        .iter()
-        .try_fold(0_u64, |sum, table| Ok(sum.wrapping_add(classify(hash(table))?.unwrap_or(0))))
+    let mut tables = db.prepare_cached(TABLES)?;
+    let tables =
+        tables.query_map([], |row| Ok(Table { name: row.get(0)?, is_virtual: row.get(1)? }))?;
+    let add = |sum: u64, table| Ok(sum.wrapping_add(classify(hash(&table))?.unwrap_or(0)));
+    tables.collect::<Result<Vec<_>>>()?.into_iter().try_fold(0, add)
 }
 
 /// Returns the hash of the sample for `index`.
 pub(super) fn sample(db: &Connection, index: LogIndex) -> Result<u64> {
-    sum_of_tables(db, |table| if table.has_data() { table.sample(db, index) } else { Ok(0) })
+    sum_of_tables(db, |table| if table.is_virtual { Ok(0) } else { table.sample(db, index) })
 }
 
 /// Returns the hash of all rows, and of all entries of FTS5 indexes. Leaves a temporary table behind.

@@ -30,7 +30,7 @@ const FRAME_HEADER: u64 = 24;
 const SYNC_EVERY: u64 = 32 << 20;
 /// The suffixes of a database's files, in the order in which they are deleted.
 const PARTS: [&str; 3] = ["-wal", "-shm", ""];
-/// The size of SQLite's log from which a commit waits for the readers, and the time for which it waits.
+/// The size of SQLite's log from which the node waits for the readers, and the time for which it waits.
 const WAL_MAX: u64 = 64 << 20;
 const READER_TIMEOUT: Duration = Duration::from_millis(5);
 
@@ -107,12 +107,13 @@ impl Files {
         Ok(())
     }
 
-    /// Lets SQLite reuse a large log. Overlapping queries would otherwise make it grow forever.
-    pub(super) fn shorten_log(&self, db: &Connection) -> Result<(), MachineError> {
-        if suffixed(&self.path, "-wal").metadata()?.len() > WAL_MAX {
+    /// Empties a large log, which overlapping queries would make grow forever, and shortens the file after a vacuum.
+    pub(super) fn shrink(&self, db: &Connection) -> Result<(), MachineError> {
+        let size = (pragma(db, "page_count")? * pragma(db, "page_size")?).cast_unsigned();
+        if self.path.metadata()?.len() > size || suffixed(&self.path, "-wal").metadata()?.len() > WAL_MAX {
             let usual = pragma(db, "busy_timeout")?;
             db.busy_timeout(READER_TIMEOUT)?;
-            pragma(db, "main.wal_checkpoint(RESTART)")?;
+            pragma(db, "main.wal_checkpoint(TRUNCATE)")?;
             db.busy_timeout(Duration::from_millis(usual.cast_unsigned()))?;
         }
         Ok(())

@@ -15,7 +15,7 @@ use super::statement::bind;
 use crate::durable::engine::Stamp;
 
 /// The time functions, each with its number of arguments and the positions of its time values.
-const TIME: [(&str, i32, &[usize]); 7] = [
+pub(super) const TIME: [(&str, i32, &[usize]); 7] = [
     ("date", -1, &[0]),
     ("time", -1, &[0]),
     ("datetime", -1, &[0]),
@@ -27,7 +27,8 @@ const TIME: [(&str, i32, &[usize]); 7] = [
 const CURRENT: [(&str, &str); 3] =
     [("current_date", "date"), ("current_time", "time"), ("current_timestamp", "datetime")];
 /// The functions that describe the connection or the build, with their numbers of arguments.
-const REFUSED: [(&str, i32); 8] = [
+const REFUSED: [(&str, i32); 9] = [
+    ("fts5_locale", 2),
     ("fts3_tokenizer", 1),
     ("fts3_tokenizer", 2),
     ("fts5_source_id", 0),

@@ -1,5 +1,7 @@
 //! The decisions of SQLite's authorizer: what a command, a query and `setup` may do.
 
+use std::collections::BTreeSet;
+
 use rusqlite::hooks::{AuthAction as Action, AuthContext, Authorization, TransactionOperation};
 
 /// The pragmas that only describe the schema or the rows, with or without an argument.
@@ -42,6 +44,10 @@ pub(super) struct CommandRules {
     pub(super) defines: bool,
     /// Whether the connection may now differ from a new one in another way.
     pub(super) taints: bool,
+    /// The tables that the newly prepared statements use.
+    pub(super) tables: BTreeSet<String>,
+    /// Those of them from which a column with the table's own name is read. In FTS5, it numbers the connection's cursors.
+    pub(super) self_named: BTreeSet<String>,
     /// Whether the previous action was SQLite's own update of a root page.
     moves_root: bool,
 }
@@ -74,6 +80,9 @@ impl CommandRules {
             {
                 return Ok(Authorization::Ignore);
             }
+            Action::Transaction { .. } if self.is_migration => {
+                return Err("a command cannot use ROLLBACK".into());
+            }
             Action::Transaction { .. } => {
                 return Err("a command cannot use BEGIN, COMMIT or ROLLBACK, because it already is a transaction".into());
             }
@@ -89,7 +98,12 @@ impl CommandRules {
             {
                 return Err(differs("the column `rootpage`"));
             }
-            Action::Read { table_name, .. } => table_name,
+            Action::Read { table_name, column_name } => {
+                self.self_named.extend(
+                    table_name.eq_ignore_ascii_case(column_name).then(|| table_name.to_owned()),
+                );
+                table_name
+            }
             Action::Insert { table_name: "sqlite_stat4" }
             | Action::Update { table_name: "sqlite_stat4", .. } => {
                 return Err("a command cannot edit `sqlite_stat4`; use ANALYZE".into());
@@ -129,6 +143,9 @@ impl CommandRules {
                 }
             }
         };
+        if !self.tables.contains(table) {
+            self.tables.insert(table.to_owned());
+        }
         if is_among(table, LOCAL) {
             Err(differs(&format!("`{table}`")))
         } else {

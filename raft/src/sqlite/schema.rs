@@ -1,12 +1,14 @@
 //! The properties of a schema that decide how commands are executed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
-use rusqlite::{Connection, OptionalExtension, Result};
+use rusqlite::{Connection, Result, Row};
 
-use super::connection::pragma;
+use super::connection::{self, pragma};
 use super::digest::quoted;
 use super::errors::{classify, refusal};
+use super::functions::TIME;
 
 pub(super) struct Schema {
     pub(super) version: i64,
@@ -17,8 +19,10 @@ pub(super) struct Schema {
     pub(super) has_samples: bool,
     /// The temporary objects of `setup`.
     temporary: Vec<String>,
-    /// The results of [`Self::pure_use`], by function.
-    pure_uses: BTreeMap<&'static str, Option<String>>,
+    pure_uses: BTreeSet<(&'static str, String)>,
+    pub(super) virtual_tables: Vec<String>,
+    /// Whether SQLite takes a table of the application for a part of a virtual table, because of its name.
+    pub(super) has_false_shadow: bool,
 }
 
 fn names(db: &Connection, sql: &str) -> Result<Vec<String>> {
@@ -42,13 +46,18 @@ impl Schema {
             separates: has("rootpage = 0 OR lower(sql) GLOB '*initially*deferred*'")?,
             has_samples: has("name = 'sqlite_stat4'")?,
             temporary: temporary(db)?,
-            pure_uses: BTreeMap::new(),
+            pure_uses: pure_uses(db)?,
+            virtual_tables: names(
+                db,
+                "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage = 0",
+            )?,
+            has_false_shadow: has("rootpage = 0 AND instr(lower(sql), lower(name) || '_content')")?,
         })
     }
 
     /// Checks the objects that a command has created.
     pub(super) fn check_changes(&mut self, db: &Connection) -> Result<()> {
-        self.pure_uses.clear();
+        self.pure_uses = pure_uses(db)?;
         if let Some(name) = temporary(db)?.iter().find(|it| !self.temporary.contains(it)) {
             return Err(refusal(format!(
                 "a command cannot leave the temporary object `{name}` behind; drop it"
@@ -71,52 +80,73 @@ impl Schema {
         Ok(())
     }
 
-    /// Checks that `function` may have read the time.
+    pub(super) fn has_pure_time(&self) -> bool {
+        !self.pure_uses.is_empty()
+    }
+
+    /// Checks that `function` may have read the time, in a command that has used the tables that satisfy `is_used`.
     ///
     /// SQLite refuses that in an index, a generated column or a `CHECK` constraint. A replaced function cannot tell where
-    /// it is called, so the rule applies to all calls of a function that the schema uses in such a place.
-    pub(super) fn check_clock(&mut self, db: &Connection, function: &'static str) -> Result<()> {
-        if !self.pure_uses.contains_key(function) {
-            self.pure_uses.insert(function, Self::pure_use(db, function)?);
-        }
-        let Some(table) = &self.pure_uses[function] else { return Ok(()) };
+    /// it is called, so the rule applies to the whole command.
+    pub(super) fn check_clock(&self, function: &str, is_used: impl Fn(&str) -> bool) -> Result<()> {
+        let Some((_, table)) = self.pure_uses.iter().find(|it| it.0 == function && is_used(&it.1))
+        else {
+            return Ok(());
+        };
         Err(refusal(format!(
             "a command cannot pass 'now' to {function}(), because an index, a generated column or a CHECK constraint of \
              `{table}` uses that function; pass CURRENT_TIMESTAMP instead"
         )))
     }
+}
 
-    /// Returns a table for whose rows SQLite calls `function` as a pure function.
-    fn pure_use(db: &Connection, function: &str) -> Result<Option<String>> {
-        let candidates = format!(
-            "SELECT DISTINCT tbl_name FROM main.sqlite_schema WHERE rootpage AND lower(sql) GLOB '*{function}*(*' ORDER BY 1"
-        );
-        for table in names(db, &candidates)? {
-            // The program includes the triggers, and thus the tables that they change.
-            let Ok(mut program) = classify(
-                db.prepare(&format!("EXPLAIN INSERT INTO main.{} DEFAULT VALUES", quoted(&table))),
-            )?
-            else {
-                return Ok(Some(table));
-            };
-            let mut steps = program.query([])?;
-            while let Some(step) = steps.next()? {
-                if step.get_ref("opcode")? == "PureFunc".into()
-                    && step.get::<_, String>("p4")?.split('(').next() == Some(function)
-                {
-                    return Ok(Some(table));
-                }
-            }
+/// Returns the time functions that SQLite calls as pure functions, each with a table for whose rows it does.
+fn pure_uses(db: &Connection) -> Result<BTreeSet<(&'static str, String)>> {
+    let mut uses = BTreeSet::new();
+    let mut definitions = db.prepare("SELECT tbl_name, lower(group_concat(ifnull(sql, ''))) FROM main.sqlite_schema WHERE rootpage GROUP BY 1")?;
+    for definition in definitions.query_map([], |row| <(String, String)>::try_from(row))? {
+        let (table, sql) = definition?;
+        let mut functions =
+            Vec::from_iter(TIME.iter().map(|it| it.0).filter(|it| sql.contains(it)));
+        if !functions.is_empty()
+            && let Ok(called) = classify(pure_calls(db, &table))?
+        {
+            functions.retain(|function| {
+                called.iter().any(|call| call.split('(').next() == Some(function))
+            });
         }
-        Ok(None)
+        uses.extend(functions.into_iter().map(|function| (function, table.clone())));
+    }
+    Ok(uses)
+}
+
+fn pure_calls(db: &Connection, table: &str) -> Result<Vec<String>> {
+    let call = |step: &Row<'_>| {
+        (step.get_ref("opcode")? == "PureFunc".into()).then(|| step.get("p4")).transpose()
+    };
+    let mut program =
+        db.prepare(&format!("EXPLAIN INSERT INTO main.{} DEFAULT VALUES", quoted(table)))?;
+    program.query_map([], call)?.filter_map(Result::transpose).collect()
+}
+
+/// Checks that a migration has left no more rows without a parent than the committed database at `path` has.
+pub(super) fn check_foreign_keys(db: &Connection, path: &Path) -> Result<()> {
+    let after = orphans(db)?;
+    let before =
+        if after.is_empty() { BTreeMap::new() } else { orphans(&connection::open(path, true)?)? };
+    match after.iter().find(|(tables, count)| Some(*count) > before.get(tables)) {
+        Some(((child, parent), _)) => Err(refusal(format!(
+            "FOREIGN KEY constraint failed: after the migration, a row of `{child}` has no parent in `{parent}`"
+        ))),
+        None => Ok(()),
     }
 }
 
-/// Checks the foreign keys after a migration.
-pub(super) fn check_foreign_keys(db: &Connection) -> Result<()> {
-    let first = db.query_row("PRAGMA main.foreign_key_check", [], |row| {
-        let (child, parent): (String, String) = (row.get("table")?, row.get("parent")?);
-        Ok(format!("FOREIGN KEY constraint failed: after the migration, a row of `{child}` has no parent in `{parent}`"))
-    });
-    first.optional()?.map_or(Ok(()), |message| Err(refusal(message)))
+/// Counts the rows without a parent, by their table and the parent's table.
+fn orphans(db: &Connection) -> Result<BTreeMap<(String, String), u64>> {
+    let (mut check, mut counts) = (db.prepare("PRAGMA main.foreign_key_check")?, BTreeMap::new());
+    for tables in check.query_map([], |row| Ok((row.get("table")?, row.get("parent")?)))? {
+        *counts.entry(tables?).or_default() += 1;
+    }
+    Ok(counts)
 }

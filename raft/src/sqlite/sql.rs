@@ -47,7 +47,7 @@ impl SqliteMachine for Sql {
 
     fn apply(&self, db: &Connection, _: LogIndex, command: &SqlCommand) -> Result<Vec<Executed>> {
         let mut room = OUTPUT_BYTES_MAX;
-        let execute = |statement| {
+        let mut execute = |statement| {
             let before = db.total_changes();
             let rows = run(db, statement, &mut room)?;
             // `changes` keeps its value after statements of other kinds.
@@ -55,7 +55,15 @@ impl SqliteMachine for Sql {
             Ok(Executed { changes, last_insert_rowid: db.last_insert_rowid(), ..rows })
         };
         match command {
-            SqlCommand::Transaction(statements) => statements.iter().map(execute).collect(),
+            SqlCommand::Transaction(statements) => {
+                let numbered = |number, error| {
+                    if statements.len() > 1 { in_statement(number, error) } else { error }
+                };
+                (1..)
+                    .zip(statements)
+                    .map(|(number, it)| execute(it).map_err(|error| numbered(number, error)))
+                    .collect()
+            }
             SqlCommand::Migration(number, script) => {
                 migrate(db, *number, script).map(|()| Vec::new())
             }
@@ -73,6 +81,14 @@ impl SqliteMachine for Sql {
             SqlCommand::Migration(..) => CommandKind::Migration,
             SqlCommand::Vacuum => CommandKind::Vacuum,
         }
+    }
+}
+
+fn in_statement(number: usize, error: rusqlite::Error) -> rusqlite::Error {
+    let message = format!("statement {number}: {error}");
+    match error.sqlite_error() {
+        Some(&code) => rusqlite::Error::SqliteFailure(code, Some(message)),
+        None => refusal(message),
     }
 }
 
@@ -121,18 +137,19 @@ fn check_single(db: &Connection, sql: &str) -> Result<()> {
 
 fn migrate(db: &Connection, number: u32, script: &str) -> Result<()> {
     db.execute_batch(
-        "CREATE TABLE IF NOT EXISTS _migrations (
+        "CREATE TABLE IF NOT EXISTS _raft_migrations (
             number INTEGER PRIMARY KEY, script TEXT NOT NULL, applied_at TEXT NOT NULL DEFAULT CURRENT_TIMESTAMP)",
     )?;
     let script = script.trim_start_matches('\u{feff}');
-    let known = db.query_row("SELECT script FROM _migrations WHERE number = ?", [number], |row| {
-        row.get::<_, String>(0)
-    });
+    let known =
+        db.query_row("SELECT script FROM _raft_migrations WHERE number = ?", [number], |row| {
+            row.get::<_, String>(0)
+        });
     match known.optional()? {
         // Line endings and indentation can depend on the checkout.
         Some(known) if known.split_whitespace().eq(script.split_whitespace()) => Ok(()),
         Some(_) => Err(refusal(
-            "another script has run with this number; restore it from `_migrations`, and append the change",
+            "another script has run with this number; restore it from `_raft_migrations`, and append the change",
         )),
         None => {
             check_text(script)?;
@@ -141,8 +158,11 @@ fn migrate(db: &Connection, number: u32, script: &str) -> Result<()> {
                 let mut rows = statement.query([])?;
                 while rows.next()?.is_some() {}
             }
-            db.execute("INSERT INTO _migrations (number, script) VALUES (?, ?)", (number, script))
-                .map(drop)
+            db.execute(
+                "INSERT INTO _raft_migrations (number, script) VALUES (?, ?)",
+                (number, script),
+            )
+            .map(drop)
         }
     }
 }

@@ -106,13 +106,11 @@ impl<M: SqliteMachine> Sqlite<M> {
         Ok(&unstamped.connection)
     }
 
-    /// Adds the remedy to an error that shows damage.
-    fn advise(&self, error: impl std::fmt::Display) -> MachineError {
-        format!(
-            "{} is damaged: {error}; replace this node like a lost machine",
-            self.files.path().display()
-        )
-        .into()
+    fn check_files(&self) -> Result<(), MachineError> {
+        self.files.check()?;
+        let Some(damage) = self.shared.damage.get() else { return Ok(()) };
+        let path = self.files.path().display();
+        Err(format!("{path} is damaged: {damage}; replace this node like a lost machine").into())
     }
 }
 
@@ -150,7 +148,7 @@ impl<M: SqliteMachine> DurableMachine for Sqlite<M> {
 
     fn commit(&mut self, applied: &AppliedState) -> Result<(), MachineError> {
         // A commit lets the node compact its log, which is the last copy of what a deleted file contains.
-        self.check()?;
+        self.check_files()?;
         self.ahead.pass(applied.index);
         match &self.writer {
             Some(writer) => writer.commit(self.machine(), applied)?,
@@ -158,7 +156,7 @@ impl<M: SqliteMachine> DurableMachine for Sqlite<M> {
                 self.unstamped.as_mut().ok_or(CLOSED)?.commit((*self.machine).as_ref(), applied)?
             }
         }
-        self.files.shorten_log(&self.connection()?.db)
+        Ok(())
     }
 
     fn query(&mut self, query: &M::Query) -> Result<Self::Answer, MachineError> {
@@ -201,7 +199,7 @@ impl<M: SqliteMachine> DurableMachine for Sqlite<M> {
         }
         let digest =
             self.machine().digest(&self.connection()?.db, index).map_err(|it| self.shared.note(it));
-        self.check()?;
+        self.check_files()?;
         digest.map(Some)
     }
 
@@ -267,7 +265,8 @@ impl<M: SqliteMachine> Engine<M::Command, Output<M>, M::Query, Answer<M>> for Sq
     }
 
     fn check(&mut self) -> Result<(), MachineError> {
-        self.files.check()?;
-        self.shared.damage.get().map_or(Ok(()), |damage| Err(self.advise(damage)))
+        self.check_files()?;
+        let db = &self.connection()?.db;
+        if db.is_autocommit() { self.files.shrink(db) } else { Ok(()) }
     }
 }

@@ -6,7 +6,7 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use super::command::{CommandConnection, Setback};
@@ -30,7 +30,6 @@ type Attempt<M> = Result<Outputs<M>, (usize, Setback)>;
 
 pub(super) struct Writer {
     connection: CommandConnection,
-    path: PathBuf,
     /// The `max_page_count` of `setup`, which acts like the size of the disk.
     quota: i64,
 }
@@ -42,17 +41,13 @@ impl Writer {
         machine: &impl SqliteMachine,
     ) -> rusqlite::Result<Self> {
         let connection = CommandConnection::open(path, file, machine)?;
-        let writer = Self {
-            quota: pragma(&connection.db, "max_page_count")?,
-            connection,
-            path: path.to_owned(),
-        };
+        let writer = Self { quota: pragma(&connection.db, "max_page_count")?, connection };
         writer.limit_growth(machine.growth_max() / SHARED_DIVISOR)?;
         Ok(writer)
     }
 
     fn reconnect(&mut self, machine: &impl SqliteMachine) -> rusqlite::Result<()> {
-        Self::open(&self.path, &self.connection.file, machine).map(|new| *self = new)
+        Self::open(&self.connection.path, &self.connection.file, machine).map(|new| *self = new)
     }
 
     /// Lets the used pages grow by `bytes`. Returns `false` if the quota is lower.
@@ -105,6 +100,7 @@ impl Writer {
         let rejected = match self.attempt(machine, batch, steps, true)? {
             Ok(outputs) => return Ok(outputs),
             Err((_, Setback::Rejected(rejected))) => rejected,
+            Err((_, Setback::NeedsNewConnection)) => unreachable!("the connection is new"),
             Err((_, Setback::OutOfSteps)) => {
                 Rejected::new(format!("a command cannot take more than {steps} steps"))
             }
@@ -113,7 +109,7 @@ impl Writer {
             }
             Err((_, Setback::OutOfPages)) => {
                 // SQLite's log keeps its size after a rollback, so a disk that was full still is.
-                tempfile::tempfile_in(platform::fs::parent(&self.path))?
+                tempfile::tempfile_in(platform::fs::parent(&self.connection.path))?
                     .write_all(&vec![1; 1 << 20])?;
                 Rejected::new(format!(
                     "a command cannot add more than {growth} bytes, or exhaust an AUTOINCREMENT column"
@@ -126,7 +122,7 @@ impl Writer {
     /// A crash may repeat this step, which is harmless.
     fn vacuum(&self) -> rusqlite::Result<()> {
         self.limit_growth(u64::MAX)?;
-        self.connection.db.execute_batch("VACUUM; PRAGMA wal_checkpoint")
+        self.connection.db.execute_batch("VACUUM")
     }
 
     /// Executes commands from the start of `batch` in one transaction, and leaves a connection that is as good as new.

@@ -32,7 +32,7 @@ impl Cluster {
         let mut cluster = Self::stopped();
         (0..3).for_each(|place| cluster.start(place));
         cluster.db(0).migrate(&[schema]).wait().unwrap();
-        cluster.await_number("SELECT count(*) FROM _migrations", 1);
+        cluster.await_number("SELECT count(*) FROM _raft_migrations", 1);
         cluster
     }
 

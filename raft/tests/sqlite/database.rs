@@ -42,7 +42,7 @@ fn statements_take_parameters_and_return_typed_rows() {
     for (result, cause) in [
         (
             db.transaction(["bob", name].map(|it| Statement::new(ADD, [it]))).wait().map(drop),
-            "UNIQUE",
+            "statement 2: UNIQUE",
         ),
         (db.execute("DELETE FROM users; SELECT 1", ()).wait().map(drop), "one statement"),
         (db.execute(" -- nothing", ()).wait().map(drop), "one statement"),
@@ -115,6 +115,9 @@ fn imported_file_shrinks_and_is_restored_from_a_backup() {
     assert!(import().unwrap_err().to_string().contains("source.db"));
     let open = Connection::open(&source).unwrap();
     open.execute_batch(&format!("PRAGMA journal_mode = WAL; {USERS}; INSERT INTO users (photo) VALUES (zeroblob(2000000)), (1)")).unwrap();
+    let onto_itself =
+        Replica::new(&source).config().import(&source, &Cluster::stopped().directories());
+    assert!(onto_itself.unwrap_err().to_string().contains("no node has created"));
     import().unwrap();
     (0..3).for_each(|place| old.start(place));
     old.await_number(COUNT, 2);
@@ -125,6 +128,9 @@ fn imported_file_shrinks_and_is_restored_from_a_backup() {
     });
 
     raft::backup::save(&backup, |file| old.db(0).client().backup(file)).unwrap();
+    let truncated = backup.with_extension("part");
+    std::fs::write(&truncated, &std::fs::read(&backup).unwrap()[..3000]).unwrap();
+    assert!(Replica::new(new.file(0)).config().restore(truncated, &new.directories()).is_err());
     Replica::new(new.file(0)).config().restore(&backup, &new.directories()).unwrap();
     (0..3).for_each(|place| new.start(place));
     new.db(2).execute(ADD, ["ada"]).wait().unwrap();

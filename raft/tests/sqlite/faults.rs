@@ -68,3 +68,21 @@ fn node_with_one_wrong_row_is_outvoted_and_hands_over() {
     eventually("n3 leads", || cluster.db(0).client().transfer(Some(id(2))).wait().ok());
     eventually("n3 hands over", || (!cluster.server(2).state().leads()).then_some(()));
 }
+
+#[test]
+fn damage_that_no_statement_has_met_fails_a_backup() {
+    let cluster = Cluster::with(TABLE);
+    for place in 0..3 {
+        // The pages of the index now belong to nothing.
+        let orphan = "PRAGMA writable_schema = ON; DELETE FROM sqlite_schema WHERE name = 'i'";
+        Connection::open(cluster.file(place)).unwrap().execute_batch(orphan).unwrap();
+    }
+    assert!(
+        cluster
+            .db(0)
+            .client()
+            .with_timeout(std::time::Duration::from_secs(2))
+            .backup(Vec::new())
+            .is_err()
+    );
+}

@@ -83,6 +83,7 @@ fn alternatives(rule: &str) -> &'static [&'static str] {
             "INSERT INTO f (rowid, b) VALUES ({n}{n}, '{word} {word}')", "INSERT {or} INTO f (rowid, b) VALUES ({id}, {v})",
             "DELETE FROM f WHERE rowid % 3 = 1", "INSERT INTO f (f, rowid, b) VALUES ('delete', {n}, '{word}')",
             "SELECT rowid, rank FROM f('{word}')", "INSERT INTO f (f) VALUES ('{upkeep}')", "{search}; {write}",
+            "INSERT INTO noise (v) SELECT f FROM f('{word}')",
         ],
         "upkeep" => &["rebuild", "optimize", "integrity-check"],
         "scoped" => &[

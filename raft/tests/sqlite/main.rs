@@ -8,4 +8,4 @@ mod faults;
 mod generator;
 mod machine;
 mod rules;
-mod upgrade;
+mod simulated;

@@ -202,3 +202,21 @@ fn failure_names_the_command_within_its_batch() {
         Node::new("").apply(&["SELECT 1", "panic", "SELECT 1"].map(String::from)).unwrap_err();
     assert_eq!(error.to_string(), "at the command i2: it panicked: deliberate panic");
 }
+
+#[test]
+fn rules_spare_the_statements_next_to_them() {
+    let mut node = node(
+        "CREATE TABLE checked (v CHECK (date(v) NOTNULL)); CREATE TABLE f_content (v DEFAULT (date('now')));
+        CREATE VIRTUAL TABLE f USING fts5(v, content = f_content); CREATE TABLE tree (id PRIMARY KEY, up REFERENCES tree)",
+    );
+    for _ in 0..2 {
+        node.write("INSERT INTO f_content DEFAULT VALUES").unwrap();
+        assert!(node.write("INSERT INTO checked VALUES ('now')").is_err());
+    }
+    Connection::open(node.path())
+        .unwrap()
+        .execute_batch("PRAGMA foreign_keys = OFF; INSERT INTO tree VALUES (1, 0)")
+        .unwrap();
+    node.write(&format!("{MIGRATION} INSERT INTO tree VALUES (2, 1)")).unwrap();
+    assert!(node.write(&format!("{MIGRATION} INSERT INTO tree VALUES (3, 0)")).is_err());
+}

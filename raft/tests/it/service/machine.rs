@@ -1,5 +1,6 @@
 //! A machine whose commands and queries are SQL text.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, RwLock};
 
 use raft::LogIndex;
@@ -8,6 +9,8 @@ use raft::sqlite::rusqlite::{Connection, Result};
 
 pub(super) const INSERT: &str = "INSERT INTO t (v) VALUES (zeroblob(3000))";
 pub(super) const COUNT: &str = "SELECT count(*) FROM t";
+/// A query that waits for the gate.
+pub(super) const GATED: &str = "SELECT 1 AS gated";
 /// A command that fails like a full disk, but only on a machine with `is_full`.
 pub(super) const NEEDS_SPACE: &str = "INSERT INTO t (v) VALUES ('large')";
 
@@ -16,6 +19,8 @@ pub(super) struct Sql {
     /// Commands wait while this is locked for writing.
     pub(super) gate: Arc<RwLock<()>>,
     pub(super) is_full: bool,
+    /// The number of times that the query [`GATED`] has started.
+    pub(super) gated_runs: Arc<AtomicUsize>,
 }
 
 impl SqliteMachine for Sql {
@@ -43,6 +48,10 @@ impl SqliteMachine for Sql {
 
     fn query(&self, db: &Connection, query: &String) -> Result<i64> {
         assert!(query != "panic", "deliberate panic");
+        if query == GATED {
+            self.gated_runs.fetch_add(1, Ordering::Relaxed);
+            drop(self.gate.read());
+        }
         db.query_row(query, [], |row| row.get(0))
     }
 }

@@ -1,7 +1,8 @@
 //! Restarts, snapshots, failures and backups of durable machines.
 
 use std::fs;
-use std::time::SystemTime;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, SystemTime};
 
 use cluster::Members;
 use cluster::net::lineage::Lineage;
@@ -11,7 +12,7 @@ use raft::sqlite::rusqlite::Connection;
 use raft::{CallError, Change};
 use testkit::eventually;
 
-use super::machine::{COUNT, INSERT, NEEDS_SPACE};
+use super::machine::{COUNT, GATED, INSERT, NEEDS_SPACE};
 use super::nodes::{Nodes, id};
 
 #[test]
@@ -71,6 +72,20 @@ fn log_is_replicated_while_every_machine_is_blocked() {
     assert!(nodes.gauge(0, "applied") < nodes.gauge(0, "committed"));
     drop(gate);
     assert_eq!(calls.into_iter().map(|call| call.wait().unwrap().unwrap()).max(), Some(4));
+}
+
+#[test]
+fn slow_query_is_not_sent_to_its_node_again() {
+    let nodes = Nodes::with_rows(1);
+    let (gate, term) =
+        (nodes.machine.gate.write().unwrap(), || nodes.client.status(id(0)).wait().unwrap().term);
+    let (first_term, mut call) = (term(), nodes.client.read(GATED.into()));
+    // After a second, the call tries another node, which redirects it.
+    assert_eq!(call.wait_for(Duration::from_millis(1500)), None);
+    drop(gate);
+    assert_eq!((call.wait(), nodes.client.read(COUNT.into()).wait()), (Ok(Ok(1)), Ok(Ok(1))));
+    let leaders = 1 + term().get() - first_term.get();
+    assert!(nodes.machine.gated_runs.load(Ordering::Relaxed) as u64 <= leaders);
 }
 
 #[test]
@@ -145,6 +160,17 @@ fn edited_database_is_reported_until_its_node_is_replaced() {
 fn backup_restores_into_a_new_cluster() {
     let (old, mut backup) = (Nodes::with_rows(70), Vec::new());
     old.client.backup(&mut backup).unwrap();
+    #[cfg(feature = "cli")]
+    {
+        let file = old.directory(0).with_file_name("backup");
+        fs::write(&file, &backup).unwrap();
+        let verified = std::process::Command::new(env!("CARGO_BIN_EXE_raft"))
+            .arg("verify")
+            .arg(file)
+            .output()
+            .unwrap();
+        assert!(verified.status.success(), "{verified:?}");
+    }
     drop(old);
 
     let (mut new, lineage) = (Nodes::stopped(), Lineage::random());

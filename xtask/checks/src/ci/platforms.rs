@@ -1,4 +1,4 @@
-//! The steps that build with other compilers and for other platforms.
+//! The steps that build with other compilers and dependencies, and for other platforms.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -37,6 +37,30 @@ pub(super) fn oldest_rust(builds: &Builds) -> anyhow::Result<()> {
         }
     }
     Ok(step(&format!("cargo check with Rust {OLDEST}"), &mut check)?)
+}
+
+/// The lock file has the oldest supported `rusqlite`, but a new project gets the newest.
+pub(super) fn newest_sqlite(builds: &Builds) -> anyhow::Result<()> {
+    let (project, workspace) = (builds.target.join("newest-sqlite"), metadata(&["--no-deps"])?);
+    let root = text(&workspace["workspace_root"]);
+    let manifest = format!(
+        "package = {{ name = 'newest-sqlite', edition = '2024' }}
+        test = [{{ name = 'sqlite', path = '{root}/raft/tests/sqlite/main.rs' }}]
+        profile.dev.debug = false
+        [workspace]
+        [dependencies]
+        anyhow = '1'
+        cluster.path = '{root}/cluster'
+        fallible-iterator = '0.3'
+        raft = {{ path = '{root}/raft', features = ['net', 'sqlite'] }}
+        serde = {{ version = '1', features = ['derive'] }}
+        tempfile = '3'
+        testkit.path = '{root}/harness/testkit'"
+    );
+    fs::create_dir_all(&project)?;
+    fs::write(project.join("Cargo.toml"), manifest)?;
+    let mut test = launcher::cargo(&["test", "--quiet", "--manifest-path"]);
+    Ok(step("the SQLite tests with the newest rusqlite", test.arg(project.join("Cargo.toml")))?)
 }
 
 pub(super) fn macos(builds: &Builds) -> anyhow::Result<()> {

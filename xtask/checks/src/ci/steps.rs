@@ -175,6 +175,13 @@ pub(super) const FULL: &[Step] = &[
         run: platforms::playground,
     },
     Step {
+        name: "newest-sqlite",
+        summary: "the SQLite tests with the newest rusqlite",
+        kind: Kind::RealTime,
+        needs: &[],
+        run: platforms::newest_sqlite,
+    },
+    Step {
         name: "windows",
         summary: "the lock client for Windows, under Wine",
         kind: Kind::RealTime,

@@ -1,6 +1,7 @@
-//! The change of the rules in a simulated rolling upgrade.
+//! Upgrades and audits in virtual time.
 
 use std::io::Read;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -10,6 +11,7 @@ use cluster::{Cluster, Fault, Members, NodeId};
 use raft::durable::engine::Engine;
 use raft::durable::{AppliedState, MachineError};
 use raft::sqlite::Sqlite;
+use raft::sqlite::rusqlite::Connection;
 use raft::{Config, Durable, DurableMachine, Error, LogIndex, Reply, Request, Service};
 
 use crate::machine::{MIGRATION, Output, Scripts, directory};
@@ -65,6 +67,19 @@ const SETTLE: Duration = Duration::from_secs(3);
 /// Only the earlier rules accept this command.
 const LAX: &str = "PRAGMA cache_size = 10; INSERT INTO t VALUES (1)";
 
+/// Starts three nodes with the table `t`. Those with ids up to `upgraded` run this release.
+fn start(root: &Path, upgraded: Arc<AtomicU32>, seed: u64) -> Nodes {
+    let root = root.to_owned();
+    let config = Config::durable(move |opening| {
+        let inner = Sqlite::open_concurrent(root.join(opening.node.to_string()), Scripts(""))?;
+        Ok(Versioned { inner, is_upgraded: opening.node.get() <= upgraded.load(Ordering::Relaxed) })
+    });
+    let mut sim = Sim::new(config, Members::first(3).unwrap(), Options::seeded(seed)).unwrap();
+    settle(&mut sim, &[]);
+    write(&mut sim, "CREATE TABLE t (v)").unwrap().unwrap();
+    sim
+}
+
 fn settle(sim: &mut Nodes, faults: &[Fault]) {
     faults.iter().for_each(|fault| sim.inject(fault).unwrap());
     sim.poll(sim.now() + SETTLE);
@@ -91,19 +106,8 @@ fn write(sim: &mut Nodes, script: &str) -> Result<Output, Error> {
 fn rules_change_once_the_last_node_is_upgraded_and_never_change_back() {
     for seed in 0..8 {
         let (root, upgraded) = (directory(), Arc::new(AtomicU32::new(0)));
-        let count = Arc::clone(&upgraded);
-        let config = Config::durable(move |opening| {
-            let inner =
-                Sqlite::open_concurrent(root.path().join(opening.node.to_string()), Scripts(""))?;
-            Ok(Versioned {
-                inner,
-                is_upgraded: opening.node.get() <= count.load(Ordering::Relaxed),
-            })
-        });
-        let sim = &mut Sim::new(config, Members::first(3).unwrap(), Options::seeded(seed)).unwrap();
-        let nodes = [1, 2, 3].map(NodeId::new);
-        settle(sim, &[]);
-        write(sim, "CREATE TABLE t (v)").unwrap().unwrap();
+        let (sim, nodes) =
+            (&mut start(root.path(), Arc::clone(&upgraded), seed), [1, 2, 3].map(NodeId::new));
         for node in nodes {
             settle(sim, &[Fault::Crash { node }]);
             write(sim, LAX).unwrap().unwrap();
@@ -132,5 +136,27 @@ fn rules_change_once_the_last_node_is_upgraded_and_never_change_back() {
             let rows = ask(sim, node, Request::ReadLocal("SELECT * FROM t".into()));
             assert_eq!(rows, Ok(Ok(format!("1;1;1;{drawn}"))), "seed {seed}");
         }
+    }
+}
+
+#[test]
+fn nodes_that_are_never_idle_outvote_a_minority_but_not_each_other() {
+    let root = directory();
+    let sim = &mut start(root.path(), Arc::new(3.into()), 0);
+    settle(sim, &[]);
+    for (edited, expected) in [("n3", [false, false, true]), ("n2", [false; 3])] {
+        Connection::open(root.path().join(edited))
+            .unwrap()
+            .execute("INSERT INTO t VALUES (?)", [edited])
+            .unwrap();
+        for _ in 0..40 {
+            // Any node may lead, because an outvoted leader hands over.
+            for node in [1, 2, 3].map(NodeId::new) {
+                let _ = ask(sim, node, Request::Write("INSERT INTO t VALUES (1)".into()));
+            }
+            sim.poll(sim.now() + Duration::from_millis(300));
+        }
+        let gauges = |id| cluster::Node::gauges(sim.node(NodeId::new(id)).unwrap());
+        assert_eq!([1, 2, 3].map(|id| gauges(id).contains(&(cluster::DIVERGED, 1))), expected);
     }
 }
