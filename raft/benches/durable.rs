@@ -66,7 +66,7 @@ fn main() -> Result<()> {
 /// Runs a node until the benchmark closes its standard input.
 fn serve(id: NodeId, nodes: &str, directory: &Path) -> Result<()> {
     let database = directory.join("state.db");
-    let config = Config::durable(move |_| Sqlite::open(&database, Rows));
+    let config = Config::durable(move |_| Sqlite::open_concurrent(&database, Rows));
     let server = Server::<Service<_>>::builder("bench".parse()?, id, config);
     let server = server.nodes(parse_nodes(nodes)?).directory(directory).start()?;
     std::thread::spawn(|| {

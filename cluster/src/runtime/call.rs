@@ -162,6 +162,14 @@ impl<R> Call<R> {
         Self { stage: Stage::Task(Box::pin(async move { taken(task.await) })) }
     }
 
+    /// Applies `convert` to the result, on the thread that retrieves it.
+    pub fn map_result<T>(self, convert: impl FnOnce(R) -> T + Send + Sync + 'static) -> Call<T>
+    where
+        R: Send + Sync + 'static,
+    {
+        Call { stage: Stage::Task(Box::pin(async move { convert(self.await) })) }
+    }
+
     /// Blocks the current thread until the call completes. If its last wait was short, the thread spins briefly
     /// before parking.
     ///

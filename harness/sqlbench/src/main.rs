@@ -29,7 +29,7 @@ fn main() -> Result<()> {
     // The directory for temporary files may be in memory.
     let root = tempfile::tempdir_in(std::env::current_exe()?.with_file_name(""))?;
     let runtime = Runtime::new()?;
-    let (_servers, ours) = ours::start(&root.path().join("ours"))?;
+    let (servers, ours) = ours::start(&root.path().join("ours"))?;
     let contenders: &[(&str, &dyn Contender)] = &[
         ("`raft`", &ours),
         ("plain SQLite", &plain::Plain::open(&root.path().join("plain"))?),
@@ -75,6 +75,7 @@ fn main() -> Result<()> {
             median(beside)
         );
     }
-    runtime.shutdown_background();
-    Ok(())
+    // hiqlite panics if its runtime stops first, and its own shutdown takes seconds.
+    drop((servers, root));
+    std::process::exit(0)
 }

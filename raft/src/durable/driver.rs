@@ -28,6 +28,8 @@ use crate::{Entry, Error, Install, Kind, LogIndex, Raft, Request, Service, State
 const DIGEST_EVERY: u64 = 1024;
 /// The time after which a job counts as stalled, as a multiple of the timeout for the log's disk.
 const STALL_FACTOR: u32 = 4;
+/// The time for which a follower collects stamped commands, because SQLite commits each batch.
+const FOLLOWER_DELAY: Duration = Duration::from_millis(5);
 
 type Out<S> = EffectsOf<Service<S>>;
 /// The result of a query, with the index of the state that it reflects.
@@ -48,6 +50,8 @@ pub(crate) struct Driver<S: StateMachine> {
     committed: LogIndex,
     /// The time of the next commit, if entries were applied since the last one.
     commit_at: Option<Timestamp>,
+    /// The time at which a follower applies the commands that it has collected.
+    apply_at: Option<Timestamp>,
     exports: Exports,
     /// Whether the snapshot that a leader last offered is that of a full replica.
     is_offered_state: bool,
@@ -133,6 +137,7 @@ impl<S: StateMachine> Driver<S> {
             sessions: core.replica.sessions.without_outputs(),
             committed,
             commit_at: None,
+            apply_at: None,
             exports: Exports::new(has_engine),
             is_offered_state: false,
             download: None,
@@ -451,6 +456,14 @@ impl<S: StateMachine> Driver<S> {
         let digest_at = LogIndex::new((applied.get() + 1).next_multiple_of(every));
         let ready = core.commit.min(core.log.durable()).min(digest_at);
         if ready <= applied {
+            self.apply_at = None;
+            return Ok(());
+        }
+        if core.replica.is_stamped
+            && !core.is_leader()
+            && core.reads.known.is_empty()
+            && now.monotonic < *self.apply_at.get_or_insert(now.monotonic + FOLLOWER_DELAY)
+        {
             return Ok(());
         }
         if let Some(stamp) = core.log.get(applied.next()).and_then(Stamp::of) {
@@ -475,6 +488,7 @@ impl<S: StateMachine> Driver<S> {
         let skipped =
             entries.iter().filter(|it| self.sessions.skips(it)).map(|it| it.index).collect();
         self.runner.submit(Job::Apply { entries, upto, skipped });
+        self.apply_at.take_if(|_| upto == core.commit.min(core.log.durable()));
         if upto == digest_at {
             self.runner.submit(Job::Digest);
         }
@@ -542,7 +556,8 @@ impl<S: StateMachine> Driver<S> {
 // Accessors.
 impl<S: StateMachine> Driver<S> {
     pub(crate) fn deadline(&self) -> Option<Timestamp> {
-        self.runner.deadline()
+        let apply_at = self.apply_at.filter(|_| matches!(self.step, Step::Idle));
+        self.runner.deadline().into_iter().chain(apply_at).min()
     }
 
     pub(crate) fn problem(&self) -> Option<String> {

@@ -232,7 +232,11 @@ impl<O: Clone> Sessions<O> {
         session.used = index;
         if submission.answered_below() > session.unanswered {
             session.unanswered = submission.answered_below();
-            session.outputs = session.outputs.split_off(&session.unanswered);
+            while let Some(oldest) =
+                session.outputs.first_entry().filter(|it| *it.key() < session.unanswered)
+            {
+                oldest.remove();
+            }
         }
         match session.outputs.get(&submission.sequence) {
             Some((first, output)) => Known::Applied(*first, output.clone()),

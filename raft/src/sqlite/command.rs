@@ -84,6 +84,8 @@ pub(super) struct CommandConnection {
     pub(super) schema: Schema,
     /// Whether a further command could behave differently than on a new connection.
     pub(super) is_spent: bool,
+    /// Whether a command has prepared a statement that may leave a savepoint open.
+    pub(super) has_savepoints: bool,
     running: Arc<Mutex<Option<Running>>>,
     inputs: Arc<Mutex<Inputs>>,
     has_foreign_keys: bool,
@@ -139,6 +141,7 @@ impl CommandConnection {
             file: Arc::clone(file),
             schema,
             is_spent: false,
+            has_savepoints: false,
             is_new: true,
             path: path.to_owned(),
             running,
@@ -176,6 +179,7 @@ impl CommandConnection {
         }
         self.is_spent |= rules.taints
             || rules.defines && pragma(&self.db, "schema_version")? != self.schema.version;
+        self.has_savepoints |= rules.has_savepoints;
         let counts_cursors =
             self.schema.virtual_tables.iter().any(|it| rules.self_named.contains(it));
         self.is_spent |= counts_cursors;

@@ -136,7 +136,7 @@ impl Database {
     /// Executes one statement.
     pub fn execute(&self, sql: &str, params: impl Params) -> Call<Result<Executed, Error>> {
         let call = self.client.write(SqlCommand::Transaction(vec![Statement::new(sql, params)]));
-        Call::run(async move { Ok(call.await??.pop().unwrap_or_default()) })
+        call.map_result(|output| Ok(output??.pop().unwrap_or_default()))
     }
 
     /// Executes `statements` in order, and returns one result for each. If one fails, none has an effect.
@@ -145,7 +145,7 @@ impl Database {
         statements: impl IntoIterator<Item = Statement>,
     ) -> Call<Result<Vec<Executed>, Error>> {
         let call = self.client.write(SqlCommand::Transaction(statements.into_iter().collect()));
-        Call::run(async move { Ok(call.await??) })
+        call.map_result(|output| Ok(output??))
     }
 
     /// Returns the rows of a read-only statement. [`Executed::rows`] describes the conversion.
@@ -190,7 +190,7 @@ impl Database {
             },
             None => self.client.read_at(self.level, statement),
         };
-        Call::run(async move { convert(call.await?) })
+        call.map_result(move |answer| convert(answer?))
     }
 
     /// Runs those of `scripts` that the cluster has not run yet, each as one [migration](super::CommandKind::Migration).
@@ -215,7 +215,7 @@ impl Database {
     /// Rebuilds the database file on every node, which returns free pages to the file system. Writes wait meanwhile.
     pub fn vacuum(&self) -> Call<Result<(), Error>> {
         let call = self.client.with_timeout(self.maintenance_timeout).write(SqlCommand::Vacuum);
-        Call::run(async move { Ok(call.await?.map(drop)?) })
+        call.map_result(|output| Ok(output?.map(drop)?))
     }
 }
 

@@ -110,7 +110,9 @@ impl Files {
     /// Empties a large log, which overlapping queries would make grow forever, and shortens the file after a vacuum.
     pub(super) fn shrink(&self, db: &Connection) -> Result<(), MachineError> {
         let size = (pragma(db, "page_count")? * pragma(db, "page_size")?).cast_unsigned();
-        if self.path.metadata()?.len() > size || suffixed(&self.path, "-wal").metadata()?.len() > WAL_MAX {
+        if self.path.metadata()?.len() > size
+            || suffixed(&self.path, "-wal").metadata()?.len() > WAL_MAX
+        {
             let usual = pragma(db, "busy_timeout")?;
             db.busy_timeout(READER_TIMEOUT)?;
             pragma(db, "main.wal_checkpoint(TRUNCATE)")?;

@@ -3,11 +3,12 @@
 use std::fs::File;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use platform::sync::lock;
 use rusqlite::Connection;
-use rusqlite::hooks::{AuthContext, Authorization};
+use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 
 use super::connection::{self, STEPS, hook, own, roll_back};
 use super::errors::{Rejected, classify, is_damage, refusal};
@@ -29,24 +30,43 @@ pub(super) struct QueryConnection {
     /// See [`Files::open`](super::files::Files::open).
     pub(super) file: Arc<File>,
     running: Arc<Mutex<Option<Running>>>,
+    /// Whether a query has prepared a statement that may leave something to undo.
+    has_effects: Arc<AtomicBool>,
 }
 
 impl QueryConnection {
     pub(super) fn new(mut db: Connection, file: &Arc<File>) -> Self {
         let running = Arc::<Mutex<Option<Running>>>::default();
         let [for_rules, for_steps] = [&running; 2].map(Arc::clone);
-        let authorize = move |context: AuthContext<'_>| match &mut *lock(&for_rules) {
-            Some(running) => rules::for_query(context).unwrap_or_else(|why| {
+        let has_effects = Arc::<AtomicBool>::default();
+        let flag = Arc::clone(&has_effects);
+        let authorize = move |context: AuthContext<'_>| {
+            use AuthAction::{Function, Read, Recursive, Select};
+            let Some(running) = &mut *lock(&for_rules) else { return Authorization::Allow };
+            let only_reads =
+                matches!(context.action, Function { .. } | Read { .. } | Recursive | Select);
+            flag.fetch_or(!only_reads, Ordering::Relaxed);
+            rules::for_query(context).unwrap_or_else(|why| {
                 running.refusal = Some(why);
                 Authorization::Deny
-            }),
-            None => Authorization::Allow,
+            })
         };
         let interrupts =
             move || lock(&for_steps).as_ref().is_some_and(|it| it.deadline.has_passed());
         hook!(db, authorizer(Some(authorize)));
         hook!(db, progress_handler(STEPS, Some(interrupts)));
-        Self { db, file: Arc::clone(file), running }
+        Self { db, file: Arc::clone(file), running, has_effects }
+    }
+
+    fn under_rules<T>(
+        &self,
+        deadline: &Deadline,
+        query: impl FnOnce(&Connection) -> rusqlite::Result<T>,
+    ) -> std::thread::Result<rusqlite::Result<T>> {
+        *lock(&self.running) = Some(Running { deadline: deadline.clone(), refusal: None });
+        let result = catch_unwind(AssertUnwindSafe(|| query(&self.db)));
+        let refused = lock(&self.running).take().and_then(|it| it.refusal);
+        Ok(result?.map_err(|error| refused.map_or(error, refusal)))
     }
 
     /// Runs `query` on one state of the database, and undoes its changes. That can end an enclosing transaction.
@@ -57,9 +77,7 @@ impl QueryConnection {
     ) -> rusqlite::Result<T> {
         let is_nested = !self.db.is_autocommit();
         own!(self.db, "SAVEPOINT {0}")?.raw_execute()?;
-        *lock(&self.running) = Some(Running { deadline: deadline.clone(), refusal: None });
-        let result = catch_unwind(AssertUnwindSafe(|| query(&self.db)));
-        let refused = lock(&self.running).take().and_then(|it| it.refusal);
+        let result = self.under_rules(deadline, query);
         let undo = || {
             own!(self.db, "ROLLBACK TO {0}")?
                 .raw_execute()
@@ -68,9 +86,7 @@ impl QueryConnection {
         if !is_nested || undo().is_err() {
             roll_back(&self.db)?;
         }
-        result
-            .unwrap_or_else(|panic| resume_unwind(panic))
-            .map_err(|error| refused.map_or(error, refusal))
+        result.unwrap_or_else(|panic| resume_unwind(panic))
     }
 }
 
@@ -84,7 +100,10 @@ pub(super) struct Shared {
 }
 
 pub(super) struct Current {
+    /// These connections keep their read transactions until the next write, which spares each query two system calls.
     pub(super) idle: Vec<QueryConnection>,
+    /// Counts the starts and the ends of writes, so it is odd during a write.
+    version: u64,
     pub(super) file: Arc<File>,
 }
 
@@ -92,9 +111,20 @@ impl Shared {
     pub(super) fn new(path: PathBuf, file: Arc<File>) -> Self {
         Self {
             path,
-            current: Mutex::new(Current { idle: Vec::new(), file }),
+            current: Mutex::new(Current { idle: Vec::new(), version: 0, file }),
             damage: OnceLock::new(),
         }
+    }
+
+    /// Runs `write`, and makes all later queries see its effects.
+    pub(super) fn writing<T>(&self, write: impl FnOnce() -> T) -> T {
+        let mut current = lock(&self.current);
+        current.version += 1;
+        current.idle.retain(|reader| roll_back(&reader.db).is_ok());
+        drop(current);
+        let result = write();
+        lock(&self.current).version += 1;
+        result
     }
 
     /// Records `error` if it shows damage.
@@ -155,16 +185,25 @@ impl<M: SqliteMachine + Sync> Readers<M::Query, Result<M::Answer, Rejected>> for
                     &current.file,
                 ),
             };
+            let version = current.version;
             drop(current);
-            let answer = reader.run(deadline, |db| {
+            if reader.db.is_autocommit() {
+                own!(reader.db, "BEGIN")?.raw_execute()?;
+            }
+            let answer = reader.under_rules(deadline, |db| {
                 if let Some(index) = &mut index {
                     **index = ledger::last_index(db)?.max(**index);
                 }
                 machine.query(db, query)
             });
+            let answer = answer.unwrap_or_else(|panic| resume_unwind(panic));
             current = lock(&shared.current);
             // Otherwise, a snapshot has replaced the file during the query.
             if Arc::ptr_eq(&reader.file, &current.file) {
+                let is_fresh = current.version == version && version.is_multiple_of(2);
+                if !is_fresh || reader.has_effects.load(Ordering::Relaxed) {
+                    roll_back(&reader.db)?;
+                }
                 current.idle.push(reader);
                 return classify(answer).map_err(|error| shared.note(error));
             }

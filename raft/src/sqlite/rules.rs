@@ -44,6 +44,7 @@ pub(super) struct CommandRules {
     pub(super) defines: bool,
     /// Whether the connection may now differ from a new one in another way.
     pub(super) taints: bool,
+    pub(super) has_savepoints: bool,
     /// The tables that the newly prepared statements use.
     pub(super) tables: BTreeSet<String>,
     /// Those of them from which a column with the table's own name is read. In FTS5, it numbers the connection's cursors.
@@ -66,8 +67,11 @@ impl CommandRules {
             Action::Select
             | Action::Recursive
             | Action::Function { .. }
-            | Action::Savepoint { .. }
             | Action::Reindex { .. } => "",
+            Action::Savepoint { .. } => {
+                self.has_savepoints = true;
+                ""
+            }
             Action::Pragma { pragma_name, pragma_value } => {
                 return self.pragma(
                     &pragma_name.to_ascii_lowercase(),

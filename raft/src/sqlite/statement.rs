@@ -1,6 +1,7 @@
 //! SQL text with its parameters, in the form that the log stores.
 
 use std::fmt;
+use std::sync::Arc;
 
 use rusqlite::types::{Null, ValueRef};
 use serde::{Deserialize, Serialize};
@@ -11,14 +12,14 @@ use crate::Chunk;
 /// One SQL statement with the values of its parameters.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Statement {
-    pub(super) sql: String,
+    pub(super) sql: Arc<str>,
     /// Holds a message if a parameter has no SQL value.
-    params: Result<Vec<Value>, String>,
+    params: Result<Arc<[Value]>, String>,
 }
 
 impl Statement {
     /// Creates a statement. A parameter that cannot be converted rejects the call that sends the statement.
-    pub fn new(sql: impl Into<String>, params: impl Params) -> Self {
+    pub fn new(sql: impl AsRef<str>, params: impl Params) -> Self {
         let mut values = Ok(Vec::new());
         params.for_each(&mut |param| {
             let Ok(converted) = &mut values else { return };
@@ -28,7 +29,7 @@ impl Statement {
                 Err(error) => values = Err(format!("parameter {number}: {error}")),
             }
         });
-        Self { sql: sql.into(), params: values }
+        Self { sql: sql.as_ref().into(), params: values.map(Arc::from) }
     }
 
     /// Returns the text of the statement.

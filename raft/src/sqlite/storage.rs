@@ -150,13 +150,11 @@ impl<M: SqliteMachine> DurableMachine for Sqlite<M> {
         // A commit lets the node compact its log, which is the last copy of what a deleted file contains.
         self.check_files()?;
         self.ahead.pass(applied.index);
-        match &self.writer {
-            Some(writer) => writer.commit(self.machine(), applied)?,
-            None => {
-                self.unstamped.as_mut().ok_or(CLOSED)?.commit((*self.machine).as_ref(), applied)?
-            }
-        }
-        Ok(())
+        let machine = (*self.machine).as_ref();
+        self.shared.writing(|| match &self.writer {
+            Some(writer) => Ok(writer.commit(machine, applied)?),
+            None => self.unstamped.as_mut().ok_or(CLOSED)?.commit(machine, applied),
+        })
     }
 
     fn query(&mut self, query: &M::Query) -> Result<Self::Answer, MachineError> {
@@ -221,14 +219,16 @@ impl<M: SqliteMachine> Engine<M::Command, Output<M>, M::Query, Answer<M>> for Sq
                 let file = Arc::clone(&lock(&self.shared.current).file);
                 // Queries must not see what unstamped commands have left in the connection.
                 self.unstamped = Some(Unstamped::open(path, &file, machine)?);
-                self.writer.insert(Writer::open(path, &file, machine)?)
+                // The machines of 7e28fff, which are not concurrent, may not expect frequent repetitions.
+                let may_repeat = self.machine.readers(&self.shared).is_some();
+                self.writer.insert(Writer::open(path, &file, machine, may_repeat)?)
             }
         };
         let mut outputs = Vec::with_capacity(batch.len());
         while let rest @ [(stamp, _), ..] = &batch[outputs.len()..] {
             match self.ahead.take(*stamp)? {
                 Some(output) => outputs.push(output),
-                None => outputs.extend(writer.apply_some(machine, rest)?),
+                None => outputs.extend(self.shared.writing(|| writer.apply_some(machine, rest))?),
             }
         }
         Ok(outputs)
@@ -267,6 +267,6 @@ impl<M: SqliteMachine> Engine<M::Command, Output<M>, M::Query, Answer<M>> for Sq
     fn check(&mut self) -> Result<(), MachineError> {
         self.check_files()?;
         let db = &self.connection()?.db;
-        if db.is_autocommit() { self.files.shrink(db) } else { Ok(()) }
+        if db.is_autocommit() { self.shared.writing(|| self.files.shrink(db)) } else { Ok(()) }
     }
 }

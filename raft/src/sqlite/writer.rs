@@ -32,6 +32,9 @@ pub(super) struct Writer {
     connection: CommandConnection,
     /// The `max_page_count` of `setup`, which acts like the size of the disk.
     quota: i64,
+    /// Whether commands may run without savepoints. A rejection then undoes the earlier commands too.
+    may_repeat: bool,
+    expects_rejections: bool,
 }
 
 impl Writer {
@@ -39,15 +42,22 @@ impl Writer {
         path: &Path,
         file: &Arc<File>,
         machine: &impl SqliteMachine,
+        may_repeat: bool,
     ) -> rusqlite::Result<Self> {
         let connection = CommandConnection::open(path, file, machine)?;
-        let writer = Self { quota: pragma(&connection.db, "max_page_count")?, connection };
+        let writer = Self {
+            quota: pragma(&connection.db, "max_page_count")?,
+            connection,
+            may_repeat,
+            expects_rejections: false,
+        };
         writer.limit_growth(machine.growth_max() / SHARED_DIVISOR)?;
         Ok(writer)
     }
 
     fn reconnect(&mut self, machine: &impl SqliteMachine) -> rusqlite::Result<()> {
-        Self::open(&self.connection.path, &self.connection.file, machine).map(|new| *self = new)
+        Self::open(&self.connection.path, &self.connection.file, machine, self.may_repeat)
+            .map(|new| *self = new)
     }
 
     /// Lets the used pages grow by `bytes`. Returns `false` if the quota is lower.
@@ -66,7 +76,11 @@ impl Writer {
         mut batch: &Batch<'_, M>,
     ) -> Result<Outputs<M>, MachineError> {
         while M::kind(batch[0].1) == CommandKind::Ordinary {
-            match self.attempt(machine, batch, machine.steps_max() / SHARED_DIVISOR, false)? {
+            let attempt =
+                self.attempt(machine, batch, machine.steps_max() / SHARED_DIVISOR, false)?;
+            self.expects_rejections =
+                !attempt.as_ref().is_ok_and(|outputs| outputs.iter().all(Result::is_ok));
+            match attempt {
                 Ok(outputs) => return Ok(outputs),
                 Err((0, Setback::Rejected(rejected))) => {
                     return self.reject(machine, batch, rejected);
@@ -163,13 +177,16 @@ impl Writer {
     ) -> Result<Attempt<M>, MachineError> {
         let (connection, mut outputs) = (&mut self.connection, Vec::new());
         let is_shared = batch.len() > 1 && !connection.schema.separates;
+        let is_guarded =
+            is_shared && (!self.may_repeat || self.expects_rejections || connection.has_savepoints);
         for (position, &(stamp, command)) in batch.iter().enumerate() {
-            if position > 0
-                && (connection.is_spent || !is_shared || M::kind(command) != CommandKind::Ordinary)
-            {
+            // Only releasing an enclosing savepoint, or a commit, ends the savepoints of a command.
+            let must_commit =
+                connection.is_spent || !is_shared || connection.has_savepoints && !is_guarded;
+            if position > 0 && (must_commit || M::kind(command) != CommandKind::Ordinary) {
                 break;
             }
-            if is_shared {
+            if is_guarded {
                 own!(connection.db, "SAVEPOINT {0}")?.raw_execute()?;
             }
             let result = connection
@@ -177,17 +194,20 @@ impl Writer {
                 .map_err(|error| blame(stamp, error))?;
             match result {
                 Ok(output) => outputs.push(Ok(output)),
-                Err(setback) if position == 0 || connection.db.is_autocommit() => {
+                Err(setback) if !is_guarded || connection.db.is_autocommit() => {
                     return Ok(Err((position, setback)));
                 }
                 Err(setback) => {
                     own!(connection.db, "ROLLBACK TO {0}")?.raw_execute()?;
-                    let Setback::Rejected(rejected) = setback else { break };
-                    outputs.push(Err(rejected));
+                    match setback {
+                        Setback::Rejected(rejected) => outputs.push(Err(rejected)),
+                        _ if position == 0 => return Ok(Err((0, setback))),
+                        _ => break,
+                    }
                 }
             }
             // The commit releases the savepoint too, and reports the errors of a new virtual table.
-            if is_shared && !connection.is_spent {
+            if is_guarded && !connection.is_spent {
                 own!(connection.db, "RELEASE {0}")?.raw_execute()?;
             }
         }

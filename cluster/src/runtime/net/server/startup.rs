@@ -234,7 +234,13 @@ impl Setup {
         };
         let members = roster.members(Some(self.here))?;
         match roster.has_changes() || !self.seeds.is_empty() {
-            true => protocol.validate_changed(&members)?,
+            true => protocol.validate_changed(&members).map_err(|mut error| {
+                // A mistyped id may be that of a forgotten node, which the roster omits.
+                let listed = Vec::from_iter(members.iter().map(|node| node.to_string())).join(", ");
+                error.expected +=
+                    &format!("; the nodes are {listed}: correct the options of this node");
+                error
+            })?,
             false => protocol.validate(&members)?,
         }
         Ok((own.address.clone(), members))
