@@ -59,7 +59,7 @@ impl Comparison {
         }
         match self.digests.latest() {
             Some((index, digest)) if index == core.replica.applied => {
-                self.announce(index, digest, core, out)
+                self.announce(index, digest, core, out);
             }
             _ => runner.submit(Job::Digest),
         }

@@ -313,7 +313,7 @@ impl<S: StateMachine> Driver<S> {
                 }
                 // The call has timed out, unless the clocks differ. In that case, the client retries.
                 Done::Expired(request) => {
-                    answers.push((request, Err(Error::NotLeader { leader: core.leader })))
+                    answers.push((request, Err(Error::NotLeader { leader: core.leader })));
                 }
                 Done::Digest(index, digest) => {
                     if self.comparison.on_own_digest(index, digest, core, out) {
@@ -326,7 +326,7 @@ impl<S: StateMachine> Driver<S> {
                     self.runner.submit_task(Box::new(task));
                 }
                 Done::Audited(export, index, hash) => {
-                    self.on_audited(now, export, (index, hash), core, out)
+                    self.on_audited(now, export, (index, hash), core, out);
                 }
                 Done::Read(id, part) => self.exports.on_part(id, part, core, out),
                 Done::Received(id) => self.download(id).into_iter().for_each(Download::stored),

@@ -26,7 +26,7 @@ pub trait Engine<C, O, Q, A> {
     fn readers(&self) -> Option<Arc<dyn Readers<Q, A>>>;
 
     /// Prepares an audit of the current state, in which all unstamped commands are committed.
-    fn audit(&mut self) -> Result<Audit, MachineError>;
+    fn audit(&mut self, hashes: bool) -> Result<Audit, MachineError>;
 
     /// Fails if the storage is known to be damaged or deleted, which stops the node. The node calls this method about
     /// once per second, so it may also do small chores.
@@ -44,7 +44,7 @@ pub trait Readers<Q, A>: Send + Sync {
     ) -> Result<A, MachineError>;
 }
 
-/// Reads a whole state on another thread. Fails if the state is damaged, and otherwise returns its hash, if it has one.
+/// Reads a whole state on another thread. Fails if the state is damaged, and otherwise returns its hash, if it is wanted and exists.
 /// The hash of an empty state is zero.
 pub type Audit = Box<dyn FnOnce(&Deadline) -> Result<Option<u64>, MachineError> + Send>;
 

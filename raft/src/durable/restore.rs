@@ -7,9 +7,9 @@ use std::path::Path;
 use cluster::{Boot, Members, NodeId, Now, Timestamp, WallTime};
 
 use super::bookmark::Bookmark;
-use super::{Durable, DurableMachine, MachineError, Marker, Opening};
+use super::{Durable, DurableMachine, Machine, MachineError, Marker, Opening};
 use crate::backup::{Error, Reader, Restore};
-use crate::{Config, Position, Raft, Record};
+use crate::{Config, Position, Raft, Record, StateMachine};
 
 impl Restore {
     /// Like [`first`](Self::first), but for a durable machine. Passes the node's records to `store`, which creates the
@@ -58,7 +58,8 @@ impl Restore {
             let count = backup.read(&mut buffer)?;
             machine.receive(offset, &buffer[..count]).map_err(failed)?;
             if count == 0 {
-                return machine.install(&applied).map_err(failed);
+                machine.install(&applied).map_err(failed)?;
+                return audit::<Durable<M>>(&mut machine, false).map(drop).map_err(failed);
             }
             offset += count as u64;
         }
@@ -103,7 +104,7 @@ impl<M: DurableMachine> Config<Durable<M>> {
         let store = |records| {
             lineage.create_directory(directory, records)?;
             let mut machine = self.machine.0(Opening { node: *first, is_new: true })?;
-            match machine.engine().map_or(Ok(None), |it| it.audit()?(&Default::default()))? {
+            match audit::<Durable<M>>(&mut machine, true)? {
                 Some(0) | None => Ok::<_, MachineError>(()),
                 Some(_) => Err("the database of the first voter already has rows".into()),
             }
@@ -113,6 +114,13 @@ impl<M: DurableMachine> Config<Durable<M>> {
             lineage.create_directory(directory, restore.other(self, *node)).map_err(failed)
         })
     }
+}
+
+fn audit<S: StateMachine>(
+    machine: &mut Machine<S>,
+    hashes: bool,
+) -> Result<Option<u64>, MachineError> {
+    machine.engine().map_or(Ok(None), |engine| engine.audit(hashes)?(&Default::default()))
 }
 
 fn failed(error: impl Into<MachineError>) -> Error {

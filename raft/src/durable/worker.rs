@@ -161,7 +161,7 @@ impl<S: StateMachine> Worker<S> {
             }),
             Job::Audit(export) => {
                 let engine = self.machine.engine().ok_or("it has no audits")?;
-                Done::AuditPrepared(export, self.applied, engine.audit())
+                Done::AuditPrepared(export, self.applied, engine.audit(export.is_none()))
             }
             Job::Check => {
                 self.machine.engine().map_or(Ok(()), |engine| engine.check())?;

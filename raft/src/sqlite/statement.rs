@@ -83,9 +83,11 @@ macro_rules! params {
         }
     )*};
 }
-params!(bool, i8, i16, i32, i64, u8, u16, u32 => |it| ValueRef::Integer((*it).into()));
+params!(bool, i8, i16, i32, u8, u16, u32 => |it| ValueRef::Integer((*it).into()));
 params!(isize, u64, usize => |it| ValueRef::Integer((*it).try_into().map_err(|_| format!("{it} exceeds SQLite's integers"))?));
-params!(f32, f64 => |it| ValueRef::Real((*it).into()));
+params!(i64 => |it| ValueRef::Integer(*it));
+params!(f64 => |it| ValueRef::Real(*it));
+params!(f32 => |it| ValueRef::Real((*it).into()));
 params!(str, String => |it| ValueRef::Text(it.as_bytes()));
 params!([u8], Vec<u8> => |it| ValueRef::Blob(it));
 params!(rusqlite::types::Value => |it| it.into());

@@ -175,8 +175,11 @@ impl<M: SqliteMachine> DurableMachine for Sqlite<M> {
 
     fn install(&mut self, applied: &AppliedState) -> Result<(), MachineError> {
         let received = self.files.open_received()?;
-        digest::check_structure(&received)
-            .map_err(|error| format!("the received database is damaged: {error}"))?;
+        // A sender of 7e28fff has not audited its snapshot. An empty node has nothing to lose, and audits later.
+        if self.applied()?.is_some() {
+            digest::check_structure(&received)
+                .map_err(|error| format!("the received database is damaged: {error}"))?;
+        }
         connection::make_durable(&received)?;
         ledger::create(&received)?;
         received.execute_batch("DELETE FROM _raft")?;
@@ -255,12 +258,12 @@ impl<M: SqliteMachine> Engine<M::Command, Output<M>, M::Query, Answer<M>> for Sq
         self.machine.readers(&self.shared)
     }
 
-    fn audit(&mut self) -> Result<Audit, MachineError> {
+    fn audit(&mut self, hashes: bool) -> Result<Audit, MachineError> {
         // An application with its own digest may expect some rows to differ.
         let own = self.digest(LogIndex::ZERO)?;
         let sample = digest::sample(&self.connection()?.db, LogIndex::ZERO);
-        let audit =
-            sample.and_then(|sample| self.shared.audit(self.machine(), own == Some(sample)));
+        let audit = sample
+            .and_then(|sample| self.shared.audit(self.machine(), hashes && own == Some(sample)));
         audit.map_err(|error| self.shared.note(error))
     }
 

@@ -98,7 +98,7 @@ fn replicate(log: &[String], rng: &mut Rng) -> Result<(Vec<Node>, Vec<Output>)> 
         match rng.below(16) {
             0 => node = node.restart(),
             1 if nodes[0].applied == outputs.len() => {
-                node.install(&mut nodes[0]).map_err(|it| anyhow!(it))?
+                node.install(&mut nodes[0]).map_err(|it| anyhow!(it))?;
             }
             2..=4 => node.commit(),
             5 => drop(node.read(&expand("{query}", rng))),

@@ -161,6 +161,6 @@ impl Node {
     }
 
     pub(crate) fn audit(&mut self) -> Result<u64, MachineError> {
-        Ok(self.machine.engine().unwrap().audit()?(&Deadline::default())?.ok_or("no hash")?)
+        Ok(self.machine.engine().unwrap().audit(true)?(&Deadline::default())?.ok_or("no hash")?)
     }
 }

@@ -172,6 +172,7 @@ fn damaged_snapshot_is_not_installed() {
     source = source.restart();
     damage(&source.path(), "i");
     let mut target = node("CREATE TABLE intact AS SELECT 1");
+    target.commit();
     assert!(target.install(&mut source).unwrap_err().to_string().contains("damaged"));
     assert_eq!(target.restart().read("SELECT * FROM intact").unwrap(), "1");
     assert!(source.machine.query(&"SELECT v FROM t WHERE v = 1".into()).is_err());

@@ -159,11 +159,11 @@ impl Engine<u64, usize, (), Vec<u64>> for StoredList {
         Some(self.published.clone()?)
     }
 
-    fn audit(&mut self) -> Result<Audit, MachineError> {
+    fn audit(&mut self, hashes: bool) -> Result<Audit, MachineError> {
         let hash = Digest::of(&self.list.0);
         Ok(Box::new(move |_| {
             work();
-            Ok(Some(hash))
+            Ok(hashes.then_some(hash))
         }))
     }
 
