@@ -181,7 +181,8 @@ impl CommandConnection {
             || rules.defines && pragma(&self.db, "schema_version")? != self.schema.version;
         self.has_savepoints |= rules.has_savepoints;
         let counts_cursors =
-            self.schema.virtual_tables.iter().any(|it| rules.self_named.contains(it));
+            self.schema.virtual_tables.iter().any(|it| rules.self_named.contains(it))
+                || rules.defines && !rules.self_named.is_empty();
         self.is_spent |= counts_cursors;
         if !std::mem::take(&mut self.is_new) && counts_cursors {
             return Ok(Err(Setback::NeedsNewConnection));

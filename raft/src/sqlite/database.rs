@@ -69,6 +69,13 @@ impl Replica {
 
     /// Runs a short query on the current thread.
     fn try_query(&self, statement: &Statement) -> Option<Result<Executed, Rejected>> {
+        // SQLite counts or checks a whole table in one step, which the deadline cannot interrupt.
+        let mentions = |word: &[u8]| {
+            statement.sql.as_bytes().windows(word.len()).any(|it| it.eq_ignore_ascii_case(word))
+        };
+        if mentions(b"count(") || mentions(b"pragma") {
+            return None;
+        }
         let readers = Concurrent { machine: Arc::new(Sql), shared: lock(&self.open).upgrade()? };
         readers.query(statement, None, &Deadline::default().after(Some(INLINE_MAX))).ok()
     }
