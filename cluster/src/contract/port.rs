@@ -59,7 +59,7 @@ pub trait Sink<P>: Send + Sync {
     /// return.
     fn complete(self: Arc<Self>, tag: u64, outcome: Result<P, NoAnswer>);
 
-    /// Returns the time after which nobody waits for the outcome, if there is one.
+    /// Returns the deadline of the request, if it has one.
     fn deadline(&self) -> Option<Instant> {
         None
     }

@@ -17,7 +17,7 @@ pub const ROW_BYTES: usize = 256;
 pub const SPAN: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq)]
-pub enum Operation {
+pub(crate) enum Operation {
     Insert,
     LinearizableRead,
     LocalRead,
@@ -40,7 +40,7 @@ pub fn key(number: usize) -> i64 {
     (number * 7919 % 5000) as i64
 }
 
-pub trait Contender {
+pub(crate) trait Contender {
     /// Returns the operations per second.
     fn rate(&self, runtime: &Runtime, operation: Operation, clients: usize) -> Result<f64>;
 }

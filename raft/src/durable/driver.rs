@@ -412,7 +412,7 @@ impl<S: StateMachine> Driver<S> {
 
 // Jobs for the machine.
 impl<S: StateMachine> Driver<S> {
-    /// Submits the jobs that are due. The node flushes at least once per election timeout, so no timer is needed.
+    /// Submits the jobs that are due. The node flushes at least once per election timeout, and at [`Self::deadline`].
     pub(crate) fn advance(
         &mut self,
         now: Now,

@@ -89,7 +89,7 @@ impl Deadline {
         Self { at: timeout.and_then(|it| platform::now().checked_add(it)), ..self.clone() }
     }
 
-    /// Returns `true` if nobody waits for the result any more.
+    /// Returns `true` if the timeout has elapsed or the node has stopped.
     pub fn has_passed(&self) -> bool {
         self.is_stopped.load(Ordering::Relaxed) || self.at.is_some_and(|at| at <= platform::now())
     }

@@ -1,4 +1,4 @@
-//! Adds a call's remaining time to its reads, so that a node can interrupt a query for which nobody waits.
+//! Adds a call's remaining time to its reads, so that a node can interrupt a query that has timed out.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

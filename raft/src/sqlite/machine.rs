@@ -47,7 +47,7 @@ pub trait SqliteMachine: Send + 'static {
         command: &Self::Command,
     ) -> rusqlite::Result<Self::Output>;
 
-    /// Answers `query` from one state of the database. It cannot change the database.
+    /// Answers `query` from one state of the database. Its changes are rejected or undone.
     ///
     /// # Errors
     /// An error fails only this query, unless SQLite reports a damaged file. That stops the node.

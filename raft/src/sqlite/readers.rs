@@ -90,7 +90,7 @@ impl QueryConnection {
     }
 }
 
-/// What the threads that read one database share.
+/// The state shared by the writer and the readers of one database.
 pub(super) struct Shared {
     path: PathBuf,
     /// Locked while a connection is opened, and while the file is replaced.
