@@ -24,8 +24,6 @@ mod comparison;
 mod digests;
 mod download;
 pub(crate) mod driver;
-#[doc(hidden)]
-pub mod engine;
 mod exports;
 pub(crate) mod failure;
 mod machine;
@@ -33,6 +31,8 @@ pub(crate) mod message;
 mod pool;
 mod restore;
 mod runner;
+#[doc(hidden)]
+pub mod stamped;
 mod stamping;
 mod worker;
 
@@ -100,7 +100,7 @@ impl<M: DurableMachine> Config<Durable<M>> {
             .with_chunk_bytes(1 << 20)
     }
 
-    /// Replaces each stamp with [`Stamp::fixed`](engine::Stamp::fixed), so that `raft-test` can predict the outputs.
+    /// Replaces each stamp with [`Stamp::fixed`](stamped::Stamp::fixed), so that `raft-test` can predict the outputs.
     #[doc(hidden)]
     #[must_use]
     pub fn with_fixed_stamps(self) -> Self {

@@ -13,6 +13,7 @@
 
 mod command;
 mod connection;
+mod copies;
 mod database;
 mod digest;
 mod errors;

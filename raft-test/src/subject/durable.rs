@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use raft::durable::engine::Stamp;
+use raft::durable::stamped::Stamp;
 use raft::durable::{AppliedState, MachineError};
 use raft::{Config, Durable, DurableMachine, LogIndex};
 use tempfile::TempDir;
@@ -105,8 +105,8 @@ impl<M: DurableMachine> Opened<M> {
     fn apply(&mut self, batch: &Batch<'_, M::Command>) -> Result<Vec<M::Output>> {
         let Some(&(last, _)) = batch.last() else { return Ok(Vec::new()) };
         let stamp = |&(index, command)| (Stamp::fixed(index), command);
-        let outputs = match self.machine.engine() {
-            Some(engine) => engine.apply_stamped(&Vec::from_iter(batch.iter().map(stamp))),
+        let outputs = match self.machine.as_stamped() {
+            Some(machine) => machine.apply_stamped(&Vec::from_iter(batch.iter().map(stamp))),
             None => self.machine.apply(batch),
         };
         let outputs = outputs.map_err(failed("`apply`"))?;
@@ -195,7 +195,7 @@ impl<M: DurableMachine> Running<'_, M> {
     /// SQLite keeps commands without a commit, so no query may come between a restart and the repeated commands.
     fn restarts_late(&mut self) -> bool {
         matches!(self.disturbance, Disturbance::Reopen | Disturbance::Kill)
-            && self.current().machine.engine().is_some()
+            && self.current().machine.as_stamped().is_some()
     }
 
     fn disturb_now(&mut self, upcoming: &Batch<'_, M::Command>) -> Result<()> {

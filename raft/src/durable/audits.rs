@@ -8,7 +8,7 @@ use std::time::Duration;
 use cluster::Timestamp;
 
 use super::digests::Digests;
-use super::engine::Stamp;
+use super::stamped::Stamp;
 use crate::{LogIndex, Raft, StateMachine};
 
 const PERIOD_MIN: Duration = Duration::from_secs(8);

@@ -6,9 +6,9 @@ use cluster::{EffectsOf, NodeId, Timestamp};
 
 use super::audits::Audits;
 use super::digests::Digests;
-use super::engine::Stamp;
 use super::message::{Body, SUPPORTS_STAMPS};
 use super::runner::Runner;
+use super::stamped::Stamp;
 use super::worker::Job;
 use crate::{DiskId, LogIndex, Raft, Service, StateMachine};
 
@@ -22,15 +22,15 @@ type Claim = (DiskId, LogIndex, Option<u64>);
 /// The methods that return a `bool` return `true` if they reveal a new problem.
 #[derive(Default)]
 pub(super) struct Comparison {
-    has_engine: bool,
+    uses_stamps: bool,
     digests: Digests,
     pub(super) audits: Audits,
     announce_at: Timestamp,
 }
 
 impl Comparison {
-    pub(super) fn new(has_engine: bool) -> Self {
-        Self { has_engine, ..Self::default() }
+    pub(super) fn new(uses_stamps: bool) -> Self {
+        Self { uses_stamps, ..Self::default() }
     }
 
     /// Forgets all results, because a snapshot has replaced the state.
@@ -54,7 +54,7 @@ impl Comparison {
         for digests in [&mut self.digests, &mut self.audits.hashes] {
             digests.retain(|peer| core.configuration().contains(peer));
         }
-        if self.has_engine {
+        if self.uses_stamps {
             runner.submit(Job::Check);
         }
         match self.digests.latest() {
@@ -112,10 +112,10 @@ impl Comparison {
     pub(super) fn on_digest(
         &mut self,
         from: NodeId,
-        has_engine: bool,
+        uses_stamps: bool,
         (disk, index, digest): Claim,
     ) -> bool {
-        has_engine == self.has_engine && self.digests.record(from, disk, index, digest)
+        uses_stamps == self.uses_stamps && self.digests.record(from, disk, index, digest)
     }
 
     pub(super) fn on_audit<S: StateMachine>(
@@ -135,7 +135,7 @@ impl Comparison {
         core: &Raft<S>,
         out: &mut Out<S>,
     ) {
-        let index = LogIndex::new(index.get() | if self.has_engine { SUPPORTS_STAMPS } else { 0 });
+        let index = LogIndex::new(index.get() | if self.uses_stamps { SUPPORTS_STAMPS } else { 0 });
         broadcast(&Body::Digest { disk: core.identity().disk, index, digest }, core, out);
     }
 

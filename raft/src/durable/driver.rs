@@ -1,5 +1,8 @@
 //! Decides what a node's durable machine does next, and passes the results to the Raft core.
 
+mod downloads;
+mod results;
+
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
@@ -9,25 +12,20 @@ use cluster::{EffectsOf, NodeId, Now, RequestId, Rng, Timestamp};
 use super::bookmark::Bookmark;
 use super::comparison::Comparison;
 use super::download::Download;
-use super::engine::{Deadline, Readers, Stamp};
 use super::exports::Exports;
-use super::failure::{MachineError, guarded};
 use super::message::{Body, MachineMessage, SUPPORTS_STAMPS};
 use super::runner::Runner;
+use super::stamped::{Deadline, Readers, Stamp};
 use super::stamping::Stamping;
 use super::worker::{Done, Job, Worker};
 use super::{Open, Opening};
 use crate::log::size::fitting;
-use crate::mutants::Bug;
-use crate::observe::on_machine_problem;
 use crate::replication::apply::Sessions;
 use crate::service::ServiceReply;
 use crate::{Entry, Error, Install, Kind, LogIndex, Raft, Request, Service, StateMachine, backup};
 
 /// All nodes compute a digest at the multiples of this index. It also limits the size of a batch.
 const DIGEST_EVERY: u64 = 1024;
-/// The time after which a job counts as stalled, as a multiple of the timeout for the log's disk.
-const STALL_FACTOR: u32 = 4;
 /// The time for which a follower collects stamped commands, because SQLite commits each batch.
 const FOLLOWER_DELAY: Duration = Duration::from_millis(5);
 
@@ -124,9 +122,9 @@ impl<S: StateMachine> Driver<S> {
             }
             bookmark.resume(core)?;
         }
-        let stamping = machine.engine().map(|engine| Stamping::new(engine.needs_stamp()));
-        let (has_engine, readers) =
-            (stamping.is_some(), machine.engine().and_then(|engine| engine.readers()));
+        let stamping = machine.as_stamped().map(|machine| Stamping::new(machine.needs_stamp()));
+        let (uses_stamps, readers) =
+            (stamping.is_some(), machine.as_stamped().and_then(|machine| machine.readers()));
         let worker = Worker::new(machine, committed, core);
         Ok(Self {
             lifetime: Lifetime::default(),
@@ -138,13 +136,13 @@ impl<S: StateMachine> Driver<S> {
             committed,
             commit_at: None,
             apply_at: None,
-            exports: Exports::new(has_engine),
+            exports: Exports::new(uses_stamps),
             is_offered_state: false,
             download: None,
             downloaded: None,
             installs: 0,
             is_stalled: false,
-            comparison: Comparison::new(has_engine),
+            comparison: Comparison::new(uses_stamps),
             rng: core.rng.fork(1),
         })
     }
@@ -283,133 +281,6 @@ impl<S: StateMachine> Driver<S> {
     }
 }
 
-// Results of the machine.
-impl<S: StateMachine> Driver<S> {
-    /// Handles the results that are ready, and returns the answers among them.
-    pub(crate) fn collect(
-        &mut self,
-        now: Now,
-        core: &mut Raft<S>,
-        out: &mut Out<S>,
-    ) -> Result<Vec<Answered<S>>, String> {
-        let (mut answers, was_stalled) = (Vec::new(), std::mem::take(&mut self.is_stalled));
-        while let Some(done) = self.runner.poll(now.monotonic) {
-            match done {
-                Done::Applied { upto, outputs } => {
-                    let mut outputs = outputs.into_iter();
-                    core.apply_upto(upto, |_, _, _| {
-                        outputs.next().expect("one output per command")
-                    });
-                    self.finish_step(now, core)?;
-                }
-                Done::Committed | Done::Installed => self.finish_step(now, core)?,
-                Done::Answered(request, answer) => {
-                    let answer = answer.map_err(|error| {
-                        on_machine_problem(core.id, &format!("a query failed: {error}"));
-                        self.runner.submit(Job::Check);
-                        Error::QueryPanicked
-                    });
-                    answers.push((request, answer));
-                }
-                // The call has timed out, unless the clocks differ. In that case, the client retries.
-                Done::Expired(request) => {
-                    answers.push((request, Err(Error::NotLeader { leader: core.leader })));
-                }
-                Done::Digest(index, digest) => {
-                    if self.comparison.on_own_digest(index, digest, core, out) {
-                        self.report_problem(core);
-                    }
-                }
-                Done::AuditPrepared(export, index, audit) => {
-                    let deadline = self.lifetime.0.clone();
-                    let task = move || Done::Audited(export, index, guarded(|| audit?(&deadline)));
-                    self.runner.submit_task(Box::new(task));
-                }
-                Done::Audited(export, index, hash) => {
-                    self.on_audited(now, export, (index, hash), core, out);
-                }
-                Done::Read(id, part) => self.exports.on_part(id, part, core, out),
-                Done::Received(id) => self.download(id).into_iter().for_each(Download::stored),
-                Done::Downloaded(id, None) => self.restart_download(now, id, core),
-                Done::Downloaded(id, Some(bookmark)) => {
-                    if self.download(id).is_some() {
-                        self.downloaded = Some(Bookmark::decode(&bookmark)?);
-                    }
-                }
-                Done::Nothing => {}
-                Done::Failed(why) => return Err(why),
-            }
-        }
-        let busy_for = self.runner.busy_for(now.monotonic);
-        self.is_stalled =
-            core.config.disk_patience().is_some_and(|it| busy_for > it * STALL_FACTOR);
-        if self.is_stalled && !was_stalled {
-            self.report_problem(core);
-        }
-        Ok(answers)
-    }
-
-    fn on_audited(
-        &mut self,
-        now: Now,
-        export: Option<u64>,
-        (index, mut hash): (LogIndex, Result<Option<u64>, MachineError>),
-        core: &Raft<S>,
-        out: &mut Out<S>,
-    ) {
-        if let Err(error) = &hash {
-            on_machine_problem(core.id, &format!("an audit failed: {error}"));
-            self.runner.submit(Job::Check);
-        }
-        if let Some(export) = export {
-            if self.comparison.audits.is_outvoted() {
-                hash = Err("this node's state differs from that of the majority".into());
-            }
-            self.exports.on_audit(export, hash.map(drop), core, out);
-        } else if self.comparison.on_own_audit(
-            now.monotonic,
-            (index, hash.ok().flatten()),
-            core,
-            out,
-        ) {
-            self.report_problem(core);
-        }
-    }
-
-    fn finish_step(&mut self, now: Now, core: &mut Raft<S>) -> Result<(), String> {
-        match std::mem::replace(&mut self.step, Step::Idle) {
-            Step::Idle => {}
-            Step::Applying(bytes) => {
-                self.installs = 0;
-                core.replica.backlog = core.replica.backlog.map(|it| it.saturating_sub(bytes));
-                self.commit_at.get_or_insert(now.monotonic + *core.config.election_timeout.end());
-                if core.config.planted.has(Bug::CompactsBeforeCommit) && is_compaction_due(core) {
-                    core.begin_snapshot();
-                }
-            }
-            Step::Committing | Step::Switching => {
-                (self.committed, self.commit_at) = (core.replica.applied, None);
-                if is_compaction_due(core) {
-                    core.begin_snapshot();
-                }
-            }
-            Step::Installing(bookmark) => {
-                bookmark.resume(core)?;
-                (self.committed, self.commit_at) = (core.replica.applied, None);
-                self.sessions = core.replica.sessions.without_outputs();
-                self.comparison.reset();
-                self.installs += 1;
-                self.report_problem(core);
-            }
-        }
-        Ok(())
-    }
-
-    fn report_problem(&self, core: &Raft<S>) {
-        self.problem().inspect(|problem| on_machine_problem(core.id, problem));
-    }
-}
-
 // Jobs for the machine.
 impl<S: StateMachine> Driver<S> {
     /// Submits the jobs that are due. The node flushes at least once per election timeout, and at [`Self::deadline`].
@@ -493,62 +364,6 @@ impl<S: StateMachine> Driver<S> {
             self.runner.submit(Job::Digest);
         }
         self.step = Step::Applying(bytes + count * size_of::<Entry<S::Command>>());
-        Ok(())
-    }
-}
-
-// Downloads.
-impl<S: StateMachine> Driver<S> {
-    fn download(&mut self, id: u64) -> Option<&mut Download> {
-        self.download.as_mut().filter(|download| download.id == id)
-    }
-
-    /// Starts, continues or cancels the download, depending on whether the core waits for a snapshot.
-    fn continue_download(&mut self, now: Now, core: &Raft<S>, out: &mut Out<S>) {
-        let is_needed = self.is_offered_state && core.snapshots.incoming.is_some();
-        if !is_needed || core.is_leader() || matches!(self.step, Step::Installing(_)) {
-            if self.download.take().is_some() {
-                self.downloaded = None;
-                self.runner.submit(Job::Discard);
-            }
-            return;
-        }
-        if let Some(leader) = core.leader
-            && self.download.as_ref().is_none_or(|it| it.source != leader && it.is_stalled())
-        {
-            self.download = Some(Download::new(leader, self.new_id(now), now.monotonic));
-        }
-        if let Some(download) = &mut self.download
-            && let Some(fetch) = download.fetch(now.monotonic, core.config.heartbeat)
-        {
-            // The gate makes this node's disk id durable before the machine can refer to it.
-            out.send(download.source, fetch.wrap());
-        }
-    }
-
-    /// Replaces the failed download `id` with a new one, which starts after a pause.
-    fn restart_download(&mut self, now: Now, id: u64, core: &Raft<S>) {
-        let Some(source) = self.download(id).map(|download| download.source) else { return };
-        let at = now.monotonic + core.config.election_timeout_min();
-        self.download = Some(Download::new(core.leader.unwrap_or(source), self.new_id(now), at));
-        self.downloaded = None;
-    }
-
-    fn install(
-        &mut self,
-        mut bookmark: Bookmark<S::Output>,
-        core: &Raft<S>,
-        out: &mut EffectsOf<Service<S>>,
-    ) -> Result<(), String> {
-        self.download = None;
-        if bookmark.position.index <= core.replica.applied {
-            self.runner.submit(Job::Discard);
-        } else {
-            bookmark.disk = core.identity().disk;
-            self.exports.close_opened(&mut self.runner, out);
-            self.runner.submit(Job::Install(bookmark.encode()?));
-            self.step = Step::Installing(bookmark);
-        }
         Ok(())
     }
 }

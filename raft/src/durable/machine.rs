@@ -7,8 +7,8 @@ use std::io::Read;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::engine::Engine;
 use super::failure::MachineError;
+use super::stamped::StampedMachine;
 use crate::LogIndex;
 use crate::machine::encoded_size;
 
@@ -88,9 +88,10 @@ pub trait DurableMachine: Send + 'static {
     /// Only the machine on SQLite and its test doubles implement this method.
     #[doc(hidden)]
     #[allow(clippy::type_complexity, reason = "the four types of the machine")]
-    fn engine(
+    fn as_stamped(
         &mut self,
-    ) -> Option<&mut dyn Engine<Self::Command, Self::Output, Self::Query, Self::Answer>> {
+    ) -> Option<&mut dyn StampedMachine<Self::Command, Self::Output, Self::Query, Self::Answer>>
+    {
         None
     }
 }

@@ -51,7 +51,7 @@ impl Restore {
                 applied.index
             )));
         }
-        bookmark.is_stamped = machine.engine().is_some();
+        bookmark.is_stamped = machine.as_stamped().is_some();
         let applied = bookmark.encode().map_err(failed)?;
         let (mut buffer, mut offset) = (vec![0; config.chunk_bytes], 0);
         loop {
@@ -120,7 +120,7 @@ fn audit<S: StateMachine>(
     machine: &mut Machine<S>,
     hashes: bool,
 ) -> Result<Option<u64>, MachineError> {
-    machine.engine().map_or(Ok(None), |engine| engine.audit(hashes)?(&Default::default()))
+    machine.as_stamped().map_or(Ok(None), |machine| machine.audit(hashes)?(&Default::default()))
 }
 
 fn failed(error: impl Into<MachineError>) -> Error {

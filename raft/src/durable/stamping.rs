@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use cluster::{NodeId, Now, Rng};
 
-use super::engine::Stamp;
+use super::stamped::Stamp;
 use crate::{Error, Kind, LogIndex, Raft, Request, SessionId, StateMachine, Submission};
 
 pub(super) struct Stamping<S: StateMachine> {

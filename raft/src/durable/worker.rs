@@ -6,9 +6,9 @@ use std::io::{Cursor, Read};
 use cluster::RequestId;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::engine::{Audit, Deadline, Stamp};
 use super::failure::{CommandFailure, guarded};
 use super::message::Part;
+use super::stamped::{Audit, Deadline, Stamp};
 use super::{AppliedState, Machine, MachineError};
 use crate::{Entries, LogIndex, Raft, StateMachine};
 
@@ -153,18 +153,18 @@ impl<S: StateMachine> Worker<S> {
                 Done::Committed
             }
             Job::Query(request, query, deadline) => Done::of_query(request, &deadline, || {
-                let answer = match self.machine.engine() {
-                    Some(engine) => engine.query_until(&query, &deadline),
+                let answer = match self.machine.as_stamped() {
+                    Some(machine) => machine.query_until(&query, &deadline),
                     None => self.machine.query(&query),
                 };
                 Ok((self.applied, answer?))
             }),
             Job::Audit(export) => {
-                let engine = self.machine.engine().ok_or("it has no audits")?;
-                Done::AuditPrepared(export, self.applied, engine.audit(export.is_none()))
+                let machine = self.machine.as_stamped().ok_or("it has no audits")?;
+                Done::AuditPrepared(export, self.applied, machine.audit(export.is_none()))
             }
             Job::Check => {
-                self.machine.engine().map_or(Ok(()), |engine| engine.check())?;
+                self.machine.as_stamped().map_or(Ok(()), |machine| machine.check())?;
                 Done::Nothing
             }
             Job::Digest => Done::Digest(self.applied, self.machine.digest(self.applied)?),
@@ -205,8 +205,8 @@ impl<S: StateMachine> Worker<S> {
         let mut outputs = run_batch(
             &stamped,
             |it| it.index,
-            || match self.machine.engine() {
-                Some(engine) => engine.apply_stamped(&stamped),
+            || match self.machine.as_stamped() {
+                Some(machine) => machine.apply_stamped(&stamped),
                 None => {
                     Err("the log belongs to `Sqlite`, which another machine cannot wrap".into())
                 }

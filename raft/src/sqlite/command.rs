@@ -11,15 +11,16 @@ use rusqlite::hooks::{AuthContext, Authorization};
 use rusqlite::{Connection, ErrorCode};
 
 use super::connection::{self, STEPS, hook, pragma};
+use super::copies::SchemaCopies;
 use super::errors::{Rejected, classify};
 use super::functions::{self, Inputs};
 use super::ledger;
 use super::machine::{CommandKind, SqliteMachine};
-use super::rules::CommandRules;
+use super::rules::{CommandRules, differs};
 use super::schema::{Schema, check_foreign_keys};
 use crate::durable::MachineError;
-use crate::durable::engine::Stamp;
 use crate::durable::failure::guarded;
+use crate::durable::stamped::Stamp;
 
 /// The reason why a command must be undone.
 pub(super) enum Setback {
@@ -54,6 +55,7 @@ impl Setback {
 /// The state of the hooks during a command.
 struct Running {
     rules: CommandRules,
+    copies: SchemaCopies,
     steps_left: u64,
     /// The first intervention. It counts even if the command ignores the resulting error.
     setback: Option<Setback>,
@@ -64,6 +66,17 @@ impl Running {
     fn reject(&mut self, message: String) -> Authorization {
         self.setback.get_or_insert(Setback::Rejected(Rejected::new(message)));
         Authorization::Deny
+    }
+
+    fn check_row(&mut self, table: &str, row: i64) {
+        self.copies.note_row(table, row);
+        if row == ledger::MARKER {
+            self.reject(differs("`_raft`"));
+        } else if row == i64::MAX {
+            self.reject(format!(
+                "a command cannot use the row id {row} in `{table}`, because SQLite would choose later ids at random"
+            ));
+        }
     }
 
     /// Returns `true` if the statement must be interrupted.
@@ -103,6 +116,7 @@ impl CommandConnection {
         let mut db = connection::set_up(db, machine, false)?;
         // The log makes commands durable. Only the node's commits are synced.
         db.execute_batch("PRAGMA synchronous = NORMAL")?;
+        ledger::mark(&db)?;
         let running = Arc::<Mutex<Option<Running>>>::default();
         let [for_rules, for_steps, for_commits, for_rollbacks, for_rows] =
             [&running; 5].map(Arc::clone);
@@ -118,11 +132,10 @@ impl CommandConnection {
         let note_rollback =
             move || lock(&for_rollbacks).iter_mut().for_each(|it| it.is_rolled_back = true);
         let check_row = move |action, _: &str, table: &str, row| {
-            if row == i64::MAX
-                && action != rusqlite::hooks::Action::SQLITE_DELETE
+            if action != rusqlite::hooks::Action::SQLITE_DELETE
                 && let Some(running) = &mut *lock(&for_rows)
             {
-                running.reject(format!("a command cannot use the row id {row} in `{table}`, because SQLite would choose later ids at random"));
+                running.check_row(table, row);
             }
         };
         hook!(db, authorizer(Some(authorize)));
@@ -162,12 +175,13 @@ impl CommandConnection {
         }
         let is_migration = M::kind(command) == CommandKind::Migration;
         let rules = CommandRules::new(is_migration, self.has_foreign_keys);
+        let copies = self.schema.copies.clone();
         lock(&self.inputs).begin(stamp);
         *lock(&self.running) =
-            Some(Running { rules, steps_left, setback: None, is_rolled_back: false });
+            Some(Running { rules, copies, steps_left, setback: None, is_rolled_back: false });
         let changes = self.db.total_changes();
         let result = guarded(|| Ok(Setback::of(machine.apply(&self.db, stamp.index, command))));
-        let Running { rules, setback, is_rolled_back, .. } =
+        let Running { rules, copies, setback, is_rolled_back, .. } =
             lock(&self.running).take().expect("it was just set");
 
         if is_rolled_back {
@@ -204,7 +218,8 @@ impl CommandConnection {
             }
             (None, Err(panic)) => return Err(panic),
         };
-        let mut check = || {
+        let check = || {
+            copies.check(&self.db, self.is_spent)?;
             if self.is_spent {
                 self.schema.check_changes(&self.db)?;
             }

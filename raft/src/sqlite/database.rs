@@ -18,7 +18,7 @@ use super::statement::{Params, Statement};
 use super::storage::Sqlite;
 use super::{connection, ledger};
 use crate::durable::MachineError;
-use crate::durable::engine::{Deadline, Readers};
+use crate::durable::stamped::{Deadline, Readers};
 use crate::{Client, Config, Durable, ReadLevel};
 
 /// The time for which a local query may occupy the caller's thread. A longer query starts again on the node's threads.
@@ -67,17 +67,11 @@ impl Replica {
         })
     }
 
-    /// Runs a short query on the current thread.
-    fn try_query(&self, statement: &Statement) -> Option<Result<Executed, Rejected>> {
-        // SQLite counts or checks a whole table in one step, which the deadline cannot interrupt.
-        let mentions = |word: &[u8]| {
-            statement.sql.as_bytes().windows(word.len()).any(|it| it.eq_ignore_ascii_case(word))
-        };
-        if mentions(b"count(") || mentions(b"pragma") {
-            return None;
-        }
-        let readers = Concurrent { machine: Arc::new(Sql), shared: lock(&self.open).upgrade()? };
-        readers.query(statement, None, &Deadline::default().after(Some(INLINE_MAX))).ok()
+    /// Runs a query on the current thread. Returns `None` if it fails, or may take longer than `limit`.
+    fn try_query(&self, statement: &Statement, limit: Duration) -> Option<Executed> {
+        let shared = lock(&self.open).upgrade()?;
+        let readers = Concurrent { machine: Arc::new(Sql), shared, is_inline: true };
+        readers.query(statement, None, &Deadline::default().after(Some(limit))).ok()?.ok()
     }
 }
 
@@ -191,8 +185,8 @@ impl Database {
     ) -> Call<Result<R, Error>> {
         let convert = move |answer: Result<Executed, Rejected>| select(answer?.rows()?);
         let call = match self.local.as_ref().filter(|_| self.level == ReadLevel::Local) {
-            Some((node, replica)) => match replica.try_query(&statement) {
-                Some(answer) => return Call::ready(convert(answer)),
+            Some((node, replica)) => match replica.try_query(&statement, INLINE_MAX) {
+                Some(answer) => return Call::ready(convert(Ok(answer))),
                 None => self.client.read_from(*node, self.level, statement),
             },
             None => self.client.read_at(self.level, statement),
@@ -239,5 +233,30 @@ impl fmt::Debug for Database {
             .field("level", &self.level)
             .field("local", &self.local)
             .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::DurableMachine;
+
+    #[test]
+    fn query_that_cannot_be_interrupted_never_runs_inline() {
+        let directory = tempfile::tempdir().unwrap();
+        let replica = Replica::new(directory.path().join("app.db"));
+        let schema = "CREATE TABLE t (v); CREATE VIEW total AS SELECT Count (*) FROM t";
+        rusqlite::Connection::open(&replica.path).unwrap().execute_batch(schema).unwrap();
+        let mut machine = Sqlite::open_concurrent(&replica.path, Sql).unwrap();
+        *lock(&replica.open) = Arc::downgrade(&machine.shared);
+        for (sql, is_inline) in [
+            ("SELECT 'count(' FROM t", true),
+            ("SELECT * FROM total", false),
+            ("SELECT * FROM pragma_integrity_check", false),
+        ] {
+            let statement = Statement::new(sql, ());
+            machine.query(&statement).unwrap().unwrap();
+            assert_eq!(replica.try_query(&statement, Duration::MAX).is_some(), is_inline, "{sql}");
+        }
     }
 }

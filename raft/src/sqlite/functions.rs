@@ -12,7 +12,7 @@ use siphasher::sip::SipHasher24;
 use super::errors::refusal;
 use super::rules::differs;
 use super::statement::bind;
-use crate::durable::engine::Stamp;
+use crate::durable::stamped::Stamp;
 
 /// The time functions, each with its number of arguments and the positions of its time values.
 pub(super) const TIME: [(&str, i32, &[usize]); 7] = [

@@ -2,6 +2,7 @@
 //!
 //! | `id` | `applied` | `metadata` |
 //! |---|---|---|
+//! | [`MARKER`] | 0 | empty |
 //! | 0 | 0 | empty; writing this row resets `last_insert_rowid()` |
 //! | 1 | the index of the node's last commit | the node's own state |
 //! | `applied` + 1 | the last index of a later transaction | the index, seed and output of each command, in postcard format |
@@ -17,8 +18,15 @@ use serde::de::DeserializeOwned;
 use super::connection::own;
 use super::errors::Rejected;
 use crate::LogIndex;
-use crate::durable::engine::Stamp;
+use crate::durable::stamped::Stamp;
 use crate::durable::{AppliedState, MachineError};
+
+/// The arbitrary id of the first row. A command that inserts this id is [copying](super::copies) the table.
+pub(super) const MARKER: i64 = -0x5f72_6166_7421_9e37;
+
+pub(super) fn mark(db: &Connection) -> Result<()> {
+    db.execute("INSERT OR IGNORE INTO main._raft VALUES (?, 0, x'')", [MARKER]).map(drop)
+}
 
 pub(super) fn create(db: &Connection) -> Result<()> {
     db.execute_batch(
@@ -43,7 +51,8 @@ pub(super) fn last_index(db: &Connection) -> Result<LogIndex> {
 
 pub(super) fn store(db: &Connection, applied: &AppliedState) -> Result<()> {
     let index = applied.index.get().cast_signed();
-    own!(db, "DELETE FROM main._raft WHERE id <> 1 AND applied <= ?")?.execute([index])?;
+    own!(db, "DELETE FROM main._raft WHERE id >= 0 AND id <> 1 AND applied <= ?")?
+        .execute([index])?;
     own!(db, "REPLACE INTO main._raft VALUES (1, ?, ?)")?
         .execute((index, &applied.metadata))
         .map(drop)

@@ -16,7 +16,7 @@ use super::machine::SqliteMachine;
 use super::{digest, ledger, rules};
 use crate::LogIndex;
 use crate::durable::MachineError;
-use crate::durable::engine::{Audit, Deadline, Readers};
+use crate::durable::stamped::{Audit, Deadline, Readers};
 
 /// The state of the hooks during a query.
 struct Running {
@@ -32,10 +32,17 @@ pub(super) struct QueryConnection {
     running: Arc<Mutex<Option<Running>>>,
     /// Whether a query has prepared a statement that may leave something to undo.
     has_effects: Arc<AtomicBool>,
+    /// Inline queries need their own connections, because the authorizer does not see a cached statement again.
+    is_inline: bool,
 }
 
 impl QueryConnection {
-    pub(super) fn new(mut db: Connection, file: &Arc<File>) -> Self {
+    pub(super) fn new(db: Connection, file: &Arc<File>) -> Self {
+        Self::with_rules(db, file, false)
+    }
+
+    fn with_rules(mut db: Connection, file: &Arc<File>, is_inline: bool) -> Self {
+        let decide = if is_inline { rules::for_inline_query } else { rules::for_query };
         let running = Arc::<Mutex<Option<Running>>>::default();
         let [for_rules, for_steps] = [&running; 2].map(Arc::clone);
         let has_effects = Arc::<AtomicBool>::default();
@@ -46,7 +53,7 @@ impl QueryConnection {
             let only_reads =
                 matches!(context.action, Function { .. } | Read { .. } | Recursive | Select);
             flag.fetch_or(!only_reads, Ordering::Relaxed);
-            rules::for_query(context).unwrap_or_else(|why| {
+            decide(context).unwrap_or_else(|why| {
                 running.refusal = Some(why);
                 Authorization::Deny
             })
@@ -55,7 +62,7 @@ impl QueryConnection {
             move || lock(&for_steps).as_ref().is_some_and(|it| it.deadline.has_passed());
         hook!(db, authorizer(Some(authorize)));
         hook!(db, progress_handler(STEPS, Some(interrupts)));
-        Self { db, file: Arc::clone(file), running, has_effects }
+        Self { db, file: Arc::clone(file), running, has_effects, is_inline }
     }
 
     fn under_rules<T>(
@@ -166,6 +173,8 @@ impl Shared {
 pub(super) struct Concurrent<M> {
     pub(super) machine: Arc<M>,
     pub(super) shared: Arc<Shared>,
+    /// Whether the queries run on the threads of the application.
+    pub(super) is_inline: bool,
 }
 
 impl<M: SqliteMachine + Sync> Readers<M::Query, Result<M::Answer, Rejected>> for Concurrent<M> {
@@ -175,14 +184,15 @@ impl<M: SqliteMachine + Sync> Readers<M::Query, Result<M::Answer, Rejected>> for
         mut index: Option<&mut LogIndex>,
         deadline: &Deadline,
     ) -> Result<Result<M::Answer, Rejected>, MachineError> {
-        let Self { machine, shared } = self;
+        let Self { machine, shared, is_inline } = self;
         let mut current = lock(&shared.current);
         loop {
-            let reader = match current.idle.pop() {
-                Some(reader) => reader,
-                None => QueryConnection::new(
+            let reader = match current.idle.iter().rposition(|it| it.is_inline == *is_inline) {
+                Some(place) => current.idle.remove(place),
+                None => QueryConnection::with_rules(
                     shared.open(&**machine).map_err(|it| shared.note(it))?,
                     &current.file,
+                    *is_inline,
                 ),
             };
             let version = current.version;

@@ -212,6 +212,16 @@ pub(super) fn for_query(context: AuthContext<'_>) -> Verdict {
     }
 }
 
+/// Also refuses what SQLite may do for a whole table in one step, which a deadline cannot interrupt.
+pub(super) fn for_inline_query(context: AuthContext<'_>) -> Verdict {
+    match context.action {
+        Action::Function { function_name: "count" }
+        | Action::Pragma { .. }
+        | Action::Read { table_name: "dbstat", .. } => Err("the query may take long".into()),
+        _ => for_query(context),
+    }
+}
+
 /// Skips the statements of `setup` that would lock out the node's other connections or change one node's query plans.
 /// A reader also skips all changes of the file, which the writer has made already.
 pub(super) fn for_setup(context: AuthContext<'_>, is_reader: bool) -> Authorization {

@@ -6,6 +6,7 @@ use std::path::Path;
 use rusqlite::{Connection, Result, Row};
 
 use super::connection::{self, pragma};
+use super::copies::SchemaCopies;
 use super::digest::quoted;
 use super::errors::{classify, refusal};
 use super::functions::TIME;
@@ -23,6 +24,7 @@ pub(super) struct Schema {
     pub(super) virtual_tables: Vec<String>,
     /// Whether SQLite takes a table of the application for a part of a virtual table, because of its name.
     pub(super) has_false_shadow: bool,
+    pub(super) copies: SchemaCopies,
 }
 
 fn names(db: &Connection, sql: &str) -> Result<Vec<String>> {
@@ -52,6 +54,7 @@ impl Schema {
                 "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage = 0",
             )?,
             has_false_shadow: has("rootpage = 0 AND instr(lower(sql), lower(name) || '_content')")?,
+            copies: SchemaCopies::find(db)?,
         })
     }
 

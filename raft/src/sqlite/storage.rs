@@ -15,7 +15,7 @@ use super::unstamped::Unstamped;
 use super::writer::Writer;
 use super::{connection, digest};
 use crate::LogIndex;
-use crate::durable::engine::{Audit, Deadline, Engine, Readers, Stamp};
+use crate::durable::stamped::{Audit, Deadline, Readers, Stamp, StampedMachine};
 use crate::durable::{AppliedState, DurableMachine, MachineError};
 
 type Output<M> = Result<<M as SqliteMachine>::Output, Rejected>;
@@ -54,7 +54,11 @@ impl<M: SqliteMachine> Holder<M> for Box<M> {
 
 impl<M: SqliteMachine + Sync> Holder<M> for Arc<M> {
     fn readers(&self, shared: &Arc<Shared>) -> Option<Arc<ReadersOf<M>>> {
-        Some(Arc::new(Concurrent { machine: Arc::clone(self), shared: Arc::clone(shared) }))
+        Some(Arc::new(Concurrent {
+            machine: Arc::clone(self),
+            shared: Arc::clone(shared),
+            is_inline: false,
+        }))
     }
 }
 
@@ -204,13 +208,15 @@ impl<M: SqliteMachine> DurableMachine for Sqlite<M> {
         digest.map(Some)
     }
 
-    fn engine(&mut self) -> Option<&mut dyn Engine<M::Command, Output<M>, M::Query, Answer<M>>> {
+    fn as_stamped(
+        &mut self,
+    ) -> Option<&mut dyn StampedMachine<M::Command, Output<M>, M::Query, Answer<M>>> {
         Some(self)
     }
 }
 
 #[doc(hidden)]
-impl<M: SqliteMachine> Engine<M::Command, Output<M>, M::Query, Answer<M>> for Sqlite<M> {
+impl<M: SqliteMachine> StampedMachine<M::Command, Output<M>, M::Query, Answer<M>> for Sqlite<M> {
     fn apply_stamped(
         &mut self,
         batch: &[(Stamp, &M::Command)],

@@ -14,8 +14,8 @@ use super::connection::{own, pragma, roll_back};
 use super::errors::{Rejected, classify};
 use super::ledger;
 use super::machine::{CommandKind, SqliteMachine};
-use crate::durable::engine::Stamp;
 use crate::durable::failure::CommandFailure;
+use crate::durable::stamped::Stamp;
 use crate::durable::{AppliedState, MachineError};
 
 /// The factor by which the limits are lower in a shared transaction.

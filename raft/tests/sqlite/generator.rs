@@ -104,7 +104,11 @@ fn alternatives(rule: &str) -> &'static [&'static str] {
         "unusual" => &[
             "{leak}", "{write}; {leak}", "INSERT INTO trail SELECT {local}", "{endless} INSERT INTO trail SELECT i FROM n",
             "PRAGMA foreign_keys = OFF; {rebuild}; PRAGMA foreign_keys = ON", "{migration} {rebuild}", "{migration} {define}; {write}",
-            "{vacuum} SELECT 1",
+            "{vacuum} SELECT 1", "CREATE TABLE copy {copy}",
+        ],
+        "copy" => &[
+            "(id INTEGER PRIMARY KEY, a INT, b); INSERT INTO copy SELECT * FROM _raft",
+            "(a TEXT, b TEXT, c TEXT, d INT, e TEXT); INSERT INTO copy SELECT * FROM sqlite_schema",
         ],
         "command" => &[
             "{write}", "{write}", "{write}", "{write}", "{write}", "{write}", "{write}", "{write}; {write}", "{define}",

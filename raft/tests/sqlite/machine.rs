@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 #[allow(unused_imports, reason = "later versions of `rusqlite` need it for `Batch`")]
 use fallible_iterator::FallibleIterator;
-use raft::durable::engine::{Deadline, Stamp};
+use raft::durable::stamped::{Deadline, Stamp};
 use raft::durable::{AppliedState, MachineError};
 use raft::sqlite::rusqlite::types::ValueRef;
 use raft::sqlite::rusqlite::{self, Batch, Connection};
@@ -132,7 +132,7 @@ impl Node {
     pub(crate) fn apply(&mut self, scripts: &[String]) -> Result<Vec<Output>, MachineError> {
         let stamps = (self.applied as u64 + 1..).map(LogIndex::new).map(Stamp::fixed);
         self.applied += scripts.len();
-        self.machine.engine().unwrap().apply_stamped(&Vec::from_iter(stamps.zip(scripts)))
+        self.machine.as_stamped().unwrap().apply_stamped(&Vec::from_iter(stamps.zip(scripts)))
     }
 
     pub(crate) fn write(&mut self, script: &str) -> Output {
@@ -161,6 +161,7 @@ impl Node {
     }
 
     pub(crate) fn audit(&mut self) -> Result<u64, MachineError> {
-        Ok(self.machine.engine().unwrap().audit(true)?(&Deadline::default())?.ok_or("no hash")?)
+        Ok(self.machine.as_stamped().unwrap().audit(true)?(&Deadline::default())?
+            .ok_or("no hash")?)
     }
 }

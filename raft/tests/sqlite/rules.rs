@@ -81,6 +81,40 @@ fn rejected_command_names_its_cause_and_spares_its_neighbours() {
 }
 
 #[test]
+fn whole_copy_of_a_local_table_is_rejected() {
+    let ledger = "(id INTEGER PRIMARY KEY, applied INT, metadata BLOB)";
+    let schema = "(a TEXT, b TEXT, c TEXT, d BIGINT, e TEXT)";
+    for (columns, source, cause) in
+        [(ledger, "_raft", "`_raft`"), (schema, "sqlite_master", "`rootpage`")]
+    {
+        let mut node = node(&format!("CREATE TABLE t {columns}; INSERT INTO t DEFAULT VALUES"));
+        let copy = |table| format!("INSERT INTO {table} SELECT * FROM {source}");
+        for sql in [
+            copy("t"),
+            format!("DELETE FROM t; {}", copy("t")),
+            format!("CREATE TABLE u {columns}; {}", copy("u")),
+            format!("{}; ALTER TABLE t RENAME TO u", copy("t")),
+        ] {
+            let output = node.write(&sql);
+            assert!(format!("{output:?}").contains(cause), "{sql}: {output:?}");
+        }
+        node.write(&format!("CREATE TABLE u {columns}; INSERT INTO u SELECT * FROM t")).unwrap();
+        assert_eq!(node.read("SELECT count(*) FROM u").unwrap(), "1");
+    }
+}
+
+#[test]
+fn cursor_id_of_a_new_search_table_is_independent_of_earlier_commands() {
+    let [new, used] = ["SELECT 1", "SELECT v FROM old('x')"].map(|earlier| {
+        let mut node = node("CREATE VIRTUAL TABLE old USING fts5(v)");
+        node.write(earlier).unwrap();
+        let sql = "CREATE VIRTUAL TABLE f USING fts5(v); INSERT INTO f VALUES ('x'); SELECT f FROM f('x')";
+        node.write(sql).unwrap()
+    });
+    assert_eq!(new, used);
+}
+
+#[test]
 fn command_that_ignores_a_refusal_or_a_rollback_has_no_effect() {
     let mut node = node("CREATE TABLE t (v UNIQUE); INSERT INTO t VALUES (1)");
     let conflict = "INSERT OR ROLLBACK INTO t VALUES (1)";
@@ -177,7 +211,14 @@ fn damaged_snapshot_is_not_installed() {
     assert_eq!(target.restart().read("SELECT * FROM intact").unwrap(), "1");
     assert!(source.machine.query(&"SELECT v FROM t WHERE v = 1".into()).is_err());
     assert!(
-        source.machine.engine().unwrap().check().unwrap_err().to_string().contains("lost machine")
+        source
+            .machine
+            .as_stamped()
+            .unwrap()
+            .check()
+            .unwrap_err()
+            .to_string()
+            .contains("lost machine")
     );
 }
 

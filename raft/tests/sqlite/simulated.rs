@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cluster::sim::{Options, Sim};
 use cluster::{Cluster, Fault, Members, NodeId};
-use raft::durable::engine::Engine;
+use raft::durable::stamped::StampedMachine;
 use raft::durable::{AppliedState, MachineError};
 use raft::sqlite::Sqlite;
 use raft::sqlite::rusqlite::Connection;
@@ -16,7 +16,7 @@ use raft::{Config, Durable, DurableMachine, Error, LogIndex, Reply, Request, Ser
 
 use crate::machine::{MIGRATION, Output, Scripts, directory};
 
-/// Without its engine, a machine sends and applies the same as one of 7e28fff, and stops at a stamped command.
+/// Without stamps, a machine sends and applies the same as one of 7e28fff, and stops at a stamped command.
 struct Versioned {
     inner: Sqlite<Scripts>,
     is_upgraded: bool,
@@ -56,8 +56,8 @@ impl DurableMachine for Versioned {
         self.inner.install(applied)
     }
 
-    fn engine(&mut self) -> Option<&mut dyn Engine<String, Output, String, Output>> {
-        self.inner.engine().filter(|_| self.is_upgraded)
+    fn as_stamped(&mut self) -> Option<&mut dyn StampedMachine<String, Output, String, Output>> {
+        self.inner.as_stamped().filter(|_| self.is_upgraded)
     }
 }
 

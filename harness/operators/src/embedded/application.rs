@@ -35,7 +35,7 @@ pub(super) struct Settings {
     /// The limit for batches, bundles and spare records.
     limit: usize,
     /// Whether a durable machine behaves like the one on SQLite.
-    has_engine: bool,
+    uses_stamps: bool,
 }
 
 impl Settings {
@@ -47,7 +47,7 @@ impl Settings {
             nodes: [1, 2, 3, 3, 3, 5][rng.index(6)],
             snapshot_every: 4 << rng.below(5),
             limit: 1 << rng.below(8),
-            has_engine: rng.below(3) > 0,
+            uses_stamps: rng.below(3) > 0,
         }
     }
 
@@ -98,7 +98,7 @@ pub(super) fn main(settings: Settings, history: &Arc<History>) -> anyhow::Result
         }
         Kind::DurableMachine => {
             let config = settings.configure(Config::durable(move |it| {
-                StoredList::open(format!("/lists/{}", it.node).into(), settings.has_engine)
+                StoredList::open(format!("/lists/{}", it.node).into(), settings.uses_stamps)
             }));
             let mut cluster = Threads::<Service<_>>::start_on(
                 config,

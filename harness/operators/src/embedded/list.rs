@@ -8,7 +8,7 @@ use std::time::Duration;
 use cluster::Digest;
 use platform::fs::{self, File, Mode};
 use platform::sync::lock;
-use raft::durable::engine::{Audit, Deadline, Engine, Readers, Stamp};
+use raft::durable::stamped::{Audit, Deadline, Readers, Stamp, StampedMachine};
 use raft::durable::{AppliedState, MachineError};
 use raft::{DurableMachine, Image, LogIndex, StateMachine};
 use serde::{Deserialize, Serialize};
@@ -56,7 +56,7 @@ pub(super) struct StoredList {
 struct Published(Mutex<(LogIndex, Vec<u64>)>);
 
 impl StoredList {
-    pub(super) fn open(directory: PathBuf, has_engine: bool) -> Result<Self, MachineError> {
+    pub(super) fn open(directory: PathBuf, uses_stamps: bool) -> Result<Self, MachineError> {
         fs::create_dir_all(&directory)?;
         // A killed process may have left its last commit unsynced.
         fs::sync_dir(&directory)?;
@@ -74,7 +74,7 @@ impl StoredList {
             list,
             applied,
             received: Vec::new(),
-            published: has_engine.then(Arc::default),
+            published: uses_stamps.then(Arc::default),
         };
         opened.publish(opened.applied.as_ref().map_or(LogIndex::ZERO, |it| it.index));
         Ok(opened)
@@ -135,12 +135,12 @@ impl DurableMachine for StoredList {
         Ok(Some(Digest::of(&self.list.0)))
     }
 
-    fn engine(&mut self) -> Option<&mut dyn Engine<u64, usize, (), Vec<u64>>> {
+    fn as_stamped(&mut self) -> Option<&mut dyn StampedMachine<u64, usize, (), Vec<u64>>> {
         self.published.is_some().then_some(self)
     }
 }
 
-impl Engine<u64, usize, (), Vec<u64>> for StoredList {
+impl StampedMachine<u64, usize, (), Vec<u64>> for StoredList {
     fn apply_stamped(&mut self, batch: &[(Stamp, &u64)]) -> Result<Vec<usize>, MachineError> {
         let outputs = self.apply(&Vec::from_iter(batch.iter().map(|it| (it.0.index, it.1))));
         self.publish(batch[batch.len() - 1].0.index);

@@ -109,7 +109,7 @@ fn storage_failure_stops_one_node_and_loses_nothing() {
     nodes.start(2);
     assert_eq!(nodes.client.write(NEEDS_SPACE.into()).wait(), Ok(Ok(2)));
     let failure = nodes.failure(2);
-    assert!(failure.contains("the state machine failed") && failure.contains("full"), "{failure}");
+    assert!(failure.contains("failed at the command") && failure.contains("full"), "{failure}");
     nodes.stop(2);
     nodes.machine.is_full = false;
     nodes.start(2);

@@ -10,7 +10,7 @@ use super::failure::MachineError;
 use crate::{Entry, LogIndex, Payload};
 
 /// A durable machine with the commands `C`, outputs `O`, queries `Q` and answers `A` that uses stamps and audits.
-pub trait Engine<C, O, Q, A> {
+pub trait StampedMachine<C, O, Q, A> {
     /// Replaces `apply` from the first stamped command of the log on. The node commits before that command.
     ///
     /// The effects may survive a crash without a commit. The machine must then recognize the repeated commands.
