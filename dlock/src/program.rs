@@ -19,7 +19,7 @@ mod watchdog;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, Parser, Subcommand};
 use cluster::TooLong;
 use cluster::call::Caller;
 use cluster::cli::{
@@ -46,7 +46,7 @@ struct Arguments {
     logging: Logging,
 }
 
-#[derive(clap::Subcommand)]
+#[derive(Subcommand)]
 enum Command {
     /// Run one node of a cluster until SIGTERM or Ctrl-C; a leader transfers its leadership before it exits
     Run(Run),
@@ -76,14 +76,17 @@ enum Command {
     Lock(lock::Lock),
     /// Wait to become the leader, and then run a command. If the leadership is lost, kill the command and exit with 76
     Elect(lock::Exec),
-    /// Kill the job of a `dlock lock` process that has died or is stopped
-    #[command(hide = true)]
-    Watchdog { job: Option<String> },
-    /// Wait for the start signal from `dlock lock`, and then execute its command
-    #[command(hide = true)]
-    Start(command::Start),
     #[command(flatten)]
     Manual(Manual),
+}
+
+/// The internal commands. Each job starts both, so they avoid the cost of the full parser.
+#[derive(Parser)]
+enum Internal {
+    /// Kill the job of a `dlock lock` process that has died or is stopped
+    Watchdog { job: Option<String> },
+    /// Wait for the start signal from `dlock lock`, and then execute its command
+    Start(command::Start),
 }
 
 #[derive(clap::Args)]
@@ -125,13 +128,23 @@ impl Run {
 
 /// Runs the command in the arguments of the process.
 pub fn main() -> ExitCode {
-    let Arguments { command, logging } = cluster::cli::arguments();
-    let begun = logging.begin(matches!(command, Command::Run(_))).map_err(anyhow::Error::from);
-    let done = begun.and_then(|()| command.carry_out());
-    done.unwrap_or_else(|error| {
+    run().unwrap_or_else(|error| {
         let exit = exit(&error);
         fail("dlock", error, if exit == Exit::No { FAILED } else { exit.into() })
     })
+}
+
+fn run() -> anyhow::Result<ExitCode> {
+    let words = platform::process::arguments();
+    if words.get(1).and_then(|it| it.to_str()).is_some_and(Internal::has_subcommand) {
+        return match Internal::parse_from(words) {
+            Internal::Watchdog { job } => watchdog::run(job.as_deref()).map(|()| ExitCode::SUCCESS),
+            Internal::Start(start) => start.run(),
+        };
+    }
+    let Arguments { command, logging } = cluster::cli::arguments();
+    logging.begin(matches!(command, Command::Run(_)))?;
+    command.carry_out()
 }
 
 fn exit(error: &anyhow::Error) -> Exit {
@@ -187,8 +200,6 @@ impl Command {
             Self::Lock(lock) => return lock.run(),
             Self::Elect(exec) => return lock::Lock::election(exec).run(),
             Self::Manual(manual) => print(manual.text(Arguments::command())?)?,
-            Self::Watchdog { job } => watchdog::run(job.as_deref())?,
-            Self::Start(start) => return start.run(),
         }
         Ok(ExitCode::SUCCESS)
     }

@@ -1,5 +1,6 @@
 //! The `Backend` trait and the types in its signatures.
 
+use std::num::NonZeroU8;
 use std::time::Duration;
 
 use super::error::Error;
@@ -23,6 +24,12 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Returns the notifier to which this backend delivers the topics of all clients' writes.
     fn notifier(&self) -> &Notifier;
+
+    /// Returns a channel on which this client also receives topics. The client stores it with its requests, so that
+    /// a [write](Write::channel) need not wake all clients. Several clients may share a channel.
+    fn channel(&self) -> Option<NonZeroU8> {
+        None
+    }
 
     /// Returns the interval at which a watch checks its lock when it receives no notification.
     fn poll_interval(&self) -> Duration {
@@ -149,13 +156,24 @@ pub struct Write {
     /// Topics of this write, each with the session that awaits it. A backend may deliver such a topic only to the
     /// client that opened the session.
     pub recipients: Vec<(u64, u64)>,
+    /// The [channel](Backend::channel) of all clients that await the topics of this call, if they have the same one. It
+    /// is equal in all writes of a call. An engine that cannot address a session may deliver the topics only there.
+    pub channel: Option<NonZeroU8>,
 }
 
 impl Write {
     /// Creates a write for a record without holders.
     pub fn new(name: String, expected: u64, bytes: Vec<u8>) -> Self {
         let (holders, recipients) = Default::default();
-        Self { name, expected, expects_foreign_holder: false, bytes, holders, recipients }
+        Self {
+            name,
+            expected,
+            expects_foreign_holder: false,
+            bytes,
+            holders,
+            recipients,
+            channel: None,
+        }
     }
 }
 

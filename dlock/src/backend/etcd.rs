@@ -5,11 +5,13 @@
 //! | `record/NAME` | a record, whose version is the key's modification revision |
 //! | `session/ID` | nothing; the key is attached to a lease, and the session ends when the key is deleted |
 //! | `topics` | the topics of the latest write, as little-endian numbers; every client watches this key |
+//! | `topics/CHANNEL` | the same for the clients of one of 255 [channels](Backend::channel) |
 
 mod doctor;
 mod members;
 mod sessions;
 
+use std::num::NonZeroU8;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,13 +74,22 @@ impl Backend for Etcd {
         Durability::Majority
     }
 
+    fn channel(&self) -> Option<NonZeroU8> {
+        Some(self.members.channel)
+    }
+
     fn notifier(&self) -> &Notifier {
         &self.members.notifier
     }
 
     fn check_permissions(&self) -> Call<()> {
         // etcd checks the permissions for both branches, and a transaction without conditions takes the first.
-        let keys = [self.record("probe"), self.session(0), self.members.key("topics")];
+        let keys = [
+            self.record("probe"),
+            self.session(0),
+            self.members.topics(None),
+            self.members.topics(self.channel()),
+        ];
         let txn = Txn::new().or_else(keys.map(|key| TxnOp::put(key, "", None)));
         let members = Arc::clone(&self.members);
         self.reads.run(|client| async move {
@@ -96,6 +107,7 @@ impl Backend for Etcd {
     }
 
     fn write(&self, writes: Vec<Write>, topics: Vec<u64>) -> Call<Option<u64>> {
+        let channel = writes.first().and_then(|write| write.channel);
         let (mut conditions, mut changes) = (Vec::new(), Vec::new());
         for Write { name, expected, bytes, .. } in writes {
             let key = self.record(&name);
@@ -107,7 +119,7 @@ impl Backend for Etcd {
         }
         if !topics.is_empty() {
             let topics: Vec<u8> = topics.into_iter().flat_map(u64::to_le_bytes).collect();
-            changes.push(TxnOp::put(self.members.key("topics"), topics, None));
+            changes.push(TxnOp::put(self.members.topics(channel), topics, None));
         }
         let txn = Txn::new().when(conditions).and_then(changes);
         self.writes.run(|client| async move {

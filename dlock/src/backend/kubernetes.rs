@@ -11,6 +11,7 @@ mod server;
 mod sessions;
 mod watch;
 
+use std::num::NonZeroU8;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -106,6 +107,10 @@ impl Engine for Kubernetes {
 impl Backend for Kubernetes {
     fn durability(&self) -> Durability {
         Durability::Majority
+    }
+
+    fn channel(&self) -> Option<NonZeroU8> {
+        Some(self.server.sessions.channel)
     }
 
     fn notifier(&self) -> &Notifier {

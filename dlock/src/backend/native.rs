@@ -6,6 +6,7 @@ mod address;
 mod link;
 mod port;
 
+use std::num::NonZeroU8;
 use std::time::Duration;
 
 use super::contract::{Backend, Call, Durability, SessionStatus, Stored, Write};
@@ -15,7 +16,9 @@ use super::notifier::Notifier;
 use super::options::ConnectOptions;
 use super::task::{random_id, sleep};
 use super::url::Url;
-use crate::service::protocol::{Cursor, Lookup, RecordReply, RecordRequest, RecordWrite, Update};
+use crate::service::protocol::{
+    Cursor, Lookup, RecordReply, RecordRequest, RecordWrite, Update, channel_marker, channel_of,
+};
 use link::Link;
 
 /// The pause before a failed subscription is repeated.
@@ -116,6 +119,10 @@ impl Backend for Native {
         Durability::Majority
     }
 
+    fn channel(&self) -> Option<NonZeroU8> {
+        channel_of(self.client)
+    }
+
     fn notifier(&self) -> &Notifier {
         &self.notifier
     }
@@ -141,7 +148,8 @@ impl Backend for Native {
         })
     }
 
-    fn write(&self, writes: Vec<Write>, topics: Vec<u64>) -> Call<Option<u64>> {
+    fn write(&self, writes: Vec<Write>, mut topics: Vec<u64>) -> Call<Option<u64>> {
+        topics.extend(writes.first().and_then(|write| write.channel).map(channel_marker));
         let writes = writes.into_iter().map(|write| RecordWrite {
             name: write.name.into(),
             expected: write.expected,

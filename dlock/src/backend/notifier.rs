@@ -73,6 +73,9 @@ impl Notifier {
 
     /// Calls `check` now and after each notification of `topic`, until it returns a value.
     pub(crate) async fn until<T>(&self, topic: u64, mut check: impl FnMut() -> Option<T>) -> T {
+        if let Some(value) = check() {
+            return value;
+        }
         loop {
             let notified = self.listen(topic);
             match check() {

@@ -100,7 +100,8 @@ impl<C: Connector> Pool<C> {
             let _permit = permit;
             let result = async {
                 let connection = self.take().await?;
-                let result = in_time(request(connection.clone())).await;
+                // Starting the task would copy an unboxed request several times.
+                let result = in_time(Box::pin(request(connection.clone()))).await;
                 self.put_back(
                     connection,
                     result.as_ref().is_err_and(|it| it.is_transient() && !it.keeps_connection),

@@ -12,6 +12,7 @@ mod tables;
 mod tls;
 mod writer;
 
+use std::num::NonZeroU8;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -135,6 +136,10 @@ impl Engine for Postgres {
 impl Backend for Postgres {
     fn durability(&self) -> Durability {
         Durability::Primary
+    }
+
+    fn channel(&self) -> Option<NonZeroU8> {
+        Some(self.connections.listener.channel)
     }
 
     fn notifier(&self) -> &Notifier {

@@ -22,6 +22,12 @@ pub(crate) fn after(span: Duration) -> Instant {
     platform::now() + span.min(Duration::from_secs(100 * 365 * 86_400))
 }
 
+/// Returns a random value for [`Backend::channel`](super::Backend::channel).
+#[cfg(any(feature = "postgres", feature = "etcd", feature = "kubernetes-unpinned"))]
+pub(super) fn random_channel() -> std::num::NonZeroU8 {
+    std::num::NonZeroU8::MIN.saturating_add(random_id() as u8)
+}
+
 /// Runs `future` until `deadline`, and returns `None` if it has not completed by then.
 ///
 /// The timer wakes the task that first polled this future, so the future must not move to another task.
@@ -47,19 +53,25 @@ pub(crate) async fn sleep(span: Duration) {
 /// Repeats `attempt` after transient errors, with randomized exponential backoff. Returns the last error at `deadline`.
 pub(crate) async fn retry<T, F: Future<Output = Result<T, Error>>>(
     deadline: Instant,
-    mut attempt: impl FnMut() -> F,
+    attempt: impl FnMut() -> F,
 ) -> Result<T, Error> {
     let mut last = None;
-    let attempts = async {
-        let mut backoff_ms = 10;
-        loop {
-            match attempt().await {
-                Err(error) if error.is_transient() => last = Some(error),
-                result => return result,
-            }
-            sleep(Duration::from_millis(backoff_ms + random_id() % backoff_ms)).await;
-            backoff_ms = (2 * backoff_ms).min(250);
+    // Pinning here keeps a second copy of the attempts out of this future.
+    let result = timeout_at(deadline, pin!(until_final(attempt, &mut last))).await;
+    result.unwrap_or_else(|| Err(last.unwrap_or_else(Error::timeout)))
+}
+
+async fn until_final<T, F: Future<Output = Result<T, Error>>>(
+    mut attempt: impl FnMut() -> F,
+    last: &mut Option<Error>,
+) -> Result<T, Error> {
+    let mut backoff_ms = 10;
+    loop {
+        match attempt().await {
+            Err(error) if error.is_transient() => *last = Some(error),
+            result => return result,
         }
-    };
-    timeout_at(deadline, attempts).await.unwrap_or_else(|| Err(last.unwrap_or_else(Error::timeout)))
+        sleep(Duration::from_millis(backoff_ms + random_id() % backoff_ms)).await;
+        backoff_ms = (2 * backoff_ms).min(250);
+    }
 }

@@ -86,6 +86,7 @@ impl Acquisition<'_> {
             lock_delay: self.request.lock_delay,
             history_max: self.context.history_max,
             delay_timer: None,
+            channel: self.context.store.backend.channel(),
         };
         guard.session = Some(entry.session);
         // Retries use the same ticket, so the request keeps its place in the queue during a short outage.
@@ -112,7 +113,10 @@ impl Acquisition<'_> {
                     timer = Some(store.backend.start_timer(self.request.min_hold).await?);
                 }
                 Step::Blocked if is_last => {
-                    if store.expire(names, &mut records, Some(entry.session)).await?.is_some() {
+                    if Box::pin(store.expire(names, &mut records, Some(entry.session)))
+                        .await?
+                        .is_some()
+                    {
                         return Err(busy(names, &records, entry));
                     }
                 }
@@ -120,7 +124,8 @@ impl Acquisition<'_> {
                     if !std::mem::replace(&mut has_waited, true) {
                         observe::waiting(names);
                     }
-                    self.await_change(&mut records, entry, notified).await?;
+                    // Boxing keeps the future of an uncontended request small.
+                    Box::pin(self.await_change(&mut records, entry, notified)).await?;
                 }
             }
         }
@@ -190,7 +195,7 @@ impl Acquisition<'_> {
         }
         // A request joins all its queues in one write. Any two requests then have the same order in every queue that
         // they share, which prevents deadlock.
-        if !records.iter().all(|record| record.entry(entry.ticket) == Some(entry)) {
+        if !records.iter().all(|record| record.is_awaited_by(entry.ticket)) {
             let has_room = records.iter().all(|record| record.has_room_for(entry.ticket));
             for record in records {
                 record.take(entry.ticket);

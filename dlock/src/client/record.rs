@@ -1,10 +1,11 @@
 //! The stored state of one lock, and the rules for granting it. This module performs no I/O.
 //!
-//! A record is stored as the byte [`FORMAT`] followed by its `postcard` encoding. If holders have
-//! [delay timers](Entry::delay_timer), a list of their tickets and timers follows. The release 7e28fff ignores that
-//! list, and drops it when it writes the record.
+//! A record is stored as the byte [`FORMAT`] followed by its `postcard` encoding. Two optional lists follow: the
+//! tickets and [delay timers](Entry::delay_timer) of holders, and one byte with the [channel](Entry::channel) of each
+//! entry. The release 7e28fff ignores those lists, and drops them when it writes the record.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU8;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -92,6 +93,9 @@ pub(super) struct Entry {
     /// notices the expiry.
     #[serde(skip)]
     pub(super) delay_timer: Option<u64>,
+    /// The [channel](crate::backend::Backend::channel) of a waiter's client.
+    #[serde(skip)]
+    pub(super) channel: Option<NonZeroU8>,
 }
 
 impl Entry {
@@ -138,7 +142,10 @@ impl Record {
     fn decode_body(body: &[u8]) -> postcard::Result<Self> {
         let (mut record, rest): (Self, _) = postcard::take_from_bytes(body)?;
         if !rest.is_empty() {
-            let timers: BTreeMap<u64, u64> = postcard::from_bytes(rest)?;
+            let (timers, channels): (BTreeMap<u64, u64>, _) = postcard::take_from_bytes(rest)?;
+            for (entry, &channel) in record.entries.iter_mut().zip(channels) {
+                entry.channel = NonZeroU8::new(channel);
+            }
             for holder in record.entries.iter_mut().filter(|entry| entry.token().is_some()) {
                 holder.delay_timer = timers.get(&holder.ticket).copied();
             }
@@ -155,11 +162,16 @@ impl Record {
         bytes.push(FORMAT);
         let timers =
             BTreeMap::from_iter(self.holders().filter_map(|it| Some((it.ticket, it.delay_timer?))));
-        let encoded = match timers.is_empty() {
+        let has_channels = self.entries.iter().any(|it| it.channel.is_some());
+        let encoded = match timers.is_empty() && !has_channels {
             true => postcard::to_extend(self, bytes),
             false => postcard::to_extend(&(self, timers), bytes),
         };
-        encoded.expect("a record can be encoded in memory")
+        let mut bytes = encoded.expect("a record can be encoded in memory");
+        if has_channels {
+            bytes.extend(self.entries.iter().map(|it| it.channel.map_or(0, NonZeroU8::get)));
+        }
+        bytes
     }
 
     /// Returns `true` if the lock is held, awaited or reserved.
@@ -194,6 +206,10 @@ impl Record {
 
     pub(super) fn waiters(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter().filter(|entry| entry.stage == Stage::Waiting)
+    }
+
+    pub(super) fn is_awaited_by(&self, ticket: u64) -> bool {
+        self.waiters().any(|entry| entry.ticket == ticket)
     }
 
     pub(super) fn is_held_by(&self, ticket: u64) -> bool {
@@ -242,8 +258,13 @@ impl Record {
         min_hold: Option<u64>,
         delay_timer: Option<u64>,
     ) {
-        let holder =
-            Entry { stage: Stage::Held(THIS_VERSION), min_hold, delay_timer, ..request.clone() };
+        let holder = Entry {
+            stage: Stage::Held(THIS_VERSION),
+            min_hold,
+            delay_timer,
+            channel: None,
+            ..request.clone()
+        };
         let position = self.take(request.ticket).map_or(self.entries.len(), |(at, _)| at);
         self.entries.insert(position, holder);
     }
@@ -314,11 +335,24 @@ impl Record {
         BTreeSet::from_iter(all).into_iter().collect()
     }
 
+    /// Returns `true` if the only holder has come or gone since `previous`, while others wait. They all depend on
+    /// this write, so it does not back off.
+    pub(super) fn advances_queue(&self, previous: &Self) -> bool {
+        self.holders().chain(previous.holders()).count() == 1 && self.waiters().next().is_some()
+    }
+
     /// Returns `true` if the watchers are notified when this record replaces `previous`. They poll a lock without a value.
     pub(super) fn wakes_watchers(&self, previous: &Self) -> bool {
         let has_value = self.holders().chain(previous.holders()).any(|it| it.value.is_some());
         has_value && self.holders().ne(previous.holders())
     }
+}
+
+/// Returns a channel if each of `topics` wakes a waiter of `records` that listens there.
+pub(super) fn common_channel(records: &[Record], topics: &[u64]) -> Option<NonZeroU8> {
+    let channel_of = |&topic: &u64| records.iter().find_map(|it| it.entry(topic))?.channel;
+    channel_of(topics.first()?)
+        .filter(|&first| topics.iter().all(|it| channel_of(it) == Some(first)))
 }
 
 /// Returns the topic that wakes the watchers of a lock.

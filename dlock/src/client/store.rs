@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use super::mutants::Bug;
-use super::record::{EndReason, Entry, Record, Stage, topic_of};
+use super::record::{EndReason, Entry, Record, Stage, common_channel, topic_of};
 use super::turns::Turns;
 use crate::backend::recent::Recent;
 use crate::backend::task::{after, locked, random_id, sleep};
@@ -86,7 +86,7 @@ impl Store {
             if is_confirmed {
                 return Ok((output, edited));
             }
-            if reads >= 2 {
+            if reads >= 2 && !edited[0].advances_queue(&current[0]) {
                 // Back off after repeated conflicts, by up to 64 ms.
                 sleep(Duration::from_micros(random_id() % (250 << reads.min(8)))).await;
             }
@@ -116,8 +116,11 @@ impl Store {
                 bytes: new.encode(),
                 holders: holders.map(|entry| entry.session).collect(),
                 recipients,
+                channel: None,
             });
         }
+        let channel = common_channel(edited, &topics);
+        writes.iter_mut().for_each(|write| write.channel = channel);
         let reconnections = self.backend.notifier().reconnections();
         let Some(version) = self.backend.write(writes, topics).await? else {
             return Ok(false);

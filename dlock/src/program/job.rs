@@ -59,11 +59,12 @@ impl Job {
         let inherited = tree::children(Pid::this());
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let id = format!("{}-{}", Pid::this(), now.as_nanos());
-        let mut watchdog =
-            Watchdog::start(&id, lease).context("cannot start a watchdog for the command")?;
         let variables = [variables, &[(JOB_VARIABLE, &id)]].concat();
         let (command, start_signal) =
             command::start(command, &variables).context("cannot start the command")?;
+        // The waiting process loads meanwhile.
+        let mut watchdog =
+            Watchdog::start(&id, lease).context("cannot start a watchdog for the command")?;
         watchdog.order(Orders { roots: vec![command], until: kill_at });
         start_signal.give().context("cannot start the command")?;
         Ok(Self {

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use cluster::call::Call;
-use cluster::net::process::is_ignored;
+use cluster::net::process::ignored_signals;
 use nix::sys::signal::{SigSet, Signal};
 use signal_hook::consts::{
     SIGALRM, SIGCHLD, SIGHUP, SIGINT, SIGIO, SIGPROF, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2,
@@ -51,6 +51,7 @@ impl Signals {
     pub(crate) fn catch() -> io::Result<Self> {
         let (reader, writer) = UnixStream::pair()?;
         writer.set_nonblocking(true)?;
+        let is_ignored = ignored_signals();
         let caught = ENDING.into_iter().filter(|&signal| !is_ignored(signal));
         let delivery =
             SignalDelivery::with_pipe(reader, writer.try_clone()?, WithOrigin::default(), caught)?;

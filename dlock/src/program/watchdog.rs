@@ -21,10 +21,10 @@ use std::time::{Duration, Instant};
 
 use cluster::cli::complain;
 use dlock::client::{ConnectOptions, Error};
+use nix::sys::signal::SigSet;
 use nix::unistd::Pid;
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::program::signals::Signals;
 use crate::program::tree;
 
 /// The environment variable that holds the id of a job.
@@ -195,9 +195,9 @@ pub(crate) fn this_program() -> io::Result<PathBuf> {
 
 /// Runs `dlock watchdog`, an internal subcommand that `dlock lock` starts.
 pub(crate) fn run(job: Option<&str>) -> anyhow::Result<()> {
-    // Ignore termination signals. A service manager signals every process of a service, but the watchdog must outlive
+    // Block all signals. A service manager signals every process of a service, but the watchdog must outlive
     // `dlock`.
-    let _deaf = Signals::catch()?;
+    SigSet::all().thread_block()?;
     let (sender, orders) = channel();
     std::thread::spawn(move || {
         let lines = io::stdin().lock().lines().map_while(Result::ok);

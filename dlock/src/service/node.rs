@@ -17,7 +17,7 @@ use super::protocol::{
     Lookup, RecordReply, RecordRequest, Refusal, ServiceRequest, ServiceResponse, Update,
 };
 use super::state::{ServiceCommand, ServiceState};
-use super::subscribers::Subscribers;
+use super::subscribers::{Subscribers, Topics};
 use crate::node::Core;
 use crate::{Config, Error, Event, LockNode, LockTable};
 
@@ -154,14 +154,14 @@ impl ServiceNode {
         &mut self,
         now: Now,
         completed: &mut Completed<ServiceState>,
-        topics: &mut Vec<u64>,
+        topics: &mut Topics,
     ) -> Option<(RequestId, RecordReply)> {
         if let Some((id, reply)) = self.exports.complete(now, completed, &self.core.raft) {
             return Some((id, RecordReply::Backup(reply)));
         }
         match completed {
             Completed::Applied { request, output, .. } => {
-                topics.append(&mut output.topics);
+                topics.add(&output.topics);
                 request.zip(output.reply.take())
             }
             Completed::Readable { request } => {
@@ -177,7 +177,7 @@ impl ServiceNode {
     }
 
     /// Publishes `topics`, or redirects the pending polls if this node has lost its leadership.
-    fn notify(&mut self, now: Now, topics: Vec<u64>, out: &mut EffectsOf<Self>) {
+    fn notify(&mut self, now: Now, topics: &Topics, out: &mut EffectsOf<Self>) {
         let term = self.core.is_current_leader().then(|| self.core.raft.term());
         if let Some(outdated) = self.subscribers.take_if(|it| Some(it.term()) != term) {
             let leader = self.core.raft.leader();
@@ -266,7 +266,7 @@ impl Node for ServiceNode {
     }
 
     fn flush(&mut self, now: Now, out: &mut EffectsOf<Self>) {
-        let mut topics = Vec::new();
+        let mut topics = Topics::default();
         for mut completed in self.core.begin_flush(now, out) {
             if let Some((id, reply)) = self.complete(now, &mut completed, &mut topics) {
                 out.respond_now(id, Extended::Extension(reply));
@@ -274,7 +274,7 @@ impl Node for ServiceNode {
             self.core.settle(now, completed, out);
         }
         self.core.end_flush(now, out);
-        self.notify(now, topics, out);
+        self.notify(now, &topics, out);
         self.exports.expire(now);
     }
 

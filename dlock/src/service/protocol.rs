@@ -1,6 +1,7 @@
 //! The requests and replies for records and sessions. `Update` is also stored in the log, so its encoding is fixed.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU8;
 use std::time::Duration;
 
 use cluster::{Access, Extended, NodeId};
@@ -11,6 +12,17 @@ use crate::{Owner, Request, Resource, Response};
 
 /// The maximum time for which the leader delays its reply to a poll.
 pub(crate) const POLL_HOLD: Duration = Duration::from_millis(500);
+
+/// Returns the channel on which `client` receives topics.
+pub(crate) fn channel_of(client: u64) -> Option<NonZeroU8> {
+    NonZeroU8::new(client as u8)
+}
+
+/// Returns the last topic of a write that concerns only the clients of `channel`. A leader of 7e28fff treats it like
+/// any other topic, and notifies all clients.
+pub(crate) fn channel_marker(channel: NonZeroU8) -> u64 {
+    u64::from_le_bytes(*b"\0channel") | u64::from(channel.get())
+}
 
 pub(crate) type ServiceRequest = Extended<Request, RecordRequest>;
 /// Errors of the log, such as redirects, use the released `Response` for both kinds of request.

@@ -95,6 +95,10 @@ impl Backend for Faulty {
         self.inner.notifier()
     }
 
+    fn channel(&self) -> Option<std::num::NonZeroU8> {
+        self.inner.channel()
+    }
+
     fn poll_interval(&self) -> Duration {
         HOUR
     }

@@ -19,6 +19,14 @@ pub(crate) fn notifications_survive_a_crash(url: &str, crash_engine: impl FnOnce
         await_waiters(&other, name, 1);
         drop(leader);
         let guard = ok(waiter);
+        // Without a published value, a release notifies only the channel of the next waiter.
+        let next = other.lock(name);
+        await_waiters(&other, name, 1);
+        ok(guard.release());
+        let (holder, waiter) = (ok(next), client.lock(name));
+        await_waiters(&other, name, 1);
+        ok(holder.release());
+        let guard = ok(waiter);
         ok(other.force_release(name));
         assert!(guard.lost().wait_for(LONG).is_some());
     };

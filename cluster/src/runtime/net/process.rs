@@ -42,7 +42,7 @@ use crate::runtime::threads::mailbox::{Control, NodeReport};
 use crate::{AVAILABLE_PERCENT, CATCHING_UP, DISK_REPLACED};
 use crate::{NodeState, Role};
 
-pub use self::stop::{NodeDown, Stop, is_ignored};
+pub use self::stop::{NodeDown, Stop, ignored_signals, is_ignored};
 
 /// The timeout for querying a node that has never responded. Such a node is usually booting, which can take longer than
 /// a probe waits. Kubernetes probes time out after a second.

@@ -1,6 +1,7 @@
 //! Connects to a member of an etcd cluster, listens for notifications, and classifies errors.
 
 use std::fmt;
+use std::num::NonZeroU8;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::backend::error::{Error, ErrorKind, with_causes};
 use crate::backend::notifier::Notifier;
 use crate::backend::options;
 use crate::backend::pool::{Connector, in_time};
-use crate::backend::task::REQUEST_TIMEOUT;
+use crate::backend::task::{REQUEST_TIMEOUT, random_channel};
 use crate::backend::tls::files::TlsFiles;
 use crate::backend::tls::install_provider;
 use crate::backend::url::{Parts, Url};
@@ -24,6 +25,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Members {
     pub(super) notifier: Notifier,
+    pub(super) channel: NonZeroU8,
     pub(super) addresses: Vec<Address>,
     pub(super) tls: Option<TlsFiles>,
     dialer: Dialer,
@@ -48,11 +50,25 @@ impl Members {
             return Err(Error::invalid("a password for etcd needs a user in the URL"));
         }
         let (addresses, notifier) = (Address::list(hosts, DEFAULT_PORT)?, Notifier::default());
-        Ok(Self { notifier, addresses, tls, dialer, user, password, prefix })
+        Ok(Self {
+            notifier,
+            channel: random_channel(),
+            addresses,
+            tls,
+            dialer,
+            user,
+            password,
+            prefix,
+        })
     }
 
     pub(super) fn key(&self, name: impl fmt::Display) -> String {
         format!("{}{name}", self.prefix)
+    }
+
+    /// Returns the key that notifies the clients of `channel`, or all clients.
+    pub(super) fn topics(&self, channel: Option<NonZeroU8>) -> String {
+        channel.map_or_else(|| self.key("topics"), |it| self.key(format_args!("topics/{it}")))
     }
 
     /// Classifies `error`, and adds the remedy for a missing permission.
@@ -71,11 +87,19 @@ impl Members {
     pub(super) async fn listen(self: Arc<Self>) -> Result<impl Future<Output = ()>, Error> {
         let mut client = self.connect().await?;
         let mut watch = in_time(async {
-            let mut watch = client.watch(self.key("topics"), None).await.map_err(failure)?;
-            match watch.message().await.map_err(failure)? {
-                Some(response) if !response.canceled() => Ok(watch),
-                _ => Err(Error::new(ErrorKind::Unavailable, "the watch was cancelled")),
+            let mut watch = client.watch(self.topics(None), None).await.map_err(failure)?;
+            watch.watch(self.topics(Some(self.channel)), None).await.map_err(failure)?;
+            // The client checks its locks after it has subscribed, so earlier events are irrelevant.
+            let mut created = 0;
+            while created < 2 {
+                match watch.message().await.map_err(failure)? {
+                    Some(response) if !response.canceled() => {
+                        created += u8::from(response.created())
+                    }
+                    _ => return Err(Error::new(ErrorKind::Unavailable, "the watch was cancelled")),
+                }
             }
+            Ok(watch)
         })
         .await?;
         Ok(async move {
@@ -106,7 +130,10 @@ impl Members {
         let mut client =
             Client::connect([address.to_string()], Some(options)).await.map_err(failure)?;
         // A linearizable read shows that the member reaches a majority, and that the user may access the prefix.
-        client.get(self.key("topics"), None).await.map_err(|error| self.explain(error))?;
+        client
+            .get(self.topics(Some(self.channel)), None)
+            .await
+            .map_err(|error| self.explain(error))?;
         Ok(client)
     }
 }

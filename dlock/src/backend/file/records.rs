@@ -18,8 +18,9 @@ use crate::backend::contract::{Stored, Write};
 /// The maximum number of writes in an appended frame.
 pub(super) const BATCH_MAX: usize = 256;
 const MAGIC: &[u8] = b"dlock records 1\n";
-/// The file is compacted when it exceeds twice the size of its first frame by this many bytes.
-const SLACK: usize = 1 << 20;
+/// The file is compacted when it exceeds twice the size of its first frame by this many bytes. Each new process
+/// reads the whole file while it locks the directory.
+const SLACK: usize = 256 << 10;
 /// The number of bytes by which a user who may not replace the file can let it grow.
 const OVERDUE_MAX: usize = 64 << 20;
 

@@ -8,7 +8,7 @@ use k8s_openapi::jiff::Timestamp;
 
 /// The label that tells locks from sessions.
 pub(super) const KIND: &str = "dlock/kind";
-/// The label that selects the clients whose watches receive a Lease: one client's id, or nothing for all clients.
+/// The label that selects the clients whose watches receive a Lease: one client's id, a channel, or nothing for all.
 pub(super) const AUDIENCE: &str = "dlock/topics";
 
 /// A Lease, with the API server's time when it was returned.

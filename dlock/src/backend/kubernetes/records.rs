@@ -39,7 +39,7 @@ pub(super) struct Records {
     sessions: Arc<Sessions>,
     /// The Leases that were seen last, by lock name. They save a read before the next write.
     cache: Mutex<Recent<String, Option<Observed>>>,
-    /// The versions of the records that this client has deleted.
+    /// The versions of the records that this client has deleted, or has released and removed from its watch.
     deleted: Mutex<Recent<Option<String>, ()>>,
 }
 
@@ -124,6 +124,10 @@ impl Records {
         }
         lease.labels_mut().insert(KIND.to_owned(), LABEL.to_owned());
         self.address(&mut lease, &write.holders, topics);
+        if let Some(channel) = write.channel.filter(|_| write.holders.is_empty()) {
+            lease.labels_mut().insert(AUDIENCE.to_owned(), channel.to_string());
+            locked(&self.deleted).insert(written_version(&lease), ());
+        }
         for (key, value) in [
             (NAME, write.name.clone()),
             (RECORD, BASE64_STANDARD.encode(&write.bytes)),

@@ -1,5 +1,6 @@
 //! Sessions, each in a Lease named `dlock-session-ID`. A session ends when its Lease is deleted.
 
+use std::num::NonZeroU8;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::backend::contract::SessionStatus;
 use crate::backend::error::{Error, ErrorKind};
 use crate::backend::process_name;
 use crate::backend::recent::Recent;
-use crate::backend::task::{locked, random_id};
+use crate::backend::task::{locked, random_channel, random_id};
 
 pub(super) const PREFIX: &str = "dlock-session-";
 const LABEL: &str = "session";
@@ -37,13 +38,18 @@ pub(super) fn id_of(name: &str) -> Option<u64> {
 pub(super) struct Sessions {
     /// The id of this client in the label [`AUDIENCE`].
     pub(super) client: String,
+    pub(super) channel: NonZeroU8,
     /// The TTLs of recently used sessions in seconds, and whether this client opened them.
     known: Mutex<Recent<u64, (i32, bool)>>,
 }
 
 impl Sessions {
     pub(super) fn new() -> Self {
-        Self { client: format!("{:016x}", random_id()), known: Mutex::default() }
+        Self {
+            client: format!("{:016x}", random_id()),
+            channel: random_channel(),
+            known: Mutex::default(),
+        }
     }
 
     pub(super) fn is_own(&self, id: u64) -> bool {

@@ -24,7 +24,8 @@ type Events = futures_util::stream::BoxStream<'static, Result<WatchEvent<Lease>,
 /// Starts a watch, and returns a future that delivers notifications until the connection fails.
 pub(super) async fn listen(server: Arc<Server>) -> Result<impl Future<Output = ()>, Error> {
     let leases = server.connect().await?;
-    let selector = format!("{AUDIENCE} in ({},)", server.sessions.client);
+    let selector =
+        format!("{AUDIENCE} in ({},{},)", server.sessions.client, server.sessions.channel);
     let (page, _) = leases.list(&selector, ListParams::default().limit(1)).await?;
     let mut version = page.metadata.resource_version.unwrap_or_default();
     let api = Api::default_namespaced(leases.client);

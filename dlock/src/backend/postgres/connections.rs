@@ -4,6 +4,7 @@
 //! main connection is blocked, and close when they are idle.
 
 use std::fmt;
+use std::num::NonZeroU8;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
@@ -15,12 +16,17 @@ use super::server::{Connection, Server};
 use crate::backend::contract::Call;
 use crate::backend::error::Error;
 use crate::backend::pool::{Background, Connector, HEARTBEAT, Pool, RESUBSCRIBE_DELAY, in_time};
-use crate::backend::task::{after, timeout_at};
+use crate::backend::task::{after, random_channel, timeout_at};
 
 /// The number of requests that use or await the main connection: a waiter's request and a renewal.
 const QUEUE_MAX: usize = 2;
 /// The time after which a request stops waiting for the main connection.
 const WAIT_MAX: Duration = Duration::from_millis(250);
+
+/// Returns the name that notifies the clients of `channel`, or all clients.
+pub(super) fn channel_name(channel: Option<NonZeroU8>) -> String {
+    channel.map_or_else(|| "dlock".to_owned(), |it| format!("dlock_{it}"))
+}
 
 /// The kind of a request. Each kind has its own spare connections, so that renewals do not queue behind writes.
 #[derive(Clone, Copy)]
@@ -34,6 +40,7 @@ pub(super) struct Listener {
     pub(super) server: Arc<Server>,
     /// Whether a pooler assigns a server process to each transaction, which rules out `LISTEN`.
     pub(super) is_pooled: bool,
+    pub(super) channel: NonZeroU8,
     process: AtomicI32,
 }
 
@@ -50,7 +57,8 @@ impl Connector for Listener {
     async fn connect(&self) -> Result<Arc<Connection>, Error> {
         let connection = self.server.connect().await?;
         if !self.is_pooled {
-            in_time(connection.execute("LISTEN dlock")).await?;
+            let [all, own] = [None, Some(self.channel)].map(channel_name);
+            in_time(connection.execute(&format!("LISTEN {all}; LISTEN {own}"))).await?;
             let process = in_time(connection.value("SELECT pg_backend_pid()", &[])).await?;
             self.process.store(process, Ordering::SeqCst);
         }
@@ -81,7 +89,8 @@ impl Connections {
     pub(super) fn new(server: Server, is_pooled: bool) -> Self {
         let server = Arc::new(server);
         let spare = [4, 2].map(|size| Pool::new(&server, &server.notifier, size));
-        let listener = Arc::new(Listener { server, is_pooled, process: 0.into() });
+        let listener =
+            Arc::new(Listener { server, is_pooled, channel: random_channel(), process: 0.into() });
         let main = Pool::new(&listener, &listener.server.notifier, 1);
         Self { listener, main, queue: Arc::new(Semaphore::new(QUEUE_MAX)), spare }
     }

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use tokio::sync::OnceCell;
 use tokio_postgres::types::Type;
 
+use super::connections::channel_name;
 use super::server::{Connection, column};
 use super::tables::Tables;
 use crate::backend::contract::Write;
@@ -56,14 +57,21 @@ impl Writer {
         if keeps_mark && writes.iter().any(|write| write.bytes.is_empty()) {
             self.raise_mark(connection).await?;
         }
+        let channel = channel_name(writes.first().and_then(|write| write.channel));
         let (names, expected, contents): (Vec<_>, Vec<_>, Vec<_>) =
             writes.into_iter().map(|it| (it.name, it.expected.cast_signed(), it.bytes)).collect();
         let (tables, highest) = (&self.tables, self.highest.load(Relaxed));
         // The function's body does not name its schema. Without a timeout, a blocked grant could outlive its client.
-        let sql = format!("
-            SELECT {tables}.dlock_write($1, $2, $3, $4)
+        let mut sql = format!("
+            SELECT {tables}.dlock_write($1, $2, $3, '{{}}') AS version
             WHERE coalesce(pg_sequence_last_value($5::regclass), 0) >= $6 AND pg_catalog.set_config('lock_timeout', '2s', true)
                 || pg_catalog.set_config('search_path', $7, true) || {DURABLY} <> ''");
+        if !topics.is_empty() {
+            // The function can only notify all clients.
+            sql = format!("
+                SELECT version, CASE WHEN version IS NOT NULL THEN pg_catalog.pg_notify('{channel}', topic) END
+                FROM (SELECT version, pg_catalog.unnest($4) AS topic FROM ({sql} OFFSET 0) AS written) AS topics");
+        }
         let (sequence, path) = (format!("{tables}.dlock_versions"), format!("{tables}, pg_temp"));
         let arguments = [
             (&names as _, Type::TEXT_ARRAY),

@@ -9,7 +9,7 @@ use crate::service::bridge::PROXY;
 use crate::service::limits::{UPDATE_MAX, check_update};
 use crate::service::protocol::{
     Cursor, Lookup, POLL_HOLD, RecordReply, RecordRequest, RecordWrite, Refusal, ServiceRequest,
-    Update,
+    Update, channel_marker, channel_of,
 };
 use crate::service::state::{IDLE_MAX, ServiceState};
 use crate::service::subscribers::{BACKLOG, SILENCE_MAX};
@@ -96,6 +96,21 @@ fn poll_returns_every_topic_or_reports_a_gap() {
     assert_eq!(polled(world.ask(poll(start))).1, None);
     fail_over(&mut world);
     assert_eq!(polled(world.ask(poll(start))).1, None);
+}
+
+#[test]
+fn topic_for_one_channel_reaches_only_its_clients() {
+    let mut world = World::enabled(1);
+    let (start, _) = polled(world.ask(poll(None)));
+    let polls = [CLIENT, CLIENT + 1].map(|client| {
+        world.submit(Extended::Extension(RecordRequest::Poll { client, cursor: start }))
+    });
+    let topics = vec![1, channel_marker(channel_of(CLIENT).unwrap())];
+    world.create(update(Update::Write { writes: vec![record("a", 0, &[])], topics }));
+    world.run_for(POLL_HOLD);
+    let topics =
+        polls.map(|id| polled(world.responses[&id].clone().into_released().unwrap_err()).1);
+    assert_eq!(topics, [Some(vec![1]), Some(vec![])]);
 }
 
 #[test]

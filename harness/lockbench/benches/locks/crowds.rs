@@ -12,9 +12,8 @@ use engines::{Kubernetes, Postgres, Process};
 use testkit::ProcessExt;
 
 use crate::common::{median, table};
-use crate::engine::Engine;
+use crate::engine::{Engine, PROGRAM};
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_lockbench-dlock");
 const NAME: &str = "crowd";
 
 pub(crate) struct Report {

@@ -1,12 +1,8 @@
 //! Starts the engines, and lists the implementations of a lock on each.
 
 use std::any::Any;
-use std::net::SocketAddr;
-use std::{env, io};
+use std::io;
 
-use cluster::NodeId;
-use cluster::net::Server;
-use dlock::ServiceNode;
 use engines::{Etcd, Kubernetes, Port, Postgres, Process, Redis, Result, User};
 use tempfile::TempDir;
 
@@ -15,7 +11,7 @@ use crate::locker::{self, Subject};
 #[cfg(feature = "rivals")]
 use crate::rivals;
 
-const NODE_VARIABLE: &str = "LOCKBENCH_NODE";
+pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_lockbench-dlock");
 
 pub(crate) struct Engine {
     pub(crate) url: String,
@@ -96,13 +92,14 @@ fn etcd() -> Result<Engine> {
     Ok(Engine::new(url, bare::ETCD, cluster).with([locker::ETCD_LOCK]))
 }
 
-/// Starts this program three times as a node. etcd's lock takes part in the same rounds, for comparison.
+/// Starts three nodes of `dlock run`. etcd's lock takes part in the same rounds, for comparison.
 fn native() -> Result<Engine> {
     let ports = [Port::reserve()?, Port::reserve()?, Port::reserve()?];
-    let addresses = ports.each_ref().map(|port| port.address().to_string()).join(",");
+    let addresses = [1, 2, 3].map(|id| format!("{id}={}", ports[id - 1].address())).join(",");
     let start = |id: u32| {
-        let (directory, mut command) = (directory()?, Process::command(&env::current_exe()?));
-        command.env(NODE_VARIABLE, format!("{id} {addresses}")).current_dir(&directory);
+        let (directory, mut command) = (directory()?, Process::command(PROGRAM.as_ref()));
+        command.args(["run", "--cluster", "bench", "--id", &id.to_string(), "--nodes", &addresses]);
+        command.arg("--data").arg(directory.path());
         Ok((Process::spawn(command)?, directory))
     };
     let nodes = (1..=3).map(start).collect::<io::Result<Vec<_>>>()?;
@@ -113,26 +110,4 @@ fn native() -> Result<Engine> {
         engine.servers.extend(etcd.servers);
     }
     Ok(engine)
-}
-
-/// Runs a node with the default settings, if this process was started as one.
-pub(crate) fn serve_if_node() -> Option<anyhow::Result<()>> {
-    let task = env::var(NODE_VARIABLE).ok()?;
-    let (id, addresses) = task.split_once(' ')?;
-    let serve = || {
-        let addresses = addresses
-            .split(',')
-            .map(str::parse)
-            .collect::<std::result::Result<Vec<SocketAddr>, _>>()?;
-        let id = NodeId::new(id.parse()?);
-        let _server =
-            Server::<ServiceNode>::builder("bench".parse()?, id, dlock::Config::default())
-                .nodes((1..).map(NodeId::new).zip(addresses))
-                .directory("data")
-                .start()?;
-        loop {
-            std::thread::park();
-        }
-    };
-    Some(serve())
 }

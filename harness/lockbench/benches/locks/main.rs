@@ -28,9 +28,6 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 const TABLES: [&str; 3] = ["rates", "crowds", "held"];
 
 fn main() -> Result<()> {
-    if let Some(served) = engine::serve_if_node() {
-        return served;
-    }
     let (tables, engines): (Vec<_>, Vec<_>) =
         common::filters().partition(|word| TABLES.contains(&word.as_str()));
     for word in &engines {

@@ -1,6 +1,7 @@
 //! The engine and its network, which run in the controlling process.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU8;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -183,9 +184,12 @@ impl Engine {
         self.deliver(process, wait, Box::new(|_| complete(Err(error))));
     }
 
-    /// Sends `topic` to the owner of `session`, or to all processes.
-    pub(super) fn notify(&mut self, topic: u64, session: Option<u64>) {
-        let is_meant = |process: &usize| session.is_none_or(|id| self.owners[&id] == *process);
+    /// Sends `topic` to the processes that own `session` and listen on `channel`, as far as those are given.
+    pub(super) fn notify(&mut self, topic: u64, session: Option<u64>, channel: Option<NonZeroU8>) {
+        let is_meant = |process: &usize| {
+            session.is_none_or(|id| self.owners[&id] == *process)
+                && channel.is_none_or(|it| channel_of(*process) == Some(it))
+        };
         for process in Vec::from_iter(self.running().filter(is_meant)) {
             if let Some(delay) = self.transit(process) {
                 self.deliver(process, delay, Box::new(move |notifier| notifier.notify(topic)));
@@ -240,4 +244,9 @@ impl Engine {
     fn schedule(&mut self, delay: Duration, job: impl FnOnce(&mut Self) + Send + 'static) {
         self.agenda.insert((self.world.elapsed() + delay, self.rng.next()), Box::new(job));
     }
+}
+
+/// Some processes share a channel, and some have none.
+pub(super) fn channel_of(process: usize) -> Option<NonZeroU8> {
+    NonZeroU8::new((process % 3) as u8)
 }

@@ -1,11 +1,12 @@
 //! The backend of a simulated client, which sends each call over the engine's network.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU8;
 use std::time::Duration;
 
 use dlock::backend::{Backend, Call, Durability, Error, Notifier, SessionStatus, Stored, Write};
 
-use super::engine::{Engine, Port};
+use super::engine::{Engine, Port, channel_of};
 use crate::site::SECOND;
 
 pub(super) struct Link {
@@ -52,6 +53,10 @@ impl Backend for Link {
         &self.notifier
     }
 
+    fn channel(&self) -> Option<NonZeroU8> {
+        channel_of(self.port.process)
+    }
+
     /// On a reliable network, polling would hide a notification that the client fails to send.
     fn queue_poll_interval(&self) -> Duration {
         if self.port.is_reliable { 3_600 * SECOND } else { SECOND }
@@ -62,11 +67,12 @@ impl Backend for Link {
     }
 
     fn write(&self, writes: Vec<Write>, topics: Vec<u64>) -> Call<Option<u64>> {
+        let channel = writes[0].channel;
         let sessions = BTreeMap::from_iter(writes.iter().flat_map(|it| it.recipients.clone()));
         self.call(move |engine| {
             let version = engine.store.write(writes, Vec::new()).wait()?;
             for topic in topics.into_iter().filter(|_| version.is_some()) {
-                engine.notify(topic, sessions.get(&topic).copied());
+                engine.notify(topic, sessions.get(&topic).copied(), channel);
             }
             Ok(version)
         })

@@ -88,11 +88,18 @@ impl Stop {
 ///
 /// Only Linux exposes this information without `unsafe`. On other systems, only SIGHUP is assumed to be ignored.
 pub fn is_ignored(signal: i32) -> bool {
-    let Ok(status) = std::fs::read_to_string("/proc/self/status") else { return signal == SIGHUP };
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or_default();
+    ignored_signals()(signal)
+}
+
+/// Like [`is_ignored`], but asks the system only once for several signals.
+#[doc(hidden)]
+pub fn ignored_signals() -> impl Fn(i32) -> bool {
     // Bit 0 corresponds to signal 1.
-    mask >> (signal - 1) & 1 == 1
+    let mask = std::fs::read_to_string("/proc/self/status").map_or(1 << (SIGHUP - 1), |status| {
+        let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+        mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or_default()
+    });
+    move |signal| mask >> (signal - 1) & 1 == 1
 }
 
 /// The reason why a node went down unexpectedly.
