@@ -76,7 +76,7 @@
 //! as part of each command**. The leader timestamps each command with the last timestamp in its log at election, plus
 //! the time elapsed on its monotonic clock since then. Replicas expire leases and waits by this *log time* alone, so
 //! they agree on the holder of every lock at every index. If a lease or wait is due to expire and no other command
-//! arrives, the leader proposes a tick. An idle service writes nothing.
+//! arrives, the leader proposes a tick. A service without leases writes nothing.
 //!
 //! ```text
 //!  request ─▶ LockNode (leader) ── stamp ─▶ Raft ── commit ─▶ LockTable::apply, on every node

@@ -99,7 +99,7 @@ fn native() -> Result<Engine> {
     let start = |id: u32| {
         let (directory, mut command) = (directory()?, Process::command(PROGRAM.as_ref()));
         command.args(["run", "--cluster", "bench", "--id", &id.to_string(), "--nodes", &addresses]);
-        command.arg("--data").arg(directory.path());
+        command.args(["--log", "warn", "--data"]).arg(directory.path());
         Ok((Process::spawn(command)?, directory))
     };
     let nodes = (1..=3).map(start).collect::<io::Result<Vec<_>>>()?;
