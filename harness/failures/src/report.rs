@@ -4,6 +4,7 @@
 pub mod drills;
 pub mod export;
 pub mod failure_report;
+mod marks;
 pub mod page;
 pub mod recording;
 #[cfg(not(target_family = "wasm"))] // a browser has no terminal

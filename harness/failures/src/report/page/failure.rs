@@ -3,6 +3,7 @@
 use maud::{Markup, PreEscaped, html};
 
 use super::{data, page, theme_button};
+use crate::report::marks;
 use crate::report::recording::{
     Contradiction, Ending, Finding, Operation, Placed, Recording, millis,
 };
@@ -122,7 +123,7 @@ fn capital(text: &str) -> String {
 fn verdict(finding: &Finding) -> Markup {
     html! {
         p.kind.broken[finding.claimed] {
-            span.mark aria-hidden="true" { @if finding.claimed { "✕" } @else { "◇" } }
+            span.mark aria-hidden="true" { @if finding.claimed { (marks::BROKEN) } @else { (marks::COUNTEREXAMPLE) } }
             " " (finding.guarantee) ", " (standing(finding))
         }
         h1 #verdict { (finding.sentence) }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{file_name, page, theme_button};
 use crate::checkers::guarantee::Guarantee;
 use crate::implementation::{Implementation, World};
+use crate::report::marks;
 use crate::suite::{Cell, Finding, Verdict};
 
 const STYLE: &str = include_str!("index.css");
@@ -143,7 +144,7 @@ fn headline(cells: &[Cell], extras: &Extras<'_>, failed_drills: usize) -> Markup
     html! {
         section.verdicts aria-labelledby="verdict" {
             @if broken + vacuous == 0 && failed_drills > 0 {
-                p.kind.broken { span.mark aria-hidden="true" { "✕" } " Operator drills" }
+                p.kind.broken { span.mark aria-hidden="true" { (marks::BROKEN) } " Operator drills" }
                 h1 #verdict { (drills) }
             } @else if broken + vacuous == 0 && runs == 0 {
                 p.kind { span.mark aria-hidden="true" { "—" } " " (cells.len()) " cells" }
@@ -153,7 +154,7 @@ fn headline(cells: &[Cell], extras: &Extras<'_>, failed_drills: usize) -> Markup
                 h1 #verdict { "Every claim held." }
             } @else {
                 p.kind.broken {
-                    span.mark aria-hidden="true" { "✕" }
+                    span.mark aria-hidden="true" { (marks::BROKEN) }
                     " " (broken + vacuous) " of " (cells.len()) " cells"
                 }
                 h1 #verdict {
@@ -231,14 +232,14 @@ impl<'a> Word<'a> {
     /// Returns a symbol that is legible without colour, a CSS class and a label.
     fn look(&self) -> (&'static str, &'static str, &'static str) {
         match self {
-            Self::Holds(_) => ("✓", "held", "holds"),
-            Self::Broken(_) => ("✕", "broken", "broken"),
-            Self::Counterexample(_) => ("◇", "open", "not claimed"),
-            Self::Beyond(_) => ("△", "open", "beyond what is claimed"),
-            Self::NotClaimed => ("○", "open", "not claimed"),
-            Self::Unknown(_) => ("?", "unknown", "unknown"),
-            Self::CannotTake(_) => ("—", "none", "cannot take"),
-            Self::NotJudged => ("·", "none", "not judged here"),
+            Self::Holds(_) => (marks::HOLDS, "held", "holds"),
+            Self::Broken(_) => (marks::BROKEN, "broken", "broken"),
+            Self::Counterexample(_) => (marks::COUNTEREXAMPLE, "open", "not claimed"),
+            Self::Beyond(_) => (marks::BEYOND, "open", "beyond what is claimed"),
+            Self::NotClaimed => (marks::NOT_CLAIMED, "open", "not claimed"),
+            Self::Unknown(_) => (marks::UNDECIDED, "unknown", "unknown"),
+            Self::CannotTake(_) => (marks::NOT_APPLICABLE, "none", "cannot take"),
+            Self::NotJudged => (marks::NOT_APPLICABLE, "none", "not judged here"),
         }
     }
 
@@ -260,10 +261,13 @@ impl<'a> Word<'a> {
 fn key() -> Markup {
     html! {
         p.key {
-            span.held { "✓ holds" } span.broken { "✕ broken" } span.unknown { "? unknown" }
-            span.open { "◇ not claimed, counterexample" } span.open { "○ not claimed, none found" }
-            span.open { "△ broken beyond what is claimed" }
-            span.none { "— cannot take the fault" } span.none { "· not observable in this world" }
+            span.held { (marks::HOLDS) " holds" }
+            span.broken { (marks::BROKEN) " broken" }
+            span.unknown { (marks::UNDECIDED) " unknown" }
+            span.open { (marks::COUNTEREXAMPLE) " not claimed, and broken" }
+            span.open { (marks::NOT_CLAIMED) " not claimed" }
+            span.open { (marks::BEYOND) " broken beyond what is claimed" }
+            span.none { (marks::NOT_APPLICABLE) " cannot take the fault, or not observable in this world" }
         }
     }
 }
@@ -444,7 +448,7 @@ fn row(
             th scope="row" { (cell.scenario) }
             @match &cell.verdict {
                 Verdict::CannotTake { why } => {
-                    td.wide colspan=(judged.len()) { span.none { "— cannot take: " (why) } }
+                    td.wide colspan=(judged.len()) { span.none { (marks::NOT_APPLICABLE) " cannot take: " (why) } }
                 },
                 Verdict::Vacuous { seed, why } => {
                     td.wide colspan=(judged.len()) {
@@ -479,7 +483,7 @@ fn coverage(states: &[Sometimes]) -> Markup {
                                 @if state.runs == 0 { " never reached" } } {
                                 td { (state.pattern) }
                                 td { (state.state) @if state.runs == 0 {
-                                    span.broken { span.mark { " ✕" } " never reached" } } }
+                                    span.broken { span.mark { " " (marks::BROKEN) } " never reached" } } }
                                 td.number { (thousands(state.runs)) }
                             }
                         } }
@@ -511,7 +515,7 @@ fn mutants(mutants: &[Killed]) -> Markup {
 
 fn killed(mutant: &Killed) -> Markup {
     let class = if mutant.is_right() { "held" } else { "broken" };
-    let mark = if mutant.is_right() { "✓" } else { "✕" };
+    let mark = if mutant.is_right() { marks::HOLDS } else { marks::BROKEN };
     let fate = match (&mutant.by, mutant.harmless) {
         (Some(by), false) => by.clone(),
         (None, false) => "nothing".to_owned(),

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use super::Standing;
 use crate::checkers::guarantee::Guarantee;
 use crate::implementation::Implementation;
+use crate::report::marks;
 use crate::suite::{Cell, Selection};
 
 /// The maximum width of the table. Implementations that do not fit continue in another table.
@@ -14,12 +15,12 @@ const GAP: usize = 2;
 
 /// The symbols and their legend entries, in legend order.
 const SIGNS: [(&str, &str); 6] = [
-    ("✓", "holds"),
-    ("✗", "BROKEN"),
-    ("○", "not claimed, and broken (--counterexamples)"),
-    ("·", "not claimed"),
-    ("?", "not tried"),
-    ("–", "does not apply"),
+    (marks::HOLDS, "holds"),
+    (marks::BROKEN, "BROKEN"),
+    (marks::COUNTEREXAMPLE, "not claimed, and broken (--counterexamples)"),
+    (marks::NOT_CLAIMED, "not claimed"),
+    (marks::UNDECIDED, "not tried"),
+    (marks::NOT_APPLICABLE, "does not apply"),
 ];
 
 /// Returns the results by guarantee and implementation. Lines are at most 100 characters wide, if the names allow.
