@@ -295,6 +295,24 @@ const RAFT: &[Mistake] = &[
         verdict: ("power-loss", "election safety"),
     },
     Mistake {
+        todo: "Promise before",
+        right: r#"self.promise(self.epoch, message["src"])"#,
+        wrong: r#"self.vote = message["src"]"#,
+        verdict: ("rules", "A node saves its vote"),
+    },
+    Mistake {
+        todo: "Become a candidate",
+        right: "self.promise(self.epoch + 1, self.id)",
+        wrong: "self.promise(self.epoch + 1, None); self.vote = self.id",
+        verdict: ("rules", "A candidate saves its new term"),
+    },
+    Mistake {
+        todo: "Grant it",
+        right: r#"(message["last_term"], message["length"]) >= own"#,
+        wrong: r#"message["length"] >= len(self.log)"#,
+        verdict: ("rules", "A voter compares the last terms"),
+    },
+    Mistake {
         todo: "Count the nodes",
         right: r#" and message["granted"]"#,
         wrong: "",

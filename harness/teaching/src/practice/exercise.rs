@@ -15,7 +15,7 @@ use failures::suite::SPAN;
 use super::process::Program;
 use super::protocol::Protocol;
 use super::rules::script::{BrokenRule, GRACE, Rule};
-use super::rules::{elections, locks, logs, registers};
+use super::rules::{elections, locks, logs, registers, votes};
 
 /// The scenarios within Maelstrom's fault model, in which nodes have no disk and messages are not duplicated.
 const MAELSTROM_SCENARIOS: &[&str] =
@@ -70,7 +70,7 @@ pub const ALL: [Exercise; 4] = [
         summary: "a majority has every entry of the log, in one order",
         workload: Workload::Registers,
         protocol: Protocol::Extended,
-        rules: &[registers::RULES, logs::RULES],
+        rules: &[registers::RULES, logs::RULES, votes::RULES],
         claims: &[
             Guarantee::ElectionSafety,
             Guarantee::LeaderAgreement,

@@ -9,3 +9,4 @@ pub(super) mod locks;
 pub(super) mod logs;
 pub(super) mod registers;
 pub(super) mod script;
+pub(super) mod votes;

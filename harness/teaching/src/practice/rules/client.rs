@@ -66,6 +66,15 @@ impl<'a> Client<'a> {
         let _ = self.script.call(CLIENT, node, op);
     }
 
+    /// Like [`write_elsewhere`](Self::write_elsewhere), without waiting for the outcome.
+    pub(super) fn begin_write_elsewhere(&mut self, node: NodeId) {
+        self.script.send(
+            CLIENT,
+            node,
+            Op::Write { key: SPARE_KEY, value: self.last_sent, ticket: None },
+        );
+    }
+
     /// Sends one read to `node`, and returns `true` if it is served.
     pub(super) fn read(&mut self, node: NodeId) -> Checked<bool> {
         let is_valid = |value| value == self.current || self.in_doubt.contains(&value);

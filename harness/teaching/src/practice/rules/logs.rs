@@ -34,7 +34,7 @@ pub(crate) const RULES: &[Rule] = &[
 /// an old term, and it votes for a node that lacks an acknowledged write.
 fn restart_after_truncation(script: &mut Script) -> Checked {
     let mut client = Client::new(script);
-    let (former, majority) = strand_writes(&mut client)?;
+    let (former, majority) = strand_writes(&mut client, Client::begin_write)?;
     let server = client.retry(&majority, Client::write)?;
     let majority = client.isolate(third(former, server));
     client.retry(&majority, Client::write)?;
@@ -48,13 +48,15 @@ fn restart_after_truncation(script: &mut Script) -> Checked {
 /// node that has applied those entries disagrees with the rival from then on.
 fn figure_8(script: &mut Script) -> Checked {
     let mut client = Client::new(script);
-    let (former, majority) = strand_writes(&mut client)?;
+    let (former, majority) = strand_writes(&mut client, Client::begin_write)?;
     let term = client.script.epoch(former);
-    let Some(rival) = await_election(client.script, &majority, term) else { return Ok(()) };
+    let Some(rival) = await_election(client.script, &majority, term, DEADLINE) else {
+        return Ok(());
+    };
     client.isolate(rival);
     client.begin_write(rival);
     let term = client.script.epoch(rival);
-    if await_election(client.script, &[former], term).is_none() {
+    if await_election(client.script, &[former], term, DEADLINE).is_none() {
         return Ok(());
     }
     await_copies(client.script, third(former, rival));
@@ -67,19 +69,27 @@ fn figure_8(script: &mut Script) -> Checked {
 }
 
 /// Cuts off the leader and sends it writes that it cannot commit. Returns that node and the other nodes.
-fn strand_writes(client: &mut Client<'_>) -> Checked<(NodeId, Vec<NodeId>)> {
+pub(super) fn strand_writes<'a>(
+    client: &mut Client<'a>,
+    write: fn(&mut Client<'a>, NodeId),
+) -> Checked<(NodeId, Vec<NodeId>)> {
     let server = client.retry(&NODES, Client::write)?;
     // The server may have forwarded the write.
     let leader = client.script.leader(server).filter(|it| NODES.contains(it)).unwrap_or(server);
     client.script.wait(BACKOFF);
     let others = client.isolate(leader);
-    (0..STRANDED_WRITES).for_each(|_| client.begin_write(leader));
+    (0..STRANDED_WRITES).for_each(|_| write(client, leader));
     Ok((leader, others))
 }
 
 /// Returns the first of `nodes` that leads in a term after `term`, as soon as it reports so.
-fn await_election(script: &mut Script, nodes: &[NodeId], term: Epoch) -> Option<NodeId> {
-    let deadline = script.now() + DEADLINE;
+pub(super) fn await_election(
+    script: &mut Script,
+    nodes: &[NodeId],
+    term: Epoch,
+    timeout: Duration,
+) -> Option<NodeId> {
+    let deadline = script.now() + timeout;
     while script.now() < deadline {
         script.wait(SAMPLE);
         for &node in nodes {
@@ -116,6 +126,6 @@ fn read_at(client: &mut Client<'_>, server: NodeId, successor: NodeId) -> Checke
 }
 
 /// Returns the node that is neither `one` nor `other`.
-fn third(one: NodeId, other: NodeId) -> NodeId {
+pub(super) fn third(one: NodeId, other: NodeId) -> NodeId {
     NODES.into_iter().find(|&node| node != one && node != other).expect("there are three nodes")
 }

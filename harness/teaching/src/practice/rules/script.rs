@@ -139,6 +139,12 @@ impl Script {
         self.inject(&Fault::Restart { node });
     }
 
+    pub(super) fn reboot(&mut self, node: NodeId) {
+        self.note(format_args!("{node} crashes and restarts"));
+        self.inject(&Fault::Crash { node });
+        self.inject(&Fault::Restart { node });
+    }
+
     /// Cuts the links between `node` and `others`, and restores all other links.
     pub(super) fn isolate(&mut self, node: NodeId, others: &[NodeId]) {
         self.note(format_args!("only {node} is cut off"));
