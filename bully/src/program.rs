@@ -28,7 +28,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Leader election: the live node with the highest id that can reach a majority becomes the leader.
 #[derive(Parser)]
-#[command(version, propagate_version = true, after_long_help = EXIT_CODES)]
+#[command(name = "bully", version, propagate_version = true, after_long_help = EXIT_CODES)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,

@@ -38,7 +38,7 @@ const SPARE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Locks and leader election with fencing tokens.
 #[derive(Parser)]
-#[command(version, propagate_version = true, after_long_help = exit_codes())]
+#[command(name = "dlock", version, propagate_version = true, after_long_help = exit_codes())]
 struct Arguments {
     #[command(subcommand)]
     command: Command,

@@ -21,7 +21,7 @@ use cluster::cli::{Dev, EXIT_CODES, Logging, Manual, MembersArgs, Trial, fail, p
 
 /// A leaderless key-value store. Each key has N replicas; a read needs R of them and a write needs W.
 #[derive(Parser)]
-#[command(version, propagate_version = true, after_long_help = EXIT_CODES)]
+#[command(name = "quorum", version, propagate_version = true, after_long_help = EXIT_CODES)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,

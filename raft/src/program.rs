@@ -18,7 +18,7 @@ pub use self::entries::Entries;
 
 /// A replicated map that serves Redis clients.
 #[derive(Parser)]
-#[command(version, propagate_version = true, after_long_help = EXIT_CODES)]
+#[command(name = "raft", version, propagate_version = true, after_long_help = EXIT_CODES)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
