@@ -94,7 +94,7 @@ impl Members {
             while created < 2 {
                 match watch.message().await.map_err(failure)? {
                     Some(response) if !response.canceled() => {
-                        created += u8::from(response.created())
+                        created += u8::from(response.created());
                     }
                     _ => return Err(Error::new(ErrorKind::Unavailable, "the watch was cancelled")),
                 }
