@@ -101,7 +101,12 @@ class Raft extends Node {
     void handle(Message message) {
         if (message.get("term") instanceof Long term && term > epoch) {
             promise(term, null);
-            follow(null);
+            // A running timeout continues, or candidates that cannot win would hold back the one that can.
+            if (role == Role.LEADER) {
+                follow(null);
+            }
+            role = Role.FOLLOWER;
+            leader = null;
         }
         switch (message.kind) {
             case "request_vote" -> onRequestVote(message);
@@ -191,7 +196,8 @@ class Raft extends Node {
         // TODO: An earlier term than yours is a deposed leader's: answer it with null for
         //       `length`, and 0 for `hint`.
         // TODO: Else follow the sender. Does your log have entry `before`, of the same term? If
-        //       not, say so.
+        //       not, say so. After a conflict, hint at `commit`, because going back one entry at a
+        //       time is too slow.
         // TODO: Where an entry of yours has another term than the leader's, remove it and all
         //       after it, from the disk, too: save null as "log 7", the last first. Append what
         //       you lack.
@@ -205,7 +211,7 @@ class Raft extends Node {
         follow(message.src);
         int before = (int) message.number("before");
         if (log.size() < before || lastTerm(before) != message.number("before_term")) {
-            int hint = Math.min(log.size(), before - 1);
+            int hint = log.size() < before ? log.size() : commit;
             send(message.src, "appended", "term", epoch, "length", null, "hint", hint);
             return;
         }

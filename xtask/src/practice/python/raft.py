@@ -50,7 +50,10 @@ class Raft(Node):
         """A message names `term`: a later one than one's own makes every node a follower."""
         if term > self.epoch:
             self.promise(term, None)
-            self.follow(None)
+            # A running timeout continues, or candidates that cannot win would hold back the one that can.
+            if self.role == "leader":
+                self.follow(None)
+            self.role, self.leader = "follower", None
 
     def append(self, entry):
         self.log.append(entry)
@@ -132,6 +135,7 @@ class Raft(Node):
         self.see(message["term"])
         # TODO: An earlier term than yours is a deposed leader's: answer it with length=None, hint=0.
         # TODO: Else `self.follow` the sender. Does your log have entry `before`, of the same term? If not, say so.
+        #       After a conflict, hint at `self.commit`, because going back one entry at a time is too slow.
         # TODO: Where an entry of yours has another term than the leader's, remove it and all after it, from the disk,
         #       too: `self.save(f"log {number}", None)`, the last first. Append what you lack.
         # TODO: `self.apply` what is committed, as far as you know your log to be the leader's. Send "appended".
@@ -142,7 +146,7 @@ class Raft(Node):
         self.follow(message["src"])
         before, entries = message["before"], message["entries"]
         if len(self.log) < before or self.last_term(before) != message["before_term"]:
-            hint = min(len(self.log), before - 1)
+            hint = len(self.log) if len(self.log) < before else self.commit
             self.send(message["src"], "appended", term=self.epoch, length=None, hint=hint)
             return
         for index, entry in enumerate(entries, before):

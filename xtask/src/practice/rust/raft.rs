@@ -135,7 +135,11 @@ impl Raft {
     fn see(&mut self, node: &mut Node, term: i64) {
         if term > node.epoch {
             self.promise(node, term, Json::Null);
-            self.follow(node, None);
+            // A running timeout continues, or candidates that cannot win would hold back the one that can.
+            if self.role == Role::Leader {
+                self.follow(node, None);
+            }
+            (self.role, node.leader) = (Role::Follower, None);
         }
     }
 
@@ -228,6 +232,7 @@ impl Raft {
     fn on_append(&mut self, node: &mut Node, message: &Message) {
         // TODO: An earlier term means that the sender was deposed. Reply with null for `length` and 0 for `hint`.
         // TODO: Otherwise follow the sender. Reject the message unless your log has entry `before` with that term.
+        //       After a conflict, hint at `self.commit`, because going back one entry at a time is too slow.
         // TODO: If an entry's term differs from the leader's, remove that entry and all later entries. Remove them from
         // the disk too, last entry first, by saving null under keys such as "log 7".
         // TODO: Append the entries that you lack.
@@ -245,7 +250,8 @@ impl Raft {
         let fits = self.log.len() >= before
             && self.last_term(before) == message.get("before_term").number();
         if !fits {
-            return answer(node, Json::Null, self.log.len().min(before - 1));
+            let hint = if self.log.len() < before { self.log.len() } else { self.commit };
+            return answer(node, Json::Null, hint);
         }
         let entries = message.get("entries").list();
         for (index, entry) in (before..).zip(entries.iter().map(Entry::of)) {
