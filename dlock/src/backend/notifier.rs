@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
+use std::time::Instant;
 
 use cluster::call::Call;
 
@@ -25,6 +26,7 @@ struct State {
     listeners: BTreeMap<(u64, u64), Waker>,
     sequence: u64,
     reconnections: u64,
+    reconnected_at: Option<Instant>,
 }
 
 impl Notifier {
@@ -45,6 +47,7 @@ impl Notifier {
         let listeners = {
             let mut state = locked(&self.0);
             state.reconnections += 1;
+            state.reconnected_at = Some(platform::now());
             std::mem::take(&mut state.listeners)
         };
         listeners.into_values().for_each(Waker::wake);
@@ -60,6 +63,10 @@ impl Notifier {
 
     pub(crate) fn reconnections(&self) -> u64 {
         locked(&self.0).reconnections
+    }
+
+    pub(crate) fn reconnected_at(&self) -> Option<Instant> {
+        locked(&self.0).reconnected_at
     }
 
     /// Returns a future that completes at the first notification of `topic` after this call.

@@ -269,7 +269,7 @@ impl Session {
 
     /// Returns the locks to verify, each with the tickets that hold it or whose hold has ended.
     fn expected_holders(&self, has_reconnected: bool) -> BTreeMap<String, Vec<u64>> {
-        let recent = if has_reconnected { self.store.recently_written() } else { Vec::new() };
+        let recent = if has_reconnected { self.store.recently_used() } else { Vec::new() };
         let state = locked(&self.state);
         let suspects = state.suspects.iter().cloned().chain(recent);
         let mut expected: BTreeMap<_, _> = suspects.map(|name| (name, Vec::new())).collect();

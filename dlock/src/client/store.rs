@@ -15,6 +15,9 @@ use crate::backend::{Backend, Error, ErrorKind, SessionStatus, Stored, Write};
 
 /// The time for which a new waiter relies on the client's previous check of the same sessions.
 pub(super) const CHECK_LIFETIME: Duration = Duration::from_millis(250);
+/// The time after its own reconnection for which a client counts all others as connected. An outage of the engine has
+/// disconnected them too, and must not cost them their places in the queues.
+const RECONNECTION_GRACE: Duration = Duration::from_secs(2);
 
 /// Returns the maximum number of records in one request.
 pub(super) fn page_size() -> usize {
@@ -23,8 +26,8 @@ pub(super) fn page_size() -> usize {
 
 pub(super) struct Store {
     pub(super) backend: Arc<dyn Backend>,
-    /// The records that this client wrote most recently, each with the number of reconnections before the write. They
-    /// save a read before the next write.
+    /// The records that the latest updates have read or written, each with the number of reconnections before that.
+    /// They save a read before the next write.
     cache: Mutex<Recent<String, (Record, u64)>>,
     /// The sessions that were recently alive, each with the time at which to check it again.
     alive: Mutex<Recent<u64, Instant>>,
@@ -91,7 +94,9 @@ impl Store {
                 sleep(Duration::from_micros(random_id() % (250 << reads.min(8)))).await;
             }
             reads += 1;
+            let reconnections = self.backend.notifier().reconnections();
             current = self.read(names).await?;
+            self.remember(names, &current, reconnections);
             is_confirmed = true;
         }
     }
@@ -125,12 +130,16 @@ impl Store {
         let Some(version) = self.backend.write(writes, topics).await? else {
             return Ok(false);
         };
+        edited.iter_mut().for_each(|record| record.set_written(version));
+        self.remember(names, edited, reconnections);
+        Ok(true)
+    }
+
+    fn remember(&self, names: &[String], records: &[Record], reconnections: u64) {
         let mut cache = locked(&self.cache);
-        for (name, record) in names.iter().zip(edited) {
-            record.set_written(version);
+        for (name, record) in names.iter().zip(records) {
             cache.insert(name.clone(), (record.clone(), reconnections));
         }
-        Ok(true)
     }
 
     /// Ignores a record from before a reconnection, because an engine that lost writes may have reused its version.
@@ -142,15 +151,23 @@ impl Store {
         }
     }
 
-    pub(super) fn recently_written(&self) -> Vec<String> {
+    pub(super) fn recently_used(&self) -> Vec<String> {
         locked(&self.cache).keys().cloned().collect()
     }
 
     async fn statuses(&self, ids: BTreeSet<u64>) -> Result<Statuses, Error> {
-        let statuses = match ids.len() {
+        let mut statuses = match ids.len() {
             0 => Vec::new(),
             count => exactly(count, self.backend.sessions(ids.iter().copied().collect()).await?)?,
         };
+        let reconnected_at = self.backend.notifier().reconnected_at();
+        if let Some(grace) =
+            reconnected_at.and_then(|at| RECONNECTION_GRACE.checked_sub(platform::since(at)))
+        {
+            for status in statuses.iter_mut().flatten().filter(|it| !it.is_connected) {
+                (status.is_connected, status.remaining) = (true, status.remaining.min(grace));
+            }
+        }
         Ok(Statuses(ids.into_iter().zip(statuses).collect()))
     }
 

@@ -39,8 +39,9 @@ pub(crate) struct Start {
 pub(crate) struct StartSignal(PipeWriter);
 
 impl StartSignal {
-    pub(crate) fn give(mut self) -> io::Result<()> {
-        self.0.write_all(b"!")
+    pub(crate) fn give(mut self) {
+        // This fails only if the process has ended, which its exit status reports.
+        let _ = self.0.write_all(b"!");
     }
 }
 

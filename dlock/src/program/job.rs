@@ -66,7 +66,7 @@ impl Job {
         let mut watchdog =
             Watchdog::start(&id, lease).context("cannot start a watchdog for the command")?;
         watchdog.order(Orders { roots: vec![command], until: kill_at });
-        start_signal.give().context("cannot start the command")?;
+        start_signal.give();
         Ok(Self {
             command,
             status: None,

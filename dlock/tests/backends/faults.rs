@@ -28,6 +28,8 @@ pub(crate) struct Faulty {
     reused_version: Mutex<Option<(u64, u64)>>,
     /// Drops the notifications to other clients.
     is_silent: AtomicBool,
+    /// Reports all sessions as disconnected.
+    hides_connections: AtomicBool,
     renewals: AtomicU64,
     /// The locks of the latest renewal.
     renewed: Mutex<Option<Vec<String>>>,
@@ -46,6 +48,7 @@ impl Faulty {
             reused_version: Mutex::default(),
             is_silent: false.into(),
             renewed: Mutex::default(),
+            hides_connections: false.into(),
             renewals: 0.into(),
             writes: 0.into(),
             last_session: Arc::default(),
@@ -154,7 +157,12 @@ impl Backend for Faulty {
     }
 
     fn sessions(&self, ids: Vec<u64>) -> Call<Vec<Option<SessionStatus>>> {
-        self.send(|it| it.sessions(ids))
+        let (call, hides) = (self.send(|it| it.sessions(ids)), self.hides_connections.load(SeqCst));
+        Call::run(async move {
+            let mut statuses = call.await?;
+            statuses.iter_mut().flatten().for_each(|it| it.is_connected &= !hides);
+            Ok(statuses)
+        })
     }
 }
 
@@ -163,6 +171,18 @@ fn setup() -> (TempDir, Arc<Faulty>, Client, Client) {
     let (directory, url) = directory();
     let (faulty, client) = Faulty::connect(&url);
     (directory, faulty, client, connect(&url))
+}
+
+#[test]
+fn reconnection_neither_evicts_waiters_nor_causes_repeated_writes() {
+    let ((faulty, client), other) = (Faulty::connect("memory:outage"), connect("memory:outage"));
+    let (_holder, _waiter) = (ok(other.lock("a")), other.lock("a"));
+    await_waiters(&other, "a", 1);
+    let before = faulty.record("a");
+    faulty.hides_connections.store(true, SeqCst);
+    faulty.notifier().reconnected();
+    (0..3).for_each(|_| assert!(ok(client.try_lock("a")).is_none()));
+    assert_eq!((faulty.record("a"), faulty.writes.load(SeqCst)), (before, 1));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dlock::backend::Write;
 use dlock::client::ErrorKind::{Denied, Invalid, Unavailable};
 use dlock::client::suite;
 use engines::{Redis, or_skip};
@@ -80,6 +81,20 @@ fn clients_follow_the_slot_in_a_cluster() {
     first.await_reply("INFO replication", "link_status:up").unwrap();
     // The only host in the URL fails.
     lock_survives(&url, &first, || second.server.crash());
+}
+
+/// A conflict writes nothing, so the replica would not refuse it.
+#[test]
+fn conflicting_grant_abandons_a_connection_to_a_replica() {
+    let Some(redis) = volatile("") else { return };
+    let (backend, closed) = (open(&redis.url()), engines::Port::reserve().unwrap());
+    let mut write = Write::new("a".into(), 0, vec![1]);
+    assert!(ok(backend.write(vec![write.clone()], Vec::new())).is_some());
+    redis.run(&format!("REPLICAOF 127.0.0.1 {}", closed.address().port())).unwrap();
+    // The subscription leaves this server, as it does after a switchover.
+    redis.run("ACL SETUSER default resetchannels").unwrap();
+    write.holders.push(1);
+    fails(backend.write(vec![write], Vec::new()), Unavailable, "replica");
 }
 
 #[test]

@@ -74,6 +74,8 @@ impl Server {
         if let (_, 0) =
             connection.query::<(String, u64)>(("PUBSUB", "NUMSUB", self.own_channel())).await?
         {
+            // This connection may be the one that is on a replica.
+            self.probe(connection).await.map_err(failure)?;
             self.moved.notify_waiters();
         }
         self.refuse_eviction(connection).await?;
