@@ -39,6 +39,9 @@ fn vote_again(script: &mut Script, voter: NodeId) -> Checked {
     client.script.reboot(first);
     let Some(term) = elect(client.script, first, second, before) else { return Ok(()) };
     client.isolate(third(rival, voter));
+    // No message in flight may tell the rival of the new term.
+    client.script.reboot(voter);
+    client.script.wait(RESTART_INTERVAL);
     client.script.restart(rival);
     match elect(client.script, rival, voter, before) == Some(term) {
         true => Err(format!("no second leader in {term}")),
