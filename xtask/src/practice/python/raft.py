@@ -146,7 +146,7 @@ class Raft(Node):
         self.follow(message["src"])
         before, entries = message["before"], message["entries"]
         if len(self.log) < before or self.last_term(before) != message["before_term"]:
-            hint = len(self.log) if len(self.log) < before else self.commit
+            hint = len(self.log) if len(self.log) < before else min(self.commit, before - 1)
             self.send(message["src"], "appended", term=self.epoch, length=None, hint=hint)
             return
         for index, entry in enumerate(entries, before):
