@@ -80,7 +80,12 @@ impl<S: StateMachine> Raft<S> {
         self.role = RoleState::Candidate(Campaign { votes, ballot: self.out.persisted() });
         // Send only after the log is durable. Votes are granted based on this log, so a crash must not shorten it.
         let (term, last) = (self.term, self.log.last());
-        for to in self.other_voters() {
+        // An outsider's vote does not count, but the request tells it the term. Otherwise it could campaign forever
+        // in terms in which this node has already voted, while no other node can win.
+        self.election.outsiders.retain(|_, end| *end > last);
+        let mut recipients = self.other_voters();
+        recipients.extend(self.election.outsiders.keys());
+        for to in recipients {
             self.out.send(to, Message::RequestVote { term, last, transfer });
         }
     }
@@ -131,6 +136,9 @@ impl<S: StateMachine> Raft<S> {
             if matches!(self.role, RoleState::PreCandidate(_)) {
                 self.role = RoleState::Follower;
             }
+        }
+        if !granted && last > self.log.last() && !self.other_voters().contains(&from) {
+            self.election.outsiders.insert(from, last);
         }
         self.save_hard_state();
         let vote = Message::Vote { term: self.term, granted, by: self.identity() };

@@ -230,6 +230,9 @@ impl<S: StateMachine> Raft<S> {
         }
         name(self.election.handover.map(|handover| handover.to), frame, into);
         self.election.handover.map(|handover| handover.request).hash(into);
+        for place in frame.places() {
+            self.election.outsiders.get(&self.members.as_slice()[place]).hash(into);
+        }
     }
 
     /// Hashes the state of a membership change. Round and contact times are capped where they stop affecting behaviour.

@@ -50,6 +50,7 @@ impl<S: StateMachine> Raft<S> {
     /// Records contact from the leader of the current term.
     pub(crate) fn heard_leader(&mut self, now: Now) {
         self.election.hurries_until = Timestamp::ZERO;
+        self.election.outsiders.clear();
         if self.config.stickiness {
             self.election.supports_until = now.monotonic + self.config.election_timeout_min();
         }

@@ -1,5 +1,7 @@
 //! The state for elections and leadership transfers.
 
+use std::collections::BTreeMap;
+
 use cluster::{NodeId, PersistCount, RequestId, Timestamp};
 
 use crate::Position;
@@ -16,6 +18,9 @@ pub(crate) struct Election {
     pub(crate) hurries_until: Timestamp,
     /// A transfer from this node's last leadership whose outcome is not known yet.
     pub(crate) handover: Option<FinishedTransfer>,
+    /// The candidates that are ahead of this node but are not among its voters, each with the end of its log. Reset on
+    /// contact from a leader.
+    pub(crate) outsiders: BTreeMap<NodeId, Position>,
 }
 
 /// The state of a candidate.

@@ -71,6 +71,21 @@ fn thesis_4_1_votes_and_appends_are_accepted_from_non_members() {
     assert_eq!(cluster.node(3).leader(), Some(n(4)));
 }
 
+/// n3 never campaigns, like a witness, so only n4 can win. It needs the vote of n2.
+/// Without pre-votes, n2 raises its term at each timeout, and does not know that n4 is a voter.
+#[test]
+fn outdated_candidate_with_a_shorter_timeout_does_not_block_a_new_voter() {
+    let mut cluster = led(plain());
+    cluster.reconfigure(1, Change::AddVoter(n(4)), &[1, 3, 4], "voters=(1 2 3 4)");
+    for _ in 0..2 {
+        for candidate in [2, 2, 4] {
+            cluster.tick_alone(candidate, None);
+            cluster.settle(&[2, 3, 4]);
+        }
+    }
+    assert!(cluster.is_leader(4));
+}
+
 /// "The new configuration takes effect on each server as soon as it is added to that server's log". Pending entries
 /// therefore need a majority of the new voters.
 #[test]
