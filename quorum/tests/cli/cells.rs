@@ -8,6 +8,9 @@ use testkit::eventually;
 
 use super::{answers, asked, check_ttl, start};
 
+/// A cell records twelve earlier versions, and a write that is overtaken more often has an unknown outcome. The clients
+/// therefore wait for each other after this many increments.
+const PER_ROUND: i64 = 5;
 const ADDED: i64 = 50;
 
 /// The clients use all three nodes concurrently. There is no leader.
@@ -16,18 +19,23 @@ fn redis_counter_and_lock_commands_work_on_cas_registers() {
     let dev = start(&["--redis-cells"]);
     let said = |place, line: &str| asked(&dev, place, line).expect("an answer");
     let added = AtomicI64::new(0);
-    thread::scope(|scope| {
-        for place in 0..3 {
-            let (said, added) = (&said, &added);
-            scope.spawn(move || {
-                for _ in 0..ADDED {
-                    let reply = said(place, "INCR visits");
-                    assert!(reply.starts_with(':') || reply.starts_with("-TRYAGAIN"), "{reply}");
-                    added.fetch_add(i64::from(reply.starts_with(':')), Ordering::Relaxed);
-                }
-            });
-        }
-    });
+    for _ in 0..ADDED / PER_ROUND {
+        thread::scope(|scope| {
+            for place in 0..3 {
+                let (said, added) = (&said, &added);
+                scope.spawn(move || {
+                    for _ in 0..PER_ROUND {
+                        let reply = said(place, "INCR visits");
+                        assert!(
+                            reply.starts_with(':') || reply.starts_with("-TRYAGAIN"),
+                            "{reply}"
+                        );
+                        added.fetch_add(i64::from(reply.starts_with(':')), Ordering::Relaxed);
+                    }
+                });
+            }
+        });
+    }
     let added = added.into_inner();
     assert!(added > ADDED, "{added} of {}", 3 * ADDED);
     assert_eq!(said(0, "GET visits"), added.to_string());
