@@ -92,8 +92,16 @@ fn oversized_reply_is_rejected() {
 #[cfg(target_os = "linux")] // reads /proc
 #[test]
 fn pipeline_replies_use_bounded_memory() {
+    use testkit::{Process, ProcessExt};
+
     const COUNT: usize = 500;
     let mut nodes = Nodes::start().seeded();
+    for place in 0..3 {
+        nodes.kill(place);
+        // By default, the allocator keeps freed replies resident for a while, so the peak depends on the speed.
+        let process = Process::start(nodes.command(place).env("MIMALLOC_PURGE_DELAY", "0"));
+        nodes.running[place] = Some(process);
+    }
     let long = "x".repeat(400 << 10);
     answers(nodes.fronts[0], &["SET", "long", &long], "+OK");
     for place in 0..3 {
@@ -103,7 +111,10 @@ fn pipeline_replies_use_bounded_memory() {
             let mut deaf = nodes.connect(place);
             deaf.send_all(&[asked; COUNT]).expect("send");
             answers(nodes.fronts[place], &["GET", "nothing"], "nil");
-            (0..COUNT).for_each(|_| assert_eq!(deaf.reply().as_ref(), Some(&long), "{asked:?}"));
+            for _ in 0..COUNT {
+                let reply = deaf.reply().expect("a reply");
+                assert!(reply == long, "{asked:?}: {reply:.200}");
+            }
         }
         let more = nodes.peak_memory(place).saturating_sub(before);
         assert!(more < 100 << 20, "grew by {more} bytes for {} requested", 2 * COUNT * long.len());
