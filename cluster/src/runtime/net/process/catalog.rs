@@ -39,7 +39,8 @@ const METRICS: &[(&str, Kind, &str)] = &[
     ("messages_out_of_date", Counter, "Messages of an earlier epoch or round"),
     // raft and dlock
     ("term", Gauge, "The current term"),
-    ("log_entries", Gauge, "The index of the last log entry"),
+    ("last_index", Gauge, "The index of the last log entry"),
+    ("log_entries", Gauge, "An earlier name of cluster_last_index"),
     ("entries_held", Gauge, "Log entries in memory"),
     ("last_term", Gauge, "The term of the last log entry, or 0 on a witness"),
     ("committed", Gauge, "The commit index"),
@@ -78,7 +79,8 @@ const METRICS: &[(&str, Kind, &str)] = &[
     ("waiters", Gauge, "Clients that wait for a lock"),
     ("last_token", Gauge, "The last fencing token granted"),
     ("requests_in_line", Gauge, "Requests that the node has queued"),
-    ("counts", Gauge, "1 if the node is a voter"),
+    ("is_voter", Gauge, "1 if the node is a voter"),
+    ("counts", Gauge, "An earlier name of cluster_is_voter"),
     ("ticks", Counter, "Log entries written to advance the lease clock"),
     // quorum
     ("keys", Gauge, "Keys stored on the node"),
@@ -105,6 +107,15 @@ const METRICS: &[(&str, Kind, &str)] = &[
     ("late", Counter, "Replies that arrived twice, or after their operation"),
     ("dropped", Counter, "Invalid messages that were ignored"),
 ];
+
+/// Returns the name that is exported beside the misleading name `name`.
+pub(super) fn clearer_name(name: &str) -> Option<&'static str> {
+    match name {
+        "log_entries" => Some("last_index"),
+        "counts" => Some("is_voter"),
+        _ => None,
+    }
+}
 
 /// Returns the type and the help text of the metric `cluster_NAME`. Unknown metrics are treated as gauges.
 pub(super) fn describe(name: &str) -> (Kind, String) {

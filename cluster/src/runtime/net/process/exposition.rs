@@ -3,7 +3,7 @@
 use metrics::{counter, describe_counter, describe_gauge, gauge, with_local_recorder};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
 
-use super::catalog::{Kind, describe};
+use super::catalog::{Kind, clearer_name, describe};
 use crate::NodeId;
 
 /// The upper bounds of the buckets of all histograms, in seconds.
@@ -30,9 +30,12 @@ pub(crate) fn render_samples(node: NodeId, samples: impl Iterator<Item = (String
     // Use a fresh recorder, so that the page omits values that the node did not report this time.
     let recorder = recorder();
     let labels = [("node", node.to_string())];
+    let samples = samples.flat_map(|(name, value)| {
+        let name = name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
+        clearer_name(&name).map(str::to_owned).into_iter().chain([name]).map(move |it| (it, value))
+    });
     with_local_recorder(&recorder, || {
         for (name, value) in samples {
-            let name = name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
             let (kind, help) = describe(&name);
             let name = format!("cluster_{name}");
             match kind {
@@ -48,4 +51,19 @@ pub(crate) fn render_samples(node: NodeId, samples: impl Iterator<Item = (String
         }
     });
     render(&recorder.handle())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn renamed_metrics_have_both_names() {
+        let samples = [("log entries".to_owned(), 7), ("counts".to_owned(), 1)];
+        let page = render_samples(NodeId::new(1), samples.into_iter());
+        for (name, value) in [("log_entries", 7), ("last_index", 7), ("counts", 1), ("is_voter", 1)]
+        {
+            assert!(page.contains(&format!("cluster_{name}{{node=\"n1\"}} {value}\n")), "{page}");
+        }
+    }
 }
