@@ -23,20 +23,6 @@ pub use watch::Watch;
 ///
 /// A candidate campaigns through one node, and has that node's priority. If several candidates use the same node, one
 /// of them leads at a time. Generic code can use a candidate through the traits of [`cluster::election`].
-///
-/// # Examples
-/// ```
-/// use bully::cluster::threads::{Options, Threads};
-/// use bully::cluster::{Members, NodeId};
-/// use bully::{Candidate, Config, Elector};
-///
-/// let cluster = Threads::<Elector>::start(Config::default(), Members::first(3)?, Options::default())?;
-/// let candidate = Candidate::new(cluster.caller(), NodeId::new(1)).with_value("10.0.0.1:8080");
-/// pollster::block_on(candidate.run(|leadership| async move {
-///     println!("working under fencing token {}", leadership.token());
-/// }))?;
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Candidate {

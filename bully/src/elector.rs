@@ -130,6 +130,10 @@ impl Node for Elector {
         self.node.problem()
     }
 
+    fn handover_request() -> Option<(Self::Request, Duration)> {
+        Bully::handover_request().map(|(request, timeout)| (request.into(), timeout))
+    }
+
     fn access(request: &Self::Request) -> Access {
         match request {
             Extended::Released(request) => Bully::access(request),

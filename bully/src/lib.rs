@@ -1,35 +1,22 @@
 //! Leader election with the Bully algorithm, extended with epochs, majority votes and leases.
 //!
-//! Every node runs the `Bully` state machine. Applications use the [`Election`] client to find the leader and to
-//! check, with [`Request::Lead`], whether a node may act as leader. Calls can block or be awaited in any async runtime:
+//! [`Candidate::builder`] starts the nodes, and returns a [`Candidate`]. The candidate runs your work while it is the
+//! leader, and cancels the work if the leadership is lost:
 //!
 //! ```
-//! use std::time::{Duration, Instant};
-//!
-//! use bully::cluster::Members;
-//! use bully::cluster::threads::{Options, Threads};
-//! use bully::{Bully, Config, Election};
-//!
-//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let nodes = Members::first(3)?;
-//! let cluster = Threads::<Bully>::start(Config::default(), nodes, Options::default())?;
-//! let election = Election::new(cluster.caller(), Duration::from_secs(10));
-//! let leader = election.leader().wait()?;
-//! println!("{} leads; the fencing token is {}", leader.node, leader.epoch);
+//! use bully::{Candidate, Config};
 //!
 //! # pollster::block_on(async {
-//! let lead = election.lead(leader.node).await?;
-//! assert_eq!(lead.epoch, leader.epoch, "no other node has taken over since");
-//! assert!(lead.is_valid(Instant::now()), "check the lead again before each action");
-//! # Ok::<_, bully::ElectionError>(())
-//! # })?;
-//! cluster.shutdown();
-//! # Ok(())
-//! # }
+//! let (candidate, _nodes) = Candidate::builder("workers", Config::default()).start(3)?;
+//! candidate.run(|leadership| async move {
+//!     println!("working under fencing token {}", leadership.token());
+//! }).await?;
+//! # Ok::<_, Box<dyn std::error::Error>>(())
+//! # }).unwrap();
 //! ```
 //!
-//! To run a task only on the leader, use [`Elector`] nodes and a [`Candidate`], which renews its lease in the
-//! background and cancels the task when the leadership is lost.
+//! The example runs three nodes in one process. With the `net` feature, the `serve` method of the
+//! [builder](cluster::embed::Builder) runs one node per process, as in the README.
 //!
 //! # Intuition
 //! Imagine a room in which the tallest person leads. Anyone who loses contact with the leader calls out to everyone
@@ -145,21 +132,18 @@
 //!
 //! # Use
 //! The cluster in the first example stores its state in memory, so it restarts from the first epoch. A fenced resource
-//! that outlives the cluster would then reject the new leaders. To keep the epoch across restarts, start the cluster
-//! with [`Threads::start_on`](cluster::threads::Threads::start_on) and pass a directory to
-//! [`journals_in`](cluster::store::journals_in).
+//! that outlives the cluster would then reject the new leaders. To keep the epoch across restarts, give the builder
+//! a [`directory`](cluster::embed::Builder::directory).
 //!
-//! A program that embeds a node subscribes to that node's [`Event`]s. It starts its work as leader on
-//! [`Elected`](Event::Elected) and stops on [`SteppedDown`](Event::SteppedDown). Because that event may arrive late,
-//! the program should check [`standing`](cluster::Node::standing) or send [`Request::Lead`] before each action that
-//! requires leadership.
+//! A cluster of plain [`Bully`] nodes elects one of its nodes without a candidate. An [`Election`] finds that node. Its
+//! [`Event`]s may arrive late, so request a [`Lead`] before each action that requires leadership.
 //!
 //! The same nodes also run in the deterministic simulator, in virtual time:
 //!
 //! ```
 //! use bully::cluster::sim::{Options, Sim};
 //! use bully::cluster::{Cluster, Fault, Members, NodeId, Timestamp};
-//! use bully::{Bully, Config};
+//! use bully::{Config, protocol::Bully};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let mut sim = Sim::<Bully>::new(Config::default(), Members::first(5)?, Options::seeded(1))?;
@@ -181,9 +165,11 @@ mod compat;
 mod config;
 mod election;
 mod elector;
+mod embed;
 mod error;
 mod message;
 mod node;
+pub mod protocol;
 mod reconfigurable;
 #[cfg(feature = "net")]
 mod remote;
@@ -208,23 +194,30 @@ pub use candidate::{Candidate, CandidateError, Guard, Leadership, Watch};
 pub use cluster;
 pub use config::{Config, Mode};
 pub use election::{Belief, Call, Election, ElectionError, Lead, Leader};
-pub use elector::Elector;
-pub use elector::protocol::{CANDIDATES_MAX, CandidateReply, CandidateRequest, VALUE_MAX};
-pub use error::Error;
+pub use elector::protocol::VALUE_MAX;
 #[cfg(not(cluster_no_simulator))]
+#[doc(hidden)]
 pub use invariants::{Monitor, Violation};
-pub use message::{Answer, Event, Message, Record, Request, Response, Round, View};
+pub use message::Event;
 #[cfg(not(feature = "mutants"))]
 pub(crate) use mutants::Mutant;
 #[cfg(feature = "mutants")]
+#[doc(hidden)]
 pub use mutants::{Bug, Mutant};
-pub use node::{Bully, REST_TIMEOUTS};
-pub use reconfigurable::protocol::{VoterMessage, VoterRecord, VoterReply, VoterRequest};
-pub use reconfigurable::{Reconfigurable, ReconfigurableConfig};
-#[cfg(feature = "net")]
-pub use remote::hand_over;
 
-/// Runs the README's examples as doctests. One example requires the `net` feature.
+// The paths of earlier releases.
+#[cfg(feature = "net")]
+#[doc(hidden)]
+#[allow(deprecated, reason = "keeps existing programs compiling")]
+pub use compat::net::hand_over;
+#[doc(hidden)]
+pub use protocol::{
+    Answer, Bully, CANDIDATES_MAX, CandidateReply, CandidateRequest, Elector, Error, Message,
+    REST_TIMEOUTS, Reconfigurable, ReconfigurableConfig, Record, Request, Response, Round, View,
+    VoterMessage, VoterRecord, VoterReply, VoterRequest,
+};
+
+/// Runs the README's examples as doctests.
 #[cfg(all(doctest, feature = "net"))]
 #[doc = include_str!("../README.md")]
 struct Readme;

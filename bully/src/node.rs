@@ -362,6 +362,11 @@ impl Node for Bully {
         Some(format!("its disk was replaced, and it does not vote until {awaited:?} have answered"))
     }
 
+    fn handover_request() -> Option<(Self::Request, Duration)> {
+        // Resigning takes at most one election timeout. Stopping earlier is safe, but the voters then wait for theirs.
+        Some((Request::Resign, Duration::from_secs(10)))
+    }
+
     fn access(request: &Request) -> Access {
         match request {
             Request::Leader => Access::Read,

@@ -156,13 +156,13 @@ impl Run {
             None => ReconfigurableConfig::joining(config),
         };
         if self.candidates {
-            self.serve(self.serving.start(config)?, Reconfigurable::<Elector>::hand_over)
+            self.serve(self.serving.start::<Reconfigurable<Elector>>(config)?)
         } else {
-            self.serve(self.serving.start(config)?, Reconfigurable::<Bully>::hand_over)
+            self.serve(self.serving.start::<Reconfigurable<Bully>>(config)?)
         }
     }
 
-    fn serve<N, Q, P>(&self, running: Running<N>, hand_over: fn(&Server<N>)) -> anyhow::Result<()>
+    fn serve<N, Q, P>(&self, running: Running<N>) -> anyhow::Result<()>
     where
         N: NetNode<Request = voters::Request<Q>, Response = voters::Response<P>>,
         Q: Send + 'static,
@@ -173,7 +173,7 @@ impl Run {
             let id = self.serving.id();
             self.serving.complete_join(move || voters.change(VoterRequest::Add, id))?;
         }
-        Ok(running.until_told(hand_over)?)
+        Ok(running.until_told(Server::hand_over)?)
     }
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod inner;
 pub(crate) mod protocol;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use cluster::{
     Access, Boot, CorruptRecords, Effect, Effects, EffectsOf, Extended, Gate, Input, InputOf,
@@ -204,6 +205,10 @@ impl<N: Inner> Node for Reconfigurable<N> {
     fn problem(&self) -> Option<String> {
         let votes = self.voters().is_some_and(|voters| voters.contains(self.core().id()));
         self.inner.problem().or_else(|| (!votes).then(|| "it is not a voter".to_owned()))
+    }
+
+    fn handover_request() -> Option<(Self::Request, Duration)> {
+        Bully::handover_request().map(|(request, timeout)| (request.into(), timeout))
     }
 
     fn access(request: &Self::Request) -> Access {

@@ -1,51 +1,12 @@
-//! Support for running nodes as separate processes with [`cluster::net`].
+//! Connects clients to nodes that run in other processes.
 
 use std::time::Duration;
 
 use cluster::NodeId;
 use cluster::call::Caller;
-use cluster::net::{NetNode, Remote, Server, StartError};
+use cluster::net::{NetNode, Remote, StartError};
 
-use crate::reconfigurable::inner::Inner;
-use crate::{Bully, Candidate, Election, Elector, Reconfigurable, Request};
-
-/// The time to wait for a leader to resign.
-///
-/// Resigning takes at most one election timeout, so this suffices for timeouts of up to ten seconds. Stopping a leader
-/// earlier is still safe, but its voters then have to wait for their timeout.
-const HAND_OVER: Duration = Duration::from_secs(10);
-
-/// Makes the server's node resign if it is the leader, so that the other nodes need not wait for a timeout.
-///
-/// Call this before [`Server::retire`].
-pub fn hand_over(server: &Server<Bully>) {
-    resign(server);
-}
-
-impl Elector {
-    /// Like [`hand_over`], for an elector. If a candidate leads, its [`lost`](crate::Guard::lost) call completes, and the
-    /// node steps down when the guard is dropped or its lease expires.
-    pub fn hand_over(server: &Server<Self>) {
-        resign(server);
-    }
-}
-
-impl<N: Inner> Reconfigurable<N>
-where
-    Self: NetNode<Request: From<Request>>,
-{
-    /// Like [`hand_over`], for a reconfigurable node.
-    pub fn hand_over(server: &Server<Self>) {
-        resign(server);
-    }
-}
-
-fn resign<N: NetNode<Request: From<Request>>>(server: &Server<N>) {
-    if server.state().leads() {
-        // The shutdown proceeds whether or not the resignation succeeds.
-        let _ = server.ask(Request::Resign.into(), HAND_OVER);
-    }
-}
+use crate::{Candidate, Election};
 
 impl Election {
     /// Creates a client for the cluster named `cluster`, whose nodes are listed as in `1=host:7001,2=host:7002`.

@@ -12,6 +12,7 @@ pub(crate) mod node;
 mod number;
 mod planted;
 pub(crate) mod port;
+pub(crate) mod port_adapter;
 pub(crate) mod rng;
 pub(crate) mod settings;
 pub(crate) mod time;

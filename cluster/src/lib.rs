@@ -102,6 +102,8 @@ pub use contract::node::{
     EffectsOf, Input, InputOf, LAST_INDEX, LAST_TERM, NEEDS_NO_LEADER, Node, Redirect, Standing,
 };
 pub use contract::port::{Port, ReplyTo, Sink};
+#[doc(hidden)]
+pub use contract::port_adapter::adapt_port;
 pub use contract::rng::Rng;
 pub use contract::settings::Settings;
 pub use contract::time::{Clock, Now, Timestamp, WallTime};
@@ -111,9 +113,6 @@ pub use program::cli;
 #[cfg(feature = "command")]
 #[doc(inline)]
 pub use program::command;
-#[cfg(feature = "journal")]
-#[doc(hidden)]
-pub use runtime::encoding;
 #[cfg(feature = "net")]
 #[doc(inline)]
 pub use runtime::net;
@@ -123,6 +122,9 @@ pub use runtime::threads::shutdown::Shutdown;
 pub use runtime::threads::streams::{Events, LeadershipChanges};
 #[doc(inline)]
 pub use runtime::{call, many, threads};
+#[cfg(feature = "journal")]
+#[doc(hidden)]
+pub use runtime::{embed, encoding};
 #[cfg(not(cluster_no_simulator))]
 #[doc(inline)]
 pub use simulation::{explore, sim, testing};

@@ -3,6 +3,8 @@
 pub mod call;
 pub(crate) mod disk;
 #[cfg(feature = "journal")]
+pub mod embed;
+#[cfg(feature = "journal")]
 pub mod encoding;
 pub mod many;
 #[cfg(feature = "net")]

@@ -12,3 +12,24 @@ impl Locks {
         self.with_timeout(span)
     }
 }
+
+#[cfg(feature = "net")]
+pub(crate) mod net {
+    use cluster::net::Server;
+
+    use crate::{LockNode, ServiceNode};
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `Server::hand_over`")]
+    pub fn hand_over(server: &Server<LockNode>) {
+        server.hand_over();
+    }
+
+    impl ServiceNode {
+        #[doc(hidden)]
+        #[deprecated(note = "use `Server::hand_over`")]
+        pub fn hand_over(server: &Server<Self>) {
+            server.hand_over();
+        }
+    }
+}

@@ -122,7 +122,7 @@ impl Run {
                 anyhow::Ok(response.into_released().map_err(|_| LockError::Mismatch)??)
             })?;
         }
-        Ok(running.until_told(ServiceNode::hand_over)?)
+        Ok(running.until_told(cluster::net::Server::<ServiceNode>::hand_over)?)
     }
 }
 

@@ -1,36 +1,9 @@
-//! Support for running nodes as separate processes with [`cluster::net`].
-
-use std::time::Duration;
+//! Connects clients to nodes that run in other processes.
 
 use cluster::call::Caller;
-use cluster::net::{NetNode, Remote, Server, StartError};
+use cluster::net::{Remote, StartError};
 
-use crate::{LockNode, Locks, Request, ServiceNode};
-
-/// The timeout for the leadership transfer during a graceful shutdown.
-const HAND_OVER: Duration = Duration::from_secs(2);
-
-/// Transfers the leadership to another node if the server's node is the leader.
-///
-/// Call this before [`Server::retire`]. If the transfer does not complete within two seconds, the other nodes elect a
-/// leader after this node has stopped.
-pub fn hand_over(server: &Server<LockNode>) {
-    transfer_leadership(server);
-}
-
-impl ServiceNode {
-    /// Transfers the leadership before a graceful shutdown, as [`hand_over`] does for a [`LockNode`].
-    pub fn hand_over(server: &Server<Self>) {
-        transfer_leadership(server);
-    }
-}
-
-fn transfer_leadership<N: NetNode<Request: From<Request>>>(server: &Server<N>) {
-    if server.state().leads() {
-        // The shutdown proceeds whether or not the transfer succeeds.
-        let _ = server.ask(Request::HandOver.into(), HAND_OVER);
-    }
-}
+use crate::Locks;
 
 impl Locks {
     /// Creates a client for the cluster named `cluster`, whose nodes are listed as in `1=host:7001,2=host:7002`.

@@ -4,7 +4,7 @@ mod bridge;
 mod limits;
 pub(crate) mod node;
 #[doc(hidden)]
-pub mod protocol;
+pub(crate) mod protocol;
 mod records;
 pub(crate) mod restore;
 mod sessions;

@@ -3,15 +3,10 @@
 //! [`Store`] is the client. Its calls can be waited for or awaited. This example runs a five-node store in one process:
 //!
 //! ```
-//! use std::time::Duration;
-//! use quorum::cluster::Members;
-//! use quorum::cluster::threads::{Options, Threads};
-//! use quorum::{Config, Guarantee, Replica, Store};
+//! use quorum::{Config, Guarantee, Store};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let threads: Threads<Replica> =
-//!     Threads::start(Config::default(), Members::first(5)?, Options::default())?;
-//! let store = Store::new(threads.caller(), Duration::from_secs(5));
+//! let (store, _nodes) = Store::builder("users", Config::default()).start(5)?;
 //! let version = store.put("user:1", "Alice").wait()?;
 //! let read = store.get("user:1").wait()?;
 //! assert_eq!(read.value, Some("Alice".into()));
@@ -24,14 +19,12 @@
 //! assert!(one.await? > version);
 //! # Ok::<_, quorum::StoreError>(())
 //! # })?;
-//! threads.shutdown();
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! That store keeps its data in memory, so the data is lost when the process exits. To persist the data in a directory,
-//! start the nodes with [`Threads::start_on`](cluster::threads::Threads::start_on) and
-//! [`journals_in`](cluster::store::journals_in).
+//! That store keeps its data in memory. The [builder](cluster::embed::Builder) also takes a data directory. With the
+//! `net` feature, its `serve` method runs one node per process, as in the README.
 //!
 //! # Algorithm
 //! By default each key has three replicas. A write goes to all three and succeeds once two have stored it. A read
@@ -136,10 +129,12 @@
 #[cfg(not(cluster_no_simulator))]
 pub mod invariants;
 
+pub mod admin;
 mod answer;
 mod config;
 mod coordinator;
 mod dispatch;
+mod embed;
 mod env;
 mod error;
 mod expiry;
@@ -152,6 +147,7 @@ mod message;
 mod mutants;
 mod node;
 mod peers;
+pub mod protocol;
 mod quorums;
 #[cfg(feature = "net")]
 mod remote;
@@ -161,6 +157,7 @@ mod request;
 mod restore;
 mod storage;
 mod store;
+pub mod tables;
 mod usage;
 mod version;
 
@@ -179,25 +176,30 @@ pub use error::{Error, ErrorKind};
 pub use keyspace::cell::Condition;
 pub use keyspace::siblings::{Context, Siblings};
 pub use keyspace::{Keyspace, NoKeyspace};
-pub use layout::datacentre::Datacentre;
-pub use layout::ring::Ring;
-pub use layout::{Holder, Layout, LayoutStatus, Layouts};
 pub use level::{Level, NoLevel};
-pub use message::Message;
 #[cfg(feature = "mutants")]
+#[doc(hidden)]
 pub use mutants::{Bug, Mutant};
 pub use node::Replica;
-pub use request::{Event, Keys, Reply, Request, Response, Status};
-#[cfg(feature = "tables")]
-pub use storage::fjall::{capture_table_errors, tables_in};
-pub use storage::record::{Collected, Record};
-pub use storage::table::{Table, Tables};
+pub use request::{Keys, Request};
 pub use store::{Call, Store, StoreError};
-pub use usage::{LargeEntries, Size, Usage};
-pub use version::{Entry, Incarnation, Key, OpId, Value, Version};
+pub use version::{Key, Value, Version};
+
+// The paths of earlier releases.
+#[doc(hidden)]
+pub use admin::{
+    Datacentre, Holder, LargeEntries, Layout, LayoutStatus, Layouts, Ring, Size, Status, Usage,
+};
+#[doc(hidden)]
+pub use protocol::{Collected, Entry, Event, Incarnation, Message, OpId, Record, Reply, Response};
+#[doc(hidden)]
+pub use tables::{Table, Tables};
+#[cfg(feature = "tables")]
+#[doc(hidden)]
+pub use tables::{capture_table_errors, tables_in};
 
 /// Compiles and runs the examples of the README.
-#[cfg(all(doctest, feature = "tables"))]
+#[cfg(all(doctest, feature = "net"))]
 #[doc = include_str!("../README.md")]
 struct Readme;
 

@@ -1,7 +1,5 @@
 //! Connects a client to nodes that run in other processes.
 
-use std::time::Duration;
-
 use cluster::call::Caller;
 use cluster::net::{Remote, StartError};
 
@@ -28,6 +26,6 @@ impl Store {
     /// ```
     pub fn connect_to(cluster: &str, nodes: &str) -> Result<Self, StartError> {
         let remote = Remote::builder_for(cluster, nodes)?.connect()?;
-        Ok(Self::new(Caller::over(remote), Duration::from_secs(10)))
+        Ok(Self::new(Caller::over(remote), Self::TIMEOUT))
     }
 }

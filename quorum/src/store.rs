@@ -87,6 +87,9 @@ impl StoreError {
 }
 
 impl Store {
+    /// The default timeout of a call.
+    pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+
     /// Creates a client for the nodes that `caller` reaches.
     ///
     /// `timeout` bounds each call. Keep it above the nodes' [`Config::timeout`](crate::Config::timeout). Otherwise the

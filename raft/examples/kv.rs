@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, Write, stdin, stdout};
 
 use cluster::{Cluster, Fault, NodeId, Role};
-use raft::{Group, Handle, Image, LogIndex, StateMachine};
+use raft::{Client, Config, Image, LogIndex, StateMachine};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -38,8 +38,7 @@ impl StateMachine for Map {
 }
 
 fn main() -> anyhow::Result<()> {
-    let mut group = Group::builder(Map::default()).nodes(3).start()?;
-    let map = group.handle();
+    let (map, mut nodes) = Client::builder("maps", Config::new(Map::default())).start(3)?;
     let mut crashed = Vec::new();
     println!("set KEY VALUE, get KEY, status, crash, restart; exit with Ctrl-D");
     for line in stdin().lock().lines() {
@@ -59,14 +58,14 @@ fn main() -> anyhow::Result<()> {
             ["status"] => status(&map),
             ["crash"] => {
                 if let Some(node) = leader(&map) {
-                    group.cluster().inject(&Fault::Crash { node })?;
+                    nodes.inject(&Fault::Crash { node })?;
                     crashed.push(node);
                     println!("{node} is down");
                 }
             }
             ["restart"] => {
                 for node in crashed.drain(..) {
-                    group.cluster().inject(&Fault::Restart { node })?;
+                    nodes.inject(&Fault::Restart { node })?;
                     println!("{node} is up");
                 }
             }
@@ -75,16 +74,16 @@ fn main() -> anyhow::Result<()> {
         }
         stdout().flush()?;
     }
-    group.shutdown();
+    nodes.shutdown();
     Ok(())
 }
 
-fn leader(map: &Handle<Map>) -> Option<NodeId> {
+fn leader(map: &Client<Map>) -> Option<NodeId> {
     let nodes = map.members().iter().filter_map(|&node| map.status(node).wait().ok());
     nodes.filter(|status| status.role == Role::Leader).map(|status| status.node).next()
 }
 
-fn status(map: &Handle<Map>) {
+fn status(map: &Client<Map>) {
     for &node in map.members() {
         match map.status(node).wait() {
             Ok(it) => println!("{node}: {:?} in {}, applied {}", it.role, it.term, it.applied),

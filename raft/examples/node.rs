@@ -12,12 +12,15 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use raft::cluster::NodeId;
 use raft::cluster::net::process::Stop;
-use raft::cluster::net::{ClusterId, Remote, Server, Tls};
-use raft::{Change, Config, Handle, Image, LogIndex, Raft, StateMachine};
+use raft::cluster::net::{Remote, Server, Tls};
+use raft::{Change, Client, Config, Image, LogIndex, StateMachine};
 use serde::{Deserialize, Serialize};
+
+const CLUSTER: &str = "maps";
+const NODES: &str = "1=127.0.0.1:7101,2=127.0.0.1:7102,3=127.0.0.1:7103";
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(from = "Saved", into = "Saved")]
@@ -60,7 +63,7 @@ impl StateMachine for Map {
 fn main() -> anyhow::Result<()> {
     let words: Vec<String> = std::env::args().skip(1).collect();
     match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["serve", id] => serve(node(id)?),
+        ["serve", id] => serve(id.parse()?),
         ["set", key, value] => {
             let before = client()?.write((key.to_owned(), value.to_owned())).wait()?;
             println!("before: {before:?}");
@@ -71,25 +74,16 @@ fn main() -> anyhow::Result<()> {
             Ok(())
         }
         ["status", id] => {
-            println!("{:#?}", client()?.status(node(id)?).wait()?);
+            println!("{:#?}", client()?.status(id.parse()?).wait()?);
             Ok(())
         }
         // Use this after replacing the node's machine or disk.
         ["renew", id] => {
-            println!("{}", client()?.change(Change::Renew(node(id)?)).wait()?);
+            println!("{}", client()?.change(Change::Renew(id.parse()?)).wait()?);
             Ok(())
         }
         _ => bail!("expected: serve ID, set KEY VALUE, get KEY, status ID or renew ID"),
     }
-}
-
-fn node(id: &str) -> anyhow::Result<NodeId> {
-    Ok(NodeId::new(id.parse().context("expected a node's number")?))
-}
-
-fn cluster() -> anyhow::Result<(ClusterId, Vec<(NodeId, std::net::SocketAddr)>)> {
-    let place = |id: u16| (NodeId::new(id.into()), ([127, 0, 0, 1], 7100 + id).into());
-    Ok((ClusterId::new("maps")?, (1..=3).map(place).collect()))
 }
 
 /// Loads the CA certificate, and the certificate and key of `name`, from the directory in the `TLS` environment
@@ -116,29 +110,25 @@ fn tls(name: &str) -> anyhow::Result<Option<Tls>> {
 }
 
 fn serve(id: NodeId) -> anyhow::Result<()> {
-    let (cluster, nodes) = cluster()?;
-    let stop = Stop::listen()?;
-    let mut builder = Server::<Raft<Map>>::builder(cluster, id, Config::new(Map::default()))
-        .nodes(nodes)
-        .directory(format!("data/{id}"));
-    if let Some(tls) = tls(&id.to_string())? {
-        builder = builder.tls(tls);
-    }
-    let server = builder.start()?;
-    raft::observe(&server)?;
+    let (stop, tls) = (Stop::listen()?, tls(&id.to_string())?);
+    let (_, server) = Client::builder(CLUSTER, Config::new(Map::default()))
+        .directory(format!("data/{id}"))
+        .serve_with(id, NODES, |server| match tls {
+            Some(tls) => server.tls(tls),
+            None => server,
+        })?;
     println!("{id} is listening on {}", server.addr());
     // A disk failure stops the node. In that case, exit the process with the error.
     stop.wait_beside(&server)?;
-    server.retire(Duration::from_secs(5), raft::hand_over);
+    server.retire(Duration::from_secs(5), Server::hand_over);
     Ok(())
 }
 
-fn client() -> anyhow::Result<Handle<Map>> {
-    let (cluster, nodes) = cluster()?;
-    let remote = Remote::<Raft<Map>>::builder(cluster, nodes);
+fn client() -> anyhow::Result<Client<Map>> {
+    let remote = Remote::builder_for(CLUSTER, NODES)?;
     let remote = match tls("client")? {
         Some(tls) => remote.tls(tls),
         None => remote,
     };
-    Ok(Handle::over(remote.connect()?))
+    Ok(Client::over(remote.connect()?))
 }

@@ -8,10 +8,10 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use raft::cluster::NodeId;
-use raft::cluster::net::{Server, parse_nodes};
+use raft::cluster::net::Server;
 use raft::sqlite::rusqlite::{Connection, OptionalExtension, Result};
 use raft::sqlite::{Sqlite, SqliteMachine};
-use raft::{Call, Change, Client, Config, Durable, LogIndex, ReadLevel, Service};
+use raft::{Call, Change, Client, Config, Durable, LogIndex, ReadLevel};
 use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -90,13 +90,11 @@ async fn main() -> anyhow::Result<()> {
     let [_, id, nodes, http, directory] = &std::env::args().collect::<Vec<_>>()[..] else {
         anyhow::bail!("usage: notes ID NODES HTTP_ADDRESS DIRECTORY");
     };
-    let (here, database) = (NodeId::new(id.parse()?), format!("{directory}/notes.db"));
+    let (here, database) = (id.parse()?, format!("{directory}/notes.db"));
     let config = Config::durable(move |_| Sqlite::open_concurrent(&database, Notes));
-    let server = Server::<Service<_>>::builder("notes".parse()?, here, config);
-    let server = server.nodes(parse_nodes(nodes)?).directory(directory).start()?;
     tracing_subscriber::fmt().init();
-    Service::observe(&server)?; // logs elections and snapshots
-    let store = Client::over(server.port()?);
+    let (store, server) =
+        Client::builder("notes", config).directory(directory).serve(here, nodes)?;
     tokio::spawn(print_changes(store.clone()));
 
     let mut terminate = signal(SignalKind::terminate())?;
@@ -107,6 +105,6 @@ async fn main() -> anyhow::Result<()> {
         served = http => served?,
         failure = server.failed() => return Err(failure.into()),
     }
-    server.retire_async(Duration::from_secs(5), Service::hand_over).await;
+    server.retire_async(Duration::from_secs(5), Server::hand_over).await;
     Ok(())
 }

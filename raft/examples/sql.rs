@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use raft::cluster::{NodeId, net::Server, net::parse_nodes};
 use raft::sqlite::{Database, Error, Replica};
+use raft::{Client, cluster::net::Server};
 use tokio::signal::unix::{SignalKind, signal};
 
 const MIGRATIONS: &[&str] =
@@ -34,9 +34,9 @@ async fn main() -> anyhow::Result<()> {
     };
     tracing_subscriber::fmt().init();
     let replica = Replica::new(format!("{directory}/notes.db"));
-    let server = Server::builder("notes".parse()?, NodeId::new(id.parse()?), replica.config());
-    let server = server.nodes(parse_nodes(nodes)?).directory(directory).start()?;
-    let db = replica.database(&server)?;
+    let builder = Client::builder("notes", replica.config()).directory(directory);
+    let (client, server) = builder.serve(id.parse()?, nodes)?;
+    let db = replica.database(client);
     let serve = async {
         db.migrate(MIGRATIONS).await?;
         let mut terminate = signal(SignalKind::terminate())?;
@@ -48,6 +48,6 @@ async fn main() -> anyhow::Result<()> {
         served = serve => served?,
         failure = server.failed() => return Err(failure.into()),
     }
-    server.retire_async(Duration::from_secs(5), raft::Service::hand_over).await;
+    server.retire_async(Duration::from_secs(5), Server::hand_over).await;
     Ok(())
 }

@@ -10,8 +10,8 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::time::{Duration, Instant};
 
 use cluster::NodeId;
-use cluster::net::{ClusterId, Server};
-use raft::{Config, Handle, Image, LogIndex, Raft, StateMachine};
+use cluster::net::Server;
+use raft::{Client, Config, Image, LogIndex, StateMachine};
 use serde::{Deserialize, Serialize};
 
 /// A state machine that counts the bytes in its commands.
@@ -42,26 +42,21 @@ impl StateMachine for Scale {
 
 fn main() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
-    let cluster = ClusterId::new("scales")?;
-    let mut doors = Vec::new();
-    for _ in 0..3 {
-        doors.push(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?);
+    let (mut listeners, mut nodes) = (Vec::new(), Vec::new());
+    for id in (1..=3).map(NodeId::new) {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        nodes.push(format!("{id}={}", listener.local_addr()?));
+        listeners.push((id, listener));
     }
-    let mut nodes = Vec::new();
-    for (id, door) in (1..).map(NodeId::new).zip(&doors) {
-        nodes.push((id, door.local_addr()?));
+    let (nodes, mut servers) = (nodes.join(","), Vec::new());
+    for (id, listener) in listeners {
+        let (_, server) = Client::builder("scales", Config::new(Scale::default()))
+            .directory(directory.path().join(id.to_string()))
+            .serve_with(id, &nodes, |server| server.listener(listener))?;
+        println!("{id} is listening on {}", server.addr());
+        servers.push(server);
     }
-    let mut servers = Vec::new();
-    for (&(id, address), door) in nodes.iter().zip(doors) {
-        let config = Config::new(Scale::default());
-        let builder = Server::<Raft<Scale>>::builder(cluster.clone(), id, config)
-            .nodes(nodes.iter().copied())
-            .listener(door)
-            .directory(directory.path().join(id.to_string()));
-        servers.push(builder.start()?);
-        println!("{id} is listening on {address}");
-    }
-    let scale = Handle::<Scale>::connect(cluster, nodes)?;
+    let scale = Client::<Scale>::connect_to("scales", &nodes)?;
     scale.write(vec![0; 256]).wait()?;
     println!("256 bytes per write, data in {}", directory.path().display());
     measure(&scale, "1 write at a time", 1000, 1)?;
@@ -69,14 +64,14 @@ fn main() -> anyhow::Result<()> {
     measure(&scale, "256 writes at a time", 20_000, 256)?;
     println!("{} bytes in total", scale.read(()).wait()?);
     for server in servers {
-        server.retire(Duration::from_secs(5), raft::hand_over);
+        server.retire(Duration::from_secs(5), Server::hand_over);
     }
     Ok(())
 }
 
 /// Performs `count` writes with `at_a_time` in flight, and prints the throughput and latency.
 fn measure(
-    scale: &Handle<Scale>,
+    scale: &Client<Scale>,
     what: &str,
     count: usize,
     at_a_time: usize,

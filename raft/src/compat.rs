@@ -29,3 +29,33 @@ impl<S: StateMachine> Raft<S> {
         self.drain_completed()
     }
 }
+
+#[cfg(feature = "net")]
+pub(crate) mod net {
+    use cluster::net::{NetNode, Server};
+    use serde::Serialize;
+    use serde::de::DeserializeOwned;
+
+    use crate::{Raft, Request, Service, StateMachine};
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `Server::hand_over`")]
+    pub fn hand_over<S: StateMachine>(server: &Server<Raft<S>>)
+    where
+        Raft<S>: NetNode<Request = Request<S>>,
+    {
+        server.hand_over();
+    }
+
+    impl<S: StateMachine> Service<S>
+    where
+        S::Query: Serialize + DeserializeOwned,
+        S::Answer: Serialize + DeserializeOwned,
+    {
+        #[doc(hidden)]
+        #[deprecated(note = "use `Server::hand_over`")]
+        pub fn hand_over(server: &Server<Self>) {
+            server.hand_over();
+        }
+    }
+}

@@ -143,7 +143,7 @@ impl<S: StateMachine> Group<S> {
     }
 }
 
-/// Configures and starts a [`Group`].
+/// Configures the nodes of [`Groups`]. Finish with [`groups`](Builder::groups).
 ///
 /// | setting | default |
 /// |---|---|
@@ -226,6 +226,7 @@ impl<S: StateMachine> Builder<S> {
     ///
     /// # Panics
     /// Panics if the operating system cannot start a thread.
+    #[doc(hidden)]
     pub fn start(self) -> Result<Group<S>, StartError> {
         let (timeout, outstanding_max) = (self.timeout, self.outstanding_max);
         let name = Arc::from(&*self.name);
@@ -253,9 +254,8 @@ impl<S: StateMachine> Builder<S> {
         }
         let members = members?;
         let Some(path) = directory else { return Ok(Threads::start(config, members, options)?) };
-        let cluster = Threads::start_on(config, members.clone(), options, journals_in(path))?;
-        let mut refusals = members.iter().filter_map(|node| Some((node, cluster.refusal(node)?)));
-        match refusals.nth((members.count() - 1) / 2) {
+        let cluster = Threads::start_on(config, members, options, journals_in(path))?;
+        match cluster.fatal_refusal() {
             None => Ok(cluster),
             Some((node, refusal)) => Err(StartError::Disk { node, refusal }),
         }

@@ -1,12 +1,12 @@
 //! A replicated log and state machine, based on the Raft consensus algorithm.
 //!
-//! Implement `StateMachine`, start a `Group` of nodes, and send commands and queries through a [`Handle`]. For
-//! watches, online backups or [a state on disk](durable), run a [`Service`] instead.
+//! Implement [`StateMachine`], start nodes with [`Client::builder`], and send commands and queries through the
+//! [`Client`]. The same builder starts a machine that keeps [its state on disk](durable).
 //!
 //! # Example: a replicated map
 //! ```
 //! use std::collections::BTreeMap;
-//! use raft::{Group, Image, LogIndex, StateMachine};
+//! use raft::{Client, Config, Image, LogIndex, StateMachine};
 //! use serde::{Deserialize, Serialize};
 //!
 //! #[derive(Clone, Default, Serialize, Deserialize)]
@@ -29,8 +29,7 @@
 //! }
 //!
 //! fn main() -> Result<(), Box<dyn std::error::Error>> {
-//!     let group = Group::builder(Map::default()).nodes(3).start()?;
-//!     let map = group.handle();
+//!     let (map, _nodes) = Client::builder("maps", Config::new(Map::default())).start(3)?;
 //!     map.write(("sky".into(), "blue".into())).wait()?;
 //!     let before = map.write(("sky".into(), "grey".into())).wait()?;
 //!     assert_eq!(before.as_deref(), Some("blue"));
@@ -38,19 +37,14 @@
 //!     Ok(())
 //! }
 //! ```
-//! Each method of a [`Handle`] sends its request and returns a [`Call`]. Block on the call with `wait()`, or `.await`
-//! it in any runtime. If you run the nodes in your own runtime, create handles over any [`cluster::Port`] with
-//! [`Handle::over`].
+//! Each method of the client sends its request and returns a [`Call`]. Block on the call with `wait()`, or `.await` it
+//! in any runtime.
 //!
-//! With the `net` feature, each node runs in its own process (a `cluster::net::Server` of `Raft<Map>`), and
-//! `Handle::connect` creates a handle to the cluster. See `examples/node.rs` for such a program. Read
-//! `docs/raft.md#changing-your-types` before you change the types of a state machine that is in production.
+//! The example runs three nodes in one process, and keeps their data in memory. The [builder](cluster::embed::Builder)
+//! also takes a data directory. With the `net` feature, its `serve` method runs one node per process, as in the README.
+//! Read `docs/raft.md#changing-your-types` before you change the types of a state machine that is in production.
 //!
-//! The group in the example keeps its data in memory. To make a group durable, give it a
-//! [`directory`](Builder::directory). To use any other [`Store`](cluster::store::Store), start the nodes with
-//! [`Threads::start_on`](cluster::threads::Threads::start_on).
-//!
-//! [`Builder::groups`] starts many groups on the same nodes, each with its own leader and log. See [`Groups`].
+//! [`groups`] runs many groups on the same nodes, each with its own leader and log.
 //!
 //! # The algorithm
 //! Raft makes several machines behave like a single reliable machine. Replicas that start in the same state and execute
@@ -165,9 +159,11 @@
 
 mod config;
 mod error;
+pub mod groups;
 mod id;
 mod machine;
 mod message;
+pub mod protocol;
 mod record;
 mod request;
 mod status;
@@ -214,34 +210,42 @@ extern crate self as raft;
 pub use client::{Call, CallError, CallErrorKind, Handle};
 /// The `Node` trait and the runtimes, re-exported so that users need no separate dependency on `cluster`.
 pub use cluster;
-pub use cluster::many::GroupId;
 pub use config::Config;
 pub use durable::{Durable, DurableMachine};
-pub use error::{Error, WitnessRefusal};
-pub use group::{Builder, Group, Groups, GroupsBuilder, StartError};
-pub use id::{LogIndex, Position, Round, Sequence, SessionId, Term};
-pub use log::entries::{Entries, EntriesIter};
-pub use log::entry::{Entry, Payload};
+pub use id::{LogIndex, Term};
 pub use machine::StateMachine;
-pub use membership::configuration::{Change, Configuration, ConfigurationError, Step};
-pub use membership::identity::{BootId, DiskId, Identity, NodeMetadata};
-pub use membership::kind::Kind;
+pub use membership::configuration::{Change, Configuration, ConfigurationError};
 pub use membership::witness;
-pub use message::{Append, Appended, Install, Installed, Message, ReadTag};
 #[cfg(feature = "mutants")]
+#[doc(hidden)]
 pub use mutants::{Bug, Mutant};
-pub use node::Raft;
-pub use record::{Checkpoint, Record};
-#[cfg(feature = "net")]
-pub use remote::{hand_over, hand_over_groups, observe};
-pub use request::{Completed, Event, ReadLevel, Reply, Request, Response, Submission};
+pub use request::{Event, ReadLevel};
 pub use service::{Client, Service};
-pub use snapshot::{Chunk, Image, Part, Snapshot, SnapshotId, Unreadable};
+pub use snapshot::{Image, Part, Snapshot, Unreadable};
 pub use status::{Follower, MemberStatus, Status};
 
+// The paths of earlier releases.
+#[cfg(feature = "net")]
+#[doc(hidden)]
+#[allow(deprecated, reason = "keeps existing programs compiling")]
+pub use compat::net::hand_over;
 #[doc(hidden)]
 #[allow(deprecated, reason = "keeps existing programs compiling")]
 pub use compat::{Disk, Life, Misstep, Papers, Recognition, Settled};
+#[doc(hidden)]
+pub use group::Group;
+#[doc(hidden)]
+pub use groups::{Builder, GroupId, Groups, GroupsBuilder, StartError};
+#[doc(hidden)]
+pub use protocol::{
+    Append, Appended, BootId, Checkpoint, Chunk, Completed, DiskId, Entries, EntriesIter, Entry,
+    Error, Identity, Install, Installed, Kind, Message, NodeMetadata, Payload, Position, Raft,
+    ReadTag, Record, Reply, Request, Response, Round, Sequence, SessionId, SnapshotId, Step,
+    Submission, WitnessRefusal,
+};
+#[cfg(feature = "net")]
+#[doc(hidden)]
+pub use remote::{hand_over_groups, observe};
 
 /// Compiles and runs the examples of the README.
 #[cfg(doctest)]

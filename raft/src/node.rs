@@ -9,6 +9,7 @@ pub(crate) use role::RoleState;
 
 use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
 
 use cluster::{
     Access, Boot, CorruptRecords, EffectsOf, Input, InputOf, InvalidConfig, Members, Node, NodeId,
@@ -33,6 +34,9 @@ use crate::snapshot::writing::{Snapshots, Writing};
 use crate::{
     Config, Error, LogIndex, ReadLevel, Record, Reply, Request, Response, StateMachine, Term,
 };
+
+/// The timeout for the leadership transfer before a shutdown.
+pub(crate) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The effects of the core, when embedded in a node with the response type `P` and the event type `E`.
 type Out<S, P, E> = Outbox<<S as StateMachine>::Command, P, E>;
@@ -191,6 +195,10 @@ impl<S: StateMachine> Node for Raft<S> {
 
     fn message_max(config: &Config<S>) -> usize {
         config.message_max()
+    }
+
+    fn handover_request() -> Option<(Self::Request, Duration)> {
+        Some((Request::Transfer { to: None }, TRANSFER_TIMEOUT))
     }
 
     fn access(request: &Request<S>) -> Access {

@@ -26,9 +26,7 @@ use std::time::Instant;
 
 use crate::CallError;
 pub(crate) use events::{Span, on_machine_problem};
-pub(crate) use watch::Watch;
-#[cfg(feature = "net")]
-pub(crate) use watch::watch;
+pub(crate) use watch::{Watch, watch_port};
 
 /// Whether metrics or tracing are compiled in.
 const ON: bool = cfg!(any(feature = "metrics", feature = "tracing"));

@@ -1,21 +1,17 @@
 //! Support for nodes that run in separate processes over [`cluster::net`], and for their remote clients.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use cluster::call::{Caller, TimerThread};
+use cluster::call::Caller;
 use cluster::many::{GroupId, Many, Tagged};
 use cluster::net::{Address, ClusterId, NetNode, Remote, Server, StartError};
 use cluster::{NodeId, Port};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::client::ClientState;
-use crate::observe::{self, Meter};
+use crate::node::TRANSFER_TIMEOUT;
+use crate::observe::watch_port;
 use crate::{Client, Event, Handle, Raft, Request, Service, StateMachine};
-
-/// The timeout for the leadership transfer before a shutdown.
-const HAND_OVER: Duration = Duration::from_secs(2);
 
 impl<S: StateMachine> Handle<S>
 where
@@ -65,22 +61,7 @@ where
     }
 }
 
-/// Transfers leadership to the most up-to-date follower if the server's node is the leader. Call this before a
-/// [graceful shutdown](Server::retire).
-///
-/// Waits for at most two seconds. If the transfer does not complete, the other nodes elect a leader after this node has
-/// stopped.
-pub fn hand_over<S: StateMachine>(server: &Server<Raft<S>>)
-where
-    Raft<S>: NetNode<Request = Request<S>>,
-{
-    if server.state().leads() {
-        // Contact only this node, so that a newer leader stays in office. A failure needs no handling.
-        let _ = server.ask(Request::Transfer { to: None }, HAND_OVER);
-    }
-}
-
-/// Like [`hand_over`], but for a server with many groups. Concurrently transfers each of `groups` that the server's
+/// Like [`Server::hand_over`], but for a server with many groups. Concurrently transfers each of `groups` that the server's
 /// node leads.
 pub fn hand_over_groups<S: StateMachine>(
     server: &Server<Many<Raft<S>>>,
@@ -93,17 +74,10 @@ pub fn hand_over_groups<S: StateMachine>(
     let ask = |group| {
         // Contact only this node, which rejects the request for groups that it does not lead.
         let request = Tagged { group, body: Request::Transfer { to: None } };
-        caller.call(server.id(), request, HAND_OVER)
+        caller.call(server.id(), request, TRANSFER_TIMEOUT)
     };
     let under_way: Vec<_> = groups.into_iter().map(ask).collect();
     under_way.into_iter().for_each(|call| drop(call.wait()));
-}
-
-/// Returns a handle for a server's own requests, which are neither logged nor counted in metrics. Their failures can be
-/// normal, for example when all nodes stop at once.
-fn unwatched<S: StateMachine>(port: Arc<dyn Port<Raft<S>>>, timer: Arc<TimerThread>) -> Handle<S> {
-    let client = ClientState::new(port, timer, Meter::silent(), Handle::<S>::OUTSTANDING_MAX);
-    Handle::new(client, HAND_OVER)
 }
 
 /// Reports the metrics and log events of a server's node through `metrics` and `tracing`, as a [`Group`](crate::Group)
@@ -125,12 +99,11 @@ fn observe_through<S: StateMachine, N: NetNode<Event = Event>>(
     server: &Server<N>,
     port: Arc<dyn Port<Raft<S>>>,
 ) -> Result<(), StartError> {
-    let handle = unwatched(port, Arc::new(TimerThread::start()));
-    let group = Arc::from(server.cluster().to_string());
-    let watch = observe::watch(&group, server.subscribe(), &[server.id()], &handle);
+    let group = server.cluster().to_string();
+    let watch = watch_port(&group, server.subscribe(), &[server.id()], port);
     let failed =
         |source| StartError::System { attempt: "cannot watch the node".to_owned(), source };
-    watch.map(drop).map_err(failed)
+    watch.map_err(failed)
 }
 
 impl<S: StateMachine> Service<S>
@@ -138,14 +111,7 @@ where
     S::Query: Serialize + DeserializeOwned,
     S::Answer: Serialize + DeserializeOwned,
 {
-    /// Transfers leadership before a shutdown, like [`hand_over`].
-    pub fn hand_over(server: &Server<Self>) {
-        if server.state().leads() {
-            let _ = server.ask(Request::Transfer { to: None }.into(), HAND_OVER);
-        }
-    }
-
-    /// Reports the node's metrics and log events, like [`observe`](fn@observe).
+    /// Reports the metrics and log events of a server that [`Client::builder`] has not started.
     ///
     /// # Errors
     /// Fails with [`StartError::System`] if the operating system has run out of threads or file descriptors.

@@ -7,6 +7,7 @@
 //! therefore replace the other, one node at a time, and a [`Handle`](crate::Handle) can connect to both.
 
 mod client;
+mod embed;
 mod node;
 mod port;
 mod protocol;

@@ -2,6 +2,7 @@
 
 #![allow(clippy::print_stdout)]
 
+mod builder;
 mod candidates;
 mod chaos;
 mod clients;

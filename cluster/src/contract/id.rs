@@ -13,6 +13,18 @@ pub struct NodeId(u32);
 
 crate::impl_number!(NodeId(u32), "n{}");
 
+/// Parses an id that is written as `1` or `n1`.
+impl std::str::FromStr for NodeId {
+    type Err = InvalidConfig;
+
+    fn from_str(text: &str) -> Result<Self, InvalidConfig> {
+        let text = text.trim();
+        let number = text.strip_prefix(['n', 'N']).unwrap_or(text).parse();
+        let expected = "a node's number, such as 1";
+        number.map(Self).map_err(|_| InvalidConfig::new("id", format_args!("{text:?}"), expected))
+    }
+}
+
 /// The id of a request, unique within a single incarnation of a node.
 ///
 /// Do not store this id or send it to other nodes. Each process counts from the start, so the same id can refer to

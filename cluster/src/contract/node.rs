@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::task::Waker;
+use std::time::Duration;
 
 use serde::Serialize;
 
@@ -192,6 +193,12 @@ pub trait Node: Sized + Send + 'static {
     /// [`Access::Admin`].
     fn access(_request: &Self::Request) -> Access {
         Access::Admin
+    }
+
+    /// Returns the request that makes a leader give up its leadership before a graceful shutdown, and the timeout for
+    /// that request. By default there is none.
+    fn handover_request() -> Option<(Self::Request, Duration)> {
+        None
     }
 
     /// Returns a redirect if `response` means that the request was not executed and should be sent to another node.

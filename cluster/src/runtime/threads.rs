@@ -308,6 +308,14 @@ impl<N: Node> Threads<N> {
         self.question(id, Control::Refusal).flatten()
     }
 
+    /// If refusals leave the cluster without a majority, returns one of them with its node.
+    #[doc(hidden)]
+    pub fn fatal_refusal(&self) -> Option<(NodeId, Refusal)> {
+        let members = &self.shared.members;
+        let mut refusals = members.iter().filter_map(|node| Some((node, self.refusal(node)?)));
+        refusals.nth((members.count() - 1) / 2)
+    }
+
     /// Restarts `id` if it is down, for example after a disk failure. Does nothing if `id` is up or is not a member.
     ///
     /// # Errors

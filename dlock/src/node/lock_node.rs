@@ -1,6 +1,7 @@
 //! The node that serves only [`Locks`](crate::Locks).
 
 use std::path::Path;
+use std::time::Duration;
 
 use cluster::store::Journal;
 use cluster::{
@@ -150,6 +151,10 @@ impl Node for LockNode {
 
     fn message_size(message: &Self::Message) -> usize {
         Raft::<LockTable>::message_size(message)
+    }
+
+    fn handover_request() -> Option<(Self::Request, Duration)> {
+        Some((Request::HandOver, Duration::from_secs(2)))
     }
 
     fn access(request: &Request) -> Access {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
 use cluster::store::Journal;
 use cluster::{
@@ -304,6 +305,10 @@ impl Node for ServiceNode {
 
     fn message_size(message: &Self::Message) -> usize {
         Raft::<ServiceState>::message_size(message)
+    }
+
+    fn handover_request() -> Option<(Self::Request, Duration)> {
+        crate::LockNode::handover_request().map(|(request, timeout)| (request.into(), timeout))
     }
 
     fn access(request: &ServiceRequest) -> Access {

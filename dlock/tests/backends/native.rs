@@ -111,7 +111,7 @@ fn rolling_upgrade_keeps_locks_and_tokens() {
             old.try_acquire("b", Some(HOUR)).wait().unwrap();
         }
         let id = server.id().get();
-        server.retire(LONG, dlock::hand_over);
+        server.retire(LONG, Server::hand_over);
         site.start(id)
     });
 

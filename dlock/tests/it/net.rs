@@ -87,7 +87,7 @@ fn leader_transfers_leadership_on_graceful_shutdown() {
     let leader = servers.iter().position(|server| server.state().leads()).expect("a leader");
     let begun = Instant::now();
     servers.remove(leader).retire(LONG, |leader| {
-        dlock::hand_over(leader);
+        leader.hand_over();
         assert!(!leader.state().leads());
     });
     assert!(begun.elapsed() < LONG / 2, "{:?}", begun.elapsed());

@@ -36,7 +36,7 @@ pub fn start(root: &Path) -> Result<(impl Sized + use<>, Ours)> {
         ));
     }
     let (replica, server) = &servers[0];
-    let db = replica.database(server)?;
+    let db = replica.database(raft::Client::over(server.port()?));
     db.client().transfer(Some(server.id())).wait()?;
     db.migrate(&SCHEMA).wait()?;
     Ok((servers, Ours { local: db.with_level(ReadLevel::Local), db }))

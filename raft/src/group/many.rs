@@ -26,7 +26,8 @@ use crate::{Config, Event, Handle, Raft, StateMachine};
 /// metrics or log events.
 ///
 /// ```
-/// use raft::{Group, GroupId, Image, LogIndex, StateMachine};
+/// use raft::groups::{GroupId, Groups};
+/// use raft::{Image, LogIndex, StateMachine};
 /// # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 /// # struct Map(std::collections::BTreeMap<String, u64>);
 /// # impl StateMachine for Map {
@@ -44,7 +45,7 @@ use crate::{Config, Event, Handle, Raft, StateMachine};
 /// # }
 ///
 /// // Sixteen maps, each holding a share of the keys.
-/// let groups = Group::builder(Map::default()).groups(GroupId::first(16)).start()?;
+/// let groups = Groups::builder(Map::default()).groups(GroupId::first(16)).start()?;
 /// let maps: Vec<_> = groups.ids().filter_map(|id| groups.handle(id)).collect();
 /// let map_of = |key: &str| &maps[key.len() % maps.len()];
 ///
@@ -64,6 +65,11 @@ pub struct Groups<S: StateMachine> {
 }
 
 impl<S: StateMachine> Groups<S> {
+    /// Returns a builder, with three nodes by default. Each replica starts as a clone of `machine`.
+    pub fn builder(machine: S) -> Builder<S> {
+        super::Group::builder(machine)
+    }
+
     /// Returns the ids of the groups in ascending order.
     pub fn ids(&self) -> impl ExactSizeIterator<Item = GroupId> + '_ {
         self.ids.iter().copied()

@@ -4,12 +4,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::call::TimerThread;
 use cluster::threads::Threads;
-use cluster::{Emitted, NodeId};
+use cluster::{Emitted, NodeId, Port};
 use crossbeam_channel::Receiver;
 use platform::thread::JoinHandle;
 
-use super::{ON, events, metrics};
+use super::{Meter, ON, events, metrics};
+use crate::client::ClientState;
 use crate::{Event, Handle, MemberStatus, Raft, StateMachine};
 
 /// The interval between status polls, which is also their timeout.
@@ -33,9 +35,25 @@ impl Watch {
     }
 }
 
+/// Starts a detached thread that monitors `nodes` through `port`, if metrics or tracing are compiled in.
+pub(crate) fn watch_port<S: StateMachine>(
+    group: &str,
+    receiver: Receiver<Emitted<Event>>,
+    nodes: &[NodeId],
+    port: Arc<dyn Port<Raft<S>>>,
+) -> io::Result<()> {
+    if !ON {
+        return Ok(());
+    }
+    // The polls are neither logged nor counted. Their failures can be normal, for example when all nodes stop at once.
+    let client =
+        ClientState::new(port, Arc::new(TimerThread::start()), Meter::silent(), usize::MAX);
+    watch(&Arc::from(group), receiver, nodes, &Handle::new(client, EVERY)).map(drop)
+}
+
 /// Starts a thread that reports `receiver` and polls the status of `nodes` through `handle`, until the event channel
 /// closes.
-pub(crate) fn watch<S: StateMachine>(
+fn watch<S: StateMachine>(
     group: &Arc<str>,
     receiver: Receiver<Emitted<Event>>,
     nodes: &[NodeId],

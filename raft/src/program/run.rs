@@ -128,7 +128,7 @@ impl Run {
             if let Some(frontend) = frontend {
                 frontend.retire(PARTING);
             }
-            Service::hand_over(server);
+            server.hand_over();
         })?)
     }
 }

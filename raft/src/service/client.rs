@@ -19,7 +19,7 @@ use crate::{Call, CallError, Error, Handle, LogIndex, StateMachine, backup};
 pub struct Client<S: StateMachine> {
     handle: Handle<S>,
     caller: Caller<Service<S>>,
-    nearest: NodeId,
+    pub(crate) nearest: NodeId,
     timeout: Duration,
 }
 
@@ -29,8 +29,13 @@ impl<S: StateMachine> Client<S> {
     /// # Panics
     /// Panics if the operating system cannot start a thread.
     pub fn over(port: Arc<dyn Port<Service<S>>>) -> Self {
+        Self::over_group(port, "raft")
+    }
+
+    /// Like [`over`](Self::over), but uses `group` as the cluster's name in metrics and log events.
+    pub(super) fn over_group(port: Arc<dyn Port<Service<S>>>, group: &str) -> Self {
         let port = if S::IS_DURABLE { TimedPort::wrap(port) } else { port };
-        let handle = Handle::over(Service::core_port(Arc::clone(&port)));
+        let handle = Handle::over_group(Service::core_port(Arc::clone(&port)), group);
         let (nearest, timeout) = (port.nearest(), Handle::<S>::TIMEOUT);
         Self { handle, caller: Caller::over(port), nearest, timeout }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::task::Waker;
+use std::time::Duration;
 
 use cluster::store::fail_node;
 use cluster::{
@@ -298,6 +299,10 @@ impl<S: StateMachine> Node for Service<S> {
 
     fn message_max(config: &Config<S>) -> usize {
         config.message_max()
+    }
+
+    fn handover_request() -> Option<(Self::Request, Duration)> {
+        Raft::<S>::handover_request().map(|(request, timeout)| (request.into(), timeout))
     }
 
     fn access(request: &Self::Request) -> Access {

@@ -45,26 +45,27 @@ impl Replica {
     /// Returns the settings with which a [`Service`](crate::Service) opens or creates the database.
     pub fn config(&self) -> Config<Machine> {
         let Self { path, open } = self.clone();
-        Config::durable(move |_| {
+        let user = Mutex::new(None);
+        Config::durable(move |opening| {
+            let mut user = lock(&user);
+            if let Some(other) =
+                user.filter(|&it| it != opening.node && lock(&open).strong_count() > 0)
+            {
+                let remedy = "a `Replica` serves one node, so start each node with its own";
+                return Err(format!("{other} already uses {}: {remedy}", path.display()).into());
+            }
+            *user = Some(opening.node);
             refuse_foreign(&path)?;
             Sqlite::open_concurrent(&path, Sql)
                 .inspect(|it| *lock(&open) = Arc::downgrade(&it.shared))
         })
     }
 
-    /// Returns a client for the cluster of `server`, which was started with [`config`](Self::config).
-    ///
-    /// # Errors
-    /// Fails if the operating system has run out of threads or file descriptors.
-    #[cfg(feature = "net")]
-    pub fn database(
-        &self,
-        server: &cluster::net::Server<crate::Service<Machine>>,
-    ) -> Result<Database, cluster::net::StartError> {
-        Ok(Database {
-            local: Some((server.id(), self.clone())),
-            ..Database::new(Client::over(server.port()?))
-        })
+    /// Wraps the `client` of the node that was started with [`config`](Self::config). Short local queries then read this
+    /// copy directly.
+    pub fn database(&self, client: Client<Machine>) -> Database {
+        let local = Some((client.nearest, self.clone()));
+        Database { local, ..Database::new(client) }
     }
 
     /// Runs a query on the current thread. Returns `None` if it fails, or may take longer than `limit`.

@@ -105,9 +105,9 @@ fn each_bug_in_the_evidence_table_is_caught_by_a_test_in_the_same_row() {
 /// A common complaint about Raft libraries is "Too much to write before anything runs". openraft's equivalent example
 /// has about 1,640 lines.
 #[test]
-fn readme_example_is_at_most_40_lines() {
+fn readme_example_is_at_most_30_lines() {
     let readme = read("README.md");
-    let example = readme.split("```").nth(1).expect("the README has an example");
-    let lines = example.lines().skip(1).filter(|line| !line.trim().is_empty()).count();
-    assert!(example.contains("fn main()") && lines <= 40, "{lines} lines");
+    let example = readme.split("```").find(|it| it.starts_with("rust")).expect("an example");
+    let lines = example.lines().skip(1).count();
+    assert!(example.contains("fn main()") && lines <= 30, "{lines} lines");
 }

@@ -6,6 +6,7 @@ mod absurd_parts;
 mod arbitrary;
 mod awaiting;
 mod backup;
+mod builder;
 mod calls;
 mod complaints;
 mod configurations;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use cluster::net::{ClusterId, Server, StartError};
 use cluster::{NodeId, Role, Timestamp};
-use raft::{Change, Config, Handle, Raft, ReadLevel, hand_over};
+use raft::{Change, Config, Handle, Raft, ReadLevel};
 
 use crate::handles::{LONG, eventually};
 use crate::journal::{History, Journal, What};
@@ -142,7 +142,7 @@ fn a_rolling_restart_under_load_fails_no_call_and_loses_no_write() {
         for place in 0..3 {
             rack.await_caught_up(place, handle);
             let server = rack.servers[place].take().expect("running");
-            server.retire(LONG, hand_over);
+            server.retire(LONG, Server::hand_over);
             rack.boot(place, None);
             rack.await_caught_up(place, handle);
         }
@@ -204,7 +204,7 @@ fn cluster_grows_beyond_its_initial_node_list() {
         rack.servers.push(None);
         for place in 0..3 {
             let server = rack.servers[place].take().expect("running");
-            server.retire(LONG, hand_over);
+            server.retire(LONG, Server::hand_over);
             rack.boot(place, None);
             rack.await_caught_up(place, handle);
         }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use cluster::NodeId;
 use cluster::net::Server;
 use raft::sqlite::{Database, Replica, Sql, Sqlite};
-use raft::{Durable, ReadLevel, Service};
+use raft::{Client, Durable, ReadLevel, Service};
 use testkit::{LONG, eventually};
 
 type Node = Server<Service<Durable<Sqlite<Sql>>>>;
@@ -47,13 +47,14 @@ impl Cluster {
     pub(crate) fn start(&mut self, place: usize) {
         let replica = Replica::new(self.file(place));
         let config = replica.config().with_snapshot_every(40).with_keep_behind(5).with_lag_max(20);
-        let server = Server::builder("sql".parse().unwrap(), id(place), config)
-            .nodes([0, 1, 2].map(|it| (id(it), self.listeners[it].local_addr().unwrap())))
-            .listener(self.listeners[place].try_clone().unwrap())
+        let nodes =
+            [0, 1, 2].map(|it| format!("{}={}", id(it), self.listeners[it].local_addr().unwrap()));
+        let listener = self.listeners[place].try_clone().unwrap();
+        let (client, server) = Client::builder("sql", config)
             .directory(&self.directories()[place].1)
-            .start()
+            .serve_with(id(place), &nodes.join(","), |it| it.listener(listener))
             .unwrap();
-        self.running[place] = Some((replica.database(&server).unwrap().with_timeout(LONG), server));
+        self.running[place] = Some((replica.database(client).with_timeout(LONG), server));
     }
 
     pub(crate) fn stop(&mut self, place: usize) {

@@ -136,3 +136,12 @@ fn imported_file_shrinks_and_is_restored_from_a_backup() {
     new.db(2).execute(ADD, ["ada"]).wait().unwrap();
     new.await_number("SELECT sum(id) FROM users", 5);
 }
+
+#[test]
+fn nodes_in_one_process_cannot_share_a_replica() {
+    let root = crate::machine::directory();
+    let replica = raft::sqlite::Replica::new(root.path().join("app.db"));
+    let started = raft::Client::builder("sql", replica.config()).directory(root.path()).start(3);
+    let error = started.err().expect("two nodes are refused").to_string();
+    assert!(error.contains("a `Replica` serves one node"), "{error}");
+}

@@ -62,10 +62,7 @@ pub(crate) fn parse_entry(text: &str) -> Result<(NodeId, Address), String> {
 
 /// Parses a node id, written as `1` or `n1`.
 pub(crate) fn parse_id(text: &str) -> Result<NodeId, String> {
-    let text = clean(text);
-    let number = text.strip_prefix(['n', 'N']).unwrap_or(text);
-    let number = number.parse().map_err(|_| "expected a node's number, such as 1")?;
-    Ok(NodeId::new(number))
+    clean(text).parse().map_err(|error: InvalidConfig| format!("expected {}", error.expected))
 }
 
 /// Strips the white space, byte order mark and quotes that editors and environment files leave around a value.

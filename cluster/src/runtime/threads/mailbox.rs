@@ -184,6 +184,11 @@ impl<N: Node> Mailbox<N> {
         self.inbox.send(mail).inspect(|()| self.scheduler.notify(self.place)).is_ok()
     }
 
+    /// Explains why the node is unreachable, if its runtime has stopped.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        self.scheduler.are_over().then(|| "its runtime has stopped or was dropped".to_owned())
+    }
+
     /// Sends a request with a new id from `ids`. `reply` receives the outcome.
     pub(crate) fn submit(&self, ids: &RequestIds, body: N::Request, reply: ReplyTo<N::Response>) {
         let mail = Mail::Request { id: ids.next(1), body, reply: Some(reply) };
@@ -281,7 +286,8 @@ impl<N: Node> Port<N> for ClusterPort<N> {
 
     fn obstacle(&self, node: NodeId) -> Option<String> {
         let index = self.shared.members.index_of(node)?;
-        Some(self.shared.notices[index].refusal()?.to_string())
+        let refusal = self.shared.notices[index].refusal().map(|it| it.to_string());
+        refusal.or_else(|| self.shared.mailboxes[index].obstacle())
     }
 }
 

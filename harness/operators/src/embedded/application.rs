@@ -5,13 +5,10 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use cluster::call::Call;
-use cluster::store::journals_in;
 use cluster::threads::{Options, Threads};
-use cluster::{
-    Cluster, DiskFault, Events, Fault, LeadershipChanges, LinkFault, Members, Node, NodeId, Rng,
-};
+use cluster::{Cluster, DiskFault, Events, Fault, LeadershipChanges, LinkFault, Node, NodeId, Rng};
 use platform::thread::sleep;
-use raft::{Client, Config, Event, Group, GroupId, Handle, Service};
+use raft::{Client, Config, Event, Group, GroupId, Handle};
 
 use super::clients;
 use super::history::History;
@@ -100,14 +97,9 @@ pub(super) fn main(settings: Settings, history: &Arc<History>) -> anyhow::Result
             let config = settings.configure(Config::durable(move |it| {
                 StoredList::open(format!("/lists/{}", it.node).into(), settings.uses_stamps)
             }));
-            let mut cluster = Threads::<Service<_>>::start_on(
-                config,
-                Members::first(nodes)?,
-                options,
-                journals_in(DATA),
-            )?;
+            let (client, mut cluster) =
+                Client::builder("raft", config).options(options).directory(DATA).start(nodes)?;
             let events = Call::run(follow_events(own, cluster.events(), |it| (0, it)));
-            let client = Client::over(cluster.port());
             let _watch = Call::run(clients::follow(Arc::clone(history), client.clone()));
             work(history, std::slice::from_ref(&*client), &mut cluster)?;
             clients::back_up(history, &client)?;

@@ -266,8 +266,8 @@ impl<N: NetNode> Port<N> for Remote<N> {
     }
 
     fn obstacle(&self, node: NodeId) -> Option<String> {
-        if self.local.as_ref().is_some_and(|local| local.id == node) {
-            return None;
+        if let Some(local) = self.local.as_ref().filter(|local| local.id == node) {
+            return local.port.obstacle(node);
         }
         let channels = self.table.latest();
         channels.get(node)?.obstacle(channels.roster.address(node)?)

@@ -187,9 +187,21 @@ impl<N: NetNode> Server<N> {
         Ok(())
     }
 
+    /// Gives up the leadership if this node is the leader, so that the other nodes need not wait for a timeout. Pass
+    /// this method to [`retire`](Self::retire).
+    ///
+    /// If the [request](crate::Node::handover_request) fails, the other nodes elect a leader after this node has stopped.
+    pub fn hand_over(&self) {
+        if let Some((request, timeout)) = N::handover_request()
+            && self.state().leads()
+        {
+            let _ = self.ask(request, timeout);
+        }
+    }
+
     /// Shuts the server down gracefully:
     ///
-    /// 1. Calls `hand_over`, in which the protocol can transfer its responsibilities, such as leadership.
+    /// 1. Calls `hand_over`, which is usually [`Server::hand_over`].
     /// 2. Rejects all new requests, without effect.
     /// 3. Stops the node once the pending requests from other processes are answered, or after `patience`.
     /// 4. Sends the responses that slow clients have not read yet, for the remainder of `patience`.

@@ -145,4 +145,8 @@ impl<N: Node> Port<N> for LocalPort<N> {
         self.intake.submit_all(requests);
         self.help();
     }
+
+    fn obstacle(&self, _: NodeId) -> Option<String> {
+        self.intake.mailbox.obstacle()
+    }
 }
