@@ -8,6 +8,7 @@ mod compare;
 mod listing;
 mod names;
 mod render;
+mod roots;
 #[cfg(test)]
 mod tests;
 
@@ -20,7 +21,7 @@ use launcher::{cargo, root, say, step};
 use serde_json::Value;
 
 use self::listing::Listing;
-use crate::metadata::{list, metadata, text};
+use crate::metadata::{PATTERNS, list, metadata, text};
 
 /// The options that make rustdoc write JSON. Private items are included because private modules carry `cfg` attributes.
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format json --document-hidden-items \
@@ -39,6 +40,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let mut libraries: Vec<&Value> =
         list(&metadata["packages"]).filter(|it| is_library(it)).collect();
     let documents = document(&metadata, &libraries)?;
+    roots::check(&documents, &PATTERNS)?;
     // `publish` is null unless the package is private. A private package has no API, except through re-exports.
     libraries.retain(|package| package["publish"].is_null());
     let is_public = |name: &str| libraries.iter().any(|it| crate_name(it) == name);

@@ -1,6 +1,7 @@
 //! `cargo xtask ci`: the checks that a change must pass, in named steps.
 
 mod builds;
+mod first_programs;
 mod installation;
 mod lints;
 mod platforms;

@@ -4,6 +4,9 @@ use anyhow::{Context, ensure};
 use launcher::cargo;
 use serde_json::Value;
 
+/// The crates of the patterns.
+pub(crate) const PATTERNS: [&str; 4] = ["bully", "raft", "dlock", "quorum"];
+
 /// Runs `cargo metadata` with `options` and returns its parsed output.
 pub(crate) fn metadata(options: &[&str]) -> anyhow::Result<Value> {
     let output = cargo(&["metadata", "--format-version", "1"]).args(options).output();

@@ -8,10 +8,7 @@ use anyhow::{Context, ensure};
 use launcher::test::{SLOW_TARGETS, Scope};
 use launcher::{as_from_a_shell, cargo, root, step};
 
-use crate::metadata::{metadata, text};
-
-/// The crates of the patterns.
-pub(super) const PATTERNS: [&str; 4] = ["bully", "raft", "dlock", "quorum"];
+use crate::metadata::{PATTERNS, metadata, text};
 
 /// A build that finishes before the first real-time step starts. Builds run in this order. The tests come last,
 /// because they share cargo's lock with the lints.

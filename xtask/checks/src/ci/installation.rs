@@ -10,6 +10,7 @@ use launcher::{cargo, step};
 use testkit::{LONG, Ports, Process, ProcessExt};
 
 use super::builds::{Builds, unoptimised};
+use super::first_programs;
 use crate::package;
 
 /// Installs `raft` from the packages into an empty directory, and runs the README's first cluster there.
@@ -27,27 +28,7 @@ pub(super) fn packages(builds: &Builds) -> anyhow::Result<()> {
     let mut publishable =
         cargo(&["package", "--quiet", "--workspace", "--no-verify", "--allow-dirty"]);
     step("cargo package", publishable.current_dir(folder.join("packages")))?;
-    dependent_program(builds, &folder.join("dependent"))
-}
-
-/// Runs a program that depends on the four packages, and uses their libraries by the usual names.
-fn dependent_program(builds: &Builds, folder: &Path) -> anyhow::Result<()> {
-    const MAIN: &str = r#"fn main() {
-        let _ = (bully::Config::default(), quorum::Config::default(), raft::LogIndex::ZERO);
-        let locks = dlock::connect("memory:").wait().unwrap();
-        locks.lock("a").wait().unwrap().release().wait().unwrap();
-    }"#;
-    let dependencies = ["bully", "dlock", "quorum", "raft"].map(|name| {
-        format!("{}{name}.path = '../packages/{}'\n", package::PREFIX, package::directory_of(name))
-    });
-    let header = "[workspace]\n[package]\nname = 'dependent'\nedition = '2024'\n[dependencies]\n";
-    fs::create_dir_all(folder.join("src"))?;
-    fs::write(folder.join("Cargo.toml"), header.to_owned() + &dependencies.concat())?;
-    fs::write(folder.join("src/main.rs"), MAIN)?;
-    fs::copy(folder.join("../packages/Cargo.lock"), folder.join("Cargo.lock"))?;
-    let mut run = cargo(&["run", "--quiet", "--target-dir"]);
-    run.arg(builds.target.join("dependents")).current_dir(folder);
-    Ok(step("a program on the packages", unoptimised(&mut run))?)
+    first_programs::check(builds, &folder.join("packages"))
 }
 
 /// Starts `raft dev` in `folder`, sets a key through one node and gets it through another.

@@ -2,7 +2,8 @@
 
 use launcher::{cargo, step};
 
-use super::builds::{Builds, PATTERNS, command, installed};
+use super::builds::{Builds, command, installed};
+use crate::metadata::PATTERNS;
 use crate::rust_versions;
 
 /// The playground's JavaScript that has type annotations.
