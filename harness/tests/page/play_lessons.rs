@@ -16,11 +16,34 @@ const FITS: &str = "document.documentElement.scrollWidth <= innerWidth
 const NODES_FIT: &str =
     "[...document.querySelectorAll('.node')].every((it) => it.scrollHeight <= it.clientHeight)";
 
-/// A script that checks that the lesson's link leads to an existing section of the guide.
-const LINK_WORKS: &str = "(async ({ href, hash }) => {
+/// A script that returns the visible text between the heading that the lesson links to and the next heading.
+const LINKED_TEXT: &str = r"(async ({ href, hash }) => {
     const page = await (await fetch(href)).text();
-    return page.includes(`id=\"${hash.slice(1)}\"`);
+    const section = page.split(/<h\d id=./).find((it) => it.match(/^[\w-]*/)[0] === hash.slice(1));
+    return (section ?? '').replace(/<details>.*?<.details>|<.*?>/gs, '').replace(/\s+/g, ' ');
 })(document.querySelector('#lesson a'))";
+
+/// Checks that the lesson's link leads to the section of the guide that explains its result.
+fn check_link(browser: &mut Browser, lesson: &str) {
+    let explanation = match lesson {
+        "two-leaders" => "two nodes act as leader",
+        "majority" => "steps down before",
+        "take-back" => "challenges its successor",
+        "uncommitted" => "discards the entries",
+        "figure-8" => "figure 8",
+        "too-far-behind" => "sends a snapshot",
+        "slow-disk" => "steps down if its disk",
+        "held-lock" => "Locks stay held",
+        "two-holders" => "without noticing the expiry",
+        "fencing" => "Only the resource can reject",
+        "hints" => "as a hint",
+        "fast-clock" => "clock of its coordinator was ahead",
+        "lost-write" => "loss of one disk",
+        _ => panic!("add a phrase from the guide's explanation of {lesson}"),
+    };
+    let section = browser.text(LINKED_TEXT);
+    assert!(section.contains(explanation), "the link of {lesson} leads to {section:?}");
+}
 
 fn current_step(browser: &mut Browser) -> String {
     browser.texts("#lesson-steps [aria-current]").concat()
@@ -109,7 +132,7 @@ fn every_lesson_is_solved_on_a_phone_by_following_its_text() {
         }
         assert!(stages > 0, "{} is solved without an action", lesson.name);
         browser.assert_shows("#lesson", "You predicted");
-        assert_eq!(browser.evaluate(LINK_WORKS), true, "{} has a dead link", lesson.name);
+        check_link(&mut browser, lesson.name);
         browser.click("Next");
     }
     browser.wait_for("document.getElementById('lesson').hidden");
