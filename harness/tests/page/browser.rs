@@ -138,6 +138,12 @@ impl Browser {
         }
     }
 
+    /// Resets the colour scheme, and withdraws the preference for reduced motion.
+    pub(crate) fn allow_motion(&mut self) {
+        let motion = json!({ "name": "prefers-reduced-motion", "value": "no-preference" });
+        self.call("Emulation.setEmulatedMedia", json!({ "features": [motion] }));
+    }
+
     /// Sets the size of the viewport.
     pub(crate) fn resize(&mut self, width: u32, height: u32) {
         let size =

@@ -14,6 +14,7 @@ mod play;
 mod play_controls;
 mod play_lessons;
 mod play_server;
+mod play_tours;
 mod play_ui;
 mod report_ui;
 mod text;

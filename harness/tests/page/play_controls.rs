@@ -2,14 +2,33 @@
 
 use std::thread;
 
-use harness::play::Server;
-use serde_json::json;
+use harness::play::{Engine, Server, page};
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 use crate::browser::{Browser, Scheme};
+use crate::play_tours::is_tour;
 
 /// A script that lists the visible buttons.
 const BUTTONS: &str =
     "[...document.querySelectorAll('button')].filter((it) => it.checkVisibility())";
+
+/// An entry in the page's list of lessons.
+#[derive(Deserialize)]
+pub(crate) struct ListedLesson {
+    pub(crate) name: String,
+    pub(crate) title: String,
+    pub(crate) file: String,
+}
+
+/// Returns the lessons that the page lists, including the tours.
+pub(crate) fn listed_lessons() -> Vec<ListedLesson> {
+    let page = page(Engine::Server);
+    let (_, rest) = page.split_once(r#"type="application/json">"#).expect("the page has a menu");
+    let (menu, _) = rest.split_once("</script>").expect("the menu ends");
+    let menu: Value = serde_json::from_str(menu).expect("the menu is JSON");
+    Vec::deserialize(&menu["lessons"]).expect("the menu lists lessons")
+}
 
 /// Starts a playground server and returns its URL.
 pub(crate) fn serve() -> String {
@@ -24,7 +43,9 @@ pub(crate) fn start(name: &str, address: &str, scheme: Scheme) -> Option<Browser
     let mut browser = Browser::start(name)?;
     browser.visit(&format!("{}{address}", serve()), scheme);
     browser.wait_for("document.documentElement.dataset.ready === 'yes'");
-    browser.wait_for("parseFloat(document.getElementById('clock').textContent) > 700");
+    if !address.strip_prefix("#lesson=").is_some_and(is_tour) {
+        browser.wait_for("parseFloat(document.getElementById('clock').textContent) > 700");
+    }
     Some(browser)
 }
 

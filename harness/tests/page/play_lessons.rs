@@ -1,9 +1,8 @@
 //! Browser tests that follow the text of the lessons.
 
-use harness::play::LESSONS;
-
 use crate::browser::{Browser, Scheme};
-use crate::play_controls::start;
+use crate::play_controls::{listed_lessons, start};
+use crate::play_tours::{is_tour, take_tour};
 
 /// A script that checks that the task, the cluster and the main controls are all on the screen.
 const FITS: &str = "document.documentElement.scrollWidth <= innerWidth
@@ -26,16 +25,20 @@ const LINKED_TEXT: &str = r"(async ({ href, hash }) => {
 /// Checks that the lesson's link leads to the section of the guide that explains its result.
 fn check_link(browser: &mut Browser, lesson: &str) {
     let explanation = match lesson {
+        "bully-basics" => "a leader needs the votes of a majority",
         "two-leaders" => "two nodes act as leader",
         "majority" => "steps down before",
         "take-back" => "challenges its successor",
+        "raft-basics" => "stored it on the disks of a majority",
         "uncommitted" => "discards the entries",
         "figure-8" => "figure 8",
         "too-far-behind" => "sends a snapshot",
         "slow-disk" => "steps down if its disk",
+        "dlock-basics" => "Because a holder may crash",
         "held-lock" => "Locks stay held",
         "two-holders" => "without noticing the expiry",
         "fencing" => "Only the resource can reject",
+        "quorum-basics" => "every read reaches at least one replica",
         "hints" => "as a hint",
         "fast-clock" => "clock of its coordinator was ahead",
         "lost-write" => "loss of one disk",
@@ -116,28 +119,37 @@ fn check_picture(browser: &mut Browser, lesson: &str, stages: usize) {
     }
 }
 
+fn solve(browser: &mut Browser, lesson: &str) {
+    predict(browser);
+    let mut stages = 0;
+    while current_step(browser) == "Do" {
+        follow_instruction(browser);
+        stages += 1;
+        check_picture(browser, lesson, stages);
+    }
+    assert!(stages > 0, "{lesson} is solved without an action");
+}
+
 #[test]
 fn every_lesson_is_solved_on_a_phone_by_following_its_text() {
-    let first = format!("#lesson={}", LESSONS[0].name);
+    let lessons = listed_lessons();
+    let first = format!("#lesson={}", lessons[0].name);
     let Some(mut browser) = start("play-lessons", &first, Scheme::Light) else { return };
     browser.resize(390, 740);
-    for lesson in LESSONS {
-        predict(&mut browser);
-        browser.assert_shows("#task", lesson.title);
-        let mut stages = 0;
-        while current_step(&mut browser) == "Do" {
-            follow_instruction(&mut browser);
-            stages += 1;
-            check_picture(&mut browser, lesson.name, stages);
+    for lesson in &lessons {
+        if is_tour(&lesson.name) {
+            take_tour(&mut browser, &lesson.name);
+        } else {
+            solve(&mut browser, &lesson.name);
         }
-        assert!(stages > 0, "{} is solved without an action", lesson.name);
+        browser.assert_shows("#task", &lesson.title);
         browser.assert_shows("#lesson", "You predicted");
-        check_link(&mut browser, lesson.name);
+        check_link(&mut browser, &lesson.name);
         browser.click("Next");
     }
     browser.wait_for("document.getElementById('lesson').hidden");
     let menu = browser.text("document.getElementById('lessons').textContent");
-    assert_eq!(menu.matches('✓').count(), LESSONS.len());
+    assert_eq!(menu.matches('✓').count(), lessons.len());
     assert_eq!(browser.errors, [""; 0]);
 }
 

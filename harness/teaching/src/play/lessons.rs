@@ -1,6 +1,9 @@
 //! The playground's lessons. A lesson is a scenario file with a task and the finding that completes the task.
 //!
 //! A lesson opens without its steps. The steps are the solution, through which its narration leads the student.
+//!
+//! The first lesson of each pattern is a *tour* of normal operation. A tour has no goal. It opens with its steps, and
+//! pauses at each scene of its narration.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +22,7 @@ pub struct Lesson {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Narration {
-    /// The question that the student answers before the run.
+    /// The question that the student answers before the run, or after a tour.
     question: String,
     choices: Vec<String>,
     /// The index of the correct choice.
@@ -32,8 +35,20 @@ pub(super) struct Narration {
     #[serde(default)]
     exact: bool,
     /// One stage for each time at which the solution has steps.
-    #[serde(rename(deserialize = "stage"))]
+    #[serde(default, rename(deserialize = "stage"))]
     stages: Vec<Stage>,
+    /// The scenes in order of time. A tour has scenes instead of stages.
+    #[serde(default, rename(deserialize = "scene"))]
+    scenes: Vec<Scene>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Scene {
+    /// The time at which the run pauses, in milliseconds since boot. It must be less than the scenario's span.
+    ms: u32,
+    /// A description of the picture, with new terms between asterisks and the picture's labels in curly quotes.
+    text: String,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -45,36 +60,52 @@ struct Stage {
     watch: String,
 }
 
-/// Returns each lesson with its narration.
+/// Returns each lesson with its narration, including the tours.
 pub(super) fn narrated() -> impl Iterator<Item = (&'static Lesson, Narration)> {
-    let parse = |text: &&str| toml::from_str(text).expect("a test reads every narration");
-    LESSONS.iter().zip(NARRATIONS.iter().map(parse))
+    let parse = |text| toml::from_str(text).expect("a test reads every narration");
+    COURSE.iter().map(move |(lesson, text)| (lesson, parse(text)))
+}
+
+macro_rules! lesson_and_narration {
+    ($name:literal, $title:literal) => {{
+        let file = include_str!(concat!("lessons/", $name, ".toml"));
+        let narration = include_str!(concat!("narrations/", $name, ".toml"));
+        (Lesson { name: $name, title: $title, file }, narration)
+    }};
 }
 
 macro_rules! lessons {
-    ($($name:literal: $title:literal,)*) => {
-        /// All lessons, in the order in which they build on each other.
-        pub const LESSONS: &[Lesson] = &[$(Lesson {
-            name: $name,
-            title: $title,
-            file: include_str!(concat!("lessons/", $name, ".toml")),
-        }),*];
-        const NARRATIONS: &[&str] = &[$(include_str!(concat!("narrations/", $name, ".toml"))),*];
+    ($($tour:literal: $tour_title:literal { $($name:literal: $title:literal,)* })*) => {
+        /// All lessons that have a goal, in the order in which they build on each other.
+        pub const LESSONS: &[Lesson] = &[$($(lesson_and_narration!($name, $title).0,)*)*];
+        /// The tour of each pattern, followed by the pattern's other lessons.
+        const COURSE: &[(Lesson, &str)] = &[$(
+            lesson_and_narration!($tour, $tour_title),
+            $(lesson_and_narration!($name, $title),)*
+        )*];
     };
 }
 
 lessons! {
-    "two-leaders": "Split brain",
-    "majority": "A leader needs a majority",
-    "take-back": "The old leader returns",
-    "uncommitted": "Uncommitted entries",
-    "figure-8": "Figure 8 of the Raft paper",
-    "too-far-behind": "A follower falls behind",
-    "slow-disk": "A leader with a stalled disk",
-    "held-lock": "Locks and a leader crash",
-    "two-holders": "A paused lock holder",
-    "fencing": "Fencing tokens",
-    "hints": "Hinted handoff",
-    "fast-clock": "Last write wins with clock skew",
-    "lost-write": "Losing an acknowledged write",
+    "bully-basics": "How nodes elect a leader" {
+        "two-leaders": "Split brain",
+        "majority": "A leader needs a majority",
+        "take-back": "The old leader returns",
+    }
+    "raft-basics": "How Raft stores a write" {
+        "uncommitted": "Uncommitted entries",
+        "figure-8": "Figure 8 of the Raft paper",
+        "too-far-behind": "A follower falls behind",
+        "slow-disk": "A leader with a stalled disk",
+    }
+    "dlock-basics": "How clients share a lock" {
+        "held-lock": "Locks and a leader crash",
+        "two-holders": "A paused lock holder",
+        "fencing": "Fencing tokens",
+    }
+    "quorum-basics": "How quorums work" {
+        "hints": "Hinted handoff",
+        "fast-clock": "Last write wins with clock skew",
+        "lost-write": "Losing an acknowledged write",
+    }
 }

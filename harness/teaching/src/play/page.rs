@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use failures::implementations;
 use failures::report::page::data::embedded;
 use failures::report::page::{DRAWING_SCRIPTS, page_that, theme_button};
-use failures::scenario::case::Case;
+use failures::scenario::case::Script;
 
 use super::lessons::{Lesson, Narration, narrated};
 
@@ -46,6 +46,8 @@ const SCRIPTS: &[&str] = &[
     include_str!("page/panels/locks.js"),
     include_str!("page/panels/quiet.js"),
     include_str!("page/panels/progress.js"),
+    include_str!("page/panels/traffic.js"),
+    include_str!("page/panels/tour.js"),
     include_str!("page/panels/lesson.js"),
     include_str!("page/js/files.js"),
     include_str!("page/js/input.js"),
@@ -85,8 +87,8 @@ fn menu(engine: Engine) -> Value {
 }
 
 fn lesson((lesson, narration): (&Lesson, Narration)) -> Value {
-    let case = Case::from_toml(lesson.file).expect("a test reads every lesson");
+    let script = Script::from_toml(lesson.file).expect("a test reads every lesson");
     let Lesson { name, title, file } = lesson;
-    let pattern = case.implementation;
+    let pattern = script.base.implementation;
     json!({ "name": name, "title": title, "file": file, "pattern": pattern, "narration": narration })
 }

@@ -64,6 +64,7 @@ const openFile = async (file, { withSteps, asLesson = null }) => {
     ends: withSteps && about.repairs ? about.span : null, wantsEvent: false, wantsRepair: false,
   });
   if (about.steps.length > 0) game.speed = speedFor(about.span - about.steps[0].at);
+  if (isTour()) beginTour();
   game.announced.clear();
   complain('');
   beginRun(about.nodes);

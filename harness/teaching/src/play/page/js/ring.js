@@ -164,7 +164,8 @@ const drawRing = () => {
   if (field.places.length === 0) return;
   drawLinks();
   drawClients();
-  drawUnderWay();
+  if (isOnTour()) showTraffic();
+  else drawUnderWay();
   drawHeld();
   if (pulled) ringLine(field.places[pulled.from], pulled.to, colours.danger, 3, [8, 5]);
 };

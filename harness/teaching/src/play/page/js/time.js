@@ -50,6 +50,7 @@ const fileText = () => game.about.head + game.steps.map(stepText).join('');
 const nextStop = () => {
   const { about, now } = game;
   if (game.ends !== null) return Infinity;
+  if (isTour()) return lessonStop();
   if (lesson) return game.steps.at(-1)?.at > now && now < about.span ? about.span : lessonStop();
   return now < about.span && about.steps.some((step) => step.do === 'hold-messages') ? about.span : Infinity;
 };

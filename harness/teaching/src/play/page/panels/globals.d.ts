@@ -4,6 +4,7 @@
 interface Action { do: string; [field: string]: unknown }
 interface Step extends Action { at: number }
 
+interface Point { x: number; y: number }
 interface LogView { compacted: number; commit: number; last: number; terms: number[] }
 interface NodeView { log: LogView | null; election: number | null; lease: number | null }
 interface Hold { lock: number; owner: number; token: number; granted: number; lease_until: number }
@@ -12,7 +13,7 @@ interface HeldMessage { number: number; from: number; to: number; text: string }
 /** The state of the nodes and clients at the end of one reply. */
 interface Moment {
   at: number;
-  asks: { process: number; label: string }[];
+  asks: { process: number; node: number; label: string }[];
   holds: Hold[];
   kept: { text: string; note: string }[][];
   views: NodeView[];
@@ -28,6 +29,7 @@ interface Narration {
   guide: string;
   exact: boolean;
   stages: { act: string; watch: string }[];
+  scenes: { ms: number; text: string }[];
 }
 interface Lesson { name: string; title: string; narration: Narration }
 
@@ -35,18 +37,24 @@ type Workload = 'elections' | 'registers' | 'locks';
 interface Scenario { workload: Workload; clients: number; steps: Step[]; span: number; repairs: boolean }
 
 declare const MS: number;
+declare const SPEEDS: number[];
 declare const LOCKS: number;
 declare const PROCESS_STEP: number;
 declare const chosen: number;
 declare const lesson: Lesson | null;
 declare const menu: { lessons: Lesson[] };
 declare const strings: string[];
-declare const operations: Record<'process' | 'text' | 'returned', number[]>;
+declare const operations: Record<'process' | 'text' | 'invoked' | 'returned', number[]>;
+declare const messages: Record<'from' | 'to' | 'text' | 'sent' | 'first', number[]>;
+declare const field: { places: Point[] };
 declare const payload: { accesses: Record<'at' | 'lock' | 'owner' | 'token' | 'accepted', number[]> };
 declare const game: {
   about: Scenario;
   steps: Step[];
   now: number;
+  seen: { at: number };
+  wanted: number;
+  speed: number;
   repaired: number | null;
   plays: boolean;
   wantsEvent: boolean;
@@ -59,6 +67,7 @@ declare function range(count: number): number[];
 declare function momentAt(at: number): Moment | undefined;
 declare function roleOf(place: number): [mark: string, role: string];
 declare function move(...actions: Action[]): void;
+declare function goTo(at: number): void;
 declare function turnHere(): void;
 declare function pump(): Promise<void>;
 declare function isGoalMet(): boolean;

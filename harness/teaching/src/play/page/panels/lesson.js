@@ -1,7 +1,8 @@
-// The three steps of a lesson: predict, do and explain.
+// The three steps of a lesson: predict, do and explain. A tour has watch, predict and explain.
 /* exported resetPrediction, lessonStop, resumeLesson, showLesson */
 
 const LESSON_STEPS = ['Predict', 'Do', 'Explain'];
+const TOUR_STEPS = ['Watch', 'Predict', 'Explain'];
 
 /** @type {number | null} The index of the student's choice. */
 let prediction = null;
@@ -12,6 +13,7 @@ function resetPrediction() {
 
 /** @returns {number} The time at which the run pauses for the next instruction, or infinity. */
 function lessonStop() {
+  if (isTour()) return tourStop();
   return lesson ? lessonProgress(lesson.narration.exact).until : Infinity;
 }
 
@@ -75,20 +77,36 @@ function isComplete({ exact }, { phase, deviates }) {
   return isGoalMet() && (deviates ? !exact : phase === 'over');
 }
 
+/**
+ * @param {Narration} narration
+ * @param {Progress} progress
+ * @returns {string}
+ */
+function currentStep(narration, progress) {
+  if (isTour()) {
+    if (!isOnTour() || game.now < game.about.span) return 'Watch';
+    return prediction === null ? 'Predict' : 'Explain';
+  }
+  if (isComplete(narration, progress)) return 'Explain';
+  return prediction !== null || game.steps.length > 0 ? 'Do' : 'Predict';
+}
+
 function showLesson() {
   const box = byId('lesson');
   const current = lesson;
-  for (const id of ['lesson', 'lesson-steps', 'solution']) byId(id).hidden = !current;
+  for (const id of ['lesson', 'lesson-steps']) byId(id).hidden = !current;
+  byId('solution').hidden = !current || isTour();
+  byId('game').classList.toggle('tour', isOnTour());
   if (!current) return;
   const { narration } = current;
   const progress = lessonProgress(narration.exact);
-  const hasBegun = prediction !== null || game.steps.length > 0;
-  const unfinished = hasBegun ? 'Do' : 'Predict';
-  const step = isComplete(narration, progress) ? 'Explain' : unfinished;
-  render(byId('lesson-steps'), step, () => LESSON_STEPS.map((name) => (
+  const step = currentStep(narration, progress);
+  const steps = isTour() ? TOUR_STEPS : LESSON_STEPS;
+  render(byId('lesson-steps'), [steps, step], () => steps.map((name) => (
     make('li', name === step ? { 'aria-current': 'step' } : {}, name))));
-  render(box, [current.name, step, progress], () => {
+  render(box, [current.name, step, isTour() ? tourPosition() : progress], () => {
     box.dataset.step = step;
+    if (step === 'Watch') return watchStep(current);
     if (step === 'Predict') return predictStep(narration);
     if (step === 'Do') return doStep(narration, progress);
     noteSolved();
