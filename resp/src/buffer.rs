@@ -1,6 +1,7 @@
 //! A queue of bytes in one contiguous allocation.
 
-use crate::connection::PIECE;
+/// The size of one socket read, in bytes. After a read, the thread may move on to the next client.
+pub(crate) const PIECE: usize = 64 << 10;
 
 /// A byte queue. Bytes are appended at the back and consumed from the front, in amortized constant time per byte.
 #[derive(Default)]

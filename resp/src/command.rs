@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::errors::{unknown, wrong};
 use crate::options::{Condition, Expiry, Options, PLAIN, SET_OPTIONS, number};
 use crate::{Reply, table};
 
@@ -103,9 +104,6 @@ impl Command {
     }
 }
 
-/// The maximum number of bytes of a word that an error message quotes.
-const SHOWN: usize = 128;
-
 /// Parses `words`, which must not be empty, for a store with the additional commands `own`. Returns the command, or the
 /// error reply for the client.
 pub(crate) fn read(words: &[&[u8]], own: &[&'static str]) -> Result<Command, Reply> {
@@ -181,25 +179,6 @@ pub(crate) fn check(words: &[&[u8]], upper: &[u8], own: &[&'static str]) -> Resu
 fn is_plain(options: &[&[u8]]) -> bool {
     let is_given = |name: &&str| options.iter().any(|it| it.eq_ignore_ascii_case(name.as_bytes()));
     !SET_OPTIONS[PLAIN..].iter().any(is_given)
-}
-
-pub(crate) fn wrong(name: &[u8]) -> Reply {
-    let name = shown(name).to_ascii_lowercase();
-    Reply::err(format_args!("wrong number of arguments for '{name}' command"))
-}
-
-pub(crate) fn unknown(words: &[&[u8]]) -> Reply {
-    let mut args = String::new();
-    for arg in &words[1..] {
-        let Some(room @ 1..) = SHOWN.checked_sub(args.len()) else { break };
-        args += &format!("'{}' ", shown(arg.get(..room).unwrap_or(arg)));
-    }
-    let name = shown(words[0]);
-    Reply::err(format_args!("unknown command '{name}', with args beginning with: {args}"))
-}
-
-pub(crate) fn shown(word: &[u8]) -> String {
-    String::from_utf8_lossy(word.get(..SHOWN).unwrap_or(word)).into_owned()
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
 use std::time::Instant;
 
-use crate::buffer::Buffer;
+use crate::buffer::{Buffer, PIECE};
 use crate::dispatcher::{Dispatcher, Response, Served};
 use crate::info;
 use crate::reply::{Answer, Protocol};
@@ -12,9 +12,6 @@ use crate::request::{self, Understood};
 use crate::security::Login;
 use crate::stream::{Stream, retried};
 use crate::{BACKLOG_MAX, Command, Limits, Pipeline, REPLY_MAX, Reply, Store};
-
-/// The size of one socket read, in bytes. After a read, the thread may move on to the next client.
-pub(crate) const PIECE: usize = 64 << 10;
 
 /// The maximum number of bytes that are read and discarded while a connection is closing.
 const LINGERING_MAX: usize = 256 << 20;

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::mem::take;
 
-use crate::command::{check, read, shown, unknown, wrong};
+use crate::command::{check, read};
+use crate::errors::{shown, unknown, wrong};
 use crate::options::{integer, number};
 use crate::reply::{Answer, Protocol};
 use crate::security::{Login, unauthenticated};

@@ -99,6 +99,7 @@ mod concurrent;
 mod connection;
 mod connections;
 mod dispatcher;
+mod errors;
 mod handover;
 mod heartbeat;
 mod info;

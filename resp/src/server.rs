@@ -14,7 +14,8 @@ use platform::sync::{Condvar, lock};
 use platform::thread::JoinHandle;
 
 use crate::batches::Batches;
-use crate::connection::{Connection, PIECE, Progress};
+use crate::buffer::PIECE;
+use crate::connection::{Connection, Progress};
 use crate::connections::Connections;
 use crate::handover::Handover;
 use crate::queue::{Asking, Lane, Queue};

@@ -1,6 +1,6 @@
 //! The command table, with the metadata that Redis's `COMMAND` reports.
 
-use crate::command::wrong;
+use crate::errors::wrong;
 use crate::reply::Answer;
 use crate::{Reply, VERSION, integer};
 

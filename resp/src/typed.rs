@@ -2,7 +2,7 @@
 
 use std::mem::take;
 
-use crate::command::{shown, wrong};
+use crate::errors::{shown, wrong};
 use crate::options::{Condition, ExpireIf, Expiry, Options, SET_OPTIONS, float, number};
 use crate::{Reply, Scan, Transaction};
 
