@@ -5,26 +5,13 @@
 //! which all calls that preceded it have taken effect and the reference machine gives the same answer. The earliest
 //! point is always the best choice, because it constrains the later calls least.
 
-use cluster::{NodeId, Timestamp};
-use raft::{LogIndex, StateMachine};
+use raft::StateMachine;
 
 use crate::failure::{FailureKind, Finding, Result};
-use crate::script::{Op, Step, StepOf};
+use crate::run::Call;
+use crate::script::{Op, StepOf};
 use crate::subject::Replica;
 use crate::text::Text;
-
-/// A completed call.
-pub(crate) struct Call {
-    /// The position of the command or query in the script.
-    pub(crate) step: usize,
-    pub(crate) invoked: Timestamp,
-    pub(crate) returned: Timestamp,
-    /// The node that replied.
-    pub(crate) node: NodeId,
-    /// The log index, if the call is a command.
-    pub(crate) index: Option<LogIndex>,
-    pub(crate) result: Text,
-}
 
 /// Checks `calls` against the new machine `reference`. Appends the commands to `order` as they take effect, followed by
 /// the step that fails, if any.
@@ -73,16 +60,13 @@ pub(crate) fn check<S: StateMachine>(
     Ok(())
 }
 
-impl Call {
-    /// Returns the call's step with the index that the cluster assigned.
-    fn executed<C: Clone, Q: Clone>(&self, steps: &[Step<C, Q>]) -> Step<C, Q> {
-        Step { index: self.index.unwrap_or(LogIndex::ZERO), op: steps[self.step].op.clone() }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use cluster::{NodeId, Timestamp};
+    use raft::LogIndex;
+
     use super::*;
+    use crate::script::Step;
     use crate::subject::memory::InMemory;
     use crate::subject::{Disturbance, Subject};
 

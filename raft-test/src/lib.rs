@@ -46,6 +46,7 @@ mod subject;
 mod trial;
 
 mod history;
+mod run;
 mod simulation;
 
 mod panics;

@@ -11,8 +11,8 @@ use cluster::{Cluster, Emitted, Fault, LinkFault, Members, NodeId, Rng};
 use raft::{Config, Event, Service, StateMachine};
 
 use crate::failure::{FailureKind, Finding, Result};
-use crate::history::Call;
 use crate::panics;
+use crate::run::Run;
 use crate::script::StepOf;
 use client::Client;
 use log::Log;
@@ -25,15 +25,6 @@ const FAULT_TIME_MAX: Duration = Duration::from_secs(3);
 const STALL_MAX: Duration = Duration::from_secs(120);
 /// The number of queries that every node answers at the end.
 const FINAL_QUERIES: usize = 4;
-
-/// The history and the coverage of a simulation.
-#[derive(Default)]
-pub(crate) struct Run {
-    pub(crate) calls: Vec<Call>,
-    pub(crate) faults: usize,
-    pub(crate) installs: usize,
-    pub(crate) retries: usize,
-}
 
 #[derive(Clone, Copy)]
 enum Scenario {

@@ -6,8 +6,8 @@ pub(crate) mod memory;
 use raft::{LogIndex, StateMachine};
 
 use crate::failure::{FailureKind, Result};
+use crate::run::Run;
 use crate::script::{Script, StepOf};
-use crate::simulation::Run;
 
 /// The size at which a snapshot is assumed to have no end.
 const SNAPSHOT_BYTES_MAX: usize = 256 << 20;

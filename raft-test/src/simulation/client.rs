@@ -9,9 +9,8 @@ use raft::{
     Error, ReadLevel, Reply, Request, Sequence, Service, SessionId, StateMachine, Submission,
 };
 
-use super::Run;
 use crate::failure::{FailureKind, Finding, Result};
-use crate::history::Call;
+use crate::run::{Call, Run};
 use crate::script::{Op, StepOf};
 use crate::text::Text;
 

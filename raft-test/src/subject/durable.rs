@@ -14,8 +14,9 @@ use tempfile::TempDir;
 
 use super::{Batch, Disturbance, Replica, SNAPSHOT_BYTES_MAX, Subject};
 use crate::failure::{FailureKind, Finding, Result};
+use crate::run::Run;
 use crate::script::{Script, StepOf};
-use crate::simulation::{self, Run};
+use crate::simulation;
 use crate::text::Text;
 
 /// The number of attempts to copy a directory that a background thread is changing.

@@ -8,8 +8,9 @@ use raft::{Config, Image, LogIndex, Part, Snapshot, StateMachine, Unreadable};
 
 use super::{Batch, Disturbance, Replica, SNAPSHOT_BYTES_MAX, Subject};
 use crate::failure::{FailureKind, Finding, Result};
+use crate::run::Run;
 use crate::script::{Script, StepOf};
-use crate::simulation::{self, Run};
+use crate::simulation;
 
 /// The time for which a snapshot may have no bytes ready.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
