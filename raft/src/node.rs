@@ -28,7 +28,7 @@ use crate::record::Outbox;
 use crate::replication::apply::Replica;
 use crate::replication::disk_watch::DiskWatch;
 use crate::replication::proposals::{Ack, Proposals};
-use crate::replication::readiness::ReadinessTarget;
+use crate::replication::readiness_target::ReadinessTarget;
 use crate::request::{Completed, Event};
 use crate::snapshot::writing::{Snapshots, Writing};
 use crate::{

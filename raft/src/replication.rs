@@ -8,5 +8,6 @@ pub(crate) mod leadership;
 pub(crate) mod progress;
 pub(crate) mod proposals;
 pub(crate) mod readiness;
+pub(crate) mod readiness_target;
 pub(crate) mod skipped;
 pub(crate) mod spares;

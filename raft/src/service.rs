@@ -8,6 +8,7 @@
 
 mod client;
 mod embed;
+mod lookup;
 mod node;
 mod port;
 mod protocol;

@@ -12,7 +12,7 @@ use crate::mutants::Mutant;
 use crate::node::{Raft, RoleState};
 use crate::replication::leadership::Leadership;
 use crate::replication::progress::{Progress, ProgressState};
-use crate::replication::readiness::ReadinessTarget;
+use crate::replication::readiness_target::ReadinessTarget;
 use crate::request::Event;
 use crate::{
     Config, Entry, Error, Kind, LogIndex, Payload, Position, Round, SessionId, StateMachine,

@@ -3,22 +3,10 @@
 //! A node that lags may not know the latest configuration, and thus that its own disk does not count. An operator who
 //! took it for ready and stopped the next node could lose the majority.
 
+use crate::StateMachine;
 use crate::message::Append;
 use crate::node::Raft;
-use crate::{LogIndex, StateMachine, Term};
-
-/// The index that a node must commit, and the term of the leader that named it. The index is fixed, so that the
-/// readiness of a node under load does not flap.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ReadinessTarget {
-    term: Term,
-    index: LogIndex,
-}
-
-impl ReadinessTarget {
-    /// The target of a node that has been the leader.
-    pub(crate) const REACHED: Self = Self { term: Term::ZERO, index: LogIndex::ZERO };
-}
+use crate::replication::readiness_target::ReadinessTarget;
 
 impl<S: StateMachine> Raft<S> {
     /// Takes the target from a leader's first append.

@@ -3,15 +3,15 @@
 use std::io::Write;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::task::Waker;
 use std::time::Duration;
 
-use cluster::call::{self, Attempt, Caller, ConnectionErrors, Operation, Prepared, RetryDecision};
-use cluster::{Extended, Node, NodeId, Port, TooLong};
+use cluster::call::Caller;
+use cluster::{NodeId, Port};
 
+use super::lookup::{send, unsupported};
 use super::timed_port::TimedPort;
 use super::{Service, ServiceReply, ServiceRequest, Watch};
-use crate::{Call, CallError, Error, Handle, LogIndex, StateMachine, backup};
+use crate::{Call, Handle, LogIndex, StateMachine, backup};
 
 /// A client of [`Service`] nodes. It dereferences to a [`Handle`], which writes, reads and changes the members.
 ///
@@ -88,72 +88,4 @@ impl<S: StateMachine> Deref for Client<S> {
     fn deref(&self) -> &Handle<S> {
         &self.handle
     }
-}
-
-/// Sends a request that has no effect, and retries it until a node serves it.
-pub(super) fn send<S: StateMachine>(
-    caller: &Caller<Service<S>>,
-    request: ServiceRequest<S::Query>,
-    timeout: Duration,
-) -> Call<ServiceReply<S::Command, S::Answer>> {
-    caller.start(None, timeout, Lookup::<S>(request))
-}
-
-struct Lookup<S: StateMachine>(ServiceRequest<S::Query>);
-
-impl<S: StateMachine> Operation<Service<S>> for Lookup<S> {
-    type Output = Result<ServiceReply<S::Command, S::Answer>, CallError>;
-
-    fn prepare(
-        &mut self,
-        _: Attempt,
-        _: &dyn Fn() -> Waker,
-    ) -> Prepared<<Service<S> as Node>::Request, Self::Output> {
-        Prepared::Send(Extended::Extension(self.0.clone()))
-    }
-
-    fn on_response(
-        &mut self,
-        response: <Service<S> as Node>::Response,
-        _: Attempt,
-    ) -> RetryDecision<Self::Output> {
-        match response.into_released() {
-            // Another node may still have the entries.
-            Err(reply @ ServiceReply::Compacted(_)) => RetryDecision::Fallback(Ok(reply)),
-            Err(reply) => RetryDecision::Done(Ok(reply)),
-            Ok(Err(Error::QueryPanicked)) => RetryDecision::Done(Err(CallError::QueryPanicked)),
-            Ok(Err(Error::Overloaded)) => RetryDecision::Fallback(Err(CallError::Overloaded)),
-            Ok(Err(Error::NotLeader { leader })) => RetryDecision::Redirect(leader),
-            Ok(_) => RetryDecision::Redirect(None),
-        }
-    }
-
-    fn on_error(&mut self, error: call::CallError, last: Attempt) -> Self::Output {
-        use call::CallError::{TooLong as Unsent, Unavailable, Unknown};
-        Err(match error {
-            Unavailable { waited, obstacles } | Unknown { waited, obstacles } => {
-                CallError::Unavailable { waited, obstacles }
-            }
-            Unsent(TooLong::UNREADABLE_REQUEST) => unsupported(platform::since(last.begun)),
-            Unsent(TooLong::Request { bytes, limit }) => CallError::TooLarge { bytes, limit },
-            Unsent(TooLong::Answer { bytes, limit }) => CallError::AnswerTooLarge { bytes, limit },
-        })
-    }
-
-    fn silence_max(&self, silent: u32) -> Option<Duration> {
-        Some(super::watch::POLL * (3 << silent.min(3)))
-    }
-
-    fn may_run_long(&self) -> bool {
-        S::IS_DURABLE && matches!(self.0, ServiceRequest::ReadIndexed(_))
-    }
-
-    fn has_effect(&self) -> bool {
-        false
-    }
-}
-
-fn unsupported(waited: Duration) -> CallError {
-    let why = "the node is not a `raft::Service`, or has another query type".to_owned();
-    CallError::Unavailable { waited, obstacles: ConnectionErrors::in_request(why) }
 }

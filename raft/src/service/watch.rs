@@ -9,12 +9,10 @@ use std::time::Duration;
 use cluster::call::{Call, Caller};
 use futures_core::Stream;
 
-use super::client::send;
+use super::lookup::send;
+use super::watchers::POLL;
 use super::{Applied, Service, ServiceReply, ServiceRequest};
 use crate::{CallError, LogIndex, StateMachine};
-
-/// The time for which a node holds a watch request while there are no new entries.
-pub(super) const POLL: Duration = Duration::from_millis(500);
 
 /// The commands that the state machine applies, in order, without gaps or duplicates. See
 /// [`Client::watch`](super::Client::watch).

@@ -1,11 +1,16 @@
 //! Serves watch requests from the log. A node keeps no state for a watcher between two requests.
 
+use std::time::Duration;
+
 use cluster::{EffectsOf, Now, RequestId, Timestamp};
 
 use super::{Applied, Service, ServiceReply};
 use crate::log::size::fitting;
 use crate::mutants::Bug;
 use crate::{Error, LogIndex, Raft, StateMachine};
+
+/// The time for which a node holds a watch request while there are no new entries.
+pub(super) const POLL: Duration = Duration::from_millis(500);
 
 /// The watch requests that have no reply yet.
 #[derive(Default)]
@@ -29,7 +34,7 @@ impl Watchers {
         if self.0.len() >= core.config.pending_max {
             return Err(Error::Overloaded);
         }
-        self.0.push(Waiting { request, after, until: now.monotonic + super::watch::POLL });
+        self.0.push(Waiting { request, after, until: now.monotonic + POLL });
         Ok(())
     }
 

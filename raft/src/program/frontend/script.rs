@@ -16,6 +16,8 @@ mod cache;
 mod convert;
 mod interpreter;
 mod json;
+mod limits;
+mod position;
 mod protocol;
 mod queue;
 mod sandbox;

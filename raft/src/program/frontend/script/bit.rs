@@ -2,7 +2,7 @@
 
 use mlua::{Lua, Table, Value, Variadic};
 
-use super::sandbox::library_error;
+use super::position::library_error;
 
 type Unary = fn(i32) -> i32;
 type Binary = fn(i32, i32) -> i32;

@@ -6,7 +6,8 @@ use mlua::{Lua, LuaString, Table, Value};
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
 use super::convert::{general, number};
-use super::sandbox::{MEMORY, library_error};
+use super::limits::MEMORY;
+use super::position::library_error;
 
 /// The maximum nesting depth of tables.
 const DEPTH_MAX: usize = 1000;

@@ -1,7 +1,6 @@
 //! The Lua state that scripts run in.
 
 use std::cell::{Cell, RefCell};
-use std::fmt;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -11,19 +10,12 @@ use resp::{REPLY_MAX, Reply};
 
 use super::cache::digest;
 use super::convert::{self, Version};
+use super::limits::{ERROR_MAX, MEMORY, RETAINED_MAX};
+use super::position::{SOURCE, line};
 use super::protocol::{Job, Returned};
 use super::view::View;
 use super::{bit, json};
 use crate::program::frontend::ENTRY_MAX;
-
-/// The maximum number of bytes that Lua may allocate for a script.
-pub(super) const MEMORY: usize = 64 << 20;
-/// The maximum memory use of a Lua state that is reused, in bytes. This also bounds the compiled scripts.
-const RETAINED_MAX: usize = 2 << 20;
-/// The name of a script in error messages.
-const SOURCE: &str = "@user_script";
-/// The longest error message of a script, in bytes.
-const ERROR_MAX: usize = 64 << 10;
 
 /// The bytecode of `prelude.lua`.
 pub(super) struct Prelude(Vec<u8>);
@@ -248,21 +240,6 @@ fn shebang(source: &[u8]) -> Result<(bool, &[u8]), String> {
     }
     // Keep the line break, so that line numbers stay correct.
     Ok((is_read_only, &source[end..]))
-}
-
-/// Returns the current line of the script, if the script is among the innermost stack frames.
-fn line(lua: &Lua) -> Option<usize> {
-    (0..8).find_map(|level| {
-        lua.inspect_stack(level, |frame| {
-            frame.current_line().filter(|_| frame.source().source.as_deref() == Some(SOURCE))
-        })?
-    })
-}
-
-/// Returns the error of a library function, with the position of its caller as Lua's own functions report it.
-pub(super) fn library_error(lua: &Lua, what: impl fmt::Display) -> mlua::Error {
-    let place = line(lua).map_or_else(String::new, |line| format!("{}:{line}: ", &SOURCE[1..]));
-    mlua::Error::external(format!("{place}{what}"))
 }
 
 /// Returns the error reply for a value that a script has raised.
