@@ -12,6 +12,8 @@ mod backups;
 pub(crate) mod bugs;
 #[cfg(feature = "processes")]
 mod certificates;
+#[cfg(feature = "processes")]
+mod credentials;
 mod disks;
 mod growth;
 mod joining;

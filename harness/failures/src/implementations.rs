@@ -2,6 +2,7 @@
 
 pub mod bully;
 pub mod dlock;
+mod properties;
 pub mod quorum;
 pub mod raft;
 

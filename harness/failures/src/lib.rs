@@ -26,6 +26,7 @@ pub mod implementations;
 pub mod system;
 pub mod view;
 
+mod datacentres;
 pub mod scenario;
 pub mod settings;
 

@@ -68,6 +68,19 @@ pub struct Report {
     pub history: History,
 }
 
+impl Case {
+    /// Returns whether `report` meets the expectations in `breaks` and `reaches`, or `None` if neither is set.
+    pub fn is_met(&self, report: &Report) -> Option<bool> {
+        let is_broken = |it: Guarantee| report.violations.iter().any(|seen| seen.guarantee == it);
+        let (states, marks) = &report.sometimes;
+        let is_reached = |it: &String| {
+            states.iter().position(|state| state == it).is_some_and(|place| marks.has(place))
+        };
+        let wants = [self.breaks.map(is_broken), self.reaches.as_ref().map(is_reached)];
+        wants.into_iter().flatten().reduce(|one, other| one && other)
+    }
+}
+
 /// The reason why a run could not be performed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NoRun {

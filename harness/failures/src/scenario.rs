@@ -8,6 +8,7 @@ mod catalogue;
 mod procedures;
 mod rare;
 mod swarm;
+mod templates;
 
 use std::fmt;
 use std::ops::RangeInclusive;

@@ -7,6 +7,7 @@
 
 pub(crate) mod bully;
 pub(crate) mod dlock;
+pub(crate) mod marks;
 pub(crate) mod quorum;
 pub(crate) mod raft;
 
@@ -15,31 +16,7 @@ use serde::Serialize;
 
 use crate::checkers::history::History;
 
-/// A bit set of the reached states, by catalogue index.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
-pub struct Marks(u64);
-
-impl Marks {
-    /// Marks the state at index `place` as reached.
-    pub fn set(&mut self, place: usize) {
-        self.0 |= 1 << place;
-    }
-
-    /// Marks the state at index `place` as reached if `reached` is `true`.
-    pub fn set_if(&mut self, place: usize, reached: bool) {
-        self.0 |= u64::from(reached) << place;
-    }
-
-    /// Returns the union of the two sets.
-    pub fn and(self, other: Self) -> Self {
-        Self(self.0 | other.0)
-    }
-
-    /// Returns `true` if the state at index `place` was reached.
-    pub fn has(self, place: usize) -> bool {
-        self.0 >> place & 1 == 1
-    }
-}
+pub use marks::Marks;
 
 /// The number of runs that reached each state of a pattern's catalogue.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]

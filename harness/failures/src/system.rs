@@ -14,7 +14,7 @@ use crate::native::NativeClient;
 use crate::operations::{Answer, Op};
 use crate::scenario::manual::Delivery;
 use crate::settings::{Draws, Settings};
-use crate::sometimes::Marks;
+use crate::sometimes::marks::Marks;
 use crate::view::NodeView;
 pub use in_sim::InSim;
 pub use in_threads::InThreads;

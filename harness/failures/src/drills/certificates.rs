@@ -3,16 +3,16 @@
 //! The old and the new certificates have different issuers. A client that trusts only one issuer can therefore tell
 //! which certificate a node presents.
 
-use std::fmt::Display;
 use std::fs;
 use std::path::Path;
 
-use cluster::net::{ClusterId, Remote, Tls, TlsError};
+use cluster::net::{ClusterId, Remote};
 use dlock::LockNode;
 use quorum::Replica;
 use raft::Raft;
 use testkit::{Authority, Credentials};
 
+use super::credentials::{AUTHORITY, load};
 use super::machines::{CLUSTER, Machines, THIRD, id, text, wait};
 use super::members::{Stored, TIMEOUT};
 use super::store::Outcome;
@@ -20,21 +20,12 @@ use super::{Drill, RENEW_CERTIFICATES, Setup};
 use crate::implementation::World;
 use crate::implementations::raft::Registers;
 
-/// The name of the file with the trusted issuers.
-const AUTHORITY: &str = "ca.pem";
-
 pub(super) fn drills() -> [Drill; 3] {
     [of::<Raft<Registers>>(), of::<LockNode>(), of::<Replica>()]
 }
 
 fn of<N: Stored>() -> Drill {
     Drill { world: World::Net, ..Drill::on_servers::<N>(RENEW_CERTIFICATES, renew::<N>) }
-}
-
-/// Loads the credentials of `owner`, which is a node or a client, from `directory`.
-pub(super) fn load(directory: &Path, owner: impl Display) -> Result<Tls, TlsError> {
-    let file = |extension| directory.join(format!("{owner}.{extension}"));
-    Tls::from_pem_files(directory.join(AUTHORITY), file("pem"), file("key"))
 }
 
 /// Creates `directory` with a new issuer and the credentials of three nodes and of `clients`. Returns the issuer's

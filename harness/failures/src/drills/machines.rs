@@ -123,7 +123,7 @@ impl<'a, N: Operated> Machines<'a, N> {
         #[cfg(feature = "processes")]
         let builder = match &self.setup.certificates {
             Some(directory) => {
-                builder.tls(super::certificates::load(directory, id(node)).map_err(|error| {
+                builder.tls(super::credentials::load(directory, id(node)).map_err(|error| {
                     let source = io::Error::other(error);
                     StartError::System { attempt: "cannot load the certificate".into(), source }
                 })?)

@@ -10,7 +10,8 @@ use dlock::{AttemptId, LockNode};
 use quorum::Replica;
 use raft::Raft;
 
-use super::certificates::{issue, load};
+use super::certificates::issue;
+use super::credentials::load;
 use super::machines::{CLUSTER, Machines, id, text, wait};
 use super::members::{Stored, TIMEOUT};
 use super::store::Outcome;

@@ -1,6 +1,7 @@
 //! `bully`, in guarded and textbook mode.
 
 pub(crate) mod candidates;
+pub(crate) mod electing;
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use crate::settings::{self, Draws};
 use crate::sometimes::{CoverageMonitor, Marks, bully as sometimes};
 use crate::system::{Kept, Pattern, Seen};
 use crate::view::NodeView;
+use electing::Electing;
 
 pub use candidates::candidates;
 
@@ -94,15 +96,6 @@ pub fn textbook_with(config: Config) -> Implementation {
         disclaims: &[Guarantee::ElectionSafety, Guarantee::NoSplitBrain],
         ..with(config.with_mode(Mode::Textbook))
     }
-}
-
-/// A node that serves the requests of a [`Bully`].
-pub(crate) trait Electing: Node<Request: From<Request>, Config: Sync> + Send {
-    fn core(&self) -> &Bully;
-    fn request(request: &Self::Request) -> Option<&Request>;
-    fn response(response: Self::Response) -> Option<Response>;
-    fn vary(draws: Draws<Self::Config>) -> Draws<Self::Config>;
-    fn companion() -> Option<Box<dyn NativeClient<Self>>>;
 }
 
 impl Electing for Bully {

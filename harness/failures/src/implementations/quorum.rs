@@ -10,9 +10,10 @@ use ::quorum::{
     Reply, Request, Response, Siblings, Value, Version, Versioning,
 };
 
-use cluster::{Node as _, NodeId};
+use cluster::Node as _;
 
 use crate::checkers::guarantee::{Guarantee, Violation};
+use crate::datacentres::{FARTHEST, ROUND_TRIPS, nodes_of_datacentres, replicas_each};
 use crate::implementation::{Implementation, NODE_WORLDS, Setting, Workload, World, start};
 use crate::native::NativeClient;
 use crate::native::quorum::StoreClient;
@@ -213,26 +214,6 @@ pub fn partial() -> Implementation {
 
 /// The name of the store in three datacentres.
 pub(crate) const DATACENTRES: &str = "quorum-datacentres";
-/// The round-trip times in milliseconds between Washington, Frankfurt and Tokyo, as IBM Cloud published them in
-/// August 2024.
-const ROUND_TRIPS: [(usize, usize, u64); 3] = [(0, 1, 91), (0, 2, 165), (1, 2, 233)];
-/// The longest round trip in `ROUND_TRIPS`.
-pub(crate) const FARTHEST: Duration = Duration::from_millis(233);
-
-/// Returns the nodes of each datacentre in a cluster of `nodes` nodes.
-pub(crate) fn nodes_of_datacentres(nodes: usize) -> Vec<Vec<NodeId>> {
-    let count = nodes.min(3);
-    let mut datacentres = vec![Vec::new(); count];
-    for (place, id) in (0..nodes).zip(1..) {
-        datacentres[place * count / nodes].push(NodeId::new(id));
-    }
-    datacentres
-}
-
-/// Returns the number of replicas of a key in each datacentre.
-pub(crate) fn replicas_each(nodes: usize) -> usize {
-    (nodes / nodes.min(3)).min(Datacentre::REPLICATION)
-}
 
 /// Returns the store in three datacentres with intercontinental latencies.
 pub fn datacentres() -> Implementation {

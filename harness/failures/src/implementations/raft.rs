@@ -1,18 +1,17 @@
 //! `raft`, with a state machine of registers.
 
 pub(crate) mod durable;
+pub(crate) mod registers;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ::raft::invariants::{self, Monitor};
 use ::raft::{
-    Change, Config, Entry, Error, Image, LogIndex, Raft, ReadLevel, Reply, Request, Sequence,
-    Service, SessionId, StateMachine, Submission,
+    Change, Config, Entry, Error, LogIndex, Raft, ReadLevel, Reply, Request, Sequence, Service,
+    SessionId, StateMachine, Submission,
 };
-use cluster::{Digest, Node, NodeId};
-use serde::{Deserialize, Serialize};
+use cluster::{Node, NodeId};
 
 use crate::checkers::guarantee::{Guarantee, Violation};
 use crate::implementation::{Implementation, NODE_WORLDS, Workload, majority, start_with};
@@ -22,8 +21,10 @@ use crate::settings::{self, Draws};
 use crate::sometimes::{CoverageMonitor, Marks, raft as sometimes};
 use crate::system::{Kept, Pattern, Seen};
 use crate::view::NodeView;
+use registers::RegisterMachine;
 
 pub use durable::durable;
+pub use registers::{Command, Query, Registers, Told};
 
 /// Returns `raft` with frequent snapshots and read leases.
 pub fn raft() -> Implementation {
@@ -97,75 +98,6 @@ pub fn witnessed() -> Implementation {
 
 fn is_witness(node: NodeId) -> bool {
     node.get().is_multiple_of(2)
-}
-
-/// A state machine of registers that also records a digest of every applied write.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Registers {
-    values: BTreeMap<u32, u64>,
-    log: Vec<u64>,
-}
-
-impl Registers {
-    /// Returns the digests of all applied writes.
-    pub(crate) fn log(&self) -> &[u64] {
-        &self.log
-    }
-}
-
-/// [`Registers`], in memory or in a durable machine.
-pub(crate) trait RegisterMachine:
-    StateMachine<Command = Command, Query = Query, Answer = Told>
-{
-}
-
-impl<S: StateMachine<Command = Command, Query = Query, Answer = Told>> RegisterMachine for S {}
-
-/// A query on the registers.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub enum Query {
-    /// Reads the value of the given register.
-    Value(u32),
-    /// Reads the digests of all applied writes.
-    Log,
-}
-
-/// The result of a query.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Told {
-    /// The result of [`Query::Value`].
-    Value(Option<u64>),
-    /// The result of [`Query::Log`].
-    Log(Vec<u64>),
-}
-
-/// A write to a register.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub struct Command {
-    /// The register to write.
-    pub key: u32,
-    /// The new value.
-    pub value: u64,
-}
-
-impl StateMachine for Registers {
-    type Command = Command;
-    type Output = ();
-    type Query = Query;
-    type Answer = Told;
-    type Snapshot = Image<Self>;
-
-    fn apply(&mut self, _: LogIndex, command: &Command) {
-        self.values.insert(command.key, command.value);
-        self.log.push(Digest::of(command));
-    }
-
-    fn query(&self, query: &Query) -> Told {
-        match query {
-            Query::Value(key) => Told::Value(self.values.get(key).copied()),
-            Query::Log => Told::Log(self.log.clone()),
-        }
-    }
 }
 
 /// The number of log entries displayed for a node.

@@ -11,7 +11,7 @@ use cluster::{Cluster, Epoch, NodeId, Rng, Timestamp};
 
 use super::{Ended, NativeClient, Question, broken};
 use crate::checkers::guarantee::{Guarantee, Violation};
-use crate::implementations::bully::Electing;
+use crate::implementations::bully::electing::Electing;
 
 /// Sends every kind of request to random nodes.
 #[derive(Default)]

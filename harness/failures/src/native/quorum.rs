@@ -16,7 +16,7 @@ use cluster::{Cluster, NodeId, Rng};
 
 use super::{Ended, NativeClient, Question};
 use crate::checkers::guarantee::{Guarantee, Violation};
-use crate::implementations::quorum::{nodes_of_datacentres, replicas_each};
+use crate::datacentres::{nodes_of_datacentres, replicas_each};
 use expiry::Expiring;
 use listing::Directory;
 use siblings::Cart;

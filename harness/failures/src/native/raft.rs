@@ -9,7 +9,7 @@ use cluster::{Cluster, Digest, Extended, Node, NodeId, Rng};
 
 use super::{Ended, NativeClient, Question, broken};
 use crate::checkers::guarantee::{Guarantee, Violation};
-use crate::implementations::raft::{Command, Query, RegisterMachine, Told};
+use crate::implementations::raft::registers::{Command, Query, RegisterMachine, Told};
 
 type Sim<S> = cluster::sim::Sim<Service<S>>;
 type Response<S> = <Service<S> as Node>::Response;

@@ -10,7 +10,7 @@ use cluster::{Digest, Extended, Node, Rng};
 use super::download::Download;
 use super::{Ended, NativeClient, Question, broken};
 use crate::checkers::guarantee::{Guarantee, Violation};
-use crate::implementations::raft::{Query, RegisterMachine, Registers, Told};
+use crate::implementations::raft::registers::{Query, RegisterMachine, Registers, Told};
 
 type Sim<S> = cluster::sim::Sim<Service<S>>;
 type Request<S> = <Service<S> as Node>::Request;

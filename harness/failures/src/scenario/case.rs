@@ -3,6 +3,7 @@
 //! A [`Scenario`] generates a case from a seed. A case can be shrunk, saved to a file, edited by hand and run again.
 //! See [`Case::from_toml`] for the file format.
 
+mod field;
 mod file;
 mod nodes;
 mod script;
@@ -15,10 +16,10 @@ use std::time::Duration;
 use cluster::{Rng, sim};
 
 use crate::checkers::guarantee::Guarantee;
+use crate::datacentres::{FARTHEST, nodes_of_datacentres};
 use crate::implementation::{Implementation, Setting, Workload, World};
-use crate::implementations::quorum::{DATACENTRES, FARTHEST, nodes_of_datacentres};
+use crate::implementations::quorum::DATACENTRES;
 use crate::operations::node_list;
-use crate::run::Report;
 use crate::scenario::moves::Step;
 use crate::scenario::{Needs, Scenario};
 
@@ -188,17 +189,6 @@ impl Case {
     /// Returns each step as a JSON object with the same fields as in a case file, except that `at` is in nanoseconds.
     pub fn step_tables(&self) -> Vec<serde_json::Value> {
         Script::from(self.clone()).step_tables()
-    }
-
-    /// Returns whether `report` meets the expectations in `breaks` and `reaches`, or `None` if neither is set.
-    pub fn is_met(&self, report: &Report) -> Option<bool> {
-        let is_broken = |it: Guarantee| report.violations.iter().any(|seen| seen.guarantee == it);
-        let (states, marks) = &report.sometimes;
-        let is_reached = |it: &String| {
-            states.iter().position(|state| state == it).is_some_and(|place| marks.has(place))
-        };
-        let wants = [self.breaks.map(is_broken), self.reaches.as_ref().map(is_reached)];
-        wants.into_iter().flatten().reduce(|one, other| one && other)
     }
 
     /// Returns the parameters for starting the cluster.

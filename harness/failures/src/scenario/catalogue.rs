@@ -5,49 +5,9 @@ use std::time::Duration;
 use cluster::{ClockFault, Damage, DiskFault, LinkFault};
 
 use super::moves::{Move, Split, Targets};
-use super::{Needs, Plan, Scenario, procedures, rare, swarm};
+use super::templates::{locks, nodes, voters};
+use super::{Plan, Scenario, procedures, rare, swarm};
 use crate::implementation::World;
-
-pub(super) const fn nodes(
-    name: &'static str,
-    summary: &'static str,
-    faults_min: u32,
-    draw: fn(&mut Plan<'_>),
-) -> Scenario {
-    Scenario {
-        name,
-        summary,
-        needs: Needs::Nodes,
-        faults_min,
-        beyond: None,
-        survivors: &[],
-        core_first: false,
-        restarts_shortened: false,
-        strikes_steps: false,
-        asks_natively: false,
-        sizes: &[],
-        begins_at_once: false,
-        may_last: false,
-        draws_settings: false,
-        hands_over: false,
-        renews_disks: false,
-        patterns: &[],
-        draw,
-    }
-}
-
-pub(super) const fn voters(
-    name: &'static str,
-    summary: &'static str,
-    faults_min: u32,
-    draw: fn(&mut Plan<'_>),
-) -> Scenario {
-    Scenario { needs: Needs::Voters, ..nodes(name, summary, faults_min, draw) }
-}
-
-const fn locks(name: &'static str, summary: &'static str, draw: fn(&mut Plan<'_>)) -> Scenario {
-    Scenario { needs: Needs::Locks, ..nodes(name, summary, 1, draw) }
-}
 
 /// All scenarios of the suite.
 pub const ALL: &[Scenario] = &[

@@ -2,8 +2,8 @@
 
 use cluster::NodeId;
 
-use super::catalogue::nodes;
 use super::moves::{Move, Split, Targets};
+use super::templates::nodes;
 use super::{Plan, Scenario};
 
 /// "A lost machine" in `docs/operations.md`: start an empty node under the old id, then renew or readmit it.

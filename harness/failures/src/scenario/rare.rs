@@ -2,8 +2,8 @@
 
 use cluster::{LinkFault, NodeId};
 
-use super::catalogue::{nodes, voters};
 use super::moves::{Move, Split, Targets};
+use super::templates::{nodes, voters};
 use super::{Plan, Scenario};
 
 const EVERY_PATTERN: &[&str] = &["bully", "raft", "dlock", "quorum"];

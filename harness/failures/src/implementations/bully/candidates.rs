@@ -9,7 +9,8 @@ use ::bully::{
 };
 use cluster::Node;
 
-use super::{Electing, Elections, founding, with};
+use super::electing::Electing;
+use super::{Elections, founding, with};
 use crate::checkers::guarantee::{Guarantee, Violation};
 use crate::implementation::{Implementation, World};
 use crate::implementations::violation;

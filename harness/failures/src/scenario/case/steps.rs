@@ -14,7 +14,7 @@ use crate::scenario::case::Action;
 use crate::scenario::manual::ManualOp;
 use crate::scenario::moves::{Move, Split, Step, Targets};
 
-use super::file::{Parsed, Place, Span, bounded, within};
+use super::field::{Parsed, Place, Span, bounded, within};
 use super::nodes::Node;
 
 /// One `[[step]]` table. The value of `do` determines the required and the allowed fields.

@@ -2,7 +2,7 @@
 
 use cluster::sim::MessageNumber;
 
-use crate::scenario::case::file::{Parsed, Place};
+use crate::scenario::case::field::{Parsed, Place};
 use crate::scenario::case::nodes::Node;
 use crate::scenario::manual::{Delivery, Manual};
 
