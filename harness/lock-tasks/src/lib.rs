@@ -6,6 +6,7 @@
 //! The crate `operators` runs the workload in simulation, and `backends` runs it on real engines. This crate is internal
 //! to the workspace.
 
+mod calls;
 mod history;
 mod rules;
 mod tasks;

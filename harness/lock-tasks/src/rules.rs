@@ -5,7 +5,7 @@ use std::time::Duration;
 use dlock::client::Mode;
 use serde::{Deserialize, Serialize};
 
-use crate::history::{Force, Hold};
+use crate::calls::{Force, Hold};
 
 /// The time within which a request joins its queue on a reliable network.
 const QUEUED_WITHIN: Duration = Duration::from_secs(1);

@@ -9,7 +9,8 @@ use dlock::client::{Call, Error, ErrorKind, Guard, Mode};
 use dlock::{Client, FencingToken, LockRequest};
 use platform::thread::{sleep, spawn};
 
-use crate::history::{Event, Fact, Force, Hold, Recorder, Terms};
+use crate::calls::{Force, Hold, Terms};
+use crate::history::{Event, Fact, Recorder};
 use crate::rules::{Breach, Rule};
 
 const NAMES: [&str; 4] = ["a", "b", "leader", "permits"];
