@@ -9,7 +9,7 @@ mod routine;
 
 use platform::thread::sleep;
 
-pub(crate) use self::machines::{ALERT, ids};
+pub(crate) use self::machines::ALERT;
 pub(crate) use self::restarts::found;
 use crate::clients::Clients;
 use crate::operator::{Operator, Stalled, has_peers};

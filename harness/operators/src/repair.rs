@@ -173,7 +173,7 @@ fn repair_members(site: &Site) -> Result<(), Failure> {
         run(format!("add {id}={address}"));
     }
     if site.program == Program::Quorum {
-        site.run(0, &format!("layout {}", crate::procedures::ids(site)));
+        site.run(0, &format!("layout {}", site.member_ids()));
     }
     // The nodes log a warning that names a voter without an address.
     let voters = site.state().restored_voters.clone();

@@ -140,6 +140,11 @@ impl Site {
         self.state().members.clone()
     }
 
+    /// Returns the ids of the members as a list.
+    pub(crate) fn member_ids(&self) -> String {
+        Vec::from_iter(self.members().keys().map(Id::to_string)).join(",")
+    }
+
     /// Returns the number of members below which the operator removes none.
     pub(crate) fn members_min(&self) -> usize {
         if self.options.contains("--replication 5") { 5 } else { 3 }

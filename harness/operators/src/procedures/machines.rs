@@ -18,11 +18,6 @@ pub(super) fn pick_member(operator: &mut Operator) -> (Id, HostId) {
     members[operator.rng.index(members.len())]
 }
 
-/// Returns the ids of the members as a list.
-pub(crate) fn ids(site: &Site) -> String {
-    Vec::from_iter(site.members().keys().map(Id::to_string)).join(",")
-}
-
 /// Restarts some nodes, one at a time. The operator may bring their lists up to date.
 pub(super) fn restart(operator: &mut Operator) -> Result<(), Stalled> {
     for _ in 0..operator.rng.within(1..=3) {
@@ -123,7 +118,7 @@ pub(super) fn add_machine(operator: &mut Operator) -> Result<(Id, HostId), Stall
 
 fn change_layout(operator: &mut Operator) -> Result<(), Stalled> {
     if operator.site.program == Program::Quorum {
-        operator.command(0, &format!("layout {}", ids(&operator.site)))?;
+        operator.command(0, &format!("layout {}", operator.site.member_ids()))?;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use platform::thread::sleep;
 
-use super::machines::{add, ids, lose};
+use super::machines::{add, lose};
 use super::restarts::until_serving;
 use crate::clients::{Clients, TTL};
 use crate::operator::{Operator, Stalled};
@@ -11,7 +11,7 @@ use crate::program::Program;
 use crate::site::{DATA, HostId, Id, SECOND, Site};
 
 pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<(), Stalled> {
-    let (site, all) = (operator.site.clone(), ids(&operator.site));
+    let (site, all) = (operator.site.clone(), operator.site.member_ids());
     let mut survivors = Vec::from_iter(site.members());
     operator.rng.shuffle(&mut survivors);
     let lost = survivors.split_off(operator.rng.within(1..=survivors.len() as u64 / 2) as usize);
@@ -51,11 +51,11 @@ pub(super) fn recover(operator: &mut Operator, clients: &mut Clients) -> Result<
             survivors.retain(|it| it.0 == id);
             site.state().members.retain(|&other, _| other == id);
         }
-        let mut runs = vec![(id, host, ids(&site))];
+        let mut runs = vec![(id, host, site.member_ids())];
         if let Some(&(other, there)) = survivors.iter().find(|it| it.0 != id)
             && operator.slips(Mistake::WrongMachine, &format!("the recovery runs on db-{there}"))
         {
-            runs.push((other, there, ids(&site)));
+            runs.push((other, there, site.member_ids()));
             match operator.rng.below(3) {
                 0 => drop(runs.remove(0)),
                 // Declaring the only current survivor lost would drop its writes by intent.

@@ -3,7 +3,7 @@
 use machines::{Exit, Tree};
 use platform::thread::sleep;
 
-use super::machines::{ids, pick_member};
+use super::machines::pick_member;
 use crate::clients::{self, Clients, TTL};
 use crate::operator::{Operator, Stalled};
 use crate::program::Program;
@@ -119,7 +119,7 @@ pub(super) fn restore(operator: &mut Operator, clients: &mut Clients) -> Result<
         site.machine(host).put(BACKUP, Some(&file));
         let printed = operator.command(
             host,
-            &format!("restore --data {DATA} --id {id} --voters {} {BACKUP}", ids(&site)),
+            &format!("restore --data {DATA} --id {id} --voters {} {BACKUP}", site.member_ids()),
         )?;
         let lineage = printed.trim().rsplit_once("--lineage ").map(|it| it.1);
         // Nodes in empty directories cannot know that the operator meant to restore a backup.
@@ -157,7 +157,7 @@ fn verify(operator: &mut Operator, file: &Tree) {
 /// "A command that no node can read", for a write that is made for this purpose.
 pub(super) fn excise(operator: &mut Operator, clients: &mut Clients) -> Result<(), Stalled> {
     let (site, all, members) =
-        (operator.site.clone(), ids(&operator.site), operator.site.members());
+        (operator.site.clone(), operator.site.member_ids(), operator.site.members());
     clients.stop();
     let begun = site.world.elapsed();
     clients::probe(&site)?;

@@ -2,7 +2,7 @@
 
 use platform::thread::sleep;
 
-use super::machines::{add_machine, ids, new_member, pick_member, remove_machine};
+use super::machines::{add_machine, new_member, pick_member, remove_machine};
 use crate::faults;
 use crate::operator::{Operator, Stalled};
 use crate::program::Program;
@@ -25,7 +25,7 @@ pub(super) fn rebalance(operator: &mut Operator) -> Result<(), Stalled> {
         (Program::Quorum, 0 | 1) => return abort_layout(operator),
         (Program::Quorum, _) => {
             let weight = 100 + operator.rng.below(200);
-            operator.command(0, &format!("layout {}={weight}", ids(&operator.site)))?
+            operator.command(0, &format!("layout {}={weight}", operator.site.member_ids()))?
         }
         // The command fails unless the node leads.
         (Program::Bully, _) => operator.site.run(0, &format!("resign {id}")).output,
@@ -58,7 +58,7 @@ fn try_role(operator: &mut Operator, role: &str) -> Result<(), Stalled> {
 /// "Abort a layout change". The change may complete first, and the new node may crash during it.
 fn abort_layout(operator: &mut Operator) -> Result<(), Stalled> {
     let (site, member @ (_, host)) = (operator.site.clone(), add_machine(operator)?);
-    let change = site.begin(0, &format!("layout {}", ids(&site)));
+    let change = site.begin(0, &format!("layout {}", site.member_ids()));
     if let Some(node) = site.host(host, |it| it.process.clone()).filter(|_| operator.coin()) {
         sleep(faults::short_or_long(&mut operator.rng) / 8);
         site.note(format_args!("# db-{host} crashes"));
