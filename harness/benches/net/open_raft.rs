@@ -16,6 +16,7 @@
 mod front;
 mod links;
 mod log;
+mod map;
 mod server;
 
 use std::ffi::OsString;

@@ -6,7 +6,7 @@ use resp::{Command, Condition, Pipeline, Reply, Store, together};
 use rivals::openraft::adapter::lock;
 use tokio::runtime::Handle;
 
-use super::server::{Map, Sets, Types};
+use super::map::{Map, Sets, Types};
 
 /// The maximum number of key and value bytes per entry, as in `raft`.
 const ENTRY: usize = 512 << 10;

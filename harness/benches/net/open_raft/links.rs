@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
-use super::server::Types;
+use super::map::Types;
 
 /// A connection with buffered reads. Each frame is sent with a single write.
 type Connection = BufReader<TcpStream>;

@@ -10,7 +10,7 @@ use cluster::store::{Journal, Store as _};
 use openraft::{Entry, EntryPayload};
 use rivals::openraft::adapter::{Durability, Log, Memory, Record, lock};
 
-use super::server::Types;
+use super::map::Types;
 
 /// The segment size of the write-ahead log in bytes, as in `raft`.
 const SEGMENT: u64 = 8 << 20;

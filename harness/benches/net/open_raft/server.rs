@@ -1,48 +1,19 @@
 //! The process of one openraft node.
 
-use std::collections::{BTreeMap, HashMap};
-use std::io::Cursor;
+use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use anyhow::{Context, bail};
-use bytes::Bytes;
-use openraft::{Config, EmptyNode, LogId, Raft, SnapshotPolicy};
-use rivals::openraft::adapter::{Application, Network, StateMachine, TypeConfig, lock};
-use serde::{Deserialize, Serialize};
+use openraft::{Config, EmptyNode, Raft, SnapshotPolicy};
+use rivals::openraft::adapter::{Network, StateMachine};
 
 use super::ARGUMENT;
 use super::front::Front;
 use super::links::{self, Links};
 use super::log;
-
-openraft::declare_raft_types!(
-    pub(crate) Types:
-        D = Sets,
-        R = (),
-        NodeId = u64,
-        Node = EmptyNode,
-);
-
-impl TypeConfig for Types {}
-
-/// The payload of an entry: the keys and values to set. The log, the network and the state machine share it without
-/// copying.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Sets(pub(super) Arc<[(Bytes, Bytes)]>);
-
-/// The replicated key-value map.
-#[derive(Clone, Default)]
-pub(super) struct Map(pub(super) Arc<Mutex<HashMap<Bytes, Bytes>>>);
-
-impl Application<Types> for Map {
-    fn apply(&mut self, _: LogId<u64>, command: Option<Sets>) {
-        if let Some(Sets(sets)) = command {
-            lock(&self.0).extend(sets.iter().cloned());
-        }
-    }
-}
+use super::map::{Map, Types};
 
 /// Runs a node until the process is killed, if `args` requests this. Otherwise returns `Ok(false)`.
 pub(crate) fn run_child(args: &[String]) -> anyhow::Result<bool> {
