@@ -70,6 +70,8 @@ pub(crate) fn directory_of(name: &str) -> String {
 fn unpack(file: &Path, directory: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(directory)?;
     let mut tar = Command::new("tar");
+    // The archives have a fixed modification time, with which cargo would reuse the build of an earlier package.
+    tar.arg("-m");
     // Cargo refuses to package these files again.
     tar.args([
         "--exclude=Cargo.toml.orig",
