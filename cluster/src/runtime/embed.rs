@@ -78,8 +78,8 @@ pub type WithServer<P> = (<P as Pattern>::Client, Server<<P as Pattern>::Node>);
 
 /// Starts nodes, and returns a client together with their runtime.
 ///
-/// Dropping the runtime stops the nodes, so bind it to a name such as `_nodes`, and not to `_`. The client can be used
-/// immediately, because its calls wait for the cluster.
+/// Dropping the runtime stops the nodes, so bind it to a name such as `_nodes`, and not to `_`. The builder does not wait
+/// for the other nodes, so calls can fail until enough of them run.
 #[derive(Debug)]
 #[must_use = "a builder does nothing until it starts the nodes"]
 pub struct Builder<P> {
