@@ -80,7 +80,6 @@
 
 mod compat;
 mod contract;
-pub mod election;
 #[cfg(feature = "command")]
 mod program;
 mod runtime;
@@ -88,6 +87,8 @@ mod runtime;
 mod simulation;
 pub mod store;
 
+#[doc(inline)]
+pub use calls::election;
 pub use contract::access::Access;
 pub use contract::cluster::{
     Cluster, Completion, Emitted, Epoch, NoAnswer, NoAnswerKind, NodeState, Role, TooLong,

@@ -10,7 +10,6 @@ pub mod many;
 #[cfg(feature = "net")]
 pub mod net;
 pub(crate) mod oneshot;
-mod spinner;
 pub(crate) mod store;
 pub mod threads;
 

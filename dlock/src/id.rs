@@ -1,4 +1,4 @@
-//! Identifiers for resources, owners, grants and attempts, and the log time.
+//! Identifiers for resources, owners and attempts, and the log time.
 
 use std::fmt;
 use std::sync::Arc;
@@ -63,30 +63,6 @@ name! {
     /// task. [`Locks::new`](crate::Locks::new) generates such a name.
     Owner
 }
-
-/// The sequence number of a grant. It is greater than the token of every earlier grant in the cluster, for any
-/// resource.
-///
-/// Send the token with every write to the protected resource, which must reject any token below the highest that it has
-/// seen. See [`FencedResource`](crate::FencedResource). Formatted as `f7`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct FencingToken(u64);
-
-impl FencingToken {
-    /// A token below that of every grant.
-    pub const ZERO: Self = Self(0);
-
-    /// Returns the next token.
-    ///
-    /// # Panics
-    /// Panics on overflow after 2^64 - 1 grants, which would take five centuries at a billion grants per second.
-    pub const fn next(self) -> Self {
-        Self(self.0.checked_add(1).expect("fewer than 2^64 grants"))
-    }
-}
-
-cluster::impl_number!(FencingToken(u64), "f{}");
 
 /// The id of a single attempt to acquire a lock. The client chooses the id, which must be unique for the owner.
 ///

@@ -31,7 +31,6 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 #![cfg_attr(cluster_no_simulator, allow(dead_code, reason = "used by the omitted modules"))]
 
-mod attempts;
 #[cfg(all(feature = "client", any(unix, windows)))]
 pub mod backend;
 #[cfg(all(feature = "client", any(unix, windows)))]
@@ -40,7 +39,6 @@ mod clock;
 mod compat;
 mod config;
 mod error;
-mod fenced;
 mod id;
 #[cfg(not(cluster_no_simulator))]
 pub mod invariants;
@@ -71,8 +69,7 @@ pub use client::{
 /// The node interface and its runtimes, re-exported so that users need no separate dependency on `cluster`.
 pub use cluster;
 pub use config::Config;
-pub use fenced::{Fenced, FencedResource};
-pub use id::FencingToken;
+pub use dlock_client::{Fenced, FencedResource, FencingToken};
 #[cfg(feature = "mutants")]
 #[doc(hidden)]
 pub use mutants::{Bug, Mutant};

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use cluster::call::{
     CallError, Caller, ConnectionErrors, RetryDecision, RoutedReply, RoutedRequest, spawn,
 };
+use dlock_client::attempts::{Attempts, OpenAttempt};
 
 pub use self::error::LockError;
 pub use self::lease::Lease;
-use crate::attempts::{Attempts, OpenAttempt};
 use crate::{
     AttemptId, Error, Grant, LockInfo, LockNode, Owner, Reply, Request, Resource, Response,
 };

@@ -1,13 +1,10 @@
 //! The earlier names and interfaces of [`crate::call`].
 
-use std::any::Any;
-use std::sync::Arc;
-use std::task::{Wake, Waker};
-use std::time::Instant;
+pub use calls::Alarmed;
 
 use crate::call::{
-    AlarmKey, Call, Caller, ConnectionErrors, PreferredNode, RetryDecision, RetryState,
-    RoutedReply, RoutedRequest, Running, TimerThread,
+    Caller, ConnectionErrors, PreferredNode, RetryDecision, RetryState, RoutedReply, RoutedRequest,
+    TimerThread,
 };
 use crate::{Node, NodeId};
 
@@ -51,31 +48,6 @@ impl From<Heard> for RetryDecision {
     }
 }
 
-#[deprecated(note = "implement `std::task::Wake`")]
-pub trait Alarmed: Send + Sync {
-    fn alarm(self: Arc<Self>);
-}
-
-struct AlarmedWaker(Arc<dyn Alarmed>);
-
-impl Wake for AlarmedWaker {
-    fn wake(self: Arc<Self>) {
-        Arc::clone(&self.0).alarm();
-    }
-}
-
-impl TimerThread {
-    #[deprecated(note = "use `wake_at`")]
-    pub fn arm(&self, at: Instant, whom: Arc<dyn Alarmed>) -> Option<AlarmKey> {
-        self.alarms.insert(at, Waker::from(Arc::new(AlarmedWaker(whom))))
-    }
-
-    #[deprecated(note = "drop the `Alarm`")]
-    pub fn disarm(&self, key: AlarmKey) {
-        self.alarms.remove(key);
-    }
-}
-
 #[allow(non_upper_case_globals, non_snake_case, reason = "they were variants")]
 impl RetryDecision {
     #[deprecated(note = "renamed to `Done`")]
@@ -98,16 +70,5 @@ impl<N: Node> Caller<N> {
         question: RoutedRequest<N, impl Into<RetryDecision> + 'static>,
     ) -> RoutedReply<N::Response> {
         self.send(question).await
-    }
-}
-
-impl<R: Send + 'static> Call<R> {
-    #[deprecated(note = "use `Caller::start`, or `run`")]
-    pub fn new(running: Arc<dyn Running<R>>, keeps: Arc<dyn Any + Send + Sync>) -> Self {
-        let call = Self::running(running);
-        Self::run(async move {
-            let _keeps = keeps;
-            call.await
-        })
     }
 }

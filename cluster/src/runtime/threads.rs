@@ -28,6 +28,7 @@
 //! A node that panics stays down permanently. Its pending requests fail with [`NoAnswer::Lost`], the other nodes
 //! continue, and [`Threads::shutdown`] propagates the panic.
 
+use calls::spinner::Spinner;
 use platform::thread::JoinHandle;
 
 mod answers;
@@ -62,7 +63,6 @@ use crate::{
 };
 
 use crate::runtime::oneshot;
-use crate::runtime::spinner::Spinner;
 use answers::Answers;
 use failure::{Failed, FailureNotice};
 use host::Host;

@@ -7,15 +7,14 @@ mod link;
 mod port;
 
 use std::num::NonZeroU8;
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::contract::{Backend, Call, Durability, SessionStatus, Stored, Write};
-use super::engine::{Engine, Finding};
-use super::error::Error;
-use super::notifier::Notifier;
-use super::options::ConnectOptions;
-use super::task::{random_id, sleep};
-use super::url::Url;
+use dlock_client::backend::{
+    Backend, Call, ConnectOptions, Durability, Error, Notifier, SessionStatus, Stored, Write,
+};
+use dlock_client::internal::{Engine, Finding, Url, sleep};
+
 use crate::service::protocol::{
     Cursor, Lookup, RecordReply, RecordRequest, RecordWrite, Update, channel_marker, channel_of,
 };
@@ -24,7 +23,11 @@ use link::Link;
 /// The pause before a failed subscription is repeated.
 const RESUBSCRIBE: Duration = Duration::from_millis(100);
 
-pub(super) struct Native {
+pub(super) fn open(url: Url, options: ConnectOptions) -> Call<Arc<dyn Engine>> {
+    Call::run(async move { Ok(Arc::new(Native::open(url, &options).await?) as Arc<dyn Engine>) })
+}
+
+struct Native {
     link: Link,
     /// The random id that ties this client's sessions to its polls.
     client: u64,
@@ -35,10 +38,10 @@ pub(super) struct Native {
 }
 
 impl Native {
-    pub(super) async fn open(url: Url, options: &ConnectOptions) -> Result<Self, Error> {
+    async fn open(url: Url, options: &ConnectOptions) -> Result<Self, Error> {
         let has_tls = url.get("sslcert").is_some();
         let link = Link::new(address::connect(url)?);
-        let (client, notifier) = (random_id(), Notifier::default());
+        let (client, notifier) = (platform::random(), Notifier::default());
         if options.creates_nothing && !link.is_enabled().await? {
             link.probe().await?;
             return Ok(Self { link, client, notifier, listener: None, has_tls });

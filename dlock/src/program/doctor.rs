@@ -1,8 +1,8 @@
 //! The `doctor` subcommand, which examines the engine behind a URL.
 
 use cluster::cli::say;
-use dlock::backend::engine::{Finding, Severity};
 use dlock::client::{Error, ErrorKind};
+use dlock_client::internal::{Finding, Severity};
 
 use crate::program::target::Target;
 
@@ -10,7 +10,7 @@ pub(crate) fn run(target: &Target) -> anyhow::Result<()> {
     let engine = target.engine(false)?;
     let mut findings = vec![match engine.check_permissions().wait() {
         Ok(()) => Finding::good("permissions", "no required permission is missing"),
-        Err(error) if error.is_transient() => return Err(error.into()),
+        Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error.into()),
         Err(error) => Finding::error("permissions", error),
     }];
     let diagnosed = engine.diagnose().wait().map(|more| findings.extend(more));

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::cli::{ClusterArgs, Peers, complain, span};
-use dlock::backend::engine::Engine;
-use dlock::client::{ConnectOptions, Durability, Error, ErrorKind};
+use dlock::client::{Durability, Error, ErrorKind};
 use dlock::{Client, Locks};
+use dlock_client::ConnectOptions;
+use dlock_client::internal::Engine;
 
 #[derive(clap::Args)]
 #[command(

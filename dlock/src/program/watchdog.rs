@@ -20,7 +20,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use cluster::cli::complain;
-use dlock::client::{ConnectOptions, Error};
+use dlock::client::Error;
+use dlock_client::ConnectOptions;
 use nix::sys::signal::SigSet;
 use nix::unistd::Pid;
 use rustix::time::{ClockId, clock_gettime};

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use dlock::LockRequest;
 use dlock::client::ErrorKind::{Denied, Invalid, Unavailable};
 use dlock::client::{Durability, suite};
+use dlock_client::internal::etcd_client::{self, Permission, PermissionType};
 use engines::{Etcd, Port, or_skip};
-use etcd_client::{Permission, PermissionType};
 use testkit::{LONG, eventually};
 
 use crate::support::{HOUR, connect, fails, ok, open, reports};

@@ -9,7 +9,7 @@ fn every_test_named_in_the_evidence_exists() {
     assert!(tests.len() > 30, "only {} tests are named", tests.len());
     for (module, test) in tests {
         let path = match module.split_once("::") {
-            None if module == "suite" => "src/client/suite.rs".to_owned(),
+            None if module == "suite" => "client/src/client/suite.rs".to_owned(),
             None => format!("tests/backends/{module}.rs"),
             Some(("bully", module)) => format!("../bully/tests/it/{module}.rs"),
             Some((folder, module)) => format!("tests/{folder}/{module}.rs"),

@@ -4,6 +4,7 @@ use std::net::TcpListener;
 
 use dlock::backend::postgres::fence;
 use dlock::client::{Durability, ErrorKind, suite};
+use dlock_client::internal::tokio_postgres;
 use engines::{Postgres, or_skip};
 use testkit::LONG;
 

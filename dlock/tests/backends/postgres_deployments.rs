@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dlock::backend::postgres::SCHEMA;
 use dlock::client::ErrorKind::{Denied, Invalid};
+use dlock_client::internal::tokio_postgres;
 use engines::{Postgres, or_skip};
 use testkit::eventually;
 

@@ -22,12 +22,14 @@ pub(crate) const PREFIX: &str = "coord-";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The crates to package: the patterns, their dependencies in this workspace, and the history checker.
-const CRATES: [&str; 10] = [
+const CRATES: [&str; 12] = [
+    "calls",
     "cluster",
     "platform",
     "bully",
     "raft",
     "dlock",
+    "dlock-client",
     "quorum",
     "resp",
     "wal",

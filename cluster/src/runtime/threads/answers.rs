@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use calls::spinner::Spinner;
 use crossbeam_channel::Receiver;
 
-use crate::runtime::spinner::Spinner;
 use crate::{Completion, NoAnswer, RequestId, Timestamp};
 
 /// The responses from a single batch of a node.

@@ -18,10 +18,10 @@ use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
 
+use calls::spinner::Spinner;
 use platform::thread::JoinHandle;
 
 use crate::Node;
-use crate::runtime::spinner::Spinner;
 use crate::runtime::{lock, spawn_thread};
 
 use super::failure::FailureNotice;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use cluster::NodeId;
 use cluster::net::{Address, Remote, StartError, parse_nodes};
+use dlock_client::backend::{Error, ErrorKind};
+use dlock_client::internal::Url;
 
 use crate::ServiceNode;
-use crate::backend::error::{Error, ErrorKind};
-use crate::backend::url::Url;
 
 /// The name of the cluster that `dlock dev` starts.
 const DEFAULT_CLUSTER: &str = "dev";

@@ -8,12 +8,11 @@ use std::time::Duration;
 use cluster::call::{Attempt, CallError, Caller, Operation, Prepared, RetryDecision};
 use cluster::net::Remote;
 use cluster::{Extended, NodeId, TooLong};
+use dlock_client::backend::{Call, Error, ErrorKind};
+use dlock_client::internal::REQUEST_TIMEOUT;
 
 use super::port::ServicePort;
 use crate::ServiceNode;
-use crate::backend::contract::Call;
-use crate::backend::error::{Error, ErrorKind};
-use crate::backend::task::REQUEST_TIMEOUT;
 use crate::service::protocol::{
     POLL_HOLD, RecordReply, RecordRequest, Refusal, ServiceRequest, ServiceResponse, Update,
 };

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex};
 
 use cluster::net::Remote;
 use cluster::{NoAnswer, NodeId, Port, ReplyTo, Sink, TooLong};
+use platform::sync::lock;
 
 use crate::ServiceNode;
-use crate::backend::task::locked;
 use crate::service::protocol::{ServiceRequest, ServiceResponse};
 
 pub(super) struct ServicePort {
@@ -22,7 +22,7 @@ impl ServicePort {
     }
 
     pub(super) fn outdated_node(&self) -> Option<NodeId> {
-        locked(&self.outdated).first().copied()
+        lock(&self.outdated).first().copied()
     }
 }
 
@@ -42,14 +42,14 @@ impl Port<ServiceNode> for ServicePort {
     }
 
     fn obstacle(&self, node: NodeId) -> Option<String> {
-        let is_outdated = locked(&self.outdated).contains(&node);
+        let is_outdated = lock(&self.outdated).contains(&node);
         self.remote
             .obstacle(node)
             .or_else(|| is_outdated.then(|| "it runs an earlier release".into()))
     }
 
     fn is_refused(&self, node: NodeId) -> bool {
-        self.remote.is_refused(node) || locked(&self.outdated).contains(&node)
+        self.remote.is_refused(node) || lock(&self.outdated).contains(&node)
     }
 }
 
@@ -62,12 +62,12 @@ struct Forward {
 impl Sink<ServiceResponse> for Forward {
     fn complete(self: Arc<Self>, _tag: u64, mut outcome: Result<ServiceResponse, NoAnswer>) {
         if matches!(outcome, Err(NoAnswer::TooLong(TooLong::UNREADABLE_REQUEST))) {
-            locked(&self.outdated).insert(self.node);
+            lock(&self.outdated).insert(self.node);
             outcome = Err(NoAnswer::Unreachable);
         } else {
-            locked(&self.outdated).remove(&self.node);
+            lock(&self.outdated).remove(&self.node);
         }
-        let Some(reply) = locked(&self.reply).take() else { return };
+        let Some(reply) = lock(&self.reply).take() else { return };
         reply.complete(outcome);
     }
 }

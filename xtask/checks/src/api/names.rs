@@ -58,6 +58,7 @@ impl<'a> Item<'a> {
     /// Returns `outer` and the features that the item's own `cfg` attributes name.
     pub(super) fn features(self, outer: &Features) -> Features {
         let package = Self::find(self.document, &self.document["root"]).map_or("", Self::name);
+        let package = package.replace('_', "-");
         let attributes = list(&self.json["attrs"]).map(|attribute| text(&attribute["other"]));
         let conditions = attributes.filter(|attribute| attribute.contains("CfgTrace"));
         let features = conditions

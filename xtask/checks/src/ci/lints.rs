@@ -1,5 +1,6 @@
 //! The steps that check the source without running it.
 
+use anyhow::ensure;
 use launcher::{cargo, step};
 
 use super::builds::{Builds, command, installed};
@@ -32,6 +33,8 @@ pub(super) fn features(_: &Builds) -> anyhow::Result<()> {
     run_clippy("-p xtask --no-default-features", &[])?;
     run_clippy("-p raft --no-default-features", &[])?;
     run_clippy("-p cluster --no-default-features --features net", &[])?;
+    run_clippy("-p dlock --no-default-features", &[])?;
+    run_clippy("-p dlock-client --features postgres", &[])?;
     for backend in ["etcd", "kubernetes", "postgres", "redis"] {
         run_clippy(&format!("-p dlock --features {backend}"), &[])?;
     }
@@ -50,10 +53,15 @@ pub(super) fn scripts(_: &Builds) -> anyhow::Result<()> {
     let lua = ["--quiet", "--no-color", "--std", "lua51"];
     step("luacheck raft", command("luacheck").args(lua).arg("raft/src"))?;
     let globals = ["--read-globals", "redis", "KEYS", "ARGV"];
-    step("luacheck dlock", command("luacheck").args(lua).arg("dlock/src").args(globals))?;
+    step("luacheck dlock", command("luacheck").args(lua).arg("dlock/client/src").args(globals))?;
 
     let mut sql = command("python3");
-    sql.env("PYTHONPATH", installed("python")?).args(["-m", "sqlfluff", "lint", "dlock/src"]);
+    sql.env("PYTHONPATH", installed("python")?).args([
+        "-m",
+        "sqlfluff",
+        "lint",
+        "dlock/client/src",
+    ]);
     // The excluded rules limit lines to 80 columns, and forbid column names such as `name`.
     step("sqlfluff", sql.args(["--dialect", "postgres", "--exclude-rules", "LT05,RF04"]))?;
 
@@ -76,7 +84,18 @@ pub(super) fn dependencies(_: &Builds) -> anyhow::Result<()> {
         "cargo-deny",
         deny.args(["--workspace", "--locked", "check", "licenses", "sources", "bans"]),
     )?;
+    client_stands_alone()?;
     rust_versions::check()
+}
+
+/// Fails if a lock on an outside engine would compile `cluster`, on which `raft` depends too.
+fn client_stands_alone() -> anyhow::Result<()> {
+    let mut tree = cargo(&["tree", "--locked", "--package", "dlock-client", "--all-features"]);
+    let tree = tree.args(["--edges", "no-dev", "--prefix", "none"]).output()?;
+    ensure!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
+    let is_alone = !String::from_utf8(tree.stdout)?.contains("\ncluster v");
+    ensure!(is_alone, "dlock-client depends on cluster");
+    Ok(())
 }
 
 pub(super) fn docs(_: &Builds) -> anyhow::Result<()> {

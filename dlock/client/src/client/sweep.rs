@@ -4,7 +4,7 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
-use cluster::call::spawn;
+use calls::spawn;
 
 use super::context::Context;
 use super::record::Record;

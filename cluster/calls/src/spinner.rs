@@ -10,19 +10,19 @@ use std::time::Duration;
 const LONG_SLEEP: Duration = Duration::from_micros(200);
 
 #[derive(Debug)]
-pub(super) struct Spinner {
+pub struct Spinner {
     /// The spin limit after a short sleep.
     max: u32,
     spins: u32,
 }
 
 impl Spinner {
-    pub(super) const fn new(max: u32) -> Self {
+    pub const fn new(max: u32) -> Self {
         Self { max, spins: max }
     }
 
     /// Alternately yields and calls `look`, until `look` returns `Some` or the spin limit is reached.
-    pub(super) fn spin<T>(&self, mut look: impl FnMut() -> Option<T>) -> Option<T> {
+    pub fn spin<T>(&self, mut look: impl FnMut() -> Option<T>) -> Option<T> {
         (0..self.spins).find_map(|_| {
             platform::thread::yield_now();
             look()
@@ -30,7 +30,7 @@ impl Spinner {
     }
 
     /// Calls `sleep`, and adjusts the spin limit according to the time slept.
-    pub(super) fn sleep<T>(&mut self, sleep: impl FnOnce() -> T) -> T {
+    pub fn sleep<T>(&mut self, sleep: impl FnOnce() -> T) -> T {
         let start = platform::now();
         let found = sleep();
         self.slept(platform::since(start));

@@ -13,6 +13,7 @@ pub(super) type PasswordSource =
 ///
 /// # Examples
 /// ```no_run
+/// # use dlock_client as dlock;
 /// # async fn f() -> Result<(), dlock::client::Error> {
 /// let locks = dlock::client::ConnectOptions::new()
 ///     .with_timeout(std::time::Duration::from_secs(30))
@@ -27,9 +28,11 @@ pub struct ConnectOptions {
     pub(crate) timeout: Option<Duration>,
     pub(super) password: Option<PasswordSource>,
     /// Leaves an engine unchanged if no client has used it.
-    pub(crate) creates_nothing: bool,
+    #[doc(hidden)]
+    pub creates_nothing: bool,
     /// Whether other processes work under this client's locks. The end of this process then proves nothing.
-    pub(crate) runs_jobs: bool,
+    #[doc(hidden)]
+    pub runs_jobs: bool,
 }
 
 impl ConnectOptions {

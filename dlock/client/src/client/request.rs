@@ -17,6 +17,7 @@ pub(super) const SPAN_MAX: Duration = Duration::from_secs(365 * 86_400);
 ///
 /// # Examples
 /// ```
+/// # use dlock_client as dlock;
 /// use std::time::Duration;
 ///
 /// // Skip the job if another machine has started it within the last five minutes.

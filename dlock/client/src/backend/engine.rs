@@ -4,7 +4,8 @@ use std::fmt::Display;
 
 use super::contract::{Backend, Call};
 
-pub(crate) trait Engine: Backend {
+/// A built-in backend.
+pub trait Engine: Backend {
     /// Returns `false` if no client has used the engine, and the options forbade its setup. The backend then supports
     /// only [`diagnose`](Self::diagnose) and [`check_permissions`](Backend::check_permissions).
     fn is_set_up(&self) -> bool {
@@ -22,15 +23,19 @@ pub(crate) trait Engine: Backend {
 
 /// One line in the report of `dlock doctor`.
 #[derive(Clone)]
-pub(crate) struct Finding {
-    pub(crate) topic: &'static str,
-    pub(crate) severity: Severity,
+pub struct Finding {
+    /// The examined property, such as `durability`.
+    pub topic: &'static str,
+    /// The effect on locks.
+    pub severity: Severity,
     /// The fact, followed by a remedy unless the fact is good.
-    pub(crate) text: String,
+    pub text: String,
 }
 
+/// The effect of a [`Finding`] on locks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Severity {
+pub enum Severity {
+    /// No change is needed.
     Good,
     /// Locks work, but a guarantee is weaker than it could be.
     Warning,
@@ -39,21 +44,23 @@ pub(crate) enum Severity {
 }
 
 impl Finding {
-    pub(crate) fn good(topic: &'static str, fact: impl Display) -> Self {
+    /// Reports a fact that needs no remedy.
+    pub fn good(topic: &'static str, fact: impl Display) -> Self {
         Self { topic, severity: Severity::Good, text: fact.to_string() }
     }
 
-    pub(crate) fn warning(topic: &'static str, fact: impl Display, remedy: impl Display) -> Self {
+    /// Reports a weakened guarantee.
+    pub fn warning(topic: &'static str, fact: impl Display, remedy: impl Display) -> Self {
         Self { topic, severity: Severity::Warning, text: format!("{fact}; {remedy}") }
     }
 
     /// `error` must name its remedy.
-    pub(crate) fn error(topic: &'static str, error: impl Display) -> Self {
+    pub fn error(topic: &'static str, error: impl Display) -> Self {
         Self { topic, severity: Severity::Error, text: error.to_string() }
     }
 
     /// `is_verified` is `None` for a connection without TLS.
-    pub(crate) fn of_tls(is_verified: Option<bool>, remedy: &str) -> Self {
+    pub fn of_tls(is_verified: Option<bool>, remedy: &str) -> Self {
         match is_verified {
             Some(true) => Self::good("TLS", "the client verifies the server's certificate"),
             Some(false) => {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
-use cluster::call::Call;
+use calls::Call;
 
 use super::error::Error;
 use super::task::locked;

@@ -4,9 +4,9 @@ use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
-/// The pending attempts of a `Locks` handle and its clones.
+/// The pending attempts of a client and its clones.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Attempts(Arc<Mutex<Open>>);
+pub struct Attempts(Arc<Mutex<Open>>);
 
 #[derive(Debug, Default)]
 struct Open {
@@ -17,20 +17,20 @@ struct Open {
 
 /// A guard that counts an attempt as pending until it is dropped.
 #[derive(Debug)]
-pub(crate) struct OpenAttempt(Attempts);
+pub struct OpenAttempt(Attempts);
 
 impl Attempts {
     fn open(&self) -> MutexGuard<'_, Open> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn begin(&self) -> OpenAttempt {
+    pub fn begin(&self) -> OpenAttempt {
         self.open().count += 1;
         OpenAttempt(self.clone())
     }
 
     /// Waits until no attempt is pending.
-    pub(crate) async fn over(&self) {
+    pub async fn over(&self) {
         poll_fn(|context| {
             let mut open = self.open();
             if open.count == 0 {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use cluster::call::spawn;
+use calls::spawn;
 
 use super::mutants::Bug;
 use super::observe;

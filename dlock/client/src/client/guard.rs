@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-use cluster::call::spawn;
+use calls::spawn;
 
 use super::context::Context;
 use super::record::{EndReason, Record};
@@ -107,7 +107,8 @@ impl Guard {
     }
 
     /// Returns the id of the session that keeps the lock alive.
-    pub(crate) fn session(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn session(&self) -> u64 {
         self.session.expect("a granted request has a session")
     }
 
@@ -126,9 +127,9 @@ impl Guard {
 
     /// Waits until the lock is lost or released, and returns the reason. If renewals fail, the call completes a tenth
     /// of the TTL before the lease expires. Dropping the call has no effect on the lock.
-    pub fn lost(&self) -> cluster::call::Call<Error> {
+    pub fn lost(&self) -> calls::Call<Error> {
         let ticket = Arc::clone(&self.ticket);
-        cluster::call::Call::run(async move { ticket.session.lost(ticket.id).await })
+        calls::Call::run(async move { ticket.session.lost(ticket.id).await })
     }
 
     /// Replaces the [value](crate::LockRequest::with_value) that other clients see.

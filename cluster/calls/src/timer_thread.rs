@@ -6,10 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use platform::sync::Condvar;
+use platform::sync::{Condvar, lock};
 use platform::thread::JoinHandle;
-
-use crate::runtime::{lock, spawn_thread};
 
 /// Identifies a timer by its expiry time and a sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,8 +62,8 @@ impl TimerThread {
     pub fn start() -> Self {
         let alarms = Arc::new(Alarms::default());
         let own = Arc::clone(&alarms);
-        let thread =
-            spawn_thread("timer", Box::new(move || own.run())).expect("a thread can be started");
+        let thread = platform::thread::spawn("timer", Box::new(move || own.run()))
+            .expect("a thread can be started");
         Self { alarms, thread: Mutex::new(Some(thread)) }
     }
 

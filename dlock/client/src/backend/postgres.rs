@@ -48,6 +48,7 @@ pub const SCHEMA: &str = tables::SCHEMA;
 ///
 /// # Examples
 /// ```no_run
+/// # use dlock_client as dlock;
 /// # async fn f(locks: dlock::Client, mut database: tokio_postgres::Client) -> Result<(), Box<dyn std::error::Error>> {
 /// let guard = locks.lock("reports").await?;
 /// let transaction = database.transaction().await?;

@@ -4,6 +4,7 @@
 //!
 //! # Examples
 //! ```
+//! # use calls as cluster;
 //! use cluster::election::{self, Candidate, Leadership};
 //!
 //! # async fn schedule_jobs(_: u64) {}
@@ -17,7 +18,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 
-use crate::runtime::call::Call;
+use crate::call::Call;
 
 /// A participant in a leader election.
 pub trait Candidate: Clone + Send + Sync + 'static {

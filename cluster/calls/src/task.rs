@@ -16,7 +16,7 @@ pub fn spawn(future: impl Future<Output = ()> + Send + 'static) {
 }
 
 /// Starts polling `future`. Dropping the task drops the future.
-pub(super) fn start<T: Send + 'static>(
+pub(crate) fn start<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
 ) -> Task<T> {
     let (runnable, task) = async_task::spawn(future, WithInfo(poll_here));

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use cluster::election::{self, Leader};
+use calls::election::{self, Leader};
 
 use super::acquire::acquire;
 use super::context::Context;
@@ -16,7 +16,7 @@ use crate::backend::{Call, Error};
 /// A leader election. Created by [`Client::election`](crate::Client::election).
 ///
 /// Candidates lead in order of arrival, and a new candidate never displaces the leader. An election and a lock with the
-/// same name are the same thing. Generic code can use an election through the traits of [`cluster::election`].
+/// same name are the same thing. Generic code can use an election through the traits of [`calls::election`].
 #[derive(Clone)]
 #[must_use]
 pub struct Election {
@@ -53,6 +53,7 @@ impl Election {
     ///
     /// # Examples
     /// ```no_run
+    /// # use dlock_client as dlock;
     /// # async fn schedule_jobs(_: dlock::FencingToken) {}
     /// # async fn f(locks: dlock::Client) -> Result<(), dlock::client::Error> {
     /// locks.election("scheduler").run(|leadership| schedule_jobs(leadership.token())).await?;
@@ -133,7 +134,7 @@ impl election::Guard for Guard {
         self.check().is_err()
     }
 
-    fn lost(&self) -> cluster::call::Call<Error> {
+    fn lost(&self) -> calls::Call<Error> {
         self.lost()
     }
 

@@ -7,7 +7,7 @@ use super::error::Error;
 use super::notifier::Notifier;
 
 /// A call in progress. Block on it with `wait()`, or `.await` it in any async runtime.
-pub type Call<T> = cluster::call::Call<Result<T, Error>>;
+pub type Call<T> = calls::Call<Result<T, Error>>;
 
 /// An engine that stores versioned records and expiring sessions.
 ///

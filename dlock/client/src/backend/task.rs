@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use cluster::call::TimerThread;
+use calls::TimerThread;
 use platform::process::Global;
 pub(crate) use platform::random as random_id;
 pub(crate) use platform::sync::lock as locked;
@@ -13,7 +13,7 @@ pub(crate) use platform::sync::lock as locked;
 use super::error::Error;
 
 /// The time after which the built-in backends abandon a single request.
-pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 static TIMER: Global<TimerThread> = Global::new(TimerThread::start);
 
@@ -46,7 +46,8 @@ pub(crate) async fn timeout_at<T>(deadline: Instant, future: impl Future<Output 
     .await
 }
 
-pub(crate) async fn sleep(span: Duration) {
+/// Waits for `span` without blocking the thread.
+pub async fn sleep(span: Duration) {
     timeout_at(after(span), pending::<()>()).await;
 }
 

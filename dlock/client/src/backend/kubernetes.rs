@@ -167,7 +167,7 @@ impl Backend for Kubernetes {
         if (self.opened.fetch_add(1, Ordering::Relaxed) + 1)
             .is_multiple_of(sessions::CLEANUP_INTERVAL)
         {
-            cluster::call::spawn(self.clean_up());
+            calls::spawn(self.clean_up());
         }
         let sessions = Arc::clone(&self.server.sessions);
         self.reads.run(move |leases| async move { sessions.open(&leases, ttl).await })

@@ -6,11 +6,11 @@ use super::error::Error;
 
 /// A URL. It may contain a password, so it implements neither `Debug` nor `Display`.
 #[derive(Clone)]
-pub(super) struct Url {
+pub struct Url {
     /// The scheme in lower case.
     pub(super) scheme: String,
     /// The text between the scheme's colon and the query.
-    pub(super) location: String,
+    pub location: String,
     /// The decoded parameters.
     pub(super) query: Vec<(String, String)>,
 }
@@ -59,7 +59,7 @@ impl Url {
     }
 
     /// Fails if a parameter has not been taken.
-    pub(super) fn refuse_other_parameters(&self) -> Result<(), Error> {
+    pub fn refuse_other_parameters(&self) -> Result<(), Error> {
         match self.query.first() {
             Some((key, _))
                 if key.starts_with("ssl") && matches!(&*self.scheme, "etcd" | "redis") =>
@@ -106,7 +106,8 @@ impl Url {
         })
     }
 
-    pub(super) fn get(&self, key: &str) -> Option<&str> {
+    /// Returns the value of the parameter `key`.
+    pub fn get(&self, key: &str) -> Option<&str> {
         self.query.iter().rfind(|it| it.0 == key).map(|it| it.1.as_str())
     }
 
@@ -133,7 +134,7 @@ impl Url {
     }
 
     /// Removes the parameter `key`, and returns its last value.
-    pub(super) fn take(&mut self, key: &str) -> Option<String> {
+    pub fn take(&mut self, key: &str) -> Option<String> {
         self.take_all(key).pop()
     }
 

@@ -44,7 +44,8 @@ impl Error {
         self.kind
     }
 
-    pub(crate) fn invalid(message: impl Display) -> Self {
+    #[doc(hidden)]
+    pub fn invalid(message: impl Display) -> Self {
         Self::new(ErrorKind::Invalid, message)
     }
 

@@ -25,6 +25,7 @@ const SHORT: Duration = Duration::from_millis(300);
 ///
 /// # Examples
 /// ```no_run
+/// # use dlock_client as dlock;
 /// dlock::client::suite::run(|| dlock::backend::open("file:target/locks").wait().unwrap());
 /// ```
 pub fn run(mut connect: impl FnMut() -> Arc<dyn Backend>) {

@@ -13,6 +13,7 @@ use crate::FencingToken;
 /// An equal token belongs to the same grant and therefore the same holder, so it is accepted any number of times.
 ///
 /// ```
+/// # use dlock_client as dlock;
 /// use dlock::{FencedResource, FencingToken};
 ///
 /// let mut balance = FencedResource::new(100);

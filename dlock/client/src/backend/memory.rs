@@ -94,7 +94,7 @@ impl Backend for Memory {
         let version = locked(&self.state).write(writes);
         if version.is_some() && !topics.is_empty() {
             let notifier = self.notifier.clone();
-            cluster::call::spawn(async move {
+            calls::spawn(async move {
                 // Leave the writer's stack, on which a whole queue could otherwise take and release the lock.
                 sleep(Duration::from_micros(50)).await;
                 topics.into_iter().for_each(|topic| notifier.notify(topic));
