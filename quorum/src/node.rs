@@ -148,6 +148,10 @@ impl Node for Replica {
         }
     }
 
+    fn message_size(message: &Message) -> usize {
+        cluster::encoding::encoded_size(message)
+    }
+
     fn message_max(config: &Config) -> usize {
         config.entry_bytes_max().saturating_add(ENTRY_HEAD)
     }

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::hash::Hash;
 
-use postcard::ser_flavors::Size;
+pub(crate) use cluster::encoding::encoded_size;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -79,9 +79,4 @@ pub trait StateMachine: Clone + Send + 'static {
     fn durable_opener(&self) -> Option<&Open<Self>> {
         None
     }
-}
-
-/// Returns the size of `value` in postcard format, or `usize::MAX` if it cannot be encoded.
-pub(crate) fn encoded_size(value: &impl Serialize) -> usize {
-    postcard::serialize_with_flavor(value, Size::default()).unwrap_or(usize::MAX)
 }

@@ -10,7 +10,7 @@ mod strict;
 
 use std::cell::Cell;
 
-use postcard::ser_flavors::Flavor;
+use postcard::ser_flavors::{Flavor, Size};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -34,6 +34,11 @@ pub(crate) fn append_within(
 ) -> postcard::Result<usize> {
     let (begin, end) = (bytes.len(), bytes.len().saturating_add(max));
     write(value, Tail { bytes, begin, end, beyond: 0 }).map(|(len, _)| len)
+}
+
+/// Returns the length of the encoding of `value`, or `usize::MAX` if it cannot be encoded.
+pub fn encoded_size(value: &impl Serialize) -> usize {
+    postcard::serialize_with_flavor(value, Size::default()).unwrap_or(usize::MAX)
 }
 
 /// Writes `value` to `flavor`, and returns the flavor's output and the value's shape.

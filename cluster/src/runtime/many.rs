@@ -57,6 +57,7 @@ mod mutants;
 mod port;
 
 use std::collections::BTreeSet;
+use std::task::Waker;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -251,6 +252,7 @@ impl<N: Node> Many<N> {
     }
 }
 
+#[warn(clippy::missing_trait_methods, reason = "a default would hide the method of the groups")]
 impl<N: Node> Node for Many<N> {
     const PATTERN: &'static str = "many";
     const TRACKS_DISKS: bool = N::TRACKS_DISKS;
@@ -353,6 +355,16 @@ impl<N: Node> Node for Many<N> {
         }
     }
 
+    fn on_disk_replaced(&mut self, now: Now, _: &mut EffectsOf<Self>) {
+        for place in 0..self.slots.len() {
+            let slot = self.touch(place);
+            slot.node.on_disk_replaced(now, &mut slot.out);
+        }
+    }
+
+    /// Gives the groups no waker, because each would start its own thread.
+    fn set_waker(&mut self, _: Waker) {}
+
     fn on_members_changed(&mut self, now: Now, members: &Members, _: &mut EffectsOf<Self>) {
         self.members = members.clone();
         self.outgoing.resize(members.count());
@@ -417,6 +429,16 @@ impl<N: Node> Node for Many<N> {
             }
         }
         sums
+    }
+
+    /// Returns the problem of the first group that has one.
+    fn problem(&self) -> Option<String> {
+        self.slots.iter().find_map(|slot| Some(format!("{}: {}", slot.group, slot.node.problem()?)))
+    }
+
+    /// Returns `None`, because a request addresses only one group.
+    fn handover_request() -> Option<(Self::Request, Duration)> {
+        None
     }
 
     fn message_size(Bundle(messages): &Self::Message) -> usize {

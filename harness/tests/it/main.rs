@@ -6,6 +6,7 @@ mod checkers;
 mod claims;
 #[path = "../common/mod.rs"]
 mod common;
+mod groups;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod replay;
