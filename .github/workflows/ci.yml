@@ -21,8 +21,8 @@ jobs:
             only: test
           - name: conformance
             only: threads,simulation,fresh-seeds,operators
-          - name: engines and releases
-            only: backends,programs,archives
+          - name: releases
+            only: programs,archives
     uses: ./.github/workflows/steps.yml
     with:
       arguments: --only ${{ matrix.only }}

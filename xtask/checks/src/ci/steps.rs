@@ -80,13 +80,6 @@ pub(super) const DEFAULT: &[Step] = &[
         run: releases::archives,
     },
     Step {
-        name: "backends",
-        summary: "the failure suite on the lock backends",
-        kind: Kind::RealTime,
-        needs: &[Build::Tests],
-        run: suite::backends,
-    },
-    Step {
         name: "threads",
         summary: "the failure suite on threads, and the drills on servers",
         kind: Kind::RealTime,
@@ -138,6 +131,13 @@ pub(super) const FULL: &[Step] = &[
         kind: Kind::Static,
         needs: &[],
         run: platforms::macos,
+    },
+    Step {
+        name: "backends",
+        summary: "the failure suite on the lock backends",
+        kind: Kind::RealTime,
+        needs: &[Build::Tests],
+        run: suite::backends,
     },
     Step {
         name: "processes",
