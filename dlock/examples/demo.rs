@@ -1,4 +1,6 @@
-//! Demonstrates the lock client in six scenarios, on three nodes that run on threads.
+//! Demonstrates the reentrant lock client in six scenarios, on three nodes that run on threads.
+//!
+//! That client exposes each renewal and expiry. `leader.rs` and `scheduler/` show `connect`, which most programs need.
 //!
 //! Run it with `cargo run -p dlock --example demo`. It exits with an error if any step has an unexpected result.
 
@@ -9,7 +11,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use cluster::Members;
 use cluster::threads::{Options, Threads};
-use dlock::{Config, Error, FencedResource, Lease, LockError, LockNode, Locks};
+use dlock::protocol::Error;
+use dlock::reentrant::{Lease, LockError, LockNode, Locks};
+use dlock::{Config, FencedResource};
 
 const TTL: Duration = Duration::from_millis(5_000);
 const SHORT_TTL: Duration = Duration::from_millis(400);
