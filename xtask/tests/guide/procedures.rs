@@ -41,7 +41,6 @@ const HEADINGS: &[(&str, Coverage)] = &[
     ("Roles", Suite("enforce-roles", STORES)),
     ("Roles", Test("command_without_its_role_exits_with_77", "raft/tests/cli/online.rs")),
     ("Clocks", Suite("wrong-clock", QUORUM)),
-    ("Monitoring", NoProcedure),
     ("Disks", NoProcedure),
     ("Disk space", NoProcedure),
     ("A full disk", Suite("enlarge-disks", ALL)),
@@ -72,11 +71,15 @@ const HEADINGS: &[(&str, Coverage)] = &[
     ("Change the nodes of `quorum`", Suite("move-zone", QUORUM)),
     ("Abort a layout change", Suite("abort-change", QUORUM)),
     ("Abort a layout change", Suite("abort-races-completion", QUORUM)),
+    ("A lost majority", Suite("lost-majority", LOGS)),
+    ("A command that no node can read", Suite("skip-command", &["raft"])),
+];
+
+/// The procedures that have their own pages.
+const PAGES: &[(&str, Coverage)] = &[
     ("Backups", Suite("restore-backup", STORES)),
     ("Backups", Suite("online-backup", LOGS)),
     ("Backups", Suite("restore-again", LOGS)),
-    ("A lost majority", Suite("lost-majority", LOGS)),
-    ("A command that no node can read", Suite("skip-command", &["raft"])),
     ("Upgrades", Suite("upgrade", ALL)),
     ("Upgrades", Suite("rolling-restart", LOGS)),
     ("Upgrades", Test("cluster_is_upgraded_grows_and_shrinks", "raft/tests/cli/online.rs")),
@@ -99,7 +102,7 @@ fn every_heading_of_the_operations_manual_is_in_the_coverage_list() {
 
 #[test]
 fn every_procedure_is_exercised_for_each_of_its_implementations() {
-    for (heading, coverage) in HEADINGS {
+    for (heading, coverage) in HEADINGS.iter().chain(PAGES) {
         match *coverage {
             Suite(name, implementations) => {
                 for &one in implementations {
