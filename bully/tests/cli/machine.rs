@@ -2,6 +2,7 @@
 
 use std::os::unix::net::UnixDatagram;
 use std::process::{Command, Stdio};
+use std::time::Instant;
 
 use testkit::{LONG, Port, Process, ProcessExt, Signal, eventually, listen};
 
@@ -16,7 +17,9 @@ fn node_notifies_systemd_of_readiness_leader_and_shutdown() {
     manager.set_read_timeout(Some(LONG)).expect("a timeout");
     let hears = |expected: &str| {
         let mut notice = [0; 1024];
+        let deadline = Instant::now() + LONG;
         loop {
+            assert!(Instant::now() < deadline, "{expected}");
             let length = manager.recv(&mut notice).expect(expected);
             if String::from_utf8_lossy(&notice[..length]).lines().any(|line| line == expected) {
                 return;
@@ -26,6 +29,7 @@ fn node_notifies_systemd_of_readiness_leader_and_shutdown() {
     let program = |words: &[&str]| {
         let mut command = Command::new(BULLY);
         command.args(words).env("NOTIFY_SOCKET", &socket).env("COORD_CLUSTER", "tests");
+        command.env("WATCHDOG_USEC", "1000").env_remove("WATCHDOG_PID");
         command.env("COORD_NODES", format!("1=127.0.0.1:{port}"));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
         command
@@ -36,8 +40,10 @@ fn node_notifies_systemd_of_readiness_leader_and_shutdown() {
     let mut node = Process::start(&mut program(&["run", "--id", "1", "--data", data]));
     hears("READY=1");
     hears("STATUS=n1 leads");
+    hears("WATCHDOG=1");
     let leader = program(&["leader"]).output().expect("it starts");
     assert_eq!(String::from_utf8_lossy(&leader.stdout), "n1 leads, epoch 1\n");
+    assert!(program(&["status"]).output().expect("it starts").status.success());
     node.signal(Signal::TERM);
     hears("STOPPING=1");
     assert!(node.wait().success());

@@ -24,6 +24,12 @@ fn leader_prints_the_leader_and_resign_replaces_it() {
         let (_, said) = dev.said("leader", &[]);
         epoch(&said).filter(|_| said.starts_with("n3 "))
     });
+    dev.says(" resign --cluster dev ");
+    eventually("the status does not show one leader and two followers", || {
+        let (code, said) = dev.said("status", &[]);
+        let counts = [" leads ", " follows n3 "].map(|role| said.matches(role).count());
+        (code == Some(0) && counts == [1, 2]).then_some(())
+    });
     assert_eq!(dev.said("resign", &["3"]), (Some(0), "n3 leads no more\n".to_owned()));
     eventually("no successor was elected", || {
         let (_, said) = dev.said("leader", &[]);

@@ -92,3 +92,19 @@ fn unwished(config: &Config) -> Reply {
     let expected = format!("{levels}, or R and W from 1 to {}", config.replication());
     Reply::err(format_args!("no such consistency, expected {expected}"))
 }
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn two_levels_are_both_names_or_both_numbers() {
+        let config = Config::default();
+        let parse =
+            |read: &str, write: &str| Consistency::wished(&[read.into(), write.into()], &config);
+        let told = parse("one", "quorum").expect("valid").told(&config, Keyspace::Register);
+        assert_eq!(told, "n=3 r=1 convergent w=2 linearizable");
+        assert!(parse("one", "2").is_err() && parse("2", "one").is_err());
+    }
+}

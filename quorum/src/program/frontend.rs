@@ -450,3 +450,6 @@ fn failed(error: StoreError) -> Reply {
     };
     Reply::Error(format!("{kind} {error}"))
 }
+
+#[cfg(test)]
+mod tests;

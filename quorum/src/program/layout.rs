@@ -190,3 +190,33 @@ fn show(status: &LayoutStatus) -> anyhow::Result<()> {
     let [will_hold, fetches] = if has_next { ["will hold", "fetches"] } else { ["", ""] };
     Ok(print(table(["node", "weight", "holds of all keys", will_hold, fetches], &rows))?)
 }
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn change_is_recognized_by_its_future_holders_and_their_weights() {
+        let nodes = [(1, 0.0), (2, 1.0), (3, 1.0)].map(|(id, share)| quorum::Holder {
+            node: NodeId::new(id),
+            holds: 0.5,
+            will_hold: Some(share),
+            fetches: 0.0,
+            weight: 100,
+        });
+        let status = LayoutStatus {
+            number: 1,
+            nodes: nodes.into(),
+            is_changing: true,
+            waits_for: Vec::new(),
+            refused: None,
+        };
+        let matches = |list: &str| {
+            let holders: Result<Vec<_>, _> = list.split(',').map(holder).collect();
+            leads_to(&status, &holders.expect("valid"))
+        };
+        assert_eq!(["2,3", "3=100,2"].map(matches), [true; 2]);
+        assert_eq!(["2", "1,2", "1,2,3", "2,3=150"].map(matches), [false; 4]);
+    }
+}

@@ -166,4 +166,14 @@ mod tests {
         assert_eq!(window_of(&store, node), narrow);
         threads.shutdown();
     }
+
+    #[test]
+    fn window_is_cached_until_it_is_stale() {
+        let ((threads, store), now) = (start(3), Instant::now());
+        for (computed, is_cached) in [(now + 60 * TIMEOUT, true), (now - FRESH, false)] {
+            let window = Window(Mutex::new(Some((77, computed))));
+            assert_eq!(pollster::block_on(window.keys(&store, NodeId::new(1))) == 77, is_cached);
+        }
+        threads.shutdown();
+    }
 }

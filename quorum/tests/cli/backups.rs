@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use testkit::Ports;
 
-use crate::{QUORUM, answers, asked, start};
+use crate::{QUORUM, answers, asked, request, start};
 
 /// Runs `command` with `input` on stdin, and returns its exit code and output.
 fn piped(mut command: Command, input: &[u8]) -> (Option<i32>, String) {
@@ -93,6 +93,15 @@ fn restore_reports_its_progress_and_resumes_with_skip() {
     for (line, reply) in [("DBSIZE", ":1500"), ("GET key1199", "newer"), ("GET key1200", "small")] {
         assert_eq!(asked(&dev, 1, line).as_deref(), Some(reply));
     }
+
+    let expired = request(&[b"SET", b"key0", b"old", b"PXAT", b"1"]);
+    let end = request(&[b"ECHO", b"keys in this backup: 3"]);
+    let backup = [expired.repeat(3), end].concat();
+    for (skip, expected) in [("1", "0 keys, and 2 that"), ("3", "0 keys, and 0 that")] {
+        let (code, said) = piped(dev.command("restore", &["--skip", skip, "-"]), &backup);
+        assert!(code == Some(0) && said.starts_with(expected), "{said}");
+    }
+    assert_eq!(asked(&dev, 1, "GET key0").as_deref(), Some("value"));
 }
 
 #[test]

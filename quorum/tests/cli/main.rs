@@ -123,6 +123,16 @@ fn any_node_coordinates_reads_and_writes() {
     assert_eq!(asked(&dev, 0, "GET sea").as_deref(), Some("$-1"));
     let (code, said) = dev.said("status", &[]);
     assert!(code == Some(0) && said.matches("linearizable").count() == 3, "{said}");
+    for (command, words, code) in [
+        ("put", "--if-absent --keyspace latest k v", 2),
+        ("put", "--if-absent --keyspace cell k v", 0),
+        ("del", "--cell k", 0),
+        ("get", "--cell k", 1),
+    ] {
+        let (status, said) = dev.said(command, &Vec::from_iter(words.split(' ')));
+        assert_eq!(status, Some(code), "{command} {words}: {said}");
+    }
+    dev.says("redis-cli -p ");
 }
 
 #[test]

@@ -41,6 +41,8 @@ fn data_moves_to_new_machines_while_the_others_run() {
     fleet.run(new, &format!("members add 4={}", fleet.address(4)));
     fleet.start(new, 5, &fleet.join(5));
     fleet.until(new, "members forget 1", 1, |said| said.contains("n1 holds data"));
+    fleet.until(new, "members add 9", 1, |said| said.contains("n9 needs an address"));
+    fleet.run(new, "members add 4");
     fleet.run(new, "layout 3,4,5");
     for id in [1, 2] {
         fleet.run(new, &format!("members forget {id}"));

@@ -378,3 +378,24 @@ fn failed(error: &CallError) -> Reply {
     };
     Reply::Error(format!("{kind} {error}"))
 }
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn error_code_tells_whether_a_command_can_be_repeated() {
+        let (waited, obstacles) = (TIMEOUT, Default::default);
+        for (error, code, status) in [
+            (CallError::Unavailable { waited, obstacles: obstacles() }, "CLUSTERDOWN", 69),
+            (CallError::Overloaded, "TRYAGAIN", 69),
+            (CallError::Unknown { waited, obstacles: obstacles() }, "UNKNOWN", 74),
+            (CallError::TooLarge { bytes: 200, limit: 100 }, "ERR", 2),
+            (CallError::NoSuchMember, "ERR", 1),
+        ] {
+            assert_eq!(failed(&error), Reply::Error(format!("{code} {error}")));
+            assert_eq!(u8::from(crate::program::client_commands::exit(&error.into())), status);
+        }
+    }
+}

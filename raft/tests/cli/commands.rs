@@ -243,3 +243,39 @@ fn scan_cursors_are_stable_across_builds() {
         nodes.check(&lines, &format!("+OK +OK *2 {} *1 {key}", partition + 1));
     }
 }
+
+#[test]
+fn pipeline_uses_as_few_log_entries_as_its_replies_allow() {
+    let nodes = alone();
+    let commit = || {
+        let info = exchange(nodes.fronts[0], "info");
+        assert!(info.matches("n1:role=").count() <= 1, "{info}");
+        info.lines().find_map(|line| line.strip_prefix("commit:")?.parse::<u64>().ok())
+    };
+    for (command, count, entries) in [
+        ("set k v", 20, 1),
+        ("set k v get", 8, 1),
+        ("set k v get", 9, 2),
+        ("get k", 20, 0),
+        ("eval \"return redis.call('get', KEYS[1])\" 1 k", 1, 0),
+        ("eval \"return {redis.call('get', KEYS[1]), redis.call('get', KEYS[2])}\" 2 a b", 1, 0),
+        // Keys that were read at different times must be validated.
+        ("eval \"return {redis.call('get', 'a'), redis.call('get', 'b')}\" 0", 1, 1),
+        ("eval \"return redis.call('incr', KEYS[1])\" 1 n", 5, 1),
+    ] {
+        // A busy node may split a pipeline or repeat a write.
+        eventually(&format!("{count} of `{command}` do not take {entries} entries"), || {
+            let before = commit()?;
+            let replies = exchange(nodes.fronts[0], &vec![command; count].join(" | "));
+            (!is_timeout(&replies) && commit()? - before == entries).then_some(())
+        });
+    }
+}
+
+#[test]
+fn script_with_a_syntax_error_is_not_cached() {
+    let nodes = alone();
+    let digest = sha1_smol::Sha1::from("return +").digest();
+    let replies = said(nodes.fronts[0], &format!("eval 'return +' 0 | script exists {digest}"));
+    assert!(replies.ends_with("*1 :0"), "{replies}");
+}

@@ -2,7 +2,7 @@
 
 #[path = "../../src/program/map/mod.rs"]
 #[allow(dead_code)]
-mod map;
+pub(crate) mod map;
 
 use std::collections::BTreeMap;
 
@@ -12,11 +12,11 @@ use raft::{LogIndex, Part, Snapshot as _, StateMachine};
 
 const HOUR: Millis = 3_600_000;
 
-fn apply(map: &mut Map, now: Millis, writes: Vec<Write>) -> Vec<Outcome> {
+pub(crate) fn apply(map: &mut Map, now: Millis, writes: Vec<Write>) -> Vec<Outcome> {
     map.apply(LogIndex::new(1), &Batch { now, writes })
 }
 
-fn set_for(key: &str, value: &str, span: Millis) -> Write {
+pub(crate) fn set_for(key: &str, value: &str, span: Millis) -> Write {
     let pair = Pair::new(key.as_bytes(), value.as_bytes());
     Write::SetFor { pair, when: When::Always, span, returns_old: false }
 }

@@ -11,6 +11,7 @@ mod dev;
 mod expiry;
 mod kills;
 mod limits;
+mod map;
 mod membership;
 mod nodes;
 mod online;

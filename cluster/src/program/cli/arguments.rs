@@ -194,7 +194,7 @@ mod tests {
             voters: Vec<NodeId>,
             #[arg(long, env = "TEST_FILE")]
             file: Option<PathBuf>,
-            #[arg(long)]
+            #[arg(long, short, alias = "number")]
             count: Option<u64>,
             #[arg(long)]
             choice: Option<Choice>,
@@ -245,6 +245,9 @@ mod tests {
             (&["run", "--choice", "LEADER\r"], "run --choice leader"),
             (&["run", "--file", "no-such-file\r"], "run --file no-such-file"),
             (&["run\r"], "run"),
+            (&["run", "-c", "1,000", "--flag", "\r"], "run --count 1000 --flag"),
+            (&["run", "--number", "1,000"], "run --count 1000"),
+            (&["members", "--voters", "1,", "list"], "members --voters 1 list"),
             (&["put", "--voters", "1,", "2", "3,", "4, 5,"], "put --voters 1 2 3,4,5"),
         ] {
             assert_eq!(parsed(typed, &[]), strict(meant), "{typed:?}");
@@ -257,6 +260,8 @@ mod tests {
         assert_eq!(parsed(&["run"], &variables), strict("run --voters 1,2"));
         assert_eq!(parsed(&["run", "--voters", "3"], &variables), strict("run --voters 3"));
         assert_eq!(parsed(&["members", "list"], &variables), strict("members --voters 1,2 list"));
+        let words = ["members", "--voters", "3", "list"];
+        assert_eq!(parsed(&words, &variables), strict("members --voters 3 list"));
     }
 
     #[test]

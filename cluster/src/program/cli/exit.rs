@@ -135,4 +135,14 @@ mod tests {
             assert!(page.contains(&format!("| {code} |")), "{code}");
         }
     }
+
+    #[test]
+    fn unhealthy_cluster_is_classified_by_its_most_responsive_node() {
+        let exit =
+            |other| Unhealthy::check(&[Err(Exit::Refused), other]).map_err(|it| Exit::of(&it));
+        assert_eq!(exit(Ok(true)), Ok(()));
+        assert_eq!(exit(Ok(false)), Err(Exit::No));
+        assert_eq!(exit(Err(Exit::Unknown)), Err(Exit::Unavailable));
+        assert_eq!(exit(Err(Exit::Refused)), Err(Exit::Refused));
+    }
 }

@@ -189,4 +189,12 @@ mod tests {
             assert_eq!(option(typed), Err(format!("expected {EXPECTED}")), "{typed:?}");
         }
     }
+
+    #[test]
+    fn syslog_levels_and_the_name_of_the_program_are_accepted() {
+        assert_eq!(["none", "notice"].map(level), [LevelFilter::OFF, LevelFilter::INFO].map(Some));
+        let program = std::env::current_exe().expect("a path");
+        let name = program.file_stem().expect("a name").to_string_lossy().replace('-', "_");
+        assert!(option(&name).is_ok());
+    }
 }

@@ -145,4 +145,28 @@ mod tests {
         let (files, _) = rlimit::Resource::NOFILE.get().expect("there is a limit");
         assert_eq!((max(1), max(u32::MAX) as u64), (1, files / 8));
     }
+
+    #[derive(clap::Parser)]
+    struct Run {
+        #[command(flatten)]
+        serving: Serving,
+        #[command(flatten)]
+        redis: Redis,
+        #[command(flatten)]
+        security: RedisSecurity,
+    }
+
+    #[test]
+    fn redis_port_is_opened_only_on_request() {
+        for (option, is_open) in [("", false), ("--redis 127.0.0.1:0", true)] {
+            let line = format!("run --id 1 --cluster c --nodes 1=127.0.0.1:1 --data d {option}");
+            let Run { serving, redis, security } =
+                clap::Parser::try_parse_from(line.split_whitespace()).expect("valid");
+            assert_eq!(redis.open(&serving).expect("a free port").is_some(), is_open);
+            assert_eq!(
+                redis.open_with(&serving, &security).expect("a free port").is_some(),
+                is_open
+            );
+        }
+    }
 }

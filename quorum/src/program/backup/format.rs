@@ -270,4 +270,22 @@ mod tests {
         assert_eq!(verify(&[&backup()[..], b"\n"].concat()), Some((4, true)));
         assert_eq!(verify(&backup().repeat(2)), None);
     }
+
+    #[test]
+    fn error_names_the_offset_and_tells_truncation_from_damage() {
+        for (rest, expected) in [
+            ("*1", "unexpected end of file"),
+            ("*1\r\n$1073741823\r\n", "unexpected end of file"),
+            ("*1\r\n$1073741824\r\n", "invalid data"),
+            ("*x\r\n", "invalid data"),
+            (&"*".repeat(32), "invalid data"),
+            ("*2\r\n$4\r\nZADD\r\n$1\r\nk\r\n", "writes them"),
+            ("*5\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n$2\r\nPX\r\n$1\r\n5\r\n", "writes them"),
+        ] {
+            let file = format!("*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n{rest}");
+            let error = Reader::new(file.as_bytes()).next().map(drop).expect_err(rest);
+            let error = format!("{error:#}");
+            assert!(error.starts_with("at byte 23,") && error.ends_with(expected), "{error}");
+        }
+    }
 }

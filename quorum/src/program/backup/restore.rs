@@ -232,3 +232,26 @@ fn writes(key: &Key, values: Vec<Lasting>) -> Vec<Request> {
     };
     left.enumerate().map(write).collect()
 }
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn progress_is_reported_periodically_during_a_large_restore() {
+        let now = Instant::now();
+        for (reported, done, bytes, is_due) in [
+            (None, 999, (8 << 20) - 1, false),
+            (None, 1000, 0, true),
+            (None, 1, 8 << 20, true),
+            (None, 2000, 0, false),
+            (Some(now - REPORT_INTERVAL), 1, 0, true),
+            (Some(now + 3600 * REPORT_INTERVAL), 1500, 0, false),
+        ] {
+            let mut progress = Progress { done: 0, total: 2000, bytes: 0, reported };
+            progress.advance(done, bytes);
+            assert_eq!(progress.reported != reported, is_due, "{done} keys, {bytes} bytes");
+        }
+    }
+}

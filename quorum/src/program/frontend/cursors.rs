@@ -86,6 +86,19 @@ mod tests {
             let numbers: Vec<u64> = (0..=count).map(|_| cursors.open(0, key.clone())).collect();
             assert!(cursors.resume(numbers[0]).is_none());
             assert!(cursors.resume(numbers[1]).is_some());
+            cursors.open(0, "k".repeat(2 * length).into());
+            assert_eq!(cursors.resume(numbers[2]).is_some(), length == 1);
+            assert!(cursors.resume(numbers[3]).is_some());
+        }
+    }
+
+    #[test]
+    fn cursors_are_exact_as_floats_and_unknown_to_other_nodes() {
+        let (here, there) = (Cursors::default(), Cursors::default());
+        for _ in 0..100 {
+            there.open(0, "a".into());
+            let number = here.open(0, "a".into());
+            assert!((1..1 << 53).contains(&number) && there.resume(number).is_none());
         }
     }
 }

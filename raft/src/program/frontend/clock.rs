@@ -259,3 +259,34 @@ fn median(offsets: &[i64], map: i64) -> i64 {
 fn is_majority(offsets: &[i64], offset: i64, voters: usize) -> bool {
     2 * offsets.iter().filter(|other| other.abs_diff(offset) <= TOLERANCE).count() > voters
 }
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn median_is_the_lower_middle_clock_unless_only_that_is_behind_the_map() {
+        for (offsets, map, expected) in [
+            (&[][..], 5_000, 0),
+            (&[7], 5_000, 7),
+            (&[9_000, -9_000, 7], 9_000, 7),
+            (&[50, 10, 40, 20, 30], 0, 30),
+            (&[40, 10, 30, 20], 0, 20),
+            (&[5_000, 0], 1_000, 0),
+            (&[5_000, 0], 1_001, 5_000),
+            (&[5_000, 0], 6_000, 5_000),
+            (&[5_000, 0], 6_001, 0),
+        ] {
+            assert_eq!(median(offsets, map), expected, "{offsets:?} with the map at {map}");
+        }
+    }
+
+    #[test]
+    fn more_than_half_of_all_voters_must_agree_within_a_second() {
+        let agree = |offset, voters| is_majority(&[-1_000, 0, 1_000], offset, voters);
+        assert!(agree(0, 5) && !agree(0, 6));
+        assert!(agree(1, 3) && !agree(1, 4));
+        assert!(!agree(1_001, 3));
+    }
+}

@@ -298,3 +298,17 @@ fn told(outcome: Outcome) -> Reply {
         Outcome::Each(outcomes) => Reply::Array(outcomes.into_iter().map(told).collect()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn times_are_rounded_to_the_nearest_unit() {
+        for (millis, unit, expected) in [("1499", 1000, 1), ("1500", 1000, 2), ("1499", 1, 1499)] {
+            let reply = Shape::Time(unit).shown([Some(millis.into())].into_iter());
+            assert_eq!(reply, Reply::Integer(expected), "{millis}");
+        }
+    }
+}

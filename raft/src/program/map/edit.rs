@@ -299,3 +299,29 @@ impl Map {
 
 /// Flushed keys and their deadlines, which are freed incrementally.
 pub(super) type Cleared = (Keys, std::collections::BTreeSet<(Millis, Bytes)>);
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn flushed_keys_are_freed_over_many_batches() {
+        let mut map = Map::default();
+        map.put(Pair::lasting(b"k", b"v", Some(5)));
+        map.write(&Write::Flush, &mut ReplySize::default());
+        let batches = (0..10_000).position(|_| {
+            map.let_go();
+            map.cleared.is_empty()
+        });
+        assert!(batches > Some(100), "{batches:?}");
+    }
+
+    #[test]
+    fn key_with_a_past_expiry_time_is_freed_at_once() {
+        let mut map = Map { now: 5, ..Map::default() };
+        map.put(Pair::new(b"k", b"v"));
+        map.expire_at(&"k".into(), Lifetime::Until(5), ExpireIf::Always);
+        assert_eq!((map.held.len(), map.deadlines.len()), (0, 0));
+    }
+}

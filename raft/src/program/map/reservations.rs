@@ -117,3 +117,81 @@ impl Reservations {
 fn stripes(keys: impl Iterator<Item: AsRef<[u8]>>) -> BTreeSet<usize> {
     keys.map(|key| stripe(key.as_ref())).collect()
 }
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    /// Returns reservations that last for an hour, one for each key, with tickets from 0.
+    fn reserved(keys: &[&str]) -> Reservations {
+        let reservations = Reservations::default();
+        for (ticket, key) in (0..).zip(keys) {
+            reservations.reserve(Ticket(ticket), [key].iter());
+            lock(&reservations.queue)[ticket as usize].until += HOUR;
+        }
+        reservations
+    }
+
+    fn tickets(reservations: &Reservations) -> Vec<u64> {
+        lock(&reservations.queue).iter().map(|it| it.ticket.0).collect()
+    }
+
+    #[test]
+    fn reservation_covers_its_keys_until_it_is_released_or_lapses() {
+        let reservations = reserved(&["a", "b", "c"]);
+        reservations.release(Ticket(0));
+        lock(&reservations.queue)[1].until = Instant::now();
+        let covered = ["a", "b", "c"].map(|key| reservations.covers_any(["x", key].iter()));
+        assert_eq!(covered, [false, true, false]);
+    }
+
+    #[test]
+    fn reservation_is_renewed_in_place_by_a_conflict_or_the_release_of_its_predecessor() {
+        let renewals: [fn(&Reservations); 2] =
+            [|it| it.reserve(Ticket(1), ["a"].iter()), |it| it.release(Ticket(0))];
+        for renew in renewals {
+            let (reservations, before) = (reserved(&["a", "a", "b"]), Instant::now());
+            renew(&reservations);
+            assert!(tickets(&reservations).ends_with(&[1, 2]));
+            let (fresh, queue) =
+                (before + LIFETIME..=Instant::now() + LIFETIME, lock(&reservations.queue));
+            assert!(queue.iter().all(|it| fresh.contains(&it.until) == (it.ticket.0 == 1)));
+        }
+    }
+
+    #[test]
+    fn writer_waits_only_for_earlier_reservations_of_its_keys() {
+        let reservations = reserved(&["a", "b", "a", "b"]);
+        for (ticket, key, waits) in [
+            (None, "b", true),
+            (None, "c", false),
+            (Some(0), "a", false),
+            (Some(1), "b", false),
+            (Some(2), "a", true),
+        ] {
+            let deadline = Instant::now() + Duration::from_millis(if waits { 5 } else { 60_000 });
+            reservations.wait(ticket.map(Ticket), [key].iter(), deadline);
+            assert_eq!(Instant::now() >= deadline, waits, "{ticket:?} for {key}");
+        }
+    }
+
+    #[test]
+    fn transaction_with_a_ticket_reserves_on_conflict_and_releases_on_commit() {
+        let mut map = super::super::Map::default();
+        map.touched.advance(1);
+        map.touched.touch(b"k");
+        let marker = || Ticket(7).marker();
+        for (seen, last, expected) in [
+            (0, Write::Look(vec![Wanted::Count]), &[][..]),
+            (0, marker(), &[7]),
+            (1, marker(), &[]),
+        ] {
+            let atomic = Write::Atomic { watched: vec![("k".into(), seen)], writes: vec![last] };
+            map.write(&atomic, &mut Default::default());
+            assert_eq!(tickets(&map.reservations), expected);
+        }
+    }
+}

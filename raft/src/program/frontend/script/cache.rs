@@ -56,3 +56,19 @@ impl Cache {
 pub(super) fn digest(bytes: &[u8]) -> String {
     Sha1::from(bytes).digest().to_string()
 }
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn each_script_beyond_the_count_limit_evicts_the_oldest() {
+        let cache = Cache::default();
+        let add = |number: usize| cache.add(format!("{number:05}").into());
+        let digests: Vec<_> = (0..SCRIPTS_MAX + 2).chain([7]).map(add).collect();
+        let is_cached = |number: usize| cache.get(digests[number].as_bytes()).is_some();
+        assert_eq!([0, 1, 2].map(is_cached), [false, false, true]);
+        assert_eq!(cache.entries().bytes, 5 * SCRIPTS_MAX);
+    }
+}

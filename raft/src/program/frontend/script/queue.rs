@@ -105,3 +105,45 @@ impl Drop for Turn<'_> {
 fn claimed(jobs: &[Job]) -> impl Iterator<Item = &Bytes> {
     jobs.iter().flat_map(|job| job.keys.iter().chain(job.keys.is_empty().then_some(&job.source)))
 }
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    fn job(source: &'static str, keys: &[&'static str]) -> Job {
+        let keys = keys.iter().map(|&key| key.into()).collect();
+        Job { source: source.into(), is_cached: false, keys, args: Vec::new() }
+    }
+
+    fn answers(numbers: std::ops::Range<i64>) -> Vec<Answer> {
+        numbers.map(|number| Reply::Integer(number).into()).collect()
+    }
+
+    #[test]
+    fn batch_adopts_younger_batches_with_a_common_key_and_shares_out_the_answers() {
+        let (queue, earlier) = (Queue::default(), Instant::now());
+        let (own, now) = ([job("own", &["a"]), job("keyless", &[])], earlier + TIMEOUT);
+        let mut turn = queue.join(&own, now);
+        assert!(turn.wait().is_none() && turn.adopt().is_empty() && !turn.has_adopted());
+        let waiting = [
+            (earlier, vec![job("older", &["a"])], None),
+            (now, vec![job("own", &["b"])], None),
+            (now, vec![job("first", &["b"]), job("second", &["c", "a"])], Some(2..4)),
+            (now + TIMEOUT, vec![job("keyless", &[])], Some(4..4)),
+        ];
+        let waiting = waiting.map(|(since, jobs, share)| {
+            let (answers, answered) = crossbeam_channel::bounded(1);
+            queue.waiting().push(Waiting { ticket: Ticket(0), since, jobs, answers });
+            (answered, share)
+        });
+        let adopted: Vec<_> = turn.adopt().into_iter().map(|job| job.source).collect();
+        assert_eq!(adopted, ["first", "second", "keyless"]);
+        assert!(turn.has_adopted());
+        assert_eq!(turn.finish(answers(0..4)), answers(0..2));
+        for (answered, share) in waiting {
+            assert_eq!(answered.try_recv().ok(), share.map(answers));
+        }
+        assert!(!queue.claims.covers_any(claimed(&own)));
+    }
+}

@@ -166,3 +166,69 @@ impl View {
             .remove(0)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixStream;
+
+    use super::*;
+
+    /// Returns a view without a node, in which only the missing key `k` has been read.
+    fn view(is_upgraded: bool) -> View {
+        let mut view = View::new(Channel::new(UnixStream::pair().expect("sockets").0));
+        begin(&mut view, 5_678, is_upgraded);
+        view
+    }
+
+    fn begin(view: &mut View, now: Millis, is_upgraded: bool) {
+        let loaded = vec![Loaded { key: "k".into(), value: None, until: None }];
+        view.begin_batch(Settings { now, value_max: 8 << 20, is_upgraded }, loaded);
+    }
+
+    fn call(view: &mut View, line: &str) -> Result<Reply, Reply> {
+        view.call(&line.split(' ').map(Vec::from).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn each_batch_sees_its_own_time_even_after_the_clock_went_back() {
+        let mut view = view(true);
+        let time = ["5", "678000"].map(|part| Reply::Bytes(part.into()));
+        assert_eq!(call(&mut view, "time"), Ok(Reply::Array(time.into())));
+        for now in [9_000, 2_000] {
+            view.end_batch();
+            begin(&mut view, now, true);
+            assert_eq!(call(&mut view, "set k v nx px 5"), Ok(Reply::Ok));
+            assert_eq!(call(&mut view, "pexpiretime k"), Ok(Reply::Integer(now as i64 + 5)));
+        }
+    }
+
+    #[test]
+    fn writes_are_downgraded_until_all_members_are_upgraded() {
+        for is_upgraded in [false, true] {
+            let mut view = view(is_upgraded);
+            assert_eq!(call(&mut view, "setrange k 1000 x"), Ok(Reply::Integer(1001)));
+            let (writes, bytes) = view.end_script();
+            assert_eq!(matches!(writes[..], [Write::Splice { .. }]), is_upgraded);
+            assert_eq!(bytes - writes[0].size(), 1000, "the padding counts");
+        }
+    }
+
+    #[test]
+    fn script_may_write_and_pad_exactly_up_to_the_limits() {
+        let mut view = view(true);
+        let splice = |from: usize, length| Write::Splice {
+            key: "k".into(),
+            from: Some(from as u32),
+            value: vec![0; length].into(),
+            max: DATA_MAX as u32,
+        };
+        let room = ENTRY_MAX - 2 * splice(0, 0).size();
+        for writes in [
+            [9, room - 8, room - 9].map(|length| splice(0, length)),
+            [9, DATA_MAX - 8, DATA_MAX - 9].map(|from| splice(from, 1)),
+        ] {
+            view.begin_script(false);
+            assert_eq!(writes.map(|write| view.count(&write).is_ok()), [true, false, true]);
+        }
+    }
+}
