@@ -51,6 +51,7 @@ fn guard_is_lost_before_a_successor_leads() {
         let lost = [guard.lost(), guard.lost()];
         cluster.inject(&fault).unwrap();
         assert!(wait(low.campaign()).unwrap().token() > guard.token());
+        assert!(cluster::election::Guard::is_lost(&guard));
         let reason = guard.check().unwrap_err();
         assert_eq!(lost.map(wait), [reason.clone(), reason]);
     }
@@ -125,4 +126,13 @@ fn leader_watch_yields_leader_changes_as_a_stream() {
     let change = Call::run(std::future::poll_fn(next));
     let guard = wait(candidate.campaign()).unwrap();
     assert_eq!(wait(change).unwrap().unwrap().unwrap().token, guard.token().get());
+}
+
+#[test]
+fn dropped_guard_reports_its_loss() {
+    let (_cluster, [.., candidate]) = start(LONG * 10);
+    let guard = wait(candidate.campaign()).unwrap();
+    let lost = [guard.lost(), guard.lost()];
+    drop(guard);
+    assert_eq!(lost.map(wait), [CandidateError::SteppedDown, CandidateError::SteppedDown]);
 }

@@ -24,6 +24,7 @@ fn invalid_field_is_rejected_and_named_in_the_error() {
     check(config().with_heartbeat(millis(150)), "heartbeat", "150ms");
     check(config().with_timeout(Duration::ZERO), "timeout", "0ns");
     check(config().with_timeout(Duration::MAX), "timeout", &format!("{:?}", Duration::MAX));
+    check(config().with_timeout(millis(86_400_001)), "timeout", "86400.001s");
     check(config().with_answer_wait(Duration::ZERO), "answer_wait", "0ns");
     check(config().with_answer_wait(millis(301)), "answer_wait", "301ms");
     check(config().with_settle(millis(30_001)), "settle", "30.001s");
@@ -39,6 +40,8 @@ fn defaults_and_boundary_values_are_accepted() {
     for config in [
         Config::default(),
         Config::textbook(),
+        Config::default().with_timeout(millis(86_400_000)),
+        Config::default().with_settle(millis(30_000)).with_heartbeat(Config::default().lease() / 2),
         Config::default().with_settle(Duration::ZERO).with_answer_wait(millis(300)),
         Config::default().with_drift_ppm_max(499_999).with_heartbeat(millis(1)),
         Config::default().with_drift_ppm_max(0).with_heartbeat(millis(149)),

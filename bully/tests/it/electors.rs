@@ -223,3 +223,36 @@ fn elector_rejects_a_config_in_textbook_mode() {
     let error = Elector::validate(&Config::textbook(), &Members::first(3).unwrap()).unwrap_err();
     assert_eq!(error.field, "mode");
 }
+
+#[test]
+fn waiting_candidate_is_answered_after_one_timeout_and_forgotten_after_another() {
+    let Service { mut sim, .. } = Service::new(Config::default(), 1);
+    sim.inject(&Fault::Partition { groups: vec![ns([1]), ns(2..=3)] }).unwrap();
+    let waiting = Ok(Extended::Extension(CandidateReply::Waiting));
+    let mut pass = |request: Option<CandidateRequest>, span: Duration| {
+        let until = sim.now() + span;
+        if let Some(request) = request {
+            sim.submit(n(1), Extended::Extension(request));
+        }
+        let replies = std::iter::from_fn(|| sim.poll(until)).filter(|it| it.outcome == waiting);
+        (replies.count(), sim.node(n(1)).unwrap().gauges().contains(&(cluster::NEEDS_NO_LEADER, 1)))
+    };
+    assert_eq!(pass(Some(campaign(1)), TICK), (0, false));
+    assert_eq!(pass(Some(campaign(1)), TIMEOUT - TICK), (1, false), "the first request ends");
+    assert_eq!(pass(None, TIMEOUT), (1, false));
+    assert_eq!(pass(None, TICK * 2), (0, true));
+}
+
+#[test]
+fn term_is_a_tenth_shorter_than_the_lease() {
+    let (members, lease) = (Members::first(1).unwrap(), Config::default().lease());
+    let mut sim = Sim::<Elector>::new(Config::default(), members, Options::seeded(1)).unwrap();
+    let leading = CandidateReply::Leading { epoch: Epoch::new(1), valid_for: lease - lease / 10 };
+    for reply in [CandidateReply::Waiting, leading] {
+        sim.submit(n(1), Extended::Extension(campaign(1)));
+        assert_eq!(
+            sim.poll(sim.now() + TIMEOUT / 2).unwrap().outcome,
+            Ok(Extended::Extension(reply))
+        );
+    }
+}

@@ -12,6 +12,7 @@ mod electors;
 mod guarded;
 #[cfg(feature = "mutants")]
 mod mutants;
+mod node_types;
 mod options;
 mod orders;
 mod roles;
@@ -19,5 +20,6 @@ mod solo;
 mod support;
 mod textbook;
 mod threads;
+mod timers;
 mod voters;
 mod words;

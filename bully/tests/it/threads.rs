@@ -54,6 +54,8 @@ fn a_cluster_of_threads_elects_fails_over_and_shuts_down() {
     assert!(lead.is_valid(asked) && !lead.is_valid(lead.valid_until));
     let refusal = election.lead(n(1)).wait().unwrap_err();
     assert_eq!(refusal, ElectionError::Refused(Error::NotLeader { leader: Some(n(5)) }));
+    assert!(refusal.is_without_effect() && !ElectionError::Mismatch.is_without_effect());
+    assert_eq!(election.members(), ns(1..=5));
     cluster.shutdown();
 }
 

@@ -11,6 +11,8 @@ mod model;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod net;
+mod node_types;
+mod replies;
 mod scenarios;
 mod service;
 mod support;

@@ -439,3 +439,35 @@ fn snapshot_restores_all_replicated_state() {
         assert_eq!(restored.next_deadline(), table.next_deadline());
     }
 }
+
+fn table_after(commands: &[&str]) -> LockTable {
+    let mut table = Config::default().table();
+    for command in commands {
+        table.apply_command(&parse(command));
+    }
+    table
+}
+
+#[test]
+fn hash_covers_the_waiters_and_the_ended_attempts() {
+    for pair in
+        [["@0 take r bob #1 wait=5", "@0 take r cat #1 wait=5"], ["@0 cancel r bob #1", "@0 tick"]]
+    {
+        let [one, other] = pair.map(|last| table_after(&["@0 take r ann #1", last]));
+        assert_ne!(cluster::Digest::of(&one), cluster::Digest::of(&other), "{pair:?}");
+    }
+}
+
+#[test]
+fn snapshot_that_violates_an_invariant_is_rejected() {
+    let table = table_after(&["@0 take r ann #1", "@0 take r bob #1 wait=5"]);
+    let Part::Bytes(bytes) = TableSnapshot::take(&table).read(usize::MAX) else { panic!() };
+    for (time, token, text) in
+        [("0", 0u64, "last issued"), ("5", 1, "still waits"), ("10", 1, "ended at l10ms")]
+    {
+        // A snapshot starts with the time and the last token.
+        let start = postcard::to_allocvec(&(LogTime::ZERO.after(millis(time)), token)).unwrap();
+        let restored = TableSnapshot::restore(&mut table.clone(), &[&start, &bytes[2..]].concat());
+        assert!(restored.unwrap_err().0.contains(text), "{text}");
+    }
+}

@@ -4,6 +4,7 @@ use std::slice;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use wal::{OnCorruption, OpenError, Options, Restart, Sequence, SimDirectory, Trouble};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::world::Step::{Append, Close, Compact, Crash, Head, Reopen, RollOver, Sync};
 use crate::world::{FIRST, SECOND, World, edit, read};
@@ -370,4 +371,96 @@ fn a_lost_page_is_detected_after_a_close_or_reopen() {
             }
         }
     }
+}
+
+#[track_caller]
+fn assert_corrupt(world: &World, text: &str) {
+    let Err(OpenError::Corrupt(corrupt)) = world.read() else { panic!("expected `{text}`") };
+    assert!(corrupt.to_string().contains(text), "{corrupt}, expected `{text}`");
+}
+
+#[test]
+fn corruption_error_describes_the_damage_and_the_first_proof() -> Result<()> {
+    for (range, byte, text) in [
+        (0..64, 0, "only zeroes"),
+        (8..9, 0, "not a frame header"),
+        (14..15, 1, "past the end of the file"),
+        (0..8, 0, "checksum does not match"),
+    ] {
+        let world = batches(&one_segment(&small()), 3)?;
+        edit(&world.directory, FIRST, |bytes| bytes[BATCHES..][range].fill(byte));
+        assert_corrupt(&world, text);
+        assert_corrupt(&world, &format!("the frame at byte {} proves", BATCHES + frame(100)));
+    }
+    Ok(())
+}
+
+/// Recovery searches for the proof in chunks of 1 MiB.
+#[test]
+fn proof_is_found_at_any_distance_from_the_damage() -> Result<()> {
+    let options = small().segment_bytes(4 << 20).spares_max(0);
+    for distance in [0, 8, 56, 64, 72].map(|less| (1 << 20) - less) {
+        let mut world =
+            World::after(0, options.clone(), &[Append(distance - 68), Sync, Append(8), Sync])?;
+        world.wal = None;
+        edit(&world.directory, FIRST, |bytes| bytes[BATCHES] ^= 1);
+        assert_corrupt(&world, &format!("the frame at byte {} proves", BATCHES + distance));
+    }
+    Ok(())
+}
+
+#[test]
+fn torn_write_is_measured_and_erased_in_new_and_recycled_files() -> Result<()> {
+    let options = small().segment_bytes(4 << 20).prepare_bytes(0);
+    let recycle = [Append(3000), RollOver, Compact(0), RollOver];
+    for (steps, segment, len) in
+        [(&[Sync][..], 1, 100), (&[Sync], 1, 1_200_000), (&recycle, 3, 100)]
+    {
+        let mut world = World::after(1, options.clone(), steps)?;
+        let mut wal = world.wal.take().context("the log is open")?;
+        wal.append(&vec![0xEE; len])?;
+        wal.sync()?;
+        drop(wal);
+        let file = wal::segment_name(segment);
+        edit(&world.directory, &file, |bytes| bytes[BATCHES] ^= 1);
+        let before = world.directory.contents(&file).context("the file exists")?;
+
+        let torn = world.read()?.1.torn.context("the write is torn")?;
+        assert_eq!((&torn.file, torn.offset, torn.bytes), (&file, BATCHES as u64, 68 + len as u64));
+        let after = world.directory.contents(&file).context("the file exists")?;
+        assert!(after.len() <= before.len().max(8192));
+        assert_eq!(world.read()?.1.torn, None);
+    }
+    Ok(())
+}
+
+/// The offsets are those of `FORMAT.md`.
+#[test]
+fn inconsistent_fields_are_rejected_despite_a_valid_checksum() -> Result<()> {
+    let (header, batch) = (0..96, BATCHES..BATCHES + frame(100));
+    for (name, part, field, byte, text) in [
+        (FIRST, &batch, 16, 0, "belongs to segment 0"),
+        (FIRST, &batch, 32, 161, "claims that bytes after it are durable"),
+        (FIRST, &batch, 40, 2, "first record is r2, expected r1"),
+        (FIRST, &batch, 56, 2, "record count"),
+        (FIRST, &batch, 60, 2, "out of order"),
+        (FIRST, &batch, 64, 101, "malformed"),
+        (FIRST, &batch, 70, 9, "according to the next segment"),
+        (SECOND, &header, 20, 24, "alignment is invalid"),
+        (SECOND, &header, 40, 0, "first record is r0, expected at least r1"),
+        (SECOND, &header, 40, 3, "before r2, expected byte 328 and r3"),
+        (SECOND, &header, 48, 0, "before r2, expected byte 256 and r2"),
+    ] {
+        let world = World::after(0, small(), &[Append(100), RollOver, Close])?;
+        edit(&world.directory, name, |bytes| {
+            let log = u64::from_le_bytes(bytes[24..32].try_into().expect("eight bytes"));
+            let seed = if *part == header { 0 } else { log };
+            let part = &mut bytes[part.clone()];
+            part[field] = byte;
+            let checksum = xxh3_64_with_seed(&part[8..], seed);
+            part[..8].copy_from_slice(&checksum.to_le_bytes());
+        });
+        assert_corrupt(&world, text);
+    }
+    Ok(())
 }

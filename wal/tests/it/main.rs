@@ -10,6 +10,7 @@ mod mutants;
 mod page_cache;
 mod real;
 mod refuse;
+mod space;
 mod world;
 
 use wal::Options;

@@ -295,3 +295,63 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn batch_can_be_filled_exactly_to_its_limit() -> anyhow::Result<()> {
+    let (directory, max) = (TempDir::new()?, 64 << 10);
+    let options = small().record_bytes_max(max - 4).batch_bytes_max(max);
+    let (mut wal, _) = Wal::open(directory.path(), options, |_| {})?;
+    wal.append(&[1; 100])?;
+    assert_eq!(wal.append(&vec![1; max - 107]), Err(AppendError::BatchFull { max }));
+    wal.append(&vec![1; max - 108])?;
+    Ok(())
+}
+
+#[test]
+fn each_head_is_replayed_once_and_the_oldest_outlives_its_segment() -> anyhow::Result<()> {
+    let directory = TempDir::new()?;
+    fs::write(directory.path().join(wal::LOCK_FILE), "")?;
+    assert!(!Wal::is_begun(directory.path()));
+    read(directory.path())?;
+    assert!(Wal::is_begun(directory.path()));
+    let (mut wal, _) = Wal::open(directory.path(), small().create(false), |_| {})?;
+    for head in [b"a", b"b", b"c"] {
+        wal.set_head(head)?;
+        assert_eq!(wal.head(), Some(&head[..]));
+        wal.append(b"-")?;
+        wal.roll_over()?;
+    }
+    wal.compact(Sequence::new(2))?;
+    drop(wal);
+    let mut replayed = Vec::new();
+    Wal::open(
+        directory.path(),
+        small(),
+        |(Replay::Head(bytes) | Replay::Record { bytes, .. })| {
+            replayed.extend_from_slice(bytes);
+        },
+    )?;
+    assert_eq!(replayed, b"ab-c-");
+    Ok(())
+}
+
+#[test]
+fn read_stops_at_the_end_of_the_file() -> anyhow::Result<()> {
+    let directory = TempDir::new()?;
+    let mut files = Os::open(directory.path())?;
+    let (file, mut bytes) = (files.create("f")?, [b'.'; 6]);
+    files.write_at(&file, 0, b"abcdef")?;
+    assert_eq!((files.read_at(&file, 2, &mut bytes)?, &bytes), (4, b"cdef.."));
+    assert_eq!((files.path(), file.metadata()?.len()), (directory.path(), 6));
+    assert_ne!(files.random(), files.random());
+    Ok(())
+}
+
+#[test]
+fn background_job_is_not_done_while_it_runs() {
+    let (sender, receiver) = std::sync::mpsc::channel();
+    let job = wal::BackgroundJob::running(std::thread::spawn(move || receiver.recv()));
+    assert!(!job.is_done());
+    sender.send(7).expect("the job is waiting");
+    assert_eq!(job.wait(), Ok(7));
+}

@@ -145,11 +145,32 @@ fn invalid_options_are_rejected() {
         ("batch_bytes_max", small().batch_bytes_max(16 << 20)),
         ("prepare_bytes", small().prepare_bytes(2 << 30)),
         ("align", small().align(24)),
+        ("align", small().align(4)),
+        ("align", small().align(8192)),
+        ("segment_bytes", small().segment_bytes((4 << 30) + 1)),
+        ("record_bytes_max", small().record_bytes_max((1 << 30) + 1)),
+        ("batch_bytes_max", small().batch_bytes_max((16 << 20) + 3)),
+        ("batch_bytes_max", small().batch_bytes_max((2 << 30) + 1)),
+        ("batch_bytes_max", small().record_bytes_max(1).batch_bytes_max((64 << 10) - 1)),
+        ("prepare_bytes", small().prepare_bytes((1 << 30) + 1)),
     ];
     for (field, options) in cases {
         let world = World::new(0, options);
         let refused = world.read();
         let named = matches!(refused, Err(OpenError::Options(OptionsError { field: it, .. })) if it == field);
         assert!(named, "{field}");
+    }
+}
+
+#[test]
+fn options_at_their_limits_are_accepted() {
+    for options in [
+        small().segment_bytes(4 << 30),
+        small().prepare_bytes(1 << 30),
+        small().batch_bytes_max((16 << 20) + 4),
+        small().record_bytes_max(1).batch_bytes_max(64 << 10),
+        small().record_bytes_max(1 << 30).batch_bytes_max(2 << 30),
+    ] {
+        World::new(0, options).read().expect("the options are valid");
     }
 }
