@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use cluster::{Members, Node};
-use quorum::{Config, Guarantee, Repair, Replica, Versioning};
+use quorum::{Config, Guarantee, Level, Repair, Replica, Versioning};
+
+use crate::datacentres::east_and_west;
+use crate::tables::Fragile;
 
 #[track_caller]
 fn check(config: Config, expected: &str) {
@@ -67,4 +70,52 @@ fn guarantee_follows_from_quorums_versioning_and_repair() {
     assert_eq!(all.read_guarantee(1), Convergent);
     assert_eq!(all.write_guarantee(1), Convergent);
     assert_eq!(all.write_guarantee(3), Linearizable);
+}
+
+#[test]
+fn peers_must_agree_only_on_the_settings_that_affect_quorums() {
+    let settings = |config| Replica::settings(&config, &Members::first(6).expect("a cluster"));
+    let config = Config::default;
+    for (other, agrees) in [
+        (config().with_levels(Level::Quorum, Level::EachQuorum), true),
+        (config().with_levels(Level::LocalQuorum, Level::Quorum).with_hints_max(1), true),
+        (config().with_replication(4), false),
+        (config().with_read_quorum(3), false),
+        (config().with_write_quorum(3), false),
+        (config().with_virtual_nodes(3), false),
+        (config().with_entry_bytes_max(3), false),
+        (config().with_versioning(Versioning::WallClock), false),
+    ] {
+        assert_eq!(settings(other.clone()) == settings(config()), agrees, "{other:?}");
+    }
+    let local = config().with_levels(Level::LocalOne, Level::All);
+    assert_eq!(settings(local.clone()).get("read-quorum"), Some("1"));
+    let two = settings(local.with_datacentres(east_and_west()));
+    assert_eq!(two.get("replication"), Some("3 in east, 3 in west"));
+    assert_eq!(two.get("read-quorum"), Some("local-one"));
+}
+
+#[test]
+fn changed_member_list_may_differ_from_the_datacentres() {
+    let (config, members) = (Config::default(), Members::first(2).expect("a cluster"));
+    assert!(Replica::validate_changed(&config, &members).is_err());
+    let config = config.with_datacentres(east_and_west());
+    assert!(Replica::validate(&config, &members).is_err());
+    assert!(Replica::validate_changed(&config, &members).is_ok());
+}
+
+#[test]
+fn default_limits_and_their_bounds() {
+    let config = Config::default();
+    assert_eq!(config.hint_window(), Duration::from_secs(10_800));
+    assert_eq!(config.anti_entropy_interval(), Duration::from_secs(1));
+    assert_eq!((config.memory_max(), config.stale_bytes_max()), (256 << 20, 64 << 20));
+    check(config.clone().with_suspect_after(config.probe_interval()), "fine");
+    check(config.with_stale_bytes_max(1023), "stale_bytes_max is 1023, expected at least 1024");
+}
+
+#[test]
+fn configurations_are_equal_only_with_the_same_storage_engine() {
+    let [one, other] = [1, 1].map(|seed| Config::default().with_tables(Fragile::seeded(seed)));
+    assert!(one == one.clone() && one != other);
 }

@@ -417,3 +417,52 @@ fn a_node_reports_the_share_of_keys_that_have_a_quorum() {
     });
     assert!(matches!(percents, [100, 60..=80, 20..=40, 0]), "{percents:?}");
 }
+
+#[test]
+fn status_follows_a_change_and_a_previewed_abort_has_no_effect() {
+    let mut rig = Rig::new(Config::default(), 4);
+    let (old, stalled) =
+        ([1, 2, 3, 4], dropping(|it| matches!(it.message, Message::Page { .. }) && it.to == n(2)));
+    let preview = |weight| Request::Layout {
+        change: Some(old.map(n).into()),
+        weights: [(n(1), weight)].into(),
+        is_preview: true,
+    };
+    let ask = |rig: &mut Rig, request| decoded::<LayoutStatus>(&rig.done(n(1), request));
+    let gauges = |rig: &Rig| ["layout", "layout-changes"].map(|name| rig.gauge(n(1), name));
+    assert_eq!(ask(&mut rig, change(&old)), ask(&mut rig, Request::layout(None)));
+    assert_eq!(gauges(&rig), [1, 0]);
+
+    rig.request(n(1), change(&[1, 2, 3]));
+    rig.run(A_WHILE, stalled);
+    assert!(ask(&mut rig, preview(100)).nodes.iter().all(|it| it.will_hold == Some(it.holds)));
+    assert!(ask(&mut rig, preview(200)).refused.is_some());
+    let status = ask(&mut rig, Request::layout(None));
+    assert_eq!((status.is_changing, status.waits_for, gauges(&rig)), (true, vec![n(2)], [1, 1]));
+
+    rig.run(2 * A_WHILE, all);
+    assert_eq!((gauges(&rig), rig.gauge(n(1), "keys")), ([2, 0], 0));
+    assert_eq!(
+        old.map(|it| rig.node(n(1)).layouts().current.contains(n(it))),
+        [true, true, true, false]
+    );
+    let is_chatter = |it: &Letter| !matches!(it.message, Message::Ping | Message::Pong);
+    assert!(rig.times(500, Fate::Deliver, is_chatter).is_empty());
+}
+
+#[test]
+fn new_nodes_receive_only_the_keys_that_they_gain() {
+    let mut rig = filled(4);
+    let (before, sent) = (rig.node(n(1)).ring().clone(), std::cell::Cell::new(0));
+    rig.request(n(1), change(&[1, 2, 3]));
+    rig.run(A_WHILE, |letter| {
+        if let Message::Page { entries, .. } = &letter.message {
+            sent.set(sent.get() + entries.len());
+            let mut old = entries.iter().map(|it| before.replicas(&it.0));
+            assert!(old.all(|it| it.contains(&letter.from) && !it.contains(&letter.to)));
+        }
+        Fate::Deliver
+    });
+    assert!(sent.get() > 0);
+    assert_eq!([1, 4].map(|node| rig.gauge(n(node), "keys")), [KEYS.into(), 0]);
+}

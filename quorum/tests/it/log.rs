@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster::{Effect, EffectsOf, Input, Node, Now, Timestamp, WallTime};
 use quorum::{Config, Entry, Incarnation, Key, Message, OpId, Record, Replica, Request, Version};
 
-use crate::rig::{Rig, boot, n};
+use crate::rig::{Rig, boot, entry, gauge, n};
 use crate::wire::{all, dropping, sent_to};
 
 /// The smallest permitted value of `stale_bytes_max`.
@@ -132,5 +132,66 @@ fn dropped_hints_do_not_displace_kept_hints_after_a_restart() {
     records.extend(["a", "b"].map(hint));
     for cut in 0..=6 {
         assert_eq!(hinted(&config, &records[cut..]), kept, "from {cut} on");
+    }
+}
+
+/// Each record has about 100 bytes. There are 200 live records, and the allowance covers 100 more.
+#[test]
+fn compaction_starts_at_its_threshold_and_runs_twice_as_fast_as_the_writes() {
+    let config = config().with_stale_bytes_max(10_000);
+    let mut records = Rig::new(config.clone(), 3).disk(n(1)).to_vec();
+    for key in (100..200).map(|key| Key::from(key.to_string())) {
+        records.push(Record::Stored { key: key.clone(), entry: entry(1, 49) });
+        records.push(Record::Hinted { to: n(3), key, entry: entry(1, 49) });
+    }
+    let mut rig = Rig::new(config, 3);
+    rig.replace_disk(n(1), records);
+    let mut lengths = Vec::new();
+    for counter in 2..800 {
+        rig.store("100", entry(counter, 49));
+        lengths.push(rig.disk(n(1)).len());
+        assert!((rig.gauge(n(1), "log-bytes") as usize / 100).abs_diff(rig.disk(n(1)).len()) < 8);
+    }
+    let start = lengths.windows(2).position(|it| it[1] > it[0] + 1).expect("a start");
+    let end = lengths.windows(2).position(|it| it[1] < it[0]).expect("an end");
+    assert!((290..305).contains(&start) && (95..105).contains(&(end - start)), "{start}..{end}");
+}
+
+#[test]
+fn idle_node_spreads_a_compaction_over_several_probe_intervals() {
+    let mut rig = Rig::new(config(), 3);
+    for count in 0..201 {
+        rig.store(format!("{:02}", count % 100), entry(1 + count, 10_000));
+    }
+    let is_done = |_: &u32| {
+        rig.pass(Duration::from_millis(100));
+        rig.disk(n(1)).len() < 110
+    };
+    assert_eq!((1..10).find(is_done), Some(4), "a megabyte at 256 KiB per interval");
+}
+
+#[test]
+fn boot_refuses_invalid_ballots_and_drops_hints_beyond_the_limits() {
+    let booted = Record::Booted { incarnation: Incarnation::new(1) };
+    for record in [
+        Record::Again { incarnation: Incarnation::new(2) },
+        Record::Promised { key: Key::cell("key"), ballot: Version::ZERO },
+    ] {
+        assert_eq!(boot(&config(), 3, &[booted.clone(), record]).expect_err("corrupt").position, 1);
+    }
+    let hint = |to, key: &str, bytes| Record::Hinted {
+        to: n(to),
+        key: key.into(),
+        entry: entry(1, bytes),
+    };
+    let records = [booted, hint(1, "a", 9), hint(2, "b", 9), hint(2, "c", 10), hint(2, "d", 9)];
+    for (config, kept) in [
+        (config().with_entry_bytes_max(10), 2),
+        (config().with_hint_bytes_max(31), 3),
+        (config().with_hint_bytes_max(30), 2),
+        (config().with_hints_max(1), 1),
+    ] {
+        let node = boot(&config, 3, &records).expect("a valid log");
+        assert_eq!((gauge(&node, "hints"), gauge(&node, "hints-dropped")), (kept, 4 - kept));
     }
 }

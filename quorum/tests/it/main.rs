@@ -1,5 +1,6 @@
 //! One binary for all integration tests of the crate.
 
+mod acceptor;
 mod anti_entropy;
 mod batches;
 mod cells;
@@ -8,10 +9,12 @@ mod config;
 mod costs;
 mod datacentres;
 mod expiry;
+mod gauges;
 mod history;
 mod hostile;
 mod latest;
 mod layout;
+mod limits;
 mod listing;
 mod liveness;
 mod log;
@@ -34,6 +37,7 @@ mod speculation;
 mod store;
 mod table_loss;
 mod tables;
+mod timers;
 mod tombstones;
 mod usage;
 mod versions;

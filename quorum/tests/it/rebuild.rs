@@ -3,12 +3,14 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-use cluster::NodeId;
+use cluster::{Node, NodeId};
 use quorum::invariants::converged;
-use quorum::{Config, Error, Level, Message, Reply, Request, Value};
+use quorum::{
+    Collected, Config, Error, Key, Level, Message, Record, Reply, Request, Value, Version,
+};
 
-use crate::rig::{Rig, n};
-use crate::wire::{Fate, Letter, all, among, dropping, is_store};
+use crate::rig::{OP, Rig, entry, n};
+use crate::wire::{Fate, Letter, all, among, delaying, dropping, is_store};
 
 /// Long enough to suspect a node, or to consider it live again.
 const A_WHILE: Duration = Duration::from_secs(2);
@@ -139,4 +141,61 @@ fn remaining_data_is_served_after_losing_a_majority_of_disks() {
     rig.run(A_WHILE, all);
     assert_eq!(rig.read(n(2), "key", all), "value");
     assert_eq!(converged(rig.nodes()), Ok(()));
+}
+
+#[test]
+fn rebuilding_node_names_the_peers_that_are_down_once_another_has_reported_data() {
+    let mut rig = Rig::new(Config::default(), 3);
+    rig.fill(1, "value", all);
+    rig.wipe(n(1));
+    assert_eq!(rig.gauge(n(1), cluster::DISK_REPLACED), 0, "the store may be new");
+    rig.run(A_WHILE, among(&[]));
+    assert_eq!(rig.node(n(1)).problem(), None);
+    rig.run(A_WHILE, among(&[n(1), n(2)]));
+    let problem = rig.node(n(1)).problem().expect("n3 is silent");
+    assert!(problem.starts_with("the rebuild waits for n3, which"), "{problem}");
+    rig.run(A_WHILE, dropping(|it| matches!(it.message, Message::Page { .. })));
+    assert_eq!(rig.node(n(1)).problem(), None);
+    for (node, is_whole) in [(1, false), (2, true)] {
+        let status = rig.done(n(node), Request::Status);
+        assert!(matches!(status, Reply::Status(it) if it.is_whole() == is_whole));
+    }
+}
+
+#[test]
+fn rebuild_ignores_invalid_pages_and_keeps_its_progress_through_a_compaction() {
+    let mut rig = Rig::new(Config::default().with_stale_bytes_max(1 << 10), 3);
+    rig.wipe(n(1));
+    rig.deliver(delaying(|it| matches!(it.message, Message::Fetch { .. }) && it.to == n(2)));
+    let Message::Fetch { op, .. } = rig.wire[0].message else { panic!("{:?}", rig.wire) };
+    for (count, counter, dropped) in
+        [(0, 0, 1), (1, Version::COUNTER_MAX + 1, 2), (1, Version::COUNTER_MAX, 2)]
+    {
+        let entries = vec![("key".into(), entry(1, 1), Version::ZERO); count];
+        let collected = Collected { counter, ..Collected::default() };
+        rig.tell(2, Message::Page { op, entries, is_last: false, collected });
+        assert_eq!(rig.gauge(n(1), "dropped"), dropped);
+    }
+    (2..50).for_each(|counter| _ = rig.store("key", entry(counter, 100)));
+    assert!(matches!(rig.disk(n(1))[0], Record::Again { .. }));
+    rig.reboot(n(1));
+    let [Letter { to, message: Message::Fetch { after, .. }, .. }] = rig.wire.make_contiguous()
+    else {
+        panic!("{:?}", rig.wire)
+    };
+    assert_eq!((*to, after.clone()), (n(2), Some("key".into())));
+}
+
+#[test]
+fn wipe_restarts_only_the_requests_that_involve_the_node_and_only_once() {
+    for key in ["key".into(), Key::cell("key")] {
+        let mut rig = Rig::new(Config::default(), 5);
+        rig.request(n(1), Request::put(key.clone(), "value"));
+        for node in 2..=5 {
+            let is_replica = rig.node(n(1)).ring().replicas(&key).contains(&n(node));
+            let emptied = Message::Emptied { incarnation: OP.incarnation };
+            assert_eq!(rig.tell(node, emptied.clone()).len() > 1, is_replica, "{key} on n{node}");
+            assert!(matches!(rig.tell(node, emptied)[..], [Message::Noted { .. }]));
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! A manually driven cluster in which the test decides whether each message is delivered.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -9,7 +10,10 @@ use cluster::{
     Timestamp, WallTime,
 };
 use quorum::invariants::{Monitor, Violation};
-use quorum::{Config, Entry, Key, Keys, Record, Replica, Reply, Request, Response, Ring, Value};
+use quorum::{
+    Config, Entry, Event, Incarnation, Key, Keys, Message, OpId, Record, Replica, Reply, Request,
+    Response, Ring, Value, Version,
+};
 
 use crate::replies::{decoded, held};
 use crate::wire::{Fate, Letter, all};
@@ -30,6 +34,7 @@ pub(crate) struct Rig {
     members: Members,
     machines: BTreeMap<NodeId, Machine<Replica>>,
     pub(crate) wire: VecDeque<Letter>,
+    pub(crate) events: Vec<(NodeId, Event)>,
     answers: BTreeMap<RequestId, Response>,
     now: Timestamp,
     /// The wall-clock offset of each node whose clock is ahead.
@@ -44,6 +49,18 @@ pub(crate) struct Rig {
 
 pub(crate) fn n(number: u32) -> NodeId {
     NodeId::new(number)
+}
+
+/// The operation id of the messages that a test constructs.
+pub(crate) const OP: OpId = OpId { incarnation: Incarnation::new(1), count: 1 };
+
+pub(crate) fn version(counter: u64, writer: u32) -> Version {
+    Version::new(counter, n(writer), OP)
+}
+
+/// Returns an entry from n2 with a value of `bytes` bytes.
+pub(crate) fn entry(counter: u64, bytes: usize) -> Entry {
+    Entry { version: version(counter, 2), value: Some(vec![b'v'; bytes].into()) }
 }
 
 pub(crate) fn gauge(node: &Replica, name: &str) -> u64 {
@@ -80,6 +97,7 @@ impl Rig {
             members: members.clone(),
             machines,
             wire: VecDeque::new(),
+            events: Vec::new(),
             answers: BTreeMap::new(),
             now: Timestamp::from_millis(1_000),
             ahead: BTreeMap::new(),
@@ -256,6 +274,42 @@ impl Rig {
         self.input(letter.to, Input::Message { from: letter.from, body: letter.message });
     }
 
+    /// Clears the wire, delivers `message` to n1, and takes the messages that n1 sends in response.
+    pub(crate) fn tell(&mut self, from: u32, message: Message) -> Vec<Message> {
+        self.wire.clear();
+        self.hand_over(Letter { from: n(from), to: n(1), message });
+        self.wire.drain(..).map(|letter| letter.message).collect()
+    }
+
+    /// Stores an entry on n1 alone.
+    pub(crate) fn store(&mut self, key: impl Into<Key>, entry: Entry) -> Vec<Message> {
+        self.tell(2, Message::Store { op: OP, key: key.into(), entry })
+    }
+
+    /// Runs for `millis`, and applies `fate` to the messages that satisfy `is_timed`. Delivers all others. Returns the
+    /// milliseconds in which such messages were sent.
+    pub(crate) fn times(
+        &mut self,
+        millis: u64,
+        fate: Fate,
+        is_timed: impl Fn(&Letter) -> bool,
+    ) -> Vec<u64> {
+        let times = RefCell::new(Vec::new());
+        for time in 0..millis {
+            self.deliver(|letter| {
+                if !is_timed(letter) {
+                    return Fate::Deliver;
+                }
+                times.borrow_mut().push(time);
+                fate
+            });
+            self.pass(Duration::from_millis(1));
+        }
+        let mut times = times.into_inner();
+        times.dedup();
+        times
+    }
+
     /// Advances time by `span` and fires the nodes' timers. Messages stay on the wire.
     pub(crate) fn pass(&mut self, span: Duration) {
         let until = self.now + span;
@@ -375,7 +429,8 @@ impl Rig {
                     let before = self.answers.insert(request, response);
                     assert_eq!(before, None, "{request:?} was answered twice");
                 }
-                Effect::Persist(_) | Effect::Emit(_) | Effect::Forget { .. } => {}
+                Effect::Emit(event) => self.events.push((id, event)),
+                Effect::Persist(_) | Effect::Forget { .. } => {}
             }
         }
     }

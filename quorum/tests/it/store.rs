@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use cluster::threads::{Options, Threads};
 use cluster::{Cluster, Fault, Members};
 use quorum::{
-    Answer, Condition, Config, Context, Error, ErrorKind, Guarantee, Key, Keys, Repair, Replica,
-    Request, Store, StoreError,
+    Answer, Condition, Config, Context, Error, ErrorKind, Guarantee, Key, Keys, Level, Repair,
+    Replica, Request, Store, StoreError,
 };
 
 use crate::rig::n;
@@ -184,4 +184,36 @@ fn large_entry_is_not_reported_as_a_reserved_key() {
     }
     assert_eq!(kind("\u{10fffe}\u{10fffe}2".into()), ErrorKind::ReservedKey);
     threads.shutdown();
+}
+
+#[test]
+fn calls_pass_on_their_levels_conditions_and_weights() {
+    let (threads, store) =
+        start(Config::default().with_timeout(TIMEOUT).with_suspect_after(TIMEOUT), 3);
+    assert_eq!(store.members(), [1, 2, 3].map(n));
+    let (four, invalid) = (Level::Replicas(4), Error::InvalidQuorum { asked: 4, replication: 3 });
+    assert_eq!(store.get_at("key", four).wait(), Err(invalid.into()));
+    assert_eq!(store.put_at("key", "value", four).wait(), Err(invalid.into()));
+    assert_eq!(store.delete_at("key", four).wait(), Err(invalid.into()));
+    let claim = || store.put_if("lock", "mine", Condition::Absent).wait().expect("all are up");
+    assert_eq!(claim().expect("absent"), claim().expect_err("present").version);
+    let status = store.change_weights([(n(1), 1_001)]).wait().expect("all are up");
+    assert_eq!(status.refused.as_deref(), Some("n1 has weight 1001, expected 1 to 1000"));
+    threads.shutdown();
+}
+
+#[test]
+fn errors_state_their_cause_and_effect() {
+    for (error, kind, text) in [
+        (Error::Unavailable { live: 1, needed: 2 }, ErrorKind::Unavailable, "1 of the key's"),
+        (Error::Unavailable { live: 2, needed: 2 }, ErrorKind::ClockDrift, "clock differs"),
+        (Error::Unknown { acked: 1, needed: 2 }, ErrorKind::Unknown, "unknown"),
+        (Error::TimedOut { replied: 1, needed: 2 }, ErrorKind::TimedOut, "1 of 2"),
+        (Error::Overloaded { operations: 7 }, ErrorKind::Overloaded, "7 operations"),
+        (Error::TooLarge { bytes: 9, limit: 0 }, ErrorKind::TooLarge, "9 bytes"),
+        (Error::TooLarge { bytes: 0, limit: 0 }, ErrorKind::ReservedKey, "reserves"),
+    ] {
+        assert!(error.kind() == kind && error.to_string().contains(text), "{error}");
+        assert_eq!(StoreError::from(error).is_without_effect(), kind != ErrorKind::Unknown);
+    }
 }

@@ -9,10 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster::{Node, NodeId, Rng};
 use quorum::invariants::converged;
-use quorum::{Config, Key, Keyspace, LargeEntries, Request, Table, Tables, Usage};
+use quorum::{Config, Key, Keyspace, LargeEntries, Record, Request, Table, Tables, Usage};
 
 use crate::replies::{list, listed};
-use crate::rig::{Rig, boot, n};
+use crate::rig::{Rig, boot, entry, n};
 use crate::wire::all;
 
 pub(crate) type Rows = BTreeMap<Vec<u8>, Bytes>;
@@ -442,4 +442,39 @@ fn on_disk_tables_keep_their_data_across_a_restart() {
     drop(store);
     threads.shutdown();
     assert!(directory.path().join("tables/n1").is_dir());
+}
+
+/// Each entry takes about 1,000 bytes of memory. The table is busy from its third batch onwards.
+#[test]
+fn spill_starts_at_half_the_memory_limit_and_waits_for_a_busy_table_until_memory_is_full() {
+    let config = Config::default().with_tables(Fragile::seeded(1)).with_memory_max(1_000_000);
+    let (mut rig, mut start) = (Rig::new(config, 3), None);
+    let end = (1..2_000).find(|&count| {
+        rig.store(format!("{count:04}"), entry(1, 796));
+        if rig.disk(n(1)).iter().rev().take(3).any(|it| matches!(it, Record::Again { .. })) {
+            start.get_or_insert(count);
+        }
+        rig.disk(n(1)).len() < count
+    });
+    assert!(matches!((start, end), (Some(495..=505), Some(1_005..=1_030))), "{start:?}..{end:?}");
+    rig.pass(Duration::from_millis(100));
+    assert!((495..=535).contains(&rig.node(n(1)).entries().count()));
+}
+
+#[test]
+fn repeated_lookups_are_cached_only_for_small_entries() {
+    let tables = Fragile::seeded(1);
+    let mut rig = Rig::new(small(Config::default(), &tables), 3);
+    let long = "k".repeat(1_025);
+    let cases = [("a", 1_023, true), ("b", 1_024, false), (&long, 0, false), ("c", 5_000, false)];
+    for (key, bytes, _) in cases {
+        rig.store(key, entry(1, bytes));
+        rig.pass(Duration::from_secs(2));
+    }
+    for (key, bytes, is_cached) in cases {
+        rig.entry(n(1), key);
+        tables.take_reads(n(1));
+        assert_eq!(rig.entry(n(1), key), entry(1, bytes));
+        assert_eq!(tables.take_reads(n(1)).done.is_empty(), is_cached, "{bytes} bytes");
+    }
 }

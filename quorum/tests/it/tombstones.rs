@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use quorum::{Config, Message, Request};
+use quorum::{Config, Entry, Incarnation, Message, OpId, Request};
 
 use crate::replies::written;
-use crate::rig::{Rig, n};
+use crate::rig::{OP, Rig, entry, n, version};
 use crate::wire::{all, collection_at, dropping, is_store};
 
 const A_WHILE: Duration = Duration::from_secs(3);
@@ -109,5 +109,42 @@ fn wiped_node_with_a_new_incarnation_can_write_new_keys() {
         let write = rig.request(n(1), Request::put("new", "value"));
         rig.run(Duration::from_millis(300), all);
         assert!(rig.is_done(write), "{:?}", rig.answer(write));
+    }
+}
+
+#[test]
+fn collection_drops_only_the_named_tombstones_and_fences_off_earlier_operations() {
+    let mut rig = Rig::new(Config::default(), 3);
+    rig.store("value", entry(1, 1));
+    for (key, counter) in [("deleted", 1), ("deleted again", 2)] {
+        rig.store(key, Entry { version: version(counter, 2), value: None });
+    }
+    let incarnation = Incarnation::new(5);
+    let op = |count| OpId { incarnation, count };
+    // A collection needs a fence for each of the three nodes.
+    for (nodes, left) in [(2, 3), (3, 2)] {
+        let tombstones = ["value", "deleted", "deleted again"].map(|it| (it.into(), version(1, 2)));
+        let fences = (1..=nodes).map(|node| (n(node), op(7))).collect();
+        rig.tell(2, Message::Collect { tombstones: tombstones.into(), fences });
+        assert_eq!(rig.node(n(1)).entries().count(), left);
+    }
+    let mut store =
+        |op, key: &str| rig.tell(2, Message::Store { op, key: key.into(), entry: entry(3, 1) });
+    assert_eq!(store(OP, "deleted"), [Message::Outlived { incarnation }]);
+    assert_eq!(store(op(6), "deleted"), []);
+    for (op, key) in [(op(6), "value"), (op(7), "deleted")] {
+        assert_eq!(store(op, key), [Message::Stored { op, version: version(3, 2) }]);
+    }
+    let noted = rig.tell(3, Message::Emptied { incarnation: OP.incarnation });
+    assert!(matches!(noted[..], [Message::Noted { heard, .. }] if heard == incarnation));
+}
+
+#[test]
+fn outlived_node_skips_past_the_fence_and_ignores_older_fences() {
+    let mut rig = Rig::new(Config::default(), 3);
+    let first = rig.node(n(1)).incarnation().get();
+    for (fence, expected) in [(0, 1), (5, 6), (2, 6)] {
+        rig.tell(2, Message::Outlived { incarnation: Incarnation::new(first + fence) });
+        assert_eq!(rig.node(n(1)).incarnation().get(), first + expected);
     }
 }

@@ -3,7 +3,7 @@
 use quorum::{Config, Key, Keyspace, Request, Size, Usage};
 
 use crate::replies::{decoded, list, listed};
-use crate::rig::{Rig, n};
+use crate::rig::{Rig, entry, n};
 
 #[test]
 fn usage_counts_each_key_once_under_its_keyspace() {
@@ -52,4 +52,17 @@ fn listing_returns_only_keys_of_its_keyspace_even_with_high_code_points() {
         let keys = listed(&rig.done(n(2), list(keyspace.key(""), 10)));
         assert_eq!(keys, names.map(|name| keyspace.key(name)));
     }
+}
+
+#[test]
+fn entries_above_16_kib_are_reported_by_size_class() {
+    let mut rig = Rig::new(Config::default(), 3);
+    for (key, bytes) in [("a", 16_383), ("b", 16_384), ("c", 32_767), ("d", 32_768)] {
+        rig.store(key, entry(1, bytes));
+    }
+    let large = rig.node(n(1)).usage().large.into_iter().map(|it| (it.count, it.bytes_max));
+    assert_eq!(Vec::from_iter(large), [(1, 64 << 10), (2, 32 << 10)]);
+    assert_eq!((rig.gauge(n(1), "bytes"), rig.node(n(1)).revision()), (98_306, 4));
+    let drained = Usage { share: 0.0, ..rig.node(n(1)).usage() };
+    assert_eq!(Usage::of_store(&[drained], Keyspace::Register), Size::default());
 }

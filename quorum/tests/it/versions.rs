@@ -55,5 +55,8 @@ fn versions_and_entries_have_a_compact_debug_format() {
     assert_eq!(format!("{version:?} {:?}", Version::ZERO), "v5.n3.b2#7 v0");
     let entry = Entry { version, value: Some("x".into()) };
     assert_eq!(format!("{entry:?}"), "\"x\"[v5.n3.b2#7]");
+    let deleted = Entry { version, value: None };
+    assert_eq!(format!("{deleted:?} {:?}", Entry::NEVER), "deleted[v5.n3.b2#7] never");
+    assert_eq!(format!("{version} {}", quorum::Key::cell("x")), "v5.n3.b2#7 cell x");
     assert_eq!(format!("{:?}", Value::from(vec![0xff, 0xfe])), "[2 bytes]");
 }
