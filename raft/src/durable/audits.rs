@@ -87,3 +87,23 @@ impl Audits {
         Some(self.hashes.problem()? + if self.is_outvoted() { advice } else { "" })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_audit_lengthens_the_pause_and_the_period() {
+        let (mut audits, at) = (Audits::default(), Timestamp::from_millis);
+        let stamp = |millis| Stamp { millis, ..Stamp::default() };
+        assert!(!audits.enter_period(stamp(0)) && !audits.end(at(0)));
+        assert_eq!([7_999, 8_000].map(|it| audits.is_new_period(stamp(it))), [false, true]);
+        audits.begin(at(0));
+        assert!(!audits.enter_period(stamp(40_000)), "an audit is running");
+        assert!(!audits.is_due_while_idle(at(100), LogIndex::ZERO) && audits.end(at(200)));
+        assert_eq!([63_999, 64_000].map(|it| audits.is_new_period(stamp(it))), [false, true]);
+        let due = [(20_199, 0), (20_200, 0), (30_000, 1), (30_000, 1)]
+            .map(|(time, applied)| audits.is_due_while_idle(at(time), LogIndex::new(applied)));
+        assert_eq!(due, [false, true, false, true]);
+    }
+}

@@ -114,4 +114,25 @@ mod tests {
             assert_eq!(fetches(&mut download, time..time + 100).len(), expected);
         }
     }
+
+    #[test]
+    fn download_waits_for_the_machine_and_notices_a_lost_source() {
+        let at = Timestamp::from_millis;
+        let fetch =
+            |it: &mut Download, time| it.fetch(at(time), Duration::from_millis(10)).is_some();
+        let part = |offset, checksum| Part { offset, chunk: vec![0].into(), checksum };
+        let download = &mut Download::new(NodeId::new(1), 1, at(0));
+        let accepted = [1, 0, 0, 1].map(|offset| download.accept(at(1_000), &part(offset, None)));
+        assert_eq!(accepted, [false, true, false, true]);
+        assert!(!fetch(download, 1_000), "two parts wait for the machine");
+        download.stored();
+        // A part that took a second lengthens the timeout only up to a limit.
+        for (attempt, time) in (1..=5).zip((1_000..).step_by(320)) {
+            assert!(fetch(download, time) && !fetch(download, time + 319));
+            assert_eq!(download.is_stalled(), attempt == 5);
+        }
+        assert!(download.accept(at(3_000), &part(2, Some(0))) && !download.is_stalled());
+        download.stored();
+        assert!(!fetch(download, 9_000) && !download.accept(at(9_000), &part(3, None)));
+    }
 }

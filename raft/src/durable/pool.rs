@@ -126,3 +126,40 @@ impl<T> Drop for Pool<T> {
         self.threads.drain(..).for_each(|thread| drop(thread.join()));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn dispatch_until(pool: &mut Pool<()>, mut is_done: impl FnMut(&mut Pool<()>) -> bool) {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while !is_done(pool) {
+            assert!(Instant::now() < deadline, "timed out");
+            pool.dispatch().unwrap();
+            std::thread::yield_now();
+        }
+    }
+
+    #[test]
+    fn each_blocked_task_gets_a_thread_up_to_the_limit() {
+        let mut pool = Pool::new("reader".into(), Waker::noop().clone());
+        // Only the limit may keep the last task waiting.
+        pool.width = THREADS_MAX + 1;
+        let (release, gate) = crossbeam_channel::unbounded::<()>();
+        for count in 1..=THREADS_MAX + 1 {
+            let gate = gate.clone();
+            pool.submit(Box::new(move || gate.recv().unwrap_or(())));
+            assert!(pool.dispatch().unwrap());
+            assert_eq!(pool.threads.len(), count.min(THREADS_MAX));
+            let is_waiting = count > THREADS_MAX;
+            dispatch_until(&mut pool, |it| is_waiting || lock(&it.shared.state).queue.is_empty());
+            assert_eq!(pool.dispatch().unwrap(), is_waiting);
+        }
+        drop(release);
+        (0..=THREADS_MAX).for_each(|_| dispatch_until(&mut pool, |it| it.poll().is_some()));
+        assert!(!pool.dispatch().unwrap());
+        let shared = Arc::downgrade(&pool.shared);
+        drop(pool);
+        assert_eq!(shared.strong_count(), 0, "all threads have exited");
+    }
+}

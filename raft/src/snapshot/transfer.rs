@@ -123,3 +123,33 @@ impl Transfer {
         (self.sent - self.acknowledged < AHEAD * chunk.len() as u64).then_some(chunk)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gap_rewinds_the_transfer_only_after_a_heartbeat_without_progress() {
+        let mut pieces = Pieces::default();
+        (0..6).for_each(|_| pieces.push(vec![0; 10].into()));
+        let rests = [0, 3, 59, 60].map(|offset| pieces.from(offset).map(|it| it.len()));
+        assert_eq!(rests, [Some(10), Some(7), Some(1), None]);
+        let mut transfer = Transfer::new(Held::new(crate::Position::ZERO, pieces), 0);
+        for (beats, received, messages, under_way) in [
+            (false, 0, 4, (40, 0)),
+            (true, 10, 1, (40, 0)),
+            (false, 10, 0, (40, 0)),
+            (true, 10, 4, (40, 0)),
+            (false, 10, 0, (40, 0)),
+            (false, 30, 1, (30, 60)),
+        ] {
+            if beats {
+                transfer.beat();
+            }
+            transfer.lacks(received);
+            let mut out = Outbox::<(), (), ()>::new();
+            transfer.send(NodeId::new(2), Default::default(), false, &mut out);
+            assert_eq!((out.drain().count(), transfer.under_way()), (messages, under_way));
+        }
+    }
+}

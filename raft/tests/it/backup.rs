@@ -202,3 +202,14 @@ fn restored_group_serves_and_its_survivors_continue_with_an_adjusted_state() {
         .unwrap();
     assert_eq!(start().handle().read(Query::Count).wait().unwrap(), 4310);
 }
+
+#[test]
+fn messages_describe_the_backup_and_locate_its_damage() {
+    let summary = Reader::new(VERSION_1, "raft").unwrap().verify().unwrap().to_string();
+    assert!(summary.starts_with("2 bytes up to index 5, taken at Unix time 9"), "{summary}");
+    for (at, expected) in [(35, "byte 32: the block is too long"), (49, "byte 45: the block has")] {
+        let mut file = VERSION_1.to_vec();
+        file[at] ^= 1;
+        assert!(read(&file).unwrap_err().to_string().contains(expected), "{expected}");
+    }
+}

@@ -540,3 +540,40 @@ fn reply_of_the_wrong_type_fails_as_unknown() {
     mock.next().answer(Ok(Reply::Closed));
     unknown(call.wait());
 }
+
+#[test]
+fn undecodable_message_fails_with_the_name_of_its_type() {
+    let mock = MockCluster::with_session();
+    let check = |error: CallError, has_effect: bool, text: &str| {
+        assert_eq!(error.is_without_effect(), !has_effect);
+        assert!(error.to_string().contains(text), "{error}");
+    };
+    for (what, has_effect, [write, read, transfer]) in [
+        (TooLong::UNREADABLE_REQUEST, false, ["`u64`", "`()`", "Request<"]),
+        (TooLong::UNREADABLE_ANSWER, true, ["cannot decode", "Vec<u64>", "Reply<"]),
+    ] {
+        let calls = (mock.handle.write(1), mock.handle.read(()), mock.handle.transfer(None));
+        (0..3).for_each(|_| mock.next().fail(what.into()));
+        check(calls.0.wait().unwrap_err(), has_effect, write);
+        check(calls.1.wait().unwrap_err(), false, read);
+        check(calls.2.wait().unwrap_err(), false, transfer);
+    }
+    check(CallError::TooLarge { bytes: 9, limit: 8 }, false, "a request of 9 bytes");
+    check(CallError::TooLarge { bytes: usize::MAX, limit: 8 }, false, "cannot encode");
+}
+
+#[test]
+fn read_skips_a_witness_but_a_transfer_to_a_witness_fails() {
+    let mock = MockCluster::new();
+    let refusal = raft::WitnessRefusal::NoReplica { node: n(1) };
+    let call = mock.handle.read_from(n(1), ReadLevel::Local, ());
+    mock.next().refuse(Error::Witness(refusal));
+    assert_eq!(call.wait(), Err(CallError::Witness(refusal)));
+    let call = mock.handle.read(());
+    mock.next_at(n(1)).refuse(Error::Witness(refusal));
+    mock.next_at(n(2)).serve_read(call, 7);
+    let call = mock.handle.transfer(Some(n(1)));
+    answer_status(mock.next(), Some(n(2)));
+    mock.next().refuse(Error::Witness(refusal));
+    assert_eq!(call.wait(), Err(CallError::Witness(refusal)));
+}

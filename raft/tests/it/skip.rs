@@ -200,3 +200,40 @@ fn skipping_a_command_replaces_its_entry_in_every_kind_of_log_record() {
     let own = Identity { disk: DiskId::new(u64::MAX / 3), life };
     check_left_out(&NodeMetadata { own, ..NodeMetadata::default() });
 }
+
+#[test]
+fn skip_reports_a_covering_snapshot_and_can_be_repeated_after_an_interruption() {
+    for (upto, is_complete, expected) in [(5, true, false), (6, true, true), (7, false, false)] {
+        let directory = tempfile::tempdir().unwrap();
+        let [path, new] = ["journal", "journal.new"].map(|it| directory.path().join(it));
+        let position = crate::messages::at(300, upto);
+        let with = |payload| {
+            let (term, vote, none, papers) = Default::default();
+            let id = is_complete.then_some(raft::SnapshotId { position, bytes: 1, digest: 0 });
+            [
+                Record::Entries(entries(vec![Payload::Command(Old::Add(1)), payload])),
+                Record::Checkpoint(
+                    Checkpoint { position, term, vote, entries: none, papers }.into(),
+                ),
+                Record::Piece { offset: 0, chunk: vec![0].into(), id },
+            ]
+        };
+        let original = with(Payload::Command(Old::Add(2)));
+        // The second journal is left over from an interrupted attempt.
+        for path in [&path, &new] {
+            let (mut journal, _) = Journal::open(path).unwrap();
+            original.iter().for_each(|record| journal.append(record.clone()).unwrap());
+            Box::new(journal).close().unwrap();
+        }
+        let run = || skip::<Sum<Old>>(directory.path(), LogIndex::new(6)).unwrap();
+        let skipped = run();
+        assert_eq!(skipped.is_in_snapshot, expected);
+        if expected {
+            std::fs::rename(&path, &new).unwrap();
+            assert_eq!(run(), skipped);
+            let stored =
+                [path, skipped.backup].map(|it| Journal::<Record<Old>>::open(it).unwrap().1);
+            assert_eq!(stored, [with(Payload::Noop), original]);
+        }
+    }
+}
