@@ -6,7 +6,10 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
-use cluster::call::{Call, CallError, Caller, RetryDecision, RoutedReply, RoutedRequest};
+use cluster::call::{
+    Attempt, Call, CallError, Caller, Operation, Prepared, RetryDecision, RoutedReply,
+    RoutedRequest,
+};
 use cluster::threads::{Options, Threads};
 use cluster::{Cluster, Fault, Members, NoAnswer, NodeId, Port, ReplyTo};
 
@@ -212,6 +215,19 @@ fn call_retries_without_being_polled() {
     stage.nothing_asked();
 }
 
+/// Nodes that know no leader. They reply at once, so no request is pending at the deadline.
+struct Leaderless([NodeId; 3]);
+
+impl Port<Scribe> for Leaderless {
+    fn members(&self) -> &[NodeId] {
+        &self.0
+    }
+
+    fn submit(&self, _: NodeId, _: Ask, reply: ReplyTo<Answer>) {
+        elsewhere(reply, None);
+    }
+}
+
 #[test]
 fn timeout_error_reports_whether_the_call_may_have_taken_effect() {
     let stage = Stage::new();
@@ -221,15 +237,10 @@ fn timeout_error_reports_whether_the_call_may_have_taken_effect() {
     unknown(call.wait());
     assert!(begun.elapsed() >= SHORT && begun.elapsed() < LONG);
     silent.complete(Ok(Answer::Done));
-    let call = stage.caller.ask(Ask::Append(2), SHORT);
-    let waits = std::thread::spawn(|| call.wait());
-    while !waits.is_finished() {
-        if let Ok(asked) = stage.asked.try_recv() {
-            elsewhere(asked.reply, None);
-        }
-        std::thread::yield_now();
-    }
-    unavailable(waits.join().expect("no panic"));
+    let outcome =
+        Caller::over(Arc::new(Leaderless([n(1), n(2), n(3)]))).ask(Ask::Append(2), SHORT).wait();
+    assert!(outcome.as_ref().is_err_and(|it| it.to_string().ends_with("know no leader")));
+    unavailable(outcome);
     unknown(stage.caller.call(n(3), Ask::Count, Duration::ZERO).wait());
 }
 
@@ -405,4 +416,94 @@ fn call_all_works_on_the_threaded_runtime() {
     threads.inject(&Fault::Crash { node: n(3) }).expect("supported");
     caller.call_all(n(3), vec![Ask::Count; 5], LONG).wait().into_iter().for_each(unavailable);
     caller.call_all(n(9), vec![Ask::Count], LONG).wait().into_iter().for_each(unavailable);
+}
+
+#[test]
+fn refusal_or_repetition_never_hides_an_attempt_with_an_unknown_outcome() {
+    let heard = |answer: &Answer| match answer {
+        Answer::Count(0) => RetryDecision::Again,
+        Answer::Count(1) => RetryDecision::Refused(()),
+        _ => RetryDecision::Fallback(()),
+    };
+    let [again, refused, unable, lost] = [Some(0), Some(1), Some(2), None];
+    for (script, expected) in [
+        (&[(1, again), (1, refused)][..], refused),
+        (&[(1, lost), (2, refused)], lost),
+        (&[(1, lost), (2, again)], lost),
+        (&[(1, unable), (2, lost), (3, unable)], unable),
+    ] {
+        let (stage, silence_max) = (Stage::new(), Some(LONG));
+        let request = RoutedRequest { request: Ask::Count, timeout: LONG, silence_max, heard };
+        let call = stage.caller.send(request);
+        for &(node, reply) in script {
+            stage.next(node).complete(reply.map(Answer::Count).ok_or(NoAnswer::Lost));
+        }
+        stage.nothing_asked();
+        match expected {
+            Some(count) => assert_eq!(call.wait().outcome, Ok(Answer::Count(count))),
+            None => unknown(call.wait().outcome),
+        }
+    }
+}
+
+/// A slow write that leaves its first three nodes at once, and then sends a signal. Returns the answered attempt.
+struct LongRunning(Sender<()>);
+
+impl Operation<Scribe> for LongRunning {
+    type Output = Attempt;
+
+    fn prepare(&mut self, _: Attempt, _: &dyn Fn() -> Waker) -> Prepared<Ask, Attempt> {
+        Prepared::Send(Ask::Count)
+    }
+
+    fn on_response(&mut self, _: Answer, attempt: Attempt) -> RetryDecision<Attempt> {
+        RetryDecision::Done(attempt)
+    }
+
+    fn on_error(&mut self, _: CallError, last: Attempt) -> Attempt {
+        last
+    }
+
+    fn silence_max(&self, silent: u32) -> Option<Duration> {
+        Some(if silent >= 3 && self.0.send(()).is_ok() { LONG } else { Duration::ZERO })
+    }
+
+    fn may_run_long(&self) -> bool {
+        true
+    }
+}
+
+#[test]
+fn long_running_request_is_sent_once_per_node_and_accepts_a_late_reply() {
+    for answering in 0..2 {
+        let (stage, (signal, has_returned)) = (Stage::new(), channel());
+        let call = Call::run(stage.caller.start(None, LONG, LongRunning(signal)));
+        let mut replies = Vec::from([1, 2, 3].map(|node| stage.next(node)));
+        has_returned.recv_timeout(LONG).unwrap();
+        // The loss of an earlier attempt does not disturb the call.
+        let deadline = replies.remove(2).adapt(Ok).deadline();
+        replies.remove(answering).complete(Ok(Answer::Done));
+        let last = call.wait();
+        assert_eq!((last.node, last.is_late, last.doubtful), (n(1), answering > 0, true));
+        assert_eq!(deadline, Some(last.begun + LONG));
+        stage.nothing_asked();
+    }
+}
+
+#[test]
+fn call_to_a_given_node_does_not_change_the_preferred_node() {
+    let stage = Stage::new();
+    let caller = stage.caller.starting_at(n(2));
+    let _answered = caller.call(n(3), Ask::Count, LONG);
+    stage.next(3).complete(Ok(Answer::Done));
+    let _routed = caller.ask(Ask::Count, LONG);
+    assert!(format!("{:?}", stage.next(2)).contains("tag"));
+    assert!(format!("{caller:?}").contains("[n1, n2, n3]"));
+}
+
+#[test]
+fn rest_ends_no_earlier_than_requested() {
+    let until = Instant::now() + Duration::from_millis(20);
+    pollster::block_on(Stage::new().caller.rest(until));
+    assert!(Instant::now() >= until);
 }

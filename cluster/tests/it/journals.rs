@@ -215,3 +215,21 @@ fn record_with_a_hash_map_is_accepted() {
     drop(journal);
     assert_eq!(open().expect("intact").1, [map]);
 }
+
+#[test]
+fn watched_file_may_only_grow() {
+    let directory = tempfile::tempdir().unwrap();
+    let [path, moved] = ["file", "moved"].map(|name| directory.path().join(name));
+    let write = |text| std::fs::write(&path, text).unwrap();
+    write("ab");
+    let file = cluster::store::WatchedFile::new(&path).unwrap();
+    let reports = |part| file.check().is_err_and(|it| it.to_string().contains(part));
+    write("abc");
+    assert!(file.check().is_ok() && file.path() == path);
+    write("a");
+    assert!(reports("was truncated"));
+    std::fs::rename(&path, moved).unwrap();
+    assert!(reports("was deleted or moved"));
+    write("ab");
+    assert!(reports("was replaced"));
+}

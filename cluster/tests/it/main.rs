@@ -6,6 +6,7 @@
 
 #[cfg(feature = "net")]
 mod awaiting;
+mod call_errors;
 mod calls;
 mod clocks;
 mod contract;
@@ -13,6 +14,8 @@ mod crash_points;
 mod determinism;
 mod disks;
 mod durability;
+#[cfg(feature = "journal")]
+mod encoding;
 mod explore;
 #[cfg(feature = "journal")]
 mod extended;
@@ -35,6 +38,8 @@ mod net_files;
 mod net_hostile;
 #[cfg(feature = "tls")]
 mod net_lengths;
+#[cfg(feature = "tls")]
+mod net_limits;
 #[cfg(feature = "net")]
 mod net_lineage;
 #[cfg(feature = "tls")]
@@ -49,6 +54,8 @@ mod net_refused;
 mod net_roles;
 #[cfg(feature = "tls")]
 mod net_roster;
+#[cfg(feature = "tls")]
+mod net_server;
 #[cfg(feature = "tls")]
 mod net_tls;
 #[cfg(feature = "tls")]

@@ -335,3 +335,70 @@ fn group_port_routes_requests_to_its_group() {
     assert_eq!(ask(3, n(1), Ask::Count), Err(NoAnswer::Unreachable), "no such group");
     assert_eq!(ask(1, n(9), Ask::Count), Err(NoAnswer::Unreachable), "no such node");
 }
+
+#[test]
+fn properties_of_the_node_derive_from_its_groups() {
+    let with = |change: fn(u32, &mut scribe::Config)| {
+        config(2).map(|group, mut its| {
+            change(group.get(), &mut its);
+            its
+        })
+    };
+    let settings = |config| Groups::settings(&config, &members(1));
+    assert_eq!(settings(with(|_, it| it.mode = Some(7))).get("mode"), Some("7"));
+    assert_eq!(settings(with(|id, it| it.mode = Some(id as u8))).get("mode"), None);
+    assert!(Groups::validate_changed(&with(|id, it| it.invalid = id == 2), &members(1)).is_err());
+    assert!(Groups::joining(config(2)).groups().eq([g(1), g(2)]));
+    let large = with(|id, it| it.message_max = (id as usize) << 24);
+    assert_eq!(Groups::message_max(&large), 2 << 24);
+    assert_eq!(Groups::message_max(&config(2)) >> 20, 4, "a full bundle");
+    assert_eq!(Groups::access(&to(1, Ask::Count)), cluster::Access::Read);
+    assert_eq!(Groups::redirect(&Ok(Answer::NotHere(Some(n(2))))).unwrap().to, Some(n(2)));
+
+    let stuck = with(|id, it| it.flag = (id == 2).then_some("stuck"));
+    let sim = Sim::<Groups>::new(stuck, members(1), options(1)).unwrap();
+    assert_eq!(sim.node(n(1)).unwrap().problem().unwrap(), "g2: stuck");
+}
+
+fn request(node: &mut Groups, out: &mut EffectsOf<Groups>, body: Tagged<Ask>) {
+    node.handle(now(), Input::Request { id: cluster::RequestId::new(0, 0), body }, out);
+    node.flush(now(), out);
+}
+
+fn gauge(node: &Groups, name: &str) -> u64 {
+    node.gauges().iter().find(|it| it.0 == name).unwrap().1
+}
+
+#[test]
+fn news_reaches_all_groups_which_share_the_time_budget() {
+    let (mut node, mut out) = booted(2, Vec::new()).unwrap();
+    node.flush(now(), &mut out);
+    out.set_patience(10 * MILLI);
+    node.on_disk_replaced(now(), &mut out);
+    node.flush(now(), &mut out);
+    assert_eq!(node.group(g(2)).unwrap().patience, Some(5 * MILLI));
+    node.on_members_changed(now(), &members(3), &mut out);
+    request(&mut node, &mut out, to(1, Ask::Flood { to: n(3), count: 3 }));
+    request(&mut node, &mut out, to(2, Ask::Append(1)));
+    assert_eq!(["bundles sent", "messages bundled"].map(|it| gauge(&node, it)), [5, 7]);
+}
+
+#[test]
+fn idle_group_is_copied_once_the_log_exceeds_twice_the_live_records_and_the_margin() {
+    let (mut out, records) = (EffectsOf::<Groups>::new(), vec![own(1, 1), own(1, 2)]);
+    let boot = Boot { id: n(1), members: members(1), now: now(), seed: 8, records };
+    let mut node = Groups::boot(&config(2).with_spare(3), boot, &mut out).unwrap();
+    for count in 1..=10 {
+        request(&mut node, &mut out, to(2, Ask::Append(count)));
+        node.handle(now(), Input::Durable(out.persisted()), &mut out);
+        request(&mut node, &mut out, to(2, Ask::Forget(count)));
+        // Three records are live, so the log may have nine.
+        let copied = if count < 8 { 0 } else { 2 };
+        assert_eq!(["records needed", "records copied"].map(|it| gauge(&node, it)), [3, copied]);
+    }
+    let released = out.drain().filter_map(|effect| match effect {
+        cluster::Effect::Forget { before } => Some(before.0),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(released), [9], "the log starts at the first copy");
+}

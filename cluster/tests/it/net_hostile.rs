@@ -90,7 +90,7 @@ pub(crate) fn admitted(server: &Server<Scribe>, hello: &[u8]) -> TcpStream {
     stream
 }
 
-fn traffic(server: &Server<Scribe>, name: &str) -> u64 {
+pub(crate) fn traffic(server: &Server<Scribe>, name: &str) -> u64 {
     server.traffic().into_iter().find(|it| it.0 == name).expect("the metric exists").1
 }
 

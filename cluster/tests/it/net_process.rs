@@ -56,6 +56,9 @@ fn health_endpoints_report_the_node_state() {
         "# TYPE cluster_up gauge\n",
         "# HELP cluster_written ",
         "# TYPE cluster_net_refused_foreign counter\n",
+        "cluster_leader{node=\"n1\"} 0\n",
+        "cluster_ready{node=\"n1\"} 1\n",
+        "# TYPE cluster_net_unsent counter\n",
         "further 1\n",
     ] {
         assert!(metrics.contains(line), "{line:?} in {metrics}");
@@ -279,4 +282,30 @@ fn sigterm_triggers_the_stop_signal() {
     let waiting = std::thread::spawn(|| stop.wait());
     eventually("the signal is received", || waiting.is_finished());
     waiting.join().expect("no panic");
+}
+
+#[test]
+fn requests_are_counted_by_outcome() {
+    let limits = cluster::net::Limits { requests_max: 1, ..Default::default() };
+    let (builder, nodes) = crate::net::first_of(1);
+    let server = builder.limits(limits).start().unwrap();
+    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+    let _health = metrics::with_local_recorder(&recorder, || lookout_of(&server));
+    let check = |line: &str| {
+        let page = recorder.handle().render();
+        assert!(page.contains(line), "{line:?} in {page}");
+    };
+    let port = crate::net::remote(&nodes);
+    crate::net::submit(&*port, Ask::Ignore);
+    crate::net::ask(&*port, 1, Ask::Count).unwrap_err();
+    for request in [Ask::Count, Ask::Count, Ask::Lead] {
+        server.ask(request, LONG).unwrap();
+    }
+    check("cluster_requests_in_flight{node=\"n1\"} 1\n");
+    drop((port, server));
+    check("cluster_requests_in_flight{node=\"n1\"} 0\n");
+    check("cluster_request_seconds_count{node=\"n1\"} 2\n");
+    for (name, count) in [("answered", 2), ("redirected", 1), ("unavailable", 1), ("unknown", 1)] {
+        check(&format!("outcome=\"{name}\"}} {count}\n"));
+    }
 }

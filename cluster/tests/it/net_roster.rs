@@ -202,6 +202,7 @@ fn node_is_not_added_by_a_minority_or_without_a_leader() {
 
 #[test]
 fn change_is_not_acknowledged_until_a_majority_has_stored_it() {
+    testkit::news::listen(crate::net_news::NET);
     let hosts = Hosts::new();
     let servers = [hosts.start(1, 2), hosts.start(2, 2)];
     let (port, change) = (remote(&hosts.nodes[..2]), Add(n(3), hosts.address(3)));
@@ -212,6 +213,8 @@ fn change_is_not_acknowledged_until_a_majority_has_stored_it() {
         let error = port.change_roster(&change, Duration::from_millis(400)).unwrap_err();
         matches!(error, RosterError::Unknown(_)) && servers[0].nodes().len() == 3
     });
+    let path = obstacle.display().to_string();
+    eventually("n2 warns", || testkit::news::told(&["WARN", "cannot save", &path]).is_some());
     fs::remove_dir(obstacle).unwrap();
     eventually("n2 stores the change", || servers[1].nodes().len() == 3);
 }

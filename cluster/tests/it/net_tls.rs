@@ -319,6 +319,7 @@ fn new_certificates_need_no_restart() {
 /// The metrics describe the certificate in use, regardless of the current file contents.
 #[test]
 fn renewed_certificate_is_loaded_as_soon_as_its_files_are_usable() {
+    news::listen(NET);
     let authority = Authority::new();
     authority.sign("n1", "n1.orders", 2020);
     authority.sign("ann", "ann", 4000);
@@ -334,6 +335,9 @@ fn renewed_certificate_is_loaded_as_soon_as_its_files_are_usable() {
         }
     };
     check(2020, 0);
+    let has_logged =
+        |part, file| news::told(&[part, &authority.path(file).display().to_string()]).is_some();
+    assert!(!has_logged("reloaded", "n1.pem"));
     // The key becomes usable without a change in length or modification time, as it would after `chmod`.
     authority.sign("n1", "n1.orders", 4000);
     let path = authority.path("n1.key");
@@ -351,6 +355,7 @@ fn renewed_certificate_is_loaded_as_soon_as_its_files_are_usable() {
     write(&key);
     eventually("it is served", || ask(&*port, 1, Ask::Count) == Ok(Answer::Count(0)));
     check(4000, 0);
+    assert!(has_logged("reload failed", "n1.key") && has_logged("reloaded", "n1.pem"));
 }
 
 #[test]
@@ -386,6 +391,7 @@ fn certificate_that_expires_soon_logs_a_warning() {
         let path = authority.path(&format!("{name}.pem"));
         let told = news::told(&[&path.display().to_string()]);
         assert_eq!(told.is_some(), is_news, "{told:?}");
+        assert!(told.is_none_or(|it| it.ends_with("days=12") || it.ends_with("days=13")));
     }
 }
 
@@ -401,4 +407,27 @@ fn a_plain_server_listens_on_loopback_only() {
     let refused = start(|builder| builder);
     assert!(matches!(refused, Err(StartError::Invalid(invalid)) if invalid.field == "listen"));
     start(Builder::insecurely).expect("explicitly allowed").shutdown();
+}
+
+#[test]
+fn unusable_certificate_is_reported_with_its_path_and_cause() {
+    let authority = Authority::new();
+    ["ann", "bob"].into_iter().for_each(|name| authority.sign(name, name, 4000));
+    let [ca, own] = ["ca.pem", "ann.pem"].map(|name| authority.path(name));
+    let load = |key| Tls::from_pem_files(&ca, &own, authority.path(key));
+    assert!(load("bob.key").unwrap_err().problem.contains("does not match the key"));
+    let mut padded = fs::read(&own).unwrap();
+    padded.resize(1 << 20, b' ');
+    fs::write(&own, &padded).unwrap();
+    assert!(format!("{:?}", load("ann.key").unwrap()).contains("ann.pem"));
+    padded.push(b' ');
+    for (bytes, cause) in [
+        (&padded[..], "larger than 1 MiB"),
+        (b"", "no certificate found"),
+        (b"-----BEGIN CERTIFICATE--\n", "BEGIN line is malformed"),
+    ] {
+        fs::write(&own, bytes).unwrap();
+        let error = load("ann.key").unwrap_err();
+        assert!(error.path == own && error.problem.contains(cause), "{error}");
+    }
 }

@@ -30,6 +30,8 @@ pub(crate) struct Scribe {
     /// The deadline and the actual firing time of each timer, on the node's clock.
     pub(crate) rings: Vec<(Timestamp, Timestamp)>,
     rings_left: u32,
+    /// The time budget of the last flush.
+    pub(crate) patience: Option<Duration>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -51,6 +53,9 @@ pub(crate) struct Config {
     /// The time for which the node busy-waits on each message.
     pub(crate) work: Duration,
     pub(crate) invalid: bool,
+    /// A setting that must be equal on all nodes.
+    pub(crate) mode: Option<u8>,
+    pub(crate) message_max: usize,
 }
 
 #[derive(Clone, Debug, Hash, Serialize, Deserialize)]
@@ -215,6 +220,7 @@ impl Node for Scribe {
             due: None,
             rings: Vec::new(),
             rings_left: 0,
+            patience: None,
         })
     }
 
@@ -246,7 +252,8 @@ impl Node for Scribe {
         }
     }
 
-    fn flush(&mut self, _: Now, _: &mut EffectsOf<Self>) {
+    fn flush(&mut self, _: Now, out: &mut EffectsOf<Self>) {
+        self.patience = out.patience();
         self.flushes += 1;
     }
 
@@ -256,6 +263,22 @@ impl Node for Scribe {
 
     fn on_members_changed(&mut self, _: Now, members: &Members, _: &mut EffectsOf<Self>) {
         self.members = members.clone();
+    }
+
+    fn settings(config: &Config, _: &Members) -> cluster::Settings {
+        config.mode.iter().fold(cluster::Settings::new(), |it, mode| it.with("mode", mode))
+    }
+
+    fn message_max(config: &Config) -> usize {
+        config.message_max
+    }
+
+    fn problem(&self) -> Option<String> {
+        self.config.flag.map(str::to_owned)
+    }
+
+    fn handover_request() -> Option<(Ask, Duration)> {
+        Some((Ask::Append(0), Duration::from_secs(20)))
     }
 
     fn access(request: &Ask) -> cluster::Access {

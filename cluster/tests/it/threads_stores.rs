@@ -286,3 +286,17 @@ mod journals {
         cluster.shutdown();
     }
 }
+
+#[test]
+fn unopenable_stores_are_fatal_only_without_a_majority() {
+    for (nodes, broken, is_fatal) in [(3, 1, false), (3, 2, true), (4, 2, true), (5, 2, false)] {
+        let cluster = start_on(nodes, move |node| match node.get() <= broken {
+            true => Err(cluster::store::OpenError::Failed { because: "broken".to_owned() }),
+            false => Ok((Disk::default(), Vec::new())),
+        });
+        assert_eq!(cluster.fatal_refusal().is_some(), is_fatal, "{broken} of {nodes}");
+        assert_eq!([1, 3].map(|id| cluster.restart(n(id)).is_ok()), [false, true]);
+        let obstacles = [1, 3].map(|id| cluster.port().obstacle(n(id)));
+        assert_eq!(obstacles, [Some("cannot open the store: broken".to_owned()), None]);
+    }
+}

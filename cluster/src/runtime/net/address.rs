@@ -161,4 +161,12 @@ mod tests {
             assert!(refused.contains(&format!("{text:?}, expected HOST:PORT")), "{refused}");
         }
     }
+
+    #[test]
+    fn wildcards_port_zero_and_overlong_names_are_not_connectable() {
+        let [longest, longer] = [2, 1].map(|less| "a".repeat(NAME_MAX - less) + ":1");
+        let is_connectable = |text: &str| text.parse::<Address>().unwrap().is_connectable();
+        assert!(["127.0.0.1:1", "db:10", &longest].into_iter().all(is_connectable));
+        assert!(!["0.0.0.0:1", "127.0.0.1:0", "db:0", &longer].into_iter().any(is_connectable));
+    }
 }

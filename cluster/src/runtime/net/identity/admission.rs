@@ -406,4 +406,13 @@ mod tests {
         assert!(admit(4, "own", Ancestry::Original));
         assert!(admission.outvoted(2).is_none());
     }
+
+    #[test]
+    fn settings_up_to_the_limits_are_declared_verbatim() {
+        // Each setting takes 80 bytes, including two length prefixes.
+        let full = (0..6).fold(Settings::new(), |it, _| it.with("name", "x".repeat(74)));
+        let with = |len| declared(&full.clone().with("last", "x".repeat(len)), false);
+        assert_eq!(with(74).unwrap()[6], ("last", "x".repeat(74)));
+        assert_eq!(with(75).unwrap_err().value, "561 bytes");
+    }
 }

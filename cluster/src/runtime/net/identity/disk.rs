@@ -288,4 +288,25 @@ mod tests {
         assert!(disk.save().is_err());
         assert_eq!(fs::read(&file).expect("an identity"), old);
     }
+
+    #[test]
+    fn marks_of_peers_are_saved_without_a_tick_and_after_a_failed_save() {
+        let (directory, peer) = (tempfile::tempdir().unwrap(), NodeId::new(2));
+        let boot = BootId { incarnation: Incarnation::new(1), nonce: 1 };
+        let start = |is_empty| Disk::boot(directory.path(), boot, is_empty).unwrap();
+        drop(start(true));
+        let disk = start(false);
+        assert_eq!(disk.origin(), Origin::Undecided { is_joining: false });
+
+        let obstacle = directory.path().join("identity.new");
+        fs::create_dir(&obstacle).unwrap();
+        assert!(disk.save().is_ok(), "an idle node writes nothing");
+        let marks = [7, 8].map(|id| Identity::new(id, true).begin(boot));
+        [0, 1, 1].into_iter().for_each(|it| disk.observe(peer, marks[it]));
+        assert!(disk.save().is_err());
+        fs::remove_dir(obstacle).unwrap();
+        assert_eq!(disk.save().unwrap(), None);
+        let disk = start(false);
+        assert_eq!((disk.marks_of(peer), disk.origin()), (marks.to_vec(), Origin::Unnamed));
+    }
 }

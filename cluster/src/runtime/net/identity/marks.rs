@@ -283,4 +283,24 @@ mod tests {
         );
         assert!("".parse::<Identity>().is_err());
     }
+
+    #[test]
+    fn only_the_latest_disks_of_a_peer_are_remembered() {
+        let mut own = Identity::new(99, true);
+        assert!(!own.knows_peers());
+        let marks = Vec::from_iter((0..9).map(|disk| Identity::new(disk, true).begin(boot(1, 1))));
+        assert!(marks.iter().all(|&mark| own.observe(PEER, mark)) && own.knows_peers());
+        let known = own.marks_of(PEER);
+        assert_eq!(known, &marks[9 - DISKS_MAX..]);
+        assert_eq!([0, 8].map(|it| marks[it].is_among(known)), [Some(false), Some(true)]);
+        assert_eq!([&[], &marks[..1]].map(|it| marks[0].is_among(it)), [None, Some(true)]);
+    }
+
+    #[test]
+    fn full_history_still_detects_an_old_copy() {
+        let mut own = Identity::new(7, true);
+        let twin = own.clone().begin(boot(1, 9));
+        (1..=BOOTS_MAX as u64).for_each(|it| _ = own.begin(boot(it, 1)));
+        assert!(is_stale(&own, &[twin]) && is_stale(&own, &[own.clone().tick().unwrap()]));
+    }
 }

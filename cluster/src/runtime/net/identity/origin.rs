@@ -238,4 +238,35 @@ mod tests {
         survey.note(id(1), Answer::Current);
         assert!(!survey.permits_naming(id(2), &members));
     }
+
+    #[test]
+    fn named_and_unnamed_nodes_agree_unless_their_disks_show_another_cluster() {
+        let [founder, _, unnamed, named, ..] = origins();
+        for (own, origin, is_current, is_stranger, expected) in [
+            (named, unnamed, true, false, Meeting::Agree(named)),
+            (named, unnamed, false, true, Meeting::Agree(named)),
+            (named, unnamed, true, true, Meeting::Differ),
+            (unnamed, named, true, false, Meeting::Agree(named)),
+            (unnamed, named, true, true, Meeting::Differ),
+            (founder, founder, true, false, Meeting::Wait),
+        ] {
+            assert_eq!(own.meet(Contact { origin, is_current, is_stranger }, false), expected);
+            assert_eq!(OriginFile(own).to_string().parse().map(|OriginFile(it)| it), Ok(own));
+        }
+    }
+
+    #[test]
+    fn founding_needs_no_objection_and_naming_also_needs_a_majority() {
+        let (members, id) = (Members::first(3).unwrap(), NodeId::new);
+        for (answers, founds, names) in [
+            (&[Answer::Current][..], false, false),
+            (&[Answer::Current, Answer::Objects], false, false),
+            (&[Answer::Absent, Answer::Absent], true, false),
+            (&[Answer::Current, Answer::Absent], true, true),
+        ] {
+            let survey = Survey((2..).map(id).zip(answers.iter().copied()).collect());
+            assert_eq!(survey.permits_founding(id(1), &members), founds, "{answers:?}");
+            assert_eq!(survey.permits_naming(id(1), &members), names, "{answers:?}");
+        }
+    }
 }

@@ -29,3 +29,26 @@ pub(super) fn is_ready(
     };
     takes_part && !is_set(DISK_REPLACED) && !is_set(CATCHING_UP) && !is_set(DIVERGED)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn node_without_a_leader_is_ready_according_to_its_gauges_and_peers() {
+        for (role, gauge, peers, expected) in [
+            (Role::Replica, (DIVERGED, 0), 2, true),
+            (Role::Replica, (DIVERGED, 0), 1, false),
+            (Role::Replica, (DIVERGED, 1), 2, false),
+            (Role::Replica, (AVAILABLE_PERCENT, 50), 0, true),
+            (Role::Replica, (AVAILABLE_PERCENT, 49), 2, false),
+            (Role::Follower, (NEEDS_NO_LEADER, 1), 2, true),
+            (Role::Follower, (NEEDS_NO_LEADER, 0), 2, false),
+        ] {
+            let standing = crate::Standing { role, epoch: crate::Epoch::ZERO, leader: None };
+            let (state, ids) = (NodeState::Up(standing), [1, 2, 3].map(NodeId::new));
+            let report = NodeReport { state, gauges: vec![gauge], problem: None };
+            assert_eq!(is_ready(ids[2], &report, &ids[..peers], 3), expected, "{gauge:?}");
+        }
+    }
+}

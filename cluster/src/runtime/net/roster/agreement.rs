@@ -67,4 +67,13 @@ mod tests {
         assert_eq!(agreed(&changed, &[]), changed);
         assert_eq!(agreed(&changed, &[(at(2), old.clone()), (at(3), old)]), changed);
     }
+
+    #[test]
+    fn entry_of_a_silent_node_needs_a_majority_of_the_replies() {
+        let (short, long) = (roster(&[(1, 1)]), roster(&[(1, 1), (9, 9)]));
+        for (giving, replies, expected) in [(1, 2, &short), (2, 3, &long), (3, 5, &long)] {
+            let reply = |port| (at(port), if port <= giving { &long } else { &short }.clone());
+            assert_eq!(&agreed(&short, &Vec::from_iter((1..=replies).map(reply))), expected);
+        }
+    }
 }

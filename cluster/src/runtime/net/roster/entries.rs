@@ -146,4 +146,13 @@ mod tests {
             prop_assert_eq!(&all, &all.clone().merged(&a));
         }
     }
+
+    #[test]
+    fn forgotten_nodes_count_towards_the_size_limit() {
+        let mut roster = Roster::default();
+        for id in 1..=4098 {
+            roster.change(NodeId::new(id), "db:1".parse().unwrap(), id > 1);
+            assert!(id < 4095 || roster.members(None).is_ok() == (id <= 4096), "{id}");
+        }
+    }
 }

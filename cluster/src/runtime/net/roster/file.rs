@@ -196,3 +196,38 @@ impl FromStr for RosterFile {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_edited_address_competes_with_a_stored_change() {
+        let id = NodeId::new(1);
+        for (before, here, joins, listed, is_tried) in [
+            ("node 1 0 given:1", 1, false, "stored:1", false),
+            ("node 1 0 given:1", 2, false, "stored:1", false),
+            ("node 1 0 old:1", 1, false, "given:1", false),
+            ("node 1 0 old:1", 2, false, "stored:1", true),
+            ("", 1, false, "given:1", false),
+            ("joined", 1, true, "given:1", false),
+            ("joined", 1, false, "stored:1", false),
+            ("joined", 2, true, "stored:1", false),
+        ] {
+            let file: RosterFile = format!("{before}\nnode 1 1 stored:1").parse().unwrap();
+            let given = Roster::configured([(id, "given:1".parse().unwrap())]);
+            let file = file.restarted(NodeId::new(here), given, joins);
+            let address = file.roster().address(id).unwrap().to_string();
+            let found = (&*address, file.edited.has_changes(), file.has_joined);
+            assert_eq!(found, (listed, is_tried, joins), "{before:?} on n{here}");
+        }
+    }
+
+    #[test]
+    fn joining_node_keeps_changed_and_configured_entries_apart() {
+        let theirs: RosterFile = "node 1 0 a:1\nnode 2 1 b:1".parse().unwrap();
+        let own = RosterFile::joined(Roster::default(), &theirs.roster());
+        assert!(own.has_joined);
+        assert_eq!((own.configured, own.changes), (theirs.configured, theirs.changes));
+    }
+}

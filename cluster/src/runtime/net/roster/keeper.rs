@@ -128,3 +128,72 @@ impl Keeper {
             || 2 * others.iter().filter(|&&id| id == self.here || counts(id)).count() > others.len()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::RosterChange::{Add, Forget, Move};
+
+    fn at(host: u32) -> crate::net::Address {
+        format!("db-{host}:1").parse().unwrap()
+    }
+
+    fn keeper(nodes: usize) -> Keeper {
+        let nodes = (1..).take(nodes).map(|id| (NodeId::new(id), at(id)));
+        Keeper::new(NodeId::new(1), Roster::configured(nodes))
+    }
+
+    /// `links` has a letter per peer: `o`pen, `c`alling or `b`oth, and `O`pen or `D`own with an earlier release.
+    fn propose(keeper: &Keeper, change: &RosterChange, links: &str) -> String {
+        let links = (2..).zip(links.chars()).map(|(id, it)| LinkState {
+            peer: NodeId::new(id),
+            is_open: "obO".contains(it),
+            is_calling: "cb".contains(it),
+            is_outdated: it.is_uppercase(),
+        });
+        format!("{:?}", keeper.propose(change, &Vec::from_iter(links)))
+    }
+
+    #[test]
+    fn change_needs_an_upgraded_majority_that_it_cannot_cut_off() {
+        let n = NodeId::new;
+        for (change, cases, expected) in [
+            (Add(n(9), at(9)), "o- oo-", "Ok("),
+            (Add(n(9), at(9)), "-- o-- cc oD", "NotYet"),
+            (Add(n(9), at(9)), "oO", "Rejected"),
+            (Forget(n(3)), "oO o--", "Ok("),
+            (Forget(n(3)), "-o -c", "NotYet"),
+            (Forget(n(1)), "oo", "is leaving"),
+            (Move(n(3), at(9)), "o- -c oc--", "Ok("),
+            (Move(n(3), at(9)), "-- -o -b c- -cc ooc-", "NotYet"),
+        ] {
+            for links in cases.split(' ') {
+                let reply = propose(&keeper(links.len() + 1), &change, links);
+                assert!(reply.contains(expected), "{change:?} {links}: {reply}");
+            }
+        }
+        let (mut keeper, repeated) = (keeper(3), Move(n(3), at(9)));
+        keeper.on_stored(repeated.apply(keeper.stored()).unwrap());
+        assert!(propose(&keeper, &repeated, "-o").contains("Ok("));
+    }
+
+    #[test]
+    fn change_is_done_once_a_majority_and_the_leader_have_stored_it() {
+        let n = NodeId::new;
+        for (nodes, peers, leader, is_done) in [
+            (4, &[3][..], 1, true),
+            (4, &[2], 1, false),
+            (5, &[3], 1, false),
+            (5, &[2, 3], 3, true),
+            (5, &[3, 4], 2, true),
+            (5, &[3, 4], 5, false),
+        ] {
+            let mut keeper = keeper(nodes);
+            let next = Move(n(2), at(9)).apply(keeper.stored()).unwrap();
+            peers.iter().for_each(|&peer| keeper.receive(n(peer), &next));
+            keeper.on_stored(keeper.merged());
+            let reply = keeper.confirm(n(2), Some(n(leader)));
+            assert_eq!(matches!(reply, ChangeReply::Done(_)), is_done, "{peers:?} of {nodes}");
+        }
+    }
+}

@@ -93,3 +93,18 @@ fn serving(replies: &BTreeMap<Address, Roster>) -> Option<&Address> {
     };
     replies.iter().find(|it| has_majority(it.1)).map(|it| it.0)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_nodes_serve_only_with_a_majority_of_their_roster() {
+        let at = |id: u32| format!("db-{id}:1").parse().unwrap();
+        for (up, nodes, serves) in [(1, 1, true), (1, 2, false), (2, 5, false), (3, 5, true)] {
+            let roster = Roster::configured((1..=nodes).map(|id| (NodeId::new(id), at(id))));
+            let replies = (1..=up).map(|id| (at(id), roster.clone())).collect();
+            assert_eq!(serving(&replies).is_some(), serves, "{up} of {nodes}");
+        }
+    }
+}

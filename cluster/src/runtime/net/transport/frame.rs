@@ -327,4 +327,13 @@ mod tests {
             prop_assert!(next(&out, MAX).is_err(), "byte {}, bit {}", place, bit);
         }
     }
+
+    #[test]
+    fn foreign_data_is_quoted_only_if_it_is_a_readable_line() {
+        for (data, end) in
+            [("-ERR\r\nx", "\"-ERR\""), ("abc", "protocol"), ("bell\x07", "protocol")]
+        {
+            assert!(next(data.as_bytes(), MAX).unwrap_err().detail.ends_with(end), "{data:?}");
+        }
+    }
 }
