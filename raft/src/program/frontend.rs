@@ -215,7 +215,11 @@ impl Access<'_> {
                     shape.shown(&mut values.by_ref().take(count))
                 }
                 // The first read alone is too large for an answer. A later read is left for the next query.
-                (Ok(_), None) if is_first => Reply::too_long(),
+                (Ok(_), None) if is_first => {
+                    // All values of the answer belong to this read.
+                    values = Vec::new().into_iter();
+                    Reply::too_long()
+                }
                 (Ok(_), None) => return,
             };
             is_first = false;

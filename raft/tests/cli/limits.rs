@@ -157,3 +157,12 @@ fn old_values_returned_by_a_transaction_count_towards_the_reply_size_limit() {
     assert_eq!((&*replies[3], client.reply().map(|it| it.len())), ("*2", Some(5_000_000)));
     assert!(client.reply().is_some_and(|it| it.starts_with("-ERR reply is too long")));
 }
+
+#[test]
+fn read_after_an_oversized_read_gets_its_own_value() {
+    let nodes = alone();
+    answers(nodes.fronts[0], &["SETRANGE", "big", "4999999", "x"], ":5000000");
+    answers(nodes.fronts[0], &["MSET", "secret", "hunter2", "sky", "blue"], "+OK");
+    let replies = nodes.connect(0).ask_all(&[&["MGET", "secret", "big", "big"], &["GET", "sky"]]);
+    assert_eq!(replies.expect("answers")[1], "blue");
+}
