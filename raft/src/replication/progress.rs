@@ -104,19 +104,18 @@ impl Progress {
 
     /// Records that the follower lacks the leader's entry at `prev`, and that the logs may match up to `agree`.
     ///
-    /// Returns `false` and changes nothing if the rejection is stale or contradicts an earlier acknowledgement.
-    pub(crate) fn refused(&mut self, prev: LogIndex, agree: LogIndex) -> bool {
+    /// Changes nothing if the rejection is stale or contradicts an earlier acknowledgement.
+    pub(crate) fn refused(&mut self, prev: LogIndex, agree: LogIndex) {
         let current = match &self.state {
             ProgressState::Probe { .. } => prev == self.next.prev(),
             ProgressState::Replicate { .. } => true,
             ProgressState::Snapshot(_) => false,
         };
         if !current || prev <= self.matched {
-            return false;
+            return;
         }
         self.next = agree.next().min(prev).max(self.matched.next());
         self.state = ProgressState::Probe { asked: None };
-        true
     }
 
     /// Returns `true` if a non-empty append may be sent, given the limits on the number and total size of
@@ -134,7 +133,8 @@ impl Progress {
     /// Records that `count` entries starting at `next` were sent, with a total of `size` bytes.
     pub(crate) fn sent(&mut self, count: usize, size: usize) {
         match &mut self.state {
-            ProgressState::Probe { asked } => *asked = Some(size),
+            // A heartbeat does not replace the probe that is still in transit.
+            ProgressState::Probe { asked } => *asked = Some(size).max(*asked),
             ProgressState::Replicate { inflight, bytes } => {
                 if count > 0 {
                     self.next = self.next.plus(count);

@@ -31,7 +31,7 @@ pub(crate) struct Snapshots<S: StateMachine> {
     pub(crate) forget: Option<PersistCount>,
     /// The total size of the commands applied since the last snapshot was started.
     pub(crate) grown: u64,
-    /// The snapshots started since boot, except the most recent, in ascending order. Each element holds the snapshot's
+    /// The snapshots started since boot, in ascending order. Each element holds the snapshot's
     /// last index and the total size of the commands applied since the previous snapshot.
     pub(crate) stretches: VecDeque<(LogIndex, u64)>,
 }

@@ -71,3 +71,15 @@ fn silent_new_voter_gets_about_a_second_per_mebibyte_in_flight() {
     cluster.heartbeats(1, &[1], 6);
     cluster.assert_failed(request, Error::NotCaughtUp);
 }
+
+#[test]
+fn heartbeat_does_not_cancel_the_time_allowed_for_a_large_probe() {
+    let mut cluster = ManualCluster::led(2, config().with_voters([n(1)]));
+    cluster.write_all(1, HEAVY..HEAVY + 4);
+    let request = cluster.change(1, Change::AddVoter(n(2)));
+    cluster.deliver_next(1, 2);
+    cluster.deliver_next(2, 1);
+    assert_eq!(cluster.appends_to(2), [5], "4 MiB are in transit");
+    cluster.heartbeats(1, &[1], 8);
+    cluster.assert_pending(request);
+}
