@@ -13,7 +13,7 @@
 
 mod download;
 mod error;
-mod export;
+pub(crate) mod export;
 mod file;
 mod mutants;
 mod protocol;

@@ -9,10 +9,17 @@ use super::mutants::{Bug, Planted};
 use super::protocol::{Manifest, Reply, Request};
 use crate::{Completed, Error, Part, Position, Raft, Snapshot, StateMachine};
 
-/// The maximum number of exports per node. Each export may hold a copy of the state.
-const EXPORTS_MAX: usize = 4;
+/// The maximum number of backups per node. Each export may hold a copy of the state.
+pub(crate) const EXPORTS_MAX: usize = 4;
 /// The time without progress after which an export is discarded.
-const IDLE_MAX: Duration = Duration::from_secs(60);
+pub(crate) const IDLE_MAX: Duration = Duration::from_secs(60);
+
+/// Returns the reply to a backup beyond [`EXPORTS_MAX`].
+pub(crate) fn too_many() -> Reply {
+    Reply::Refused(format!(
+        "{EXPORTS_MAX} backups are in progress; an abandoned backup ends after {IDLE_MAX:?}"
+    ))
+}
 
 /// Serves backups from a node that embeds a [`Raft`]. Performs no I/O.
 ///
@@ -114,9 +121,7 @@ impl<S: StateMachine> Exports<S> {
 
     fn begin(&mut self, now: Now, id: RequestId, raft: &Raft<S>) -> Reply {
         if self.open.len() >= EXPORTS_MAX {
-            return Reply::Refused(format!(
-                "{EXPORTS_MAX} backups are in progress; an abandoned backup ends after {IDLE_MAX:?}"
-            ));
+            return too_many();
         }
         if let Err(unreadable) = S::Snapshot::check(raft.machine()) {
             return Reply::Refused(unreadable.to_string());

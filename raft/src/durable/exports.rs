@@ -1,7 +1,8 @@
 //! The snapshots that a node is sending to followers and to backup clients.
+//!
+//! A durable machine reads each part on its own thread, so a request waits here. `backup::Exports` replies at once.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
 
 use cluster::{EffectsOf, NodeId, Now, RequestId, Timestamp};
 
@@ -10,14 +11,11 @@ use super::message::{Body, Part};
 use super::runner::Runner;
 use super::worker::{Job, header};
 use super::{BACKUP_KIND, MachineError};
+use crate::backup::export::{EXPORTS_MAX, IDLE_MAX, too_many};
 use crate::backup::{Manifest, Reply};
 use crate::service::ServiceReply;
 use crate::{Raft, Service, StateMachine};
 
-/// The time without a request after which a snapshot is closed.
-const IDLE_MAX: Duration = Duration::from_secs(60);
-/// The maximum number of concurrent backups.
-const BACKUPS_MAX: usize = 4;
 /// The number of closed snapshots whose ids are remembered.
 const CLOSED_MAX: usize = 64;
 
@@ -98,9 +96,8 @@ impl Exports {
         out: &mut Out<S>,
     ) {
         let backups = self.open.values().filter(|it| matches!(it.receiver, Receiver::Client(_)));
-        if backups.count() >= BACKUPS_MAX {
-            let why = format!("{BACKUPS_MAX} other backups are in progress");
-            return respond(request, Reply::Refused(why), out);
+        if backups.count() >= EXPORTS_MAX {
+            return respond(request, too_many(), out);
         }
         let receiver = Receiver::Client(Some(request));
         self.open.insert(id, self.wanted(receiver, now));
