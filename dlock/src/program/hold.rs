@@ -1,12 +1,17 @@
 //! A held lock, on either a cluster or a backend.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use anyhow::Context;
 use dlock::client::ErrorKind;
 use dlock::{FencingToken, Lost};
 
 pub(crate) enum Hold {
-    Cluster(dlock::Guard),
+    /// The lock counts as lost `margin` before the end of its lease. A backend's guard has its own margin.
+    Cluster {
+        guard: dlock::reentrant::Guard,
+        margin: Duration,
+    },
     Backend(dlock::client::Guard),
 }
 
@@ -22,7 +27,7 @@ pub(crate) enum Release {
 impl Hold {
     pub(crate) fn token(&self) -> FencingToken {
         match self {
-            Self::Cluster(guard) => guard.token(),
+            Self::Cluster { guard, .. } => guard.token(),
             Self::Backend(guard) => guard.token(),
         }
     }
@@ -30,14 +35,18 @@ impl Hold {
     /// Returns the end of the lease, or the reason why the lock is lost.
     pub(crate) fn valid_until(&self) -> anyhow::Result<Instant> {
         match self {
-            Self::Cluster(guard) => Ok(guard.lease().map_err(|lost| lost.why)?.valid_until),
+            Self::Cluster { guard, margin } => {
+                let end = guard.lease().map_err(|lost| lost.why)?.valid_until.checked_sub(*margin);
+                end.filter(|&end| platform::now() < end)
+                    .context("the lease was not renewed in time")
+            }
             Self::Backend(guard) => Ok(guard.check()?),
         }
     }
 
     pub(crate) fn release(self) -> Release {
         match self {
-            Self::Cluster(guard) => match (guard.lease().err(), guard.release().wait()) {
+            Self::Cluster { guard, .. } => match (guard.lease().err(), guard.release().wait()) {
                 // A successful release proves that no other owner has held the lock in the meantime.
                 (None | Some(Lost { is_certain: false, .. }), Ok(())) => Release::Confirmed,
                 (None, Err(error)) => Release::Failed(error.into()),

@@ -153,7 +153,11 @@ impl Lock {
                     wait => locks.acquire(resource, Some(ttl), wait),
                 };
                 let locks = locks.clone();
-                Call::run(async move { Ok(Hold::Cluster(locks.keep(lease.await?, ttl))) })
+                // Killing the job takes time, and must be complete before the next holder starts.
+                let margin = if self.end_when_lost { ttl / 10 } else { Duration::ZERO };
+                Call::run(async move {
+                    Ok(Hold::Cluster { guard: locks.keep(lease.await?, ttl), margin })
+                })
             }
         }
     }
