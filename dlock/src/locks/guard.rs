@@ -43,8 +43,8 @@ pub struct Guard {
 pub struct Lost {
     /// The error of the last renewal, or [`Error::NotHolder`] if the guard was released or dropped.
     pub why: LockError,
-    /// Whether the loss is final, because the service confirmed it or the guard is gone. If `false`, the lease ran out
-    /// locally without a successful renewal, and the service may still confirm that the lock was held throughout.
+    /// Whether the loss is final, because the service confirmed it, or the guard or its timer is gone. If `false`, the
+    /// lease ran out locally, and the service may still confirm that the lock was held throughout.
     pub is_certain: bool,
 }
 
@@ -195,7 +195,7 @@ impl Hold {
 
     /// Renews the lease each time a third of the TTL has passed, until the lock is definitely lost.
     async fn renew(self: Arc<Self>, locks: Locks) {
-        loop {
+        while self.state().end.is_none() {
             let lease = self.state().lease.clone();
             if let Some(due) = lease.valid_until.checked_sub(self.ttl / 3 * 2) {
                 self.rest(due).await;
@@ -245,5 +245,10 @@ impl Hold {
             rest.as_mut().poll(context)
         })
         .await;
+        // A stopped timer also ends the sleep early. The guard could then no longer notice the end of the lease.
+        if platform::now() < until {
+            let obstacles = ConnectionErrors::default();
+            self.end(LockError::Unknown { waited: Duration::ZERO, obstacles });
+        }
     }
 }

@@ -113,3 +113,16 @@ fn errors_tell_whether_the_request_may_have_had_an_effect() {
         assert!(error.to_string().contains(text), "{error}");
     }
 }
+
+#[test]
+fn guard_reports_a_loss_when_its_timer_stops() {
+    let cluster = crate::threads::start();
+    let timer = Arc::new(cluster::call::TimerThread::start());
+    let locks = Locks::new(Caller::with_timer(cluster.port(), Arc::clone(&timer)), "ann");
+    let guard = locks.keep(locks.acquire("r", Some(HOUR), LONG).wait().unwrap(), HOUR);
+    let mut lost = guard.lost();
+    cluster.shutdown();
+    let stopping = std::thread::spawn(move || timer.stop());
+    assert!(lost.wait_for(LONG).expect("a loss").is_certain);
+    stopping.join().unwrap();
+}
