@@ -88,7 +88,7 @@ impl Coordinator {
 
     /// Returns the number of requests that count towards `operations_max`.
     fn load(&self) -> usize {
-        self.in_progress() + self.batches.count
+        self.in_progress() + self.batches.count + self.listings.len()
     }
 
     /// Returns the oldest operation whose writes may still be sent. A hint may be older than any operation.
@@ -420,7 +420,7 @@ impl Coordinator {
             for (_, operation) in self.operations.iter().filter(|(_, it)| it.request.is_none()) {
                 for (slot, &node) in env.placement.at(operation.place).iter().enumerate() {
                     if !operation.has_heard(slot) {
-                        *backlogs.entry(node).or_default() += 1 + operation.sharing();
+                        *backlogs.entry(node).or_default() += operation.requests();
                     }
                 }
             }
@@ -429,7 +429,7 @@ impl Coordinator {
     }
 
     fn expire(&mut self, env: &mut Env, count: u64, operation: Box<Operation>) {
-        env.counts.timeouts += u64::from(operation.request.is_some());
+        env.counts.timeouts += operation.request.map_or(0, |_| operation.requests() as u64);
         let (tally, needed, may_be_written) = match &operation.phase {
             Phase::Query { needed, replied, .. }
             | Phase::ReadMany { needed, replied, .. }

@@ -204,7 +204,7 @@ impl Spread {
     pub(crate) fn implies(&self, one: Needed, other: Needed) -> bool {
         // The minimum number of replicas in `datacentre` among any `count` replicas.
         let inside = |count: usize, datacentre: usize| {
-            (count + self.0[datacentre].len()).saturating_sub(self.replicas())
+            count.saturating_add(self.0[datacentre].len()).saturating_sub(self.replicas())
         };
         let has_majorities = |count| {
             (0..self.0.len())

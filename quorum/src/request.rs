@@ -67,7 +67,7 @@ pub enum Request {
     /// Lists the keys that have values. The reply is a [`Reply::Value`] that [`Keys`](crate::Keys) decodes.
     ///
     /// If reads are at least [`Guarantee::Regular`], the listing includes every key that existed throughout the scan,
-    /// and no key that was absent throughout.
+    /// and no key that was absent throughout, except a deleted key with siblings whose replicas still differ.
     List {
         /// The prefix of the keys to list. An empty prefix matches all keys.
         prefix: Key,

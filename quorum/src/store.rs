@@ -329,7 +329,8 @@ impl Store {
     /// given. Pass [`next`](Keys::next) as `after` to get the following page.
     ///
     /// If reads are at least [`Regular`](crate::Guarantee::Regular), the listing includes every key that existed throughout
-    /// the scan, and no key that was absent throughout. Otherwise it may miss recent writes and deletions.
+    /// the scan, and no key that was absent throughout, except a deleted key with siblings whose replicas still differ.
+    /// Otherwise it may miss recent writes and deletions.
     ///
     /// # Errors
     /// Fails like `get`.

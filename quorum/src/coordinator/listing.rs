@@ -35,7 +35,7 @@ impl Coordinator {
         (prefix, after): (Key, Option<Key>),
         max: usize,
     ) {
-        let operations = self.operations.len() + self.listings.len();
+        let operations = self.load();
         if operations >= env.config.operations_max() {
             return env.out.respond_now(request, Err(Error::Overloaded { operations }));
         }

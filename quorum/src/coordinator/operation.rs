@@ -236,6 +236,14 @@ impl Operation {
         }
     }
 
+    /// Returns the number of requests that this operation executes.
+    pub(super) fn requests(&self) -> usize {
+        match &self.phase {
+            Phase::ReadMany { reads, .. } => reads.len(),
+            _ => 1 + self.also.len(),
+        }
+    }
+
     /// Returns `true` if the operation expects no further reply from replica number `slot`.
     pub(super) fn has_heard(&self, slot: usize) -> bool {
         match &self.phase {
@@ -321,15 +329,15 @@ impl Operation {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Operations {
     under_way: BTreeMap<u64, Box<Operation>>,
-    /// The total number of batched requests in the operations.
-    sharing: usize,
+    /// The total number of requests in the operations.
+    requests: usize,
     alarms: BTreeSet<(Timestamp, u64)>,
 }
 
 impl Operations {
     /// Returns the number of operations, including each batched request.
     pub(crate) fn len(&self) -> usize {
-        self.under_way.len() + self.sharing
+        self.requests
     }
 
     /// Returns all operations, ordered by operation number.
@@ -340,7 +348,7 @@ impl Operations {
     /// Removes an operation for processing. The caller must pass it to `put` or `end` afterwards.
     pub(crate) fn take(&mut self, count: u64) -> Option<Box<Operation>> {
         let taken = self.under_way.remove(&count)?;
-        self.sharing -= taken.sharing();
+        self.requests -= taken.requests();
         Some(taken)
     }
 
@@ -350,7 +358,7 @@ impl Operations {
             self.alarms.insert((operation.wake, count));
             operation.alarm = Some(operation.wake);
         }
-        self.sharing += operation.sharing();
+        self.requests += operation.requests();
         self.under_way.insert(count, operation);
     }
 

@@ -244,7 +244,8 @@ impl Proposer<'_> {
         };
         // The layout may have changed while the proposal was queued.
         let place = env.placement.place(&proposal.key);
-        let (counted, needed) = env.progress(place, tally, env.majority());
+        let asked = proposal.asked.filter(|_| env.is_met(place, tally, env.majority()));
+        let (counted, needed) = env.progress(place, tally, asked.unwrap_or(env.majority()));
         let error = match proposal.tried.is_empty() {
             true => Error::TimedOut { replied: counted, needed },
             false => Error::Unknown { acked: counted, needed },

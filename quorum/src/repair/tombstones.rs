@@ -80,16 +80,14 @@ enum Wait {
 }
 
 impl Wait {
-    /// Processes a coordinator's report of its `next` operation id and its `oldest` unfinished operation. Returns
-    /// `true` if the wait is over.
-    fn hear(&mut self, next: OpId, oldest: OpId) -> bool {
+    /// Processes a coordinator's report of its `next` operation id and its `oldest` unfinished operation.
+    fn hear(&mut self, next: OpId, oldest: OpId) {
         loop {
             *self = match *self {
                 Self::ToHear => Self::ForOld(next),
                 Self::ForOld(before) if oldest >= before => Self::ForNames(next),
                 Self::ForNames(before) if oldest >= before => Self::Over(before),
-                Self::ForOld(_) | Self::ForNames(_) => return false,
-                Self::Over(_) => return true,
+                Self::ForOld(_) | Self::ForNames(_) | Self::Over(_) => return,
             };
         }
     }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use quorum::{Config, Key, Message};
+use quorum::{Config, Error, Key, Level, Message, Request};
 
-use crate::rig::{OP, Rig, Sync, entry, n, version};
+use crate::rig::{OP, Rig, SETTLED, Sync, entry, n, version};
+use crate::wire::among;
 
 /// Returns whether n1 promises the ballot, or `None` if it does not reply yet.
 fn promises(rig: &mut Rig, counter: u64, from: u32, tries: u32) -> Option<bool> {
@@ -48,4 +49,12 @@ fn duplicate_requests_write_nothing_and_acceptance_ends_the_turn() {
     rig.set_sync(Sync::Never);
     rig.store("other", entry(1, 1));
     assert_eq!([6, 7, 7].map(|it| promises(&mut rig, it, 3, 0)), [Some(true), None, None]);
+}
+
+#[test]
+fn cell_timeout_reports_the_requested_quorum() {
+    let mut rig = Rig::new(Config::default(), 3);
+    let id = rig.request(n(1), Request::put(Key::cell("key"), "value").at(Level::All));
+    rig.run(SETTLED, among(&[n(1), n(2)]));
+    assert_eq!(rig.answer(id), Some(&Err(Error::TimedOut { replied: 2, needed: 3 })));
 }

@@ -186,3 +186,18 @@ fn outage_emits_each_event_once() {
         assert_eq!(gauges(&rig, ["hints-replayed", "timeouts"]), [2, 0]);
     }
 }
+
+#[test]
+fn each_batched_timeout_is_counted() {
+    let mut rig = Rig::new(Config::default(), 3);
+    rig.requests(n(1), vec![Request::put("key", "value"); 5]);
+    rig.pass(SETTLED);
+    assert_eq!(rig.gauge(n(1), "timeouts"), 5);
+}
+
+#[test]
+fn batch_of_two_reads_counts_as_two_operations() {
+    let mut rig = Rig::new(Config::default(), 3);
+    rig.requests(n(1), vec![Request::get("key"); 2]);
+    assert_eq!(rig.gauge(n(1), "operations"), 2);
+}

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use cluster::Node;
-use quorum::{Config, Entry, Error, Key, Keyspace, Message, Repair, Replica, Request, Version};
+use quorum::{
+    Config, Entry, Error, Key, Keyspace, Level, Message, Repair, Replica, Request, Version,
+};
 
 use crate::replies::list;
 use crate::rig::{OP, Rig, SETTLED, entry, n, version};
@@ -171,4 +173,20 @@ fn requests_share_a_batch_exactly_if_their_keys_have_the_same_replicas() {
     rig.requests(n(1), (0..100).map(|key| Request::get(key.to_string())).collect());
     // Each of the three peers is in three of the four sets of replicas.
     assert_eq!(rig.wire.len(), 3 * 3);
+}
+
+#[test]
+fn huge_quorum_is_refused_with_datacentres() {
+    let config = Config::default().with_datacentres(crate::datacentres::east_and_west());
+    let mut rig = Rig::new(config.with_levels(Level::LocalQuorum, Level::LocalQuorum), 6);
+    let id = rig.request(n(1), Request::get("key").at(Level::Replicas(usize::MAX)));
+    assert!(matches!(rig.answer(id), Some(Err(Error::InvalidQuorum { .. }))));
+}
+
+#[test]
+fn listings_count_towards_the_operation_limit() {
+    let mut rig = Rig::new(Config::default().with_operations_max(1), 3);
+    rig.request(n(1), list("", 1));
+    let id = rig.request(n(1), Request::get("key"));
+    assert_eq!(rig.answer(id), Some(&Err(Error::Overloaded { operations: 1 })));
 }
