@@ -1,11 +1,13 @@
 //! Tests the methods of a server, and of the ports that reach it.
 
+use std::io::Write;
+
 use cluster::call::Caller;
 use cluster::net::Server;
 use cluster::{ClockFault, Fault, NodeState, Port, Role};
 
-use crate::net::{LONG, ask, doors, orders, remote, servers, servers_of};
-use crate::net_hostile::traffic;
+use crate::net::{LONG, ask, doors, orders, remote, servers, servers_of, submit};
+use crate::net_hostile::{next_frame, traffic, welcome};
 use crate::scribe::{Answer, Ask, Config, News, Scribe, eventually, n};
 use crate::support::{unavailable, unknown};
 
@@ -87,4 +89,17 @@ fn messages_to_a_disconnected_peer_are_counted() {
     server.ask(Ask::Flood { to: n(2), count: 3 }, LONG).unwrap();
     let counts = ["net-unsent", "net-unheard", "net-peers"].map(|name| traffic(&server, name));
     assert_eq!(counts, [3, 0, 0]);
+}
+
+#[test]
+fn second_welcome_fails_the_pending_requests() {
+    let (listeners, nodes) = doors(1);
+    let port = remote(&nodes);
+    let pending = submit(&*port, Ask::Count);
+    let (mut stream, _) = listeners[0].accept().unwrap();
+    stream.write_all(&welcome()).unwrap();
+    let (_hello, _request) = (next_frame(&mut stream), next_frame(&mut stream));
+    stream.write_all(&welcome()).unwrap();
+    assert_eq!(pending.recv_timeout(LONG).unwrap().1, Err(cluster::NoAnswer::Lost));
+    eventually("a refusal", || port.refused(cluster::net::Reason::Garbled) == 1);
 }

@@ -20,6 +20,9 @@ use crate::net::transport::tagged::{GaugesFrame, RequestFrame, ResponseFrame};
 use crate::runtime::{lock, oneshot};
 use crate::{NoAnswer, NodeId, ReplyTo, TooLong};
 
+/// The maximum number of pending requests for gauges. An overloaded node drops such requests without a reply.
+const GAUGE_REQUESTS_MAX: u64 = 1024;
+
 /// The connection to a node, and its pending requests.
 pub(crate) struct Channel<N: NetNode> {
     /// The node in this process, if there is one.
@@ -106,6 +109,7 @@ impl<N: NetNode> Channel<N> {
         let (sender, told) = oneshot::channel();
         *asked += 1;
         gauges.insert(*asked, sender);
+        gauges.remove(&asked.wrapping_sub(GAUGE_REQUESTS_MAX));
         if let PushOutcome::NeedsFlush = connection.push(Kind::GaugesRequest, asked) {
             connection.flush();
         }

@@ -323,7 +323,7 @@ impl Connector {
         let mut is_welcome = false;
         let connection = Arc::clone(&open.connection);
         let read = open.reader.read(&connection, cx.room, |frame| match frame.kind {
-            Kind::Welcome if !is_welcome => {
+            Kind::Welcome if !is_welcome && !was_open => {
                 let (welcome, extension): (Welcome, _) = handshake::read(frame.body)?;
                 connection.limit(welcome.frame_max);
                 if line.accepts_any_node() {
