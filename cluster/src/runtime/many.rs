@@ -409,7 +409,7 @@ impl<N: Node> Node for Many<N> {
         Standing { role: Role::Replica, epoch: Epoch::ZERO, leader: None }
     }
 
-    /// Returns this node's own gauges, followed by the gauges of all groups summed by name.
+    /// Returns this node's own gauges, followed by the gauges of all groups summed by name. The availability is their mean.
     fn gauges(&self) -> Vec<(&'static str, u64)> {
         let mut sums: Vec<(&'static str, u64)> = vec![
             ("groups", self.slots.len() as u64),
@@ -427,6 +427,10 @@ impl<N: Node> Node for Many<N> {
                     None => sums.push((name, value)),
                 }
             }
+        }
+        if let Some((_, sum)) = sums.iter_mut().find(|(name, _)| *name == crate::AVAILABLE_PERCENT)
+        {
+            *sum /= self.slots.len() as u64;
         }
         sums
     }

@@ -402,3 +402,12 @@ fn idle_group_is_copied_once_the_log_exceeds_twice_the_live_records_and_the_marg
     });
     assert_eq!(Vec::from_iter(released), [9], "the log starts at the first copy");
 }
+
+#[test]
+fn availability_of_groups_is_a_percentage() {
+    let flag = Some(cluster::AVAILABLE_PERCENT); // each group reports 1
+    let config = config(60).map(|_, it| scribe::Config { flag, ..it });
+    let sim = Sim::<Groups>::new(config, members(1), options(1)).expect("valid");
+    let gauges = sim.node(n(1)).expect("up").gauges();
+    assert!(gauges.contains(&(cluster::AVAILABLE_PERCENT, 1)), "{gauges:?}");
+}
