@@ -164,9 +164,10 @@ pub(super) fn readdress(operator: &mut Operator) -> Result<(), Stalled> {
     let host = if operator.coin() && !line.is_empty() {
         // Copying a running node's directory and starting both is a second mistake.
         site.stop(old);
+        let disk = site.machine(old).copy(DATA).ok_or("a colleague has already taken the disk")?;
         let new = site.new_host();
         site.note(format_args!("# the disk of db-{old} moves to db-{new}"));
-        site.machine(new).put(DATA, site.machine(old).copy(DATA).as_ref());
+        site.machine(new).put(DATA, Some(&disk));
         site.machine(old).put(DATA, None);
         let copies = site.host(old, |it| std::mem::take(&mut it.copies));
         site.host(new, |it| (it.copies, it.right_line) = (copies, line.clone()));
