@@ -48,8 +48,8 @@ pub struct Recovered {
     pub torn: Option<Torn>,
     /// The sequence numbers of corrupt records that were discarded
     /// ([`OnCorruption::Truncate`](crate::OnCorruption::Truncate)) by this open or an earlier open. Head updates
-    /// between those records are lost too. An empty range means that no record is known to be lost. A gap is reported
-    /// until compaction drops its segment.
+    /// between those records are lost too. An empty range means that the lost records, if any, are unknown, as when the
+    /// oldest segment is missing. A gap is reported until compaction drops its segment.
     pub gaps: Vec<Range<Sequence>>,
     /// The corruption that caused this open to discard data, if any.
     pub corrupt: Option<Corrupt>,
