@@ -248,11 +248,20 @@ impl Admission {
         }
     }
 
-    /// Returns `true` if the sender of `theirs` runs on another disk than the process that sent `current`, and if no mark
-    /// would stop either of them.
-    pub(crate) fn is_double(&self, theirs: Option<&Declaration>, current: Option<Mark>) -> bool {
-        let is_same = theirs.and_then(|it| it.own?.is_among(current.as_slice()));
-        self.tracks_disks && is_same == Some(false) && !self.planted.is(Bug::AdmitsDoubles)
+    /// Returns `true` if `peer` declares another disk than the process that sent `current`, and if no mark would stop it.
+    pub(crate) fn is_double(
+        &self,
+        peer: NodeId,
+        theirs: Option<&Declaration>,
+        current: Option<Mark>,
+    ) -> bool {
+        let is_outside =
+            |marks: &[Mark]| theirs.and_then(|it| it.own?.is_among(marks)) == Some(false);
+        // An unknown disk would pass for a replacement, and its mark would then stop the listed node.
+        let is_unknown = self.disk.as_ref().is_some_and(|disk| is_outside(&disk.marks_of(peer)));
+        is_outside(current.as_slice())
+            && (self.tracks_disks || is_unknown)
+            && !self.planted.is(Bug::AdmitsDoubles)
     }
 
     /// Checks that `peer` belongs to this node's cluster, and takes its lineage if this node has none.
@@ -388,6 +397,7 @@ impl Admission {
 mod tests {
     use super::*;
     use crate::net::id::Incarnation;
+    use crate::net::identity::marks::Identity;
 
     #[test]
     fn only_a_peer_with_a_lineage_keeps_a_node_from_being_outvoted() {
@@ -405,6 +415,26 @@ mod tests {
         assert!(admission.outvoted(2).is_some());
         assert!(admit(4, "own", Ancestry::Original));
         assert!(admission.outvoted(2).is_none());
+    }
+
+    #[test]
+    fn only_a_disk_that_the_marks_would_not_stop_is_a_double() {
+        let (directory, peer) = (tempfile::tempdir().unwrap(), NodeId::new(2));
+        let boot = BootId { incarnation: Incarnation::first(), nonce: 0 };
+        let disk = Arc::new(Disk::boot(directory.path(), boot, true).unwrap());
+        let [former, listed, unknown] = [1, 2, 3].map(|id| Identity::new(id, true).begin(boot));
+        disk.observe(peer, former);
+        disk.observe(peer, listed);
+        for tracks_disks in [false, true] {
+            let disk = (Some(Arc::clone(&disk)), tracks_disks);
+            let admission =
+                Admission::new(NodeId::new(1), Vec::new(), disk, Planted::default(), |_| {});
+            for (mark, expected) in [(listed, false), (former, tracks_disks), (unknown, true)] {
+                let theirs = Declaration { own: Some(mark), ..admission.declare(peer).unwrap() };
+                assert_eq!(admission.is_double(peer, Some(&theirs), Some(listed)), expected);
+                assert!(!admission.is_double(peer, Some(&theirs), None));
+            }
+        }
     }
 
     #[test]
