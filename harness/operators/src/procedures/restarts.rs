@@ -75,6 +75,8 @@ pub(super) fn recreate(operator: &mut Operator, clients: &mut Clients) -> Result
     let last = operator.site.ledger().start_over();
     let recreated = until_serving(operator, clients, |operator, clients| {
         clear(operator, clients);
+        // A second attempt also deletes the writes that the first attempt's cluster has accepted.
+        operator.site.ledger().start_over();
         found(operator)
     });
     // Empty nodes that meet a directory of the earlier cluster take themselves for replacements.
