@@ -370,12 +370,13 @@ impl Common {
     pub(crate) fn available_percent(&self) -> u64 {
         let mut holders = self.layouts.current.nodes();
         holders.extend(self.layouts.next.iter().flat_map(Layout::nodes));
-        if holders.iter().all(|&node| self.counts_on(node)) {
+        let is_reached = |node| self.counts_on(node) && self.peers.has_replied(node);
+        if holders.iter().copied().all(is_reached) {
             return 100;
         }
         let (mut available, mut all) = (0, 0);
         for (place, replicas) in self.placement.places() {
-            let tally = Tally::matching(replicas, |node| self.counts_on(node));
+            let tally = Tally::matching(replicas, is_reached);
             let is_met = |needed| self.is_met(place, tally, needed);
             available += u64::from(is_met(self.quorums.read) && is_met(self.quorums.write));
             all += 1;

@@ -11,6 +11,7 @@
 //! A peer that replies to probes may still be slow to receive large messages. Hint replay therefore backs off until the
 //! peer has acknowledged the whole previous batch, which may still be in transit.
 
+use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use cluster::{Members, NodeId};
@@ -26,6 +27,7 @@ struct Peer {
     latency: Latency,
     /// Whether the peer has sent no reply since the last probe.
     awaited: bool,
+    has_replied: Unhashed<bool>,
     /// The number of consecutive probe intervals without a reply.
     misses: u32,
     /// The number of misses after which the peer is suspected. At least 1.
@@ -42,6 +44,14 @@ struct Peer {
     hints_in: u32,
     /// The resend timeout for the next batch of hints, in probe intervals.
     hints_patience: u32,
+}
+
+/// A value that only gauges read. An exhaustive search treats states that differ only in such a value as equal.
+#[derive(Clone, Copy, Debug)]
+struct Unhashed<T>(T);
+
+impl<T> Hash for Unhashed<T> {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
 impl Peer {
@@ -81,6 +91,7 @@ impl Peers {
             latency: Latency::default(),
             misses_max: misses_max(id),
             awaited: false,
+            has_replied: Unhashed(false),
             misses: 0,
             is_rebuilding: false,
             lags: false,
@@ -118,6 +129,11 @@ impl Peers {
     pub(crate) fn is_live(&self, node: NodeId) -> bool {
         let live = |index: usize| !self.peers[index].is_suspected();
         node == self.own || self.index_of(node).is_some_and(live)
+    }
+
+    /// Returns `true` if `node` has replied since this node started. Before that, it is only presumed live.
+    pub(crate) fn has_replied(&self, node: NodeId) -> bool {
+        node == self.own || self.index_of(node).is_some_and(|index| self.peers[index].has_replied.0)
     }
 
     /// Returns the index of the datacentre of `node` in the configuration.
@@ -181,6 +197,7 @@ impl Peers {
         let peer = &mut self.peers[index];
         let was_suspected = peer.is_suspected();
         peer.awaited = false;
+        peer.has_replied = Unhashed(true);
         peer.misses = 0;
         was_suspected
     }

@@ -419,6 +419,16 @@ fn a_node_reports_the_share_of_keys_that_have_a_quorum() {
 }
 
 #[test]
+fn restarted_node_reports_no_available_keys_until_its_peers_reply() {
+    let mut rig = filled(3);
+    rig.crash(n(1));
+    rig.restart(n(1));
+    assert_eq!(rig.gauge(n(1), cluster::AVAILABLE_PERCENT), 0);
+    rig.run(A_WHILE, all);
+    assert_eq!(rig.gauge(n(1), cluster::AVAILABLE_PERCENT), 100);
+}
+
+#[test]
 fn status_follows_a_change_and_a_previewed_abort_has_no_effect() {
     let mut rig = Rig::new(Config::default(), 4);
     let (old, stalled) =
