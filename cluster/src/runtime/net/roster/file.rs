@@ -30,7 +30,7 @@ const LENGTH_MAX: u64 = 1 << 21;
 /// A roster, split into the server's configuration and the changes that override it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RosterFile {
-    /// Whether the server was started with [`join`](crate::net::Builder::join).
+    /// Whether the server was started with [`join`](crate::net::Builder::join), and without its own list of peers.
     pub(crate) has_joined: bool,
     pub(crate) configured: Roster,
     pub(crate) changes: Roster,
@@ -73,8 +73,12 @@ impl RosterFile {
                 given.insert(id, Entry { version: 0, is_forgotten: false, address: stored });
             }
         }
-        let configured = if joins { given.merged(&self.configured) } else { given };
-        Self { has_joined: joins, configured, ..self }
+        let has_joined = joins && (self.has_joined || given.nodes().all(|it| it.0 == here));
+        // With seeds, the list may be incomplete. A stored entry stays unless a peer's address shows that its id was mistyped.
+        let is_given = |address: &_| given.nodes().any(|it| it.0 != here && it.1 == *address);
+        let kept =
+            Roster::configured(self.configured.nodes().filter(|it| joins && !is_given(&it.1)));
+        Self { has_joined, configured: given.merged(&kept), ..self }
     }
 
     /// Creates the state of a server that joins with the nodes `given`, and has fetched `roster`.
@@ -221,6 +225,16 @@ mod tests {
             let found = (&*address, file.edited.has_changes(), file.has_joined);
             assert_eq!(found, (listed, is_tried, joins), "{before:?} on n{here}");
         }
+    }
+
+    #[test]
+    fn list_beside_seeds_corrects_stored_entries_and_drops_no_node() {
+        let file = |text: &str| format!("{text}\nnode 1 1 a:1").parse::<RosterFile>().unwrap();
+        let stored = file("node 2 0 typo:1\nnode 9 0 c:1\nnode 4 0 d:1");
+        let given = file("node 2 0 b:1\nnode 3 0 c:1").configured;
+        let restarted = stored.restarted(NodeId::new(1), given, true);
+        assert_eq!(restarted.roster(), file("node 2 0 b:1\nnode 3 0 c:1\nnode 4 0 d:1").roster());
+        assert!(!restarted.has_joined, "the next start must read the list too");
     }
 
     #[test]

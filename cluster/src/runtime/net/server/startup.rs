@@ -45,7 +45,7 @@ pub(crate) struct Setup {
     pub(crate) here: NodeId,
     pub(crate) nodes: Vec<(NodeId, Address)>,
     pub(crate) seeds: Vec<Address>,
-    /// The nodes for a start with seeds in a directory that has data but no roster, such as a restored directory.
+    /// The nodes for a start with seeds in a directory that has data and never joined, such as a restored one.
     pub(crate) founders: Vec<(NodeId, Address)>,
     pub(crate) roles: Roles,
     pub(crate) listen: Option<Listen>,
@@ -129,6 +129,14 @@ impl Setup {
             data_dir.iter().try_for_each(|it| it.check_owner(owner))?;
             let roster = cluster.change(&RosterChange::Add(self.here, own)).map_err(join_error)?;
             file.changes = roster.changes();
+            // A member may have been restarted with corrected options while this node waited.
+            if file.roster() != roster {
+                let net = self.net(protocol.pattern(), Initiator::Client);
+                file = RosterFile::joined(
+                    given,
+                    &self.cross_check(&net, &roster).map_err(join_error)?,
+                );
+            }
             (_, members) = self.validate_roster(&*protocol, &file.roster())?;
         }
         let claim = Claim::new(data_dir, self.journal.as_deref(), owner, is_joining)?;
@@ -160,8 +168,8 @@ impl Setup {
         let stored = self.directory.as_deref().map_or(Ok(None), RosterFile::read)?;
         let joins = !self.seeds.is_empty();
         let has_data = self.journal.as_deref().is_some_and(Wal::is_begun);
-        let knows_list = stored.as_ref().is_some_and(|it| it.configured.entries().next().is_some());
-        let given = match has_data && !knows_list {
+        let has_joined = stored.as_ref().is_some_and(|it| it.has_joined);
+        let given = match has_data && !has_joined {
             true => &given.clone().merged(&Roster::checked(self.founders.clone())?),
             false => given,
         };
