@@ -92,8 +92,7 @@ impl Reception {
                     // address. A replacement is admitted when this node connects to it.
                     let link = self.peers.latest().link(id);
                     let current = link.and_then(|link| link.mark());
-                    let is_double = roster.version(id) > 0
-                        && self.admission.is_double(id, theirs.as_ref(), current);
+                    let is_double = self.admission.is_double(id, theirs.as_ref(), current);
                     if let Some(address) = roster
                         .address(id)
                         .filter(|_| is_double || is_empty && listed_at < roster.version(id))
