@@ -51,14 +51,35 @@ impl Replica {
             if let Some(other) =
                 user.filter(|&it| it != opening.node && lock(&open).strong_count() > 0)
             {
-                let remedy = "a `Replica` serves one node, so start each node with its own";
+                let remedy = "a `Replica` serves one node, so start each node with its own, or use `Replica::one_per_node`";
                 return Err(format!("{other} already uses {}: {remedy}", path.display()).into());
             }
             *user = Some(opening.node);
-            refuse_foreign(&path)?;
-            Sqlite::open_concurrent(&path, Sql)
-                .inspect(|it| *lock(&open) = Arc::downgrade(&it.shared))
+            open_own(&path).inspect(|it| *lock(&open) = Arc::downgrade(&it.shared))
         })
+    }
+
+    /// Returns the settings for a whole cluster in one process. Each node has its own database in `directory`, such as
+    /// `n1.db`.
+    ///
+    /// # Examples
+    /// ```
+    /// use raft::sqlite::{Database, Replica};
+    ///
+    /// let data = tempfile::tempdir()?;
+    /// for count in 1..=2 {
+    ///     let config = Replica::one_per_node(data.path());
+    ///     let (client, _nodes) = raft::Client::builder("log", config).directory(data.path()).start(3)?;
+    ///     let db = Database::new(client);
+    ///     db.migrate(&["CREATE TABLE starts (at)"]).wait()?;
+    ///     db.execute("INSERT INTO starts VALUES (datetime())", ()).wait()?;
+    ///     assert_eq!(db.query_one::<i64>("SELECT count(*) FROM starts", ()).wait()?, count);
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn one_per_node(directory: impl Into<PathBuf>) -> Config<Machine> {
+        let directory = directory.into();
+        Config::durable(move |opening| open_own(&directory.join(format!("{}.db", opening.node))))
     }
 
     /// Wraps the `client` of the node that was started with [`config`](Self::config). Short local queries then read this
@@ -76,8 +97,8 @@ impl Replica {
     }
 }
 
-/// Fails if the file has tables that no node has created. Opening the machine reports all other problems.
-fn refuse_foreign(path: &Path) -> Result<(), MachineError> {
+/// Opens the database, unless it has tables that no node has created.
+fn open_own(path: &Path) -> Result<Sqlite<Sql>, MachineError> {
     let is_foreign = connection::open(path, true).and_then(|db| {
         let has_tables =
             db.prepare("SELECT 1 FROM sqlite_schema WHERE name <> '_raft'")?.exists([])?;
@@ -87,7 +108,7 @@ fn refuse_foreign(path: &Path) -> Result<(), MachineError> {
         Ok(true) => Err(format!(
             "{} is a database that no node has created: give the replica a new path in its data directory, and pass this \
              file to `import` if the cluster should start with it", path.display()).into()),
-        Ok(false) | Err(_) => Ok(()),
+        Ok(false) | Err(_) => Sqlite::open_concurrent(path, Sql),
     }
 }
 
@@ -104,7 +125,7 @@ pub struct Database {
 }
 
 impl Database {
-    /// Creates a client for nodes in other processes. Next to a node, use `Replica::database`.
+    /// Creates a client that sends every query to a node. Next to a server, use `Replica::database`.
     pub fn new(client: Client<Machine>) -> Self {
         Self {
             client,
