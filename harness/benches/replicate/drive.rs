@@ -370,7 +370,7 @@ impl<R: Replica> Drop for MultiThreaded<R> {
 
 /// The number of times that a thread polls its channel before it blocks, the same for all libraries.
 ///
-/// Our "as shipped" variant uses its own default, which is half of this. That value did not make the other libraries
+/// Our runtime uses its own default, which is half of this. That value did not make the other libraries
 /// faster on disk.
 const SPINS: usize = 64;
 

@@ -6,9 +6,9 @@
 //! never encoded. Each library batches as well as it can, as described in its own file. A single client keeps a given
 //! number of commands outstanding.
 //!
-//! Two multi-threaded rows are driven differently. openraft consists of async tasks and has its own driver
-//! (`open_raft.rs`). "As shipped" is our library as users run it, on the `threads` runtime, where any worker thread
-//! runs any replica that has work.
+//! Three multi-threaded rows are driven differently. openraft consists of async tasks and has its own driver
+//! (`open_raft.rs`). "Runtime" is our core on the `threads` runtime, where any worker thread runs any replica that has
+//! work. "Client" is our library as users run it, which adds a session, retries and a deadline for each command.
 //!
 //! The libraries take turns, so that background load affects all of them equally. The tables show the median over all
 //! rounds and a confidence interval for it.
@@ -60,7 +60,7 @@ use table::Row;
 struct System {
     name: &'static str,
     /// The index of our row to compare with. A bare protocol core is compared with our core, and a library that also
-    /// serves clients with our full runtime.
+    /// serves clients with our `Client`.
     baseline: usize,
     start: fn() -> Box<dyn Running>,
 }
@@ -111,7 +111,7 @@ const QUICK: Rounds = Rounds { count: 1, span: Duration::from_millis(10) };
 
 fn loops() -> Vec<Loop> {
     let on_disk = vec![
-        System::new("raft (ours), as shipped", || Box::new(OnJournals::start())),
+        System::new("raft (ours), runtime", || Box::new(OnJournals::start())),
         #[cfg(feature = "rivals")]
         on_file::<raft_rs::RaftRs<{ plain::MEBIBYTE }>>(),
         #[cfg(feature = "rivals")]
@@ -135,7 +135,8 @@ fn loops() -> Vec<Loop> {
             title: "a thread a replica",
             systems: vec![
                 threads::<ours::Ours>(),
-                System::new("raft (ours), as shipped", || Box::new(PerRun(ours::as_shipped))),
+                System::new("raft (ours), Client", || Box::new(PerRun(ours::through_client))),
+                System::new("raft (ours), runtime", || Box::new(PerRun(ours::on_runtime))),
                 #[cfg(feature = "rivals")]
                 threads::<omni::Omni>(),
                 #[cfg(feature = "rivals")]

@@ -1,6 +1,7 @@
-//! Adapters for our Raft: the bare protocol core, and the library as shipped, on the `threads` runtime. With the
+//! Adapters for our Raft: the bare protocol core, that core on the `threads` runtime, and `Client`. With the
 //! in-memory log, a persisted record is durable immediately.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -125,9 +126,26 @@ impl Replica for Ours {
     }
 }
 
-/// Measures the `threads` runtime as a user of the crate runs it, including client channels, deadlines and fault
-/// injection.
-pub(crate) fn as_shipped(outstanding: usize, span: Duration) -> Measured {
+/// Measures the library as its front page uses it. Each command is a call with a deadline, in a session.
+pub(crate) fn through_client(outstanding: usize, span: Duration) -> Measured {
+    let started = raft::Client::builder("bench", config()).start(REPLICAS);
+    let (raft, _nodes) = started.expect("the defaults are valid");
+    raft.write(Bytes::new()).wait().expect("a leader is elected");
+    let (mut client, mut calls) = (Client::new(outstanding, span), VecDeque::new());
+    let mut now = Instant::now();
+    loop {
+        if let Some(measured) = client.over(now) {
+            return measured;
+        }
+        calls.extend((0..client.top_up(now)).map(|_| raft.write(client.command())));
+        calls.pop_front().expect("a call is outstanding").wait().expect("the leader is stable");
+        now = Instant::now();
+        client.answered(now, 1);
+    }
+}
+
+/// Measures the `threads` runtime with batches of requests, without sessions or retries.
+pub(crate) fn on_runtime(outstanding: usize, span: Duration) -> Measured {
     let cluster = Threads::start(config(), members(REPLICAS), Options::default());
     let mut cluster = cluster.expect("the defaults are valid");
     let measured = serve(&mut cluster, outstanding, span);
