@@ -7,7 +7,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use bully::{Answer, Bully, Config, Error, Event, Mode, Request};
+use bully::protocol::{Answer, Bully, Error, Request};
+use bully::{Config, Event, Mode};
 use cluster::call::Caller;
 use cluster::sim::Emitted;
 use cluster::threads::{Options, Threads};
@@ -194,7 +195,7 @@ impl Demo {
         Ok(())
     }
 
-    fn ask(&self, node: u32, request: Request) -> Result<bully::Response> {
+    fn ask(&self, node: u32, request: Request) -> Result<bully::protocol::Response> {
         let asked = self.client.call(id(node), request, PATIENCE).wait();
         asked.with_context(|| format!("asking n{node}: {request:?}"))
     }

@@ -22,10 +22,9 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use cluster::sim::{Options, Sim};
 use cluster::{Cluster, Completion, Fault, Members, NodeId, RequestId, Rng, Timestamp};
-use dlock::{
-    AttemptId, Config, Error, FencedResource, FencingToken, LockNode, Owner, Reply, Request,
-    Resource, Response,
-};
+use dlock::protocol::{AttemptId, Error, Reply, Request, Response};
+use dlock::reentrant::{LockNode, Owner, Resource};
+use dlock::{Config, FencedResource, FencingToken};
 
 const JOBS: usize = 1_000;
 const SCHEDULERS: usize = 10;

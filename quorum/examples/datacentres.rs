@@ -12,9 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use quorum::admin::Datacentre;
 use quorum::cluster::sim::{Options, Sim};
 use quorum::cluster::{Cluster, Fault, Members, NodeId, RequestId, Rng, Timestamp};
-use quorum::{Config, Datacentre, Key, Level, Replica, Reply, Request, Response, Value};
+use quorum::protocol::{Reply, Response};
+use quorum::{Config, Key, Level, Replica, Request, Value};
 
 const NAMES: [&str; 3] = ["Washington", "Frankfurt", "Tokyo"];
 /// The number of nodes per datacentre.

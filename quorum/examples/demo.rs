@@ -6,9 +6,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use cluster::threads::{Options, Threads};
+use cluster::threads::Threads;
 use cluster::{Cluster, Fault, Members, NodeId};
-use quorum::{Config, Error, Key, Read, Replica, Ring, Store, StoreError, Value, Version};
+use quorum::admin::Ring;
+use quorum::{Config, Error, Key, Read, Replica, Store, StoreError, Value, Version};
 
 const PROBE: Duration = Duration::from_millis(50);
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -35,8 +36,7 @@ fn main() -> Result<()> {
 
     let members = Members::first(5)?;
     let ring = Ring::new(&members, config.virtual_nodes(), config.replication())?;
-    let threads = Threads::start(config, members, Options::default())?;
-    let store = Store::new(threads.caller(), PATIENCE);
+    let (store, threads) = Store::builder("demo", config).start(5)?;
     let mut demo = Demo { threads, store, ring };
     demo.print_status()?;
     demo.write_and_read()?;

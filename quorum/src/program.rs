@@ -65,7 +65,7 @@ enum Command {
 pub fn main() -> ExitCode {
     let Arguments { command, logging } = cluster::cli::arguments();
     let begun = logging.begin(matches!(command, Command::Run(_))).map_err(anyhow::Error::from);
-    quorum::capture_table_errors();
+    quorum::tables::capture_table_errors();
     let done = begun.and_then(|()| command.carry_out());
     let failed = |error| fail("quorum", &error, client_commands::exit(&error).into());
     done.map_or_else(failed, |()| ExitCode::SUCCESS)

@@ -3,7 +3,7 @@
 //! One client thread keeps 1024 commands of 256 bytes in flight. Storage is in memory, and the state machine discards
 //! the commands.
 //!
-//! - `one`: a single [`Group`], as the baseline.
+//! - `one`: the nodes of [`Client::builder`], as the baseline.
 //! - `1`, `16`, `256`: [`Groups`] with that number of groups, which receive commands round-robin.
 //! - `1 beside 999`: one group receives all commands while 999 others are idle.
 
@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use raft::{Call, Group, GroupId, Groups, Handle, Image, LogIndex, StateMachine};
+use raft::groups::{GroupId, Groups};
+use raft::{Call, Client, Config, Handle, Image, LogIndex, StateMachine};
 use serde::{Deserialize, Serialize};
 
 const OUTSTANDING: usize = 1024;
@@ -59,7 +60,7 @@ fn pump(handles: &[Handle<Drain>], count: u64) -> Duration {
 }
 
 fn start(groups: u32) -> Groups<Drain> {
-    let groups = Group::builder(Drain).groups(GroupId::first(groups));
+    let groups = Groups::builder(Drain).groups(GroupId::first(groups));
     groups.start().expect("valid")
 }
 
@@ -78,8 +79,8 @@ fn throughput(criterion: &mut Criterion) {
         bench.bench_function(name, |it| it.iter_custom(|count| pump(handles, count)));
     };
     {
-        let group = Group::builder(Drain).start().expect("valid");
-        let handle = [group.handle()];
+        let (client, _nodes) = Client::builder("one", Config::new(Drain)).start(3).expect("valid");
+        let handle = [Handle::clone(&client)];
         pump(&handle, 4);
         measure("one", &handle);
     }

@@ -11,9 +11,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use cluster::call::Caller;
-use cluster::threads::{Options, Threads};
-use cluster::{Cluster, Fault, Members, NodeId};
-use raft::{Config, Entry, Image, LogIndex, Payload, Raft, Reply, Request, StateMachine};
+use cluster::threads::Threads;
+use cluster::{Cluster, Fault, NodeId};
+use raft::protocol::{Entry, Payload, Raft, Reply, Request};
+use raft::{Client, Config, Image, LogIndex, Service, StateMachine};
 use serde::{Deserialize, Serialize};
 
 /// The timeout of each step.
@@ -57,7 +58,7 @@ impl StateMachine for Variables {
     }
 }
 
-type Nodes = Threads<Raft<Variables>>;
+type Nodes = Threads<Service<Variables>>;
 
 fn set(key: &str, value: i64) -> Command {
     Command::Set(key.to_owned(), value)
@@ -68,8 +69,9 @@ fn main() -> anyhow::Result<()> {
     // Twice the default timeout, to avoid spurious elections on a busy machine.
     let timeout = Duration::from_millis(300)..=Duration::from_millis(600);
     let config = Config::new(Variables::default()).with_election_timeout(timeout);
-    let mut nodes = Nodes::start(config, Members::first(5)?, Options::default())?;
-    let client = nodes.caller();
+    let (client, mut nodes) = Client::builder("demo", config).start(5)?;
+    // The client always finds the leader. To look at single nodes, the tour also sends requests of the protocol.
+    let probe = Caller::over(Service::core_port(nodes.port()));
 
     println!("\n--- Test 1: Leader Election ---");
     let (leader, term) = await_leader(&mut nodes, None)?;
@@ -81,14 +83,14 @@ fn main() -> anyhow::Result<()> {
         append(&client, command)?;
     }
     let follower = *nodes.members().iter().find(|&&id| id != leader).context("five nodes")?;
-    match client.call(follower, Request::Write(set("x", 9)), LIMIT).wait()? {
+    match probe.call(follower, Request::Write(set("x", 9)), LIMIT).wait()? {
         Err(error) => println!("Append 'SET x=9' at {follower}, a follower: refused, {error}."),
         Ok(reply) => bail!("a follower accepted a write: {reply:?}"),
     }
 
     println!("\n--- Test 3: Committed Entries ---");
     for id in nodes.members().to_vec() {
-        print_committed(&client, id, &expected)?;
+        print_committed(&probe, id, &expected)?;
     }
 
     println!("\n--- Test 4: Leader Failure ---");
@@ -105,15 +107,14 @@ fn main() -> anyhow::Result<()> {
     append(&client, &command)?;
     expected.push(command);
     for (key, value) in [("x", Some(1)), ("y", Some(2)), ("z", None), ("a", Some(100))] {
-        let read = client.ask(Request::Read(key.to_owned()), LIMIT).wait()??;
-        let Reply::Answer(found) = read else { bail!("{read:?}") };
+        let found = client.read(key.to_owned()).wait()?;
         ensure!(found == value, "{key} is {found:?}, not {value:?}");
         println!("Read {key}: {found:?}");
     }
 
     println!("\nThe failed node restarts and recovers from its disk:");
     nodes.inject(&Fault::Restart { node: leader })?;
-    print_committed(&client, leader, &expected)?;
+    print_committed(&probe, leader, &expected)?;
     nodes.shutdown();
     println!("\nAll as expected.");
     Ok(())
@@ -135,26 +136,28 @@ fn await_leader(nodes: &mut Nodes, former: Option<NodeId>) -> anyhow::Result<(No
     bail!("no leader within {LIMIT:?}")
 }
 
-fn append(client: &Caller<Raft<Variables>>, command: &Command) -> anyhow::Result<()> {
-    let reply = client.ask(Request::Write(command.clone()), LIMIT).wait()??;
-    let Reply::Written { index, output } = reply else { bail!("{reply:?}") };
-    println!("Append '{command}': SUCCESS at {index}, the variable was {output:?} before");
+fn append(client: &Client<Variables>, command: &Command) -> anyhow::Result<()> {
+    let output = client.write(command.clone()).wait()?;
+    println!("Append '{command}': SUCCESS, the variable was {output:?} before");
     Ok(())
 }
 
 /// Waits until node `id` knows that `expected` is committed, and prints its log.
 fn print_committed(
-    client: &Caller<Raft<Variables>>,
+    probe: &Caller<Raft<Variables>>,
     id: NodeId,
     expected: &[Command],
 ) -> anyhow::Result<()> {
     let deadline = Instant::now() + LIMIT;
     loop {
         let request = Request::Committed { from: LogIndex::ZERO, max: usize::MAX };
-        let reply = client.call(id, request, LIMIT).wait()??;
+        let reply = probe.call(id, request, LIMIT).wait()??;
         let Reply::Committed(entries) = reply else { bail!("{reply:?}") };
-        let commands = entries.iter().filter_map(|entry| entry.payload.command());
-        if commands.eq(expected) {
+        let mut commands =
+            Vec::from_iter(entries.iter().filter_map(|entry| entry.payload.command()));
+        // A retried command may be in the log twice, although its session applies it once.
+        commands.dedup();
+        if commands.into_iter().eq(expected) {
             let lines: Vec<String> = entries.iter().map(describe).collect();
             println!("Node {id} committed: {}", lines.join(" "));
             return Ok(());

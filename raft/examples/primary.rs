@@ -15,7 +15,8 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use cluster::sim::{Options, Sim};
 use cluster::{Cluster, Completion, Epoch, Fault, Members, NodeId, NodeState, RequestId, Rng};
-use raft::{Config, Image, LogIndex, Raft, Reply, Request, Response, StateMachine};
+use raft::protocol::{Raft, Reply, Request, Response};
+use raft::{Config, Image, LogIndex, StateMachine};
 use serde::{Deserialize, Serialize};
 
 /// The number of failovers for each fault.

@@ -5,9 +5,10 @@ use std::time::Duration;
 use cluster::AVAILABLE_PERCENT;
 use cluster::call::Caller;
 use cluster::cli::{ClusterArgs, Exit, Unhealthy, complain, print, say, span, table};
+use quorum::protocol::Reply;
 use quorum::{
-    Condition, Context, Error, Key, Keyspace, Level, Replica, Reply, Request, Siblings, Store,
-    StoreError, Value,
+    Condition, Context, Error, Key, Keyspace, Level, Replica, Request, Siblings, Store, StoreError,
+    Value,
 };
 
 use crate::program::consistency::at;

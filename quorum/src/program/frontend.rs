@@ -187,11 +187,11 @@ impl Frontend {
 }
 
 /// Converts the store's reply to a plain `GET` or `SET` into a Redis reply.
-fn plain(reply: quorum::Reply) -> Reply {
+fn plain(reply: quorum::protocol::Reply) -> Reply {
     match reply {
-        quorum::Reply::Value { value, .. } => told(value.as_ref()),
-        quorum::Reply::Written { .. } => Reply::Ok,
-        quorum::Reply::Status(_) => failed(StoreError::Mismatch),
+        quorum::protocol::Reply::Value { value, .. } => told(value.as_ref()),
+        quorum::protocol::Reply::Written { .. } => Reply::Ok,
+        quorum::protocol::Reply::Status(_) => failed(StoreError::Mismatch),
     }
 }
 
@@ -384,10 +384,10 @@ impl Frontend {
     async fn delete(&self, consistency: Consistency, key: Key) -> Result<bool, StoreError> {
         if self.of_cells() {
             let delete = consistency.delete(key).only_if(quorum::Condition::Present);
-            return Ok(matches!(self.ask(delete).await?, quorum::Reply::Written { .. }));
+            return Ok(matches!(self.ask(delete).await?, quorum::protocol::Reply::Written { .. }));
         }
         let found = self.ask(consistency.get(key.clone())).await?;
-        let was_held = matches!(found, quorum::Reply::Value { value: Some(_), .. });
+        let was_held = matches!(found, quorum::protocol::Reply::Value { value: Some(_), .. });
         self.ask(consistency.delete(key)).await?;
         Ok(was_held)
     }
@@ -399,25 +399,29 @@ impl Frontend {
     }
 
     /// Starts concurrent reads of all `keys`.
-    fn get_all(&self, consistency: Consistency, keys: &[Vec<u8>]) -> Vec<Call<quorum::Reply>> {
+    fn get_all(
+        &self,
+        consistency: Consistency,
+        keys: &[Vec<u8>],
+    ) -> Vec<Call<quorum::protocol::Reply>> {
         keys.iter().map(|key| self.get(consistency, key.clone())).collect()
     }
 
-    fn get(&self, consistency: Consistency, key: Vec<u8>) -> Call<quorum::Reply> {
+    fn get(&self, consistency: Consistency, key: Vec<u8>) -> Call<quorum::protocol::Reply> {
         self.ask(consistency.get(self.key(key)))
     }
 
-    fn ask(&self, request: Request) -> Call<quorum::Reply> {
+    fn ask(&self, request: Request) -> Call<quorum::protocol::Reply> {
         self.heartbeat.beat();
         self.store.ask_node(self.here, request)
     }
 }
 
 /// Waits for a read and returns the value that it found.
-async fn held(call: Call<quorum::Reply>) -> Result<Option<Value>, Reply> {
+async fn held(call: Call<quorum::protocol::Reply>) -> Result<Option<Value>, Reply> {
     match call.await.map_err(failed)? {
-        quorum::Reply::Value { value, .. } => Ok(value),
-        quorum::Reply::Written { .. } | quorum::Reply::Status(_) => {
+        quorum::protocol::Reply::Value { value, .. } => Ok(value),
+        quorum::protocol::Reply::Written { .. } | quorum::protocol::Reply::Status(_) => {
             Err(failed(StoreError::Mismatch))
         }
     }

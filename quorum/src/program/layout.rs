@@ -6,7 +6,8 @@ use anyhow::Context;
 use cluster::NodeId;
 use cluster::call::Caller;
 use cluster::cli::{ClusterArgs, complain, node, print, table};
-use quorum::{Answer, LayoutStatus, Replica, Request, Store, StoreError};
+use quorum::admin::LayoutStatus;
+use quorum::{Answer, Replica, Request, Store, StoreError};
 
 use crate::layout::{NEEDS_ALL, TRY_AGAIN};
 use crate::program::client_commands::{self, Undecided};
@@ -43,7 +44,7 @@ pub(crate) struct Layout {
 /// Parses a node id with an optional weight, in the form `ID[=WEIGHT]`.
 fn holder(text: &str) -> Result<(NodeId, Option<u32>), String> {
     let Some((id, weight)) = text.split_once('=') else { return Ok((node(text)?, None)) };
-    let max = quorum::Layout::WEIGHT_MAX;
+    let max = quorum::admin::Layout::WEIGHT_MAX;
     let parsed = weight.trim().parse().ok().filter(|weight| (1..=max).contains(weight));
     let weight = parsed.ok_or_else(|| format!("invalid weight {weight:?}, expected 1 to {max}"))?;
     Ok((node(id)?, Some(weight)))
@@ -198,7 +199,7 @@ mod tests {
 
     #[test]
     fn change_is_recognized_by_its_future_holders_and_their_weights() {
-        let nodes = [(1, 0.0), (2, 1.0), (3, 1.0)].map(|(id, share)| quorum::Holder {
+        let nodes = [(1, 0.0), (2, 1.0), (3, 1.0)].map(|(id, share)| quorum::admin::Holder {
             node: NodeId::new(id),
             holds: 0.5,
             will_hold: Some(share),

@@ -3,7 +3,8 @@
 use anyhow::Context;
 use cluster::NodeId;
 use cluster::cli::{ClusterArgs, MemberCommand, MembersArgs, complain};
-use quorum::{LayoutStatus, Replica};
+use quorum::Replica;
+use quorum::admin::LayoutStatus;
 
 use crate::program::{client_commands, layout};
 

@@ -6,7 +6,9 @@ use anyhow::Context;
 use cluster::Settings;
 use cluster::call::Caller;
 use cluster::cli::{Redis, RedisPort, RedisSecurity, Serving, mebibytes, node, span};
-use quorum::{Config, Datacentre, Keyspace, Level, Replica, Store, tables_in};
+use quorum::admin::Datacentre;
+use quorum::tables::tables_in;
+use quorum::{Config, Keyspace, Level, Replica, Store};
 use resp::Security;
 
 use crate::program::frontend::Frontend;

@@ -33,7 +33,7 @@ impl Usage {
             return Err(error.into());
         }
         let row = |&keyspace: &Keyspace| {
-            let size = quorum::Usage::of_store(&nodes, keyspace);
+            let size = quorum::admin::Usage::of_store(&nodes, keyspace);
             let [keys, bytes, tombstones] =
                 [size.keys, size.bytes, size.tombstones].map(|count| count.to_string());
             [keyspace.to_string(), keys, bytes, tombstones]

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use cluster::NodeId;
 use futures_util::future::select_ok;
-use quorum::{Store, Usage};
+use quorum::Store;
+use quorum::admin::Usage;
 
 /// The maximum window, which applies to a store without large values.
 const KEYS_MAX: usize = 1024;
@@ -86,7 +87,8 @@ fn keys_that_fit(usage: &Usage) -> usize {
 mod tests {
     use cluster::threads::{Options, Threads};
     use cluster::{Cluster, Fault, Members};
-    use quorum::{Config, LargeEntries, Level, Replica};
+    use quorum::admin::LargeEntries;
+    use quorum::{Config, Level, Replica};
 
     use super::*;
 

@@ -6,9 +6,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use bully::Bully;
+use bully::protocol::Bully;
 use raft::cluster::NodeId;
-use raft::{Image, LogIndex, Raft, StateMachine};
+use raft::{Image, LogIndex, Service, StateMachine};
 use serde::{Deserialize, Serialize};
 
 use crate::agent::{self, Setting};
@@ -90,7 +90,7 @@ pub(crate) fn run_agent() -> anyhow::Result<bool> {
             let config = raft::Config::new(Nothing)
                 .with_heartbeat(HEARTBEAT)
                 .with_election_timeout(TIMEOUT / 2..=TIMEOUT);
-            agent::run::<Raft<Nothing>>(config, &setting)?;
+            agent::run::<Service<Nothing>>(config, &setting)?;
         }
         "bully" => {
             let config = bully::Config::default().with_heartbeat(HEARTBEAT).with_timeout(TIMEOUT);

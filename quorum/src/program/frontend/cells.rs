@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorum::{Condition as If, Key, Reply as Answer, Request, StoreError, Value};
+use quorum::protocol::Reply as Answer;
+use quorum::{Condition as If, Key, Request, StoreError, Value};
 use resp::{Condition, Reply, integer};
 
 use super::{Frontend, failed, told};
