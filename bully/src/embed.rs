@@ -1,13 +1,16 @@
 //! Starts electors inside an application.
 
+use std::sync::Arc;
+
 use cluster::call::Caller;
-use cluster::embed::{Builder, Pattern, Started};
-use cluster::{Extended, Members, NoAnswer, Node, adapt_port};
+use cluster::embed::{Builder, Pattern, Promote, Started};
+use cluster::{Extended, Members, NoAnswer, Node, NodeId, Port, adapt_port};
 
 use crate::candidate::Candidate;
 use crate::config::Config;
 use crate::elector::Elector;
 use crate::reconfigurable::{Reconfigurable, ReconfigurableConfig};
+use crate::voters::Voters;
 
 impl Candidate {
     /// Returns a builder that starts nodes of the cluster with the name `cluster`, and returns a candidate. The
@@ -30,6 +33,10 @@ impl Pattern for Config {
 
     fn connect(&self, started: Started<'_, Self::Node>) -> Candidate {
         Candidate::new(Caller::over(adapt_port(started.port, widen, narrow)), started.local[0])
+    }
+
+    fn promotion(_: &Candidate, port: Arc<dyn Port<Self::Node>>, here: NodeId) -> Option<Promote> {
+        Some(Box::new(move || Ok(Voters::promote(Arc::clone(&port), here)?)))
     }
 }
 

@@ -173,6 +173,7 @@ pub mod protocol;
 mod reconfigurable;
 #[cfg(feature = "net")]
 mod remote;
+mod voters;
 
 mod campaign;
 mod lease;

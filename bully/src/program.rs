@@ -8,10 +8,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use bully::{
-    Belief, Bully, Config, Election, ElectionError, Elector, Leader, Reconfigurable,
-    ReconfigurableConfig, VoterRequest,
-};
+use bully::protocol::{Bully, Elector, Reconfigurable, ReconfigurableConfig};
+use bully::{Belief, Config, Election, ElectionError, Leader};
 use clap::{CommandFactory, Parser};
 use cluster::call::{CallError, Caller};
 use cluster::cli::{
@@ -21,10 +19,7 @@ use cluster::cli::{
 use cluster::net::{NetNode, Server};
 use cluster::{InvalidConfig, Members, NodeId};
 
-use voters::Voters;
-
-/// The timeout for one attempt of a joining node to become a voter.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+use crate::voters::{ChangeError, Request, Response, Voters, list};
 
 /// Leader election: the live node with the highest id that can reach a majority becomes the leader.
 #[derive(Parser)]
@@ -119,7 +114,7 @@ fn exit(error: &anyhow::Error) -> Exit {
         }
         Some(ElectionError::NoAnswer(error)) => Exit::of_call(error),
         Some(ElectionError::Mismatch) => Exit::Unknown,
-        None if error.is::<voters::Incomplete>() => Exit::Unknown,
+        None if matches!(error.downcast_ref(), Some(ChangeError::Incomplete)) => Exit::Unknown,
         None => Exit::of(error.as_ref()),
     }
 }
@@ -164,14 +159,13 @@ impl Run {
 
     fn serve<N, Q, P>(&self, running: Running<N>) -> anyhow::Result<()>
     where
-        N: NetNode<Request = voters::Request<Q>, Response = voters::Response<P>>,
+        N: NetNode<Request = Request<Q>, Response = Response<P>>,
         Q: Send + 'static,
         P: Send + 'static,
     {
         if self.serving.founders().is_none() {
-            let voters = Voters { remote: running.server().port()?, timeout: JOIN_TIMEOUT };
-            let id = self.serving.id();
-            self.serving.complete_join(move || voters.change(VoterRequest::Add, id))?;
+            let (port, id) = (running.server().port()?, self.serving.id());
+            running.server().complete_join(move || Voters::promote(port.clone(), id))?;
         }
         Ok(running.until_told(Server::hand_over)?)
     }
@@ -243,7 +237,7 @@ impl Resign {
         let (remote, timeout) = (self.cluster.connect::<Bully>()?, self.cluster.timeout);
         let nodes = Vec::from_iter(remote.nodes(timeout).into_iter().map(|(id, _)| id));
         if !nodes.contains(&self.node) {
-            let expected = format!("one of {}", voters::list(&nodes));
+            let expected = format!("one of {}", list(&nodes));
             return Err(InvalidConfig::new("node", self.node, expected).into());
         }
         Election::new(Caller::over(remote), timeout).resign(self.node).wait()?;

@@ -27,7 +27,9 @@ use cluster::cli::{
     span,
 };
 use dlock::client::ErrorKind;
-use dlock::{Config, Error, LockError, Request, ServiceNode};
+use dlock::protocol::{Error, Request};
+use dlock::reentrant::LockError;
+use dlock::{Config, ServiceNode};
 
 /// The generic failure code, `EX_TEMPFAIL` from `sysexits.h`. It replaces 1, which the user's command may also return.
 const FAILED: u8 = 75;
@@ -116,7 +118,7 @@ impl Run {
         let running = self.serving.start_with::<ServiceNode>(config, settings)?;
         if self.serving.founders().is_none() {
             let (caller, node) = (Caller::over(running.server().port()?), self.serving.id());
-            self.serving.complete_join(move || {
+            running.server().complete_join(move || {
                 let response =
                     caller.ask(Request::Readmit { node }.into(), READMIT_TIMEOUT).wait()?;
                 anyhow::Ok(response.into_released().map_err(|_| LockError::Mismatch)??)

@@ -17,41 +17,15 @@ impl<S: StateMachine> Handle<S>
 where
     Raft<S>: NetNode,
 {
-    /// Creates a client for the cluster named `cluster`, whose nodes are listed as in `1=host:7001,2=host:7002`. The
-    /// address of any one node, such as `host:7001`, is enough too.
-    ///
-    /// The connections are established in the background. To use TLS or other limits, build a [`Remote`] instead.
-    ///
-    /// # Errors
-    /// Returns [`StartError::Invalid`] if the name or the [node list](cluster::net::parse_nodes) is invalid, and
-    /// [`StartError::System`] if the operating system has run out of threads or file descriptors.
-    ///
-    /// # Panics
-    /// Panics if the operating system cannot start the timer thread.
-    ///
-    /// # Examples
-    /// ```no_run
-    /// # use raft::{Handle, Raft, StateMachine, cluster::net::{NetNode, StartError}};
-    /// # fn example<S: StateMachine>() -> Result<(), StartError> where Raft<S>: NetNode {
-    /// let handle = Handle::<S>::connect_to("orders", "1=db-1:7001,2=db-2:7001,3=db-3:7001")?;
-    /// # Ok(()) }
-    /// ```
+    /// Like [`Client::connect_to`], which replaces this function.
+    #[doc(hidden)]
     pub fn connect_to(cluster: &str, nodes: &str) -> Result<Self, StartError> {
         let group = cluster.parse::<ClusterId>()?.to_string();
         Ok(Self::over_group(Remote::builder_for(cluster, nodes)?.connect()?, &group))
     }
 
-    /// Creates a handle to the nodes of `cluster` at the given addresses, with the same settings as
-    /// [`over`](Handle::over).
-    ///
-    /// This method does not wait for the connections to be established. To use TLS or other limits, create a [`Remote`]
-    /// and pass it to [`over`](Handle::over).
-    ///
-    /// # Errors
-    /// The same as for [`RemoteBuilder::connect`](cluster::net::RemoteBuilder::connect).
-    ///
-    /// # Panics
-    /// Panics if the operating system cannot start a thread.
+    /// Like [`connect_to`](Self::connect_to), with parsed arguments.
+    #[doc(hidden)]
     pub fn connect(
         cluster: ClusterId,
         nodes: impl IntoIterator<Item = (NodeId, impl Into<Address>)>,
@@ -124,10 +98,26 @@ impl<S: StateMachine> Client<S>
 where
     Service<S>: NetNode,
 {
-    /// Creates a client for a cluster in other processes, like [`Handle::connect_to`].
+    /// Creates a client for the cluster named `cluster`, whose nodes are listed as in `1=host:7001,2=host:7002`. The
+    /// address of any one node, such as `host:7001`, is enough too.
+    ///
+    /// The connections are established in the background. To use TLS or other limits, pass a [`Remote`] to
+    /// [`over`](Self::over).
     ///
     /// # Errors
-    /// The same as for [`Handle::connect_to`].
+    /// Returns [`StartError::Invalid`] if the name or the [node list](cluster::net::parse_nodes) is invalid, and
+    /// [`StartError::System`] if the operating system has run out of threads or file descriptors.
+    ///
+    /// # Panics
+    /// Panics if the operating system cannot start the timer thread.
+    ///
+    /// # Examples
+    /// ```no_run
+    /// # use raft::{Client, Service, StateMachine, cluster::net::{NetNode, StartError}};
+    /// # fn example<S: StateMachine>() -> Result<(), StartError> where Service<S>: NetNode {
+    /// let client = Client::<S>::connect_to("orders", "1=db-1:7001,2=db-2:7001,3=db-3:7001")?;
+    /// # Ok(()) }
+    /// ```
     pub fn connect_to(cluster: &str, nodes: &str) -> Result<Self, StartError> {
         Ok(Self::over(Remote::builder_for(cluster, nodes)?.connect()?))
     }

@@ -1,7 +1,8 @@
 //! Tests of `Candidate::builder`.
 
 use bully::{Candidate, Config};
-use testkit::LONG;
+use cluster::NodeId;
+use testkit::{LONG, Ports};
 
 #[test]
 fn tokens_increase_across_restarts_in_a_directory() {
@@ -12,4 +13,16 @@ fn tokens_increase_across_restarts_in_a_directory() {
         candidate.campaign().wait_for(LONG).expect("the candidate wins").unwrap().token()
     });
     assert!(tokens[0] < tokens[1], "{tokens:?}");
+}
+
+#[test]
+fn joining_node_becomes_a_voter_and_can_lead() {
+    let (root, ports) = (tempfile::tempdir().unwrap(), Ports::reserve(2).unwrap());
+    let at =
+        |name| Candidate::builder("workers", Config::default()).directory(root.path().join(name));
+    let _first = at("1").serve(NodeId::new(1), &format!("1={}", ports.address(0))).unwrap();
+    let own = format!("2={}", ports.address(1));
+    let (candidate, _second) =
+        at("2").serve_with(NodeId::new(2), &own, |it| it.join(ports.address(0))).unwrap();
+    assert!(candidate.campaign().wait_for(LONG).expect("the candidate wins").is_ok());
 }

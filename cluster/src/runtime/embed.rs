@@ -28,7 +28,19 @@ pub trait Pattern {
 
     /// Creates the client for nodes that have just started.
     fn connect(&self, started: Started<'_, Self::Node>) -> Self::Client;
+
+    /// Returns the step that makes the joining node `here` a full member, if the protocol needs one.
+    fn promotion(
+        _client: &Self::Client,
+        _port: Arc<dyn Port<Self::Node>>,
+        _here: NodeId,
+    ) -> Option<Promote> {
+        None
+    }
 }
+
+/// One blocking attempt to make a node a full member.
+pub type Promote = Box<dyn FnMut() -> Result<(), Box<dyn std::error::Error>> + Send>;
 
 /// Describes the nodes that a [`Builder`] has started.
 #[non_exhaustive]
@@ -149,7 +161,8 @@ impl<P: Pattern<Node: NetNode>> Builder<P> {
     }
 
     /// Like [`serve`](Self::serve), but passes the server's builder to `configure`, which can set TLS, limits or a
-    /// cluster to [join](net::Builder::join). A joining node lists only itself in `nodes`.
+    /// cluster to [join](net::Builder::join). A joining node lists only itself in `nodes`. In `raft` and `bully`, it
+    /// becomes a voter in the background.
     ///
     /// # Errors
     /// Fails like [`serve`](Self::serve).
@@ -168,7 +181,12 @@ impl<P: Pattern<Node: NetNode>> Builder<P> {
         let builder = self.options.into_iter().fold(builder, net::Builder::options);
         let server = configure(builder.nodes(nodes).directory(directory)).start()?;
         let (events, port) = (server.subscribe(), server.port()?);
-        let started = Started { cluster: &self.cluster, local: &[here], port, events };
-        Ok((self.pattern.connect(started), server))
+        let started =
+            Started { cluster: &self.cluster, local: &[here], port: port.clone(), events };
+        let client = self.pattern.connect(started);
+        if let Some(promote) = P::promotion(&client, port, here) {
+            server.complete_join(promote)?;
+        }
+        Ok((client, server))
     }
 }

@@ -186,8 +186,8 @@ pub use transport::frame::PROTOCOL;
 pub use transport::tls::{Tls, TlsError};
 #[cfg(feature = "cli")]
 pub(crate) use {
-    identity::data_dir::JOINING_FILE, identity::disk::store_succession,
-    identity::succession::Succession, server::startup::advise,
+    identity::disk::store_succession, identity::succession::Succession,
+    server::promotion::Promotion, server::startup::advise,
 };
 
 #[doc(hidden)]

@@ -92,6 +92,29 @@ fn node_that_lacks_a_leader_or_its_data_is_not_ready() {
     }
 }
 
+#[test]
+fn joining_node_is_not_ready_until_the_protocol_has_added_it() {
+    let ((mut doors, nodes), root) = (doors(2), tempfile::tempdir().unwrap());
+    let mut builder = |id: u32| {
+        let builder = Server::<Scribe>::builder(orders(), n(id), Config::default());
+        builder.listener(doors.remove(0)).directory(root.path().join(id.to_string()))
+    };
+    cluster::net::lineage::Lineage::random()
+        .create_directory(root.path().join("1"), [7_u64])
+        .unwrap();
+    let _member = builder(1).nodes(nodes.clone()).start().unwrap();
+    let joining = builder(2).join(nodes[0].1).start().unwrap();
+    let health = lookout_of(&joining);
+    await_status(&health, "/ready", 200);
+    let (outcomes, outcome) = crossbeam_channel::bounded(0);
+    joining.complete_join(move || outcome.recv().unwrap()).unwrap();
+    outcomes.send_timeout(Err("no leader"), LONG).unwrap();
+    assert!(get(&health, "/ready").starts_with("HTTP/1.1 503 "));
+    outcomes.send_timeout(Ok(()), LONG).unwrap();
+    await_status(&health, "/ready", 200);
+    eventually("the join is recorded", || !root.path().join("2/joining").exists());
+}
+
 /// Replaying a long log is slow, and a restart caused by a failed liveness probe would start the replay again. Probes
 /// must also be answered quickly, because their default timeout is one second.
 #[test]

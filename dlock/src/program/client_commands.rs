@@ -8,7 +8,8 @@ use cluster::cli::{
     ClusterArgs, Exit, MembersArgs, NewMember, Unhealthy, complain, node, print, say, table,
 };
 use cluster::{NodeId, Port};
-use dlock::{Error, LockNode, Request};
+use dlock::protocol::{Error, Request};
+use dlock::reentrant::LockNode;
 
 use crate::program::leader;
 

@@ -3,8 +3,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use dlock::FencingToken;
 use dlock::client::ErrorKind;
-use dlock::{FencingToken, Lost};
+use dlock::reentrant::Lost;
 
 pub(crate) enum Hold {
     /// The lock counts as lost `margin` before the end of its lease. A backend's guard has its own margin.

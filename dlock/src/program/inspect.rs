@@ -1,8 +1,8 @@
 //! The commands that list, inspect and force-release locks.
 
 use cluster::cli::{print, say, table};
-use dlock::LockInfo;
 use dlock::client::{LockStatus, Mode};
+use dlock::reentrant::LockInfo;
 
 use crate::program::target::{Service, Target};
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use cluster::call::{Attempt, CallError, Caller, Operation, Prepared, RetryDecision};
 use cluster::{Node, NodeId};
-use dlock::{LockNode, Request, Response};
+use dlock::protocol::{Request, Response};
+use dlock::reentrant::LockNode;
 
 /// The initial time to wait for a reply before trying another node. It doubles on each timeout, for slow networks.
 const SILENCE_MIN: Duration = Duration::from_millis(100);

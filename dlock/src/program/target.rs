@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::cli::{ClusterArgs, Peers, complain, span};
+use dlock::Client;
 use dlock::client::{Durability, Error, ErrorKind};
-use dlock::{Client, Locks};
+use dlock::reentrant::Locks;
 use dlock_client::ConnectOptions;
 use dlock_client::internal::Engine;
 

@@ -47,20 +47,14 @@ impl<S: StateMachine> Handle<S> {
     /// The default limit on outstanding calls.
     pub(crate) const OUTSTANDING_MAX: usize = 8192;
 
-    /// Creates a handle to the cluster behind `port`, in any runtime, with the default settings of a
-    /// [`Builder`](crate::Builder).
-    ///
-    /// The handle starts a timer thread. The thread exits once the handle, its clones and their calls have been dropped
-    /// and the session is closed.
-    ///
-    /// # Panics
-    /// Panics if the operating system cannot start a thread.
+    /// Like [`Client::over`](crate::Client::over), for nodes that run the bare protocol.
+    #[doc(hidden)]
     pub fn over(port: Arc<dyn Port<Raft<S>>>) -> Self {
         Self::over_group(port, "raft")
     }
 
     /// Creates a handle for each of `groups` on the nodes behind `port`, in the order given. Like
-    /// [`over`](Handle::over), except that the handles share one timer thread.
+    /// [`Client::over`](crate::Client::over), except that the handles share one timer thread.
     ///
     /// # Panics
     /// Panics if the operating system cannot start a thread.

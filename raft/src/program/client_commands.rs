@@ -6,7 +6,8 @@ use anyhow::Context;
 use cluster::cli::{ClusterArgs, Exit, Named, NewMember, Unhealthy, node, print, say, table};
 use cluster::net::{Address, RosterChange};
 use cluster::{NodeId, Role};
-use raft::{Call, CallError, Change, Configuration, Handle, Kind, Raft};
+use raft::protocol::{Kind, Raft};
+use raft::{Call, CallError, Change, Client, Configuration};
 
 use crate::program::map::Map;
 
@@ -21,8 +22,8 @@ pub(crate) fn exit(error: &anyhow::Error) -> Exit {
     }
 }
 
-fn handle(whom: &ClusterArgs) -> anyhow::Result<Handle<Map>> {
-    Ok(Handle::over(whom.connect()?).with_timeout(whom.timeout))
+fn client(whom: &ClusterArgs) -> anyhow::Result<Client<Map>> {
+    Ok(Client::over(whom.connect()?).with_timeout(whom.timeout))
 }
 
 #[derive(clap::Args)]
@@ -35,9 +36,9 @@ impl Status {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let remote = self.whom.connect()?;
         let nodes = remote.nodes(self.whom.timeout);
-        let handle = Handle::<Map>::over(remote).with_timeout(self.whom.timeout);
+        let client = Client::<Map>::over(remote).with_timeout(self.whom.timeout);
         // Query all nodes concurrently, so that an unresponsive node does not delay the others.
-        let asked = nodes.into_iter().map(|(id, at)| (id, at, handle.status(id)));
+        let asked = nodes.into_iter().map(|(id, at)| (id, at, client.status(id)));
         let asked: Vec<_> = asked.collect();
         let listed = Vec::from_iter(asked.iter().map(|it| it.0));
         let (mut health, mut unlisted) = (Vec::new(), None);
@@ -92,7 +93,7 @@ pub(crate) struct Transfer {
 
 impl Transfer {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
-        let leader = handle(&self.whom)?.transfer(self.to).wait()?;
+        let leader = client(&self.whom)?.transfer(self.to).wait()?;
         say!("{leader} leads")?;
         Ok(())
     }
@@ -221,16 +222,6 @@ impl Members {
     }
 
     fn commit(&self, change: Change) -> anyhow::Result<Arc<Configuration>> {
-        Ok(handle(&self.whom)?.change(change).wait()?)
+        Ok(client(&self.whom)?.change(change).wait()?)
     }
-}
-
-/// Makes the joining node `here` a voter, or renews it if it replaces a lost voter.
-pub(crate) fn join(handle: &Handle<Map>, here: NodeId) -> Result<(), CallError> {
-    let disk = handle.status(here).wait()?.disk;
-    // Adding a voter again succeeds without effect while the leader has not seen its new disk.
-    if !handle.change(Change::AddVoter(here)).wait()?.votes_on(here, disk) {
-        handle.change(Change::Renew(here)).wait()?;
-    }
-    Ok(())
 }

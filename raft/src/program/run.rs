@@ -7,10 +7,9 @@ use anyhow::Context;
 use cluster::NodeId;
 use cluster::call::Caller;
 use cluster::cli::{Redis, RedisPort, RedisSecurity, Serving, node, span};
-use raft::{Config, Handle, ReadLevel, Service};
+use raft::{Client, Config, Handle, ReadLevel, Service};
 use resp::Security;
 
-use crate::program::client_commands::join;
 use crate::program::frontend::clock::Clock;
 use crate::program::frontend::{ENTRY_MAX, Frontend, Masters, Options};
 use crate::program::map::Map;
@@ -101,10 +100,10 @@ impl Run {
         let running = self.serving.start(config)?;
         Service::observe(running.server())?;
         // The frontend's few threads hold no locks and batch client requests, so they may run the node inline.
-        let port = Service::core_port(running.server().helping_port()?);
-        let (here, handle) = (self.serving.id(), Handle::over(port.clone()));
-        let joiner = handle.clone();
-        self.serving.complete_join(move || join(&joiner, here))?;
+        let port = running.server().helping_port()?;
+        let (here, client) = (self.serving.id(), Client::over(port.clone()));
+        let (port, handle) = (Service::core_port(port), Handle::clone(&client));
+        running.server().complete_join(move || client.promote(here))?;
         let connections_max = self.redis.clients_max();
         let limits = resp::Limits { connections_max, ..resp::Limits::default() };
         let serve = |RedisPort { listener, password, tls, .. }| {

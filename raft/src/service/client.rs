@@ -24,7 +24,9 @@ pub struct Client<S: StateMachine> {
 }
 
 impl<S: StateMachine> Client<S> {
-    /// Creates a client that sends its requests through `port`, with the same settings as [`Handle::over`].
+    /// Creates a client that sends its requests through `port`, in any runtime.
+    ///
+    /// The client's timer threads exit once it, its clones and their calls have been dropped and the session is closed.
     ///
     /// # Panics
     /// Panics if the operating system cannot start a thread.

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use cluster::Members;
-use cluster::embed::{Builder, Pattern, Started};
+use cluster::embed::{Builder, Pattern, Promote, Started};
+use cluster::{Members, NodeId, Port};
 
 use super::client::Client;
 use super::node::Service;
-use crate::{Config, StateMachine, observe};
+use crate::{CallError, CallErrorKind, Change, Config, StateMachine, observe};
 
 impl<S: StateMachine> Client<S> {
     /// Returns a builder that starts [`Service`] nodes of the cluster with the name `cluster`, and returns their client.
@@ -17,6 +17,24 @@ impl<S: StateMachine> Client<S> {
     /// the client report their metrics and log events under the name of the cluster.
     pub fn builder(cluster: &str, config: Config<S>) -> Builder<Config<S>> {
         Builder::new(cluster, config)
+    }
+
+    /// Makes the joining node `here` a voter, or renews it if it replaces a lost voter.
+    pub(crate) fn promote(&self, here: NodeId) -> Result<(), CallError> {
+        let status = self.status(here).wait()?;
+        match self.change(Change::AddVoter(here)).wait() {
+            Ok(configuration) if configuration.votes_on(here, status.disk) => Ok(()),
+            // Adding a voter again succeeds without effect while the leader has not seen its new disk.
+            Ok(_) => self.change(Change::Renew(here)).wait().map(drop),
+            // The leader refuses to add a witness that votes already.
+            Err(error)
+                if error.kind() == CallErrorKind::Witness
+                    && status.configuration.votes_on(here, status.disk) =>
+            {
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
     }
 }
 
@@ -33,5 +51,14 @@ impl<S: StateMachine> Pattern for Config<S> {
         observe::watch_port(cluster, events, local, Service::core_port(Arc::clone(&port)))
             .expect("cannot start the monitoring thread");
         Client::over_group(port, cluster)
+    }
+
+    fn promotion(
+        client: &Client<S>,
+        _: Arc<dyn Port<Service<S>>>,
+        here: NodeId,
+    ) -> Option<Promote> {
+        let client = client.clone();
+        Some(Box::new(move || Ok(client.promote(here)?)))
     }
 }

@@ -59,3 +59,15 @@ fn call_reports_that_the_nodes_were_dropped() {
         assert!(error.to_string().contains("was dropped"), "{error}");
     }
 }
+
+#[test]
+fn joining_node_becomes_a_voter() {
+    let (root, ports) = (tempfile::tempdir().unwrap(), Ports::reserve(2).unwrap());
+    let at = |name| builder().directory(root.path().join(name));
+    let (client, _first) = at("1").serve(n(1), &format!("1={}", ports.address(0))).unwrap();
+    let own = format!("2={}", ports.address(1));
+    let _second = at("2").serve_with(n(2), &own, |it| it.join(ports.address(0))).unwrap();
+    testkit::eventually("n2 votes", || {
+        client.status(n(1)).wait().ok().filter(|it| it.configuration.votes(n(2)))
+    });
+}

@@ -55,7 +55,7 @@ pub(crate) struct Args {
     /// the simulator
     #[arg(long, short, value_parser = PossibleValuesParser::new(World::ALL.map(World::name)))]
     pub(super) world: Vec<String>,
-    /// The number of seeds per implementation and simulated scenario [default: 200; fewer for some variants of quorum]
+    /// The number of seeds per implementation and simulated scenario [default: 200; 20 or 40 for variants]
     #[arg(long, value_parser = integer::<1, 1_000_000>)]
     pub(super) seeds: Option<u64>,
     /// Run this percentage of each implementation's default number of seeds

@@ -22,7 +22,7 @@ use super::values::listen_address;
 use super::{Failure, Peers, mebibytes, node};
 use crate::runtime::net::node_list::{Contact, clean, list};
 use crate::runtime::net::process::{HealthServer, NodeDown, StallChecks, Stop, exposition};
-use crate::runtime::net::{Address, Builder, JOINING_FILE, Limits, NetNode, Server};
+use crate::runtime::net::{Address, Builder, Limits, NetNode, Promotion, Server};
 use crate::runtime::spawn_thread;
 use crate::runtime::threads::mailbox::Control;
 use crate::{Access, DISK_REPLACED, Epoch, InvalidConfig, NodeId, NodeState, Settings, Standing};
@@ -35,8 +35,6 @@ const GLANCE: Duration = Duration::from_millis(100);
 const UPKEEP: Duration = Duration::from_secs(5);
 /// The time that a stopping node waits for in-flight work.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// The delay between the attempts of a joining node to become a full member.
-const JOIN_RETRY: Duration = Duration::from_millis(250);
 
 /// The options for running a node until it receives a stop signal.
 #[derive(Clone, Debug, clap::Args)]
@@ -229,30 +227,13 @@ impl Serving {
     ///
     /// # Errors
     /// Fails if the thread cannot be started.
+    #[deprecated = "use `Server::complete_join`, which also keeps the node unready until it is a full member"]
     pub fn complete_join<T, E: fmt::Display>(
         &self,
-        mut add: impl FnMut() -> Result<T, E> + Send + 'static,
+        add: impl FnMut() -> Result<T, E> + Send + 'static,
     ) -> Result<(), Failure> {
-        let (node, marker) = (self.id, self.data.join(JOINING_FILE));
-        if self.join.is_empty() || !fs::exists(&marker) {
-            return Ok(());
-        }
-        let run = move || {
-            for attempt in 1u64.. {
-                let Err(error) = add() else { break };
-                if attempt.is_power_of_two() {
-                    info!(target: TARGET, %node, %error, "not a full member yet");
-                }
-                platform::thread::sleep(JOIN_RETRY);
-            }
-            match fs::remove_file(&marker) {
-                Ok(()) => info!(target: TARGET, %node, "joined"),
-                Err(error) => {
-                    warn!(target: TARGET, %node, %error, "cannot delete {}", marker.display());
-                }
-            }
-        };
-        spawn("join", run).map(drop)
+        let joined_in = Some(&*self.data).filter(|_| !self.join.is_empty());
+        Promotion::new(self.id, joined_in).start(add).map_err(Failure::system("start a thread"))
     }
 
     /// Requires the data directory to exist. A node that started empty because its volume was not mounted would have

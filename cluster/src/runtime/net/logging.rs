@@ -127,3 +127,18 @@ pub(super) fn expiring(certificate: &Path, days: u64) {
     let certificate = certificate.display();
     warn!(target: "cluster::net", %certificate, days, "expires soon, or has expired: new connections fail after expiry");
 }
+
+/// Logs a failed attempt of a joining node to become a full member. The events of a join keep their released target.
+pub(super) fn not_promoted(node: NodeId, error: &dyn Display) {
+    info!(target: "cluster::cli::serving", %node, %error, "not a full member yet");
+}
+
+/// Logs the end of a join, with the result of deleting its `marker`.
+pub(super) fn promoted(node: NodeId, marker: &Path, deleted: std::io::Result<()>) {
+    match deleted {
+        Ok(()) => info!(target: "cluster::cli::serving", %node, "joined"),
+        Err(error) => {
+            warn!(target: "cluster::cli::serving", %node, %error, "cannot delete {}", marker.display());
+        }
+    }
+}

@@ -236,6 +236,7 @@ impl Watch {
         let server = &self.server_state;
         let is_stopping = self.is_stopping.load(Ordering::Relaxed) || server.inbox.gate().is_shut();
         !is_stopping
+            && !server.promotion.is_pending()
             && readiness::is_ready(
                 server.here,
                 report,

@@ -14,6 +14,7 @@ pub(crate) mod launch;
 pub(crate) mod peer_link;
 pub(crate) mod peer_table;
 pub(crate) mod peer_transport;
+pub(crate) mod promotion;
 pub(crate) mod reception;
 #[cfg(feature = "process")]
 pub(crate) mod request_metrics;

@@ -2,6 +2,9 @@
 //!
 //! The private thread lets blocking programs use these backends. It also keeps renewing leases while the application's
 //! own runtime is busy.
+//!
+//! A general pool such as `deadpool` would replace only the semaphore and the list of idle connections. The rest handles
+//! failovers: one failure closes all idle connections, and the next success wakes the waiters.
 
 use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use cluster::NodeId;
 use cluster::call::{Call, Caller};
 use platform::sync::{lock, receive};
-use raft::{CallError, Handle, Raft, ReadLevel, Reply, Request};
+use raft::protocol::{Raft, Reply, Request};
+use raft::{CallError, Handle, ReadLevel};
 
 use super::upgrade;
 use crate::program::map::{Answer, Batch, Clocks, Look, Map, Millis, Write};

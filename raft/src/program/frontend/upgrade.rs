@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use cluster::NodeId;
 use cluster::call::Caller;
-use raft::{Configuration, Raft, ReadLevel, Reply, Request};
+use raft::protocol::{Raft, Reply, Request};
+use raft::{Configuration, ReadLevel};
 
 use crate::program::map::{Answer, Look, Map};
 

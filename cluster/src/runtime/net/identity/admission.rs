@@ -5,6 +5,7 @@
 //! only that node has the disk's history. This check happens before the node sends a welcome or a message.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -99,6 +100,7 @@ pub(crate) struct Admission {
     tracks_disks: bool,
     report: Box<dyn Fn(Finding) + Send + Sync>,
     state: Mutex<State>,
+    has_differed: AtomicBool,
     planted: Planted,
 }
 
@@ -148,8 +150,16 @@ impl Admission {
         planted: Planted,
         report: impl Fn(Finding) + Send + Sync + 'static,
     ) -> Self {
-        let (report, state) = (Box::new(report), Mutex::default());
-        Self { here, settings: Mutex::new(settings), disk, tracks_disks, report, state, planted }
+        Self {
+            here,
+            settings: Mutex::new(settings),
+            disk,
+            tracks_disks,
+            report: Box::new(report),
+            state: Mutex::default(),
+            has_differed: AtomicBool::new(false),
+            planted,
+        }
     }
 
     /// Replaces the settings that later handshakes declare and compare.
@@ -353,6 +363,7 @@ impl Admission {
             if name == "lineage" { OTHER_CLUSTER } else { "correct the options of this node" };
         let mismatch = InvalidConfig::new(name, own, format!("{theirs}, as on {peer}: {remedy}"));
         lock(&self.state).mismatches.insert(peer, (platform::now(), mismatch));
+        self.has_differed.store(true, Ordering::Relaxed);
         let here = self.here;
         let detail = format!("the setting `{name}` differs: {here} has {own}; {peer} has {theirs}");
         Refused::new(Reason::Cluster, detail)
@@ -377,19 +388,28 @@ impl Admission {
         self.disk.iter().for_each(|disk| disk.observe(peer, mark));
     }
 
-    /// Returns `true` if a peer has matched this node, which can then no longer be [outvoted](Self::outvoted).
-    pub(crate) fn has_matched(&self) -> bool {
-        lock(&self.state).has_matched
+    /// Returns `true` if a peer has ever differed from this node. Unlike [`outvoted`](Self::outvoted), this takes no lock.
+    pub(crate) fn has_differed(&self) -> bool {
+        self.has_differed.load(Ordering::Relaxed)
     }
 
-    /// Returns a mismatched setting if at least `majority` peers currently have mismatches and no peer has ever
-    /// matched.
-    pub(crate) fn outvoted(&self, majority: usize) -> Option<InvalidConfig> {
+    /// Returns a mismatch if at least `majority` of the `unconnected` members currently differ from this node.
+    ///
+    /// After a peer has matched, only lineages count. Settings may be in the middle of a change, whereas the matching
+    /// peer may have taken its lineage from this node.
+    pub(crate) fn outvoted(
+        &self,
+        unconnected: &[NodeId],
+        majority: usize,
+    ) -> Option<InvalidConfig> {
         let state = lock(&self.state);
-        let recent =
-            state.mismatches.values().filter(|(at, _)| platform::since(*at) < MISMATCH_LASTS);
+        let recent = unconnected
+            .iter()
+            .filter_map(|peer| state.mismatches.get(peer))
+            .filter(|(_, mismatch)| !state.has_matched || mismatch.field == "lineage")
+            .filter(|(at, _)| platform::since(*at) < MISMATCH_LASTS);
         let (_, mismatch) = recent.clone().next()?;
-        (!state.has_matched && recent.count() >= majority).then(|| mismatch.clone())
+        (recent.count() >= majority).then(|| mismatch.clone())
     }
 }
 
@@ -400,7 +420,7 @@ mod tests {
     use crate::net::identity::marks::Identity;
 
     #[test]
-    fn only_a_peer_with_a_lineage_keeps_a_node_from_being_outvoted() {
+    fn matching_peer_with_data_outweighs_other_settings_but_not_other_lineages() {
         let settings = vec![("mode", "own".to_owned())];
         let admission =
             Admission::new(NodeId::new(1), settings, (None, false), Planted::default(), |_| {});
@@ -412,9 +432,14 @@ mod tests {
         };
         assert!(!admit(2, "other", Ancestry::Original) && !admit(3, "other", Ancestry::Original));
         assert!(admit(4, "own", Ancestry::Undecided { is_joining: false }));
-        assert!(admission.outvoted(2).is_some());
+        let others = [2, 3].map(NodeId::new);
+        assert!(admission.outvoted(&others, 2).is_some());
         assert!(admit(4, "own", Ancestry::Original));
-        assert!(admission.outvoted(2).is_none());
+        assert!(admission.outvoted(&others, 2).is_none());
+        let restored = Ancestry::Restored(Lineage::random());
+        assert!(!admit(2, "own", restored) && !admit(3, "own", restored));
+        assert_eq!(admission.outvoted(&others, 2).map(|it| it.field), Some("lineage"));
+        assert!(admission.outvoted(&others[..1], 2).is_none(), "the real n3 is connected");
     }
 
     #[test]

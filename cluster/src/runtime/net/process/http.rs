@@ -1,4 +1,7 @@
 //! A minimal HTTP server for the health endpoints. Each connection has its own thread and serves a single request.
+//!
+//! The server reads only the method and the path. It does not use `httparse`, which rejects probes that released versions
+//! answer, such as `GET /ready` without a version.
 
 #![allow(clippy::disallowed_methods, reason = "a simulated kernel serves HTTP itself")]
 

@@ -87,13 +87,14 @@ impl<N: NetNode> Builder<N> {
     /// [`start`](Builder::start) blocks for at most 30 seconds, until a majority has added this node to the
     /// [roster](crate::net#the-roster). Later starts in the same directory use the stored roster, and do not need `address`.
     ///
-    /// The node [never founds a cluster](crate::Node::joining). It has no vote until the protocol adds it.
+    /// The node [never founds a cluster](crate::Node::joining). It has no vote until the protocol adds it: see
+    /// [`Server::complete_join`].
     pub fn join(mut self, address: impl Into<Address>) -> Self {
         self.setup.seeds.push(address.into());
         self
     }
 
-    /// Sets the nodes for a start with [`join`](Builder::join) in a directory that has data but no roster.
+    /// Sets the nodes for a start with [`join`](Builder::join) in a directory that has data, and that never joined.
     #[cfg(feature = "cli")]
     pub(crate) fn founders(mut self, nodes: impl Iterator<Item = (NodeId, Address)>) -> Self {
         self.setup.founders.extend(nodes);

@@ -98,6 +98,21 @@ impl<N: NetNode> Server<N> {
         Ok(remote)
     }
 
+    /// Completes a [join](crate::net::Builder::join) by repeating the protocol's step `add`, such as becoming a
+    /// voter, on a thread until it succeeds or the server stops. The node is not ready until then.
+    ///
+    /// This method does nothing unless the node has joined in an empty directory. It also does nothing once `add` has
+    /// succeeded in that directory, so a restart does not bring back a node that was removed.
+    ///
+    /// # Errors
+    /// Returns [`StartError::System`] if the thread cannot be started.
+    pub fn complete_join<T, E: fmt::Display>(
+        &self,
+        add: impl FnMut() -> Result<T, E> + Send + 'static,
+    ) -> Result<(), StartError> {
+        self.running.state.promotion.start(add).map_err(StartError::system("cannot start a thread"))
+    }
+
     /// Sends `request` to this server's node and blocks for at most `patience` for the response.
     ///
     /// # Errors
@@ -130,9 +145,10 @@ impl<N: NetNode> Server<N> {
     }
 
     /// Returns a setting in which this node differs from a majority of the members, if no peer has matched its settings
-    /// since it started. Such a node cannot take part, and its process should exit.
+    /// since it started. Another [lineage](crate::net::lineage) counts even after a match. Such a node cannot take part,
+    /// and its process should exit.
     pub fn mismatch(&self) -> Option<InvalidConfig> {
-        self.running.state.admission.outvoted(self.running.state.majority())
+        self.running.state.mismatch()
     }
 
     /// Returns `true` if the node's thread has exited. Unless the server is stopped, this happens only after a panic.

@@ -21,8 +21,6 @@ pub(crate) struct ServerHandler {
     pub(crate) edited: Roster,
     /// The version of the peer table that the connectors and clients follow.
     pub(crate) version: usize,
-    /// Whether a peer has matched this node. The node's settings cannot be outvoted afterwards.
-    pub(crate) has_met_peer: bool,
     pub(crate) workers: Arc<dyn Workers>,
 }
 
@@ -64,10 +62,8 @@ impl Handler for ServerHandler {
     fn on_tick(&mut self, cx: &mut LoopContext<'_>) -> Option<Instant> {
         self.follow_roster();
         let acceptor = self.acceptor.on_tick(cx);
-        if !self.has_met_peer {
-            self.has_met_peer = self.server.admission.has_matched();
-            let mismatch = self.server.admission.outvoted(self.server.majority());
-            self.workers.failure().set_mismatch(mismatch);
+        if self.server.admission.has_differed() {
+            self.workers.failure().set_mismatch(self.server.mismatch());
         }
         for initiator in self.acceptor.new_peers() {
             if let Some(connector) = self.connectors.get_mut(initiator) {

@@ -11,6 +11,7 @@ use super::handler::ServerHandler;
 use super::hosted::{Inbox, Workers};
 use super::peer_link::PeerLink;
 use super::peer_table::PeerTable;
+use super::promotion::Promotion;
 use super::reception::Reception;
 use super::roster_keeper::RosterKeeper;
 use super::roster_task::RosterTask;
@@ -78,8 +79,11 @@ impl Launch {
             )
         }));
 
+        let joined_in = setup.directory.as_deref().filter(|_| !setup.seeds.is_empty());
+        let promotion = Promotion::new(here, joined_in);
         let has_answered = AtomicBool::new(false);
-        let state = Arc::new(ServerState { here, peers, net, inbox, admission, has_answered });
+        let state =
+            Arc::new(ServerState { here, peers, net, inbox, admission, promotion, has_answered });
         let answers = Arc::new(Unsent::new(event_loop.waker()));
         Ok(Self { state, answers, startup, event_loop, roster_tasks })
     }
@@ -131,7 +135,6 @@ impl Launch {
             server: Arc::clone(&state),
             edited,
             version: 0,
-            has_met_peer: false,
             workers: Arc::clone(&workers),
         };
         let ticker = disk.map(|disk| Ticker::start(here, disk, Arc::clone(&state))).transpose()?;

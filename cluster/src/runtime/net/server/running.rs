@@ -56,6 +56,7 @@ impl Running {
         patience: Option<Duration>,
         send_until: Option<Instant>,
     ) -> std::thread::Result<()> {
+        self.state.promotion.cancel();
         // Stop the node first, so that the connection thread can still write its last responses.
         self.state.inbox.control(Control::Stop);
         let until = patience.map(|patience| platform::now() + patience);

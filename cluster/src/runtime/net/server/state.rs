@@ -8,11 +8,12 @@ use crossbeam_channel::RecvTimeoutError;
 
 use super::hosted::Inbox;
 use super::peer_table::PeerTable;
-use crate::NodeId;
+use super::promotion::Promotion;
 use crate::net::identity::admission::Admission;
 use crate::net::transport::context::NetContext;
 use crate::runtime::oneshot;
 use crate::runtime::threads::mailbox::Control;
+use crate::{InvalidConfig, NodeId};
 
 /// The timeout for status queries. A node may be slow to reply if the disk hangs or the machine is busy.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
@@ -24,6 +25,7 @@ pub(crate) struct ServerState {
     pub(crate) net: Arc<NetContext>,
     pub(crate) inbox: Arc<dyn Inbox>,
     pub(crate) admission: Arc<Admission>,
+    pub(crate) promotion: Arc<Promotion>,
     /// Whether the node or its host has ever replied to a query. The first reply can be delayed by replaying a long
     /// log.
     pub(crate) has_answered: AtomicBool,
@@ -47,6 +49,13 @@ impl ServerState {
 
     pub(crate) fn majority(&self) -> usize {
         self.peers.latest().members.majority()
+    }
+
+    /// Returns a setting in which a majority differs from this node. A process that only claims the id of a connected
+    /// member does not count.
+    pub(crate) fn mismatch(&self) -> Option<InvalidConfig> {
+        let closed = self.peers.latest().links().filter(|(_, link)| !link.is_open());
+        self.admission.outvoted(&Vec::from_iter(closed.map(|(id, _)| id)), self.majority())
     }
 
     /// Sends a query to the node or its host. Returns `None` if the query times out or the host has stopped.

@@ -1,0 +1,68 @@
+//! The last step of a join, in which the protocol makes the node a full member.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use std::{fmt, io};
+
+use crate::NodeId;
+use crate::net::identity::data_dir::JOINING_FILE;
+use crate::net::logging;
+use crate::runtime::spawn_thread;
+
+/// The delay between two attempts.
+const RETRY: Duration = Duration::from_millis(250);
+
+pub(crate) struct Promotion {
+    node: NodeId,
+    /// The file that exists until the promotion has succeeded.
+    marker: Option<PathBuf>,
+    is_pending: AtomicBool,
+}
+
+impl Promotion {
+    /// `directory` is given if the node was started with a cluster to join.
+    pub(crate) fn new(node: NodeId, directory: Option<&Path>) -> Arc<Self> {
+        let marker = directory.map(|it| it.join(JOINING_FILE));
+        Arc::new(Self { node, marker, is_pending: AtomicBool::new(false) })
+    }
+
+    pub(crate) fn is_pending(&self) -> bool {
+        self.is_pending.load(Ordering::Relaxed)
+    }
+
+    /// Repeats `add` on a thread until it succeeds, unless it has succeeded in an earlier start.
+    pub(crate) fn start<T, E: fmt::Display>(
+        self: &Arc<Self>,
+        mut add: impl FnMut() -> Result<T, E> + Send + 'static,
+    ) -> io::Result<()> {
+        let Some(marker) = self.marker.clone().filter(|it| platform::fs::exists(it)) else {
+            return Ok(());
+        };
+        self.is_pending.store(true, Ordering::Relaxed);
+        let this = Arc::clone(self);
+        let run = move || {
+            for attempt in (1u64..).take_while(|_| this.is_pending()) {
+                let Err(error) = add() else { return this.finish(&marker) };
+                if attempt.is_power_of_two() {
+                    logging::not_promoted(this.node, &error);
+                }
+                platform::thread::sleep(RETRY);
+            }
+        };
+        spawn_thread("join", Box::new(run)).map(drop)
+    }
+
+    /// Ends the thread after its current attempt. The next start tries again.
+    pub(crate) fn cancel(&self) {
+        self.is_pending.store(false, Ordering::Relaxed);
+    }
+
+    fn finish(&self, marker: &Path) {
+        // After a cancellation, the directory may belong to another server.
+        if self.is_pending.swap(false, Ordering::Relaxed) {
+            logging::promoted(self.node, marker, platform::fs::remove_file(marker));
+        }
+    }
+}
