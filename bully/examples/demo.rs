@@ -1,5 +1,7 @@
 //! Demonstrates leader election on real threads in both modes, following the study guide's "Leader Election Demo".
 //!
+//! The demo runs bare nodes, because the textbook mode has no leases for a `Candidate`. Applications start from the README.
+//!
 //! Exits with a non-zero status if any step has an unexpected result.
 
 #![allow(clippy::print_stdout)]

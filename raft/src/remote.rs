@@ -17,7 +17,7 @@ impl<S: StateMachine> Handle<S>
 where
     Raft<S>: NetNode,
 {
-    /// Like [`Client::connect_to`], which replaces this function.
+    /// Like [`Client::connect_to`], which replaces this function, but labels its metrics with the cluster's name.
     #[doc(hidden)]
     pub fn connect_to(cluster: &str, nodes: &str) -> Result<Self, StartError> {
         let group = cluster.parse::<ClusterId>()?.to_string();
@@ -100,6 +100,8 @@ where
 {
     /// Creates a client for the cluster named `cluster`, whose nodes are listed as in `1=host:7001,2=host:7002`. The
     /// address of any one node, such as `host:7001`, is enough too.
+    ///
+    /// The client's metrics have the label `group="raft"`.
     ///
     /// The connections are established in the background. To use TLS or other limits, pass a [`Remote`] to
     /// [`over`](Self::over).

@@ -177,14 +177,17 @@ impl<P: Pattern<Node: NetNode>> Builder<P> {
             self.directory.ok_or_else(|| InvalidConfig::new("directory", "not set", expected))?;
         let nodes = net::parse_nodes(nodes)?;
         let config = self.pattern.configure(&Members::new(nodes.iter().map(|(id, _)| *id))?);
-        let builder = Server::builder(self.cluster.parse()?, here, config);
+        let builder =
+            Server::builder(self.cluster.parse()?, here, config).promoting_automatically();
         let builder = self.options.into_iter().fold(builder, net::Builder::options);
-        let server = configure(builder.nodes(nodes).directory(directory)).start()?;
+        let server = configure(builder.nodes(nodes).directory(&directory)).start()?;
         let (events, port) = (server.subscribe(), server.port()?);
         let started =
             Started { cluster: &self.cluster, local: &[here], port: port.clone(), events };
         let client = self.pattern.connect(started);
-        if let Some(promote) = P::promotion(&client, port, here) {
+        if net::promotion::is_automatic(&directory).map_err(net::StartError::from)?
+            && let Some(promote) = P::promotion(&client, port, here)
+        {
             server.complete_join(promote)?;
         }
         Ok((client, server))

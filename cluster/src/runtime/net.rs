@@ -181,13 +181,13 @@ pub use roster::change::{RosterChange, RosterError};
 pub use roster::file::forget_lost;
 pub use server::builder::Builder;
 pub use server::handle::Server;
+pub(crate) use server::promotion;
 pub use transport::frame::PROTOCOL;
 #[cfg(feature = "tls")]
 pub use transport::tls::{Tls, TlsError};
 #[cfg(feature = "cli")]
 pub(crate) use {
-    identity::disk::store_succession, identity::succession::Succession,
-    server::promotion::Promotion, server::startup::advise,
+    identity::disk::store_succession, identity::succession::Succession, server::startup::advise,
 };
 
 #[doc(hidden)]

@@ -135,6 +135,17 @@ fn second_restore_of_a_member_is_refused_as_an_old_copy() {
 }
 
 #[test]
+fn empty_process_with_the_id_of_a_connected_member_is_refused() {
+    let site = Site::new();
+    let [member, _third] = site.restored_majority();
+    let elsewhere = TcpListener::bind("127.0.0.1:0").unwrap();
+    let double =
+        site.builder(3).listener(elsewhere).directory(site.path("double")).start().unwrap();
+    eventually("they meet", || member.refused(Reason::Stranger) > 0 || double.peers().count() > 0);
+    assert_eq!(double.peers().count(), 0);
+}
+
+#[test]
 fn restore_requires_an_empty_directory() {
     let site = Site::new();
     fs::create_dir_all(site.path("disk/lost+found")).unwrap();

@@ -62,6 +62,23 @@ fn runs_of_the_lock_client_are_reproducible() {
     }
 }
 
+/// These plans have exposed faults that fewer than one seed in a thousand reaches.
+#[test]
+fn plans_with_rare_combinations_pass() {
+    machines::World::pin(1);
+    for (program, seeds) in [
+        (Program::Bully, &[5021, 9834][..]),
+        (Program::Raft, &[8211, 9787]),
+        (Program::Dlock, &[4805, 9340]),
+        (Program::Quorum, &[9145]),
+    ] {
+        for &seed in seeds {
+            let failure = run(&Plan::draw(program, seed)).failure;
+            assert!(failure.is_none(), "{program} seed {seed}: {failure:?}");
+        }
+    }
+}
+
 #[test]
 fn failure_shrinks_to_commands() {
     let (plan, report) = hunt(Program::Raft, Bug::RecoversWithoutForgetting, "Recover");

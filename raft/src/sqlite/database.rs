@@ -60,7 +60,7 @@ impl Replica {
     }
 
     /// Returns the settings for a whole cluster in one process. Each node has its own database in `directory`, such as
-    /// `n1.db`.
+    /// `n1.db`. Give the builder the same directory, because a database is only valid together with its log.
     ///
     /// # Examples
     /// ```
@@ -79,7 +79,15 @@ impl Replica {
     /// ```
     pub fn one_per_node(directory: impl Into<PathBuf>) -> Config<Machine> {
         let directory = directory.into();
-        Config::durable(move |opening| open_own(&directory.join(format!("{}.db", opening.node))))
+        Config::durable(move |opening| {
+            let own = directory.join(opening.node.to_string());
+            if !platform::fs::is_dir(&own) {
+                let remedy =
+                    "pass the same directory to `Replica::one_per_node` and to the builder";
+                return Err(format!("there is no log in {}: {remedy}", own.display()).into());
+            }
+            open_own(&own.with_extension("db"))
+        })
     }
 
     /// Wraps the `client` of the node that was started with [`config`](Self::config). Short local queries then read this

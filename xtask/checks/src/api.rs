@@ -3,6 +3,8 @@
 //! `xtask/api/` holds one listing per library, made from rustdoc's JSON output with every feature enabled. Each line is
 //! one fact that a program may rely on, followed by the features that it needs. A released fact must stay true.
 //! The listings were made on Linux; other systems lack parts of `harness`.
+//!
+//! `cargo-semver-checks` cannot replace this check, because it exempts hidden items, which include many released paths.
 
 mod compare;
 mod listing;

@@ -11,8 +11,7 @@ use crate::NodeId;
 use crate::net::id::{ClusterId, Incarnation};
 use crate::runtime::store::{NODE_FILE as FILE, NODE_LOCK as LOCK, remedy, restrict_to_owner};
 
-/// An empty file that marks a directory in which a node began by joining. The programs delete the file once the
-/// protocol has added the node.
+/// Marks a directory in which a node began by joining, until [the join is complete](crate::net::Server::complete_join).
 pub(crate) const JOINING_FILE: &str = "joining";
 /// The maximum size of a valid metadata file, in bytes.
 const LENGTH_MAX: u64 = 1024;

@@ -101,6 +101,12 @@ impl<N: NetNode> Builder<N> {
         self
     }
 
+    /// Records with a join that the node is to become a full member without a call of the application.
+    pub(crate) fn promoting_automatically(mut self) -> Self {
+        self.setup.promotes_automatically = true;
+        self
+    }
+
     /// Listens on `address` instead of this node's address in the member list.
     ///
     /// By default, a host name in that list is resolved at startup. On some machines the machine's own name resolves to

@@ -7,12 +7,29 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use crate::NodeId;
-use crate::net::identity::data_dir::JOINING_FILE;
+use crate::net::identity::data_dir::{self, DataDirError, JOINING_FILE};
 use crate::net::logging;
 use crate::runtime::spawn_thread;
 
 /// The delay between two attempts.
 const RETRY: Duration = Duration::from_millis(250);
+
+/// The text of the marker if the node is to be promoted without a call of the application. Otherwise the marker is empty,
+/// and stays if the application adds the node by other means, perhaps as a learner.
+const AUTOMATIC: &str = "automatic\n";
+
+/// Records that the node in `directory` begins by joining.
+pub(crate) fn mark(directory: &Path, is_automatic: bool) -> Result<(), DataDirError> {
+    match is_automatic {
+        true => data_dir::replace(directory, JOINING_FILE, AUTOMATIC),
+        false => data_dir::create_marker(directory, JOINING_FILE),
+    }
+}
+
+/// Returns `true` if the node in `directory` awaits an automatic promotion.
+pub(crate) fn is_automatic(directory: &Path) -> Result<bool, DataDirError> {
+    Ok(data_dir::read(directory, JOINING_FILE, 64)?.as_deref() == Some(AUTOMATIC))
+}
 
 pub(crate) struct Promotion {
     node: NodeId,
@@ -63,6 +80,21 @@ impl Promotion {
         // After a cancellation, the directory may belong to another server.
         if self.is_pending.swap(false, Ordering::Relaxed) {
             logging::promoted(self.node, marker, platform::fs::remove_file(marker));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_join_that_asked_for_it_is_completed_automatically() {
+        let directory = tempfile::tempdir().unwrap();
+        assert!(!is_automatic(directory.path()).unwrap());
+        for expected in [false, true] {
+            mark(directory.path(), expected).unwrap();
+            assert_eq!(is_automatic(directory.path()).unwrap(), expected);
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use platform::net::Listener;
 use wal::Wal;
 
 use super::hosted::Protocol;
+use super::promotion;
 use super::rivals::Rivals;
 use super::roles::Roles;
 use crate::net::address::{self, Address, Resolve};
@@ -19,7 +20,7 @@ use crate::net::error::StartError;
 use crate::net::id::{ClusterId, Incarnation};
 use crate::net::identity::admission;
 use crate::net::identity::boot::{BootId, Initiator};
-use crate::net::identity::data_dir::{self, DataDir, JOINING_FILE, Owner};
+use crate::net::identity::data_dir::{DataDir, Owner};
 use crate::net::identity::disk::Disk;
 use crate::net::identity::lineage;
 use crate::net::limits::Limits;
@@ -47,6 +48,7 @@ pub(crate) struct Setup {
     pub(crate) seeds: Vec<Address>,
     /// The nodes for a start with seeds in a directory that has data and never joined, such as a restored one.
     pub(crate) founders: Vec<(NodeId, Address)>,
+    pub(crate) promotes_automatically: bool,
     pub(crate) roles: Roles,
     pub(crate) listen: Option<Listen>,
     pub(crate) directory: Option<PathBuf>,
@@ -95,6 +97,7 @@ impl Setup {
             nodes: Vec::new(),
             seeds: Vec::new(),
             founders: Vec::new(),
+            promotes_automatically: false,
             roles: Roles::default(),
             listen: None,
             directory: None,
@@ -139,7 +142,7 @@ impl Setup {
             }
             (_, members) = self.validate_roster(&*protocol, &file.roster())?;
         }
-        let claim = Claim::new(data_dir, self.journal.as_deref(), owner, is_joining)?;
+        let claim = Claim::new(data_dir, &self, owner, is_joining)?;
         directory.map(|directory| file.write(directory)).transpose()?;
         let client = || self.net(protocol.pattern(), Initiator::Client);
         let rivals = match directory.filter(|_| !self.planted.is(Bug::IgnoresRivals)) {
@@ -285,7 +288,7 @@ impl Claim {
     /// Records this start in the directory, if there is one.
     fn new(
         data_dir: Option<DataDir>,
-        journal: Option<&Path>,
+        setup: &Setup,
         owner @ (_, here, _): Owner<'_>,
         is_joining: bool,
     ) -> Result<Self, StartError> {
@@ -296,12 +299,13 @@ impl Claim {
         };
         let path = data_dir.path();
         let (incarnation, has_lived) = data_dir.next_incarnation(owner)?;
-        let is_empty = journal.map_or(!has_lived, |journal| !Wal::is_begun(journal));
+        let is_empty =
+            setup.journal.as_deref().map_or(!has_lived, |journal| !Wal::is_begun(journal));
         if has_lived && is_empty {
             logging::forgot(here, path);
         }
         if is_joining && is_empty {
-            data_dir::create_marker(path, JOINING_FILE)?;
+            promotion::mark(path, setup.promotes_automatically)?;
         }
         let boot_id = BootId { incarnation, nonce: jitter().next() };
         let disk = Arc::new(Disk::boot(path, boot_id, is_empty)?);
