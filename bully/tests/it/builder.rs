@@ -21,8 +21,24 @@ fn joining_node_becomes_a_voter_and_can_lead() {
     let at =
         |name| Candidate::builder("workers", Config::default()).directory(root.path().join(name));
     let _first = at("1").serve(NodeId::new(1), &format!("1={}", ports.address(0))).unwrap();
-    let own = format!("2={}", ports.address(1));
+    let own = format!("1={},2={}", ports.address(0), ports.address(1));
     let (candidate, _second) =
         at("2").serve_with(NodeId::new(2), &own, |it| it.join(ports.address(0))).unwrap();
     assert!(candidate.campaign().wait_for(LONG).expect("the candidate wins").is_ok());
+}
+
+#[test]
+fn founder_still_leads_after_a_restart_with_a_cluster_to_join() {
+    let (root, ports) = (tempfile::tempdir().unwrap(), Ports::reserve(2).unwrap());
+    let at =
+        |name| Candidate::builder("workers", Config::default()).directory(root.path().join(name));
+    let nodes = format!("1={},2={}", ports.address(0), ports.address(1));
+    let _first = at("1").serve(NodeId::new(1), &nodes).unwrap();
+    for joins in [false, true] {
+        let started = at("2").serve_with(NodeId::new(2), &nodes, |it| {
+            if joins { it.join(ports.address(0)) } else { it }
+        });
+        let (candidate, _second) = started.unwrap();
+        assert!(candidate.campaign().wait_for(LONG).expect("the candidate wins").is_ok());
+    }
 }

@@ -4,9 +4,9 @@ use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 
-use cluster::NodeId;
 use cluster::net::lineage::Lineage;
 use cluster::net::{Builder, Reason, Server};
+use cluster::{NodeId, Port};
 use tempfile::TempDir;
 
 use crate::net::{LONG, doors, orders};
@@ -143,6 +143,19 @@ fn empty_process_with_the_id_of_a_connected_member_is_refused() {
         site.builder(3).listener(elsewhere).directory(site.path("double")).start().unwrap();
     eventually("they meet", || member.refused(Reason::Stranger) > 0 || double.peers().count() > 0);
     assert_eq!(double.peers().count(), 0);
+}
+
+#[test]
+fn port_of_a_server_refuses_a_node_that_has_founded_its_own_cluster() {
+    let site = Site::new();
+    let [member, _third] = site.restored_majority();
+    let alone = Server::<Scribe>::builder(orders(), n(1), Config::default()).nodes([site.nodes[0]]);
+    let listener = site.listeners[0].try_clone().unwrap();
+    let _alone = alone.listener(listener).directory(site.path("alone")).start().unwrap();
+    let port = member.port().unwrap();
+    eventually("n3 is reachable", || port.obstacle(n(3)).is_none());
+    eventually("n1 replies", || port.is_refused(n(1)) || port.obstacle(n(1)).is_none());
+    assert!(port.obstacle(n(1)).is_some_and(|it| it.contains("another cluster")));
 }
 
 #[test]

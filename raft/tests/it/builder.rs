@@ -65,9 +65,31 @@ fn joining_node_becomes_a_voter() {
     let (root, ports) = (tempfile::tempdir().unwrap(), Ports::reserve(2).unwrap());
     let at = |name| builder().directory(root.path().join(name));
     let (client, _first) = at("1").serve(n(1), &format!("1={}", ports.address(0))).unwrap();
-    let own = format!("2={}", ports.address(1));
+    let own = format!("1={},2={}", ports.address(0), ports.address(1));
     let _second = at("2").serve_with(n(2), &own, |it| it.join(ports.address(0))).unwrap();
     testkit::eventually("n2 votes", || {
         client.status(n(1)).wait().ok().filter(|it| it.configuration.votes(n(2)))
     });
+}
+
+#[test]
+fn directory_with_data_that_the_nodes_would_overlook_is_refused() {
+    let (root, ports) = (tempfile::tempdir().unwrap(), Ports::reserve(1).unwrap());
+    let at = |name| builder().directory(root.path().join(name));
+    let nodes = format!("1={}", ports.address(0));
+    let (on_threads, threads) = at("started").start(3).unwrap();
+    let (on_tcp, server) = at("served/1").serve(n(1), &nodes).unwrap();
+    for client in [on_threads, on_tcp] {
+        client.with_timeout(LONG).write(7).wait().unwrap();
+    }
+    drop((threads, server));
+    for (error, expected) in [
+        (at("started").serve(n(1), &nodes).err(), "only `start`"),
+        (at("started/n1").serve(n(1), &nodes).err(), "only `start`"),
+        (at("served").start(3).err(), "only `serve`"),
+        (at("served/1").start(3).err(), "only `serve`"),
+        (at("started").start(1).err(), "at least 3"),
+    ] {
+        assert!(error.as_ref().is_some_and(|it| it.to_string().contains(expected)), "{error:?}");
+    }
 }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use rustc_hash::FxHashMap;
 
 use crate::net::address::Address;
+use crate::net::identity::disk::Disk;
 use crate::net::logging;
 use crate::net::node::NetNode;
 use crate::net::refusal::{ConnectionError, Reason, Refused};
@@ -27,6 +28,8 @@ const GAUGE_REQUESTS_MAX: u64 = 1024;
 pub(crate) struct Channel<N: NetNode> {
     /// The node in this process, if there is one.
     here: Option<NodeId>,
+    /// The disk of that node, if it has one.
+    disk: Option<Arc<Disk>>,
     /// Whether the node of the current connection sends its roster.
     sends_roster: AtomicBool,
     on_roster: Box<dyn Fn(&Roster) + Send + Sync>,
@@ -52,12 +55,13 @@ enum State<N: NetNode> {
 impl<N: NetNode> Channel<N> {
     pub(crate) fn new(
         here: Option<NodeId>,
+        disk: Option<Arc<Disk>>,
         net: &Arc<NetContext>,
         on_roster: impl Fn(&Roster) + Send + Sync + 'static,
     ) -> Arc<Self> {
         let (sends_roster, on_roster) = (AtomicBool::new(false), Box::new(on_roster));
         let state = Mutex::new(State::First(Vec::new()));
-        Arc::new(Self { here, sends_roster, on_roster, state, net: Arc::clone(net) })
+        Arc::new(Self { here, disk, sends_roster, on_roster, state, net: Arc::clone(net) })
     }
 
     /// Returns the reason why the node, which is listed at `address`, is unreachable.
@@ -161,6 +165,16 @@ impl<N: NetNode> ConnectorEvents for Channel<N> {
     }
 
     fn on_welcome(&self, _: Welcome, extension: Option<Extension>) -> Result<(), ConnectionError> {
+        let theirs = extension.as_ref().and_then(|it| it.declaration.as_ref());
+        if self
+            .disk
+            .as_ref()
+            .zip(theirs)
+            .is_some_and(|(own, it)| own.origin().contradicts(it.origin()))
+        {
+            let detail = "it belongs to another cluster than the node in this process";
+            return Err(Refused::new(Reason::Cluster, detail).into());
+        }
         self.sends_roster.store(extension.is_some(), Ordering::Relaxed);
         Ok(())
     }

@@ -8,6 +8,7 @@ use platform::net::Event;
 
 use super::channel::Channel;
 use crate::net::address::Address;
+use crate::net::identity::disk::Disk;
 use crate::net::node::NetNode;
 use crate::net::roster::entries::Roster;
 use crate::net::transport::connectors::{Connectors, Target};
@@ -22,6 +23,8 @@ pub(crate) struct ChannelTable<N: NetNode> {
     configured: Roster,
     /// The node in this process, if there is one.
     here: Option<NodeId>,
+    /// The disk of that node, if it has one.
+    disk: Option<Arc<Disk>>,
     has_learned: AtomicBool,
     net: Arc<NetContext>,
     waker: LoopWaker,
@@ -45,21 +48,29 @@ impl<N: NetNode> ChannelTable<N> {
     pub(crate) fn new(
         (roster, members): (Roster, Members),
         here: Option<NodeId>,
+        disk: Option<Arc<Disk>>,
         net: &Arc<NetContext>,
         waker: LoopWaker,
     ) -> Arc<Self> {
         Arc::new_cyclic(|table| {
-            let channels =
-                members.iter().map(|_| Self::channel(table.clone(), here, net)).collect();
+            let channels = members
+                .iter()
+                .map(|_| Self::channel(table.clone(), here, disk.clone(), net))
+                .collect();
             let configured = if here.is_some() { Roster::default() } else { roster.clone() };
             let versions = Versions::new(Channels { roster, members, channels });
             let (has_learned, net) = (AtomicBool::new(false), Arc::clone(net));
-            Self { versions, configured, here, has_learned, net, waker }
+            Self { versions, configured, here, disk, has_learned, net, waker }
         })
     }
 
-    fn channel(table: Weak<Self>, here: Option<NodeId>, net: &Arc<NetContext>) -> Arc<Channel<N>> {
-        Channel::new(here, net, move |roster| {
+    fn channel(
+        table: Weak<Self>,
+        here: Option<NodeId>,
+        disk: Option<Arc<Disk>>,
+        net: &Arc<NetContext>,
+    ) -> Arc<Channel<N>> {
+        Channel::new(here, disk, net, move |roster| {
             // A server's port follows only that server.
             if let Some(table) = table.upgrade().filter(|_| here.is_none()) {
                 table.learn(roster);
@@ -77,7 +88,8 @@ impl<N: NetNode> ChannelTable<N> {
             let roster =
                 Some(before.roster.clone().merged(roster)).filter(|it| *it != before.roster)?;
             let members = roster.members(self.here).ok()?;
-            let new = || Self::channel(Arc::downgrade(self), self.here, &self.net);
+            let new =
+                || Self::channel(Arc::downgrade(self), self.here, self.disk.clone(), &self.net);
             let channels =
                 members.iter().map(|id| before.get(id).cloned().unwrap_or_else(new)).collect();
             Some(Channels { roster, members, channels })

@@ -13,6 +13,7 @@ use crate::net::address::{self, Address, Resolve};
 use crate::net::error::StartError;
 use crate::net::id::ClusterId;
 use crate::net::identity::boot::Initiator;
+use crate::net::identity::disk::Disk;
 use crate::net::limits::Limits;
 use crate::net::node::NetNode;
 use crate::net::node_list::{Contact, parse_contacts};
@@ -121,7 +122,8 @@ impl<N: NetNode> Remote<N> {
         let nearest = here.unwrap_or_else(random);
         let prepared =
             PreparedLoop::new().map_err(StartError::system("cannot wait for sockets"))?;
-        let table = ChannelTable::new((roster, members), here, &net, prepared.waker());
+        let disk = local.as_ref().and_then(|local| local.disk.clone());
+        let table = ChannelTable::new((roster, members), here, disk, &net, prepared.waker());
         let reactor =
             prepared.start("net client", Box::new(ClientHandler::new(Arc::clone(&table))));
         let _reactor = reactor.map_err(StartError::system("cannot start a thread"))?;
@@ -287,5 +289,6 @@ impl<N: NetNode> fmt::Debug for Remote<N> {
 /// The node in this process, which a client reaches without a connection.
 pub(crate) struct Local<N: NetNode> {
     pub(crate) id: NodeId,
+    pub(crate) disk: Option<Arc<Disk>>,
     pub(crate) port: Box<dyn Port<N>>,
 }

@@ -41,7 +41,7 @@ const OTHER_CLUSTER: &str = "the directory belongs to another cluster with the s
 /// The time for which a mismatch stays relevant after the peer's last connection attempt.
 const MISMATCH_LASTS: Duration = Duration::from_secs(5);
 
-/// The part of a hello or a welcome that only nodes send to each other.
+/// The part of a hello or a welcome that only nodes send.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Declaration {
     settings: Vec<(String, String)>,
@@ -53,6 +53,13 @@ pub(crate) struct Declaration {
 }
 
 impl Declaration {
+    /// Returns the declaration for a client in the process of another node, which compares only the origin.
+    pub(crate) fn for_client(origin: Origin) -> Self {
+        let settings =
+            Vec::from_iter(origin.founded().map(|it| (LINEAGE.to_owned(), it.to_string())));
+        Self { settings, own: None, yours: Vec::new(), ancestry: origin.ancestry() }
+    }
+
     /// Returns `true` if a hello must not omit this declaration. An earlier release would mistake a restored node for a
     /// later boot of its own peer.
     pub(crate) fn is_required(&self) -> bool {
@@ -73,7 +80,7 @@ impl Declaration {
         matches!(self.ancestry, Ancestry::Undecided { .. })
     }
 
-    fn origin(&self) -> Origin {
+    pub(crate) fn origin(&self) -> Origin {
         Origin::from_parts(self.ancestry, self.setting(LINEAGE).and_then(|text| text.parse().ok()))
     }
 

@@ -80,6 +80,12 @@ impl Origin {
         if let Self::Founded(lineage) = self { Some(lineage) } else { None }
     }
 
+    /// Returns `true` if both origins have a lineage, and the lineages differ.
+    pub(crate) fn contradicts(self, other: Self) -> bool {
+        let is_named = |origin| matches!(origin, Self::Founded(_) | Self::Restored(_));
+        is_named(self) && is_named(other) && self != other
+    }
+
     /// Compares this node's origin with that of `peer`. `may_found` is the result of [`Survey::permits_founding`].
     pub(crate) fn meet(self, peer: Contact, may_found: bool) -> Meeting {
         const FOUNDER: Origin = Origin::Undecided { is_joining: false };

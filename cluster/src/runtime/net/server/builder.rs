@@ -85,7 +85,8 @@ impl<N: NetNode> Builder<N> {
     ///
     /// Pass this node's own address to [`node`](Builder::node), unless the cluster already lists it. The first
     /// [`start`](Builder::start) blocks for at most 30 seconds, until a majority has added this node to the
-    /// [roster](crate::net#the-roster). Later starts in the same directory use the stored roster, and do not need `address`.
+    /// [roster](crate::net#the-roster). Call this method in later starts too. They use the stored roster, so
+    /// `address` need not be reachable.
     ///
     /// The node [never founds a cluster](crate::Node::joining). It has no vote until the protocol adds it: see
     /// [`Server::complete_join`].
@@ -101,9 +102,8 @@ impl<N: NetNode> Builder<N> {
         self
     }
 
-    /// Records with a join that the node is to become a full member without a call of the application.
-    pub(crate) fn promoting_automatically(mut self) -> Self {
-        self.setup.promotes_automatically = true;
+    pub(crate) fn embedded(mut self) -> Self {
+        self.setup.is_embedded = true;
         self
     }
 
@@ -215,10 +215,11 @@ impl<N: NetNode> Builder<N> {
     /// # Errors
     /// Returns a [`StartError`] that names the invalid setting or the failed operation. Nothing is left running.
     pub fn start(self) -> Result<Server<N>, StartError> {
-        let Self { config, storage, options, setup } = self;
+        let Self { config, storage, options, mut setup } = self;
         if options.batch_max == 0 {
             return Err(InvalidConfig::new("batch_max", 0, "at least 1").into());
         }
+        setup.drop_seeds_of_founder()?;
         let config = if setup.seeds.is_empty() { config } else { N::joining(config) };
         let startup = setup.prepare(Box::new(Configured::<N>(config.clone())))?;
 

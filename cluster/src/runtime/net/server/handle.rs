@@ -64,7 +64,7 @@ impl<N: NetNode> Server<N> {
     }
 
     /// Returns a transport to the whole cluster for clients in this process. Requests reach this node directly, and the
-    /// other nodes over new connections.
+    /// other nodes over new connections. The transport refuses nodes with another [lineage](crate::net::lineage).
     ///
     /// # Errors
     /// Returns [`StartError::System`] if the OS is out of threads or file descriptors.
@@ -92,7 +92,8 @@ impl<N: NetNode> Server<N> {
         helped: Option<Arc<WorkerPool<N>>>,
     ) -> Result<Arc<Remote<N>>, StartError> {
         let (id, state) = (self.id(), &self.running.state);
-        let local = Local { id, port: Box::new(LocalPort { id, intake, helped }) };
+        let disk = state.admission.disk().cloned();
+        let local = Local { id, disk, port: Box::new(LocalPort { id, intake, helped }) };
         let remote = Remote::of_server(local, state.peers.latest().roster.clone(), &state.net)?;
         state.peers.subscribe(remote.follower());
         Ok(remote)

@@ -80,7 +80,7 @@ impl Reception {
             self.here,
         )?;
         connection.limit(hello.frame_max);
-        let mut declaration = None;
+        let declaration;
         let state = match hello.initiator {
             Initiator::Node { id, boot_id } => {
                 connection.is_for(&cluster.host_of(id))?;
@@ -118,6 +118,8 @@ impl Reception {
                     self.roles.of(connection, cluster, node.into_iter().chain(members.iter()));
                 let (connection, profile) =
                     (Arc::clone(connection), ClientProfile { role, is_extended });
+                declaration =
+                    node.and(self.admission.disk()).map(|it| Declaration::for_client(it.origin()));
                 let Self { budgets, answers, net, .. } = self;
                 Party::Client(Session::new(connection, profile, budgets, answers, net))
             }

@@ -48,7 +48,8 @@ pub(crate) struct Setup {
     pub(crate) seeds: Vec<Address>,
     /// The nodes for a start with seeds in a directory that has data and never joined, such as a restored one.
     pub(crate) founders: Vec<(NodeId, Address)>,
-    pub(crate) promotes_automatically: bool,
+    /// Whether [`embed`](crate::embed) starts the server, and completes its join.
+    pub(crate) is_embedded: bool,
     pub(crate) roles: Roles,
     pub(crate) listen: Option<Listen>,
     pub(crate) directory: Option<PathBuf>,
@@ -97,7 +98,7 @@ impl Setup {
             nodes: Vec::new(),
             seeds: Vec::new(),
             founders: Vec::new(),
-            promotes_automatically: false,
+            is_embedded: false,
             roles: Roles::default(),
             listen: None,
             directory: None,
@@ -109,6 +110,18 @@ impl Setup {
             settings: Settings::new(),
             planted: Planted::ambient(),
         }
+    }
+
+    /// Drops the seeds of an embedded node that has data, and whose list is the only record of the founding members.
+    pub(crate) fn drop_seeds_of_founder(&mut self) -> Result<(), StartError> {
+        if self.is_embedded
+            && self.nodes.len() > 1
+            && self.journal.as_deref().is_some_and(Wal::is_begun)
+            && self.directory.as_deref().map_or(Ok(None), RosterFile::read)?.is_none()
+        {
+            self.seeds.clear();
+        }
+        Ok(())
     }
 
     pub(crate) fn prepare(mut self, protocol: Box<dyn Protocol>) -> Result<Startup, StartError> {
@@ -305,7 +318,7 @@ impl Claim {
             logging::forgot(here, path);
         }
         if is_joining && is_empty {
-            promotion::mark(path, setup.promotes_automatically)?;
+            promotion::mark(path, setup.is_embedded)?;
         }
         let boot_id = BootId { incarnation, nonce: jitter().next() };
         let disk = Arc::new(Disk::boot(path, boot_id, is_empty)?);
