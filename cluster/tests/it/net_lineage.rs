@@ -138,6 +138,16 @@ fn second_restore_of_a_member_is_refused_as_an_old_copy() {
 fn empty_process_with_the_id_of_a_connected_member_is_refused() {
     let site = Site::new();
     let [member, _third] = site.restored_majority();
+    // The second start has another incarnation than the member, so it does not pass for a copy.
+    let alone = Server::<Scribe>::builder(orders(), n(3), Config::default());
+    let (mut unserved, nodes) = doors(3);
+    alone
+        .nodes(nodes)
+        .listener(unserved.remove(2))
+        .directory(site.path("double"))
+        .start()
+        .unwrap()
+        .shutdown();
     let elsewhere = TcpListener::bind("127.0.0.1:0").unwrap();
     let double =
         site.builder(3).listener(elsewhere).directory(site.path("double")).start().unwrap();

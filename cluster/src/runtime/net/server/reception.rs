@@ -97,6 +97,10 @@ impl Reception {
                         .address(id)
                         .filter(|_| is_double || is_empty && listed_at < roster.version(id))
                     {
+                        // If the node has never moved, a copied directory is the likelier cause.
+                        if let Some(mark) = current.filter(|_| roster.version(id) == 0) {
+                            boot_id.check_not_twin(id, mark.boot)?;
+                        }
                         let detail = format!(
                             "{id} is listed at {address}: run it only there, or use `members move`"
                         );
