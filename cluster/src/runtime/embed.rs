@@ -3,7 +3,7 @@
 //! The pattern crates create the [`Builder`]: see `raft::Client::builder`, `bully::Candidate::builder` and
 //! `quorum::Store::builder`. It starts either a whole cluster on [`Threads`], or one node that reaches its peers over TCP.
 
-mod layout;
+mod directory;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -132,7 +132,7 @@ impl<P: Pattern> Builder<P> {
     pub fn start(self, count: usize) -> Result<WithThreads<P>, Error> {
         let (members, options) = (Members::first(count)?, self.options.unwrap_or_default());
         let config = self.pattern.configure(&members);
-        self.directory.iter().try_for_each(|path| layout::check_for_threads(path, &members))?;
+        self.directory.iter().try_for_each(|path| directory::check_for_threads(path, &members))?;
         let threads = match self.directory {
             Some(path) => Threads::start_on(config, members.clone(), options, journals_in(path)),
             None => Threads::start(config, members.clone(), options),
@@ -178,7 +178,7 @@ impl<P: Pattern<Node: NetNode>> Builder<P> {
         let expected = "a path, because a node that restarts without its data cannot vote";
         let directory =
             self.directory.ok_or_else(|| InvalidConfig::new("directory", "not set", expected))?;
-        layout::check_for_server(&directory)?;
+        directory::check_for_server(&directory)?;
         let nodes = net::parse_nodes(nodes)?;
         let config = self.pattern.configure(&Members::new(nodes.iter().map(|(id, _)| *id))?);
         let builder = Server::builder(self.cluster.parse()?, here, config).embedded();
