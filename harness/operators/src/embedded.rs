@@ -1,12 +1,13 @@
 //! Runs an application that embeds a whole `raft` cluster, on one simulated machine.
 //!
-//! The application uses the threaded runtime, which no program does. It is shut down, killed or loses power several
-//! times, and injects faults into its own nodes in between.
+//! The application uses the threaded runtime or the builder's servers, which no program does. It is shut down, killed or
+//! loses power several times, and injects faults into its own nodes in between.
 
 mod application;
 mod clients;
 mod history;
 mod list;
+mod servers;
 
 use std::sync::Arc;
 

@@ -10,9 +10,9 @@ use cluster::{Cluster, DiskFault, Events, Fault, LeadershipChanges, LinkFault, N
 use platform::thread::sleep;
 use raft::{Client, Config, Event, Group, GroupId, Handle};
 
-use super::clients;
 use super::history::History;
 use super::list::{AnyList, List, StoredList};
+use super::{clients, servers};
 use crate::site::{DATA, SECOND};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +21,7 @@ enum Kind {
     Group,
     Groups,
     DurableMachine,
+    Servers,
 }
 
 /// The choices that are the same in each life.
@@ -38,7 +39,8 @@ pub(super) struct Settings {
 impl Settings {
     pub(super) fn draw(rng: &mut Rng) -> Self {
         let kind =
-            [Kind::GroupInMemory, Kind::Group, Kind::Groups, Kind::DurableMachine][rng.index(4)];
+            [Kind::GroupInMemory, Kind::Group, Kind::Groups, Kind::DurableMachine, Kind::Servers]
+                [rng.index(5)];
         Self {
             kind,
             nodes: [1, 2, 3, 3, 3, 5][rng.index(6)],
@@ -81,6 +83,9 @@ pub(super) fn main(settings: Settings, history: &Arc<History>) -> anyhow::Result
             let handle = group.handle();
             work(history, &[handle], group.cluster())?;
             (group.shutdown_async(), events)
+        }
+        Kind::Servers => {
+            return servers::run(&settings.configure(Config::new(List::default())), nodes, history);
         }
         Kind::Groups => {
             let builder = builder.groups(GroupId::first(3));
