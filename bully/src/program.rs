@@ -146,9 +146,10 @@ impl Run {
             .with_priorities(self.priorities.clone().unwrap_or_default())
             .with_preemption(!self.no_preemption)
             .with_fast_handover(true);
-        let config = match self.serving.founders() {
-            Some(founders) => ReconfigurableConfig::new(config, Members::new(founders)?),
-            None => ReconfigurableConfig::joining(config),
+        // The server drops the initial voters if the node is new to the cluster.
+        let config = match self.serving.listed() {
+            listed if listed.is_empty() => ReconfigurableConfig::joining(config),
+            listed => ReconfigurableConfig::new(config, Members::new(listed)?),
         };
         if self.candidates {
             self.serve(self.serving.start::<Reconfigurable<Elector>>(config)?)

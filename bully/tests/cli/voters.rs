@@ -39,6 +39,16 @@ fn joined_node_leads_alone_after_all_initial_nodes_are_forgotten() {
 }
 
 #[test]
+fn founders_still_elect_after_join_is_added_to_their_lists() {
+    let (mut fleet, new) = (Fleet::reserve(), Path::new(BULLY));
+    (2..=3).for_each(|id| fleet.start(new, id, ""));
+    let first = epoch(&fleet, new, 3);
+    let options = format!("--join {}", fleet.address(2));
+    (2..=3).for_each(|id| fleet.start(new, id, &options));
+    assert!(epoch(&fleet, new, 3) > first);
+}
+
+#[test]
 fn node_joins_electors_that_have_no_candidates() {
     let mut fleet = Fleet::reserve();
     (1..=3).for_each(|id| fleet.start(Path::new(BULLY), id, "--candidates"));

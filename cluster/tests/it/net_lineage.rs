@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 
 use cluster::net::lineage::Lineage;
-use cluster::net::{Builder, Reason, Server};
+use cluster::net::{Builder, Reason, Server, StartError};
 use cluster::{NodeId, Port};
 use tempfile::TempDir;
 
@@ -37,6 +37,15 @@ impl Site {
 
     fn start(&self, id: u32, name: &str) -> Server<Scribe> {
         self.builder(id).directory(self.path(name)).start().unwrap()
+    }
+
+    /// Starts n1 without peers.
+    fn start_alone(&self) -> Result<Server<Scribe>, StartError> {
+        let builder = Server::builder(orders(), n(1), Config::default()).nodes([self.nodes[0]]);
+        builder
+            .listener(self.listeners[0].try_clone().unwrap())
+            .directory(self.path("alone"))
+            .start()
     }
 
     fn restore(&self, id: u32, name: &str, lineage: Lineage) -> Server<Scribe> {
@@ -158,14 +167,25 @@ fn empty_process_with_the_id_of_a_connected_member_is_refused() {
 #[test]
 fn port_of_a_server_refuses_a_node_that_has_founded_its_own_cluster() {
     let site = Site::new();
+    let _alone = site.start_alone().unwrap();
     let [member, _third] = site.restored_majority();
-    let alone = Server::<Scribe>::builder(orders(), n(1), Config::default()).nodes([site.nodes[0]]);
-    let listener = site.listeners[0].try_clone().unwrap();
-    let _alone = alone.listener(listener).directory(site.path("alone")).start().unwrap();
     let port = member.port().unwrap();
     eventually("n3 is reachable", || port.obstacle(n(3)).is_none());
     eventually("n1 replies", || port.is_refused(n(1)) || port.obstacle(n(1)).is_none());
     assert!(port.obstacle(n(1)).is_some_and(|it| it.contains("another cluster")));
+}
+
+#[test]
+fn empty_member_without_peers_is_refused_until_its_directory_is_emptied() {
+    let site = Site::new();
+    let members = site.restored_majority();
+    let error = site.start_alone().unwrap_err().to_string();
+    assert!(error.contains("lists only itself") && error.contains("--join"), "{error}");
+    drop(members);
+    while site.listeners[0].accept().is_ok() {}
+    assert_eq!(site.start_alone().unwrap_err().to_string(), error);
+    fs::remove_dir_all(site.path("alone")).unwrap();
+    site.start_alone().unwrap().ask(Ask::Append(1), LONG).unwrap();
 }
 
 #[test]

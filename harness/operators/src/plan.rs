@@ -39,6 +39,8 @@ pub(crate) enum Mistake {
     Interrupt,
     Mistype,
     OldCommandLine,
+    /// Starts a replacement without `--join`, and with only its own address.
+    OmitPeers,
     WrongDirectory,
     /// Runs a step on another machine, or on every machine.
     WrongMachine,
@@ -137,11 +139,12 @@ impl Step {
         let mistake = Some(mistakes[rng.index(mistakes.len())]).filter(|_| rng.below(5) > 0);
         // A node that reaches no survivor cannot learn that its cluster has ended.
         let needs_contact = mistake == Some(SwitchOn) || procedure == Recover;
-        Self {
-            procedure,
-            mistake,
-            has_faults: rng.below(3) == 0 && !needs_contact && procedure != Excise,
-            seed: rng.next(),
-        }
+        let has_faults = rng.below(3) == 0 && !needs_contact && procedure != Excise;
+        let seed = rng.next();
+        // Most replacements have no old command line. Only a member that connects can reveal omitted peers.
+        let omits_peers = (procedure, mistake) == (Replace, Some(OldCommandLine)) && !has_faults;
+        let mistake =
+            if omits_peers && !seed.is_multiple_of(3) { Some(OmitPeers) } else { mistake };
+        Self { procedure, mistake, has_faults, seed }
     }
 }

@@ -146,3 +146,8 @@ fn operator_finds_survivors_that_recover_separately() {
 fn operator_finds_a_replaced_machine_that_returns() {
     hunt(Program::Raft, Bug::AdmitsDoubles, "Replace+SwitchOn");
 }
+
+#[test]
+fn operator_finds_a_replacement_that_founds_its_own_cluster() {
+    hunt(Program::Raft, Bug::FoundsAlone, "OmitPeers");
+}

@@ -107,7 +107,12 @@ impl Serving {
 
     /// Returns the ids in `--nodes`, or `None` if the node was started with `--join`.
     pub fn founders(&self) -> Option<Vec<NodeId>> {
-        self.join.is_empty().then(|| self.peers.nodes().map(|(id, _)| id).collect())
+        self.join.is_empty().then(|| self.listed())
+    }
+
+    /// Returns the ids in `--nodes`, with or without `--join`.
+    pub fn listed(&self) -> Vec<NodeId> {
+        self.peers.nodes().map(|(id, _)| id).collect()
     }
 
     /// Returns the node's data directory.

@@ -39,6 +39,8 @@ pub enum Bug {
     IgnoresRivals,
     /// A replaced machine takes over the connections of its replacement.
     AdmitsDoubles,
+    /// An empty node that lists only itself founds a cluster although members contact it.
+    FoundsAlone,
 }
 
 #[cfg(feature = "mutants")]
@@ -60,6 +62,7 @@ impl Bug {
         Self::FollowsAnySurvivor,
         Self::IgnoresRivals,
         Self::AdmitsDoubles,
+        Self::FoundsAlone,
     ];
 }
 

@@ -6,6 +6,7 @@ use platform::thread::sleep;
 
 use crate::health;
 use crate::operator::{Operator, Stalled};
+use crate::plan::Mistake;
 use crate::program::Program;
 use crate::site::{DATA, HostId, Id, Site, listing};
 
@@ -74,6 +75,13 @@ pub(super) fn replace(operator: &mut Operator) -> Result<(), Stalled> {
     for &(id, host) in &lost {
         if site.host(host, |it| it.line.is_empty()) {
             operator.command(0, &format!("members move {id}={}", site.address(host)))?;
+        }
+        if operator.slips(Mistake::OmitPeers, "the replacement lists only itself") {
+            site.start(host, &listing(id, [(id, site.address(host))]));
+            site.host(host, |it| it.right_line.clear());
+            if operator.await_ready(host).is_ok() {
+                site.ledger().fail("a second cluster serves", format!("db-{host} is ready alone"));
+            }
         }
         let is_intact = |other: &HostId| lost.iter().all(|it| it.1 != *other);
         let intact = site.members().into_values().find(is_intact);

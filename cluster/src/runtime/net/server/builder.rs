@@ -212,15 +212,17 @@ impl<N: NetNode> Builder<N> {
     /// Starts the server. The node boots and connects to its peers in the background. Use [`state`](Server::state) to
     /// check its progress.
     ///
+    /// A node that lists only itself blocks for up to a second in an empty directory. The start fails if a running cluster
+    /// with the same name contacts the node as its member in that time.
+    ///
     /// # Errors
     /// Returns a [`StartError`] that names the invalid setting or the failed operation. Nothing is left running.
     pub fn start(self) -> Result<Server<N>, StartError> {
-        let Self { config, storage, options, mut setup } = self;
+        let Self { config, storage, options, setup } = self;
         if options.batch_max == 0 {
             return Err(InvalidConfig::new("batch_max", 0, "at least 1").into());
         }
-        setup.drop_seeds_of_founder()?;
-        let config = if setup.seeds.is_empty() { config } else { N::joining(config) };
+        let config = if setup.is_newcomer()? { N::joining(config) } else { config };
         let startup = setup.prepare(Box::new(Configured::<N>(config.clone())))?;
 
         let (here, start) = (startup.setup.here, platform::now());

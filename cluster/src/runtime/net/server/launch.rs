@@ -13,6 +13,7 @@ use super::peer_link::PeerLink;
 use super::peer_table::PeerTable;
 use super::promotion::Promotion;
 use super::reception::Reception;
+use super::rivals::Rivals;
 use super::roster_keeper::RosterKeeper;
 use super::roster_task::RosterTask;
 use super::running::Running;
@@ -89,11 +90,16 @@ impl Launch {
     }
 
     pub(crate) fn start(mut self, workers: Arc<dyn Workers>) -> Result<Running, StartError> {
-        let rivals =
-            self.startup.rivals.take().inspect(|_| _ = self.state.inbox.control(Control::Pause));
+        let (rivals, founding) = (self.startup.rivals.take(), self.startup.founding.clone());
+        // The node must not serve while it may be a second cluster.
+        let pauses = rivals.is_some() || founding.is_some();
+        if pauses {
+            self.state.inbox.control(Control::Pause);
+        }
         let running = self.start_threads(workers).map_err(StartError::system(ATTEMPT))?;
-        if let Some(rivals) = rivals {
-            rivals.finish()?;
+        rivals.map(Rivals::finish).transpose()?;
+        founding.map(|it| it.finish(&running.state.net.limits)).transpose()?;
+        if pauses {
             running.state.inbox.control(Control::Resume);
         }
         Ok(running)
@@ -102,7 +108,9 @@ impl Launch {
     fn start_threads(self, workers: Arc<dyn Workers>) -> io::Result<Running> {
         let Self { state, answers, startup, event_loop, roster_tasks: (roster_tasks, tasks) } =
             self;
-        let Startup { setup, protocol, mut file, listener: (listener, addr), claim, .. } = startup;
+        let Startup {
+            setup, protocol, mut file, listener: (listener, addr), claim, founding, ..
+        } = startup;
         let Claim { boot_id, directory, .. } = claim;
         let (here, (data_dir, disk)) = (setup.here, directory.unzip());
         let reception = Reception {
@@ -110,6 +118,7 @@ impl Launch {
             boot_id,
             peers: Arc::clone(&state.peers),
             roster_tasks: roster_tasks.clone(),
+            founding,
             roles: setup.roles,
             planted: setup.planted,
             admission: Arc::clone(&state.admission),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crossbeam_channel::Sender;
 
+use super::founding::Founding;
 use super::hosted::Inbox;
 use super::peer_table::{PeerTable, Peers};
 use super::roles::Roles;
@@ -33,6 +34,7 @@ pub(crate) struct Reception {
     pub(crate) boot_id: BootId,
     pub(crate) peers: Arc<PeerTable>,
     pub(crate) roster_tasks: Sender<RosterTask>,
+    pub(crate) founding: Option<Arc<Founding>>,
     pub(crate) roles: Roles,
     pub(crate) planted: Planted,
     pub(crate) admission: Arc<Admission>,
@@ -74,11 +76,17 @@ impl Reception {
         // nodes.
         let dismisses = is_current && !is_empty && !self.planted.is(Bug::FoundsUnasked);
         let is_dismissed = |id| dismisses && roster.is_forgotten(id) && !was_added(id);
-        hello.check(
-            (cluster, pattern),
-            |id| members.contains(id) || was_added(id) || is_dismissed(id),
-            self.here,
-        )?;
+        let is_peer = |id| {
+            if let Some(founding) = &self.founding
+                && !is_empty
+                && !members.contains(id)
+                && connection.is_for(&cluster.host_of(id)).is_ok()
+            {
+                founding.note_caller(id);
+            }
+            members.contains(id) || was_added(id) || is_dismissed(id)
+        };
+        hello.check((cluster, pattern), is_peer, self.here)?;
         connection.limit(hello.frame_max);
         let declaration;
         let state = match hello.initiator {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use platform::net::Listener;
 use wal::Wal;
 
+use super::founding::Founding;
 use super::hosted::Protocol;
 use super::promotion;
 use super::rivals::Rivals;
@@ -72,6 +73,7 @@ pub(crate) struct Startup {
     pub(crate) listener: (Listener, SocketAddr),
     pub(crate) claim: Claim,
     pub(crate) rivals: Option<Rivals>,
+    pub(crate) founding: Option<Arc<Founding>>,
     /// The settings that the first handshakes declare.
     pub(crate) declared: Vec<(&'static str, String)>,
 }
@@ -112,26 +114,28 @@ impl Setup {
         }
     }
 
-    /// Drops the seeds of an embedded node that has data, and whose list is the only record of the founding members.
-    pub(crate) fn drop_seeds_of_founder(&mut self) -> Result<(), StartError> {
-        if self.is_embedded
-            && self.nodes.len() > 1
-            && self.journal.as_deref().is_some_and(Wal::is_begun)
-            && self.directory.as_deref().map_or(Ok(None), RosterFile::read)?.is_none()
-        {
-            self.seeds.clear();
-        }
-        Ok(())
+    /// Returns `true` if the node must learn the founding members from the cluster.
+    ///
+    /// A node with data and a list of peers does not, even with seeds, while its roster has never changed. The lists are
+    /// the only record of those members until then.
+    pub(crate) fn is_newcomer(&self) -> Result<bool, StartError> {
+        let lists_peers = self.nodes.iter().chain(&self.founders).any(|it| it.0 != self.here);
+        let has_data = self.journal.as_deref().is_some_and(Wal::is_begun);
+        let stored = || self.directory.as_deref().map_or(Ok(None), RosterFile::read);
+        Ok(!self.seeds.is_empty() && (!lists_peers || !has_data || stored()?.is_some()))
     }
 
     pub(crate) fn prepare(mut self, protocol: Box<dyn Protocol>) -> Result<Startup, StartError> {
         let given = Roster::checked(std::mem::take(&mut self.nodes))?;
         self.validate(&*protocol)?;
         self.directory.as_deref().map(lineage::check_finished).transpose()?;
+        self.directory.as_deref().map(Founding::check_not_refused).transpose()?;
         let (mut file, joining) = self.load_roster(&*protocol, &given)?;
         let (listed, mut members) = self.validate_roster(&*protocol, &file.roster())?;
         // The cluster must check the given address, or a mistyped id would take over another node's entry.
         let own = given.address(self.here).filter(|_| joining.is_some()).cloned().unwrap_or(listed);
+        // No other cluster can list a port that the system has yet to choose.
+        let is_alone = members.count() == 1 && own.is_connectable() && !file.changes.has_changes();
         let listen = self.listen.take().unwrap_or_else(|| Listen::At(own.clone()));
         let listener = listen.bind(self.resolve, self.tls.is_some() || self.insecurely)?;
         // Lock the directory before announcing a new incarnation. Otherwise peers would refuse a server that is
@@ -162,11 +166,25 @@ impl Setup {
             Some(directory) => Rivals::begin(directory, self.here, &file.roster(), client)?,
             None => None,
         };
+        let founding = match directory.filter(|_| !self.planted.is(Bug::FoundsAlone)) {
+            Some(directory) => Founding::begin(directory, is_alone, claim.is_empty)?.map(Arc::new),
+            None => None,
+        };
         self.settings = protocol.settings(&members).and(self.settings);
         // Only a founded cluster changes its roster.
         let may_found = claim.is_empty && !file.changes.has_changes();
         let declared = admission::declared(&self.settings, may_found)?;
-        Ok(Startup { setup: self, protocol, members, file, listener, claim, rivals, declared })
+        Ok(Startup {
+            setup: self,
+            protocol,
+            members,
+            file,
+            listener,
+            claim,
+            rivals,
+            founding,
+            declared,
+        })
     }
 
     pub(crate) fn net(&self, pattern: &'static str, initiator: Initiator) -> Arc<NetContext> {

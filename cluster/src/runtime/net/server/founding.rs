@@ -1,0 +1,107 @@
+//! Checks that an empty node without peers is not a member of a running cluster.
+//!
+//! Such a node has nobody to ask. It stays paused until the members of any cluster that lists it have had time to
+//! reconnect, and founds a cluster only if none has done so.
+
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use crate::NodeId;
+use crate::net::identity::data_dir::{self, DataDirError};
+use crate::net::limits::Limits;
+
+/// Exists until the check has passed. It names the member that has connected, if any.
+const FILE: &str = "founding";
+/// The read limit for the file, in bytes.
+const LENGTH_MAX: u64 = 64;
+/// The longest delay of a start, whatever the backoff of reconnects.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// A check that has not passed yet.
+pub(crate) struct Founding {
+    directory: PathBuf,
+    /// The first unlisted node with data that has connected.
+    caller: OnceLock<NodeId>,
+}
+
+impl Founding {
+    /// Fails if an earlier start in `directory` was refused.
+    pub(crate) fn check_not_refused(directory: &Path) -> Result<(), DataDirError> {
+        let caller = data_dir::read(directory, FILE, LENGTH_MAX)?.filter(|it| !it.is_empty());
+        caller.map_or(Ok(()), |caller| Err(refusal(directory, caller.trim())))
+    }
+
+    /// Begins the check if the node is alone, and is empty or was interrupted in an earlier check.
+    pub(crate) fn begin(
+        directory: &Path,
+        is_alone: bool,
+        is_empty: bool,
+    ) -> Result<Option<Self>, DataDirError> {
+        let was_interrupted = platform::fs::exists(&directory.join(FILE));
+        if was_interrupted && !is_alone {
+            data_dir::remove(directory, FILE)?;
+        }
+        if !is_alone || !(is_empty || was_interrupted) {
+            return Ok(None);
+        }
+        data_dir::create_marker(directory, FILE)?;
+        Ok(Some(Self { directory: directory.to_owned(), caller: OnceLock::new() }))
+    }
+
+    /// Records that `caller`, which has data and is not listed here, regards this node as its peer.
+    pub(crate) fn note_caller(&self, caller: NodeId) {
+        self.caller.get_or_init(|| caller);
+    }
+
+    /// Waits for callers, while the server accepts connections.
+    pub(crate) fn finish(&self, limits: &Limits) -> Result<(), DataDirError> {
+        platform::thread::sleep(limits.rest_max.saturating_mul(2).min(WAIT_MAX));
+        let Some(caller) = self.caller.get().map(NodeId::to_string) else {
+            return data_dir::remove(&self.directory, FILE);
+        };
+        // The refusal must last, or the service manager would start this node during the next partition.
+        data_dir::replace(&self.directory, FILE, &caller)?;
+        Err(refusal(&self.directory, &caller))
+    }
+}
+
+fn refusal(directory: &Path, caller: &str) -> DataDirError {
+    DataDirError::Foreign {
+        path: directory.to_owned(),
+        found: format!("a new node that lists only itself, although the cluster of {caller} lists it"),
+        expected: "a single cluster: empty it, and then either start the node with `--join`, or stop that cluster \
+            before you found a new one"
+            .to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn interrupted_check_is_repeated_until_it_passes() {
+        let directory = tempfile::tempdir().unwrap();
+        let begin = |is_empty| Founding::begin(directory.path(), true, is_empty).unwrap();
+        assert!(begin(false).is_none());
+        assert!(begin(true).is_some());
+        Founding::check_not_refused(directory.path()).unwrap();
+        let limits = Limits { rest_max: Duration::ZERO, ..Limits::default() };
+        begin(false).expect("the check was interrupted").finish(&limits).unwrap();
+        assert!(begin(false).is_none());
+    }
+
+    #[test]
+    fn start_with_peers_cancels_an_interrupted_check() {
+        let directory = tempfile::tempdir().unwrap();
+        for (is_alone, is_empty, checks) in
+            [(true, true, true), (false, true, false), (true, false, false)]
+        {
+            assert_eq!(
+                Founding::begin(directory.path(), is_alone, is_empty).unwrap().is_some(),
+                checks
+            );
+        }
+    }
+}
