@@ -105,11 +105,11 @@ fn rolling_upgrade_keeps_locks_and_tokens() {
     let old = site.locks();
     let lease = old.try_acquire("a", Some(HOUR)).wait().unwrap();
     let _upgraded = released.map(|server| {
-        fails(dlock::connect(&site.url), Unsupported, "upgrade every node");
         // Each mix of releases takes a snapshot.
         for _ in 0..20 {
             old.try_acquire("b", Some(HOUR)).wait().unwrap();
         }
+        fails(dlock::connect(&site.url), Unsupported, "upgrade every node");
         let id = server.id().get();
         server.retire(LONG, Server::hand_over);
         site.start(id)
@@ -152,6 +152,24 @@ fn replacement_with_an_earlier_release_is_skipped_until_it_is_upgraded() {
     eventually("the node does not catch up", || {
         upgraded.gauges()?.contains(&("lock records", 1)).then_some(())
     });
+}
+
+#[test]
+fn missing_leader_is_not_blamed_on_a_follower_with_an_earlier_release() {
+    let site = Site::new(4);
+    let _minority = (site.start(1), site.builder::<LockNode>(2).start().unwrap());
+    fails(dlock::connect(&site.url), Unavailable, "it runs an earlier release");
+}
+
+#[test]
+fn leader_with_an_earlier_release_is_reported() {
+    let site = Site::new(3);
+    let mut released = Vec::from([1, 2, 3].map(|id| site.builder::<LockNode>(id).start().unwrap()));
+    site.locks().try_acquire("a", Some(HOUR)).wait().unwrap();
+    let follower = released.iter().position(|it| !it.state().leads()).unwrap();
+    let id = released.remove(follower).id().get();
+    let _upgraded = site.start(id);
+    fails(dlock::connect(&site.url), Unsupported, "upgrade every node");
 }
 
 #[test]

@@ -12,10 +12,10 @@ use dlock_client::backend::{Call, Error, ErrorKind};
 use dlock_client::internal::REQUEST_TIMEOUT;
 
 use super::port::ServicePort;
-use crate::ServiceNode;
 use crate::service::protocol::{
     POLL_HOLD, RecordReply, RecordRequest, Refusal, ServiceRequest, ServiceResponse, Update,
 };
+use crate::{Request, ServiceNode};
 
 /// The time after which an unanswered request is also sent to another node.
 const RESEND_AFTER: Duration = Duration::from_millis(500);
@@ -46,7 +46,7 @@ impl Link {
         match self.send(RecordRequest::Enable { probed: BTreeSet::new() }, done).await {
             Ok(()) => Ok(true),
             Err(error) if error == refused(&Refusal::NotEnabled) => Ok(false),
-            Err(error) => self.check_releases().and(Err(error)),
+            Err(error) => Err(self.outdated_leader().await.map_or(error, unsupported)),
         }
     }
 
@@ -75,16 +75,34 @@ impl Link {
         for (node, probe) in probes {
             probed.extend(probe.await.is_ok().then_some(node));
         }
-        self.check_releases().and(Ok(probed))
+        self.port.outdated_nodes().pop_first().map_or(Ok(probed), |node| Err(unsupported(node)))
     }
 
-    fn check_releases(&self) -> Result<(), Error> {
-        let Some(node) = self.port.outdated_node() else { return Ok(()) };
-        let message = format!(
-            "node {node} does not support dlock:// URLs; upgrade every node of the cluster"
-        );
-        Err(Error::new(ErrorKind::Unsupported, message))
+    /// Returns a node of an earlier release that leads, or any node if all run such a release.
+    ///
+    /// An outdated follower does not explain a failed request, which may succeed after an election.
+    async fn outdated_leader(&self) -> Option<NodeId> {
+        let mut outdated = self.port.outdated_nodes();
+        if outdated.len() == self.size() {
+            return outdated.pop_first();
+        }
+        for node in outdated {
+            // Only a leader serves reads.
+            let read = Extended::Released(Request::IsLocked { resource: "probe".into() });
+            if let Ok(Extended::Released(Ok(_))) =
+                self.caller.call(node, read, REQUEST_TIMEOUT).await
+            {
+                return Some(node);
+            }
+        }
+        None
     }
+}
+
+fn unsupported(node: NodeId) -> Error {
+    let message =
+        format!("node {node} does not support dlock:// URLs; upgrade every node of the cluster");
+    Error::new(ErrorKind::Unsupported, message)
 }
 
 pub(super) fn done(reply: RecordReply) -> Option<()> {

@@ -21,8 +21,8 @@ impl ServicePort {
         Self { remote, outdated: Arc::default() }
     }
 
-    pub(super) fn outdated_node(&self) -> Option<NodeId> {
-        lock(&self.outdated).first().copied()
+    pub(super) fn outdated_nodes(&self) -> BTreeSet<NodeId> {
+        lock(&self.outdated).clone()
     }
 }
 
