@@ -16,6 +16,8 @@ const ENGINES: &str = "xtask/backends,dlock/postgres,dlock/redis,dlock/etcd,dloc
 const RIVALS: &str = "harness/rivals,xtask/rivals";
 
 /// The targets whose tests all take minutes: exhaustive searches and PostgreSQL failovers.
+///
+/// They need their own command, because cargo ignores `--test` beside `--tests`.
 pub const SLOW_TARGETS: [&str; 4] = ["--test", "explore", "--test", "postgres"];
 
 /// The other tests that take minutes, by parts of their names: complete runs of the failure suite, the programs of the
@@ -60,12 +62,12 @@ pub fn run(filter: Option<&str>, scope: Scope) -> io::Result<ExitCode> {
         test.arg("--no-fail-fast").args(filter);
         test
     };
-    let mut tests = test();
-    match scope == Scope::All || filter.is_some() {
-        true => tests.arg("--tests").args(SLOW_TARGETS),
-        false => tests.arg("--tests").arg("--").args(SLOW.split(' ').flat_map(|it| ["--skip", it])),
-    };
-    step("tests", &mut tests)?;
+    let includes_slow = scope == Scope::All || filter.is_some();
+    let skipped = SLOW.split(' ').filter(|_| !includes_slow).flat_map(|it| ["--skip", it]);
+    step("tests", test().args(["--tests", "--"]).args(skipped))?;
+    if includes_slow {
+        step("slow tests", test().args(SLOW_TARGETS))?;
+    }
     step("examples in the docs", test().arg("--doc"))?;
     if scope != Scope::All {
         say!("── tests that take minutes to build or run: skipped; --all includes them")?;

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::{fmt, fs};
 
 use anyhow::{Context, ensure};
-use launcher::test::{SLOW_TARGETS, Scope};
+use launcher::test::Scope;
 use launcher::{as_from_a_shell, cargo, root, step};
 
 use crate::metadata::{PATTERNS, metadata, text};
@@ -74,10 +74,7 @@ impl Builds {
             }
             Build::Tests => {
                 let mut build = self.cargo_test();
-                build
-                    .arg("--no-run")
-                    .arg("--tests")
-                    .args(SLOW_TARGETS.iter().filter(|_| self.is_full));
+                build.args(["--no-run", "--tests"]);
                 build
             }
         };
