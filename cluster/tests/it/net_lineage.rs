@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 
 use cluster::net::lineage::Lineage;
-use cluster::net::{Builder, Reason, Server, StartError};
+use cluster::net::{Builder, Reason, Remote, RosterChange, Server, StartError};
 use cluster::{NodeId, Port};
 use tempfile::TempDir;
 
@@ -186,6 +186,26 @@ fn empty_member_without_peers_is_refused_until_its_directory_is_emptied() {
     assert_eq!(site.start_alone().unwrap_err().to_string(), error);
     fs::remove_dir_all(site.path("alone")).unwrap();
     site.start_alone().unwrap().ask(Ask::Append(1), LONG).unwrap();
+}
+
+#[test]
+fn node_of_another_cluster_can_neither_be_added_nor_join() {
+    let site = Site::new();
+    let member = site.start_alone().unwrap();
+    let (id, address) = site.nodes[1];
+    let other = || {
+        let builder = Server::<Scribe>::builder(orders(), id, Config::default()).node(id, address);
+        builder.listener(site.listeners[1].try_clone().unwrap()).directory(site.path("other"))
+    };
+    let running = other().start().unwrap();
+    let client = Remote::<Scribe>::builder(orders(), [site.nodes[0]]).connect().unwrap();
+    let added = client.change_roster(&RosterChange::Add(id, address.into()), LONG);
+    drop(running);
+    let joined = other().join(member.addr()).start();
+    for error in [added.unwrap_err().to_string(), joined.unwrap_err().to_string()] {
+        assert!(error.contains("another cluster with the same name"), "{error}");
+    }
+    assert_eq!((member.nodes().len(), other().start().unwrap().nodes().len()), (1, 1));
 }
 
 #[test]

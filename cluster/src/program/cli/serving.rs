@@ -46,8 +46,8 @@ pub struct Serving {
     id: NodeId,
     #[command(flatten)]
     peers: Peers,
-    /// Join the running cluster that has a node at one of these addresses, instead of listing all nodes. Later starts
-    /// use the list in the data directory
+    /// Join the running cluster that has a node at one of these addresses, instead of listing all nodes. Once the nodes
+    /// have changed, later starts use the list in the data directory
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
     join: Vec<Contact>,
     /// With --join, the address at which nodes and clients reach this node [default: its address in --nodes, --listen,

@@ -28,6 +28,8 @@ use crate::{InvalidConfig, NoAnswer, NodeId, Port, ReplyTo};
 
 /// The default of [`RemoteBuilder::discovery_timeout`].
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time that a change of the roster waits for the lineage of a node, which need not be running.
+const LINEAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A client's connections to the nodes of a cluster.
 ///
@@ -151,8 +153,8 @@ impl<N: NetNode> Remote<N> {
     /// The changed node is not counted, and need not be running.
     ///
     /// # Errors
-    /// Fails if the change is invalid, if the client lacks the admin role, if a node runs a release without rosters, or
-    /// after `timeout`.
+    /// Fails if the change is invalid, if the client lacks the admin role, if a node runs a release without rosters, if
+    /// a node of another cluster runs at the new address, or after `timeout`.
     pub fn change_roster(
         &self,
         change: &RosterChange,
@@ -162,11 +164,40 @@ impl<N: NetNode> Remote<N> {
         let nodes = self.nodes(timeout / 2);
         let addresses: Vec<_> =
             nodes.iter().flat_map(|(id, _)| self.table.addresses(*id)).collect();
-        let (here, left) =
-            (self.local.as_ref().map(|it| it.id), timeout.saturating_sub(platform::since(begun)));
-        let roster = RosterClient::connect(&self.net, here, &addresses, left)?.change(change)?;
+        if let RosterChange::Add(_, address) | RosterChange::Move(_, address) = change {
+            self.check_lineage(address, &addresses, LINEAGE_TIMEOUT.min(timeout / 8))?;
+        }
+        let left = timeout.saturating_sub(platform::since(begun));
+        let roster = self.roster_client(&addresses, left)?.change(change)?;
         self.table.learn(&roster.changes());
         Ok(())
+    }
+
+    /// Fails if a node of another cluster than `members` runs at `address`. Once listed, it would serve their clients.
+    fn check_lineage(
+        &self,
+        address: &Address,
+        members: &[Address],
+        timeout: Duration,
+    ) -> Result<(), RosterError> {
+        let found = self.roster_client(std::slice::from_ref(address), timeout)?.origins().next();
+        let Some(theirs) = found.filter(|it| it.has_lineage()) else { return Ok(()) };
+        let others = Vec::from_iter(members.iter().filter(|it| *it != address).cloned());
+        if !theirs.is_foreign_to(self.roster_client(&others, timeout)?.origins()) {
+            return Ok(());
+        }
+        Err(RosterError::Rejected(format!(
+            "the node at {address} belongs to another cluster with the same name: check the address, or start \
+             that node with `--join` in an empty directory"
+        )))
+    }
+
+    fn roster_client(
+        &self,
+        addresses: &[Address],
+        timeout: Duration,
+    ) -> Result<RosterClient, RosterError> {
+        RosterClient::connect(&self.net, self.local.as_ref().map(|it| it.id), addresses, timeout)
     }
 
     /// Returns the [gauges](crate::Node::gauges) of `node` by name. Returns `None` if the node is unreachable, runs in this

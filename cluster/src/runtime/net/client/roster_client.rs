@@ -1,6 +1,6 @@
 //! Fetches or changes a roster over temporary connections, without knowing which node is at which address.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,6 +8,7 @@ use crossbeam_channel::{Receiver, Sender};
 
 use crate::contract::time::after;
 use crate::net::address::Address;
+use crate::net::identity::origin::Origin;
 use crate::net::refusal::{ConnectionError, Reason, Refused};
 use crate::net::roster::change::{ChangeReply, RosterChange, RosterError};
 use crate::net::roster::entries::Roster;
@@ -17,7 +18,7 @@ use crate::net::transport::connectors::{Connectors, Target};
 use crate::net::transport::context::NetContext;
 use crate::net::transport::destination::Destination;
 use crate::net::transport::frame::{self, Frame, Kind};
-use crate::net::transport::handshake::Extension;
+use crate::net::transport::handshake::{Extension, Welcome};
 use crate::net::transport::reactor::{PreparedLoop, Reactor};
 use crate::{Access, NodeId};
 
@@ -34,6 +35,7 @@ pub(crate) struct RosterClient {
 }
 
 enum Event {
+    Welcomed(Origin),
     Opened(Arc<Connection>),
     Roster(Roster),
     Reply(ChangeReply),
@@ -87,6 +89,21 @@ impl RosterClient {
             }
         }
         outcomes.into_iter().filter_map(|(index, roster)| Some((index, roster?))).collect()
+    }
+
+    /// Returns the origins of the nodes as they reply.
+    pub(crate) fn origins(mut self) -> impl Iterator<Item = Origin> {
+        let mut pending = BTreeSet::from_iter(0..self.connections.len());
+        std::iter::from_fn(move || {
+            while !pending.is_empty() {
+                let (index, event) = self.next_event(self.deadline)?;
+                pending.remove(&index);
+                if let Event::Welcomed(origin) = event {
+                    return Some(origin);
+                }
+            }
+            None
+        })
     }
 
     /// Sends `change` to the nodes in turn until a reply is final. Returns the roster with the change.
@@ -147,7 +164,7 @@ impl RosterClient {
         match &event {
             Event::Opened(connection) => self.connections[index] = Ok(Arc::clone(connection)),
             Event::Closed(error) => self.connections[index] = Err(error.clone()),
-            Event::Roster(_) | Event::Reply(_) => {}
+            Event::Welcomed(_) | Event::Roster(_) | Event::Reply(_) => {}
         }
         Some((index, event))
     }
@@ -202,6 +219,12 @@ impl ConnectorEvents for Line {
 
     fn extension(&self) -> Extension {
         Extension { node: self.here, ..Extension::default() }
+    }
+
+    fn on_welcome(&self, _: Welcome, extension: Option<Extension>) -> Result<(), ConnectionError> {
+        let declaration = extension.and_then(|it| it.declaration);
+        self.send(Event::Welcomed(declaration.map_or(Origin::Unnamed, |it| it.origin())));
+        Ok(())
     }
 
     fn on_open(&self, connection: &Arc<Connection>) {

@@ -53,7 +53,7 @@ pub(crate) struct Declaration {
 }
 
 impl Declaration {
-    /// Returns the declaration for a client in the process of another node, which compares only the origin.
+    /// Returns the declaration for a client, which compares only the origin.
     pub(crate) fn for_client(origin: Origin) -> Self {
         let settings =
             Vec::from_iter(origin.founded().map(|it| (LINEAGE.to_owned(), it.to_string())));

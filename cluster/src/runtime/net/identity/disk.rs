@@ -74,18 +74,15 @@ impl Disk {
         let undecided =
             Origin::Undecided { is_joining: platform::fs::exists(&directory.join(JOINING_FILE)) };
         restrict_to_owner(&directory.join(ORIGIN_FILE));
-        let stored =
-            data_dir::parse(directory, ORIGIN_FILE, LENGTH_MAX)?.map(|OriginFile(origin)| origin);
-        let origin = match (Lineage::read(directory)?, stored) {
-            (Some(lineage), _) => Origin::Restored(lineage),
-            (None, Some(founded @ Origin::Founded(_))) => founded,
-            (None, _) if is_empty => {
+        let origin = match stored_origin(directory)? {
+            Some(origin) if origin.has_lineage() => origin,
+            _ if is_empty => {
                 data_dir::replace(directory, ORIGIN_FILE, &OriginFile(undecided).to_string())?;
                 undecided
             }
             // An earlier release may have run the node since the file was written.
-            (None, Some(Origin::Undecided { .. })) if !identity.knows_peers() => undecided,
-            (None, _) => Origin::Unnamed,
+            Some(Origin::Undecided { .. }) if !identity.knows_peers() => undecided,
+            _ => Origin::Unnamed,
         };
         let durable = identity.begin(boot);
         data_dir::replace(directory, FILE, &identity.to_string())?;
@@ -235,6 +232,12 @@ impl Disk {
         let source = io::Error::other("it was deleted or replaced while the node ran");
         Err(DataDirError::Failed { attempt: "update", path: self.directory.join(FILE), source })
     }
+}
+
+/// Reads the origin in `directory`, without claiming the directory.
+pub(crate) fn stored_origin(directory: &Path) -> Result<Option<Origin>, DataDirError> {
+    let stored = data_dir::parse(directory, ORIGIN_FILE, LENGTH_MAX)?.map(|OriginFile(it)| it);
+    Ok(Lineage::read(directory)?.map(Origin::Restored).or(stored))
 }
 
 /// Allows a node to start in `directory` again after its peers have identified the directory as an old copy.

@@ -80,10 +80,20 @@ impl Origin {
         if let Self::Founded(lineage) = self { Some(lineage) } else { None }
     }
 
+    pub(crate) fn has_lineage(self) -> bool {
+        matches!(self, Self::Founded(_) | Self::Restored(_))
+    }
+
     /// Returns `true` if both origins have a lineage, and the lineages differ.
     pub(crate) fn contradicts(self, other: Self) -> bool {
-        let is_named = |origin| matches!(origin, Self::Founded(_) | Self::Restored(_));
-        is_named(self) && is_named(other) && self != other
+        self.has_lineage() && other.has_lineage() && self != other
+    }
+
+    /// Returns `true` if one of `members` contradicts this origin, and none shares it.
+    pub(crate) fn is_foreign_to(self, mut members: impl Iterator<Item = Self>) -> bool {
+        members
+            .try_fold(false, |differs, it| (it != self).then_some(differs || self.contradicts(it)))
+            == Some(true)
     }
 
     /// Compares this node's origin with that of `peer`. `may_found` is the result of [`Survey::permits_founding`].

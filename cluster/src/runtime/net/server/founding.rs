@@ -69,7 +69,7 @@ impl Founding {
 fn refusal(directory: &Path, caller: &str) -> DataDirError {
     DataDirError::Foreign {
         path: directory.to_owned(),
-        found: format!("a new node that lists only itself, although the cluster of {caller} lists it"),
+        found: format!("an empty node that lists only itself ({caller} contacted it as a member of a running cluster)"),
         expected: "a single cluster: empty it, and then either start the node with `--join`, or stop that cluster \
             before you found a new one"
             .to_owned(),

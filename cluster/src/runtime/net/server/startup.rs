@@ -21,8 +21,8 @@ use crate::net::error::StartError;
 use crate::net::id::{ClusterId, Incarnation};
 use crate::net::identity::admission;
 use crate::net::identity::boot::{BootId, Initiator};
-use crate::net::identity::data_dir::{DataDir, Owner};
-use crate::net::identity::disk::Disk;
+use crate::net::identity::data_dir::{DataDir, DataDirError, Owner};
+use crate::net::identity::disk::{self, Disk};
 use crate::net::identity::lineage;
 use crate::net::limits::Limits;
 use crate::net::logging;
@@ -40,6 +40,8 @@ use crate::{InvalidConfig, Members, NodeId, Settings};
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time that a joining node waits for the rosters of further members.
 const CROSS_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time that a joining node with a lineage waits for a member that shares it.
+const LINEAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The settings of a [`Builder`](crate::net::Builder) that do not depend on the type of the node.
 pub(crate) struct Setup {
@@ -147,6 +149,7 @@ impl Setup {
         if let Some(mut cluster) = joining {
             // A refused node leaves no trace, so that the directory remains usable under the right id.
             data_dir.iter().try_for_each(|it| it.check_owner(owner))?;
+            self.check_lineage(&*protocol, &file.roster())?;
             let roster = cluster.change(&RosterChange::Add(self.here, own)).map_err(join_error)?;
             file.changes = roster.changes();
             // A member may have been restarted with corrected options while this node waited.
@@ -218,6 +221,25 @@ impl Setup {
         let roster =
             cluster.fetch().and_then(|it| self.cross_check(&net, &it)).map_err(join_error)?;
         Ok((RosterFile::joined(given.clone(), &roster), Some(cluster)))
+    }
+
+    /// Checks that the directory does not belong to another cluster than the nodes in `roster`. Once listed, such a node
+    /// would serve their clients from its own data.
+    fn check_lineage(&self, protocol: &dyn Protocol, roster: &Roster) -> Result<(), StartError> {
+        let Some(directory) = &self.directory else { return Ok(()) };
+        let Some(own) = disk::stored_origin(directory)?.filter(|it| it.has_lineage()) else {
+            return Ok(());
+        };
+        let net = self.net(protocol.pattern(), Initiator::Client);
+        let peers = Vec::from_iter(roster.nodes().filter(|it| it.0 != self.here).map(|it| it.1));
+        let members = RosterClient::connect(&net, Some(self.here), &peers, LINEAGE_TIMEOUT);
+        if !own.is_foreign_to(members.map_err(join_error)?.origins()) {
+            return Ok(());
+        }
+        let found = format!("another cluster with the same name, and with the lineage {own}");
+        let expected =
+            "an empty directory to join: move it away, or put the right one back".to_owned();
+        Err(DataDirError::Foreign { path: directory.clone(), found, expected }.into())
     }
 
     /// Lets a node that has joined earlier also try the addresses that an unknown seed lists. The members' options may
@@ -305,8 +327,8 @@ impl Setup {
 }
 
 fn join_error(error: RosterError) -> StartError {
-    const REMEDY: &str =
-        "check the addresses to join, or list all nodes instead if no majority is serving";
+    const REMEDY: &str = "check the addresses to join, or list all nodes instead if no majority is serving; \
+        if half of the nodes have lost their data, see \"A lost majority\" in the manual";
     let error = match error {
         RosterError::Unavailable(why) => RosterError::Unavailable(format!("{why}; {REMEDY}")),
         RosterError::Unknown(why) => RosterError::Unknown(format!("{why}; {REMEDY}")),
