@@ -217,6 +217,9 @@ pub fn read_to_string(path: &Path, max: u64) -> io::Result<String> {
 pub fn create_dir_all(path: &Path) -> io::Result<()> {
     let is_missing = |it: &&Path| !it.as_os_str().is_empty() && !is_dir(it);
     let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();
+    // A killed process may have created the last existing directory without syncing its name. Errors are ignored,
+    // because the parent of a directory from elsewhere can be unreadable.
+    let _ = sync_dir(parent(missing.last().map_or(path, |it| parent(it))));
     for directory in missing.into_iter().rev() {
         let created = kernel::with(|kernel| kernel.create_dir(directory)).unwrap_or_else(|| {
             let builder = &mut fs::DirBuilder::new();

@@ -48,6 +48,23 @@ fn file_is_durable_only_after_a_sync_of_its_directory() {
 }
 
 #[test]
+fn directories_of_a_killed_process_become_durable_in_the_next_attempt() {
+    for seed in 0..64 {
+        let survives = in_world(seed, move |world| {
+            let machine = world.add_machine();
+            let create = || fs::create_dir_all(Path::new("/a/b"));
+            let first = machine.spawn(&["mkdir"], move || u8::from(create().is_err()));
+            first.kill_after_writes(Some(seed as u32 % 8));
+            first.wait(MINUTE);
+            assert_eq!(run(&machine, create), Some(Exit::Code(0)));
+            machine.power_off();
+            machine.copy("/a/b").is_some()
+        });
+        assert!(survives, "seed {seed}");
+    }
+}
+
+#[test]
 fn power_loss_keeps_any_subset_of_the_unsynced_sectors() {
     let states = after_power_loss(|| {
         let file = create(&[0; 1024])?;

@@ -23,7 +23,7 @@ const TREES: &str = "keyspaces";
 /// `fjall` skips these checks. It deletes the files that a missing or damaged manifest does not list, and reuses sequence
 /// numbers if it has no journal.
 pub(super) fn prepare(path: &Path) -> io::Result<()> {
-    create_durably(path)?;
+    platform::fs::create_dir_all(path)?;
     restrict_to_owner(path);
     if platform::fs::list(path)?.iter().all(|(name, _)| platform::fs::is_clutter(name)) {
         return Ok(());
@@ -78,17 +78,6 @@ fn read_required(path: &Path) -> io::Result<Vec<u8>> {
     })
 }
 
-/// Creates the directory and its missing parents, and syncs their directory entries. `fjall` only syncs entries inside
-/// the directory.
-fn create_durably(path: &Path) -> io::Result<()> {
-    if path.is_dir() {
-        return Ok(());
-    }
-    create_durably(parent(path))?;
-    fs::create_dir_all(path)?;
-    sync(parent(path))
-}
-
 fn parent(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
@@ -104,7 +93,7 @@ pub(super) fn sync_trees(path: &Path) -> io::Result<()> {
 
 /// Removes the table at `path`, if there is one. The directory itself stays, because it may be a link or a mount point.
 pub(super) fn empty(path: &Path) -> io::Result<()> {
-    create_durably(path)?;
+    platform::fs::create_dir_all(path)?;
     for entry in fs::read_dir(path)? {
         let entry = entry?;
         match entry.file_type()?.is_dir() {
