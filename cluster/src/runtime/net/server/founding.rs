@@ -1,7 +1,7 @@
 //! Checks that an empty node without peers is not a member of a running cluster.
 //!
-//! Such a node has nobody to ask. It stays paused until the members of any cluster that lists it have had time to
-//! reconnect, and founds a cluster only if none has done so.
+//! Such a node has no peer to query. It stays paused for up to a second, so that a cluster that lists it can reconnect.
+//! It founds a cluster only if no member connects in that time.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
