@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use cluster::store::{WatchedFile, restrict_to_owner};
 use fjall::{AbstractTree, Keyspace};
+use platform::fs::{parent, sync_dir};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::error::damaged;
@@ -78,17 +79,9 @@ fn read_required(path: &Path) -> io::Result<Vec<u8>> {
     })
 }
 
-fn parent(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
-fn sync(directory: &Path) -> io::Result<()> {
-    if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
-}
-
 /// Syncs the directory entries of the trees in a newly opened table. `fjall` does not do this for a new tree.
 pub(super) fn sync_trees(path: &Path) -> io::Result<()> {
-    sync(&path.join(TREES))
+    sync_dir(&path.join(TREES))
 }
 
 /// Removes the table at `path`, if there is one. The directory itself stays, because it may be a link or a mount point.
@@ -101,7 +94,7 @@ pub(super) fn empty(path: &Path) -> io::Result<()> {
             false => fs::remove_file(entry.path())?,
         }
     }
-    sync(path)
+    sync_dir(path)
 }
 
 /// Renames the table at `path` to the first free name of the form `n1.old-1`, and returns that path.
@@ -115,7 +108,7 @@ pub(super) fn set_aside(path: &Path) -> io::Result<PathBuf> {
         number += 1;
     };
     fs::rename(path, &aside)?;
-    sync(parent(path))?;
+    sync_dir(parent(path))?;
     Ok(aside)
 }
 
