@@ -189,7 +189,7 @@ fn empty_member_without_peers_is_refused_until_its_directory_is_emptied() {
 }
 
 #[test]
-fn node_of_another_cluster_can_neither_be_added_nor_join() {
+fn node_of_another_cluster_is_never_listed() {
     let site = Site::new();
     let member = site.start_alone().unwrap();
     let (id, address) = site.nodes[1];
@@ -200,9 +200,14 @@ fn node_of_another_cluster_can_neither_be_added_nor_join() {
     let running = other().start().unwrap();
     let client = Remote::<Scribe>::builder(orders(), [site.nodes[0]]).connect().unwrap();
     let added = client.change_roster(&RosterChange::Add(id, address.into()), LONG);
+    let moved = client.change_roster(&RosterChange::Move(site.nodes[0].0, address.into()), LONG);
     drop(running);
     let joined = other().join(member.addr()).start();
-    for error in [added.unwrap_err().to_string(), joined.unwrap_err().to_string()] {
+    for error in [
+        added.unwrap_err().to_string(),
+        moved.unwrap_err().to_string(),
+        joined.unwrap_err().to_string(),
+    ] {
         assert!(error.contains("another cluster with the same name"), "{error}");
     }
     assert_eq!((member.nodes().len(), other().start().unwrap().nodes().len()), (1, 1));

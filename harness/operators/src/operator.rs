@@ -45,8 +45,10 @@ impl Operator {
     /// Decides whether the current step suffers `mistake`.
     pub(crate) fn slips(&mut self, mistake: Mistake, what: &str) -> bool {
         let slips = self.mistake == Some(mistake)
-            && (matches!(mistake, Mistake::WrongMachine | Mistake::OmitPeers)
-                || self.rng.below(5) < 2);
+            && (matches!(
+                mistake,
+                Mistake::WrongMachine | Mistake::OmitPeers | Mistake::FoundApart
+            ) || self.rng.below(5) < 2);
         if slips {
             self.site.note(format_args!("# mistake: {what}"));
             (self.mistake, self.has_erred) = (None, true);

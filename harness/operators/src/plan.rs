@@ -41,6 +41,8 @@ pub(crate) enum Mistake {
     OldCommandLine,
     /// Starts a replacement without `--join`, and with only its own address.
     OmitPeers,
+    /// Starts a further machine by itself, so that it founds its own cluster before it is added.
+    FoundApart,
     WrongDirectory,
     /// Runs a step on another machine, or on every machine.
     WrongMachine,
@@ -141,10 +143,14 @@ impl Step {
         let needs_contact = mistake == Some(SwitchOn) || procedure == Recover;
         let has_faults = rng.below(3) == 0 && !needs_contact && procedure != Excise;
         let seed = rng.next();
-        // Most replacements have no old command line. Only a member that connects can reveal omitted peers.
-        let omits_peers = (procedure, mistake) == (Replace, Some(OldCommandLine)) && !has_faults;
-        let mistake =
-            if omits_peers && !seed.is_multiple_of(3) { Some(OmitPeers) } else { mistake };
+        // New machines have no old command line. Only a member that connects can reveal a replacement without peers.
+        let mistake = match (procedure, mistake) {
+            (Replace, Some(OldCommandLine)) if !has_faults && !seed.is_multiple_of(3) => {
+                Some(OmitPeers)
+            }
+            (Add | Swap, Some(OldCommandLine)) => Some(FoundApart),
+            _ => mistake,
+        };
         Self { procedure, mistake, has_faults, seed }
     }
 }

@@ -151,3 +151,8 @@ fn operator_finds_a_replaced_machine_that_returns() {
 fn operator_finds_a_replacement_that_founds_its_own_cluster() {
     hunt(Program::Raft, Bug::FoundsAlone, "OmitPeers");
 }
+
+#[test]
+fn operator_finds_a_listed_node_of_another_cluster() {
+    hunt(Program::Dlock, Bug::ListsForeignNodes, "FoundApart");
+}

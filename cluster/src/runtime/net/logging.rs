@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::Duration;
 
 #[cfg(feature = "tracing")]
 use tracing::{debug, info, warn};
@@ -57,6 +58,12 @@ pub(super) fn lost(
             debug!(target: "cluster::net", %node, %at, %refused, "refused again");
         }
     }
+}
+
+/// Logs that `node` waits for a member at one of the addresses `seeds`.
+pub(super) fn joining(node: NodeId, seeds: &[Address], timeout: Duration) {
+    let at = Vec::from_iter(seeds.iter().map(Address::to_string)).join(",");
+    info!(target: "cluster::net", %node, %at, ?timeout, "contacting the cluster to join");
 }
 
 /// Logs that a node has run in this directory before, but its WAL is missing or was never created.

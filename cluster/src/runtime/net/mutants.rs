@@ -41,6 +41,8 @@ pub enum Bug {
     AdmitsDoubles,
     /// An empty node that lists only itself founds a cluster although members contact it.
     FoundsAlone,
+    /// A node of another cluster with the same name can join, or be added.
+    ListsForeignNodes,
 }
 
 #[cfg(feature = "mutants")]
@@ -63,6 +65,7 @@ impl Bug {
         Self::IgnoresRivals,
         Self::AdmitsDoubles,
         Self::FoundsAlone,
+        Self::ListsForeignNodes,
     ];
 }
 

@@ -8,7 +8,7 @@ use crate::health;
 use crate::operator::{Operator, Stalled};
 use crate::plan::Mistake;
 use crate::program::Program;
-use crate::site::{DATA, HostId, Id, Site, listing};
+use crate::site::{DATA, HostId, Id, SECOND, Site, listing, wait};
 
 /// The time after which operators and nodes know that a machine is lost. A change of the voters before that time may
 /// leave no majority.
@@ -112,8 +112,36 @@ pub(super) fn new_member(site: &Site) -> (Id, HostId) {
     (state.last_id, host)
 }
 
+/// Founds a cluster of one node, and tries to add that node. The applications do not know its address.
+fn add_foreign(operator: &mut Operator) {
+    let site = operator.site.clone();
+    let (host, id) = (site.new_host(), site.state().last_id + 1);
+    let start = |line: String| {
+        site.typed(host, format_args!("{} run {line} &", site.program));
+        site.spawn_node(&site.machine(host), &line)
+    };
+    let alone = start(listing(id, [(id, site.address(host))]));
+    // The replication factor of `quorum` requires further nodes.
+    let has_founded = alone.wait(5 * SECOND).is_none();
+    if has_founded && operator.coin() {
+        site.run(0, &format!("members add {id}={}", site.address(host)));
+    } else if has_founded {
+        alone.terminate();
+        wait(&alone);
+        site.finish(&start(site.joining_line(id, host)));
+    }
+    if site.members().into_values().any(|member| health::roster(&site, member).contains_key(&id)) {
+        site.ledger().fail("a node of another cluster is listed", format!("n{id} on db-{host}"));
+    }
+    site.note(format_args!("# db-{host} is discarded"));
+    alone.kill();
+}
+
 /// "Add a machine"
 pub(super) fn add_machine(operator: &mut Operator) -> Result<(Id, HostId), Stalled> {
+    if operator.slips(Mistake::FoundApart, "a further machine first runs by itself") {
+        add_foreign(operator);
+    }
     let (site, (id, host)) = (operator.site.clone(), new_member(&operator.site));
     if site.program == Program::Bully || operator.rng.below(3) > 0 {
         operator.start(host, &site.joining_line(id, host));

@@ -161,29 +161,30 @@ impl<N: NetNode> Remote<N> {
         timeout: Duration,
     ) -> Result<(), RosterError> {
         let begun = platform::now();
+        let left = || timeout.saturating_sub(platform::since(begun));
         let nodes = self.nodes(timeout / 2);
         let addresses: Vec<_> =
             nodes.iter().flat_map(|(id, _)| self.table.addresses(*id)).collect();
         if let RosterChange::Add(_, address) | RosterChange::Move(_, address) = change {
-            self.check_lineage(address, &addresses, LINEAGE_TIMEOUT.min(timeout / 8))?;
+            self.check_lineage(address, &addresses, left())?;
         }
-        let left = timeout.saturating_sub(platform::since(begun));
-        let roster = self.roster_client(&addresses, left)?.change(change)?;
+        let roster = self.roster_client(&addresses, left())?.change(change)?;
         self.table.learn(&roster.changes());
         Ok(())
     }
 
-    /// Fails if a node of another cluster than `members` runs at `address`. Once listed, it would serve their clients.
+    /// Fails if a node of another cluster than `members` runs at `address`.
     fn check_lineage(
         &self,
         address: &Address,
         members: &[Address],
         timeout: Duration,
     ) -> Result<(), RosterError> {
-        let found = self.roster_client(std::slice::from_ref(address), timeout)?.origins().next();
+        let patience = LINEAGE_TIMEOUT.min(timeout / 8);
+        let found = self.roster_client(std::slice::from_ref(address), patience)?.origin();
         let Some(theirs) = found.filter(|it| it.has_lineage()) else { return Ok(()) };
         let others = Vec::from_iter(members.iter().filter(|it| *it != address).cloned());
-        if !theirs.is_foreign_to(self.roster_client(&others, timeout)?.origins()) {
+        if !self.roster_client(&others, timeout.saturating_sub(patience))?.contradicts(theirs)? {
             return Ok(());
         }
         Err(RosterError::Rejected(format!(

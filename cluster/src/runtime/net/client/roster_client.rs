@@ -9,6 +9,7 @@ use crossbeam_channel::{Receiver, Sender};
 use crate::contract::time::after;
 use crate::net::address::Address;
 use crate::net::identity::origin::Origin;
+use crate::net::mutants::{Bug, Planted};
 use crate::net::refusal::{ConnectionError, Reason, Refused};
 use crate::net::roster::change::{ChangeReply, RosterChange, RosterError};
 use crate::net::roster::entries::Roster;
@@ -24,6 +25,8 @@ use crate::{Access, NodeId};
 
 /// The delay before a change is repeated.
 const POLL: Duration = Duration::from_millis(20);
+/// The longest time that a comparison of lineages waits for the other nodes after the first reply.
+const FURTHER_REPLIES_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct RosterClient {
     /// The events of the connections, each with the index of its address.
@@ -91,19 +94,38 @@ impl RosterClient {
         outcomes.into_iter().filter_map(|(index, roster)| Some((index, roster?))).collect()
     }
 
-    /// Returns the origins of the nodes as they reply.
-    pub(crate) fn origins(mut self) -> impl Iterator<Item = Origin> {
-        let mut pending = BTreeSet::from_iter(0..self.connections.len());
-        std::iter::from_fn(move || {
-            while !pending.is_empty() {
-                let (index, event) = self.next_event(self.deadline)?;
-                pending.remove(&index);
-                if let Event::Welcomed(origin) = event {
-                    return Some(origin);
-                }
+    /// Returns the origin of the node that replies first, or `None` if a connection attempt fails first.
+    pub(crate) fn origin(mut self) -> Option<Origin> {
+        let (_, Event::Welcomed(origin)) = self.next_event(self.deadline)? else { return None };
+        Some(origin)
+    }
+
+    /// Returns `true` if the lineage of a node contradicts `origin`, and no node shares it. Fails if no node replies.
+    ///
+    /// A node with such an origin must not be listed, because it would serve the cluster's clients from its own data.
+    pub(crate) fn contradicts(mut self, origin: Origin) -> Result<bool, RosterError> {
+        if self.connections.is_empty() || Planted::ambient().is(Bug::ListsForeignNodes) {
+            return Ok(false);
+        }
+        let (mut pending, mut verdict) = (BTreeSet::from_iter(0..self.connections.len()), None);
+        while (verdict.is_none() || !pending.is_empty())
+            && self.may_succeed()
+            && let Some((index, event)) = self.next_event(self.deadline)
+        {
+            pending.remove(&index);
+            let Event::Welcomed(theirs) = event else { continue };
+            if theirs == origin {
+                return Ok(false);
             }
-            None
-        })
+            if verdict.is_none() {
+                // A hung node must not use up the time for the change that follows.
+                let now = platform::now();
+                self.deadline = now
+                    + FURTHER_REPLIES_TIMEOUT.min(self.deadline.saturating_duration_since(now) / 4);
+            }
+            *verdict.get_or_insert(false) |= origin.contradicts(theirs);
+        }
+        verdict.ok_or_else(|| self.failure(&BTreeMap::new()))
     }
 
     /// Sends `change` to the nodes in turn until a reply is final. Returns the roster with the change.

@@ -89,13 +89,6 @@ impl Origin {
         self.has_lineage() && other.has_lineage() && self != other
     }
 
-    /// Returns `true` if one of `members` contradicts this origin, and none shares it.
-    pub(crate) fn is_foreign_to(self, mut members: impl Iterator<Item = Self>) -> bool {
-        members
-            .try_fold(false, |differs, it| (it != self).then_some(differs || self.contradicts(it)))
-            == Some(true)
-    }
-
     /// Compares this node's origin with that of `peer`. `may_found` is the result of [`Survey::permits_founding`].
     pub(crate) fn meet(self, peer: Contact, may_found: bool) -> Meeting {
         const FOUNDER: Origin = Origin::Undecided { is_joining: false };

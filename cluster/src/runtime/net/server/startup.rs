@@ -40,8 +40,6 @@ use crate::{InvalidConfig, Members, NodeId, Settings};
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time that a joining node waits for the rosters of further members.
 const CROSS_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time that a joining node with a lineage waits for a member that shares it.
-const LINEAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The settings of a [`Builder`](crate::net::Builder) that do not depend on the type of the node.
 pub(crate) struct Setup {
@@ -215,6 +213,7 @@ impl Setup {
             self.ask_new_seeds(protocol, &mut file).map_err(join_error)?;
             return Ok((file, None));
         }
+        logging::joining(self.here, &self.seeds, JOIN_TIMEOUT);
         let net = self.net(protocol.pattern(), Initiator::Client);
         let mut cluster = RosterClient::connect(&net, Some(self.here), &self.seeds, JOIN_TIMEOUT)
             .map_err(join_error)?;
@@ -223,8 +222,7 @@ impl Setup {
         Ok((RosterFile::joined(given.clone(), &roster), Some(cluster)))
     }
 
-    /// Checks that the directory does not belong to another cluster than the nodes in `roster`. Once listed, such a node
-    /// would serve their clients from its own data.
+    /// Checks that the directory does not belong to another cluster than the nodes in `roster`.
     fn check_lineage(&self, protocol: &dyn Protocol, roster: &Roster) -> Result<(), StartError> {
         let Some(directory) = &self.directory else { return Ok(()) };
         let Some(own) = disk::stored_origin(directory)?.filter(|it| it.has_lineage()) else {
@@ -232,8 +230,8 @@ impl Setup {
         };
         let net = self.net(protocol.pattern(), Initiator::Client);
         let peers = Vec::from_iter(roster.nodes().filter(|it| it.0 != self.here).map(|it| it.1));
-        let members = RosterClient::connect(&net, Some(self.here), &peers, LINEAGE_TIMEOUT);
-        if !own.is_foreign_to(members.map_err(join_error)?.origins()) {
+        let members = RosterClient::connect(&net, Some(self.here), &peers, JOIN_TIMEOUT);
+        if !members.and_then(|it| it.contradicts(own)).map_err(join_error)? {
             return Ok(());
         }
         let found = format!("another cluster with the same name, and with the lineage {own}");
