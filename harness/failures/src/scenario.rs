@@ -18,7 +18,7 @@ use cluster::{LinkFault, NodeId, Rng};
 
 use crate::implementation::World;
 use crate::implementations::RIVALS;
-use crate::scenario::moves::{Move, Split, Step};
+use crate::scenario::moves::{Move, Split, Step, Targets};
 
 pub use catalogue::ALL;
 
@@ -109,6 +109,16 @@ impl Plan<'_> {
         let share = self.rng.within(u64::from(percent.saturating_sub(5))..=u64::from(percent + 5));
         let at = self.span * u32::try_from(share).unwrap_or(100) / 100;
         self.steps.extend(moves.into_iter().map(|what| Step { at, what }));
+    }
+
+    /// Schedules a power loss at `percent` of the fault phase, and a restart of all nodes at `restart_percent`.
+    fn outage(&mut self, percent: u32, restart_percent: u32) {
+        self.at(percent, Move::PowerLoss);
+        self.at(restart_percent, Move::Restart(Targets::All));
+        // If the jitter reversed the steps, the nodes would stay down and miss the next power loss.
+        if let [.., loss, restart] = &mut self.steps[..] {
+            restart.at = restart.at.max(loss.at);
+        }
     }
 
     /// Schedules `what` at the time `at`, without jitter.

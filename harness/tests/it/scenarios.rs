@@ -8,6 +8,7 @@ use harness::checkers::guarantee::{Guarantee, Violation};
 use harness::implementation::World;
 use harness::operations::{Membership, Op};
 use harness::run::{NoRun, Options, run};
+use harness::scenario::moves::Move;
 use harness::scenario::{self, Needs, Scenario};
 use harness::sometimes::Coverage;
 use harness::suite::SPAN;
@@ -34,6 +35,19 @@ fn scenario_steps_are_deterministic_and_within_the_run_duration() {
             assert_eq!(moves, draw(seed));
             assert!(moves.is_sorted_by_key(|step| step.at));
             assert!(moves.iter().all(|step| step.at <= span), "{}: {moves:?}", scenario.name);
+        }
+    }
+}
+
+#[test]
+fn restart_follows_each_power_loss() {
+    for scenario in ["power-loss", "torn-write"].map(scenario_named) {
+        for seed in 0..1000 {
+            let steps = scenario.steps(World::Sim, 1, SPAN, &mut Rng::from_seed(seed));
+            let count = steps.iter().filter(|it| it.what == Move::PowerLoss).count();
+            let pairs = steps.windows(2).map(|it| (&it[0].what, &it[1].what));
+            let outages = pairs.filter(|it| matches!(it, (Move::PowerLoss, Move::Restart(_))));
+            assert!(count >= 3 && outages.count() == count, "{}, seed {seed}", scenario.name);
         }
     }
 }

@@ -220,8 +220,7 @@ pub const ALL: &[Scenario] = &[
                 plan.at(5, Move::Disk { whom: Targets::All, disk });
             }
             for turn in 0..4 {
-                plan.at(20 + 20 * turn, Move::PowerLoss);
-                plan.at(26 + 20 * turn, Move::Restart(Targets::All));
+                plan.outage(20 + 20 * turn, 26 + 20 * turn);
             }
         },
     ),
@@ -234,8 +233,7 @@ pub const ALL: &[Scenario] = &[
             let disk = DiskFault { slow, torn: true, ..DiskFault::default() };
             plan.at(5, Move::Disk { whom: Targets::All, disk });
             for turn in 0..3 {
-                plan.at(25 + 25 * turn, Move::PowerLoss);
-                plan.at(33 + 25 * turn, Move::Restart(Targets::All));
+                plan.outage(25 + 25 * turn, 33 + 25 * turn);
             }
         },
     ),
@@ -485,9 +483,7 @@ fn rot(plan: &mut Plan<'_>, count: usize, at_ppm: std::ops::RangeInclusive<u64>)
     let damage = *plan.rng.pick(&damages).expect("there are several");
     let at_ppm = plan.rng.within(at_ppm) as u32;
     // Restart all nodes first, so that every disk has a record to corrupt.
-    plan.at(10, Move::PowerLoss);
-    plan.at(20, Move::Restart(Targets::All));
+    plan.outage(10, 20);
     plan.at(50, Move::Rot { whom: Targets::Any(count), at_ppm, damage });
-    plan.at(70, Move::PowerLoss);
-    plan.at(85, Move::Restart(Targets::All));
+    plan.outage(70, 85);
 }
