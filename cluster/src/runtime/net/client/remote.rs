@@ -184,7 +184,7 @@ impl<N: NetNode> Remote<N> {
         let found = self.roster_client(std::slice::from_ref(address), patience)?.origin();
         let Some(theirs) = found.filter(|it| it.has_lineage()) else { return Ok(()) };
         let others = Vec::from_iter(members.iter().filter(|it| *it != address).cloned());
-        if !self.roster_client(&others, timeout.saturating_sub(patience))?.contradicts(theirs)? {
+        if !self.roster_client(&others, timeout.saturating_sub(patience))?.rejects(theirs)? {
             return Ok(());
         }
         Err(RosterError::Rejected(format!(

@@ -94,7 +94,7 @@ impl RosterClient {
         outcomes.into_iter().filter_map(|(index, roster)| Some((index, roster?))).collect()
     }
 
-    /// Returns the origin of the node that replies first, or `None` if a connection attempt fails first.
+    /// Returns the origin of the node that replies first, or `None` after a failed connection attempt or the timeout.
     pub(crate) fn origin(mut self) -> Option<Origin> {
         let (_, Event::Welcomed(origin)) = self.next_event(self.deadline)? else { return None };
         Some(origin)
@@ -103,7 +103,7 @@ impl RosterClient {
     /// Returns `true` if the lineage of a node contradicts `origin`, and no node shares it. Fails if no node replies.
     ///
     /// A node with such an origin must not be listed, because it would serve the cluster's clients from its own data.
-    pub(crate) fn contradicts(mut self, origin: Origin) -> Result<bool, RosterError> {
+    pub(crate) fn rejects(mut self, origin: Origin) -> Result<bool, RosterError> {
         if self.connections.is_empty() || Planted::ambient().is(Bug::ListsForeignNodes) {
             return Ok(false);
         }
