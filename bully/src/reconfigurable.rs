@@ -203,8 +203,16 @@ impl<N: Inner> Node for Reconfigurable<N> {
     }
 
     fn problem(&self) -> Option<String> {
-        let votes = self.voters().is_some_and(|voters| voters.contains(self.core().id()));
-        self.inner.problem().or_else(|| (!votes).then(|| "it is not a voter".to_owned()))
+        let own = match self.voters() {
+            Some(voters) if voters.contains(self.core().id()) => None,
+            // Until the first change, only the configuration records the voters.
+            None if self.promise.is_some() => Some(
+                "it is not a voter, because it does not know the initial voters: if it is one of them, start it \
+                 with `--nodes` and without `--join`",
+            ),
+            _ => Some("it is not a voter"),
+        };
+        self.inner.problem().or_else(|| own.map(str::to_owned))
     }
 
     fn handover_request() -> Option<(Self::Request, Duration)> {

@@ -1,8 +1,9 @@
 //! Tests of rolling upgrades, and of adding and removing machines while the cluster runs.
 
+use std::fs;
 use std::path::Path;
 
-use testkit::{Fleet, has_roster, previous_release};
+use testkit::{Fleet, eventually, has_roster, previous_release};
 
 use crate::BULLY;
 
@@ -45,6 +46,20 @@ fn founders_still_elect_after_join_is_added_to_their_lists() {
     let first = epoch(&fleet, new, 3);
     let options = format!("--join {}", fleet.address(2));
     (2..=3).for_each(|id| fleet.start(new, id, &options));
+    assert!(epoch(&fleet, new, 3) > first);
+}
+
+#[test]
+fn founder_that_starts_with_join_after_a_move_names_the_remedy() {
+    let (mut fleet, new) = (Fleet::reserve(), Path::new(BULLY));
+    (2..=3).for_each(|id| fleet.start(new, id, ""));
+    let first = epoch(&fleet, new, 3);
+    fleet.run(new, &format!("members move 1={}", fleet.address(4)));
+    fleet.start(new, 3, &format!("--join {}", fleet.address(2)));
+    eventually("the log names no remedy", || {
+        fs::read_to_string(fleet.data(3).with_extension("log")).ok()?.find("without `--join`")
+    });
+    fleet.start(new, 3, "");
     assert!(epoch(&fleet, new, 3) > first);
 }
 
