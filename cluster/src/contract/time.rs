@@ -221,3 +221,14 @@ pub(crate) fn after(start: Instant, span: Duration) -> Instant {
     const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
     start.checked_add(span).unwrap_or_else(|| start + YEAR)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unlimited_timeout_ends_after_a_year() {
+        let start = platform::now();
+        assert_eq!((after(start, Duration::MAX) - start).as_secs(), 31_536_000);
+    }
+}

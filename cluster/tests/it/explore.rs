@@ -398,6 +398,9 @@ fn model_checker_audit_detects_a_fingerprint_that_omits_observable_state() {
     let report = clerks.explore(Check::nothing(), &limits).unwrap();
     assert_eq!(report.verdict, Verdict::Exhausted);
     assert!(report.audited > 0);
+    let audit = Some(Audit { one_in: u64::MAX, pairs: 10_000, steps: 4 });
+    let sampled = clerks.explore(Check::nothing(), &Limits { audit, ..Limits::default() }).unwrap();
+    assert_eq!(sampled.audited, 0, "the sampling rate is ignored");
     clerks.config.forgetful = true;
     let report = clerks.explore(Check::nothing(), &limits).unwrap();
     assert!(matches!(report.verdict, Verdict::Unsound(_)), "{:?}", report.verdict);

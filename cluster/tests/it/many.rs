@@ -92,7 +92,7 @@ fn messages_of_many_groups_are_bundled_per_peer() {
 /// Bundles respect both limits, except that an oversized message is sent in a bundle of its own.
 #[test]
 fn bundles_respect_the_message_and_byte_limits() {
-    let size = Scribe::message_size(&Note::Soon(0));
+    let size = size_of::<Note>();
     let by_bytes = |bytes| config(10).with_bundle_bytes_max(bytes);
     for (config, bundles) in [
         (config(10).with_bundle_max(4), 3),

@@ -61,6 +61,16 @@ fn write_from_a_slow_clock_is_not_lost() {
 }
 
 #[test]
+fn node_that_has_stored_a_later_timestamp_writes_in_one_round_trip() {
+    let mut rig = Rig::new(Config::default(), 3);
+    rig.set_ahead(n(1), Duration::from_millis(400));
+    rig.done(n(1), put("earlier"));
+    rig.done(n(3), put("later"));
+    assert_eq!(rig.gauge(n(3), "restamps"), 0);
+    assert_eq!(read(&mut rig, n(2)), Some("later".into()));
+}
+
+#[test]
 fn write_after_a_partly_collected_tombstone_is_not_lost() {
     let mut rig = Rig::new(Config::default().with_clock_drift_max(Duration::from_secs(60)), 3);
     rig.set_ahead(n(3), Duration::from_secs(30));

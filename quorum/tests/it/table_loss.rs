@@ -1,12 +1,14 @@
 //! An on-disk table that has lost synced rows is detected at boot and rebuilt from the other replicas.
 
 use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::sim::Sim;
 use cluster::{Cluster, Members, Node, NodeId, Rng};
 use quorum::invariants::converged;
-use quorum::{Config, Level, Message, Record, Replica, Reply, Request, Value};
+use quorum::{Config, Level, Message, Record, Replica, Reply, Request, Table, Tables, Value};
 
 use crate::rig::{Rig, boot, gauge, n};
 use crate::simulation::{crash, idle, restart, simulate, up};
@@ -141,6 +143,34 @@ fn sole_replica_with_a_rolled_back_database_refuses_to_boot_and_leaves_it_unchan
     let refusal = boot(&config, 3, rig.disk(n(1))).expect_err("a stale table").to_string();
     assert!(refusal.contains("has lost writes; no other node has a copy"), "{refusal}");
     assert_eq!(tables.copy(n(1)), old);
+}
+
+/// An engine that cannot open its tables, but can replace them.
+struct Unopenable(Fragile, ErrorKind);
+
+impl Tables for Unopenable {
+    fn open(&self, _: NodeId) -> io::Result<Arc<dyn Table>> {
+        Err(self.1.into())
+    }
+
+    fn create(&self, node: NodeId) -> io::Result<Arc<dyn Table>> {
+        self.0.create(node)
+    }
+}
+
+#[test]
+fn database_that_cannot_be_opened_is_replaced_only_if_it_is_damaged() {
+    let tables = Fragile::seeded(5);
+    let config = small(Config::default(), &tables);
+    let mut rig = Rig::new(config.clone(), 3);
+    rig.fill(KEYS, "value", all);
+    let rows = tables.copy(n(1));
+    for kind in [ErrorKind::PermissionDenied, ErrorKind::StorageFull, ErrorKind::InvalidData] {
+        let config = config.clone().with_tables(Unopenable(tables.clone(), kind));
+        let is_damaged = kind == ErrorKind::InvalidData;
+        assert_eq!(boot(&config, 3, rig.disk(n(1))).is_ok(), is_damaged, "{kind}");
+        assert_eq!(tables.copy(n(1)) != rows, is_damaged, "{kind}");
+    }
 }
 
 #[test]

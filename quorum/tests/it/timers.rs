@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorum::{Config, Key, Keyspace, Level, Message, Repair, Request};
+use quorum::{Config, Datacentre, Key, Keyspace, Level, Message, Repair, Request};
 
 use crate::datacentres::east_and_west;
 use crate::replies::list;
@@ -61,6 +61,21 @@ fn resends_to_another_datacentre_allow_for_its_latency() {
         rig.request(n(1), request.clone());
         let times = rig.times(1_000, Fate::Drop, |it| is_work(it) && it.to > n(3));
         assert_eq!(times, expected, "{request:?}");
+    }
+}
+
+#[test]
+fn naming_the_only_datacentre_does_not_delay_resends() {
+    let only = Datacentre::new("east", [1, 2, 3].map(n));
+    for key in Keyspace::ALL.iter().map(|it| it.key("key")) {
+        let [plain, named] =
+            [patient(), patient().with_datacentres([only.clone()])].map(|config| {
+                let mut rig = Rig::new(config.with_repair(Repair::Off), 3);
+                rig.request(n(1), Request::put(key.clone(), "value"));
+                rig.times(1_000, Fate::Drop, is_work)
+            });
+        assert!(plain.len() > 1, "{key:?}");
+        assert_eq!(named, plain, "{key:?}");
     }
 }
 

@@ -100,3 +100,27 @@ impl Configured {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{DiskId, Term};
+
+    #[test]
+    fn change_of_two_voters_is_reported_unless_it_names_the_founders_disks() {
+        let of = |voters: &[u32]| Configuration::of(voters.iter().copied().map(NodeId::new));
+        let named = |voters| of(voters).named(|_| DiskId::new(7));
+        for (next, is_valid) in [
+            (of(&[1, 2, 3, 4]), true),
+            (named(&[1, 2, 3]), true),
+            (of(&[1, 2, 4]), false),
+            (named(&[1, 2, 4]), false),
+        ] {
+            let configuration = Arc::new(of(&[1, 2, 3]));
+            let first = Placed { index: LogIndex::ZERO, configuration, founds: false };
+            let payload = Payload::<()>::Configuration(Arc::new(next.clone()));
+            let entry = Entry { term: Term::new(1), index: LogIndex::new(2), payload };
+            assert_eq!(Configured(vec![first]).push(&entry).is_none(), is_valid, "{next}");
+        }
+    }
+}

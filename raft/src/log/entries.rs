@@ -337,3 +337,31 @@ impl<'de, C: Deserialize<'de>> Deserialize<'de> for Entries<C> {
         Vec::deserialize(deserializer).map(Self::from)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Payload;
+
+    #[test]
+    fn entries_follow_only_with_consecutive_indexes_and_ordered_terms() {
+        let entry = |(index, term)| Entry::<()> {
+            index: LogIndex::new(index),
+            term: Term::new(term),
+            payload: Payload::Noop,
+        };
+        for (prev, next, follows) in [
+            ((4, 2), (5, 2), true),
+            ((4, 2), (5, 3), true),
+            ((4, 2), (5, 4), false),
+            ((4, 2), (5, 1), false),
+            ((4, 2), (6, 2), false),
+            ((0, 0), (1, 0), false),
+            ((u64::MAX, 2), (u64::MAX, 2), false),
+        ] {
+            let found =
+                Entries::from(vec![entry(next)]).follow(entry(prev).position(), Term::new(3));
+            assert_eq!(found, follows, "{next:?} after {prev:?}");
+        }
+    }
+}
