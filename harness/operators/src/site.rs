@@ -171,6 +171,26 @@ impl Site {
         hosts.len() - 1
     }
 
+    /// Returns a working machine whose node has left the cluster and has stopped.
+    pub(crate) fn spare_host(&self) -> Option<HostId> {
+        let members = self.members();
+        let idle = self.hosts(|it| !it.line.is_empty() && !it.is_enabled && !it.is_lost);
+        idle.into_iter().rfind(|host| members.values().all(|it| it != host))
+    }
+
+    /// Prepares a spare machine for another node. Only its address and the copies of its directory remain.
+    pub(crate) fn reinstall(&self, host: HostId) {
+        self.note(format_args!("# db-{host} is reinstalled"));
+        let machine = self.machine(host);
+        machine.power_off();
+        machine.power_on();
+        self.empty(host);
+        self.host(host, |it| {
+            let copies = std::mem::take(&mut it.copies);
+            *it = Host { port: it.port, copies, ..Host::new(machine) };
+        });
+    }
+
     pub(crate) fn address(&self, host: HostId) -> String {
         let prefix = if self.uses_names { "db-" } else { "10.0.0." };
         format!("{prefix}{host}:{}", self.host(host, |it| it.port))

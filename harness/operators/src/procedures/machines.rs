@@ -104,33 +104,42 @@ pub(super) fn replace(operator: &mut Operator) -> Result<(), Stalled> {
     lost.into_iter().try_for_each(|(_, host)| operator.await_ready(host))
 }
 
-/// Provides a machine for a further member.
-pub(super) fn new_member(site: &Site) -> (Id, HostId) {
-    let (host, state) = (site.new_host(), &mut *site.state());
+/// Provides a machine for a further member. It may have the address of a former member.
+pub(super) fn new_member(operator: &mut Operator) -> (Id, HostId) {
+    let site = operator.site.clone();
+    let spare = site.spare_host().filter(|_| operator.coin());
+    let host = spare.inspect(|&host| site.reinstall(host)).unwrap_or_else(|| site.new_host());
+    let state = &mut *site.state();
     state.last_id += 1;
     state.members.insert(state.last_id, host);
     (state.last_id, host)
 }
 
-/// Founds a cluster of one node, and tries to add that node. The applications do not know its address.
-fn add_foreign(operator: &mut Operator) {
+/// Founds a cluster of one node, and tries to list that node. The applications do not know its address.
+fn list_foreign(operator: &mut Operator) {
     let site = operator.site.clone();
-    let (host, id) = (site.new_host(), site.state().last_id + 1);
+    let (host, replaces) = (site.new_host(), operator.rng.below(3) == 0);
+    let id = if replaces { pick_member(operator).0 } else { site.state().last_id + 1 };
+    let address = site.address(host);
     let start = |line: String| {
         site.typed(host, format_args!("{} run {line} &", site.program));
         site.spawn_node(&site.machine(host), &line)
     };
-    let alone = start(listing(id, [(id, site.address(host))]));
-    // The replication factor of `quorum` requires further nodes.
-    let has_founded = alone.wait(5 * SECOND).is_none();
-    if has_founded && operator.coin() {
-        site.run(0, &format!("members add {id}={}", site.address(host)));
-    } else if has_founded {
+    let alone = start(listing(id, [(id, address.clone())]));
+    if alone.wait(5 * SECOND).is_some() {
+        // The replication factor of `quorum` requires further nodes.
+        if site.program != Program::Quorum {
+            site.ledger().fail("a single node does not start", alone.output());
+        }
+    } else if operator.coin() {
+        site.run(0, &format!("members {} {id}={address}", if replaces { "move" } else { "add" }));
+    } else {
         alone.terminate();
         wait(&alone);
         site.finish(&start(site.joining_line(id, host)));
     }
-    if site.members().into_values().any(|member| health::roster(&site, member).contains_key(&id)) {
+    let lists_it = |member| health::roster(&site, member).get(&id) == Some(&address);
+    if site.members().into_values().any(lists_it) {
         site.ledger().fail("a node of another cluster is listed", format!("n{id} on db-{host}"));
     }
     site.note(format_args!("# db-{host} is discarded"));
@@ -140,9 +149,9 @@ fn add_foreign(operator: &mut Operator) {
 /// "Add a machine"
 pub(super) fn add_machine(operator: &mut Operator) -> Result<(Id, HostId), Stalled> {
     if operator.slips(Mistake::FoundApart, "a further machine first runs by itself") {
-        add_foreign(operator);
+        list_foreign(operator);
     }
-    let (site, (id, host)) = (operator.site.clone(), new_member(&operator.site));
+    let (site, (id, host)) = (operator.site.clone(), new_member(operator));
     if site.program == Program::Bully || operator.rng.below(3) > 0 {
         operator.start(host, &site.joining_line(id, host));
     } else {

@@ -35,7 +35,7 @@ pub(super) fn rebalance(operator: &mut Operator) -> Result<(), Stalled> {
 
 /// Adds a `raft` node in `role`, restarts any node, and removes the new node again.
 fn try_role(operator: &mut Operator, role: &str) -> Result<(), Stalled> {
-    let (site, member @ (id, host)) = (operator.site.clone(), new_member(&operator.site));
+    let (site, member @ (id, host)) = (operator.site.clone(), new_member(operator));
     let mut serve = || {
         operator.start(host, &site.listing_line(id));
         operator.command(0, &format!("members add-{role} {id}={}", site.address(host)))?;

@@ -1,9 +1,9 @@
-//! The work that leaves the members unchanged: renewing certificates, and the commands for data.
+//! The work that leaves the members unchanged: renewing certificates, and the commands for data and monitoring.
 
 use machines::Exit;
 use platform::thread::sleep;
 
-use super::machines::pick_member;
+use super::machines::{ALERT, pick_member};
 use crate::operator::{Operator, Stalled};
 use crate::program::Program;
 use crate::site::{CLUSTER, SECOND, Site, wait};
@@ -18,9 +18,35 @@ pub(super) fn perform(operator: &mut Operator) -> Result<(), Stalled> {
     match site.program {
         Program::Bully => follow_leader(&site),
         Program::Dlock => run(&site, "locks", 0).map(drop),
-        Program::Raft => run(&site, "status", 0).map(drop),
+        Program::Raft => Ok(()),
         Program::Quorum => use_keys(operator),
+    }?;
+    rehearse_outage(operator)
+}
+
+/// Stops more and more nodes, checks the exit codes on which alerts rely, and starts the nodes again.
+fn rehearse_outage(operator: &mut Operator) -> Result<(), Stalled> {
+    let site = operator.site.clone();
+    let mut hosts = Vec::from_iter(site.members().into_values());
+    // Electors lead only while they have candidates.
+    if hosts.len() < 3 || site.options.contains("--candidates") {
+        return Ok(());
     }
+    operator.rng.shuffle(&mut hosts);
+    let (mut stopped, mut result) = (0, Ok(()));
+    let negative = if site.program == Program::Dlock { 75 } else { 1 };
+    for (down, status, usage) in [(1, 0, 0), (hosts.len() - 1, negative, 0), (hosts.len(), 69, 69)]
+    {
+        hosts[stopped..down].iter().for_each(|&host| _ = site.stop(host));
+        stopped = down;
+        sleep(ALERT);
+        result = result.and_then(|()| run(&site, "status --timeout 1s", status).map(drop));
+        if site.program == Program::Quorum {
+            result = result.and_then(|()| run(&site, "usage --timeout 1s", usage).map(drop));
+        }
+    }
+    hosts.iter().for_each(|&host| site.start(host, &site.host(host, |it| it.right_line.clone())));
+    result.and(hosts.into_iter().try_for_each(|host| operator.await_ready(host)))
 }
 
 /// Replaces a node's certificate and its key, one after the other.
@@ -64,7 +90,7 @@ fn run(site: &Site, command: &str, code: u8) -> Result<String, Stalled> {
     let outcome = site.run(0, command);
     (outcome.exit == Exit::Code(code))
         .then_some(outcome.output)
-        .ok_or_else(|| format!("`{command}` failed"))
+        .ok_or_else(|| format!("`{command}` does not exit with code {code}"))
 }
 
 /// Checks the epochs that `bully watch` and `bully leader` print.
