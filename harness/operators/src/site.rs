@@ -172,13 +172,13 @@ impl Site {
     }
 
     /// Returns a working machine whose node has left the cluster and has stopped.
-    pub(crate) fn spare_host(&self) -> Option<HostId> {
+    pub(crate) fn retired_host(&self) -> Option<HostId> {
         let members = self.members();
         let idle = self.hosts(|it| !it.line.is_empty() && !it.is_enabled && !it.is_lost);
         idle.into_iter().rfind(|host| members.values().all(|it| it != host))
     }
 
-    /// Prepares a spare machine for another node. Only its address and the copies of its directory remain.
+    /// Prepares a retired machine for another node. It keeps its address and the old copies of its directory.
     pub(crate) fn reinstall(&self, host: HostId) {
         self.note(format_args!("# db-{host} is reinstalled"));
         let machine = self.machine(host);

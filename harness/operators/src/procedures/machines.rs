@@ -107,8 +107,8 @@ pub(super) fn replace(operator: &mut Operator) -> Result<(), Stalled> {
 /// Provides a machine for a further member. It may have the address of a former member.
 pub(super) fn new_member(operator: &mut Operator) -> (Id, HostId) {
     let site = operator.site.clone();
-    let spare = site.spare_host().filter(|_| operator.coin());
-    let host = spare.inspect(|&host| site.reinstall(host)).unwrap_or_else(|| site.new_host());
+    let retired = site.retired_host().filter(|_| operator.coin());
+    let host = retired.inspect(|&host| site.reinstall(host)).unwrap_or_else(|| site.new_host());
     let state = &mut *site.state();
     state.last_id += 1;
     state.members.insert(state.last_id, host);

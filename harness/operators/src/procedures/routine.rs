@@ -18,7 +18,7 @@ pub(super) fn perform(operator: &mut Operator) -> Result<(), Stalled> {
     match site.program {
         Program::Bully => follow_leader(&site),
         Program::Dlock => run(&site, "locks", 0).map(drop),
-        Program::Raft => Ok(()),
+        Program::Raft => run(&site, "status", 0).map(drop),
         Program::Quorum => use_keys(operator),
     }?;
     rehearse_outage(operator)
