@@ -7,6 +7,9 @@ use dlock::FencingToken;
 use dlock::client::ErrorKind;
 use dlock::reentrant::Lost;
 
+/// The reason for a loss that the lock service has not confirmed.
+pub(crate) const NOT_RENEWED: &str = "the lease was not renewed in time";
+
 pub(crate) enum Hold {
     /// The lock counts as lost `margin` before the end of its lease. A backend's guard has its own margin.
     Cluster {
@@ -38,8 +41,7 @@ impl Hold {
         match self {
             Self::Cluster { guard, margin } => {
                 let end = guard.lease().map_err(|lost| lost.why)?.valid_until.checked_sub(*margin);
-                end.filter(|&end| platform::now() < end)
-                    .context("the lease was not renewed in time")
+                end.filter(|&end| platform::now() < end).context(NOT_RENEWED)
             }
             Self::Backend(guard) => Ok(guard.check()?),
         }

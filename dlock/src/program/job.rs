@@ -97,6 +97,11 @@ impl Job {
         Ok(None)
     }
 
+    /// Returns `true` if the watchdog has killed the job because `kill_at` passed.
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.watchdog.has_fired()
+    }
+
     /// Forwards a signal that `dlock` has received. A request to stop goes to the whole job and starts the grace
     /// period.
     pub(crate) fn pass_on(&mut self, caught: Caught) {

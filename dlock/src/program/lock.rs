@@ -7,14 +7,14 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitCode, ExitStatus};
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use cluster::call::Call;
 use cluster::cli::{complain, span, span_or_zero};
 use dlock::LockRequest;
 use dlock::client::Durability;
 
 use crate::program::FAILED;
-use crate::program::hold::{Hold, Release};
+use crate::program::hold::{Hold, NOT_RENEWED, Release};
 use crate::program::job::Job;
 use crate::program::signals::Signals;
 use crate::program::target::{Service, Target, needs_backend};
@@ -224,6 +224,10 @@ impl Lock {
             self.report_loss(&mut was_lost, lease.err());
             let kill_at = valid_until.filter(|_| self.end_when_lost);
             if let Some(status) = job.poll(kill_at).context("cannot wait for the command")? {
+                if job.is_overdue() && !is_killed {
+                    self.report_loss(&mut was_lost, Some(anyhow!(NOT_RENEWED)));
+                    is_killed = true;
+                }
                 return Ok(if is_killed { LOST } else { code_of(status) });
             }
             signals.sleep(Some(GLANCE));

@@ -8,11 +8,14 @@
 //!  watchdog ── kills the job when the pipe closes or the lease runs out
 //! ```
 //! A process that was orphaned after the last message is found by [`JOB_VARIABLE`] in its environment.
+//!
+//! The watchdog writes to its standard output before it kills. `dlock` cannot infer the kill from the lease, because a
+//! renewal can succeed after the watchdog's deadline.
 
 #![allow(clippy::disallowed_methods, reason = "it starts real processes")]
 
 use std::collections::BTreeSet;
-use std::io::{self, BufRead, Write};
+use std::io::{self, BufRead, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -105,6 +108,7 @@ pub(crate) struct Watchdog {
     /// `None` once the process has been reaped.
     process: Option<Child>,
     orders: Option<Orders>,
+    has_fired: bool,
 }
 
 impl Watchdog {
@@ -115,6 +119,7 @@ impl Watchdog {
             process: Some(spawn(job, lease.as_ref())?),
             lease,
             orders: None,
+            has_fired: false,
         })
     }
 
@@ -146,8 +151,9 @@ impl Watchdog {
 
     /// Records that the child `id` has been reaped. If that child was the watchdog, the next `order` call restarts it.
     pub(crate) fn reaped(&mut self, id: Pid) {
-        if self.id() == Some(id) {
-            (self.process, self.orders) = (None, None);
+        if let Some(process) = self.process.take_if(|it| id_of(it) == id) {
+            self.read_report(process);
+            self.orders = None;
         }
     }
 
@@ -157,7 +163,17 @@ impl Watchdog {
             // These calls fail only if the process has already exited.
             let _ = process.kill();
             let _ = process.wait();
+            self.read_report(process);
         }
+    }
+
+    /// Returns `true` if a watchdog that has since exited began to kill the job.
+    pub(crate) fn has_fired(&self) -> bool {
+        self.has_fired
+    }
+
+    fn read_report(&mut self, exited: Child) {
+        self.has_fired |= exited.stdout.is_some_and(|mut it| it.read_exact(&mut [0]).is_ok());
     }
 }
 
@@ -179,7 +195,7 @@ fn spawn(job: &str, lease: Option<&LocalLease>) -> io::Result<Child> {
         lease.map(|it| format!("{} {}", it.session, it.url)).unwrap_or_default(),
     );
     // Signals from the terminal are meant for `dlock` and the command.
-    command.stdin(Stdio::piped()).stdout(Stdio::null()).process_group(0).spawn()
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0).spawn()
 }
 
 pub(crate) fn id_of(child: &Child) -> Pid {
@@ -205,6 +221,8 @@ pub(crate) fn run(job: Option<&str>) -> anyhow::Result<()> {
         lines.map_while(|line| Orders::parse(&line)).try_for_each(|orders| sender.send(orders))
     });
     let Some((roots, why)) = wait(&orders) else { return Ok(()) };
+    // The write fails if `dlock` has died.
+    let _ = writeln!(io::stdout());
     let mut killed = BTreeSet::from_iter(tree::kill_all(&roots));
     if let Some(variable) = job.map(|job| format!("{JOB_VARIABLE}={job}")) {
         loop {

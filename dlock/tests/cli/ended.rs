@@ -83,6 +83,22 @@ fn end_when_lost_kills_the_command_while_dlock_is_stopped() {
     family.is_gone();
 }
 
+/// A renewal can succeed after the watchdog's deadline, so `dlock` may never see an invalid lease. The test gives the
+/// watchdog a past deadline to produce that state.
+#[test]
+fn command_killed_by_the_watchdog_exits_with_76_although_the_lease_is_valid() {
+    let dev = Dev::start(DLOCK);
+    let mut family = Family::start(&dev, &["--end-when-lost"]);
+    let [command, watchdog] = family.children().try_into().expect("dlock has two children");
+    let status = eventually("dlock is still running", || {
+        // A renewal can replace the deadline, and the write fails once the watchdog has exited.
+        let _ = std::fs::write(format!("/proc/{watchdog}/fd/0"), format!("0 {command}\n"));
+        family.locker.child().try_wait().expect("dlock is a child")
+    });
+    assert_eq!(status.code(), Some(76));
+    family.is_gone();
+}
+
 /// The command waits for a start signal, which `dlock` sends only after the watchdog knows the process id.
 #[test]
 fn command_does_not_run_without_the_start_signal() {
