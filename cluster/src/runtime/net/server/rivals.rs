@@ -42,17 +42,7 @@ impl Rivals {
         let Some(rival) = data_dir::read(directory, RECOVERING_FILE, LENGTH_MAX)? else {
             return Ok(None);
         };
-        let forgotten =
-            roster.entries().filter(|it| it.1.is_forgotten).map(|it| it.1.address.clone());
-        let is_lost = |address: &Address| {
-            address.is_connectable() && roster.nodes().all(|it| it.1 != *address)
-        };
-        let check = Self {
-            directory: directory.to_owned(),
-            here,
-            lost: forgotten.filter(is_lost).collect(),
-            net: net(),
-        };
+        let check = Self { directory: directory.to_owned(), here, lost: lost(roster), net: net() };
         match rival.is_empty() {
             true => check.ask().map(|()| Some(check)),
             false => Err(check.refusal(&rival)),
@@ -86,6 +76,14 @@ impl Rivals {
     }
 }
 
+/// Returns the addresses of the forgotten nodes, except those that a member now has.
+fn lost(roster: &Roster) -> Vec<Address> {
+    let forgotten = roster.entries().filter(|it| it.1.is_forgotten).map(|it| it.1.address.clone());
+    let is_lost =
+        |address: &Address| address.is_connectable() && roster.nodes().all(|it| it.1 != *address);
+    forgotten.filter(is_lost).collect()
+}
+
 /// Returns a node for which a majority of its own roster has replied.
 fn serving(replies: &BTreeMap<Address, Roster>) -> Option<&Address> {
     let has_majority = |roster: &Roster| {
@@ -98,9 +96,21 @@ fn serving(replies: &BTreeMap<Address, Roster>) -> Option<&Address> {
 mod tests {
     use super::*;
 
+    fn at(host: u32) -> Address {
+        format!("db-{host}:1").parse().unwrap()
+    }
+
+    #[test]
+    fn member_at_the_address_of_a_forgotten_node_is_no_rival() {
+        let mut roster = Roster::default();
+        for (id, host, is_forgotten) in [(1, 1, false), (2, 2, true), (3, 3, true), (4, 2, false)] {
+            roster.change(NodeId::new(id), at(host), is_forgotten);
+        }
+        assert_eq!(lost(&roster), [at(3)]);
+    }
+
     #[test]
     fn lost_nodes_serve_only_with_a_majority_of_their_roster() {
-        let at = |id: u32| format!("db-{id}:1").parse().unwrap();
         for (up, nodes, serves) in [(1, 1, true), (1, 2, false), (2, 5, false), (3, 5, true)] {
             let roster = Roster::configured((1..=nodes).map(|id| (NodeId::new(id), at(id))));
             let replies = (1..=up).map(|id| (at(id), roster.clone())).collect();
