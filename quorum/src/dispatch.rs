@@ -438,7 +438,7 @@ impl Router {
                 (self.coordinator.hints(), self.layout.is_layout_changing(env));
             self.repair.tick(env, &mut self.replica, hints, are_moving);
             env.log.time_passes(self.replica.needed(hints));
-            self.replica.storage_mut().settle_rows(SETTLED);
+            self.replica.storage_mut().settle_rows(platform::limit("settled rows", SETTLED, 1..=8));
         }
         self.coordinator.wake_due(env);
         self.proposer().wake_due(env);

@@ -50,7 +50,8 @@ impl Router {
             node.restore(env, record).map_err(|problem| corrupt(position, problem))?;
         }
         node.rebuilder.rebuild_table(env, &node.replica, is_table_lost);
-        node.replica.storage_mut().settle_rows(SETTLED_AT_BOOT);
+        let settled = platform::limit("rows settled at boot", SETTLED_AT_BOOT, 0..=8);
+        node.replica.storage_mut().settle_rows(settled);
         // Apply the limits only after replay, so that the result does not depend on whether the log was compacted.
         let hints = node.coordinator.hints_mut();
         env.counts.hints_dropped += hints.limit(config.hints_max(), config.hint_bytes_max());
@@ -99,7 +100,8 @@ impl Router {
             Record::Hinted { to, key, .. } => env.check_place(key, *to)?,
             Record::Spilled { table } if self.replica.storage().spilled().is_none() => {
                 return Err(format!(
-                    "expected table {table:x}, but on-disk storage is not enabled"
+                    "expected table {table:x}, but on-disk storage is not enabled; correct the options, so that they \
+                     include `--disk-storage` or `Config::with_tables`"
                 ));
             }
             _ => {}

@@ -18,6 +18,8 @@ pub(crate) mod record;
 pub(crate) mod rewrite;
 pub(crate) mod spill;
 pub(crate) mod table;
+#[cfg(test)]
+mod tests;
 mod totals;
 
 use std::collections::BTreeSet;
@@ -34,8 +36,10 @@ use crate::storage::totals::{Row, Totals};
 use crate::usage::{LargeEntries, Size};
 use crate::version::{Entry, Expiry, Key, Value, Version};
 
-/// The maximum number of entries moved to the on-disk table in one step.
-const SPILL_STEP: usize = 4096;
+/// Returns the maximum number of entries moved to the on-disk table in one step.
+fn spill_step() -> usize {
+    platform::limit("spilled entries", 4096, 1..=16)
+}
 
 /// A replica's entries, ordered by key.
 ///
@@ -136,13 +140,17 @@ impl Storage {
                 }
             }
             None => {
-                // Defer the lookup during log replay, because a disk read per key would slow down startup.
-                if self.spilled.is_some() && persisted == PersistCount::default() {
-                    slot.row = Row::UNKNOWN;
-                    self.unsettled.push(key.clone());
-                } else if let Some(spilled) = &self.spilled {
-                    slot.row = spilled.row(&key);
-                    if !spilled.is_removed(&key) {
+                match &self.spilled {
+                    None => {}
+                    // The removal has already subtracted the row from the totals.
+                    Some(spilled) if spilled.is_removed(&key) => slot.row = spilled.row(&key),
+                    // Defer the lookup during log replay, because a disk read per key would slow down startup.
+                    Some(_) if persisted == PersistCount::default() => {
+                        slot.row = Row::UNKNOWN;
+                        self.unsettled.push(key.clone());
+                    }
+                    Some(spilled) => {
+                        slot.row = spilled.row(&key);
                         self.totals.remove(&key, slot.row);
                     }
                 }
@@ -223,7 +231,7 @@ impl Storage {
                 rows.extend(spilled.replace(key, slot.row, Some(&slot.entry)));
                 slot.row = Row::of(key, &slot.entry);
             }
-            if bytes >= bytes_max || rows.len() >= SPILL_STEP {
+            if bytes >= bytes_max || rows.len() >= spill_step() {
                 end = Some(key.clone());
                 return ControlFlow::Break(());
             }
@@ -257,9 +265,9 @@ impl Storage {
         before: PersistCount,
     ) -> Option<Key> {
         let from = last.map_or(Bound::Unbounded, Bound::Excluded);
-        let some = self.memtable.from(from).take(SPILL_STEP);
+        let some = self.memtable.from(from).take(spill_step());
         let some: Vec<_> = some.map(|(key, slot)| (key.clone(), slot.persisted < before)).collect();
-        let end = some.last().map(|(key, _)| key.clone()).filter(|_| some.len() == SPILL_STEP);
+        let end = some.last().map(|(key, _)| key.clone()).filter(|_| some.len() == spill_step());
         for (key, _) in some.iter().filter(|(_, is_old)| *is_old) {
             self.leave_memory(key);
         }
@@ -338,9 +346,7 @@ impl Storage {
 fn settle(slot: &mut Slot, key: &Key, spilled: &Spilled, totals: &mut Totals) {
     if slot.row == Row::UNKNOWN {
         slot.row = spilled.row(key);
-        if !spilled.is_removed(key) {
-            totals.remove(key, slot.row);
-        }
+        totals.remove(key, slot.row);
     }
 }
 

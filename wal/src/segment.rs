@@ -51,8 +51,10 @@ pub(crate) fn spare_name(id: u64) -> String {
     format!("spare-{id:020}")
 }
 
-/// The size of a read, in bytes.
-const CHUNK: usize = 1 << 20;
+/// Returns the size of a read, in bytes.
+fn chunk_len() -> usize {
+    platform::limit("pages per read", 256, 2..=8) * PAGE as usize
+}
 
 /// A buffered reader that keeps a window of a file in memory.
 pub(crate) struct Reader<F: Files> {
@@ -110,7 +112,7 @@ impl<F: Files> Reader<F> {
         let inside = offset >= self.at && offset + len as u64 <= self.at + self.filled as u64;
         if !inside {
             let rest = usize::try_from(self.len.saturating_sub(offset)).unwrap_or(usize::MAX);
-            let want = len.max(CHUNK).min(rest);
+            let want = len.max(chunk_len()).min(rest);
             if self.window.len() < want {
                 self.window.resize(want, 0);
             }
@@ -197,7 +199,7 @@ impl<F: Files> Reader<F> {
         let mut at = offset;
         while at < self.len {
             // Chunks overlap by one frame header, so that no header is missed at a chunk boundary.
-            let len = match self.bytes(files, at, CHUNK).map(<[u8]>::len) {
+            let len = match self.bytes(files, at, chunk_len()).map(<[u8]>::len) {
                 Err(Failed { unreadable: Some(place), .. }) if place > at => (place - at) as usize,
                 Err(Failed { unreadable: Some(place), .. }) => {
                     at = (place + 1).next_multiple_of(PAGE);
@@ -213,7 +215,8 @@ impl<F: Files> Reader<F> {
             }
             let likely = |place: &usize| FrameHeader::is_likely(&chunk[*place..]);
             let places: Vec<usize> = (0..chunk.len()).step_by(step).filter(likely).collect();
-            let taken = if chunk.len() < CHUNK { chunk.len() } else { CHUNK - FRAME_LEN };
+            let taken =
+                if chunk.len() < chunk_len() { chunk.len() } else { chunk_len() - FRAME_LEN };
             for place in places.into_iter().filter(|&place| place < taken) {
                 let place = at + place as u64;
                 if place > offset {

@@ -29,7 +29,10 @@ impl Coordinator {
     ) {
         let bytes = request.entry.size(&request.key) + ENTRY_HEAD;
         let bytes_max = env.shared_bytes_max();
-        let keys_max = env.config.tables().map_or(usize::MAX, |_| TABLE_KEYS_MAX);
+        let keys_max = env
+            .config
+            .tables()
+            .map_or(usize::MAX, |_| platform::limit("keys per message", TABLE_KEYS_MAX, 1..=4));
         let fits = |batch: &&mut Batch| {
             batch.terms == terms
                 && batch.requests.len() < keys_max

@@ -31,8 +31,11 @@ use crate::version::{Entry, Key};
 const BATCH: usize = 4 << 20;
 /// The approximate memory overhead of an entry in bytes, excluding its key and value.
 const SLOT: usize = 200;
-/// The approximate limit on the bytes spilled per input. It is small because each entry may need an on-disk lookup.
-const SPILL_STEP: usize = 64 << 10;
+
+/// Returns the approximate limit on the bytes spilled per input. It is small because each entry may need an on-disk lookup.
+fn spill_step() -> usize {
+    platform::limit("spilled bytes", 64 << 10, 256..=8 << 10)
+}
 
 /// The compaction of a node's log.
 #[derive(Clone, Debug, Default)]
@@ -139,7 +142,7 @@ impl Compaction {
             _ if !writes => 0,
             None => platform::limit("rewrite batch", BATCH, 256..=4096),
             // Scale with the input, so that large batches of writes do not outpace the spill.
-            Some(_) => SPILL_STEP.max(new.saturating_mul(PACE)),
+            Some(_) => spill_step().max(new.saturating_mul(PACE)),
         };
         let is_table_to_wait = self.is_table_to_wait(env, replica, rewrite.first);
         let waits = |rewrite: &Rewrite| match rewrite.next {
@@ -207,7 +210,7 @@ impl Compaction {
             },
             Next::Entry(last) if replica.storage().spilled().is_some() => {
                 let (last, bytes) =
-                    replica.storage_mut().spill(last.as_ref(), rewrite.first, SPILL_STEP);
+                    replica.storage_mut().spill(last.as_ref(), rewrite.first, spill_step());
                 rewrite.next = match last {
                     Some(last) => Next::Entry(Some(last)),
                     None => {

@@ -176,7 +176,7 @@ impl Spilled {
                 _ => Found::in_table(found.header, None),
             });
             let mut recent = self.recent.lock();
-            if recent.len() >= RECENT {
+            if recent.len() >= platform::limit("cached lookups", RECENT, 1..=16) {
                 recent.clear();
             }
             recent.insert(key.clone(), remembered);

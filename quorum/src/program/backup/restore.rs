@@ -104,7 +104,8 @@ impl Restore {
             progress.advance(position, bytes);
             Ok(())
         };
-        let (mut asked, mut expired) = (InFlight::new(keys_in_flight(), BYTES_TOGETHER), 0);
+        let bytes_max = platform::limit("restored bytes", BYTES_TOGETHER, 64..=8 << 10);
+        let (mut asked, mut expired) = (InFlight::new(keys_in_flight(), bytes_max), 0);
         let changed = || format!("{} has changed since it was verified", self.file.display());
         while let Some(item) = backup.next().with_context(changed)? {
             if backup.keys <= self.skip {
